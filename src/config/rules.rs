@@ -15,13 +15,17 @@ use serde::{Deserialize, Serialize};
 ///   in spans, so a shard may issue more of them.
 /// * **2**: a transaction may consist of several transfers, and clients may give it a key.
 /// * **3**: the bank may get more accounts.
-pub const HIGHEST_LEVEL: u32 = 3;
+/// * **4**: while a transaction with a key is undecided, every other request with that key waits.
+pub const HIGHEST_LEVEL: u32 = 4;
 
 /// The first level with transactions of several transfers.
 pub const BUNDLES: u32 = 2;
 
 /// The first level at which a bank can get more accounts.
 pub const GROWTH: u32 = 3;
+
+/// The first level at which no answer rests on an undecided transaction with the same key.
+pub const DECIDED_KEYS: u32 = 4;
 
 /// How an undecided transaction affects other transactions on its account (T5).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]

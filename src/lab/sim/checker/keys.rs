@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::config::rules::{DECIDED_KEYS, Rules};
 use crate::lab::sim::checker::Checker;
 use crate::lab::sim::coverage::Seen;
 use crate::protocol::bank::command::Keyed;
@@ -36,6 +37,10 @@ pub(super) struct Keys {
     attempts: BTreeMap<TxnId, Attempt>,
     /// The attempt that took effect, with the time of its shard.
     effects: BTreeMap<Key, (TxnId, ShardId, ShardTime)>,
+    /// The keys under which money was reserved.
+    reserved: BTreeSet<Key>,
+    /// The attempts of the present slot that heard that their key stands for something else.
+    refused: Vec<TxnId>,
 }
 
 impl Keys {
@@ -47,6 +52,15 @@ impl Keys {
         let Some(attempt) = self.attempts.get(&id).filter(|attempt| attempt.shard == shard) else { return };
         let before = self.effects.insert(attempt.key.clone(), (id, shard, time));
         assert_eq!(before, None, "B4: {id} took effect with a key that another transaction had used");
+    }
+
+    /// Checks the refusals of a slot that began under these rules.
+    pub fn end_slot(&mut self, rules: Rules) {
+        for id in self.refused.drain(..).filter(|_| rules.level >= DECIDED_KEYS) {
+            let key = &self.attempts[&id].key;
+            let is_used = self.effects.contains_key(key) || self.reserved.contains(key);
+            assert!(is_used, "B4: {id} was refused for good, although nothing took effect under its key");
+        }
     }
 }
 
@@ -74,7 +88,14 @@ impl Checker {
     pub(super) fn attempted(&mut self, shard: ShardId, id: TxnId, key: &Keyed<'_>, statuses: &[Status]) {
         let pays = key.intent == Intent::Pay;
         let attempt = Attempt { shard, key: key_of(key), contents: key.contents, pays };
-        self.keys.attempts.insert(id, attempt);
+        let is_first = self.keys.attempts.insert(id, attempt).is_none();
+        match (statuses, key.intent) {
+            ([Status::Keyed(KeyAnswer::Taken)], _) if is_first => self.keys.refused.push(id),
+            ([Status::Keyed(KeyAnswer::Done)], Intent::Hold { .. }) => {
+                _ = self.keys.reserved.insert(key_of(key))
+            }
+            _ => {}
+        }
         for status in statuses {
             let reservation =
                 self.logs[shard.index()].bank.reservations().get(hash_key(key.account, key.text));

@@ -8,7 +8,7 @@ use crate::protocol::bank::Status;
 use crate::protocol::bank::command::{Bundle, Range};
 use crate::protocol::bank::held::Change;
 use crate::protocol::bank::holds::BundleHold;
-use crate::protocol::bank::keys::KeyEntry;
+use crate::protocol::bank::keys::{KeyAnswer, KeyEntry};
 use crate::protocol::bank::pending::Intent;
 use crate::protocol::bank::session::Register;
 use crate::types::{Reason, Transfer};
@@ -37,15 +37,15 @@ impl Bank {
             let taken = status == Status::Yes && self.holds.bundle(&txn.id).is_none_or(is_other);
             return if taken { Status::Aborted(Reason::IdReused) } else { self.refusal(status) };
         }
+        if bundle.key.is_some_and(|attempt| self.awaits_key(&attempt)) {
+            return self.answer_by_key(session, txn, KeyAnswer::Pending);
+        }
         if let Some(attempt) = bundle.key.filter(|key| key.intent != Intent::Pay) {
             return self.pending(session, txn, bundle, &attempt, transfers[0], effects);
         }
         let key = match bundle.key.map(|key| self.judge_key(&key)).transpose() {
             Ok(key) => key,
-            Err(answer) => {
-                self.record(session, txn, Register::Keyed(answer));
-                return Status::Keyed(answer);
-            }
+            Err(answer) => return self.answer_by_key(session, txn, answer),
         };
         let changes = match self.feasible_changes(session, bundle, &transfers) {
             Ok(changes) => changes,

@@ -4,16 +4,41 @@
 //! YES takes the key. Others get a NO until it ends, and after a commit for as long as the key is
 //! remembered. An abort frees the key.
 
-use super::Bank;
 use super::digest::{clock_share, key_share};
+use super::sessions::ActiveSession;
+use super::{Bank, TxnRef};
+use crate::config::rules::DECIDED_KEYS;
 use crate::protocol::bank::Status;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{Clock, KeyAnswer, KeyEntry, Keys, ShardTime, hash_key};
+use crate::protocol::bank::session::Register;
 
 impl Bank {
     /// The keys that this shard remembers.
     pub fn keys(&self) -> &Keys {
         &self.keys
+    }
+
+    /// Whether an attempt has to wait for an undecided transaction with its key, whatever it asks
+    /// for. Its client may know the outcome of that transaction already (T3).
+    pub(super) fn awaits_key(&self, attempt: &Keyed<'_>) -> bool {
+        if self.rules.level < DECIDED_KEYS || self.holds.is_empty() {
+            return false;
+        }
+        let key = hash_key(attempt.account, attempt.text);
+        self.keys.get(key).is_some_and(|known| !known.is_done)
+            || self.reservations.get(key).is_some_and(|reservation| reservation.is_posting)
+    }
+
+    /// Votes NO on a transaction, and remembers what its key says.
+    pub(super) fn answer_by_key(
+        &mut self,
+        session: &mut ActiveSession,
+        txn: TxnRef,
+        answer: KeyAnswer,
+    ) -> Status {
+        self.record(session, txn, Register::Keyed(answer));
+        Status::Keyed(answer)
     }
 
     /// The entry for an attempt that may take its key, or the answer to any other one.

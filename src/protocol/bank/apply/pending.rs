@@ -68,8 +68,7 @@ impl Bank {
             Err(Refusal::Key(answer)) => answer,
             Err(Refusal::Reason(reason)) => return self.abort(session, txn, reason, effects),
         };
-        self.record(session, txn, Register::Keyed(answer));
-        Status::Keyed(answer)
+        self.answer_by_key(session, txn, answer)
     }
 
     fn reserve(

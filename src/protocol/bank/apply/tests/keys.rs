@@ -1,6 +1,7 @@
 //! Transactions with keys.
 
 use super::*;
+use crate::config::rules::HIGHEST_LEVEL;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, hash_contents};
 use crate::protocol::bank::pending::Intent;
@@ -86,4 +87,21 @@ fn the_clock_leaves_undecided_attempts_alone() {
     assert_eq!((log.bank.keys().table.len(), log.balance(1)), (1, 7));
     (200..400).for_each(|now| log.clock(now * 1000, now * 1000));
     assert!(log.bank.keys().table.is_empty());
+}
+
+/// The client has heard that another shard refused its transfer, and asks for less through another
+/// coordinator. That request arrives before the abort.
+#[test]
+fn other_contents_wait_for_the_outcome_of_an_undecided_attempt() {
+    let taken = Status::Keyed(KeyAnswer::Taken);
+    for (commit, after) in [(false, Status::Yes), (true, taken)] {
+        let (mut log, s) = Log::with_keys();
+        assert_eq!(log.keyed((s, 1), "a", 1, t(1, 5, 3)), Status::Yes);
+        log.put(|out| command::put_level(out, Rules { level: 3, locks: Locks::Shared }, ""));
+        assert_eq!(log.keyed((s, 2), "a", 1, t(1, 5, 2)), taken, "old logs keep their meaning");
+        log.put(|out| command::put_level(out, Rules { level: HIGHEST_LEVEL, locks: Locks::Shared }, ""));
+        assert_eq!(log.keyed((s, 3), "a", 1, t(1, 5, 2)), Status::Keyed(KeyAnswer::Pending));
+        log.outcome(s, 1, commit);
+        assert_eq!(log.keyed((s, 4), "a", 1, t(1, 5, 2)), after);
+    }
 }

@@ -1,7 +1,7 @@
 //! Pending transfers.
 
 use super::*;
-use crate::config::rules::GROWTH;
+use crate::config::rules::{GROWTH, HIGHEST_LEVEL};
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, hash_contents};
 use crate::protocol::bank::pending::Intent;
@@ -138,4 +138,17 @@ fn an_undecided_transaction_keeps_what_it_spends() {
     assert_eq!((bank.attempt(HOLD, t(1, 5, 7)), bank.attempt(Intent::Post, t(1, 5, 6))), (DONE, Status::Yes));
     bank.outcome(false);
     assert_eq!((bank.money(), bank.attempt(Intent::Post, t(1, 5, 7))), ((3, 10, 7, 40), Status::Yes));
+}
+
+/// The client may know already that the money is spent. It must not hear that it is reserved.
+#[test]
+fn every_request_waits_while_a_transaction_spends_the_reservation() {
+    let mut bank = Pending::new();
+    bank.log.put(|out| command::put_level(out, Rules { level: HIGHEST_LEVEL, locks: Locks::Shared }, ""));
+    assert_eq!((bank.attempt(HOLD, t(1, 5, 7)), bank.attempt(Intent::Post, t(1, 5, 7))), (DONE, Status::Yes));
+    for intent in [HOLD, Intent::Pay, Intent::Post] {
+        for amount in [7, 8] {
+            assert_eq!(bank.attempt(intent, t(1, 5, amount)), Status::Keyed(KeyAnswer::Pending));
+        }
+    }
 }
