@@ -20,7 +20,7 @@ pub const QUEUE_BYTES: usize = 8 * 1024 * 1024;
 /// Number of linearizable reads that wait at one leader, or twice as many together with probes. The
 /// leader answers *busy* beyond it.
 pub const WAITING_READS: usize = 16_384;
-/// Number of other coordinators' transactions that one server recovers at the same time.
+/// Number of a server's recoveries that may wait for one shard before it begins no more there.
 pub const RECOVERIES: usize = 256;
 /// Bytes of decided entries kept in memory for servers that lag a little. Older entries are read
 /// from disk.
@@ -87,7 +87,7 @@ pub struct Limits {
     pub queue_bytes: usize,
     /// Linearizable reads that wait at one leader, or twice as many together with probes.
     pub waiting_reads: usize,
-    /// Other coordinators' transactions that one server recovers at the same time.
+    /// Recoveries of a server that may wait for one shard before it begins no more there.
     pub recoveries: usize,
     /// Sequence numbers above its low-water mark that a session may use on one shard.
     pub session_window: u64,

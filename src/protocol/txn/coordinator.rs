@@ -1,6 +1,6 @@
 //! The coordinator's state, and its single entry point.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::config::{Limits, Timeouts, Topology};
@@ -49,8 +49,8 @@ pub struct Coordinator {
     pub(super) settles: Vec<u64>,
     /// Questions about ids, by tag.
     pub(super) lookups: BTreeMap<u64, Lookup>,
-    /// Transactions of other coordinators that this one finishes (T4).
-    pub(super) recovering: BTreeSet<TxnId>,
+    /// Transactions of other coordinators that this one finishes, with their groups (T4).
+    pub(super) recovering: BTreeMap<TxnId, u64>,
     /// Sessions that this coordinator lets expire (T7).
     pub(super) retiring: BTreeMap<Session, Retirement>,
     /// When each unanswered read was first sent, by tag.
@@ -81,7 +81,7 @@ impl Coordinator {
             confirms: Vec::new(),
             settles: Vec::new(),
             lookups: BTreeMap::new(),
-            recovering: BTreeSet::new(),
+            recovering: BTreeMap::new(),
             retiring: BTreeMap::new(),
             first_sent: BTreeMap::new(),
             next_group: 1,

@@ -71,6 +71,11 @@ impl Coordinator {
                 }
             }
         }
+        // A shard whose vote a recovery did not await finishes the transaction itself (T4).
+        for part in (0..group.votes.len()).filter(|part| group.votes[*part].is_none()) {
+            group.confirmed[part] = true;
+            receivers.retain(|shard| *shard != group.participants[part]);
+        }
         if group.confirmed.iter().all(|confirmed| *confirmed) {
             return self.finish(group_id);
         }

@@ -47,7 +47,7 @@ pub struct Group {
     pub told: Vec<Told>,
     /// The votes, by participant.
     pub votes: Vec<Option<Vec<Status>>>,
-    /// Which transactions commit. Set once all votes are known.
+    /// Which transactions commit. Set once the votes determine that.
     pub commits: Option<Vec<bool>>,
     /// Whether each participant has applied the outcome.
     pub confirmed: Vec<bool>,
@@ -251,7 +251,8 @@ impl Group {
     }
 
     pub fn put_outcome(&self, out: &mut Vec<u8>) {
-        let commits = self.commits.as_ref().expect("T2: an outcome is sent after every vote is known");
+        let commits =
+            self.commits.as_ref().expect("T2: an outcome is sent after the votes have determined it");
         let commits = command::bits(commits.iter().copied());
         match self.name {
             None => command::put_outcome(out, self.range, &commits),

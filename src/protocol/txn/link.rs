@@ -57,8 +57,11 @@ pub enum TaskKind {
 pub enum Question {
     Balance(AccountId),
     FullBalance(AccountId),
-    /// Whether there is such an account.
-    Exists(AccountId),
+    /// Whether there is such an account. A `local` read waits for nothing, but its state may be old.
+    Exists {
+        account: AccountId,
+        local: bool,
+    },
     Status(TxnId),
     /// The last transfers of an account, at most so many.
     Statement(AccountId, u32),
@@ -209,6 +212,18 @@ impl ShardLink {
         while let Some(id) = self.tasks.iter().find(|(_, task)| task.kind == kind).map(|(id, _)| *id) {
             self.remove(id);
         }
+    }
+
+    /// Removes every task of a group.
+    pub fn remove_group(&mut self, group: u64) {
+        while let Some(id) = self.task_of(group, |_| true) {
+            self.remove(id);
+        }
+    }
+
+    /// The number of tasks that belong to groups.
+    pub fn group_tasks(&self) -> usize {
+        self.by_group.len()
     }
 
     /// Makes a sent task wait again. `refused` tells that this copy was not proposed.

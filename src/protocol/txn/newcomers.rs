@@ -3,6 +3,9 @@
 //! The bank may get more accounts at any time, and only an account's own shard can tell whether it
 //! exists (B5). The coordinator asks that shard before it does anything else. Otherwise, other
 //! participants without a majority would decide what a client hears about a mistyped number.
+//!
+//! The first question is a local read, which waits for no transaction that holds the account (T6).
+//! Accounts never disappear, so only the answer that there is none needs a confirmed read (P5).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,6 +46,8 @@ pub(super) struct KnownAccounts {
     waiting: Vec<Waiting>,
     /// Operations whose shard was asked, by tag.
     asked: BTreeMap<u64, Waiting>,
+    /// The tags of the operations that share the local read of each account.
+    local_reads: BTreeMap<AccountId, Vec<u64>>,
     /// Operations whose account exists, or that need a final answer.
     ready: Vec<Waiting>,
 }
@@ -50,7 +55,14 @@ pub(super) struct KnownAccounts {
 impl KnownAccounts {
     pub fn new() -> KnownAccounts {
         let (waiting, asked, ready) = (Vec::new(), BTreeMap::new(), Vec::new());
-        KnownAccounts { last: BTreeMap::new(), may_grow: true, waiting, asked, ready }
+        KnownAccounts {
+            last: BTreeMap::new(),
+            may_grow: true,
+            waiting,
+            asked,
+            local_reads: BTreeMap::new(),
+            ready,
+        }
     }
 
     /// Whether an operation waits that no task stands for.
@@ -141,7 +153,10 @@ impl Coordinator {
                 let outcome = self.accounts.unreachable(op);
                 self.answer(*tag, outcome, None, out);
             } else if link.level >= GROWTH {
-                self.add_task(shard, TaskKind::Read { tag: *tag, question: Question::Exists(*account) });
+                if !self.accounts.local_reads.contains_key(account) {
+                    self.ask_existence(*tag, *account, true);
+                }
+                self.accounts.local_reads.entry(*account).or_default().push(*tag);
                 self.accounts.asked.insert(waiting.tag, waiting);
             } else if link.last_probe >= *first_probe {
                 // No shard with such rules has grown. If it grows later, a name has to stay
@@ -158,14 +173,33 @@ impl Coordinator {
         }
     }
 
+    fn ask_existence(&mut self, tag: u64, account: AccountId, local: bool) {
+        let question = Question::Exists { account, local };
+        self.add_task(self.shard_of_new(account), TaskKind::Read { tag, question });
+    }
+
     /// An account's shard has answered whether the account exists. `None`: it cannot answer.
-    pub(super) fn introduced(
+    pub(super) fn on_existence(
         &mut self,
         tag: u64,
         account: AccountId,
+        local: bool,
         exists: Option<bool>,
         out: &mut Output,
     ) {
+        if !local {
+            return self.introduced(tag, account, exists, out);
+        }
+        for tag in self.accounts.local_reads.remove(&account).unwrap_or_default() {
+            match exists {
+                Some(false) => self.ask_existence(tag, account, false),
+                _ => self.introduced(tag, account, exists, out),
+            }
+        }
+    }
+
+    /// Continues or ends an operation after the final answer about its account.
+    fn introduced(&mut self, tag: u64, account: AccountId, exists: Option<bool>, out: &mut Output) {
         // Nothing of the operation itself was sent.
         self.first_sent.remove(&tag);
         let Some(waiting) = self.accounts.asked.remove(&tag) else { return };

@@ -5,17 +5,36 @@
 //! own shard, and sends the outcome to all. A fence returns the vote, or writes NO where there is
 //! none. The order matters: only a YES that is younger than the other answers proves that the
 //! transaction was still in doubt when those were given (T7).
+//!
+//! A shard that does not answer delays only the transactions whose outcome depends on its vote.
+//! Any answer other than an undecided YES shows the outcome, so the recoverer waits for no further
+//! ones. The limit on recoveries applies to each shard separately.
 
 use crate::protocol::bank::Status;
 use crate::protocol::bank::command::Range;
 use crate::protocol::txn::coordinator::Coordinator;
-use crate::protocol::txn::group::{Group, Verdict};
+use crate::protocol::txn::group::Group;
 use crate::protocol::txn::io::{Event, Output};
 use crate::protocol::txn::link::TaskKind;
 use crate::types::{ShardId, Time, Transfer, TxnId};
 
+impl Group {
+    /// Whether the transaction commits, provided that `home` still has it in doubt after these
+    /// answers of the other participants. `None` if that depends on a missing vote.
+    fn commits_at(&self, home: ShardId) -> Option<bool> {
+        let others = self.participants.iter().zip(&self.votes).filter(|(shard, _)| **shard != home);
+        let mut answers = others.map(|(_, votes)| votes.as_ref().map(|votes| votes[0]));
+        match answers.clone().flatten().find(|answer| *answer != Status::Yes) {
+            // T7: a shard forgets no commit that another one has in doubt.
+            Some(answer) => Some(answer == Status::YesCommitted),
+            None => answers.all(|answer| answer.is_some()).then_some(true),
+        }
+    }
+}
+
 impl Coordinator {
-    /// Begins to finish a transaction that the shard `home` has in doubt.
+    /// Begins to finish a transaction that the shard `home` has in doubt. If its recovery waits for a
+    /// vote already, the other shards are asked again, because they may know the outcome by now.
     pub(super) fn recover(
         &mut self,
         now: Time,
@@ -24,18 +43,25 @@ impl Coordinator {
         participants: Vec<ShardId>,
         home: ShardId,
     ) {
-        // The server asks again after its next time-out.
-        if self.recovering.len() >= self.limits.recoveries || !self.recovering.insert(id) {
+        let begun = self.recovering.get(&id).copied();
+        if begun.is_some_and(|group_id| self.groups[&group_id].commits_at(home).is_some()) {
             return;
         }
-        let range = Range { session: id.session, first: id.seq, count: 1 };
-        let mut group = Group::new(range, participants.clone(), Vec::new(), Vec::new());
-        group.name = name;
-        group.home = Some(home);
-        group.fencing = true;
-        let group_id = self.add_group(group);
+        let has_room = |shard: ShardId| self.links[shard.index()].group_tasks() < self.limits.recoveries;
+        let is_free = |shard| has_room(shard) && begun.is_none_or(|group_id| !self.is_asked(shard, group_id));
         // The other shards come first, because the answer of `home` has to be younger (T7).
-        for shard in participants.into_iter().filter(|p| *p != home) {
+        let asked: Vec<ShardId> =
+            participants.iter().copied().filter(|p| *p != home && is_free(*p)).collect();
+        // The server asks again after its next time-out.
+        if asked.is_empty() || !has_room(home) {
+            return;
+        }
+        let group_id = begun.unwrap_or_else(|| {
+            let group = Group::new(Range::one(id), participants, Vec::new(), Vec::new());
+            self.add_group(Group { name, home: Some(home), fencing: true, ..group })
+        });
+        self.recovering.insert(id, group_id);
+        for shard in asked {
             self.search_if_idle(now, shard);
             self.add_task(shard, TaskKind::Fence { group: group_id });
         }
@@ -45,20 +71,23 @@ impl Coordinator {
     pub(super) fn evaluate_recovery(&mut self, now: Time, group_id: u64, out: &mut Output) {
         let group = &self.groups[&group_id];
         let home = group.home.expect("only recoveries come here");
-        let home_part = group.index(home);
-        let others_in = (0..group.votes.len()).all(|part| part == home_part || group.votes[part].is_some());
-        if !others_in {
+        let Some(commit) = group.commits_at(home) else {
+            if !group.participants.iter().any(|shard| self.is_asked(*shard, group_id)) {
+                // There was no room to ask for the missing vote.
+                self.drop_recovery(group_id, out);
+            }
             return;
-        }
+        };
         let id = TxnId { session: group.range.session, seq: group.range.first };
-        match group.votes[home_part].as_ref().map(|votes| votes[0]) {
-            None if self.links[home.index()].task_of(group_id, |_| true).is_some() => {}
+        match group.votes[group.index(home)].as_ref().map(|votes| votes[0]) {
+            None if self.is_asked(home, group_id) => {}
             None => {
+                // T7: further answers could be younger than that of `home`.
+                self.cancel_tasks(group_id);
                 self.search_if_idle(now, home);
                 self.add_task(home, TaskKind::Fence { group: group_id });
             }
             Some(Status::Yes) => {
-                let commit = group.verdict(0) == Some(Verdict::Commit);
                 out.events.push(Event::Recovered { id, commit });
                 self.send_outcome(group_id, vec![commit]);
             }
@@ -80,11 +109,15 @@ impl Coordinator {
         let range = self.groups[&group_id].range;
         let id = TxnId { session: range.session, seq: range.first };
         out.events.push(Event::RecoveryDropped { id });
-        for link in &mut self.links {
-            while let Some(id) = link.task_of(group_id, |_| true) {
-                link.remove(id);
-            }
-        }
+        self.cancel_tasks(group_id);
         self.finish(group_id);
+    }
+
+    fn is_asked(&self, shard: ShardId, group_id: u64) -> bool {
+        self.links[shard.index()].task_of(group_id, |_| true).is_some()
+    }
+
+    fn cancel_tasks(&mut self, group_id: u64) {
+        self.links.iter_mut().for_each(|link| link.remove_group(group_id));
     }
 }

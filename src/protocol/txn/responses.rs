@@ -213,10 +213,10 @@ impl Coordinator {
         for id in sent.tasks {
             let task = self.links[index].remove(id);
             if let Some(TaskKind::Read { tag, question }) = task.map(|task| task.kind) {
-                if let Question::Exists(account) = question {
+                if let Question::Exists { account, local } = question {
                     // Only an account that exists can be busy.
                     let exists = balance != Err(Reason::UnknownAccount);
-                    self.introduced(tag, account, Some(exists), out);
+                    self.on_existence(tag, account, local, Some(exists), out);
                     continue;
                 }
                 let outcome = match balance {

@@ -182,9 +182,7 @@ impl Coordinator {
         others.iter().for_each(|other| group.votes[*other] = None);
         let shards: Vec<ShardId> = others.iter().map(|other| group.participants[*other]).collect();
         for shard in shards {
-            while let Some(id) = self.links[shard.index()].task_of(group_id, |_| true) {
-                self.links[shard.index()].remove(id);
-            }
+            self.links[shard.index()].remove_group(group_id);
             self.add_task(shard, TaskKind::Fence { group: group_id });
         }
     }

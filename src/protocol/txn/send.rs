@@ -105,7 +105,8 @@ impl Coordinator {
             Question::FullBalance(account) if self.links[index].level >= BUNDLES => {
                 Request::ReadFull { request, account }
             }
-            Question::Balance(account) | Question::FullBalance(account) | Question::Exists(account) => {
+            Question::Exists { account, local } => Request::Read { request, account, local },
+            Question::Balance(account) | Question::FullBalance(account) => {
                 Request::Read { request, account, local: false }
             }
             Question::Statement(account, count) => Request::Statement { request, account, count },

@@ -173,9 +173,9 @@ impl Coordinator {
                 TaskKind::Close { session } | TaskKind::Expire { session } => {
                     self.drop_retirement(session, out)
                 }
-                TaskKind::Read { tag, question: Question::Exists(account) } => {
+                TaskKind::Read { tag, question: Question::Exists { account, local } } => {
                     self.links[index].remove(id);
-                    self.introduced(tag, account, None, out);
+                    self.on_existence(tag, account, local, None, out);
                 }
                 TaskKind::Read { tag, .. } => {
                     self.links[index].remove(id);

@@ -7,6 +7,7 @@ mod copies;
 mod keys;
 mod named;
 mod newcomers;
+mod recovery;
 mod servers;
 mod sessions;
 mod space;

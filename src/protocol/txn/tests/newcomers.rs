@@ -12,13 +12,20 @@ fn client() -> World {
     world
 }
 
-fn answer(out: &Output, balance: Result<u64, Reason>) -> Input {
+fn answer(out: &Output, is_local: bool, balance: Result<u64, Reason>) -> Input {
     let request = out.send.iter().find_map(|sent| match sent {
-        (S1, Request::Read { request, account: NEW, local: false }) => Some(*request),
+        (S1, Request::Read { request, account: NEW, local }) if *local == is_local => Some(*request),
         _ => None,
     });
     let request = request.expect("a question about the account");
     Input::Response { from: S1, response: Response::Balance { request, balance } }
+}
+
+/// S1 knows no such account. Its local state may be old, so it has to confirm that (P5).
+fn deny(world: &mut World, out: &Output) -> Output {
+    let out = world.turn([answer(out, true, Err(Reason::UnknownAccount))]);
+    assert_eq!(out.answers, []);
+    world.turn([answer(&out, false, Err(Reason::UnknownAccount))])
 }
 
 fn outcomes(out: &Output) -> Vec<(u64, Outcome)> {
@@ -29,19 +36,19 @@ fn outcomes(out: &Output) -> Vec<(u64, Outcome)> {
 fn only_its_shard_tells_whether_an_account_exists() {
     let mut world = client();
     let out = world.turn([submit(7, 3, 5)]);
-    let out = world.turn([answer(&out, Err(Reason::UnknownAccount))]);
+    let out = deny(&mut world, &out);
     assert_eq!(
         (outcomes(&out), &out.send[..]),
         (vec![(7, Outcome::Aborted(Reason::UnknownAccount))], &[][..])
     );
     // The bank grows.
     let out = world.turn([submit(8, 3, 5)]);
-    let out = world.turn([answer(&out, Ok(0))]);
+    let out = world.turn([answer(&out, true, Ok(0))]);
     let votes = [S1, S2].map(|server| kinds(&out.send, server).contains(&"prepare"));
     assert_eq!((outcomes(&out), votes), (vec![], [true; 2]));
     // Now the account is known.
     let out = world.turn([Input::Submit { tag: 9, op: Op::Read(NEW) }]);
-    let out = world.turn([answer(&out, Ok(3))]);
+    let out = world.turn([answer(&out, false, Ok(3))]);
     assert_eq!(outcomes(&out), [(9, Outcome::Balance(3))]);
 }
 
@@ -52,7 +59,7 @@ fn a_transfer_with_a_name_is_refused_by_the_shards() {
     let mut world = client();
     let op = Op::Named { id: txn(1), transfer: Transfer { from: AccountId(3), to: NEW, amount: 1 } };
     let out = world.turn([Input::Submit { tag: 7, op }]);
-    let out = world.turn([answer(&out, Err(Reason::UnknownAccount))]);
+    let out = deny(&mut world, &out);
     // The shard of its session hears first that somebody uses it.
     assert_eq!((outcomes(&out), kinds(&out.send, S2).contains(&"touch")), (vec![], true));
 }
@@ -122,4 +129,15 @@ fn without_an_answer_nothing_is_sent() {
         let out = world.turn([submit(7, 1, 5), Input::Submit { tag: 8, op }]);
         assert_eq!((outcomes(&out), &out.send[..]), (vec![(7, transfer), (8, named)], &[][..]));
     }
+}
+
+/// A balance may wait for seconds if a transaction in doubt holds its account (T6).
+#[test]
+fn payments_to_a_new_account_share_one_read_that_waits_for_no_hold() {
+    let mut world = client();
+    let out = world.turn((7..10).map(|tag| submit(tag, 3, 5)));
+    assert_eq!(out.send.iter().filter(|(_, request)| matches!(request, Request::Read { .. })).count(), 1);
+    world.turn([answer(&out, true, Ok(0))]);
+    let begun: Vec<u64> = world.coordinator.groups.values().flat_map(|group| group.tags.clone()).collect();
+    assert_eq!(begun, [7, 8, 9]);
 }
