@@ -16,6 +16,8 @@
 //!   whose drain was in vain is not drained again before the transactions that outlived the drain
 //!   have ended. Otherwise, a participant without a majority would slow down all payments to its
 //!   partners.
+//! * After a drain in vain, the next one of that account may last twice as long. Transactions may
+//!   have become slower, and the leader cannot measure that while its drains disturb all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,14 +39,23 @@ pub(super) struct Drain {
     awaited: BTreeMap<AccountId, BTreeSet<TxnId>>,
     /// Responses with votes on later transactions.
     kept: Vec<(Requester, Response)>,
-    /// When the drain ends at the latest.
+    /// How long the drain may last, and when that time is over.
+    limit: Duration,
     ends: Time,
     /// No drain begins before this time.
     pauses_until: Time,
     /// When a drain was last active.
     last_active: Time,
-    /// The accounts whose drain was in vain, and the transactions that outlived it.
-    in_vain: BTreeMap<AccountId, BTreeSet<TxnId>>,
+    /// The accounts whose last drain was in vain.
+    in_vain: BTreeMap<AccountId, FailedDrain>,
+}
+
+/// A drain that ended while reads of an account still waited.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct FailedDrain {
+    limit: Duration,
+    /// The transactions that outlived it.
+    outlived: BTreeSet<TxnId>,
 }
 
 /// Whether all of these transactions have ended.
@@ -117,19 +128,23 @@ impl Drain {
         self.awaited.values_mut().for_each(|awaited| _ = are_over(awaited, bank));
     }
 
+    #[cfg(test)]
+    pub fn accounts_in_vain(&self) -> Vec<AccountId> {
+        self.in_vain.keys().copied().collect()
+    }
+
     /// Whether another drain of this account may succeed.
     fn is_worthwhile(&mut self, account: AccountId, bank: &Bank) -> bool {
-        let over = self.in_vain.get_mut(&account).is_none_or(|outlived| are_over(outlived, bank));
-        if over {
-            self.in_vain.remove(&account);
-        }
-        over
+        self.in_vain.get_mut(&account).is_none_or(|failed| are_over(&mut failed.outlived, bank))
     }
 
     /// Ends the drain although reads still wait for its accounts.
-    fn give_up(&mut self) {
-        let in_vain = std::mem::take(&mut self.awaited).into_iter();
-        self.in_vain.extend(in_vain.filter(|(_, awaited)| !awaited.is_empty()));
+    fn give_up(&mut self, waiting: &BTreeSet<AccountId>, bank: &Bank) {
+        self.in_vain
+            .retain(|account, failed| waiting.contains(account) || !are_over(&mut failed.outlived, bank));
+        for (account, outlived) in std::mem::take(&mut self.awaited) {
+            self.in_vain.insert(account, FailedDrain { limit: self.limit, outlived });
+        }
     }
 }
 
@@ -148,10 +163,10 @@ impl Shard {
             drain.awaited.retain(|account, _| waiting.contains(account) && !served.contains(account));
             drain.last_active = now;
             if drain.is_active() && (drain.ends <= now || self.leaves(now).is_some()) {
-                drain.give_up();
+                drain.give_up(waiting, &self.bank);
                 // Two leaders that each keep back what the other one waits for must not begin again
                 // at the same time.
-                drain.pauses_until = now + self.longest_drain().mul_f64(self.random_share());
+                drain.pauses_until = now + drain.limit.mul_f64(self.random_share());
             }
         }
         let mut kept = Vec::new();
@@ -183,7 +198,9 @@ impl Shard {
                 }
             }
         }
-        drain.ends = now + self.longest_drain();
+        let failed = drain.awaited.keys().filter_map(|account| drain.in_vain.remove(account));
+        drain.limit = self.longest_drain(failed.map(|failed| failed.limit).max());
+        drain.ends = now + drain.limit;
         out.events.push(Event::Draining { accounts: drain.awaited.len() });
     }
 
@@ -200,9 +217,10 @@ impl Shard {
     }
 
     /// The limit of a drain: time enough for what is in progress, but less than it takes others to
-    /// suspect that a transaction or this leader is lost.
-    fn longest_drain(&self) -> Duration {
+    /// suspect that a transaction or this leader is lost. `too_short` is the limit of an earlier
+    /// drain in vain.
+    fn longest_drain(&self, too_short: Option<Duration>) -> Duration {
         let most = (self.timeouts.in_doubt() / 2).min(self.timeouts.unreachable() / 4);
-        (self.in_doubt.longest_recent().max(SHORTEST) * 2).min(most)
+        (self.in_doubt.longest_recent().max(too_short.unwrap_or(SHORTEST)) * 2).min(most)
     }
 }

@@ -167,3 +167,40 @@ fn a_new_leader_drains_nothing_before_the_slots_of_its_election_are_decided() {
     turn(&mut shard, now, submit(2, commit(2)));
     assert_eq!(answers(&decide(&mut shard, now, 3)), [(2, Err(Status::Done)), (1, Ok(12))]);
 }
+
+/// A payment arrives in each millisecond, and its outcome 20 ms after its vote has left. The leader
+/// has never seen a transaction take so long, and sees none that no drain has disturbed.
+#[test]
+fn drains_grow_until_slow_payments_fit_into_one() {
+    let (mut shard, start) = shared();
+    let mut outcomes = BTreeMap::<u64, Vec<u64>>::new();
+    for ms in 1..200 {
+        let mut inputs = vec![submit(ms, prepare(ms, 1))];
+        inputs.extend((ms == 2).then(|| read(0, 1)));
+        inputs.extend(outcomes.remove(&ms).into_iter().flatten().map(|seq| submit(0, commit(seq))));
+        for input in inputs {
+            for (seq, answer) in answers(&turn(&mut shard, start + Duration::from_millis(ms), input)) {
+                match answer {
+                    Ok(balance) => return assert_eq!(Some(balance), shard.bank().balance(AccountId(1))),
+                    Err(Status::Yes) => outcomes.entry(ms + 20).or_default().push(seq),
+                    Err(status) => assert_eq!(status, Status::Done),
+                }
+            }
+        }
+    }
+    panic!("the read still waits");
+}
+
+#[test]
+fn a_leader_forgets_drains_in_vain_that_matter_no_more() {
+    let (mut shard, mut now) = shared();
+    for account in [1, 2] {
+        turn(&mut shard, now, submit(1, prepare(account, account)));
+        turn(&mut shard, now, read(2, account));
+        now = now + Duration::from_millis(100);
+        turn(&mut shard, now, Input::Timer { random: 1 });
+        assert_eq!(shard.drain.accounts_in_vain(), [AccountId(account)]);
+        turn(&mut shard, now, submit(3, commit(account)));
+        now = now + Duration::from_millis(100);
+    }
+}
