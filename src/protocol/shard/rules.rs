@@ -41,11 +41,11 @@ impl Shard {
         let (locks, present) = (self.limits.locks?, self.bank.rules());
         let others = self.topology.servers_of(self.shard).filter(|server| *server != self.me);
         let supported: Option<Vec<u32>> = others.map(|s| self.levels.supported.get(&s).copied()).collect();
-        // The kind of locks may change although a server is away.
+        // The kind of locks may change although a server is away or outdated.
         let lowest = supported.map_or(present.level, |all| all.into_iter().fold(u32::MAX, u32::min));
-        let level = lowest.min(self.limits.highest_level);
+        let level = lowest.min(self.limits.highest_level).max(present.level);
         let wanted = Rules { level, locks };
-        (level > 0 && level >= present.level && wanted != present).then_some(wanted)
+        (level > 0 && wanted != present).then_some(wanted)
     }
 
     /// Queues a proposal for other rules if there is reason to.

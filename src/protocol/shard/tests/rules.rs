@@ -68,3 +68,16 @@ fn a_shard_issues_more_sessions_once_all_shards_have_the_rules_for_it() {
     }
     assert_eq!(shard.bank().session_places(), limits::MORE_SESSIONS);
 }
+
+/// S3 was started with an older release, and has stopped because of the rules.
+#[test]
+fn an_outdated_server_prevents_no_change_of_the_locks() {
+    let mut bytes = Vec::new();
+    command::put_level(&mut bytes, SHARED, "0.2.0");
+    let (shard, now) = leader_with(vec![(Ballot::new(0, S2), Value(bytes.into()))]);
+    let mut shard = shard.with_limits(Limits { locks: Some(Locks::Exclusive), ..Limits::default() });
+    turn(&mut shard, now, Input::Supports { server: S2, level: 1 });
+    turn(&mut shard, now, Input::Supports { server: NodeId(3), level: 0 });
+    let exclusive = Rules { locks: Locks::Exclusive, ..SHARED };
+    assert!(decide(&mut shard, now, 1).events.contains(&Event::RulesProposed(exclusive)));
+}
