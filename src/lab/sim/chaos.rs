@@ -407,13 +407,15 @@ impl Run {
                 self.world.redeliver();
                 continue;
             }
+            // Pieces have a few bytes here, and each one takes a round trip.
+            let limit_us = REST_LIMIT_US + self.world.most_pieces * 2 * self.plan.steady_us;
             match self.world.at_rest() {
                 Ok(()) => {
                     self.steady_network(FAST_US);
                     return self.world.now.0 - healed.0;
                 }
-                Err(why) if self.world.now.0 > healed.0 + REST_LIMIT_US => {
-                    panic!("not at rest {} s after healing: {why}", REST_LIMIT_US / 1_000_000)
+                Err(why) if self.world.now.0 > healed.0 + limit_us => {
+                    panic!("not at rest {} s after healing: {why}", limit_us / 1_000_000)
                 }
                 Err(_) => {}
             }
