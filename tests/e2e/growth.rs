@@ -1,9 +1,11 @@
 //! `bank grow`: more accounts for a bank that runs.
 
 use shardpaxosbank::client::{AccountId, Bank, Error, Reason, Transfer};
+use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 
 use crate::common::{LIMIT, put, run, typed};
 use crate::process::{Guest, Processes};
+use crate::stored::reach_level;
 
 /// Two clusters with ten accounts each: their first later accounts.
 const FIRST: [AccountId; 2] = [AccountId(21), AccountId(20 + 1024 + 1)];
@@ -17,6 +19,8 @@ fn grow(all: &Processes, accounts: u64, code: i32) -> String {
 #[test]
 fn a_bank_grows_only_with_all_of_its_clusters() {
     let mut all = Processes::start_clusters(2, |text| text);
+    // A cluster that loses its majority sooner keeps rules without new accounts.
+    reach_level(&all, HIGHEST_LEVEL);
     (4..=5).for_each(|server| all.kill(server));
     let said = grow(&all, 1100, 1);
     assert!(said.contains("no cluster got more accounts: C2 "), "{said}");

@@ -84,7 +84,7 @@ impl Sample {
     }
 }
 
-fn reach_level(all: &Processes, level: u32) {
+pub fn reach_level(all: &Processes, level: u32) {
     for server in 1..=all.running.len() {
         eventually("the newest rules", || (all.status(server)?.level == level).then_some(()));
     }
