@@ -130,15 +130,20 @@ look_with_tests() {
 
 # Runs one configuration after the other until one reports a violated rule. Missing events or a
 # different number of states are no violation. Time and memory are limited, because a bug may
-# multiply the states.
+# multiply the states. Neighbouring bugs are alike, so the last successful configurations go first.
+successful=()
 look_with_model() {
-    local configuration broken other=''
+    local configuration listed broken other=''
     try "$limit" -- --list || fail 'the tests of the model cannot be listed'
-    for configuration in $(sed -n -E 's/^([a-z0-9_:]+): test$/\1/p' "$log"); do
+    listed=$(sed -n -E 's/^([a-z0-9_:]+): test$/\1/p' "$log")
+    for configuration in $(printf '%s\n' "${successful[@]}" "$listed" | awk '!seen[$0]++'); do
         try 120 -- --exact "$configuration" && continue
         # The core's own assertions name the rule as well, but not always in the first line.
         broken=$(sed -n -E "s/.*broken: ([PBT][0-9]|the core's own assertions).*/\1/p" "$log" | head -n 1)
-        [ -z "$broken" ] || { said="caught: $broken in $configuration" && return; }
+        if [ -n "$broken" ]; then
+            successful=("$configuration" "${successful[@]}")
+            said="caught: $broken in $configuration" && return
+        fi
         [ "$patch" != healthy ] || { said=$configuration && return; }
         other=', no rule broke'
     done
