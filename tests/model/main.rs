@@ -260,7 +260,7 @@ fn a_coordinator_that_dies() {
 /// Three shards, and a bundle of transfers that concerns all of them.
 #[test]
 fn a_coordinator_that_dies_with_a_bundle() {
-    let (duplicates, states) = if is_full() { (1, 51_489) } else { (0, 16_692) };
+    let (duplicates, states) = if is_full() { (1, 67_231) } else { (0, 21_900) };
     let budget = Budget { deaths: 1, pauses: 1, duplicates, ..Budget::default() };
     let mut bounds = shards("A coordinator that dies with a bundle over three shards", budget);
     bounds.topology = Topology { clusters: 3, accounts: 3, ..bounds.topology };

@@ -57,7 +57,7 @@ pub enum TaskKind {
 pub enum Question {
     Balance(AccountId),
     FullBalance(AccountId),
-    /// Whether there is such an account. A `local` read waits for nothing, but its state may be old.
+    /// Whether there is such an account. A `local` read waits for nothing, but may be outdated.
     Exists {
         account: AccountId,
         local: bool,

@@ -33,8 +33,8 @@ impl Group {
 }
 
 impl Coordinator {
-    /// Begins to finish a transaction that the shard `home` has in doubt. If its recovery waits for a
-    /// vote already, the other shards are asked again, because they may know the outcome by now.
+    /// Begins to finish a transaction that the shard `home` has in doubt. If its recovery waits for
+    /// a vote already, the other shards are asked again, because they may know the outcome by now.
     pub(super) fn recover(
         &mut self,
         now: Time,
