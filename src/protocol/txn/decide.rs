@@ -58,23 +58,19 @@ impl Coordinator {
     /// passes them (T7).
     pub(super) fn send_outcome(&mut self, group_id: u64, commits: Vec<bool>) {
         let group = self.groups.get_mut(&group_id).expect("T2: a group is decided before it finishes");
-        let all_commit = commits.iter().all(|commit| *commit);
+        let may_harm = group.name.is_none() && commits.contains(&false);
         group.commits = Some(commits);
-        let mut receivers = group.participants.clone();
-        if !all_commit && group.name.is_none() {
-            for part in 0..group.participants.len() {
-                let foreign = group.votes[part].iter().flatten().filter(|vote| Group::is_foreign(**vote));
-                let foreign = foreign.count();
-                group.confirmed[part] = foreign == group.range.count as usize;
-                if foreign > 0 {
-                    receivers.retain(|shard| *shard != group.participants[part]);
-                }
+        let mut receivers = Vec::new();
+        for (part, votes) in group.votes.iter().enumerate() {
+            let Some(votes) = votes else {
+                // A shard whose vote a recovery did not await finishes the transaction itself (T4).
+                group.confirmed[part] = true;
+                continue;
+            };
+            match votes.iter().filter(|vote| may_harm && Group::is_foreign(**vote)).count() {
+                0 => receivers.push(group.participants[part]),
+                foreign => group.confirmed[part] = foreign == group.range.count as usize,
             }
-        }
-        // A shard whose vote a recovery did not await finishes the transaction itself (T4).
-        for part in (0..group.votes.len()).filter(|part| group.votes[*part].is_none()) {
-            group.confirmed[part] = true;
-            receivers.retain(|shard| *shard != group.participants[part]);
         }
         if group.confirmed.iter().all(|confirmed| *confirmed) {
             return self.finish(group_id);

@@ -30,6 +30,11 @@ impl Group {
             None => answers.all(|answer| answer.is_some()).then_some(true),
         }
     }
+
+    /// Whether this is a recovery that still needs an answer from another shard than its own.
+    pub(super) fn awaits_others(&self) -> bool {
+        self.home.is_some_and(|home| self.commits_at(home).is_none())
+    }
 }
 
 impl Coordinator {
@@ -43,8 +48,9 @@ impl Coordinator {
         participants: Vec<ShardId>,
         home: ShardId,
     ) {
+        // T1: a register is written once, so a begun recovery has this name and these participants.
         let begun = self.recovering.get(&id).copied();
-        if begun.is_some_and(|group_id| self.groups[&group_id].commits_at(home).is_some()) {
+        if begun.is_some_and(|group_id| !self.groups[&group_id].awaits_others()) {
             return;
         }
         let has_room = |shard: ShardId| self.links[shard.index()].group_tasks() < self.limits.recoveries;
@@ -73,7 +79,7 @@ impl Coordinator {
         let home = group.home.expect("only recoveries come here");
         let Some(commit) = group.commits_at(home) else {
             if !group.participants.iter().any(|shard| self.is_asked(*shard, group_id)) {
-                // There was no room to ask for the missing vote.
+                // The shard with the missing vote has no majority, or there was no room to ask it.
                 self.drop_recovery(group_id, out);
             }
             return;

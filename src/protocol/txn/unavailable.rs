@@ -184,6 +184,11 @@ impl Coordinator {
                 }
                 TaskKind::Outcome { group } | TaskKind::Fence { group } | TaskKind::Execute { group } => {
                     match self.groups.get(&group) {
+                        // T4: the answer of another shard may still show the outcome.
+                        Some(g) if g.awaits_others() => {
+                            self.links[index].remove(id);
+                            self.evaluate_recovery(now, group, out);
+                        }
                         Some(g) if g.home.is_some() => self.drop_recovery(group, out),
                         Some(_) if !matches!(kind, TaskKind::Outcome { .. }) => {
                             self.evaluate(now, group, out)

@@ -107,3 +107,16 @@ fn a_recovery_that_lacks_a_vote_and_cannot_ask_for_it_ends() {
     assert_eq!((out.send, out.events), (vec![], vec![Event::RecoveryDropped { id: txn(1) }]));
     assert_eq!(world.coordinator.groups.len(), RECOVERIES);
 }
+
+/// S2 may always need longer for its answer than the search for the leader of the third shard.
+#[test]
+fn a_shard_that_loses_its_majority_ends_no_recovery_that_can_end_without_it() {
+    let mut world = recoverer();
+    let asked = world.turn([in_doubt(1, &[1, 2, 3])]);
+    world.leading.retain(|server| *server != S3);
+    world.turn([Input::Disconnected(S3)]);
+    let out = world.later(Timeouts::default().election() * 2, []);
+    assert_eq!(out.events, [Event::NoQuorum { shard: ShardId(3) }]);
+    let out = world.turn([done(&asked.send, S2, vec![one(NO)])]);
+    finish(&mut world, &out, 1, false);
+}
