@@ -57,9 +57,7 @@ pub fn turn(
     let inputs: Vec<Input> = inputs.into_iter().collect();
     reserve_space(now, shard, wal, inputs.iter().map(Input::demand).sum(), &mut out)?;
     report_snapshot(now, shard, wal, &mut out);
-    for input in inputs {
-        shard.step(now, input, &mut out);
-    }
+    shard.step_all(now, inputs, &mut out);
     loop {
         shard.step(now, Input::TurnEnd, &mut out);
         ports.stepped(shard);

@@ -7,6 +7,8 @@
 //! executes them as usual, but nobody can commit one without this vote, so the balance need not
 //! include them. The votes leave when the *drain* ends.
 //!
+//! * If the account is held already, its drain begins before any input of the read's turn is
+//!   handled. The read then need not wait for transactions whose prepares are decided in that turn.
 //! * Accounts join when a drain begins, and each vote is kept back by one drain only. Reads
 //!   therefore cannot stop payments.
 //! * A new leader drains nothing before the slots of its election are decided. One of them may

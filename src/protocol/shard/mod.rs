@@ -1,9 +1,10 @@
 //! The pure core of one server: its replica, the bank that applies the log, the waiting clients,
 //! and the recovery of transactions in doubt (T4).
 //!
-//! All input enters through [`Shard::step`], and all output leaves as [`Output`]. The order in
-//! which a driver acts on it is in [`crate::protocol::drive`]. A step cannot fail: stale or
-//! senseless input becomes an event and nothing else, and a broken invariant panics.
+//! All input enters through [`Shard::step_all`] and [`Shard::step`], and all output leaves as
+//! [`Output`]. The order in which a driver acts on it is in [`crate::protocol::drive`]. A step
+//! cannot fail: stale or senseless input becomes an event and nothing else, and a broken invariant
+//! panics.
 //!
 //! Deliberately absent: sockets, files, clocks, threads and random numbers.
 
@@ -229,7 +230,13 @@ impl Shard {
         deadlines.into_iter().flatten().fold(self.replica.next_deadline(), Time::min)
     }
 
-    /// Handles one input. This is the only entry point.
+    /// Handles the inputs that have arrived for one turn, in their order.
+    pub fn step_all(&mut self, now: Time, inputs: Vec<Input>, out: &mut Output) {
+        self.expect_reads(now, &inputs, out);
+        inputs.into_iter().for_each(|input| self.step(now, input, out));
+    }
+
+    /// Handles one input.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Output) {
         let turn_ends = input == Input::TurnEnd;
         self.dispatch(now, input, out);

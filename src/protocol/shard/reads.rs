@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::protocol::bank::Status;
-use crate::protocol::shard::{Event, Output, Requester, Shard};
-use crate::protocol::txn::message::{Refusal, Response};
+use crate::protocol::shard::{Event, Input, Output, Requester, Shard};
+use crate::protocol::txn::message::{Refusal, Request, Response};
 use crate::types::{AccountId, Reason, ShardId, Slot, Time, TxnId};
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -39,7 +39,38 @@ pub(super) struct Pending {
     waits: bool,
 }
 
+impl Input {
+    /// The account whose balance this input asks a leader for.
+    fn account_to_read(&self) -> Option<AccountId> {
+        let Input::Request { request, .. } = self else { return None };
+        match request {
+            Request::Read { account, local: false, .. }
+            | Request::ReadFull { account, .. }
+            | Request::Statement { account, .. } => Some(*account),
+            _ => None,
+        }
+    }
+}
+
 impl Shard {
+    /// Begins the drain for the reads among these inputs, before any of them is handled. Another
+    /// input may decide a slot, and the reads would have to wait for each vote that leaves then.
+    pub(super) fn expect_reads(&mut self, now: Time, inputs: &[Input], out: &mut Output) {
+        if self.drain.is_active() || self.bank.holds().is_empty() {
+            return;
+        }
+        let asked = inputs.iter().filter_map(Input::account_to_read);
+        let mut accounts: BTreeSet<AccountId> = asked.filter(|account| self.bank.is_held(*account)).collect();
+        if !accounts.is_empty() {
+            // Earlier reads must not lose their turn to these.
+            accounts.extend(self.reads.iter().filter_map(|read| match read.question {
+                Question::Balance { account, .. } => Some(account),
+                _ => None,
+            }));
+            self.drain(now, &accounts, &BTreeSet::new(), out);
+        }
+    }
+
     /// Accepts a question, unless too many wait.
     pub(super) fn take_question(
         &mut self,

@@ -1,7 +1,7 @@
 //! Reads of accounts on which transactions are in progress (T6).
 
 use super::*;
-use crate::config::Locks;
+use crate::config::{Locks, Rules};
 use crate::protocol::bank::Status;
 
 const SESSION: Session = Session(2 << 48 | 1);
@@ -166,6 +166,56 @@ fn a_new_leader_drains_nothing_before_the_slots_of_its_election_are_decided() {
     assert_eq!(confirm(&mut shard, now, 100, 2).replies, [], "the second transaction may have committed");
     turn(&mut shard, now, submit(2, commit(2)));
     assert_eq!(answers(&decide(&mut shard, now, 3)), [(2, Err(Status::Done)), (1, Ok(12))]);
+}
+
+/// A leader of three servers with shared locks, whose first slot holds a payment to account 1.
+fn leader_with_a_hold() -> (Shard, Time) {
+    let mut blocks = Vec::new();
+    command::put_level(&mut blocks, Rules { level: 1, locks: Locks::Shared }, "0.2.0");
+    blocks.extend_from_slice(&prepare(1, 1).0);
+    let (mut shard, now) = leader_with(vec![(Ballot::new(0, S2), Value(blocks.into()))]);
+    decide(&mut shard, now, 1);
+    (shard, now)
+}
+
+/// The second vote has not left when the read arrives, so the read need not wait for its outcome.
+#[test]
+fn a_drain_keeps_back_the_votes_of_the_turn_in_which_its_read_arrives() {
+    for inputs in [vec![read(2, 1), accepted_by_s2(2)], vec![accepted_by_s2(2), read(2, 1)]] {
+        let (mut shard, now) = leader_with_a_hold();
+        turn(&mut shard, now, submit(1, prepare(2, 1)));
+        assert_eq!(answers(&turn_of_many(&mut shard, now, inputs)), []);
+        confirm(&mut shard, now, 100, 2);
+        turn(&mut shard, now, submit(3, commit(1)));
+        let out = decide(&mut shard, now, 3);
+        assert_eq!(answers(&out), [(3, Err(Status::Done)), (2, Ok(11)), (1, Err(Status::Yes))]);
+    }
+}
+
+#[test]
+fn a_read_whose_client_is_gone_keeps_no_vote_back() {
+    let (mut shard, now) = leader_with_a_hold();
+    turn(&mut shard, now, submit(1, prepare(2, 1)));
+    let inputs = vec![read(2, 1), accepted_by_s2(2), Input::ClientGone(ClientId(2))];
+    let out = turn_of_many(&mut shard, now, inputs);
+    assert!(out.events.contains(&Event::Draining { accounts: 1 }));
+    assert_eq!(answers(&out), [(1, Err(Status::Yes))]);
+}
+
+/// The read of account 2 arrives during the pause after a drain in vain.
+#[test]
+fn a_new_read_begins_its_drain_together_with_those_that_wait() {
+    let (mut shard, now) = shared();
+    turn(&mut shard, now, submit(1, prepare(1, 1)));
+    turn(&mut shard, now, submit(2, prepare(2, 2)));
+    turn(&mut shard, now, read(3, 1));
+    let later = now + Duration::from_millis(100);
+    turn(&mut shard, later, Input::Timer { random: u64::MAX / 3 });
+    turn(&mut shard, later, submit(4, prepare(3, 1)));
+    turn(&mut shard, later, submit(5, commit(1)));
+    assert_eq!(turn(&mut shard, later, read(6, 2)).events, [Event::ReadWaits { account: AccountId(2) }]);
+    let out = turn(&mut shard, later + Duration::from_millis(100), read(7, 1));
+    assert!(out.events.contains(&Event::Draining { accounts: 2 }), "{out:?}");
 }
 
 /// A payment arrives in each millisecond, and its outcome 20 ms after its vote has left. The leader

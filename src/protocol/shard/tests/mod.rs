@@ -35,8 +35,12 @@ fn alone() -> (Shard, Time) {
 }
 
 fn turn(shard: &mut Shard, now: Time, input: Input) -> Output {
+    turn_of_many(shard, now, vec![input])
+}
+
+fn turn_of_many(shard: &mut Shard, now: Time, inputs: Vec<Input>) -> Output {
     let (mut out, mut all) = (Output::default(), Output::default());
-    shard.step(now, input, &mut out);
+    shard.step_all(now, inputs, &mut out);
     loop {
         shard.step(now, Input::TurnEnd, &mut out);
         let done = std::mem::take(&mut out);
@@ -105,8 +109,12 @@ fn leader_with(votes: Vec<(Ballot, Value)>) -> (Shard, Time) {
 
 /// S2 accepts every slot up to this one.
 fn decide(shard: &mut Shard, now: Time, slot: u64) -> Output {
+    turn(shard, now, accepted_by_s2(slot))
+}
+
+fn accepted_by_s2(slot: u64) -> Input {
     let accepted = Accepted { ballot: Ballot::new(1, S1), position: Slot(slot), incarnation: DISK };
-    turn(shard, now, from_s2(Message::Accepted(accepted)))
+    from_s2(Message::Accepted(accepted))
 }
 
 /// S2 confirms the heartbeat round of a read.
