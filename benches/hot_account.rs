@@ -3,6 +3,9 @@
 //!
 //! Nine servers run in this process. The clients speak RESP, and each waits for one reply before it
 //! sends the next transfer. Each figure is the median of five runs.
+//!
+//! The paying clients are spread over all servers, and the reader asks all of them in turn. For
+//! comparison, it also reads an account that nobody uses.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -18,9 +21,14 @@ const TOPOLOGY: Topology =
     Topology { clusters: 3, servers_per_cluster: 3, accounts: 3000, initial_balance: 1_000_000 };
 /// An account of the third shard.
 const MERCHANT: u64 = 2500;
+/// An account of the same shard that nobody uses.
+const IDLE: u64 = 2999;
 const CLIENTS: u64 = 16;
+const SERVERS: u16 = TOPOLOGY.clusters * TOPOLOGY.servers_per_cluster;
 const RUNS: usize = 5;
 const SPAN: Duration = Duration::from_secs(2);
+/// A run with a reader lasts long enough for a hundred reads of each account.
+const SPAN_WITH_READS: Duration = Duration::from_secs(10);
 const BETWEEN_READS: Duration = Duration::from_millis(100);
 
 struct Connection(BufReader<TcpStream>);
@@ -50,24 +58,43 @@ impl Connection {
     }
 }
 
-/// The latencies of successful transfers and of balances, and the number of failed transfers.
+/// The latencies of successful transfers and of the reads of each account, and the number of
+/// failed transfers.
 #[derive(Default)]
 struct Run {
     paid: Vec<Duration>,
-    read: Vec<Duration>,
+    read: Vec<Vec<Duration>>,
     failed: usize,
 }
 
-/// Lets all clients pay for a while. Client `n` pays to the account `to(n)`. If `reads` is set,
-/// somebody reads the merchant's balance ten times a second.
-fn pay(cluster: &Cluster, to: impl Fn(u64) -> u64 + Sync, reads: bool) -> Run {
+/// Reads each of these accounts ten times a second, and returns the latencies by account.
+fn read(cluster: &Cluster, accounts: &[u64]) -> Vec<Vec<Duration>> {
+    let mut connections: Vec<_> = (1..=SERVERS).map(|server| Connection::open(cluster, server)).collect();
+    let mut latencies = vec![Vec::new(); accounts.len()];
+    let ticks = crossbeam::channel::tick(BETWEEN_READS / accounts.len() as u32);
+    let end = Instant::now() + SPAN_WITH_READS;
+    while Instant::now() < end {
+        connections.rotate_left(1);
+        for (account, latencies) in accounts.iter().zip(&mut latencies) {
+            ticks.recv().expect("time goes on");
+            let (reply, took) = connections[0].ask(&format!("BALANCE {account}\r\n"));
+            assert!(reply.starts_with(':'), "the read of account {account} failed: {reply}");
+            latencies.push(took);
+        }
+    }
+    latencies
+}
+
+/// Lets all clients pay for a while. Client `n` pays to the account `to(n)`. Another client reads
+/// the accounts in `reads` meanwhile.
+fn pay(cluster: &Cluster, to: impl Fn(u64) -> u64 + Sync, reads: &[u64]) -> Run {
     let over = AtomicBool::new(false);
     let (to, over) = (&to, &over);
     std::thread::scope(|scope| {
         let clients: Vec<_> = (0..CLIENTS)
             .map(|n| {
                 scope.spawn(move || {
-                    let mut connection = Connection::open(cluster, 1 + (n % 9) as u16);
+                    let mut connection = Connection::open(cluster, 1 + n as u16 % SERVERS);
                     let (mut paid, mut failed) = (Vec::new(), 0);
                     while !over.load(Ordering::Relaxed) {
                         let (reply, took) = connection.ask(&format!("TRANSFER {} {} 1\r\n", 1 + n, to(n)));
@@ -77,13 +104,10 @@ fn pay(cluster: &Cluster, to: impl Fn(u64) -> u64 + Sync, reads: bool) -> Run {
                 })
             })
             .collect();
-        let (mut run, mut reader) = (Run::default(), Connection::open(cluster, 1));
-        let (ticks, end) = (crossbeam::channel::tick(BETWEEN_READS), Instant::now() + SPAN);
-        while Instant::now() < end {
-            if reads {
-                run.read.push(reader.ask(&format!("BALANCE {MERCHANT}\r\n")).1);
-            }
-            ticks.recv().expect("time goes on");
+        let mut run = Run::default();
+        match reads {
+            [] => _ = crossbeam::channel::after(SPAN).recv(),
+            accounts => run.read = read(cluster, accounts),
         }
         over.store(true, Ordering::Relaxed);
         for client in clients {
@@ -103,7 +127,8 @@ fn burst(cluster: &Cluster) -> usize {
     payments.iter().filter(|_| connection.reply().starts_with("+OK")).count()
 }
 
-fn percentile(mut all: Vec<Duration>, share: f64) -> f64 {
+fn percentile(all: &[Duration], share: f64) -> f64 {
+    let mut all = all.to_vec();
     all.sort_unstable();
     let at = ((all.len() as f64 * share) as usize).min(all.len().saturating_sub(1));
     all.get(at).map_or(f64::NAN, |took| took.as_secs_f64() * 1e3)
@@ -118,29 +143,25 @@ fn main() {
     let data = DataDir::temporary().expect("a directory for the logs");
     let cluster = Cluster::start(TOPOLOGY, Settings::default(), data).expect("nine servers");
     // The first requests wait for leaders and for the newest rules.
-    pay(&cluster, |n| 1001 + n, false);
+    pay(&cluster, |n| 1001 + n, &[]);
     let committed = (0..RUNS).map(|_| burst(&cluster) as f64).collect();
     println!("payments that commit, of 100 at once      {:>8.0}", median(committed));
-    let (mut shares, mut aborted, mut reads) = (Vec::new(), 0, Vec::new());
+    let (mut shares, mut aborted, mut runs) = (Vec::new(), 0, Vec::new());
     for _ in 0..RUNS {
-        let (one, many) = (pay(&cluster, |_| MERCHANT, false), pay(&cluster, |n| 2001 + n, false));
+        let (one, many) = (pay(&cluster, |_| MERCHANT, &[]), pay(&cluster, |n| 2001 + n, &[]));
         shares.push(100.0 * one.paid.len() as f64 / many.paid.len() as f64);
-        aborted += one.failed;
-        let run = pay(&cluster, |_| MERCHANT, true);
-        aborted += run.failed;
-        reads.push((
-            percentile(run.read.clone(), 0.5),
-            percentile(run.read, 0.99),
-            percentile(run.paid, 0.5),
-        ));
+        let run = pay(&cluster, |_| MERCHANT, &[MERCHANT, IDLE]);
+        aborted += one.failed + run.failed;
+        runs.push(run);
     }
     println!("rate to one account, of that to many      {:>8.0} %", median(shares));
     println!("aborted payments                          {aborted:>8}");
     for (what, of) in [
-        ("balance of the account, p50", (|r| r.0) as fn(&(f64, f64, f64)) -> f64),
-        ("balance of the account, p99", |r| r.1),
-        ("payment meanwhile, p50", |r| r.2),
+        ("payment meanwhile, p50", (|run| percentile(&run.paid, 0.5)) as fn(&Run) -> f64),
+        ("balance of the account, p50", |run| percentile(&run.read[0], 0.5)),
+        ("balance of the account, p99", |run| percentile(&run.read[0], 0.99)),
+        ("balance of an idle account, p50", |run| percentile(&run.read[1], 0.5)),
     ] {
-        println!("{what:<41} {:>8.2} ms", median(reads.iter().map(of).collect()));
+        println!("{what:<41} {:>8.2} ms", median(runs.iter().map(of).collect()));
     }
 }
