@@ -27,8 +27,8 @@ pub enum Error {
     NoSuchId { id: TxnId },
     /// A transaction has 1 to 1000 transfers, and this one had another number. Nothing was sent.
     TransactionSize { transfers: usize },
-    /// Some servers run an older release, which has no transactions of several transfers. This call
-    /// sent nothing.
+    /// A cluster still follows the rules of an older release, which has no transactions of several
+    /// transfers. This call sent nothing.
     Unsupported { id: TxnId },
     /// Like [`Error::Unknown`], for transfers with a key. Send them again with the same key.
     /// `refusal` may also say why a shard could not answer.
@@ -112,11 +112,7 @@ impl fmt::Display for Error {
             Error::TransactionSize { transfers } => {
                 write!(f, "{transfers} transfers; a transaction has 1 to {}", Transfer::MOST_TOGETHER)
             }
-            Error::Unsupported { id } => write!(
-                f,
-                "{id} was not sent: some servers run an older release without transactions of several transfers; upgrade \
-                 them first"
-            ),
+            Error::Unsupported { id } => write!(f, "{id} was not sent: {}", super::keyed::UNSUPPORTED),
             Error::UnknownKey { key, refusal } => {
                 write!(f, "unknown: it may or may not take effect; send it again with the key {key}")?;
                 refusal.as_ref().map_or(Ok(()), |why| write!(f, " ({why})"))

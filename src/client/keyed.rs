@@ -112,6 +112,5 @@ impl Bank {
 /// Why a key was refused.
 pub(crate) const KEYS_FULL: &str =
     "a shard remembers as many keys as [keep] keys in cluster.toml allows; nothing was done, try again later";
-pub(crate) const UNSUPPORTED: &str =
-    "some servers run an older release, which does not know this request; upgrade them first";
+pub(crate) const UNSUPPORTED: &str = "a cluster still follows the rules of an older release, which does not know this request; all of its servers must be up and run this release";
 pub(crate) const NOT_RESERVED: &str = "no money is reserved under this key: it never was, it was given back, or its time is over; nothing was done";

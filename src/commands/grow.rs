@@ -13,6 +13,7 @@ use crate::config::rules::GROWTH;
 use crate::connections::Context;
 use crate::connections::admin::{self, AskError};
 use crate::connections::order::{Order, Report};
+use crate::server::health::are;
 use crate::types::{NodeId, ShardId};
 
 /// How long a cluster may take to add accounts, or to elect a leader first.
@@ -72,7 +73,7 @@ fn check_rules(context: &Context, path: &Path) -> Result<u64, CommandError> {
         let (mut most, said) = (context.topology.accounts, status::ask_all(context));
         let (mut older, mut is_new) = (None, false);
         for shard in context.topology.shards() {
-            let mut level = None;
+            let (mut level, mut down) = (None, Vec::new());
             for server in context.topology.servers_of(shard) {
                 match &said[&server] {
                     Ok(status) => {
@@ -81,23 +82,28 @@ fn check_rules(context: &Context, path: &Path) -> Result<u64, CommandError> {
                         is_new |= status.uptime < NEW_RULES;
                     }
                     Err(e @ AskError::Refused(_)) => return Err(CommandError::usage(e)),
-                    Err(AskError::Unreachable(_)) => {}
+                    Err(AskError::Unreachable(_)) => down.push(server),
                 }
             }
             let level = level.ok_or_else(|| CommandError::failure(advise_start(context, path)))?;
-            older = older.or((level < GROWTH).then_some(shard));
+            older = older.or((level < GROWTH).then_some((shard, down)));
         }
         match older {
             None => return Ok(most),
             Some(_) if is_new && begun.elapsed() < PATIENCE => _ = crossbeam::channel::after(PAUSE).recv(),
-            Some(ShardId(cluster)) => {
-                return Err(CommandError::failure(format!(
-                    "C{cluster} follows the rules of an older release, which has no new accounts; upgrade all of its \
-                     servers first, and start them"
-                )));
-            }
+            Some((shard, down)) => return Err(CommandError::failure(advise_new_rules(shard, &down))),
         }
     }
+}
+
+/// Says why a cluster still has rules without new accounts. A new cluster has them, too, until all
+/// of its servers have run together.
+fn advise_new_rules(ShardId(cluster): ShardId, down: &[NodeId]) -> String {
+    let remedy = match down {
+        [] => "upgrade all of its servers first".to_string(),
+        down => format!("new rules need all of its servers, and {}; start them first", are(down, "down")),
+    };
+    format!("C{cluster} still follows the rules of an older release, which has no new accounts; {remedy}")
 }
 
 /// Lets the leader of a cluster add accounts, and waits until a server has as many.

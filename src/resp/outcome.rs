@@ -147,7 +147,7 @@ pub fn not_reserved() -> Reply {
 
 /// A shard does not support transactions of several transfers yet.
 pub fn unsupported() -> Reply {
-    let text = "ERR some servers run an older release, which does not know this request; nothing was done, upgrade them first";
+    let text = "ERR a cluster still follows the rules of an older release, which does not know this request; nothing was done, all of its servers must be up and run this release";
     Reply::Error(text.into())
 }
 

@@ -116,8 +116,13 @@ fn a_bank_with_older_rules_grows_after_its_upgrade() {
     let unknown = Error::Aborted { id: None, reason: Reason::UnknownAccount };
     assert_eq!(bank.balance(AccountId(11)), Err(unknown));
 
-    // New rules need all servers. The command waits for them if the last server is only starting.
-    (1..=3).for_each(|server| all.kill(server));
+    // New rules need all servers, so the release may not be the cause while one is down.
+    all.kill(3);
+    let said = grow(&all, 1100, 1);
+    assert!(said.contains("S3 is down") && !said.contains("upgrade"), "{said}");
+
+    // The command waits for new rules if the last server is only starting.
+    (1..=2).for_each(|server| all.kill(server));
     for server in 1..=2 {
         all.launch(server);
         all.listens(server);
