@@ -30,9 +30,13 @@ impl Coordinator {
             self.repeat_failed(now, group_id, out);
         }
         let group = self.groups.get_mut(&group_id).expect("it was just read");
-        for (i, verdict) in verdicts.iter().enumerate() {
-            let outcome = group.outcome(i, *verdict);
-            group.tell(i, outcome, out);
+        if commits {
+            group.tell_committed(out);
+        } else {
+            for (i, verdict) in verdicts.iter().enumerate() {
+                let outcome = group.outcome(i, *verdict);
+                group.tell(i, outcome, out);
+            }
         }
         let (session, named) = (group.range.session, group.name.is_some());
         let forgotten = !commits && verdicts.contains(&Verdict::Forgotten);

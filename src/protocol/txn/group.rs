@@ -178,6 +178,18 @@ impl Group {
         }
     }
 
+    /// Like [`Group::tell`], for a group in which everything has committed, and much faster.
+    pub fn tell_committed(&mut self, out: &mut Output) {
+        let waiting = self.tags.iter().zip(&self.told).filter(|(_, told)| **told != Told::Final);
+        let first_sent = self.first_sent;
+        out.answers.extend(waiting.map(|(tag, _)| Answer {
+            tag: *tag,
+            outcome: Outcome::Committed,
+            first_sent,
+        }));
+        self.told.fill(Told::Final);
+    }
+
     /// Whether a status tells the value of a register, or that the register will stay empty for
     /// good.
     pub fn is_vote(status: Status) -> bool {

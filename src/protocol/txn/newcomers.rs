@@ -90,7 +90,16 @@ fn has_name(op: &Op) -> bool {
 impl Coordinator {
     /// The last account of an operation, if this coordinator does not know it and nothing else is
     /// wrong with the operation.
+    #[inline]
     pub(super) fn newcomer(&self, op: &Op) -> Option<AccountId> {
+        match op {
+            // The usual case: the bank began with both accounts.
+            Op::Transfer(transfer) if transfer.from.max(transfer.to).0 <= self.topology.accounts => None,
+            op => self.last_new_account(op),
+        }
+    }
+
+    fn last_new_account(&self, op: &Op) -> Option<AccountId> {
         let transfers = op.transfers();
         let only = match op {
             Op::Keyed { intent: Intent::Void, .. } => Some(transfers[0].from),
