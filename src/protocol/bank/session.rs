@@ -249,13 +249,16 @@ impl SessionState {
     /// that is forgotten to `forget`.
     pub fn advance(&mut self, mark: u64, mut forget: impl FnMut(u64, Register, Option<Transfer>)) {
         while self.mark < mark && !self.ring.is_empty() {
-            let passed = (mark - self.mark).min(self.ring.len() as u64) as usize;
-            let held = self.ring.iter().take(passed).position(|code| *code == Register::Yes.code());
-            let passed = held.unwrap_or(passed);
-            for (seq, code) in (self.mark..).zip(self.ring.drain(..passed)) {
+            // A slice is much faster to walk than the ring. The next round gets what wraps around.
+            let (codes, _) = self.ring.as_slices();
+            let codes = &codes[..(mark - self.mark).min(codes.len() as u64) as usize];
+            let held = codes.iter().position(|code| *code == Register::Yes.code());
+            let passed = held.unwrap_or(codes.len());
+            for (seq, code) in (self.mark..).zip(&codes[..passed]) {
                 let name = if self.names.is_empty() { None } else { self.names.remove(seq) };
-                forget(seq, Register::from_code(code), name);
+                forget(seq, Register::from_code(*code), name);
             }
+            self.ring.drain(..passed);
             self.mark += passed as u64;
             self.refill();
             if held.is_some() {

@@ -56,8 +56,13 @@ impl Shard {
                 }
                 _ => continue,
             };
+            let own = self.topology.accounts_of(self.shard);
             for record in records {
                 let transfer = record.get();
+                // The usual case needs none of the divisions that find the shard of an account.
+                if !is_prepare && own.contains(&transfer.from.0) && own.contains(&transfer.to.0) {
+                    continue;
+                }
                 // An invalid transfer aborts in every shard with the same reason, so it may be
                 // here.
                 let Ok((from, to)) = validate(&self.topology, &transfer) else { continue };

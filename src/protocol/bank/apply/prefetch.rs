@@ -26,7 +26,16 @@ impl Bank {
     /// Prefetches accounts of later transfers of a block, before transfer `index` is carried out.
     #[inline]
     pub(super) fn prefetch_transfers(&self, records: &[TransferRecord], index: usize) {
-        let accounts = records[batch(index, records.len())].iter().flat_map(TransferRecord::accounts);
+        let later = batch(index, records.len());
+        if !later.is_empty() {
+            self.prefetch_records(&records[later]);
+        }
+    }
+
+    /// A function of its own, so that the check above is small enough to be inlined.
+    #[inline(never)]
+    fn prefetch_records(&self, records: &[TransferRecord]) {
+        let accounts = records.iter().flat_map(TransferRecord::accounts);
         accounts.filter_map(|account| self.index(account)).for_each(|index| self.accounts.prefetch(index));
     }
 
