@@ -101,7 +101,7 @@ fn check_rules(context: &Context, path: &Path) -> Result<u64, CommandError> {
 fn advise_new_rules(ShardId(cluster): ShardId, down: &[NodeId]) -> String {
     let remedy = match down {
         [] => "upgrade all of its servers first".to_string(),
-        down => format!("new rules need all of its servers, and {}; start them first", are(down, "down")),
+        down => format!("all of its servers must be up first, but {}", are(down, "down")),
     };
     format!("C{cluster} still follows the rules of an older release, which has no new accounts; {remedy}")
 }

@@ -30,6 +30,8 @@ pub struct Cluster {
     /// Why other servers are not ready.
     troubles: Vec<(NodeId, String)>,
     has_majority: bool,
+    /// The level of the rules by which the cluster applies its log.
+    level: u32,
 }
 
 impl Cluster {
@@ -44,6 +46,7 @@ impl Cluster {
             disconnected: Vec::new(),
             troubles: Vec::new(),
             has_majority: false,
+            level: 0,
         };
         let mut connected: Vec<&Status> = Vec::new();
         for server in topology.servers_of(shard) {
@@ -68,6 +71,7 @@ impl Cluster {
         cluster.in_doubt = connected.iter().map(|status| status.in_doubt).max().unwrap_or(0);
         let total = connected.iter().map(|status| status.accounts).max().unwrap_or(0);
         cluster.later_accounts = topology.later_accounts(shard, total);
+        cluster.level = connected.iter().map(|status| status.level).max().unwrap_or(0);
         cluster.has_majority = connected.len() >= topology.majority();
         cluster
     }
@@ -104,6 +108,14 @@ impl Cluster {
         let absent = (!absent.is_empty()).then(|| are(&absent, "down"));
         let all: Vec<String> = absent.into_iter().chain(troubles).collect();
         (!all.is_empty()).then(|| format!("{name} works, but {}", all.join("; ")))
+    }
+
+    /// What a cluster lacks that works without ever having heard from all of its servers.
+    pub fn restriction(&self) -> Option<String> {
+        (self.works() && self.level == 0 && !self.absent().is_empty()).then(|| {
+            let name = format!("C{}", self.shard.0);
+            format!("{name} has exclusive locks, no keys and no MULTI until all of its servers have been up")
+        })
     }
 }
 

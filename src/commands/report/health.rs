@@ -34,15 +34,17 @@ impl Health {
         !self.is_well() && self.clusters.iter().all(|cluster| cluster.absent().is_empty())
     }
 
-    /// One line for each cluster with a problem, or a single line if there is none.
+    /// One line for each cluster with a problem, followed by advice, or a single line if there is
+    /// no problem.
     pub fn verdict(&self) -> String {
-        let complaints: Vec<String> = self.clusters.iter().filter_map(complaint).collect();
-        let disconnected = self.disconnected();
-        match &complaints[..] {
-            [] => Tone::Good.paint(all_work(self.clusters.len())),
-            _ if disconnected.is_empty() => complaints.join("\n"),
-            _ => format!("{}\n{}", complaints.join("\n"), reconnect(&disconnected)),
+        let mut lines: Vec<String> = self.clusters.iter().filter_map(complaint).collect();
+        if lines.is_empty() {
+            return Tone::Good.paint(all_work(self.clusters.len()));
         }
+        let disconnected = self.disconnected();
+        lines.extend((!disconnected.is_empty()).then(|| reconnect(&disconnected)));
+        lines.extend(self.clusters.iter().filter_map(Cluster::restriction));
+        lines.join("\n")
     }
 
     /// The clusters without a majority or leader, as [`Health::verdict`] describes them.
@@ -106,7 +108,7 @@ mod tests {
             let leader = Some(NodeId(server.0 - (server.0 - 1) % 3));
             let role = if leads { Role::Leader } else { Role::Follower };
             let (uptime, led_until) = (Duration::from_secs(1), Duration::from_secs(2));
-            let mut status = Status { role, leader, uptime, led_until, ..Status::new(server) };
+            let mut status = Status { role, leader, uptime, led_until, level: 1, ..Status::new(server) };
             if servers.contains(&server.0) {
                 change(&mut status);
             }
@@ -146,6 +148,20 @@ mod tests {
             "{}",
             verdict(&leaderless)
         );
+    }
+
+    #[test]
+    fn a_cluster_that_lacks_new_rules_because_of_a_server_says_so() {
+        let never_started = |status: &mut Status| {
+            status.level = 0;
+            status.uptime *= u32::from(status.server != NodeId(6));
+        };
+        let advice = "C2 has exclusive locks, no keys and no MULTI until all of its servers have been up";
+        assert_eq!(
+            verdict(&health(never_started, &[4, 5, 6])),
+            format!("C2 works, but S6 is down\n{advice}")
+        );
+        assert_eq!(verdict(&health(never_started, &[6])), "C2 works, but S6 is down");
     }
 
     #[test]
