@@ -110,7 +110,7 @@ impl Cluster {
         (!all.is_empty()).then(|| format!("{name} works, but {}", all.join("; ")))
     }
 
-    /// What a cluster lacks that works without ever having heard from all of its servers.
+    /// Names the features that a working cluster lacks until all of its servers have been up.
     pub fn restriction(&self) -> Option<String> {
         (self.works() && self.level == 0 && !self.absent().is_empty()).then(|| {
             let name = format!("C{}", self.shard.0);
