@@ -75,7 +75,10 @@ impl Login {
             }
             Some(Subject::User(name)) => match security.users()?.0.get(name) {
                 Some(user) => Ok(Login::User(name.as_str().into(), user.clone().into())),
-                None => Err(format!("its certificate names {name}, who is no user of this bank")),
+                None => {
+                    security.count_failed_login();
+                    Err(format!("its certificate names {name}, who is no user of this bank"))
+                }
             },
             None => Ok(Login::Missing),
         }

@@ -10,7 +10,7 @@
 //! * [`transaction`] gathers the transfers between `MULTI` and `EXEC`.
 //! * [`parameters`] answers `CONFIG GET`.
 //! * [`outcome`] has the replies with the outcome of a request. An error begins with a code in
-//!   capitals for programs.
+//!   capitals for programs, by which [`errors`] counts it.
 //!
 //! A driver stores the received bytes and the protocol version of the connection. It decodes until
 //! no complete request is left, answers in the order of the requests, and closes the connection
@@ -23,12 +23,14 @@
 
 pub mod codec;
 pub mod command;
+pub mod errors;
 pub mod outcome;
 pub mod parameters;
 pub mod transaction;
 
 pub use codec::{Args, Protocol, ProtocolError, Reply, decode};
 pub use command::{Client, Command, parse};
+pub use errors::ErrorCounts;
 pub use transaction::Transaction;
 
 #[cfg(test)]

@@ -114,8 +114,8 @@ pub fn overloaded(id: Option<TxnId>) -> Reply {
 }
 
 /// The password of a login was not checked.
-pub fn too_many_guesses() -> Reply {
-    Reply::Error("BUSY too many wrong passwords came from this address; log in again later".into())
+pub fn unchecked_password(why: &str) -> Reply {
+    Reply::Error(format!("BUSY {why}; log in again later"))
 }
 
 /// A transfer has no ID, but the server's configuration requires one.

@@ -40,6 +40,11 @@ pub fn files(dir: &Path, subject: &Subject) -> [PathBuf; 2] {
     ["crt", "key"].map(|kind| dir.join(format!("{subject}.{kind}")))
 }
 
+/// Whether a file is known not to exist. One in a directory that cannot be read may exist.
+pub fn is_missing(path: &Path) -> bool {
+    matches!(path.try_exists(), Ok(false))
+}
+
 /// Reads the certificates in a file.
 ///
 /// # Errors

@@ -16,29 +16,28 @@
 
 pub mod authority;
 pub mod certificate;
+mod credentials;
 mod reloaded;
 pub mod session;
 pub mod users;
 mod verifier;
 
-use std::fmt;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::{fmt, fs, io};
 
-use rustls::client::{Resumption, WebPkiServerVerifier};
-use rustls::crypto::ring;
 use rustls::pki_types::ServerName;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::version::TLS13;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection};
+use rustls::{ClientConnection, ServerConnection};
 
 use crate::types::NodeId;
 
 use certificate::Subject;
+use credentials::Credentials;
 use reloaded::Reloaded;
 use users::Users;
-use verifier::Direct;
 
 /// The user whose certificate a program shows if the environment names no other.
 pub const OPERATOR: &str = "operator";
@@ -87,14 +86,22 @@ pub struct Security {
     me: Subject,
     credentials: Reloaded<Credentials>,
     users: Reloaded<Users>,
+    failed_logins: AtomicU64,
 }
 
-/// The certificate of this program and the authority of its bank, ready for handshakes.
-struct Credentials {
-    acceptor: Arc<ServerConfig>,
-    dialler: Arc<ClientConfig>,
-    /// When the certificate expires, in seconds since 1970.
-    expires: i64,
+/// The state of a server's secrets, for monitoring.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct Condition {
+    /// The files that are not in force, each with the reason.
+    pub refused: Vec<String>,
+    /// How often changed files were refused.
+    pub failed_reloads: u64,
+    /// Passwords that were wrong or not checked, and certificates of removed users.
+    pub failed_logins: u64,
+    /// When the certificate in force expires, and the first of the trusted authorities, in seconds
+    /// since 1970.
+    pub expires: Option<i64>,
+    pub authority_expires: Option<i64>,
 }
 
 impl Security {
@@ -103,7 +110,7 @@ impl Security {
         let [certificate, key] = certificate::files(&dir, &me);
         let credentials = Reloaded::new(vec![dir.join(certificate::AUTHORITY), certificate, key]);
         let users = Reloaded::new(vec![dir.join(users::FILE)]);
-        Security { is_required, dir, me, credentials, users }
+        Security { is_required, dir, me, credentials, users, failed_logins: AtomicU64::new(0) }
     }
 
     /// The same bank from the view of another of its servers or users.
@@ -126,7 +133,7 @@ impl Security {
     ///
     /// The file cannot be read or is invalid, or others can read it.
     pub fn users(&self) -> Result<Arc<Users>, String> {
-        self.users.get(|| Users::load(&self.dir))
+        self.users.get(|_| Users::load(&self.dir))
     }
 
     /// Checks that the secrets of this program can be used.
@@ -140,11 +147,33 @@ impl Security {
 
     /// When the certificate of this program expires, in seconds since 1970.
     pub fn expires(&self) -> Option<i64> {
-        Some(self.credentials().ok()?.expires)
+        Some(self.credentials().ok()?.own.expires)
+    }
+
+    /// Looks at the files of a server, unless it did so within the last second.
+    pub fn condition(&self) -> Condition {
+        let (credentials, users) = (self.credentials(), self.users());
+        let (certificates, rights) = (self.credentials.refusal(), self.users.refusal());
+        let in_force = credentials.as_ref().ok();
+        Condition {
+            failed_reloads: certificates.1 + rights.1,
+            failed_logins: self.failed_logins.load(Ordering::Relaxed),
+            expires: in_force.map(|credentials| credentials.own.expires),
+            authority_expires: in_force.and_then(|credentials| credentials.authority_expires),
+            refused: [credentials.err(), certificates.0, users.err(), rights.0]
+                .into_iter()
+                .flatten()
+                .collect(),
+        }
+    }
+
+    /// Adds one to [`Condition::failed_logins`].
+    pub fn count_failed_login(&self) {
+        self.failed_logins.fetch_add(1, Ordering::Relaxed);
     }
 
     fn credentials(&self) -> Result<Arc<Credentials>, String> {
-        self.credentials.get(|| Credentials::load(&self.dir, &self.me))
+        self.credentials.get(|in_force| Credentials::load(&self.dir, &self.me, in_force))
     }
 
     /// Begins the handshake of a connection that was accepted.
@@ -174,62 +203,17 @@ impl fmt::Debug for Security {
     }
 }
 
-impl Credentials {
-    fn load(dir: &Path, me: &Subject) -> Result<Credentials, String> {
-        let authority = dir.join(certificate::AUTHORITY);
-        let [own, key_file] = certificate::files(dir, me);
-        if !authority.exists() {
-            return Err(format!("{}: there is none; {CREATE}", authority.display()));
-        }
-        if !own.exists() {
-            let remedy = match me {
-                Subject::Server(_) => "copy it from where `bank cert create` made it",
-                Subject::User(_) => {
-                    "the variable BANK_USER names another user, and `bank cert renew` makes a certificate"
-                }
-            };
-            return Err(format!("{}: there is none; {remedy}", own.display()));
-        }
-        let named = |e: rustls::Error| format!("{}: {}", authority.display(), explain(&e));
-        let mut roots = RootCertStore::empty();
-        for root in certificate::read_chain(&authority)? {
-            roots.add(root).map_err(named)?;
-        }
-        let (chain, key) = (certificate::read_chain(&own)?, certificate::read_key(&key_file)?);
-        let named = |e: rustls::Error| format!("{}: {}", own.display(), explain(&e));
-        #[expect(
-            deprecated,
-            reason = "rustls prefers providers with post-quantum key exchange, and ring has none"
-        )]
-        let provider = Arc::new(ring::default_provider());
-        let parsed = certificate::parse(&chain[0]).map_err(|e| format!("{}: {e}", own.display()))?;
-        let expires = parsed.expires;
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots.clone()), provider.clone())
-            // Users may log in with a password instead.
-            .allow_unauthenticated()
-            .build()
-            .map_err(|e| format!("{}: {e}", authority.display()))?;
-        let issued = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone())
-            .build()
-            .map_err(|e| format!("{}: {e}", authority.display()))?;
-        let mut acceptor = ServerConfig::builder_with_provider(provider.clone())
-            .with_protocol_versions(&[&TLS13])
-            .map_err(named)?
-            .with_client_cert_verifier(Arc::new(Direct(verifier)))
-            .with_single_cert(chain.clone(), key.clone_key())
-            .map_err(named)?;
-        // A resumed session would outlive the certificate that began it.
-        acceptor.session_storage = Arc::new(NoServerSessionStorage {});
-        acceptor.send_tls13_tickets = 0;
-        let mut dialler = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&TLS13])
-            .map_err(named)?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Direct(issued)))
-            .with_client_auth_cert(chain, key)
-            .map_err(named)?;
-        dialler.resumption = Resumption::disabled();
-        Ok(Credentials { acceptor: Arc::new(acceptor), dialler: Arc::new(dialler), expires })
+/// Makes a file or directory its owner's alone if every user of the machine has access to it. One
+/// that is shared only with its group stays as it is.
+///
+/// # Errors
+///
+/// It does not exist, or belongs to another user.
+pub fn keep_private(path: &Path) -> io::Result<()> {
+    let mode = fs::metadata(path)?.permissions().mode();
+    match mode & 0o007 {
+        0 => Ok(()),
+        _ => fs::set_permissions(path, fs::Permissions::from_mode(mode & !0o077)),
     }
 }
 

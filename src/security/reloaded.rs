@@ -19,9 +19,13 @@ struct Current<T> {
     value: Arc<T>,
     versions: Vec<Option<Version>>,
     looked: Instant,
+    /// Why the present files are not in force.
+    refusal: Option<String>,
+    /// Refusals so far. Another attempt with the same files and the same result does not count.
+    failures: u64,
 }
 
-/// Inode, size and time of the last change of a file.
+/// Inode, size and time of the last change of a file, which includes its mode and owner.
 type Version = (u64, u64, i64, i64);
 
 impl<T> Reloaded<T> {
@@ -29,44 +33,60 @@ impl<T> Reloaded<T> {
         Reloaded { files, current: Mutex::new(None) }
     }
 
-    /// Returns the present value, from `read` if a file has changed. If the new files are invalid,
-    /// the old value stays in force, and the log says so.
+    /// Returns the present value, from `read` if a file has changed. `read` gets the value in
+    /// force. If it refuses the files, that value stays, and they are tried again every second,
+    /// because the remedy may leave them as they are.
     ///
     /// # Errors
     ///
     /// Those of `read`, if there is no earlier value.
-    pub fn get(&self, read: impl FnOnce() -> Result<T, String>) -> Result<Arc<T>, String> {
+    pub fn get(&self, read: impl FnOnce(Option<&T>) -> Result<T, String>) -> Result<Arc<T>, String> {
         let mut current = self.current.lock();
         let Some(current) = &mut *current else {
             let versions = self.versions();
-            let value = Arc::new(read()?);
-            *current = Some(Current { value: value.clone(), versions, looked: Instant::now() });
+            let (value, looked) = (Arc::new(read(None)?), Instant::now());
+            *current = Some(Current { value: value.clone(), versions, looked, refusal: None, failures: 0 });
             return Ok(value);
         };
         if current.looked.elapsed() >= TRUSTED {
             current.looked = Instant::now();
-            let versions = self.versions();
-            if versions != current.versions {
-                current.versions = versions;
-                match read() {
-                    Ok(value) => {
-                        log::info!(
-                            "{} has changed and is in force",
-                            self.files[self.files.len() - 1].display()
-                        );
-                        current.value = Arc::new(value);
-                    }
-                    Err(e) => log::error!("{e}; the earlier contents stay in force"),
-                }
-            }
+            self.reload(current, read);
         }
         Ok(current.value.clone())
+    }
+
+    /// Why the files were refused at the last look, if they were, and the number of all refusals.
+    pub fn refusal(&self) -> (Option<String>, u64) {
+        self.current.lock().as_ref().map_or((None, 0), |current| (current.refusal.clone(), current.failures))
+    }
+
+    fn reload(&self, current: &mut Current<T>, read: impl FnOnce(Option<&T>) -> Result<T, String>) {
+        let versions = self.versions();
+        let has_changed = versions != current.versions;
+        if !has_changed && current.refusal.is_none() {
+            return;
+        }
+        current.versions = versions;
+        match read(Some(&current.value)) {
+            Ok(value) => {
+                log::info!("{} has changed and is in force", self.files[self.files.len() - 1].display());
+                (current.value, current.refusal) = (Arc::new(value), None);
+            }
+            Err(e) => {
+                let refusal = format!("{e}; the earlier contents stay in force");
+                if has_changed || current.refusal.as_ref() != Some(&refusal) {
+                    log::error!("{refusal}");
+                    current.failures += 1;
+                }
+                current.refusal = Some(refusal);
+            }
+        }
     }
 
     fn versions(&self) -> Vec<Option<Version>> {
         let version = |file: &PathBuf| {
             let found = std::fs::metadata(file).ok()?;
-            Some((found.ino(), found.size(), found.mtime(), found.mtime_nsec()))
+            Some((found.ino(), found.size(), found.ctime(), found.ctime_nsec()))
         };
         self.files.iter().map(version).collect()
     }

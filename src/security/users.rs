@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::CREATE;
 use super::authority::write_secret;
-use super::certificate::read_secret;
+use super::certificate::{is_missing, read_secret};
 use crate::types::AccountId;
 
 pub const FILE: &str = "users.toml";
@@ -185,7 +185,7 @@ impl Users {
     /// The file cannot be read or is invalid, or others can read it.
     pub fn load(dir: &Path) -> Result<Users, String> {
         let path = dir.join(FILE);
-        if !path.exists() {
+        if is_missing(&path) {
             return Err(format!("{}: there is none; {CREATE}", path.display()));
         }
         let text = read_secret(&path)?;

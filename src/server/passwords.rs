@@ -33,6 +33,9 @@ const FORGOTTEN: Duration = Duration::from_secs(600);
 const NOBODY: &str =
     "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
+/// What a client is told for [`Verdict::Unchecked`].
+pub const UNCHECKED: &str = "too many passwords from this address were wrong, or still wait for their check";
+
 /// The result of a login.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {

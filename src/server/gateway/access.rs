@@ -15,7 +15,7 @@ use crate::resp::command::Credentials;
 use crate::resp::outcome;
 use crate::resp::{Command, Reply};
 use crate::server::gateway::{Form, Gateway, Pending, RequestId, Requester};
-use crate::server::passwords::Verdict;
+use crate::server::passwords::{UNCHECKED, Verdict};
 use crate::types::{MOST_HISTORY, MOST_HOLD_SECONDS, MOST_KEY_BYTES, Time, Transfer};
 
 /// A login whose password is being checked.
@@ -76,6 +76,9 @@ impl Gateway {
             // The password may have changed meanwhile.
             let found = users.as_ref().and_then(|users| users.0.get(&user));
             let found = found.filter(|user| verdict == Verdict::Right && user.password == hash);
+            if let (None, Some(security)) = (found, &self.security) {
+                security.count_failed_login();
+            }
             let reply = match (found, hello) {
                 (Some(rights), hello) => {
                     client.logged_in = Some(Login::User(user.as_str().into(), rights.clone().into()));
@@ -84,7 +87,7 @@ impl Gateway {
                     conns.admit(token);
                     reply
                 }
-                (None, _) if verdict == Verdict::Unchecked => outcome::too_many_guesses(),
+                (None, _) if verdict == Verdict::Unchecked => outcome::unchecked_password(UNCHECKED),
                 (None, _) => outcome::wrong_password(),
             };
             self.answer(token, number, reply);

@@ -21,20 +21,20 @@ use crate::connections::{Conns, Item, Role};
 use crate::metrics::{Durations, Served};
 use crate::protocol::bank::bundle;
 use crate::protocol::bank::pending::Intent;
-use crate::protocol::bank::statement::{End, Movement, Statement};
 use crate::protocol::shard::Shard;
-use crate::protocol::txn::{Coordinator, Input, Op, Outcome, Output};
+use crate::protocol::txn::{Coordinator, Input, Op, Output};
 use crate::resp::codec::Args;
 use crate::resp::transaction::Step;
-use crate::resp::{self, Command, ProtocolError, Reply};
+use crate::resp::{self, Command, ErrorCounts, ProtocolError, Reply};
 use crate::security::Security;
 use crate::server::passwords::Passwords;
-use crate::types::{AccountId, Reason, Time, Transfer, TxnId};
+use crate::types::{Time, Transfer, TxnId};
 
 mod access;
 mod client;
 mod info;
 mod programs;
+mod replies;
 
 use client::RespClient;
 use info::Load;
@@ -50,10 +50,6 @@ const GRANTED: usize = 16;
 const MOST: usize = 2 * IN_FLIGHT;
 /// Requests for statements in progress, over all connections. Servers read one after the other.
 const STATEMENTS: usize = 1024;
-
-fn is_pending(op: &Op) -> bool {
-    matches!(op, Op::Keyed { intent, .. } if *intent != Intent::Pay)
-}
 
 fn keyed(key: Vec<u8>, transfer: Transfer, intent: Intent) -> Op {
     Op::Keyed { key: key.into(), transfers: Arc::from([transfer]), intent }
@@ -131,6 +127,7 @@ pub struct Gateway {
     is_dismissed: bool,
     topology: Topology,
     served: Served,
+    errors: ErrorCounts,
     /// Connections that have ever sent a request, and all requests so far.
     connected: u64,
     requests: u64,
@@ -158,6 +155,7 @@ impl Gateway {
             rejections: Refusals::default(),
             topology,
             served: Served::default(),
+            errors: ErrorCounts::default(),
             connected: 0,
             requests: 0,
         }
@@ -171,6 +169,11 @@ impl Gateway {
             repeated: self.io.coordinator.repetitions(),
             ..self.served
         }
+    }
+
+    /// The error replies to RESP requests so far.
+    pub fn error_replies(&self) -> ErrorCounts {
+        self.errors
     }
 
     /// The statistics for requests of this kind, if there are any.
@@ -283,7 +286,8 @@ impl Gateway {
                 refusal => refusal,
             },
         };
-        if reply.is_some() {
+        if let Some(reply) = &reply {
+            self.errors.count(reply);
             self.ready.push(token);
         }
         self.clients.entry(token).or_default().queue(reply);
@@ -355,7 +359,7 @@ impl Gateway {
                 }
                 self.submit(now, from, Op::Statement(account, count), Form::One)
             }
-            Command::Balance { account, local: true } => Some(local_balance(account, shard)),
+            Command::Balance { account, local: true } => Some(replies::local_balance(account, shard)),
             Command::Auth(credentials) => self.log_in(from, credentials, None),
             Command::Hello { credentials: Some(credentials), protocol, name } => {
                 self.log_in(from, credentials, Some(Command::Hello { credentials: None, protocol, name }))
@@ -401,6 +405,7 @@ impl Gateway {
     }
 
     fn answer(&mut self, token: usize, number: u64, reply: Reply) {
+        self.errors.count(&reply);
         if self.clients.get_mut(&token).is_some_and(|client| client.answer(number, reply)) {
             self.ready.push(token);
         }
@@ -447,7 +452,7 @@ impl Gateway {
                 if let Some(client) = self.clients.get_mut(&token) {
                     client.under_way -= 1;
                 }
-                let reply = self.reply_to(now, &op, form, answer.outcome);
+                let reply = replies::to_outcome(&self.io.coordinator, now, &op, form, answer.outcome);
                 self.answer(token, number, reply);
             }
         }
@@ -458,42 +463,6 @@ impl Gateway {
         let leaving = self.release(conns);
         conns.set_pipeline(allowance(self.pending.len()));
         leaving
-    }
-
-    /// The reply that reports this outcome.
-    fn reply_to(&self, now: Time, op: &Op, form: Form, outcome: Outcome) -> Reply {
-        match outcome {
-            Outcome::Committed => match op {
-                Op::Bundle { transfers, .. } | Op::Keyed { transfers, .. } if form == Form::Each => {
-                    Reply::Array(vec![Reply::OK; transfers.len()])
-                }
-                _ => Reply::OK,
-            },
-            Outcome::NotReserved => resp::outcome::not_reserved(),
-            Outcome::KeysFull => resp::outcome::keys_full(),
-            Outcome::Unsupported => resp::outcome::unsupported(),
-            Outcome::Confirmed(_) | Outcome::Settled => Reply::OK,
-            Outcome::FullBalance { balance, reserved } => {
-                Reply::Array([balance, reserved].map(resp::outcome::balance).to_vec())
-            }
-            Outcome::Balance(balance) => resp::outcome::balance(balance),
-            Outcome::Statement(Statement { movements, end: End::TimeUp }) if movements.is_empty() => {
-                resp::outcome::overloaded(None)
-            }
-            Outcome::Statement(statement) => listed(&statement),
-            Outcome::Aborted(Reason::IdReused) if is_pending(op) => resp::outcome::key_spent(),
-            Outcome::Aborted(reason) => resp::outcome::refused(reason),
-            Outcome::Unknown => {
-                let trouble = self.io.coordinator.trouble(now, op);
-                resp::outcome::unknown(id_of(op), matches!(op, Op::Keyed { .. }), trouble)
-            }
-            Outcome::NoAnswer => resp::outcome::no_answer(),
-            Outcome::Opened(session) => resp::outcome::opened(session),
-            Outcome::SessionFull => resp::outcome::session_full(self.io.coordinator.named_max()),
-            Outcome::Closed => resp::outcome::closed(),
-            Outcome::Forgotten => resp::outcome::forgotten(),
-            Outcome::Found(found) => Reply::Simple(found.to_string().into()),
-        }
     }
 
     /// Sends each reply that has no missing reply before it.
@@ -522,52 +491,12 @@ impl Gateway {
     }
 }
 
-/// For each transfer: what the account got, or negative, what it paid; the other account; the key,
-/// or else the id; and the money after it. Null at the end stands for older transfers that could
-/// not be read.
-fn listed(statement: &Statement) -> Reply {
-    let line = |movement: &Movement| {
-        let name = movement.key.clone().unwrap_or_else(|| movement.id.to_string().into_bytes());
-        let other = Reply::Integer(movement.other.0 as i64);
-        let balance = resp::outcome::balance(movement.balance);
-        Reply::Array(vec![Reply::Integer(movement.amount), other, Reply::Bulk(name), balance])
-    };
-    let older = statement.ends_early().then_some(Reply::Null);
-    Reply::Array(statement.movements.iter().map(line).chain(older).collect())
-}
-
-/// The balance that this server has applied.
-fn local_balance(account: AccountId, shard: &Shard) -> Reply {
-    if shard.is_silent() {
-        return resp::outcome::disputed();
-    }
-    match shard.bank().balance(account) {
-        Some(balance) => resp::outcome::balance(balance),
-        None if account.0 > shard.bank().total_accounts() => resp::outcome::refused(Reason::UnknownAccount),
-        None => match shard.topology().home_of(account) {
-            None => resp::outcome::refused(Reason::UnknownAccount),
-            Some(other) => Reply::Error(format!(
-                "ERR account {account} is not on this server but on those of cluster C{}; ask one of them, or leave LOCAL out",
-                other.0
-            )),
-        },
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connections::order::tests::disputed;
 
     fn admits(own: usize, all: usize) -> bool {
         own < allowance(all)
-    }
-
-    /// All other reads wait until a majority has settled whose state is right (P4).
-    #[test]
-    fn a_disputed_server_tells_no_balance_of_its_own() {
-        let Reply::Error(text) = local_balance(AccountId(1), &disputed()) else { panic!("it tells") };
-        assert!(text.starts_with("BUSY other servers have another state"), "{text}");
     }
 
     /// Without a fair share, four busy connections keep all others out.

@@ -1,0 +1,123 @@
+//! The certificate of a program and the authorities that it trusts, ready for handshakes.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::crypto::ring;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::version::TLS13;
+use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
+
+use super::certificate::{self, AUTHORITY, Certificate, Subject};
+use super::verifier::Direct;
+use super::{CREATE, explain};
+
+pub(super) struct Credentials {
+    pub acceptor: Arc<ServerConfig>,
+    pub dialler: Arc<ClientConfig>,
+    pub own: Certificate,
+    /// When the first of the authorities expires, in seconds since 1970.
+    pub authority_expires: Option<i64>,
+    chain: Vec<CertificateDer<'static>>,
+    roots: Arc<RootCertStore>,
+    verifier: Arc<dyn ClientCertVerifier>,
+}
+
+impl Credentials {
+    /// Reads the files of `me`. They replace those `in_force` only if other programs of the bank
+    /// would accept them.
+    pub fn load(dir: &Path, me: &Subject, in_force: Option<&Credentials>) -> Result<Credentials, String> {
+        let new = Credentials::read(dir, me)?;
+        let Some(in_force) = in_force else { return Ok(new) };
+        // An authority is named after its bank, so a new one of the same bank passes.
+        let is_known = |name| in_force.roots.roots.iter().any(|root| root.subject == name);
+        if !new.roots.roots.iter().any(|root| is_known(root.subject.clone())) {
+            let file = dir.join(AUTHORITY);
+            return Err(format!("{}: is the authority of another bank; copy this bank's", file.display()));
+        }
+        let [own, _] = certificate::files(dir, me);
+        new.verify(me).map_err(|why| format!("{}: {why}", own.display()))?;
+        Ok(new)
+    }
+
+    /// Judges the certificate as the other end of a connection would.
+    fn verify(&self, me: &Subject) -> Result<(), String> {
+        use CertificateError::{BadSignature, Expired, ExpiredContext, UnknownIssuer};
+        let remedy = format!("`bank cert renew {me}` makes a new one");
+        match self.verifier.verify_client_cert(&self.chain[0], &self.chain[1..], UnixTime::now()) {
+            Ok(_) if self.own.subject == *me => Ok(()),
+            Ok(_) => Err(format!("is the certificate of {}, not of {me}; {remedy}", self.own.subject)),
+            Err(rustls::Error::InvalidCertificate(Expired | ExpiredContext { .. })) => {
+                Err(format!("has expired; {remedy}"))
+            }
+            Err(rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature)) => {
+                Err(format!("does not come from an authority in {AUTHORITY}; {remedy}"))
+            }
+            Err(other) => Err(explain(&other)),
+        }
+    }
+
+    fn read(dir: &Path, me: &Subject) -> Result<Credentials, String> {
+        let authority = dir.join(AUTHORITY);
+        let [own_file, key_file] = certificate::files(dir, me);
+        if certificate::is_missing(&authority) {
+            return Err(format!("{}: there is none; {CREATE}", authority.display()));
+        }
+        if certificate::is_missing(&own_file) {
+            let remedy = match me {
+                Subject::Server(_) => "copy it from where `bank cert create` made it",
+                Subject::User(_) => {
+                    "the variable BANK_USER names another user, and `bank cert renew` makes a certificate"
+                }
+            };
+            return Err(format!("{}: there is none; {remedy}", own_file.display()));
+        }
+        let authorities = certificate::read_chain(&authority)?;
+        let ends = authorities.iter().filter_map(|root| Some(certificate::parse(root).ok()?.expires));
+        let authority_expires = ends.min();
+        let mut roots = RootCertStore::empty();
+        for root in authorities {
+            roots.add(root).map_err(|e| format!("{}: {}", authority.display(), explain(&e)))?;
+        }
+        let roots = Arc::new(roots);
+        let (chain, key) = (certificate::read_chain(&own_file)?, certificate::read_key(&key_file)?);
+        let named = |e: rustls::Error| format!("{}: {}", own_file.display(), explain(&e));
+        #[expect(
+            deprecated,
+            reason = "rustls prefers providers with post-quantum key exchange, and ring has none"
+        )]
+        let provider = Arc::new(ring::default_provider());
+        let own = certificate::parse(&chain[0]).map_err(|e| format!("{}: {e}", own_file.display()))?;
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
+            // Users may log in with a password instead.
+            .allow_unauthenticated()
+            .build()
+            .map_err(|e| format!("{}: {e}", authority.display()))?;
+        let verifier: Arc<dyn ClientCertVerifier> = Arc::new(Direct(verifier));
+        let issued = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
+            .build()
+            .map_err(|e| format!("{}: {e}", authority.display()))?;
+        let mut acceptor = ServerConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(&[&TLS13])
+            .map_err(named)?
+            .with_client_cert_verifier(verifier.clone())
+            .with_single_cert(chain.clone(), key.clone_key())
+            .map_err(named)?;
+        // A resumed session would outlive the certificate that began it.
+        acceptor.session_storage = Arc::new(NoServerSessionStorage {});
+        acceptor.send_tls13_tickets = 0;
+        let mut dialler = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&TLS13])
+            .map_err(named)?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(Direct(issued)))
+            .with_client_auth_cert(chain.clone(), key)
+            .map_err(named)?;
+        dialler.resumption = Resumption::disabled();
+        let (acceptor, dialler) = (Arc::new(acceptor), Arc::new(dialler));
+        Ok(Credentials { acceptor, dialler, own, authority_expires, chain, roots, verifier })
+    }
+}

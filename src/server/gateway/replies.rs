@@ -1,0 +1,100 @@
+//! Chooses the replies for outcomes and balances.
+
+use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::statement::{End, Movement, Statement};
+use crate::protocol::shard::Shard;
+use crate::protocol::txn::{Coordinator, Op, Outcome};
+use crate::resp::{self, Reply};
+use crate::server::gateway::{Form, id_of};
+use crate::types::{AccountId, Reason, Time};
+
+/// The reply that reports this outcome.
+pub(super) fn to_outcome(
+    coordinator: &Coordinator,
+    now: Time,
+    op: &Op,
+    form: Form,
+    outcome: Outcome,
+) -> Reply {
+    match outcome {
+        Outcome::Committed => match op {
+            Op::Bundle { transfers, .. } | Op::Keyed { transfers, .. } if form == Form::Each => {
+                Reply::Array(vec![Reply::OK; transfers.len()])
+            }
+            _ => Reply::OK,
+        },
+        Outcome::NotReserved => resp::outcome::not_reserved(),
+        Outcome::KeysFull => resp::outcome::keys_full(),
+        Outcome::Unsupported => resp::outcome::unsupported(),
+        Outcome::Confirmed(_) | Outcome::Settled => Reply::OK,
+        Outcome::FullBalance { balance, reserved } => {
+            Reply::Array([balance, reserved].map(resp::outcome::balance).to_vec())
+        }
+        Outcome::Balance(balance) => resp::outcome::balance(balance),
+        Outcome::Statement(Statement { movements, end: End::TimeUp }) if movements.is_empty() => {
+            resp::outcome::overloaded(None)
+        }
+        Outcome::Statement(statement) => listed(&statement),
+        Outcome::Aborted(Reason::IdReused) if is_pending(op) => resp::outcome::key_spent(),
+        Outcome::Aborted(reason) => resp::outcome::refused(reason),
+        Outcome::Unknown => {
+            let trouble = coordinator.trouble(now, op);
+            resp::outcome::unknown(id_of(op), matches!(op, Op::Keyed { .. }), trouble)
+        }
+        Outcome::NoAnswer => resp::outcome::no_answer(),
+        Outcome::Opened(session) => resp::outcome::opened(session),
+        Outcome::SessionFull => resp::outcome::session_full(coordinator.named_max()),
+        Outcome::Closed => resp::outcome::closed(),
+        Outcome::Forgotten => resp::outcome::forgotten(),
+        Outcome::Found(found) => Reply::Simple(found.to_string().into()),
+    }
+}
+
+fn is_pending(op: &Op) -> bool {
+    matches!(op, Op::Keyed { intent, .. } if *intent != Intent::Pay)
+}
+
+/// For each transfer: what the account got, or negative, what it paid; the other account; the key,
+/// or else the id; and the money after it. Null at the end stands for older transfers that could
+/// not be read.
+fn listed(statement: &Statement) -> Reply {
+    let line = |movement: &Movement| {
+        let name = movement.key.clone().unwrap_or_else(|| movement.id.to_string().into_bytes());
+        let other = Reply::Integer(movement.other.0 as i64);
+        let balance = resp::outcome::balance(movement.balance);
+        Reply::Array(vec![Reply::Integer(movement.amount), other, Reply::Bulk(name), balance])
+    };
+    let older = statement.ends_early().then_some(Reply::Null);
+    Reply::Array(statement.movements.iter().map(line).chain(older).collect())
+}
+
+/// The balance that this server has applied.
+pub(super) fn local_balance(account: AccountId, shard: &Shard) -> Reply {
+    if shard.is_silent() {
+        return resp::outcome::disputed();
+    }
+    match shard.bank().balance(account) {
+        Some(balance) => resp::outcome::balance(balance),
+        None if account.0 > shard.bank().total_accounts() => resp::outcome::refused(Reason::UnknownAccount),
+        None => match shard.topology().home_of(account) {
+            None => resp::outcome::refused(Reason::UnknownAccount),
+            Some(other) => Reply::Error(format!(
+                "ERR account {account} is not on this server but on those of cluster C{}; ask one of them, or leave LOCAL out",
+                other.0
+            )),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connections::order::tests::disputed;
+
+    /// All other reads wait until a majority has settled whose state is right (P4).
+    #[test]
+    fn a_disputed_server_tells_no_balance_of_its_own() {
+        let Reply::Error(text) = local_balance(AccountId(1), &disputed()) else { panic!("it tells") };
+        assert!(text.starts_with("BUSY other servers have another state"), "{text}");
+    }
+}
