@@ -40,7 +40,7 @@ pub enum Form {
     Watch,
 }
 
-/// Asks all servers and prints their answers. Exit code 1 if a server is not ready.
+/// Asks all servers and prints their answers. Exit code 1 unless the bank is well.
 pub fn status(path: &Path, form: Form) -> Exit {
     let config = match configuration::load(path) {
         Ok(config) => config,
@@ -57,7 +57,9 @@ pub fn status(path: &Path, form: Form) -> Exit {
         (said, health)
     });
     let text = match form {
-        Form::Json => format!("{:#}", to_json(&said, |server| context.topology.shard_of_server(server))),
+        Form::Json => {
+            format!("{:#}", to_json(&said, &health, |server| context.topology.shard_of_server(server)))
+        }
         _ => to_text(&said, &health, context, path),
     };
     deliver(text, exit(&health))
@@ -135,9 +137,14 @@ fn to_text(said: &BTreeMap<NodeId, Said>, health: &Health, context: &Context, pa
     [fold(&health.verdict()), health.table(), servers].join("\n")
 }
 
-fn to_json(said: &BTreeMap<NodeId, Said>, shard: impl Fn(NodeId) -> ShardId) -> Value {
+fn to_json(said: &BTreeMap<NodeId, Said>, health: &Health, shard: impl Fn(NodeId) -> ShardId) -> Value {
     let one = |(server, said): (&NodeId, &Said)| match said {
-        Ok(status) => http::describe(status, shard(*server), status.uptime),
+        Ok(status) => {
+            let findings = health.findings().filter(|(reporter, _)| reporter == server);
+            let mut described = http::describe(status, shard(*server), status.uptime);
+            described["findings"] = findings.map(|(_, finding)| http::describe_finding(finding)).collect();
+            described
+        }
         Err(e) => {
             json!({"server": server.to_string(), "shard": shard(*server).to_string(), "error": e.to_string()})
         }

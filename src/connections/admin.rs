@@ -95,7 +95,7 @@ impl OrderConnection {
         let mut frames = std::mem::take(&mut self.greeting);
         encode(kind::ADMIN, &mut frames, |out| codec::encode(order, out));
         self.stream.write_all(&frames).map_err(|e| self.broken(e))?;
-        let report = self.report()?;
+        let report = self.report()?.unpacked();
         self.begun = Instant::now();
         Ok(report)
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::codec::{Opener, kind};
 use crate::config::limits;
+use crate::connections::reach::Attempts;
 use crate::connections::{Audience, Conns, GREETING, Item, Role};
 use crate::net::{Connection, Limits};
 use crate::types::{NodeId, Time};
@@ -34,6 +35,7 @@ pub(super) struct Dial {
     pub(super) is_plain: bool,
     /// The purpose of the connection, while the server's name is being resolved.
     pub(super) waits: Option<Opener>,
+    pub(super) reach: Attempts,
 }
 
 impl Dial {
@@ -75,6 +77,7 @@ impl Conns {
             return dial.token;
         }
         let address = self.context.address(server, &opener)?;
+        dial.reach.begun(now);
         let Some(found) = self.resolver.resolve(address) else {
             dial.waits = Some(opener);
             return None;
@@ -86,6 +89,7 @@ impl Conns {
             Ok(found) => dial.next_of(&found),
             Err(e) => {
                 log::debug!("cannot dial {server}: {e}");
+                dial.reach.ended(now, false, &e.to_string());
                 return None;
             }
         };
@@ -104,6 +108,7 @@ impl Conns {
             Ok(connection) => connection,
             Err(e) => {
                 log::debug!("cannot dial {server} at {address} ({found}): {e}");
+                dial.reach.ended(now, false, &e.to_string());
                 return None;
             }
         };

@@ -13,8 +13,10 @@ mod context;
 pub mod coordinator_io;
 mod dials;
 mod draining;
+pub mod findings;
 pub mod login;
 pub mod order;
+pub mod reach;
 mod read;
 mod received;
 pub mod refusals;
@@ -445,8 +447,11 @@ impl Conns {
         if conn.role.is_client() && conn.connection.is_full() {
             return;
         }
-        let before = conn.connection.bytes_in();
+        let (before, earlier) = (conn.connection.bytes_in(), received.len());
         let read = read::read(conn, token, share, received);
+        if let Role::Dialled(server) = conn.role {
+            self.dials.entry(server).or_default().reach.observe(self.now, &received[earlier..]);
+        }
         if conn.connection.bytes_in() != before {
             conn.active = self.now;
             if let Role::Peer(server) = conn.role {
@@ -526,6 +531,7 @@ impl Conns {
             Role::Dialled(server) => {
                 let dial = self.dials.entry(server).or_default();
                 dial.lost(self.now, conn.established);
+                dial.reach.ended(self.now, conn.established, why);
                 // Without this answer, the other end may be a server that encrypts nothing yet.
                 dial.is_plain = conn.established && conn.connection.is_shaking_hands();
                 log::debug!("connection to {server} closed: {why}");

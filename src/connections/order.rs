@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::connections::activity::Activity;
+use crate::connections::findings::Finding;
 use crate::connections::status::Status;
 use crate::protocol::audit::Listing;
 use crate::protocol::shard::Shard;
@@ -66,6 +67,35 @@ pub enum Report {
     Activity(Activity),
     Accounts(u64),
     KeyedLog(Listing, BTreeMap<TxnId, Vec<u8>>),
+    /// How a [`Report::Status`] travels to programs that speak [`FINDINGS_VERSION`].
+    StatusWithFindings(Box<Status>, Vec<Finding>),
+}
+
+/// The first version of the wire format in which a status comes with its findings.
+pub const FINDINGS_VERSION: u32 = 12;
+
+impl Report {
+    /// The report as it is sent to a program whose newest wire version is `version`.
+    pub fn packed(self, version: u32) -> Report {
+        match self {
+            Report::Status(mut status) if version >= FINDINGS_VERSION => {
+                let findings = std::mem::take(&mut status.findings);
+                Report::StatusWithFindings(status, findings)
+            }
+            report => report,
+        }
+    }
+
+    /// Reverses [`Report::packed`].
+    pub fn unpacked(self) -> Report {
+        match self {
+            Report::StatusWithFindings(mut status, findings) => {
+                status.findings = findings;
+                Report::Status(status)
+            }
+            report => report,
+        }
+    }
 }
 
 /// The answer to operators who ask for balances or transactions while this server's state is

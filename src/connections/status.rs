@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::connections::findings::Finding;
 use crate::metrics::{Latencies, ServerMetrics};
 use crate::types::{Ballot, NodeId, Slot};
 
@@ -68,6 +69,9 @@ pub struct Status {
     pub leaving: bool,
     /// Why the server stopped for good, if it did.
     pub stopped: Option<String>,
+    /// They travel beside the status, whose layout earlier releases have fixed.
+    #[serde(skip)]
+    pub findings: Vec<Finding>,
 }
 
 /// An election that the server won.
@@ -111,6 +115,7 @@ impl Status {
             metrics: ServerMetrics::default(),
             leaving: false,
             stopped: None,
+            findings: Vec::new(),
         }
     }
 
@@ -125,7 +130,7 @@ impl Status {
             ..self.metrics
         };
         let (awaited, stopped) = (self.awaited.clone(), self.stopped.clone());
-        Status { elections: Vec::new(), metrics, awaited, stopped, ..*self }
+        Status { elections: Vec::new(), metrics, awaited, stopped, findings: self.findings.clone(), ..*self }
     }
 }
 

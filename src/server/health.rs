@@ -1,14 +1,18 @@
 //! How the clusters of a bank are, and what is wrong: one verdict for `bank status`, the prompt and
 //! the console.
 //!
-//! A server is in order exactly if its page `/readyz` says so.
+//! A bank is well if every server is ready, as its page `/readyz` says, and none reports a fault.
 
 use std::collections::BTreeMap;
 
 use crate::config::Topology;
+use crate::connections::findings::{Finding, Kind, Severity};
 use crate::connections::status::{Role, Status};
 use crate::server::http::readiness;
 use crate::types::{NodeId, ShardId, Slot};
+
+/// A verdict has at most so many lines for one kind of finding.
+const LINES_OF_A_KIND: usize = 3;
 
 /// The servers that answer, with their status. All others are down.
 pub type Answers<'a> = BTreeMap<NodeId, &'a Status>;
@@ -29,6 +33,9 @@ pub struct Cluster {
     pub disconnected: Vec<NodeId>,
     /// Why other servers are not ready.
     troubles: Vec<(NodeId, String)>,
+    /// What its connected servers report, apart from what absent servers explain, and what a
+    /// comparison of their states shows.
+    pub findings: Vec<(NodeId, Finding)>,
     has_majority: bool,
     /// The level of the rules by which the cluster applies its log.
     level: u32,
@@ -45,6 +52,7 @@ impl Cluster {
             down: Vec::new(),
             disconnected: Vec::new(),
             troubles: Vec::new(),
+            findings: Vec::new(),
             has_majority: false,
             level: 0,
         };
@@ -65,6 +73,12 @@ impl Cluster {
                 Err(why) => cluster.troubles.push((server, why)),
             }
         }
+        let is_up = |server| answers.get(&server).is_some_and(|s| s.stopped.is_none() && !s.failed);
+        for status in &connected {
+            let reported = status.findings.iter().filter(|finding| finding.about.is_none_or(is_up));
+            let all = reported.cloned().chain(difference(status, &connected));
+            cluster.findings.extend(all.map(|finding| (status.server, finding)));
+        }
         let newest = connected.iter().map(|status| status.decided).max().unwrap_or(Slot::ZERO);
         let slowest = connected.iter().map(|status| status.applied).min().unwrap_or(Slot::ZERO);
         cluster.lag = newest.0.saturating_sub(slowest.0);
@@ -81,9 +95,10 @@ impl Cluster {
         self.has_majority && self.leader.is_some()
     }
 
-    /// Whether every server is ready.
+    /// Whether every server is ready, and none reports a fault.
     pub fn is_well(&self) -> bool {
-        self.works() && self.absent().is_empty() && self.troubles.is_empty()
+        let has_fault = self.findings.iter().any(|(_, finding)| finding.severity == Severity::Fault);
+        self.works() && self.absent().is_empty() && self.troubles.is_empty() && !has_fault
     }
 
     /// The servers that are down or disconnected.
@@ -119,6 +134,51 @@ impl Cluster {
     }
 }
 
+/// Reports that other servers have another state than this one after the same slot (P4).
+fn difference(status: &Status, cluster: &[&Status]) -> Option<Finding> {
+    let differs = |other: &&Status| other.applied == status.applied && other.digest != status.digest;
+    cluster.iter().any(differs).then(|| {
+        let remedy = "replace the disk of the server that disagrees with the majority (`bank node --rejoin`)";
+        Finding::new(
+            Kind::StatesDiffer,
+            format!("the digests after slot {} differ; {remedy}", status.applied),
+        )
+    })
+}
+
+/// The findings of these clusters as lines of a verdict, faults first. Servers with the same
+/// finding share a line. What [`Cluster::complaint`] says is not repeated.
+pub fn finding_lines(clusters: &[Cluster]) -> Vec<(Severity, String)> {
+    let mut kinds: BTreeMap<(Severity, &str), BTreeMap<&str, Vec<NodeId>>> = BTreeMap::new();
+    for cluster in clusters {
+        for (server, finding) in &cluster.findings {
+            if !cluster
+                .troubles
+                .iter()
+                .any(|(unready, why)| unready == server && why.ends_with(&finding.text))
+            {
+                let texts = kinds.entry((finding.severity, &finding.kind)).or_default();
+                texts.entry(&finding.text).or_default().push(*server);
+            }
+        }
+    }
+    let mut lines = Vec::new();
+    for ((severity, kind), texts) in kinds {
+        let label = match severity {
+            Severity::Fault => "Fault",
+            Severity::Warning => "Warning",
+            Severity::Note => "Note",
+        };
+        let shown = texts.iter().take(LINES_OF_A_KIND);
+        lines
+            .extend(shown.map(|(text, servers)| (severity, format!("{label} at {}: {text}", list(servers)))));
+        if let more @ 1.. = texts.len().saturating_sub(LINES_OF_A_KIND) {
+            lines.push((severity, format!("`bank status --json` lists {more} more of the kind \"{kind}\"")));
+        }
+    }
+    lines
+}
+
 /// Says that nothing is wrong with any of `count` clusters.
 pub fn all_work(count: usize) -> String {
     match count {
@@ -129,10 +189,15 @@ pub fn all_work(count: usize) -> String {
 
 /// A list such as `S5 and S6 are down`.
 pub fn are(servers: &[NodeId], what: &str) -> String {
+    format!("{} {} {what}", list(servers), if servers.len() > 1 { "are" } else { "is" })
+}
+
+/// A list such as `S4, S5 and S6`.
+pub fn list(servers: &[NodeId]) -> String {
     let names: Vec<String> = servers.iter().map(NodeId::to_string).collect();
     match &names[..] {
-        [] => format!("no server is {what}"),
-        [one] => format!("{one} is {what}"),
-        [others @ .., last] => format!("{} and {last} are {what}", others.join(", ")),
+        [] => "no server".to_string(),
+        [one] => one.clone(),
+        [others @ .., last] => format!("{} and {last}", others.join(", ")),
     }
 }

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use crate::connections::activity::{Sample, Samples};
 use crate::connections::clock::uptime;
+use crate::connections::findings::Finding;
 use crate::connections::status::{Role, Status, Won, awaits};
 use crate::metrics::{Counts, Served, ServerMetrics};
 use crate::protocol::drive;
@@ -127,6 +128,10 @@ impl StatusPublisher {
     /// The samples of the status that were taken after this uptime.
     pub fn samples(&self, after: Option<Duration>) -> Vec<Sample> {
         self.samples.after(after)
+    }
+
+    pub fn publish_findings(&self, findings: Vec<Finding>) {
+        self.status.lock().findings = findings;
     }
 
     /// Publishes the reason why the server has stopped for good.

@@ -2,7 +2,8 @@
 
 use super::layout::{Entry, Grid, Tone};
 use crate::config::Topology;
-use crate::server::health::{Answers, Cluster, all_work, are};
+use crate::connections::findings::{Finding, Severity};
+use crate::server::health::{Answers, Cluster, all_work, are, finding_lines};
 use crate::types::NodeId;
 
 /// How a bank is.
@@ -24,7 +25,7 @@ impl Health {
         Health { topology, clusters }
     }
 
-    /// Whether every server is ready.
+    /// Whether every server is ready, and none reports a fault.
     pub fn is_well(&self) -> bool {
         self.clusters.iter().all(Cluster::is_well)
     }
@@ -34,17 +35,25 @@ impl Health {
         !self.is_well() && self.clusters.iter().all(|cluster| cluster.absent().is_empty())
     }
 
-    /// One line for each cluster with a problem, followed by advice, or a single line if there is
-    /// no problem.
+    /// One line for each cluster with a problem, followed by advice, or a single line if the bank
+    /// is well. The findings come last.
     pub fn verdict(&self) -> String {
         let mut lines: Vec<String> = self.clusters.iter().filter_map(complaint).collect();
-        if lines.is_empty() {
-            return Tone::Good.paint(all_work(self.clusters.len()));
-        }
+        lines.extend(self.is_well().then(|| Tone::Good.paint(all_work(self.clusters.len()))));
         let disconnected = self.disconnected();
         lines.extend((!disconnected.is_empty()).then(|| reconnect(&disconnected)));
         lines.extend(self.clusters.iter().filter_map(Cluster::restriction));
+        lines.extend(finding_lines(&self.clusters).into_iter().map(|(severity, line)| match severity {
+            Severity::Fault => Tone::Bad.paint(line),
+            Severity::Warning => Tone::Unsure.paint(line),
+            Severity::Note => line,
+        }));
         lines.join("\n")
+    }
+
+    /// The findings that count for the verdict, each with its server.
+    pub fn findings(&self) -> impl Iterator<Item = &(NodeId, Finding)> {
+        self.clusters.iter().flat_map(|cluster| &cluster.findings)
     }
 
     /// The clusters without a majority or leader, as [`Health::verdict`] describes them.
@@ -97,6 +106,7 @@ mod tests {
     use anstream::adapter::strip_str;
 
     use super::*;
+    use crate::connections::findings::Kind;
     use crate::connections::status::{Role, Status};
     use crate::types::Slot;
 
@@ -162,6 +172,45 @@ mod tests {
             format!("C2 works, but S6 is down\n{advice}")
         );
         assert_eq!(verdict(&health(never_started, &[6])), "C2 works, but S6 is down");
+    }
+
+    #[test]
+    fn only_a_fault_makes_a_bank_unwell_even_of_an_unknown_kind() {
+        let reporting = |severity| {
+            let finding = Finding { kind: "new".into(), severity, ..Finding::new(Kind::Refused, "why") };
+            let health = health(|status| status.findings = vec![finding.clone()], &[1, 5]);
+            (health.is_well(), verdict(&health))
+        };
+        let well = "All 3 clusters work, and all of their servers are up";
+        assert_eq!(reporting(Severity::Fault), (false, "Fault at S1 and S5: why".into()));
+        assert_eq!(reporting(Severity::Warning), (true, format!("{well}\nWarning at S1 and S5: why")));
+        assert_eq!(reporting(Severity::Note), (true, format!("{well}\nNote at S1 and S5: why")));
+    }
+
+    #[test]
+    fn a_server_that_is_down_is_named_once() {
+        let miss_s6 = |status: &mut Status| {
+            status.findings = vec![Finding::new(Kind::Unreachable, "no S6").about(NodeId(6))];
+            status.uptime *= u32::from(status.server != NodeId(6));
+        };
+        assert_eq!(verdict(&health(miss_s6, &[4, 5, 6])), "C2 works, but S6 is down");
+        assert_eq!(verdict(&health(miss_s6, &[4])), "Fault at S4: no S6");
+    }
+
+    #[test]
+    fn many_findings_of_a_kind_take_few_lines() {
+        let own = |s: &mut Status| s.findings = vec![Finding::new(Kind::Refused, s.server.to_string())];
+        let lines = "Fault at S1: S1\nFault at S2: S2\nFault at S3: S3\n\
+                     `bank status --json` lists 2 more of the kind \"refused\"";
+        assert_eq!(verdict(&health(own, &[1, 2, 3, 4, 5])), lines);
+    }
+
+    #[test]
+    fn different_digests_after_one_slot_are_a_fault() {
+        let odd = health(|status| status.digest = 7, &[5]);
+        assert!(!odd.is_well());
+        assert!(verdict(&odd).starts_with("Fault at S4, S5 and S6: the digests after slot 0 differ"));
+        assert!(health(|status| (status.applied, status.digest) = (Slot(1), 7), &[5]).is_well());
     }
 
     #[test]

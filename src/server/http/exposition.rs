@@ -16,10 +16,11 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
 
+use crate::connections::findings::Kind;
 use crate::connections::status::Role;
 use crate::connections::status::Status;
 use crate::metrics::Durations;
-use crate::server::http::pages::{VERSION, name};
+use crate::server::http::pages::{VERSION, name, readiness};
 use crate::server::usage;
 use crate::types::ShardId;
 
@@ -80,6 +81,7 @@ impl Collector for Server {
             "1 while an operator has disconnected the server",
             u64::from(self.status.failed),
         )?;
+        self.health(&mut page)?;
         self.transactions(&mut page)?;
         self.served(&mut page)?;
         self.cluster(&mut page)?;
@@ -89,6 +91,20 @@ impl Collector for Server {
 }
 
 impl Server {
+    fn health(&self, page: &mut Page<'_>) -> fmt::Result {
+        let is_ready = readiness(&self.status, self.now).is_ok();
+        page.gauge("ready", "1 while the page /readyz succeeds", u64::from(is_ready))?;
+        let help = "What the server reports as wrong at present; its page /status has the texts";
+        let mut family = page.0.encode_descriptor("findings", help, None, MetricType::Gauge)?;
+        for kind in Kind::ALL {
+            let (name, severity) = kind.describe();
+            let count = self.status.findings.iter().filter(|finding| finding.is(*kind)).count();
+            let labels = [("kind", name), ("severity", severity.name())];
+            ConstGauge::new(count as u64).encode(family.encode_family(&labels)?)?;
+        }
+        Ok(())
+    }
+
     fn cluster(&self, page: &mut Page<'_>) -> fmt::Result {
         let counts = &self.status.metrics.counts;
         page.labelled(

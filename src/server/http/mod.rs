@@ -35,7 +35,7 @@ pub mod request;
 
 use access::Entry;
 use pages::Answer;
-pub use pages::{Pages, describe, readiness};
+pub use pages::{Pages, describe, describe_finding, readiness};
 use request::{HEAD_BYTES, Request};
 
 const LISTENER: Token = Token(0);

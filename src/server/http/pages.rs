@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::connections::Context;
 use crate::connections::clock::{Clock, uptime};
+use crate::connections::findings::Finding;
 use crate::connections::status::Role;
 use crate::connections::status::{Status, awaits};
 use crate::security::Security;
@@ -136,19 +137,22 @@ pub(super) fn liveness(status: &Status, now: Duration) -> Result<String, String>
     }
 }
 
-/// Whether the server takes part in a cluster that has a leader. An error begins with the name of
+/// Whether the server has a leader and can reach its own cluster. An error begins with the name of
 /// the reason.
 pub fn readiness(status: &Status, now: Duration) -> Result<String, String> {
     liveness(status, now)?;
     let led = now < status.led_until;
+    let finding = status.findings.iter().find(|finding| finding.is_unready);
     let why = match status.role {
         _ if status.leaving => "leaving: it is about to stop",
         _ if status.failed => "failed: an operator has disconnected it",
         _ if !status.awaited.is_empty() => {
             return Err(format!("founding: {}", awaits(&status.awaited)));
         }
-        Role::Learner => "learner: it has a new disk, and does not vote until the others readmit it",
-        _ if status.repairing => {
+        Role::Learner if finding.is_none() => {
+            "learner: it has a new disk, and does not vote until the others readmit it"
+        }
+        _ if status.repairing && finding.is_none() => {
             "repairing: damage destroyed some of its votes, and the others do not all count"
         }
         _ if status.disputed => {
@@ -158,8 +162,9 @@ pub fn readiness(status: &Status, now: Duration) -> Result<String, String> {
         Role::Searching => "no-leader: it knows no leader",
         Role::Leader if !led => "unconfirmed: it leads, but no majority has confirmed that lately",
         Role::Follower if !led => "leader-silent: its leader has been silent for an election time-out",
+        _ if let Some(Finding { kind, text, .. }) = finding => return Err(format!("{kind}: {text}")),
         Role::Leader => return Ok(format!("leads in ballot {}", status.ballot)),
-        Role::Follower => {
+        Role::Follower | Role::Learner => {
             let leader = status.leader.map_or("its leader".to_string(), |leader| leader.to_string());
             return Ok(format!("follows {leader}"));
         }
@@ -195,6 +200,17 @@ pub fn describe(status: &Status, shard: ShardId, now: Duration) -> Value {
         "repairing": status.repairing,
         "damage_found": status.metrics.damage_found,
         "damage": status.metrics.damage,
+        "ready": readiness(status, now).is_ok(),
+        "findings": status.findings.iter().map(describe_finding).collect::<Vec<_>>(),
+    })
+}
+
+pub fn describe_finding(finding: &Finding) -> Value {
+    json!({
+        "kind": finding.kind,
+        "severity": finding.severity.name(),
+        "about": finding.about.map(|server| server.to_string()),
+        "text": finding.text,
     })
 }
 

@@ -109,6 +109,7 @@ const NUMBERS: &[(&str, f64)] = &[
     ("last_turn_age_seconds", 1.0),
     ("stopped", 0.0),
     ("cut_off", 0.0),
+    ("ready", 0.0),
     ("transactions_committed_total", 1000.0),
     ("led_transactions_total", 17.0),
     ("queue_requests", 5.0),
@@ -149,6 +150,7 @@ const WITH_LABELS: &[&str] = &[
     "shardpaxosbank_client_request_duration_seconds",
     "shardpaxosbank_client_request_duration_seconds_count",
     "shardpaxosbank_client_request_duration_seconds_sum",
+    "shardpaxosbank_findings",
     "shardpaxosbank_led_slot_duration_seconds",
     "shardpaxosbank_led_slot_duration_seconds_count",
     "shardpaxosbank_led_slot_duration_seconds_sum",
@@ -307,6 +309,7 @@ fn the_status_is_json() {
         "accounts": 5000,
         "in_doubt": 9, "queued": 5, "in_flight": 2, "disk": {"log_bytes": 8388608, "room_bytes": null},
         "awaited": [], "repairing": false, "damage_found": 1, "damage": ["wal-00000001.seg: \"a\\b\"\nat 4096"],
+        "ready": false, "findings": [],
     });
     assert_eq!(page, expected);
     let stopped = json(&Status { stopped: Some("P4: why".into()), room: Some(7), leader: None, ..leader() });

@@ -4,9 +4,10 @@
 //! [`drive::turn`]. The loop blocks only in `poll` and in the one sync of a turn. A connection that
 //! fails is closed and logged, and does not affect the others.
 //!
-//! [`orders`] carries out the orders of operators, [`ports`] sends what the core has to say, and
-//! [`leaving`] stops the server in good order.
+//! [`orders`] carries out the orders of operators, [`ports`] sends what the core has to say,
+//! [`findings`] looks for what is wrong, and [`leaving`] stops the server in good order.
 
+mod findings;
 mod leaving;
 mod orders;
 mod ports;
@@ -40,6 +41,7 @@ use crate::storage::{SharedDisk, Wal};
 use crate::trace::{Recorder, ServerTap, What};
 use crate::types::{ClientId, NodeId, Time};
 
+use findings::Probes;
 use leaving::Leaving;
 use orders::PendingOrders;
 use ports::NodePorts;
@@ -52,6 +54,7 @@ const SECOND_LISTENER: Token = Token(2);
 const FIRST_CONN: usize = 3;
 /// Far above the number of connections that any server accepts in its life.
 const GATEWAY_FIRST_CONN: usize = 1 << 48;
+const FIRST_PROBE: usize = 1 << 49;
 
 /// How often the server removes log that is older than the retention allows.
 const RETIRE_EVERY: Duration = Duration::from_secs(3600);
@@ -105,6 +108,8 @@ struct Node<D: SharedDisk> {
     retire_at: Time,
     control: Receiver<Control>,
     publisher: StatusPublisher,
+    probes: Option<Probes>,
+    inspect_at: Time,
     /// An operator has disconnected the server.
     failed: bool,
     leaving: Option<Leaving>,
@@ -154,6 +159,9 @@ impl<D: SharedDisk> Node<D> {
         let incarnation = wal.identity().incarnation;
         let gateway_conns =
             Conns::new(context.clone(), registry.try_clone()?, waker.clone(), GATEWAY_FIRST_CONN);
+        let probes = Probes::of(me, &context, || {
+            Ok(Conns::new(context.clone(), registry.try_clone()?, waker.clone(), FIRST_PROBE))
+        })?;
         let (statements, gateway_waker) = (Statements::new(me, waker.clone()), waker.clone());
         let mut conns = Conns::new(context, registry.try_clone()?, waker, FIRST_CONN);
         conns.limit_connections(settings.connections as usize);
@@ -173,6 +181,8 @@ impl<D: SharedDisk> Node<D> {
             retire_at: now + RETIRE_EVERY,
             control,
             publisher: StatusPublisher::new(status),
+            probes,
+            inspect_at: now,
             failed: false,
             leaving: None,
             pending: PendingOrders::default(),
@@ -200,6 +210,9 @@ impl<D: SharedDisk> Node<D> {
                 match event.token() {
                     WAKER => {}
                     token @ (LISTENER | SECOND_LISTENER) => self.listeners.wake(token, now),
+                    Token(token) if token >= FIRST_PROBE => {
+                        self.probes.iter_mut().for_each(|probes| probes.conns.wake(event));
+                    }
                     Token(token) if token >= GATEWAY_FIRST_CONN => self.gateway.wake(event),
                     _ => self.conns.wake(event),
                 }
@@ -224,6 +237,7 @@ impl<D: SharedDisk> Node<D> {
             }
             self.answer_pending_orders();
             self.answer_statements();
+            self.inspect_when_due(now);
             self.publish(now);
             self.conns.flush(&mut received);
             if !self.failed {
@@ -330,6 +344,10 @@ impl<D: SharedDisk> Node<D> {
         let Item { token, role, received } = item;
         match received {
             Received::Hello(hello) => return self.greet(now, token, &hello),
+            Received::Capabilities(capabilities) if role == Role::Admin => {
+                self.pending.versions.insert(token, capabilities.newest_version);
+                return;
+            }
             Received::Capabilities(Capabilities { highest_level: level, .. }) => {
                 let Role::Peer(server) = role else { return };
                 return inputs.push(Input::Supports { server, level });
@@ -386,6 +404,7 @@ impl<D: SharedDisk> Node<D> {
         match role {
             Role::Resp | Role::Caller => self.gateway.disconnected(token),
             Role::Peer(from) => self.handshake.peer_closed(from, token),
+            Role::Admin => _ = self.pending.versions.remove(&token),
             Role::Client => {
                 self.gateway.disconnected(token);
                 self.asked.forget(ClientId(token as u64));

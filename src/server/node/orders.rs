@@ -4,9 +4,11 @@
 //! operators. Its listener stays open, so others see a connection that is closed at once, where a
 //! pulled cable would show silence.
 
+use std::collections::BTreeMap;
+
 use crossbeam::channel::{Sender, TryRecvError};
 
-use crate::codec::kind;
+use crate::codec::{OLDEST_VERSION, kind};
 use crate::connections::activity::{Activity, LISTED_IN_DOUBT};
 use crate::connections::login::Login;
 use crate::connections::order::{Order, Report, withheld};
@@ -43,6 +45,8 @@ pub(super) struct PendingOrders {
     awaited_slots: Vec<(Slot, ReplyTo)>,
     /// Carried out one after the other.
     listings: Vec<ListingJob>,
+    /// The newest wire version of each operator's connection.
+    pub(super) versions: BTreeMap<usize, u32>,
 }
 
 impl PendingOrders {
@@ -102,6 +106,7 @@ impl<D: SharedDisk> Node<D> {
                     // The core does not run while the server is disconnected. `Recover` tells it.
                     self.conns.close_all(&mut Vec::new());
                     self.gateway.cut_off(now);
+                    self.probes.iter_mut().for_each(|probes| probes.conns.close_all(&mut Vec::new()));
                     inputs.clear();
                 }
                 Report::Done
@@ -122,6 +127,7 @@ impl<D: SharedDisk> Node<D> {
             Order::Log => return self.begin_listing(false, reply),
             Order::KeyedLog => return self.begin_listing(true, reply),
             Order::Status => {
+                self.inspect(now);
                 self.publish(now);
                 Report::Status(Box::new(self.publisher.status()))
             }
@@ -152,7 +158,10 @@ impl<D: SharedDisk> Node<D> {
         match reply {
             // The sender of the order may have given up waiting.
             ReplyTo::Channel(channel) => _ = channel.send(report),
-            ReplyTo::Connection(token) => _ = self.conns.send(token, kind::REPORT, &report),
+            ReplyTo::Connection(token) => {
+                let version = self.pending.versions.get(&token).copied().unwrap_or(OLDEST_VERSION);
+                self.conns.send(token, kind::REPORT, &report.packed(version));
+            }
         }
     }
 

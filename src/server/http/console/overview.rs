@@ -8,6 +8,7 @@ use super::course::{Change, STEPS, Seconds, quantile, step_seconds};
 use super::gatherer::{Doubt, Known};
 use crate::connections::Context;
 use crate::connections::admin::AskError;
+use crate::connections::findings::Severity;
 use crate::connections::status::{Role, Status};
 use crate::server::health::{self, Cluster};
 use crate::server::http::pages::{VERSION, name, readiness};
@@ -66,13 +67,16 @@ fn verdict(clusters: &[Cluster], servers: &Servers) -> Value {
     if !silent.is_empty() {
         return json!({"state": "unsure", "lines": [format!("Waiting for the answer of {}", silent.join(", "))]});
     }
-    let complaints: Vec<String> = clusters.iter().filter_map(Cluster::complaint).collect();
-    let state = match clusters.iter().all(Cluster::works) {
-        _ if complaints.is_empty() => "good",
-        true => "unsure",
-        false => "bad",
+    let (is_well, findings) = (clusters.iter().all(Cluster::is_well), health::finding_lines(clusters));
+    let state = match findings.first() {
+        _ if !clusters.iter().all(Cluster::works) => "bad",
+        Some((Severity::Fault, _)) => "bad",
+        Some((Severity::Note, _)) | None if is_well => "good",
+        _ => "unsure",
     };
-    let lines = if complaints.is_empty() { vec![health::all_work(clusters.len())] } else { complaints };
+    let mut lines: Vec<String> = clusters.iter().filter_map(Cluster::complaint).collect();
+    lines.extend(is_well.then(|| health::all_work(clusters.len())));
+    lines.extend(findings.into_iter().map(|(_, line)| line));
     json!({"state": state, "lines": lines})
 }
 

@@ -1,0 +1,92 @@
+//! Findings: what a server reports as wrong with itself or around it.
+//!
+//! A finding describes the present, and disappears with its cause. Kinds travel as text, so a
+//! program also shows those that only later releases know.
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::NodeId;
+
+/// How much a finding matters.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub enum Severity {
+    /// Something does not work as it should. `bank status` exits with 1.
+    Fault,
+    /// Something will stop working unless an operator acts.
+    Warning,
+    /// Nothing has to be done.
+    Note,
+}
+
+impl Severity {
+    pub fn name(self) -> &'static str {
+        match self {
+            Severity::Fault => "fault",
+            Severity::Warning => "warning",
+            Severity::Note => "note",
+        }
+    }
+}
+
+/// The kinds of findings that this release reports.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    /// Another server refuses this one's connections.
+    Refused,
+    /// This server cannot connect to another one.
+    Unreachable,
+    /// This server cannot connect to its leader, or to a majority of its cluster.
+    Isolated,
+    /// Servers of one cluster have different states after the same slot (P4).
+    StatesDiffer,
+}
+
+impl Kind {
+    pub const ALL: &[Kind] = &[Kind::Refused, Kind::Unreachable, Kind::Isolated, Kind::StatesDiffer];
+
+    /// The name, which never changes, and the severity.
+    pub fn describe(self) -> (&'static str, Severity) {
+        match self {
+            Kind::Refused => ("refused", Severity::Fault),
+            Kind::Unreachable => ("unreachable", Severity::Fault),
+            Kind::Isolated => ("isolated", Severity::Fault),
+            Kind::StatesDiffer => ("states-differ", Severity::Fault),
+        }
+    }
+}
+
+/// One thing that a server reports.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Finding {
+    /// The name of a [`Kind`], possibly of another release.
+    pub kind: String,
+    pub severity: Severity,
+    /// The cause and the remedy. The text does not name the reporter, so that equal findings of
+    /// several servers can be shown as one.
+    pub text: String,
+    /// A server whose absence would explain the finding.
+    pub about: Option<NodeId>,
+    /// The reporter should get no clients.
+    pub is_unready: bool,
+}
+
+impl Finding {
+    pub fn new(kind: Kind, text: impl Into<String>) -> Finding {
+        let (name, severity) = kind.describe();
+        Finding { kind: name.into(), severity, text: text.into(), about: None, is_unready: false }
+    }
+
+    /// Leaves the finding out of verdicts that report `server` as down.
+    pub fn about(self, server: NodeId) -> Finding {
+        Finding { about: Some(server), ..self }
+    }
+
+    /// Lets the reporter's page `/readyz` fail. One cause must not do that to all servers.
+    pub fn unready(self) -> Finding {
+        Finding { is_unready: true, ..self }
+    }
+
+    pub fn is(&self, kind: Kind) -> bool {
+        self.kind == kind.describe().0
+    }
+}
