@@ -52,4 +52,5 @@ pub use disk_space::ProposalSpace;
 pub use membership::{Membership, RejoinCodec};
 pub use message::Message;
 pub use output::{Event, Output, Purpose, ReadLog, Standing};
+pub use repair::choose;
 pub use replica::{DurableState, Replica};

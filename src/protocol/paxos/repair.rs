@@ -119,7 +119,7 @@ impl Promise {
 /// Chooses the value that a new leader must propose for each slot above `decided`: the vote of the
 /// highest ballot (P2). The second result is the first slot for which no majority vouches, if there
 /// is one. The votes then count only for the slots before it.
-pub(super) fn choose(
+pub fn choose(
     promises: &BTreeMap<NodeId, Promise>,
     decided: Slot,
     majority: usize,
