@@ -2,13 +2,18 @@
 //!
 //! [`Holds`](super::Holds) finds a hold by its transaction. Nearly all held accounts have one hold
 //! only, and the account itself says that it is held. Among millions of accounts, each access to a
-//! table would be another cache miss, so there is an entry only for accounts with several holds.
-//! Sums matter when a debit does not fit. They are computed then, and kept up to date for a while.
+//! table would be another cache miss, so there is a count only for accounts with several holds.
+//!
+//! Sums matter when a held account is read, or when a debit does not fit. Those of single transfers
+//! are computed then, and kept up to date for a while, so that plain batches do not pay for them.
+//! Those of bundles are always up to date, because computing them would sort every bundle.
 //!
 //! All of this follows from the holds, so it is neither part of a digest nor of an image.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
+use std::sync::OnceLock;
 
 /// The effect of one hold on its account, if its transaction commits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,19 +50,80 @@ impl Hasher for Spread {
 
 type Table<T> = HashMap<usize, T, BuildHasherDefault<Spread>>;
 
-/// The number of slots for which sums are kept although nobody asks for them.
-const KEPT_SLOTS: u32 = 64;
+/// The kind of transaction that a hold belongs to.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Holder {
+    Single,
+    Bundle,
+}
+
+/// What some undecided transactions do to one account.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Sums {
+    holds: u32,
+    /// The money that they take.
+    pub debits: u64,
+    /// The money that they bring. Nobody has checked yet whether the payers have so much, so it may
+    /// exceed all money.
+    pub credits: u128,
+}
+
+/// The sums of each account that has any holds.
+#[derive(Clone, Default, Debug)]
+struct SumTable(Table<Sums>);
+
+impl SumTable {
+    fn get(&self, index: usize) -> Sums {
+        self.0.get(&index).copied().unwrap_or_default()
+    }
+
+    fn add(&mut self, index: usize, Change { is_debit, amount }: Change) {
+        let sums = self.0.entry(index).or_default();
+        sums.holds += 1;
+        if is_debit {
+            // A damaged image may claim any amount, and is refused only at its end.
+            sums.debits = sums.debits.saturating_add(amount);
+        } else {
+            sums.credits += u128::from(amount);
+        }
+    }
+
+    fn remove(&mut self, index: usize, Change { is_debit, amount }: Change) {
+        let Entry::Occupied(mut entry) = self.0.entry(index) else {
+            unreachable!("T5: a hold ends once");
+        };
+        let sums = entry.get_mut();
+        sums.holds -= 1;
+        if sums.holds == 0 {
+            entry.remove();
+        } else if is_debit {
+            sums.debits -= amount;
+        } else {
+            sums.credits -= u128::from(amount);
+        }
+    }
+}
+
+/// The sums of single transfers are kept for this many changes for each hold that they were
+/// computed from, and for [`LEAST_KEPT`] more. Computing them again then costs a small part of what
+/// these changes did.
+const KEPT_PER_HOLD: usize = 8;
+const LEAST_KEPT: usize = 4096;
+
+#[derive(Clone, Debug)]
+struct SingleSums {
+    table: SumTable,
+    changes_left: usize,
+}
 
 /// The held accounts of a shard, by index.
 #[derive(Clone, Default, Debug)]
 pub struct HeldAccounts {
     /// The number of holds beyond the first one.
     more: Table<u32>,
-    /// The money of all undecided transactions on each account, if it was asked for recently.
-    /// Nobody has checked yet whether the payers of credits have so much, so a sum may exceed all
-    /// money.
-    sums: Option<Table<u128>>,
-    unused_slots: u32,
+    bundles: SumTable,
+    /// Empty unless somebody has asked for them recently.
+    singles: OnceLock<SingleSums>,
 }
 
 /// Banks with the same holds have the same table.
@@ -76,26 +142,20 @@ impl Hash for HeldAccounts {
 impl HeldAccounts {
     /// Adds a hold. `was_held` tells whether the account has another one.
     #[inline]
-    pub fn add(&mut self, index: usize, was_held: bool, change: Change) {
+    pub fn add(&mut self, index: usize, was_held: bool, change: Change, holder: Holder) {
         if was_held {
             *self.more.entry(index).or_default() += 1;
         }
-        if let Some(sums) = &mut self.sums {
-            *sums.entry(index).or_default() += u128::from(change.amount);
+        if let Some(table) = self.table_to_change(holder) {
+            table.add(index, change);
         }
     }
 
     /// Removes a hold, and returns whether it was the last one on the account.
     #[inline]
-    pub fn remove(&mut self, index: usize, change: Change) -> bool {
-        if let Some(sums) = &mut self.sums {
-            let left = sums.get(&index).copied().unwrap_or_default() - u128::from(change.amount);
-            // What is still held here, if anything, moves no money.
-            if left == 0 {
-                sums.remove(&index)
-            } else {
-                sums.insert(index, left)
-            };
+    pub fn remove(&mut self, index: usize, change: Change, holder: Holder) -> bool {
+        if let Some(table) = self.table_to_change(holder) {
+            table.remove(index, change);
         }
         if self.more.is_empty() {
             return true;
@@ -108,26 +168,41 @@ impl HeldAccounts {
         false
     }
 
-    /// The money that undecided transactions may bring to an account. `holds` lists all of them.
-    pub fn sum(&mut self, index: usize, holds: impl Iterator<Item = (usize, Change)>) -> u128 {
-        self.unused_slots = 0;
-        let sums = self.sums.get_or_insert_with(|| {
-            let mut sums = Table::default();
-            holds.for_each(|(at, change)| *sums.entry(at).or_default() += u128::from(change.amount));
-            sums
-        });
-        sums.get(&index).copied().unwrap_or_default()
+    #[inline]
+    fn table_to_change(&mut self, holder: Holder) -> Option<&mut SumTable> {
+        if holder == Holder::Bundle {
+            return Some(&mut self.bundles);
+        }
+        if self.singles.get_mut()?.changes_left == 0 {
+            self.singles.take();
+        }
+        let singles = self.singles.get_mut()?;
+        singles.changes_left -= 1;
+        Some(&mut singles.table)
     }
 
-    /// Notes the end of a slot.
-    #[inline]
-    pub fn end_slot(&mut self) {
-        if self.sums.is_some() {
-            self.unused_slots += 1;
-            if self.unused_slots > KEPT_SLOTS {
-                self.sums = None;
-            }
+    /// The number of holds on an account that is held.
+    pub fn count(&self, index: usize) -> u32 {
+        1 + self.more.get(&index).copied().unwrap_or_default()
+    }
+
+    /// The sums of all holds on an account that is held. `singles` lists the holds of all single
+    /// transfers, and is rarely read.
+    pub fn sums(&self, index: usize, singles: impl Iterator<Item = (usize, Change)>) -> Sums {
+        let (holds, of_bundles) = (self.count(index), self.bundles.get(index));
+        if of_bundles.holds == holds {
+            return of_bundles;
         }
+        let compute = || {
+            let mut sums = SingleSums { table: SumTable::default(), changes_left: LEAST_KEPT };
+            for (index, change) in singles {
+                sums.table.add(index, change);
+                sums.changes_left += KEPT_PER_HOLD;
+            }
+            sums
+        };
+        let Sums { debits, credits, .. } = self.singles.get_or_init(compute).table.get(index);
+        Sums { holds, debits: of_bundles.debits + debits, credits: of_bundles.credits + credits }
     }
 }
 
@@ -135,25 +210,62 @@ impl HeldAccounts {
 mod tests {
     use super::*;
 
+    fn credit(amount: u64) -> Change {
+        Change { is_debit: false, amount }
+    }
+
+    fn debit(amount: u64) -> Change {
+        Change { is_debit: true, amount }
+    }
+
+    /// A list of single transfers that must not be read.
+    fn unread() -> impl Iterator<Item = (usize, Change)> {
+        std::iter::from_fn(|| panic!("this looks at all holds"))
+    }
+
     #[test]
     fn an_account_is_held_until_its_last_transaction_ends() {
-        let change = |amount| Change { is_debit: false, amount };
-        let holds = [(7, change(5)), (7, change(u64::MAX)), (7, change(u64::MAX)), (8, change(1))];
+        let (most, single) = (credit(u64::MAX), Holder::Single);
+        let holds = [(7, debit(5)), (7, most), (7, most), (8, credit(1))];
         for asks in [false, true] {
             let mut held = HeldAccounts::default();
-            held.add(7, false, holds[0].1);
+            held.add(7, false, holds[0].1, single);
             if asks {
-                assert_eq!(held.sum(7, holds[..1].iter().copied()), 5);
+                assert_eq!(held.sums(7, holds[..1].iter().copied()).debits, 5);
             }
-            holds[1..3].iter().for_each(|(index, change)| held.add(*index, true, *change));
-            held.add(8, false, holds[3].1);
-            assert_eq!(held.sum(7, holds.into_iter()), 5 + 2 * u128::from(u64::MAX));
-            assert!(!held.remove(7, change(u64::MAX)) && !held.remove(7, change(5)));
-            assert_eq!(held.sum(7, std::iter::empty()), u64::MAX.into());
-            assert!(held.remove(7, change(u64::MAX)) && held.remove(8, change(1)));
-            assert!(held.sums.as_ref().is_some_and(Table::is_empty), "no account stays without a hold");
-            (0..=KEPT_SLOTS).for_each(|_| held.end_slot());
-            assert_eq!(held.sum(7, std::iter::empty()), 0);
+            holds[1..3].iter().for_each(|(index, change)| held.add(*index, true, *change, single));
+            held.add(8, false, holds[3].1, single);
+            held.add(7, true, debit(2), Holder::Bundle);
+            let credits = u128::from(u64::MAX);
+            assert_eq!(held.sums(7, holds.into_iter()), Sums { holds: 4, debits: 7, credits: 2 * credits });
+            assert!(!held.remove(7, most, single) && !held.remove(7, debit(5), single));
+            assert!(!held.remove(7, debit(2), Holder::Bundle));
+            assert_eq!(held.sums(7, unread()), Sums { holds: 1, debits: 0, credits });
+            assert!(held.remove(7, most, single) && held.remove(8, credit(1), single));
+            let is_empty = held.singles.get().is_some_and(|singles| singles.table.0.is_empty());
+            assert!(is_empty && held.bundles.0.is_empty(), "no account stays without a hold");
         }
+    }
+
+    #[test]
+    fn the_sums_of_bundles_need_no_look_at_other_holds() {
+        let mut held = HeldAccounts::default();
+        held.add(7, false, debit(5), Holder::Bundle);
+        held.add(7, true, credit(0), Holder::Bundle);
+        held.add(8, false, debit(1), Holder::Single);
+        assert_eq!(held.sums(7, unread()), Sums { holds: 2, debits: 5, credits: 0 });
+    }
+
+    #[test]
+    fn one_question_does_not_slow_down_single_transfers_for_ever() {
+        let mut held = HeldAccounts::default();
+        held.add(7, false, debit(5), Holder::Single);
+        held.sums(7, [(7, debit(5))].into_iter());
+        for _ in 0..LEAST_KEPT {
+            held.add(8, false, debit(1), Holder::Single);
+            held.remove(8, debit(1), Holder::Single);
+        }
+        assert!(held.singles.get().is_none());
+        assert_eq!(held.sums(7, [(7, debit(5))].into_iter()).debits, 5);
     }
 }

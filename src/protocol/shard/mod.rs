@@ -17,6 +17,7 @@ mod history;
 mod idle;
 mod in_doubt;
 mod io;
+mod key_limit;
 mod leadership;
 mod learners;
 mod reads;
@@ -358,8 +359,7 @@ impl Shard {
             return refuse(why);
         }
         if let Request::Clock { .. } = request {
-            let keys = self.bank.keys();
-            let is_full = keys.table.len() + self.bank.reservations().table().len() >= self.limits.keys;
+            let is_full = self.keys_in_use() >= self.key_limit();
             return Some(Response::Clock { request: number, now: self.shard_time(now), is_full });
         }
         let question = match request {

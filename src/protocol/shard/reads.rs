@@ -2,7 +2,7 @@
 //! a transaction, and whether it leads. Each waits for a heartbeat round that starts after its
 //! arrival (P5).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::protocol::bank::Status;
 use crate::protocol::shard::{Event, Input, Output, Requester, Shard};
@@ -121,7 +121,6 @@ impl Shard {
         // Thousands of reads may wait for their round while nothing is held anywhere.
         let may_drain = self.drain.is_active() || !self.bank.holds().is_empty();
         let (mut waiting, mut served) = (BTreeSet::new(), BTreeSet::new());
-        let mut balances = BTreeMap::new();
         self.drain.follow(&self.bank);
         let confirmed = self.replica.confirmed_round();
         let ready = self.replica.phase1_decided();
@@ -131,7 +130,7 @@ impl Shard {
             let in_force = ready && read.round.is_some_and(|r| r <= confirmed) && read.slot <= applied;
             let in_force = in_force && (read.question == Question::Leading || !silent);
             let response = if in_force {
-                self.answer_to(now, &mut read, &mut balances, out)
+                self.answer_to(now, &mut read, out)
             } else if read.deadline <= now {
                 Some(Response::Refused { request: read.request, why: Refusal::NotLeader(None) })
             } else {
@@ -173,15 +172,8 @@ impl Shard {
     }
 
     /// The answer to a question whose round is confirmed, or `None` if it has to wait for the
-    /// outcomes of transactions. `balances` caches the balances of held accounts for this turn,
-    /// because each of them takes a look at all holds.
-    fn answer_to(
-        &self,
-        now: Time,
-        read: &mut Pending,
-        balances: &mut BTreeMap<AccountId, Option<u64>>,
-        out: &mut Output,
-    ) -> Option<Response> {
+    /// outcomes of transactions.
+    fn answer_to(&self, now: Time, read: &mut Pending, out: &mut Output) -> Option<Response> {
         let request = read.request;
         match read.question {
             Question::Leading => {
@@ -204,10 +196,7 @@ impl Shard {
             }
             Question::Balance { account, in_full } => match self.may_lack_outcomes(account) {
                 false => {
-                    let balance = match self.bank.is_held(account) {
-                        false => self.bank.balance(account),
-                        true => *balances.entry(account).or_insert_with(|| self.bank.balance(account)),
-                    };
+                    let balance = self.bank.balance(account);
                     Some(match balance {
                         Some(balance) if in_full => {
                             let reserved = self.bank.reservations().of(account);

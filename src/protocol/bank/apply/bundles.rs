@@ -6,7 +6,7 @@ use super::{Bank, Effects, TxnRef, check};
 use crate::config::rules::BUNDLES;
 use crate::protocol::bank::Status;
 use crate::protocol::bank::command::{Bundle, Range};
-use crate::protocol::bank::held::Change;
+use crate::protocol::bank::held::{Change, Holder};
 use crate::protocol::bank::holds::BundleHold;
 use crate::protocol::bank::keys::{KeyAnswer, KeyEntry};
 use crate::protocol::bank::pending::Intent;
@@ -67,7 +67,7 @@ impl Bank {
             return Status::Busy;
         }
         for (index, change) in changes {
-            self.hold_change(index, change);
+            self.hold_change(index, change, Holder::Bundle);
         }
         key.into_iter().for_each(|entry| self.set_key(entry));
         self.record(session, txn, Register::Yes);
@@ -108,7 +108,7 @@ impl Bank {
     /// The changes, if this shard may make them now. Of several reasons against it, the first one
     /// in order of precedence counts.
     fn feasible_changes(
-        &mut self,
+        &self,
         session: &ActiveSession,
         bundle: &Bundle<'_>,
         transfers: &[Transfer],
@@ -134,8 +134,8 @@ impl Bank {
         let lacks = |(index, change): &&(usize, Change)| {
             change.is_debit && self.accounts.get(*index).available() < change.amount
         };
-        let short: Vec<(usize, Change)> = changes.iter().filter(lacks).copied().collect();
-        let reasons = short.into_iter().map(|(index, change)| self.shortage(session, index, change.amount));
+        let short = changes.iter().filter(lacks);
+        let reasons = short.map(|(index, change)| self.shortage(session, *index, change.amount));
         reasons.min().map_or(Ok(changes), Err)
     }
 
@@ -149,7 +149,7 @@ impl Bank {
     ) {
         let hold = self.remove_bundle_hold(txn.id).expect("T5: an undecided YES has its hold");
         for (index, change) in self.hold_changes(&hold) {
-            self.release_change(index, change, commit);
+            self.release_change(index, change, Holder::Bundle, commit);
         }
         match hold.key {
             Some(key) if self.reservations.get(key).is_some() => self.settle_post(key, &hold, commit),

@@ -33,7 +33,7 @@ use crate::config::{Rules, Topology};
 use crate::protocol::bank::accounts::{Account, Accounts};
 use crate::protocol::bank::command::{self, Command, Range};
 use crate::protocol::bank::expired::Expired;
-use crate::protocol::bank::held::{Change, HeldAccounts};
+use crate::protocol::bank::held::{Change, HeldAccounts, Holder, Sums};
 use crate::protocol::bank::holds::{Hold, Holds};
 use crate::protocol::bank::keys::Keys;
 use crate::protocol::bank::pending::Reservations;
@@ -143,7 +143,6 @@ impl Bank {
                 return;
             }
         }
-        self.held.end_slot();
         self.extend_trail(&effects.history);
         self.applied = slot;
     }
@@ -306,7 +305,7 @@ impl Bank {
     }
 
     /// Tells a lack of money that undecided transactions may end from one that they cannot.
-    fn reason(&mut self, session: &ActiveSession, transfer: &Transfer, reason: Reason) -> Reason {
+    fn reason(&self, session: &ActiveSession, transfer: &Transfer, reason: Reason) -> Reason {
         match self.index(transfer.from) {
             Some(index) if reason == Reason::InsufficientBalance => {
                 self.shortage(session, index, transfer.amount.unsigned_abs())
@@ -316,22 +315,24 @@ impl Bank {
     }
 
     /// The reason why an account cannot pay an amount that exceeds its available balance.
-    fn shortage(&mut self, session: &ActiveSession, index: usize, amount: u64) -> Reason {
-        if !self.accounts.get(index).is_held() {
-            return Reason::InsufficientBalance;
-        }
-        let mut table = std::mem::take(&mut self.held);
+    fn shortage(&self, session: &ActiveSession, index: usize, amount: u64) -> Reason {
         // A block takes the holds of its session out of the bank.
-        let others = self.holds.singles().map(|(_, hold)| hold);
-        let singles = others.chain(session.held.iter().map(|(_, hold)| hold)).filter_map(|hold| {
+        let Sums { debits, credits, .. } = self.undecided(index, session.held.iter().map(|(_, hold)| hold));
+        let most = u128::from(self.accounts.get(index).available()) + u128::from(debits) + credits;
+        if u128::from(amount) <= most { Reason::LockContention } else { Reason::InsufficientBalance }
+    }
+
+    /// What all undecided transactions do to an account. `taken_out` are the holds of single
+    /// transfers that are not in the bank at the moment.
+    fn undecided<'a>(&'a self, index: usize, taken_out: impl Iterator<Item = &'a Hold>) -> Sums {
+        if !self.accounts.get(index).is_held() {
+            return Sums::default();
+        }
+        let singles = self.holds.singles().map(|(_, hold)| hold).chain(taken_out).filter_map(|hold| {
             let (_, index) = self.own_account(&hold.transfer)?;
             Some((index, self.change(&hold.transfer)))
         });
-        let bundles = self.holds.bundles().flat_map(|(_, hold)| self.hold_changes(hold));
-        let sum = table.sum(index, singles.chain(bundles));
-        self.held = table;
-        let most = u128::from(self.accounts.get(index).available()) + sum;
-        if u128::from(amount) <= most { Reason::LockContention } else { Reason::InsufficientBalance }
+        self.held.sums(index, singles)
     }
 
     /// Votes on a transfer across shards. A YES holds the account of this shard until the outcome
@@ -354,7 +355,7 @@ impl Bank {
         match self.holdable(&transfer, participants, other_accounts) {
             Ok(index) => {
                 self.record(session, txn, Register::Yes);
-                self.hold_change(index, self.change(&transfer));
+                self.hold_change(index, self.change(&transfer), Holder::Single);
                 self.add_hold(session, txn.id, Hold { transfer, participants, named: txn.name.is_some() });
                 Range::extend(&mut effects.prepared, txn.id);
                 Status::Yes
@@ -394,10 +395,10 @@ impl Bank {
     /// Holds an account for an undecided YES. A debit leaves the available balance, so that nothing
     /// else can spend the money.
     #[inline]
-    fn hold_change(&mut self, index: usize, change: Change) {
+    fn hold_change(&mut self, index: usize, change: Change, holder: Holder) {
         let Change { is_debit, amount } = change;
         let account = self.accounts.get(index);
-        self.held.add(index, account.is_held(), change);
+        self.held.add(index, account.is_held(), change, holder);
         self.accounts.set_held(index, true);
         if is_debit && self.rules.reserves() {
             let available = account.available();
@@ -446,7 +447,7 @@ impl Bank {
             return self.settle_bundle(session, txn, commit, effects);
         };
         let (_, index) = self.own_account(&transfer).expect("T5: a hold names an account of this shard");
-        self.release_change(index, self.change(&transfer), commit);
+        self.release_change(index, self.change(&transfer), Holder::Single, commit);
         if commit {
             effects.block_commits.add_cross_shard(txn.index, transfer);
         }
@@ -457,11 +458,11 @@ impl Bank {
     /// Ends the hold of an undecided YES on one account, and moves the money if the transaction
     /// commits.
     #[inline]
-    fn release_change(&mut self, index: usize, change: Change, commit: bool) {
+    fn release_change(&mut self, index: usize, change: Change, holder: Holder, commit: bool) {
         let Change { is_debit, amount } = change;
         let account = self.accounts.get(index);
         assert!(account.is_held(), "T5: an undecided YES holds its account");
-        if self.held.remove(index, change) {
+        if self.held.remove(index, change, holder) {
             self.accounts.set_held(index, false);
         }
         let available = account.available();

@@ -20,7 +20,7 @@ use crate::config::rules::HIGHEST_LEVEL;
 use crate::config::{Rules, Topology};
 use crate::protocol::bank::accounts::Accounts;
 use crate::protocol::bank::expired::Expired;
-use crate::protocol::bank::held::HeldAccounts;
+use crate::protocol::bank::held::{HeldAccounts, Holder};
 use crate::protocol::bank::holds::{BundleHold, Hold, Holds};
 use crate::protocol::bank::image::ImageError;
 use crate::protocol::bank::keys::{Clock, KeyEntry, Keys};
@@ -217,7 +217,7 @@ impl Bank {
         if !self.rules.reserves() && self.accounts.get(index).is_held() {
             return Err(format!("two transactions lock account {account}"));
         }
-        self.held.add(index, self.accounts.get(index).is_held(), self.change(&hold.transfer));
+        self.held.add(index, self.accounts.get(index).is_held(), self.change(&hold.transfer), Holder::Single);
         self.accounts.set_held(index, true);
         self.holds.insert(id, hold);
         Ok(())
@@ -229,7 +229,7 @@ impl Bank {
             return Err(format!("{id} holds an account that is not in {}", self.shard));
         }
         for (index, change) in self.hold_changes(&hold) {
-            self.held.add(index, self.accounts.get(index).is_held(), change);
+            self.held.add(index, self.accounts.get(index).is_held(), change, Holder::Bundle);
             self.accounts.set_held(index, true);
         }
         self.holds.insert_bundle(id, hold);

@@ -9,6 +9,7 @@ use super::{Bank, Effects, TxnRef, check};
 use crate::config::rules::GROWTH;
 use crate::protocol::bank::Status;
 use crate::protocol::bank::command::{Bundle, Keyed, Range};
+use crate::protocol::bank::held::Holder;
 use crate::protocol::bank::holds::BundleHold;
 use crate::protocol::bank::keys::{KeyAnswer, KeyEntry, ShardTime, hash_contents, hash_key};
 use crate::protocol::bank::pending::{Intent, Reservation, Reservations};
@@ -184,7 +185,7 @@ impl Bank {
             return Status::Committed;
         }
         for (index, change) in self.hold_changes(&hold) {
-            self.hold_change(index, change);
+            self.hold_change(index, change, Holder::Bundle);
         }
         let reservation = *self.reservations.get(key).expect("`Bank::post` has seen it");
         self.set_reservation(Reservation { is_posting: true, ..reservation });

@@ -66,12 +66,14 @@ impl Bank {
     /// of undecided debits, but no reserved money.
     pub fn balance(&self, id: AccountId) -> Option<u64> {
         let index = self.index(id)?;
-        let account = self.accounts.get(index);
-        let reserved = account.is_held() && self.rules.reserves();
-        Some(
-            account.available()
-                + if reserved { self.undecided_debits(|debited| debited == index) as u64 } else { 0 },
-        )
+        let debits = if self.rules.reserves() { self.undecided(index, std::iter::empty()).debits } else { 0 };
+        Some(self.accounts.get(index).available() + debits)
+    }
+
+    /// The number of undecided transactions that hold an account.
+    pub fn holds_on(&self, account: AccountId) -> u32 {
+        let held = self.index(account).filter(|index| self.accounts.get(*index).is_held());
+        held.map_or(0, |index| self.held.count(index))
     }
 
     /// Whether an undecided transaction holds an account.
@@ -92,17 +94,17 @@ impl Bank {
     /// The sum of all balances and reservations of this shard.
     pub fn total(&self) -> u128 {
         let available: u128 = self.accounts.iter().map(|account| u128::from(account.available())).sum();
-        let undecided = if self.rules.reserves() { self.undecided_debits(|_| true) } else { 0 };
+        let undecided = if self.rules.reserves() { self.undecided_debits() } else { 0 };
         available + undecided + self.reservations.total()
     }
 
-    /// The money of all undecided debits of some accounts. This looks at all holds.
-    fn undecided_debits(&self, concerns: impl Fn(usize) -> bool) -> u128 {
+    /// The money of all undecided debits. This looks at all holds.
+    fn undecided_debits(&self) -> u128 {
         let transfers = self.holds.singles().map(|(_, hold)| hold.transfer);
-        let debits = transfers.filter(|t| self.index(t.from).is_some_and(&concerns));
+        let debits = transfers.filter(|t| self.index(t.from).is_some());
         let singles: u128 = debits.map(|transfer| u128::from(transfer.amount.unsigned_abs())).sum();
         let changes = self.holds.bundles().flat_map(|(_, hold)| self.hold_changes(hold));
-        let debits = changes.filter(|(index, change)| change.is_debit && concerns(*index));
+        let debits = changes.filter(|(_, change)| change.is_debit);
         singles + debits.map(|(_, change)| u128::from(change.amount)).sum::<u128>()
     }
 }

@@ -86,13 +86,21 @@ proptest! {
         let session = |n: u64| if n.is_multiple_of(3) { foreign } else { own };
         let apply = |bank: &mut Bank, session, step| apply(bank, topology.accounts, session, step);
         apply(&mut bank, own, (0, 1, 0));
-        steps.iter().for_each(|step| apply(&mut bank, session(step.2), *step));
+        for step in steps {
+            apply(&mut bank, session(step.2), step);
+            let used: u64 = (1..=8).filter_map(|account| bank.balance(AccountId(account))).sum();
+            prop_assert_eq!(u128::from(used + 10 * (topology.accounts / 2 - 8)), bank.total());
+        }
         let (image, before) = (bank.image(piece), bank.clone());
         more.iter().for_each(|step| apply(&mut bank, session(step.2), *step));
         let given = pieces(&image);
         prop_assert_eq!(given.iter().map(Vec::len).sum::<usize>() as u64, image.info().bytes);
         let again = taken(image.info(), &given, topology);
         prop_assert_eq!(again.as_ref(), Ok(&before));
+        // The sums of held accounts are no part of the comparison, and were kept step by step in one
+        // bank and rebuilt in the other.
+        let accounts = |bank: &Bank| (1..=8).map(AccountId).map(|a| (bank.balance(a), bank.holds_on(a))).collect::<Vec<_>>();
+        prop_assert_eq!(again.as_ref().map(accounts), Ok(accounts(&before)));
         prop_assert_eq!(again.map(|bank| bank.image(piece)), Ok(image));
     }
 
