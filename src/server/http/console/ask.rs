@@ -67,7 +67,7 @@ pub(super) fn look_up(context: &Context, servers: &[NodeId], id: TxnId) -> Resul
     for server in servers {
         match request(context, *server, &format!("TXN {id}\r\n")) {
             Ok(reply) => match reply.split_at_checked(1) {
-                Some(("+", found)) => return Ok(found.to_string()),
+                Some(("+" | "$", found)) => return Ok(found.to_string()),
                 Some(("-", refusal)) => return Err(refusal.to_string()),
                 _ => why = format!("{server} sent no reply that makes sense"),
             },
@@ -77,14 +77,18 @@ pub(super) fn look_up(context: &Context, servers: &[NodeId], id: TxnId) -> Resul
     Err(why)
 }
 
-/// Sends a request to the gateway of a server, and returns the first line of the reply.
+/// Sends a request to the gateway of a server, and returns the type of the reply and its text.
 fn request(context: &Context, server: NodeId, request: &str) -> io::Result<String> {
     let address = context.address(server, &Opener::Client).ok_or(io::ErrorKind::NotFound)?;
     let mut stream = Line::open(address, server, PATIENCE)?;
     stream.set_read_timeout(LOOKUP_PATIENCE)?;
     stream.write_all(request.as_bytes())?;
-    let mut line = String::new();
-    BufReader::new(stream.take(REPLY_BYTES)).read_line(&mut line)?;
+    let (mut reply, mut line) = (BufReader::new(stream.take(REPLY_BYTES)), String::new());
+    reply.read_line(&mut line)?;
+    if line.starts_with('$') {
+        line.truncate(1);
+        reply.read_line(&mut line)?;
+    }
     match line.strip_suffix("\r\n") {
         Some(line) => Ok(line.to_string()),
         None => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was closed")),
