@@ -16,6 +16,7 @@ use crate::security::Tls;
 use crate::storage::{FileDisk, Identity, Wal};
 use crate::types::{NodeId, Origin};
 
+mod cut_off;
 mod processes;
 
 pub use processes::{down, pids, up};

@@ -20,10 +20,12 @@ use crate::client::worker::{self, Client, News};
 use crate::commands::cluster::server_dir;
 use crate::commands::configuration;
 use crate::commands::exit::CommandError;
+use crate::commands::local::cut_off;
 use crate::commands::node::{NOTIFY_SOCKET, socket_of};
 use crate::config::Topology;
 use crate::print;
 use crate::protocol::txn::{Op, Outcome, Reach};
+use crate::security::keep_private;
 use crate::types::{NodeId, ShardId};
 
 /// How long to wait until every cluster has a leader, or until all servers have stopped.
@@ -98,13 +100,17 @@ struct Started {
 }
 
 impl Started {
-    fn launch(server: NodeId, config: &Path, data: &Path, ready: &Ready) -> Result<Started, CommandError> {
+    fn launch(server: NodeId, all: &Starting) -> Result<Started, CommandError> {
+        let Starting { config, data, ready, .. } = all;
         let program = std::env::current_exe()
             .map_err(|e| CommandError::failure(format!("the path of this program cannot be found: {e}")))?;
         let failed = |e: CommandError| e.about(format_args!("{server} cannot be started"));
         let shown = log_file(data, server);
         let named = |e: io::Error| failed(CommandError::failure(e).about(shown.display()));
         let log = File::options().append(true).create(true).open(&shown).map_err(named)?;
+        if all.is_secured {
+            keep_private(&shown).map_err(named)?;
+        }
         let logged = log.metadata().map_err(named)?.len();
         let mut command = Command::new(&program);
         command.arg("node").arg("--config").arg(config).arg("--server").arg(server.to_string());
@@ -133,6 +139,7 @@ impl Started {
 struct Starting {
     config: PathBuf,
     topology: Topology,
+    is_secured: bool,
     data: PathBuf,
     ready: Ready,
     /// Processes that were already running.
@@ -148,7 +155,7 @@ struct Starting {
 
 impl Starting {
     fn launch(&mut self, server: NodeId) {
-        match Started::launch(server, &self.config, &self.data, &self.ready) {
+        match Started::launch(server, self) {
             Ok(started) => self.started.push(started),
             Err(e) => self.failed.push(e.message),
         }
@@ -234,13 +241,13 @@ impl Starting {
 }
 
 /// Starts all servers of a configuration that do not run yet, and waits until each cluster has a
-/// leader.
+/// leader and each server takes part in its cluster.
 ///
 /// # Errors
 ///
-/// The configuration cannot be used, some servers do not start, or some clusters get no leader in
-/// time. The other servers keep running, and the error describes each failure. If another bank
-/// answers at one of the addresses, nothing that this command started keeps running.
+/// The configuration cannot be used, some servers do not start or are cut off, or some clusters get
+/// no leader in time. The other servers keep running, and the error describes each failure. If
+/// another bank answers at one of the addresses, nothing that this command started keeps running.
 pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
     let config = configuration::load(path)?;
     let begun = Instant::now();
@@ -251,6 +258,7 @@ pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
     let mut all = Starting {
         config: path.to_path_buf(),
         topology,
+        is_secured: config.context.security().is_some(),
         data,
         ready: Ready::open()?,
         running: older.keys().copied().collect(),
@@ -270,6 +278,11 @@ pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
         0 => String::new(),
         older => format!(" ({older} ran already)"),
     };
+    if all.failed.is_empty() && all.awaited().is_none() {
+        all.failed = cut_off::wait_for_all(&config.context);
+        // A server may have ended meanwhile.
+        all.look();
+    }
     all.outcome()?;
     let run = match topology.server_count() {
         1 => "1 server runs".to_string(),
