@@ -1,37 +1,55 @@
-# Alerts for Prometheus. They expect the servers' /metrics as targets of the job "bank".
+# Alerts for Prometheus. They expect the /metrics of all servers of one bank as targets of the job "bank".
 groups:
   - name: shardpaxosbank
     rules:
+      # ---- servers and clusters ----
+      - alert: BankDown
+        expr: absent(up{job="bank"} == 1)
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "No server of the bank answers."
+      # A server that stops for good ends its process, so it shows here, too.
       - alert: BankServerDown
         expr: up{job="bank"} == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer. Its cluster works while a majority of its servers is up."
-      - alert: BankServerStopped
-        expr: shardpaxosbank_stopped == 1
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.server }} has stopped for good. Its page /livez says why."
+          summary: "{{ $labels.instance }} does not answer; see its log. Its cluster works while a majority of its servers is up."
+      # Every server names all shards, so this also finds a shard of which no server is left. A disconnected server keeps
+      # its role, but is not ready.
       - alert: BankWithoutLeader
-        expr: max by (shard) (shardpaxosbank_role{role="leader"}) == 0
+        expr: |
+          group by (shard) (
+            shardpaxosbank_role or label_replace(shardpaxosbank_unreachable_servers, "shard", "$1", "of_shard", "(.*)")
+          )
+          unless on (shard) (shardpaxosbank_role{role="leader"} == 1 unless on (server) shardpaxosbank_ready == 0)
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "No server leads {{ $labels.shard }}, so its accounts cannot be used."
+      - alert: BankServerNotReady
+        expr: shardpaxosbank_ready == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.server }} takes no part in its cluster. Its page /readyz says why."
+      # Servers that are down or disconnected have alerts of their own.
+      - alert: BankServerUnreachable
+        expr: shardpaxosbank_findings{kind="unreachable"} > 0 unless on () (up{job="bank"} == 0 or shardpaxosbank_cut_off == 1)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.server }} cannot connect to servers that are up. `bank status` names them."
       - alert: BankServerStalled
         expr: shardpaxosbank_last_turn_age_seconds > 5
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The event loop of {{ $labels.server }} stands still."
-      - alert: BankCertificateExpires
-        expr: shardpaxosbank_certificate_expiry_timestamp_seconds - time() < 30 * 86400
-        labels: {severity: warning}
-        annotations:
-          summary: "The certificate of {{ $labels.server }} expires soon: `bank cert renew`."
       - alert: BankServerLags
-        expr: min_over_time(shardpaxosbank_lag_slots[5m]) > 1000
+        expr: shardpaxosbank_lag_slots > 1000
+        for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.server }} falls behind by {{ $value }} slots."
@@ -40,37 +58,95 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The leader of {{ $labels.shard }} changes often. Look for a slow disk, processor or network."
+
+      # ---- findings: every kind that has no rule of its own ----
+      - alert: BankFault
+        expr: shardpaxosbank_findings{severity="fault", kind!~"unreachable|isolated|disk-full"} > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.server }} reports the fault {{ $labels.kind }}. `bank status` names the cause and the remedy."
+      - alert: BankWarning
+        expr: shardpaxosbank_findings{severity="warning", kind!="certificate-expires"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.server }} warns of {{ $labels.kind }}. `bank status` names the cause and the remedy."
+
+      # ---- disks and states ----
       - alert: BankDiskFull
         expr: shardpaxosbank_disk_full == 1
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.server }} is full."
+      - alert: BankDiskNearlyFull
+        expr: shardpaxosbank_disk_free_bytes / shardpaxosbank_disk_size_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Only {{ $value | humanizePercentage }} of the disk of {{ $labels.server }} is free."
       - alert: BankDiskSlow
         expr: histogram_quantile(0.99, rate(shardpaxosbank_sync_duration_seconds_bucket[5m])) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "One of 100 syncs of {{ $labels.server }} takes more than {{ $value | humanizeDuration }}."
+      # What a server counts before its first scrape is no increase.
       - alert: BankDataDamaged
-        expr: increase(shardpaxosbank_damage_found_total[1h]) > 0
+        expr: |
+          increase(shardpaxosbank_damage_found_total[1h]) > 0
+          or shardpaxosbank_damage_found_total > 0 and shardpaxosbank_uptime_seconds < 3600
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.server }} found damage on its disk. Its page /status has the places."
       - alert: BankStatesDiffer
-        expr: increase(shardpaxosbank_digest_mismatches_total[1h]) > 0
+        expr: |
+          increase(shardpaxosbank_digest_mismatches_total[1h]) > 0
+          or shardpaxosbank_digest_mismatches_total > 0 and shardpaxosbank_uptime_seconds < 3600
         labels: {severity: critical}
         annotations:
-          summary: "Other servers of {{ $labels.shard }} have another state than {{ $labels.server }}."
-      # A busy bank always has transfers between shards in doubt, each for a moment.
+          summary: "Another server of {{ $labels.shard }} had another state than {{ $labels.server }} after the same slot."
+
+      # ---- requests ----
+      # A busy bank always has transfers between shards in doubt, but each only for a moment.
       - alert: BankTransferUndecided
-        expr: shardpaxosbank_in_doubt_transactions > 0 and rate(shardpaxosbank_transactions_committed_total[5m]) == 0
-        for: 5m
+        expr: max by (shard) (shardpaxosbank_in_doubt_age_seconds and shardpaxosbank_ready == 1) > 5
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "A transfer keeps accounts of {{ $labels.shard }} locked. Is another shard without a majority?"
+          summary: "A transfer keeps money of {{ $labels.shard }} locked. Is another shard without a majority?"
+      # These replies blame the bank, not the request. A change of leader causes them only for a moment.
+      - alert: BankRequestsFail
+        expr: rate(shardpaxosbank_client_error_replies_total{word=~"NOQUORUM|UNAVAILABLE|UNKNOWN|STORAGEFULL|SESSIONFULL"}[2m]) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.server }} keeps answering requests with {{ $labels.word }}."
       - alert: BankRefusesRequests
         expr: rate(shardpaxosbank_client_requests_refused_total[5m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.server }} refuses requests with BUSY, because too many are in progress."
+      - alert: BankKeysNearlyFull
+        expr: max by (shard) (shardpaxosbank_transaction_keys / (shardpaxosbank_transaction_keys_limit > 0)) > 0.9
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.shard }} remembers {{ $value | humanizePercentage }} of the keys that it may. Raise `keys`."
+
+      # ---- secured banks ----
+      - alert: BankCertificateExpires
+        expr: shardpaxosbank_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.server }} expires soon: `bank cert renew`."
+      - alert: BankAuthorityExpires
+        expr: min(shardpaxosbank_authority_expiry_timestamp_seconds) - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The authority of the bank expires soon. docs/security.md says how to replace it."
+      - alert: BankLoginsFail
+        expr: increase(shardpaxosbank_failed_logins_total[10m]) > 10
+        labels: {severity: warning}
+        annotations:
+          summary: "Many logins fail at {{ $labels.server }}. Its log has the addresses."

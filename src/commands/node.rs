@@ -25,6 +25,7 @@ use crate::connections::{Audience, Context, Endpoints};
 use crate::net::{Address, listen};
 use crate::print;
 use crate::security::certificate::Subject;
+use crate::security::keep_private;
 use crate::server::http::{self, Http, Pages};
 use crate::server::node::{self, Control, poll_and_waker};
 use crate::storage::FileDisk;
@@ -83,6 +84,7 @@ fn run(args: NodeArgs) -> Result<io::Result<()>, CommandError> {
     }
     let log =
         open_log(&args.data_dir, server, topology, Some(id), blank).map_err(|e| e.about("--data-dir"))?;
+    protect(&args.data_dir, &config.context);
     let (control, orders) = crossbeam::channel::unbounded();
     let (poll, waker) = poll_and_waker().map_err(|e| usage(format!("{server}: no event loop: {e}")))?;
     let (stop, wake) = (control.clone(), waker.clone());
@@ -111,7 +113,8 @@ fn run(args: NodeArgs) -> Result<io::Result<()>, CommandError> {
     let admin = context.addresses[&server].admin.clone();
     let setup = prepare(server, context.clone(), settings, clock, log, event_loop)?;
     // Serves the pages until this function returns.
-    let _http = serve_pages(admin.as_ref(), host, status, &context, clock).map_err(named)?;
+    let pages = || Pages::new(status.clone(), context.clone(), clock).with_directory(&args.data_dir);
+    let _http = serve_pages(admin.as_ref(), host, pages).map_err(named)?;
     // The lock on the directory guarantees that no running server's file is overwritten.
     if let Some(path) = &args.pid_file {
         write_pid(path)?;
@@ -140,6 +143,18 @@ fn configure(args: &NodeArgs) -> Result<(NodeId, ClusterConfig), CommandError> {
         checked.map_err(|e| CommandError::usage(e).about(server))?;
     }
     Ok((server, config))
+}
+
+/// Keeps other users of the machine out of the data directory of a secured bank.
+fn protect(dir: &Path, context: &Context) {
+    if context.security().is_some()
+        && let Err(e) = keep_private(dir)
+    {
+        log::warn!(
+            "{}: every user of this machine can read the log in it, and `chmod 700` fails: {e}",
+            dir.display()
+        );
+    }
 }
 
 // ---- listeners ----
@@ -222,13 +237,10 @@ fn is_taken(e: &io::Error) -> bool {
 fn serve_pages(
     address: Option<&Address>,
     host: Option<&str>,
-    status: Arc<Mutex<Status>>,
-    context: &Context,
-    clock: Clock,
+    pages: impl Fn() -> Pages,
 ) -> Result<Option<Http>, CommandError> {
     let Some(address) = address else { return Ok(None) };
-    let serve = |found| http::serve(found, Pages::new(status.clone(), context.clone(), clock));
-    bind(address, host, serve).map(Some)
+    bind(address, host, |found| http::serve(found, pages())).map(Some)
 }
 
 // ---- notifications ----

@@ -39,10 +39,29 @@ pub enum Kind {
     Isolated,
     /// Servers of one cluster have different states after the same slot (P4).
     StatesDiffer,
+    DiskFull,
+    /// The shard remembers as many keys as it may.
+    KeysFull,
+    /// `users.toml` or a certificate has changed and is not in force.
+    FileRefused,
+    /// This server's certificate or an authority is near its end.
+    CertificateExpires,
+    /// This server continued from a snapshot of another one, so its log lacks transactions.
+    ShortHistory,
 }
 
 impl Kind {
-    pub const ALL: &[Kind] = &[Kind::Refused, Kind::Unreachable, Kind::Isolated, Kind::StatesDiffer];
+    pub const ALL: &[Kind] = &[
+        Kind::Refused,
+        Kind::Unreachable,
+        Kind::Isolated,
+        Kind::StatesDiffer,
+        Kind::DiskFull,
+        Kind::KeysFull,
+        Kind::FileRefused,
+        Kind::CertificateExpires,
+        Kind::ShortHistory,
+    ];
 
     /// The name, which never changes, and the severity.
     pub fn describe(self) -> (&'static str, Severity) {
@@ -51,6 +70,11 @@ impl Kind {
             Kind::Unreachable => ("unreachable", Severity::Fault),
             Kind::Isolated => ("isolated", Severity::Fault),
             Kind::StatesDiffer => ("states-differ", Severity::Fault),
+            Kind::DiskFull => ("disk-full", Severity::Fault),
+            Kind::KeysFull => ("keys-full", Severity::Fault),
+            Kind::FileRefused => ("file-refused", Severity::Fault),
+            Kind::CertificateExpires => ("certificate-expires", Severity::Warning),
+            Kind::ShortHistory => ("short-history", Severity::Note),
         }
     }
 }

@@ -90,10 +90,10 @@ impl Attempts {
 }
 
 impl Conns {
-    /// Why connections to `server` fail, if they do. The answer only changes while the server is
-    /// dialled.
-    pub fn trouble(&self, now: Time, server: NodeId) -> Option<Trouble<'_>> {
-        self.dials.get(&server)?.reach.trouble(now)
+    /// The servers to which connections fail, and why. A trouble ends only if its server is dialled
+    /// again.
+    pub fn troubles(&self, now: Time) -> impl Iterator<Item = (NodeId, Trouble<'_>)> {
+        self.dials.iter().filter_map(move |(server, dial)| Some((*server, dial.reach.trouble(now)?)))
     }
 }
 

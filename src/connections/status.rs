@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::connections::findings::Finding;
 use crate::metrics::{Latencies, ServerMetrics};
+use crate::resp::ErrorCounts;
 use crate::types::{Ballot, NodeId, Slot};
 
 /// A server at the end of its last turn.
@@ -48,10 +49,17 @@ pub struct Status {
     pub log_bytes: u64,
     /// Transactions with an undecided YES vote.
     pub in_doubt: u64,
-    /// Keys of transactions that the shard remembers. Only the server itself shows them, because
-    /// other releases send no such number.
+    /// For how long the oldest of them has been undecided at least. Only the server itself shows
+    /// the skipped fields, because other releases send no such numbers.
+    #[serde(skip)]
+    pub in_doubt_for: Duration,
+    /// Keys of transactions and reservations that the shard remembers, and their limit.
     #[serde(skip)]
     pub keys: u64,
+    #[serde(skip)]
+    pub key_limit: u64,
+    #[serde(skip)]
+    pub error_replies: ErrorCounts,
     /// Accounts in the whole bank, and in this shard. Others have to ask for them, too.
     #[serde(skip)]
     pub accounts: u64,
@@ -105,7 +113,10 @@ impl Status {
             room: None,
             log_bytes: 0,
             in_doubt: 0,
+            in_doubt_for: Duration::ZERO,
             keys: 0,
+            key_limit: 0,
+            error_replies: ErrorCounts::default(),
             accounts: 0,
             own_accounts: 0,
             queued: 0,

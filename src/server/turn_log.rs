@@ -12,14 +12,18 @@ use crate::connections::clock::uptime;
 use crate::connections::findings::Finding;
 use crate::connections::status::{Role, Status, Won, awaits};
 use crate::metrics::{Counts, Served, ServerMetrics};
+use crate::protocol::bank::Holds;
 use crate::protocol::drive;
 use crate::protocol::paxos::{self, Standing};
 use crate::protocol::shard::{self, Shard};
+use crate::resp::ErrorCounts;
 use crate::storage::{Disk, Wal};
-use crate::types::{Slot, Time};
+use crate::types::{Slot, Time, TxnId};
 
 /// The maximum number of distinct disk faults that a server reports.
 const REPORTED_FAULTS: usize = 1000;
+/// The time between two looks at the transactions in doubt.
+const DOUBTS_EVERY: Duration = Duration::from_secs(1);
 
 /// What happened in one turn.
 #[derive(Default)]
@@ -86,6 +90,31 @@ pub struct LoopState {
     pub bytes: (u64, u64),
     pub dropped: u64,
     pub served: Served,
+    pub error_replies: ErrorCounts,
+}
+
+/// Measures how long transactions stay in doubt. A busy shard always has some, so this follows
+/// those of one moment until all of them are decided.
+#[derive(Default)]
+struct Doubts {
+    followed: Vec<TxnId>,
+    since: Time,
+    looked: Time,
+}
+
+impl Doubts {
+    /// Returns a lower bound of the time for which the oldest transaction has been in doubt.
+    fn age(&mut self, now: Time, holds: &Holds) -> Duration {
+        if now.since(self.looked) >= DOUBTS_EVERY {
+            self.looked = now;
+            self.followed.retain(|id| holds.get(id).is_some());
+            if self.followed.is_empty() {
+                self.followed = holds.iter().map(|(id, _)| id).collect();
+                self.since = now;
+            }
+        }
+        self.looked.since(self.since)
+    }
 }
 
 /// Publishes a server's status at the end of each turn.
@@ -97,6 +126,7 @@ pub struct StatusPublisher {
     /// Every fault of the disk that was reported since the start.
     damage: BTreeSet<String>,
     samples: Samples,
+    doubts: Doubts,
 }
 
 impl StatusPublisher {
@@ -107,6 +137,7 @@ impl StatusPublisher {
             known_decided: Slot::ZERO,
             damage: BTreeSet::new(),
             samples: Samples::default(),
+            doubts: Doubts::default(),
         }
     }
 
@@ -157,6 +188,7 @@ impl StatusPublisher {
         let known_decided = self.known_decided.max(replica.known());
         let (queued, queued_bytes) = shard.queue();
         let (log_bytes, syncs) = (wal.segments_bytes(), wal.disk().syncs());
+        let in_doubt_for = self.doubts.age(now, bank.holds());
 
         let mut status = self.status.lock();
         status.uptime = state.uptime;
@@ -180,7 +212,9 @@ impl StatusPublisher {
         status.room = replica.free_space();
         status.log_bytes = log_bytes;
         status.in_doubt = bank.holds().len() as u64;
-        status.keys = bank.keys().table.len() as u64;
+        status.in_doubt_for = in_doubt_for;
+        (status.keys, status.key_limit) = (shard.keys_in_use() as u64, shard.key_limit() as u64);
+        status.error_replies = state.error_replies;
         (status.accounts, status.own_accounts) = (bank.total_accounts(), bank.own_accounts());
         status.queued = queued as u64;
         status.queued_bytes = queued_bytes as u64;

@@ -230,6 +230,12 @@ impl<D: Disk> Wal<D> {
         u64::from(last + 1 - self.oldest) * self.segment_bytes
     }
 
+    /// Returns the slot of the last snapshot from another server with which this one continued. The
+    /// log does not lead up to it.
+    pub fn foreign_snapshot(&self) -> Option<Slot> {
+        Some(self.jump.slot).filter(|slot| *slot > Slot::ZERO)
+    }
+
     /// Returns the newest snapshot on disk.
     pub fn snapshot(&self) -> Option<SnapshotInfo> {
         self.snapshots.newest()

@@ -16,33 +16,38 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
 
-use crate::connections::findings::Kind;
+use crate::config::Topology;
+use crate::connections::findings::{Finding, Kind};
 use crate::connections::status::Role;
 use crate::connections::status::Status;
 use crate::metrics::Durations;
+use crate::security::Condition;
 use crate::server::http::pages::{VERSION, name, readiness};
 use crate::server::usage;
-use crate::types::ShardId;
 
 const ROLES: [Role; 5] = [Role::Searching, Role::Follower, Role::Leader, Role::NoQuorum, Role::Learner];
 
-/// Times in seconds since 1970.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Dates {
-    /// When the process started.
+/// What the metrics show besides the status.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Surroundings {
+    pub topology: Topology,
+    /// When the process started, in seconds since 1970.
     pub started: f64,
-    /// When the server's certificate expires, if it has one.
-    pub expires: Option<i64>,
+    /// The state of the server's secrets, in a secured bank.
+    pub security: Option<Condition>,
+    /// The available and the total bytes of the file system that holds the log.
+    pub space: Option<(u64, u64)>,
 }
 
 /// The page of metrics. `now` is the uptime.
-pub(super) fn page(status: Status, shard: ShardId, now: Duration, dates: Dates) -> String {
+pub(super) fn page(status: Status, now: Duration, around: Surroundings) -> String {
+    let (shard, started) = (around.topology.shard_of_server(status.server), around.started);
     let labels = [("server", status.server.to_string()), ("shard", shard.to_string())];
     let labels = labels.into_iter().map(|(name, value)| (name.into(), value.into()));
     let mut server = Registry::with_prefix_and_labels("shardpaxosbank", labels);
-    server.register_collector(Box::new(Server { status, now, expires: dates.expires }));
+    server.register_collector(Box::new(Server { status, now, around }));
     let mut process = Registry::with_prefix("process");
-    process.register_collector(Box::new(Process { started: dates.started }));
+    process.register_collector(Box::new(Process { started }));
     let mut text = String::new();
     for registry in [server, process] {
         encode(&mut text, &registry).expect("a string takes everything");
@@ -54,7 +59,7 @@ pub(super) fn page(status: Status, shard: ShardId, now: Duration, dates: Dates) 
 struct Server {
     status: Status,
     now: Duration,
-    expires: Option<i64>,
+    around: Surroundings,
 }
 
 impl Collector for Server {
@@ -62,13 +67,6 @@ impl Collector for Server {
         let mut page = Page(encoder);
         page.labelled("build_info", "The version that runs", "version", [(VERSION, ConstGauge::new(1u64))])?;
         page.gauge("uptime_seconds", "How long the process has been running", self.now.as_secs_f64())?;
-        if let Some(expires) = self.expires {
-            page.gauge(
-                "certificate_expiry_timestamp_seconds",
-                "When the certificate of this server expires, in seconds since 1970",
-                expires,
-            )?;
-        }
         let age = self.now.saturating_sub(self.status.uptime).as_secs_f64();
         page.gauge(
             "last_turn_age_seconds",
@@ -82,6 +80,8 @@ impl Collector for Server {
             u64::from(self.status.failed),
         )?;
         self.health(&mut page)?;
+        self.findings(&mut page)?;
+        self.security(&mut page)?;
         self.transactions(&mut page)?;
         self.served(&mut page)?;
         self.cluster(&mut page)?;
@@ -94,6 +94,35 @@ impl Server {
     fn health(&self, page: &mut Page<'_>) -> fmt::Result {
         let is_ready = readiness(&self.status, self.now).is_ok();
         page.gauge("ready", "1 while the page /readyz succeeds", u64::from(is_ready))?;
+        let topology = &self.around.topology;
+        let fails = |finding: &&Finding| finding.is(Kind::Refused) || finding.is(Kind::Unreachable);
+        let lost = || self.status.findings.iter().filter(fails).filter_map(|finding| finding.about);
+        let count = |shard| lost().filter(|server| topology.shard_of_server(*server) == shard).count();
+        page.labelled(
+            "unreachable_servers",
+            "Servers of each shard of the bank to which this server cannot connect",
+            "of_shard",
+            topology.shards().map(|shard| (shard.to_string(), ConstGauge::new(count(shard) as u64))),
+        )
+    }
+
+    fn security(&self, page: &mut Page<'_>) -> fmt::Result {
+        let Some(condition) = &self.around.security else { return Ok(()) };
+        if let Some(expires) = condition.expires {
+            let help = "When the certificate of this server expires, in seconds since 1970";
+            page.gauge("certificate_expiry_timestamp_seconds", help, expires)?;
+        }
+        if let Some(expires) = condition.authority_expires {
+            let help = "When the first authority that this server trusts expires, in seconds since 1970";
+            page.gauge("authority_expiry_timestamp_seconds", help, expires)?;
+        }
+        let help = "Logins with a wrong or unchecked password, or with the certificate of no user";
+        page.counter("failed_logins", help, condition.failed_logins)?;
+        let help = "Changes of users.toml or of certificates that were refused";
+        page.counter("failed_reloads", help, condition.failed_reloads)
+    }
+
+    fn findings(&self, page: &mut Page<'_>) -> fmt::Result {
         let help = "What the server reports as wrong at present; its page /status has the texts";
         let mut family = page.0.encode_descriptor("findings", help, None, MetricType::Gauge)?;
         for kind in Kind::ALL {
@@ -141,6 +170,10 @@ impl Server {
         page.counter("wal_appended_bytes", "Bytes appended to the write-ahead log", metrics.wal_bytes)?;
         page.gauge("wal_size_bytes", "Size of the write-ahead log on disk", self.status.log_bytes)?;
         page.gauge("disk_full", "1 while the disk is full", u64::from(self.status.room.is_some()))?;
+        if let Some((free, size)) = self.around.space {
+            page.gauge("disk_free_bytes", "Bytes available on the file system of the log", free)?;
+            page.gauge("disk_size_bytes", "Size of the file system of the log", size)?;
+        }
         if let Some(room) = self.status.room {
             page.gauge("disk_room_bytes", "Free bytes for the log, while the disk is full", room)?;
         }
@@ -207,11 +240,25 @@ impl Server {
             self.status.in_doubt,
         )?;
         page.gauge(
+            "in_doubt_age_seconds",
+            "For how long the oldest transaction in doubt has been undecided, at least",
+            self.status.in_doubt_for.as_secs_f64(),
+        )?;
+        page.gauge(
             "accounts",
             "Accounts in the whole bank, as far as this server has heard",
             self.status.accounts,
         )?;
-        page.gauge("transaction_keys", "Keys of transactions that the shard remembers", self.status.keys)
+        page.gauge(
+            "transaction_keys",
+            "Keys of transactions and reservations that the shard remembers",
+            self.status.keys,
+        )?;
+        page.gauge(
+            "transaction_keys_limit",
+            "The most keys that the shard may remember",
+            self.status.key_limit,
+        )
     }
 
     fn served(&self, page: &mut Page<'_>) -> fmt::Result {
@@ -230,6 +277,12 @@ impl Server {
             "client_requests_refused",
             "Requests of RESP clients that were refused with BUSY because too many were in progress",
             served.refused,
+        )?;
+        page.labelled(
+            "client_error_replies",
+            "Error replies to RESP clients, by their first word",
+            "word",
+            self.status.error_replies.iter().map(|(word, count)| (word, ConstCounter::new(count))),
         )?;
         page.counter(
             "client_transfers_repeated",
@@ -266,11 +319,11 @@ impl Page<'_> {
         name: &str,
         help: &str,
         label: &str,
-        metrics: impl IntoIterator<Item = (&'static str, M)>,
+        metrics: impl IntoIterator<Item = (impl AsRef<str>, M)>,
     ) -> fmt::Result {
         let mut family = self.0.encode_descriptor(name, help, None, M::TYPE)?;
         for (value, metric) in metrics {
-            metric.encode(family.encode_family(&[(label, value)])?)?;
+            metric.encode(family.encode_family(&[(label, value.as_ref())])?)?;
         }
         Ok(())
     }
@@ -361,12 +414,10 @@ mod tests {
 
     #[test]
     fn the_dashboard_and_the_alerts_name_metrics_that_exist() {
-        let page = page(
-            Status::new(NodeId(1)),
-            ShardId(1),
-            Duration::ZERO,
-            Dates { started: 0.0, expires: Some(1) },
-        );
+        let security =
+            Some(Condition { expires: Some(1), authority_expires: Some(1), ..Condition::default() });
+        let around = Surroundings { security, space: Some((1, 2)), ..Surroundings::default() };
+        let page = page(Status::new(NodeId(1)), Duration::ZERO, around);
         let shown: BTreeSet<&str> = page.lines().filter_map(|line| line.split(['{', ' ']).next()).collect();
         let files = [
             include_str!("../../../data/deploy/alerts.yaml"),

@@ -25,7 +25,7 @@ use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Registry, Token, Waker};
 
 use crate::net::{Accepted, Connection, Limits, ReadStatus, accept, listen};
-use crate::server::passwords::{LONGEST_PAUSE, Passwords, Verdict};
+use crate::server::passwords::{LONGEST_PAUSE, Passwords, UNCHECKED, Verdict};
 
 mod access;
 mod console;
@@ -280,13 +280,14 @@ impl Server {
             let user = request.credentials.as_ref().map_or("", |credentials| &credentials.user);
             // The password may have changed meanwhile.
             let is_current = access::hash_of(self.pages.security(), user) == *hash;
+            let is_granted = is_current && matches!(verdict, Verdict::Right);
+            if let Some(security) = self.pages.security().filter(|_| !is_granted) {
+                security.count_failed_login();
+            }
             let answer = match verdict {
-                Verdict::Right if is_current => page(&self.pages, request),
+                _ if is_granted => page(&self.pages, request),
                 Verdict::Right | Verdict::Wrong => encode(&access::no_login(), request.method == "HEAD"),
-                Verdict::Unchecked => {
-                    let why = "too many wrong passwords came from this address";
-                    encode(&Answer::new(429, why), request.method == "HEAD")
-                }
+                Verdict::Unchecked => encode(&Answer::new(429, UNCHECKED), request.method == "HEAD"),
             };
             conn.answer(&answer, now + self.patience);
             self.step(token, now);

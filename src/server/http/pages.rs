@@ -1,5 +1,6 @@
 //! The contents of the pages, derived from the published status and its age.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -7,6 +8,7 @@ use parking_lot::Mutex;
 use prometheus_client::encoding::prometheus_text::CONTENT_TYPE as METRICS;
 use serde_json::{Value, json};
 
+use crate::config::Topology;
 use crate::connections::Context;
 use crate::connections::clock::{Clock, uptime};
 use crate::connections::findings::Finding;
@@ -29,13 +31,15 @@ const HTML: &str = "text/html; charset=utf-8";
 /// The source of one server's pages.
 pub struct Pages {
     server: NodeId,
-    shard: ShardId,
+    topology: Topology,
     status: Arc<Mutex<Status>>,
     clock: Clock,
     /// The start of the process, in seconds since 1970.
     started: f64,
     console: Console,
     security: Option<Arc<Security>>,
+    /// The server's data directory, if the metrics show its free space.
+    dir: Option<PathBuf>,
 }
 
 /// One response.
@@ -56,9 +60,24 @@ impl Pages {
         let server = status.lock().server;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let started = now.saturating_sub(uptime(clock.now())).as_secs_f64();
-        let shard = context.topology.shard_of_server(server);
-        let security = context.security().cloned();
-        Pages { server, shard, status, clock, started, console: Console::new(server, context), security }
+        let (topology, security) = (context.topology, context.security().cloned());
+        let console = Console::new(server, context);
+        Pages { server, topology, status, clock, started, console, security, dir: None }
+    }
+
+    /// Lets the metrics show the space on the file system of this directory.
+    pub fn with_directory(self, dir: &Path) -> Pages {
+        Pages { dir: Some(dir.into()), ..self }
+    }
+
+    fn surroundings(&self) -> exposition::Surroundings {
+        let found = self.dir.as_ref().and_then(|dir| rustix::fs::statvfs(dir).ok());
+        exposition::Surroundings {
+            topology: self.topology,
+            started: self.started,
+            security: self.security.as_ref().map(|security| security.condition()),
+            space: found.map(|fs| (fs.f_bavail * fs.f_frsize, fs.f_blocks * fs.f_frsize)),
+        }
     }
 
     /// Who may see the pages; `None` if everybody may.
@@ -98,12 +117,10 @@ impl Pages {
             "/status" => Answer {
                 code: 200,
                 content_type: JSON,
-                body: format!("{:#}\n", describe(&status, self.shard, now)),
+                body: format!("{:#}\n", describe(&status, self.topology.shard_of_server(self.server), now)),
             },
             _ => {
-                let expires = self.security.as_ref().and_then(|security| security.expires());
-                let dates = exposition::Dates { started: self.started, expires };
-                let body = exposition::page(status, self.shard, now, dates);
+                let body = exposition::page(status, now, self.surroundings());
                 Answer { code: 200, content_type: METRICS, body }
             }
         }

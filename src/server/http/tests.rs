@@ -71,12 +71,12 @@ fn follower() -> Status {
     Status { role: Role::Follower, leader: Some(NodeId(5)), ..leader() }
 }
 
-fn dates(started: f64) -> exposition::Dates {
-    exposition::Dates { started, expires: None }
+fn around(started: f64) -> exposition::Surroundings {
+    exposition::Surroundings { started, ..Default::default() }
 }
 
 fn scrape(status: Status) -> Scrape {
-    let page = exposition::page(status, ShardId(2), s(101.0), dates(1.7e9));
+    let page = exposition::page(status, s(101.0), around(1.7e9));
     Scrape::parse(page.lines().map(|line| Ok(line.to_string()))).expect("a page of metrics")
 }
 
@@ -118,6 +118,8 @@ const NUMBERS: &[(&str, f64)] = &[
     ("in_doubt_transactions", 9.0),
     ("accounts", 5000.0),
     ("transaction_keys", 12.0),
+    ("transaction_keys_limit", 0.0),
+    ("in_doubt_age_seconds", 0.0),
     ("client_requests_refused_total", 6.0),
     ("client_transfers_repeated_total", 17.0),
     ("client_requests_in_flight", 8.0),
@@ -147,6 +149,7 @@ const NUMBERS: &[(&str, f64)] = &[
 /// All other metrics of a server: those with labels, and histograms.
 const WITH_LABELS: &[&str] = &[
     "shardpaxosbank_build_info",
+    "shardpaxosbank_client_error_replies_total",
     "shardpaxosbank_client_request_duration_seconds",
     "shardpaxosbank_client_request_duration_seconds_count",
     "shardpaxosbank_client_request_duration_seconds_sum",
@@ -159,6 +162,7 @@ const WITH_LABELS: &[&str] = &[
     "shardpaxosbank_sync_duration_seconds_count",
     "shardpaxosbank_sync_duration_seconds_sum",
     "shardpaxosbank_transactions_aborted_total",
+    "shardpaxosbank_unreachable_servers",
 ];
 
 #[test]
@@ -195,7 +199,7 @@ fn the_room_left_is_shown_while_the_disk_is_full() {
 
 #[test]
 fn every_series_names_its_server_and_has_a_type_and_a_help() {
-    let text = exposition::page(leader(), ShardId(2), s(101.0), dates(1.7e9));
+    let text = exposition::page(leader(), s(101.0), around(1.7e9));
     let page = scrape(leader());
     for sample in &page.samples {
         let labels = (sample.labels.get("server"), sample.labels.get("shard"));
@@ -325,7 +329,7 @@ fn a_brief_status_is_the_same_without_what_is_long() {
     assert_eq!((brief.elections.len(), brief.metrics.sync_latency.summary().count), (0, 0));
     let told = |status: &Status| describe(status, ShardId(2), s(101.0));
     assert_eq!(told(&brief), told(&leader()));
-    let metrics = |status| exposition::page(status, ShardId(2), s(101.0), dates(0.0));
+    let metrics = |status| exposition::page(status, s(101.0), around(0.0));
     let mine = |page: String| -> Vec<String> {
         page.lines().filter(|line| line.contains("shardpaxosbank_")).map(String::from).collect()
     };

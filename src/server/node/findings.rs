@@ -1,13 +1,15 @@
 //! Finds out what is wrong with a server and around it; see [`crate::connections::findings`].
 
+use std::collections::BTreeMap;
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::codec::Opener;
 use crate::connections::findings::{Finding, Kind};
 use crate::connections::reach::Trouble;
 use crate::connections::{Conns, Context, Item, Received};
 use crate::protocol::paxos::Standing;
+use crate::security::Condition;
 use crate::server::health::list;
 use crate::server::node::Node;
 use crate::storage::SharedDisk;
@@ -15,6 +17,9 @@ use crate::types::{NodeId, Time};
 
 /// The shortest time between two inspections that nobody has asked for.
 const INSPECT_EVERY: Duration = Duration::from_millis(100);
+/// A certificate is reported for so many days before it expires.
+const WARNING_DAYS: i64 = 30;
+const DAY_SECONDS: i64 = 86_400;
 
 /// Idle connections to the client addresses of a server's own cluster. The gateway needs these
 /// addresses, but dials them only when it has requests.
@@ -72,10 +77,9 @@ impl<D: SharedDisk> Node<D> {
 
     /// Dials the servers of other clusters with a trouble, so that its end shows.
     fn redial(&mut self, now: Time) {
-        for server in self.conns.context.topology.servers() {
-            if self.conns.trouble(now, server).is_some() && !self.peers.contains(&server) {
-                self.conns.dial(now, server, Opener::Client);
-            }
+        let troubled = self.conns.troubles(now).map(|(server, _)| server);
+        for server in troubled.filter(|server| !self.peers.contains(server)).collect::<Vec<_>>() {
+            self.conns.dial(now, server, Opener::Client);
         }
     }
 
@@ -87,36 +91,64 @@ impl<D: SharedDisk> Node<D> {
                         it answers no client until a majority has settled whose is right";
             findings.push(Finding::new(Kind::StatesDiffer, text));
         }
+        findings.extend(self.storage_findings());
+        if let Some(security) = self.conns.context.security() {
+            let date = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+            findings.extend(security_findings(security.condition(), date as i64));
+        }
+        findings
+    }
+
+    fn storage_findings(&self) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        if self.shard.replica().free_space().is_some() {
+            let text = "the disk is full, and a cluster without space refuses transfers; free some space";
+            findings.push(Finding::new(Kind::DiskFull, text));
+        }
+        // A limit of 0 turns keys off, and only the limit of the leader is in force.
+        let limit = self.shard.key_limit();
+        if self.shard.replica().is_leader() && (1..=self.shard.keys_in_use()).contains(&limit) {
+            let text = format!(
+                "{} remembers its limit of {limit} keys, and refuses new ones; raise `keys` or lower `key_hours` in the configuration",
+                self.shard.shard()
+            );
+            findings.push(Finding::new(Kind::KeysFull, text));
+        }
+        if let Some(slot) = self.wal.foreign_snapshot() {
+            let text = format!(
+                "its log continues from a snapshot, so `bank log` and HISTORY lack transactions up to slot {slot} there"
+            );
+            findings.push(Finding::new(Kind::ShortHistory, text));
+        }
         findings
     }
 
     /// One finding for each server that this one dials in vain.
     fn connection_findings(&self, now: Time) -> Vec<Finding> {
-        let context = &self.conns.context;
-        let finding = |server: NodeId| {
+        let mut troubles = BTreeMap::new();
+        for (server, trouble) in self.probes.iter().flat_map(|probes| probes.conns.troubles(now)) {
+            troubles.insert(server, (trouble, Opener::Client));
+        }
+        for (server, trouble) in self.conns.troubles(now) {
             let opener = if self.peers.contains(&server) { self.opener } else { Opener::Client };
-            let probe = || Some((self.probes.as_ref()?.conns.trouble(now, server)?, Opener::Client));
-            let (trouble, opener) = self.conns.trouble(now, server).map(|t| (t, opener)).or_else(probe)?;
-            let address = context.address(server, &opener)?;
-            let finding = match trouble {
+            troubles.insert(server, (trouble, opener));
+        }
+        let finding = |(server, (trouble, opener))| {
+            let (kind, why, remedy) = match trouble {
                 Trouble::Refused(why) => {
-                    let remedy = "compare the configurations and certificates of both servers";
-                    Finding::new(
-                        Kind::Refused,
-                        format!("no connection to {server} at {address} ({why}); {remedy}"),
-                    )
+                    (Kind::Refused, why, "compare the configurations and certificates of both servers")
                 }
-                Trouble::Unreachable(why) => {
-                    let remedy = "check that it runs, its address in the configuration, and the network";
-                    Finding::new(
-                        Kind::Unreachable,
-                        format!("no connection to {server} at {address} ({why}); {remedy}"),
-                    )
-                }
+                Trouble::Unreachable(why) => (
+                    Kind::Unreachable,
+                    why,
+                    "check that it runs, its address in the configuration, and the network",
+                ),
             };
-            Some(finding.about(server))
+            let address = self.conns.context.address(server, &opener)?;
+            let text = format!("no connection to {server} at {address} ({why}); {remedy}");
+            Some(Finding::new(kind, text).about(server))
         };
-        context.topology.servers().filter_map(finding).collect()
+        troubles.into_iter().filter_map(finding).collect()
     }
 
     /// Whether these failing connections keep the server from its leader, or from a majority of its
@@ -137,5 +169,45 @@ impl<D: SharedDisk> Node<D> {
             _ => return None,
         };
         Some(Finding::new(Kind::Isolated, format!("it cannot connect to {whom}")).about(first).unready())
+    }
+}
+
+/// What is wrong with the secrets of a server at `date`, in seconds since 1970.
+fn security_findings(condition: Condition, date: i64) -> impl Iterator<Item = Finding> {
+    let refused = |why| Finding::new(Kind::FileRefused, format!("a changed file is not in force: {why}"));
+    let ends = [
+        (condition.expires, "its certificate", "`bank cert renew` makes a new one"),
+        (condition.authority_expires, "the bank's authority", "replace it as docs/security.md describes"),
+    ];
+    let near_its_end = move |(expires, what, remedy): (Option<i64>, &str, &str)| {
+        let when = match (expires? - date).div_euclid(DAY_SECONDS) {
+            ..0 => "has expired".to_string(),
+            0 => "expires within a day".to_string(),
+            days @ ..WARNING_DAYS => format!("expires within {} days", days + 1),
+            _ => return None,
+        };
+        Some(Finding::new(Kind::CertificateExpires, format!("{what} {when}; {remedy}")))
+    };
+    condition.refused.into_iter().map(refused).chain(ends.into_iter().filter_map(near_its_end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificates_are_reported_in_their_last_thirty_days() {
+        let (expires, authority_expires) = (Some(100 * DAY_SECONDS), Some(110 * DAY_SECONDS));
+        let said = |date: i64| -> Vec<String> {
+            let condition = Condition { expires, authority_expires, ..Condition::default() };
+            let cause = |finding: Finding| finding.text.split(';').next().unwrap_or_default().to_string();
+            security_findings(condition, date).map(cause).collect()
+        };
+        assert_eq!(said(70 * DAY_SECONDS), [""; 0]);
+        assert_eq!(said(70 * DAY_SECONDS + 1), ["its certificate expires within 30 days"]);
+        assert_eq!(
+            said(100 * DAY_SECONDS + 1),
+            ["its certificate has expired", "the bank's authority expires within 10 days"]
+        );
     }
 }

@@ -333,6 +333,7 @@ impl<D: SharedDisk> Node<D> {
             bytes: (bytes_in + own_in, bytes_out + own_out),
             dropped: self.conns.dropped,
             served: self.gateway.served(),
+            error_replies: self.gateway.error_replies(),
         };
         self.publisher.publish(now, &self.shard, &self.wal, state);
     }
