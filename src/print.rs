@@ -4,13 +4,19 @@
 //! after its reader has closed a pipe. The program therefore prints only through this module, which
 //! `tests/tidy.rs` enforces. The logger and the progress bars write to standard error directly, and
 //! ignore errors.
+//!
+//! Much of what is printed quotes users: keys, names, files. A terminal obeys some characters
+//! instead of showing them, so they are escaped here, whoever quotes them.
 
-use std::borrow::Cow;
-use std::fmt::Display;
+use std::fmt::{Display, Write as _};
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, StdoutLock, Write};
 
 use anstream::adapter::strip_str;
 use anstream::{AutoStream, ColorChoice};
+use serde::Serialize;
+
+/// Clears a terminal if it begins a line.
+pub const CLEAR: &str = "\x1b[H\x1b[2J\x1b[3J";
 
 /// Writes a line to standard output and flushes it.
 ///
@@ -36,13 +42,52 @@ pub fn obey_dumb_terminals() {
     }
 }
 
-/// The text without colours, unless the stream is a terminal that shows them and the user wants
-/// them.
-fn seen<'a>(text: &'a str, stream: &impl anstream::stream::RawStream) -> Cow<'a, str> {
+/// The text as it may reach a stream. It has no colours, unless the stream is a terminal that shows
+/// them and the user wants them.
+fn seen(text: &str, stream: &impl anstream::stream::RawStream) -> String {
+    let text = escape_hidden(text);
     match text.contains('\x1b') && AutoStream::choice(stream) == ColorChoice::Never {
-        true => Cow::Owned(strip_str(text).to_string()),
-        false => Cow::Borrowed(text),
+        true => strip_str(&text).to_string(),
+        false => text,
     }
+}
+
+/// Whether a character takes effect instead of being shown: it controls a terminal, changes the
+/// direction of the text around it, or takes no room.
+pub fn is_hidden(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{feff}')
+        || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}')
+        || matches!(c, '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')
+}
+
+/// Writes hidden characters as `\u202e`, which JSON reads as the same character. Line feeds, tabs,
+/// colours and [`CLEAR`] stay.
+pub fn escape_hidden(text: &str) -> String {
+    let is_colour = |rest: &str| {
+        let parameters = rest.strip_prefix("\x1b[");
+        parameters
+            .is_some_and(|p| p.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';').starts_with('m'))
+    };
+    let (clear, text) = text.strip_prefix(CLEAR).map_or(("", text), |rest| (CLEAR, rest));
+    let mut escaped = String::with_capacity(text.len()) + clear;
+    for (at, c) in text.char_indices() {
+        if !is_hidden(c) || matches!(c, '\n' | '\t') || is_colour(&text[at..]) {
+            escaped.push(c);
+        } else {
+            c.encode_utf16(&mut [0; 2]).iter().for_each(|unit| _ = write!(escaped, "\\u{unit:04x}"));
+        }
+    }
+    escaped
+}
+
+/// Writes a value as one line of JSON, in which all hidden characters are escaped.
+///
+/// # Errors
+///
+/// The line cannot be written.
+pub fn json_line(out: &mut impl Write, value: &impl Serialize) -> io::Result<()> {
+    writeln!(out, "{}", escape_hidden(&serde_json::to_string(value)?))
 }
 
 /// Whether standard output shows colours.
@@ -90,4 +135,29 @@ pub fn out_is_terminal() -> bool {
 /// Whether standard error is a terminal.
 pub fn notes_are_seen() -> bool {
     io::stderr().is_terminal()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hidden_characters_are_escaped_and_colours_stay() {
+        let coloured = "\x1b[1;31mcafé\x1b[0m\tनमस्ते\n";
+        assert_eq!(escape_hidden(coloured), coloured);
+        assert_eq!(
+            escape_hidden("a\u{202e}b\r\x1b]0;title\x07\x1b[2J"),
+            r"a\u202eb\u000d\u001b]0;title\u0007\u001b[2J"
+        );
+        assert_eq!(escape_hidden(&format!("{CLEAR}\u{9b}")), format!("{CLEAR}\\u009b"));
+    }
+
+    #[test]
+    fn json_keeps_its_meaning() {
+        let text = "\\\u{202e}\u{7f}\u{9b}\x1b[31m\u{e0041}\n";
+        let mut line = Vec::new();
+        json_line(&mut line, &text).expect("memory");
+        assert!(line.trim_ascii_end().iter().all(u8::is_ascii_graphic), "{line:?}");
+        assert_eq!(serde_json::from_slice::<String>(&line).expect("JSON"), text);
+    }
 }

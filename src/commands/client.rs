@@ -12,7 +12,7 @@ use crate::client::worker::{Client, Reply};
 use crate::commands::configuration::{self, advise_start};
 use crate::commands::exit::{CommandError, Exit, deliver};
 use crate::commands::interactive::lacks;
-use crate::commands::report::layout::Tone;
+use crate::commands::report::layout::{Tone, key_text};
 use crate::commands::report::tables;
 use crate::connections::Context;
 use crate::connections::admin;
@@ -225,7 +225,7 @@ fn describe(op: Op, reply: Reply) -> Result<String, CommandError> {
                     format!("send it again under the id {id}, or ask with txn {id}")
                 }
                 Op::Keyed { key, .. } => {
-                    format!("send it again with the key {}", String::from_utf8_lossy(&key))
+                    format!("send it again with the key {}", key_text(&key))
                 }
                 _ => "look at the balances before you send it again".into(),
             };

@@ -3,6 +3,8 @@
 use std::io::Write;
 use std::time::SystemTime;
 
+use crate::print;
+
 /// Starts logging to standard error, at the level in `RUST_LOG` or else at `default`.
 pub fn begin(default: &str) {
     env_logger::Builder::from_env(env_logger::Env::default().default_filter_or(default))
@@ -11,7 +13,8 @@ pub fn begin(default: &str) {
             let time = humantime::format_rfc3339_micros(SystemTime::now());
             let thread = std::thread::current();
             let (level, style) = (record.level(), out.default_level_style(record.level()));
-            let (name, target, what) = (thread.name().unwrap_or("-"), record.target(), record.args());
+            let (name, target) = (thread.name().unwrap_or("-"), record.target());
+            let what = print::escape_hidden(&record.args().to_string());
             writeln!(out, "[{time} {style}{level:<5}{style:#} {name} {target}] {what}")
         })
         .init();

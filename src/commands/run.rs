@@ -268,8 +268,7 @@ fn run_all(runner: &mut Runner, file: &SetFile, as_json: bool) -> Result<(), End
         }
         if as_json {
             let mut out = print::buffered();
-            serde_json::to_writer(&mut out, &Json(&report)).map_err(io::Error::from)?;
-            writeln!(out)?;
+            print::json_line(&mut out, &Json(&report))?;
             out.flush()?;
         } else {
             print::line(after_set(runner, &report))?;
@@ -280,7 +279,7 @@ fn run_all(runner: &mut Runner, file: &SetFile, as_json: bool) -> Result<(), End
 
 /// The comment above a set, folded.
 pub(super) fn comment(file: &SetFile, set: &Set) -> String {
-    let is_visible = |c: &char| *c == '\n' || !c.is_control();
+    let is_visible = |c: &char| *c == '\n' || !print::is_hidden(*c);
     layout::fold(&file.comment(set).chars().filter(is_visible).collect::<String>())
 }
 

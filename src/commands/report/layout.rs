@@ -11,6 +11,8 @@ use anstyle::{AnsiColor, Effects, Style};
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{Attribute, Cell, CellAlignment, Color, ContentArrangement, Table};
 
+use crate::print;
+
 /// The columns of an ordinary terminal. All output fits into it, whatever the width of the present
 /// terminal, so that the output of two runs can be compared.
 pub const WIDTH: usize = 80;
@@ -184,9 +186,22 @@ pub fn plain(header: &[&str], rows: Vec<Vec<String>>, numbers: Range<usize>) -> 
     grid.to_string()
 }
 
-/// A client's key as text for people.
+/// A client's key as text for people. Bytes that are no visible characters are written as `\xff`
+/// and a backslash as `\\`, as in a quoted word of redis-cli.
 pub fn key_text(key: &[u8]) -> String {
-    String::from_utf8_lossy(key).replace(char::is_control, "\u{fffd}")
+    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect::<String>();
+    let mut text = String::new();
+    for chunk in key.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            match c {
+                '\\' => text += "\\\\",
+                c if print::is_hidden(c) => text += &hex(c.encode_utf8(&mut [0; 4]).as_bytes()),
+                c => text.push(c),
+            }
+        }
+        text += &hex(chunk.invalid());
+    }
+    text
 }
 
 /// A number of things, such as `1 set` or `2 sets`.
