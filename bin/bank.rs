@@ -107,7 +107,8 @@ enum Command {
     /// changed.
     #[command(subcommand)]
     Wal(WalCommand),
-    /// List the committed transactions in a data directory, in log order.
+    /// List the committed transactions in a data directory, in log order. Exit code 1 if damage
+    /// keeps some out of the list.
     Log {
         /// A server's data directory, or a directory that contains several.
         dir: PathBuf,
@@ -125,15 +126,19 @@ enum Command {
         /// cluster.
         #[arg(required = true)]
         dirs: Vec<PathBuf>,
-        /// The new directory.
+        /// A new or empty directory.
         #[arg(long, value_name = "DIR")]
         to: PathBuf,
+        /// Write a copy even if damage keeps acknowledged transfers out of it. The exit code is 1
+        /// all the same.
+        #[arg(long)]
+        salvage: bool,
     },
     /// Create data directories for all servers of a bank from a copy of it.
     Restore {
         /// The directory that `bank backup` wrote.
         backup: PathBuf,
-        /// The new directory, which will contain one directory for each server.
+        /// A new or empty directory, which will contain one directory for each server.
         #[arg(long, value_name = "DIR")]
         to: PathBuf,
         /// The new bank's cluster id, 32 hexadecimal digits; random by default.
@@ -165,8 +170,8 @@ struct Config {
 
 #[derive(Subcommand)]
 enum WalCommand {
-    /// Verify every byte of all records and snapshots, and name every fault. Exit code 1 if there
-    /// is one.
+    /// Verify every byte of all records and snapshots, compare the directories of each cluster, and
+    /// name every fault. Exit code 1 if there is one.
     Verify {
         /// A server's data directory, or a directory that contains several.
         dir: PathBuf,
@@ -505,7 +510,7 @@ fn main() -> ExitCode {
         Command::Log { dir, json, account } => {
             inspect::command(&dir, &Look::Log { json, account: account.map(AccountId) })
         }
-        Command::Backup { dirs, to } => backup::backup(&dirs, &to),
+        Command::Backup { dirs, to, salvage } => backup::backup(&dirs, &to, salvage),
         Command::Restore { backup: from, to, cluster_id } => backup::restore(&from, &to, cluster_id),
         Command::Sim(sim) => sim.run(),
         Command::Bench(bench) => shardpaxosbank::lab::bench::run(&bench.args()),

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
+use crate::commands::backup::copy::{contradictions, slots};
+use crate::commands::backup::sources;
 use crate::commands::exit::{CommandError, Exit};
 use crate::commands::report::layout::{count, key_text};
 use crate::config::Scope;
@@ -19,7 +21,7 @@ use crate::protocol::drive::{self, ServerConfig};
 use crate::storage::{
     Audit, Expected, FileDisk, Identity, Overlay, Seen, StorageError, Survey, Wal, holds_log, survey,
 };
-use crate::types::{AccountId, Time, Transfer, TxnId};
+use crate::types::{AccountId, Loss, Slot, Time, Transfer, TxnId};
 
 /// A command that reads data directories.
 pub enum Look {
@@ -39,7 +41,7 @@ pub enum Look {
 /// Reads a server's directory, or the directories of all servers in `dir`, and prints to standard
 /// output.
 pub fn command(dir: &Path, look: &Look) -> Exit {
-    let dirs = match servers(dir, holds_log) {
+    let dirs = match servers(dir) {
         Ok(dirs) => dirs,
         Err(CommandError { exit, message }) => {
             print::note(message);
@@ -50,7 +52,7 @@ pub fn command(dir: &Path, look: &Look) -> Exit {
     let mut exit = Exit::Success;
     for dir in &dirs {
         let disk = FileDisk::look(dir);
-        let place = dir.display().to_string();
+        let place = print::escape_hidden(&dir.display().to_string());
         let done = match look {
             Look::Verify => verify(&disk, &place, &mut out),
             Look::Dump { slots, json } => dump(&disk, &place, *slots, *json, &mut out),
@@ -69,6 +71,12 @@ pub fn command(dir: &Path, look: &Look) -> Exit {
                 print::note(format_args!("{place}/{}", e.what()));
                 exit = Exit::Failure;
             }
+        }
+    }
+    if matches!(look, Look::Verify) {
+        for contradiction in contradictions(&sources(&dirs)) {
+            exit = Exit::Failure;
+            print::remark(contradiction);
         }
     }
     exit
@@ -93,16 +101,18 @@ impl From<StorageError> for Problem {
 
 /// Returns `dir` if it belongs to a server, or else the servers' directories in it, in order of
 /// their names.
-pub(super) fn servers(
-    dir: &Path,
-    is_one: impl Fn(&FileDisk) -> io::Result<bool>,
-) -> Result<Vec<PathBuf>, CommandError> {
-    let is_one = |dir: &Path| is_one(&FileDisk::look(dir)).unwrap_or(false);
-    if is_one(dir) {
+pub(super) fn servers(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
+    if holds_log(&FileDisk::look(dir)).unwrap_or(false) {
         return Ok(vec![dir.to_path_buf()]);
     }
     let named = |what: String| CommandError::usage(what).about(dir.display());
     let entries = std::fs::read_dir(dir).map_err(|e| named(format!("cannot be read: {e}")))?;
+    // A directory with a server's name that cannot be read is a fault, which must not go unnoticed.
+    let is_named = |dir: &Path| {
+        let number = dir.file_name().and_then(|name| name.to_str()?.strip_prefix('S'));
+        number.is_some_and(|number| number.parse::<u16>().is_ok()) && dir.is_dir()
+    };
+    let is_one = |dir: &Path| holds_log(&FileDisk::look(dir)).unwrap_or_else(|_| is_named(dir));
     let mut dirs: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).filter(|p| is_one(p)).collect();
     dirs.sort_by_key(|dir| (dir.as_os_str().len(), dir.clone()));
     if dirs.is_empty() {
@@ -209,8 +219,7 @@ fn print(seen: &Seen<'_>, json: bool, out: &mut impl Write) -> io::Result<()> {
         blocks,
     };
     if json {
-        serde_json::to_writer(&mut *out, &record)?;
-        return writeln!(out);
+        return print::json_line(out, &record);
     }
     write!(out, "{}:{} group {} {}", seen.segment, seen.offset, seen.group, seen.kind)?;
     match seen.kind {
@@ -224,7 +233,7 @@ fn print(seen: &Seen<'_>, json: bool, out: &mut impl Write) -> io::Result<()> {
         write!(out, " {}", count(seen.payload.len() as u64, "byte"))?;
     }
     for block in &record.blocks {
-        write!(out, "; {block}")?;
+        write!(out, "; {}", print::escape_hidden(block))?;
     }
     writeln!(out)
 }
@@ -292,8 +301,12 @@ struct Line {
     to: u64,
     amount: i64,
     scope: String,
+    /// The key itself if it is UTF-8, and otherwise its form for people.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
+    /// The bytes of a key that is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_hex: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -304,7 +317,8 @@ struct Missing {
     missing_to: u64,
 }
 
-/// Prints the committed transactions that the server would list if it were started.
+/// Prints the committed transactions that the server would list if it were started. Returns whether
+/// damage has cost the list nothing.
 fn log(disk: &FileDisk, place: &str, form: Form, out: &mut impl Write) -> Result<bool, Problem> {
     let (mut audit, identity) = Audit::open(disk)?;
     let Identity { cluster_id, topology, server, .. } = identity;
@@ -314,27 +328,37 @@ fn log(disk: &FileDisk, place: &str, form: Form, out: &mut impl Write) -> Result
     let expected = Expected { cluster_id: Some(cluster_id), topology, server };
     let started = Wal::open(Overlay::new(disk.clone()), expected).and_then(|(mut wal, recovered)| {
         recovered.damaged.iter().for_each(|damaged| print::note(format_args!("{place}/{damaged}")));
-        if let Some(loss) = recovered.loss.as_ref().filter(|loss| loss.known > recovered.decided) {
-            let (last, known) = (recovered.decided, loss.known);
-            print::note(format_args!(
-                "{place}: the list ends with slot {last}; what follows up to slot {known} needs the other servers"
-            ));
-        }
-        let config = ServerConfig::new(server, topology);
+        let (config, loss) = (ServerConfig::new(server, topology), recovered.loss.clone());
+        let is_damaged = !recovered.damaged.is_empty();
         let shard = drive::restore(config, Time::default(), 0, &mut wal, recovered)?;
-        Ok((wal, shard))
+        Ok((wal, shard, loss, is_damaged))
     });
     let mut keys = BTreeMap::new();
     match started {
-        Ok((wal, shard)) => {
-            let mut replay = Replay::new(&wal, shard.bank().applied());
-            loop {
-                let (part, last) = replay.advance(&wal, &shard)?;
+        Ok((wal, shard, loss, is_damaged)) => {
+            let applied = shard.bank().applied();
+            let mut replay = Replay::new(&wal, applied);
+            let mut missing = Listing::default();
+            let mut is_last = false;
+            while !is_last {
+                let part;
+                (part, is_last) = replay.advance(&wal, &shard)?;
+                missing.append(Listing { gaps: part.gaps.clone(), ..Listing::default() });
                 list(part, &mut keys, &identity, form, out)?;
-                if last {
-                    return Ok(true);
-                }
             }
+            let lost =
+                loss.as_ref().filter(|loss| loss.known > applied).map(|loss| (applied.next(), loss.known));
+            list(
+                Listing { gaps: lost.into_iter().collect(), ..Listing::default() },
+                &mut keys,
+                &identity,
+                form,
+                out,
+            )?;
+            out.flush()?;
+            let damage = replay.damage().filter(|_| !is_damaged);
+            damage.iter().for_each(|damage| print::note(format_args!("{place}/{damage}")));
+            Ok(explain(place, &missing.gaps, replay.damage().is_some(), loss.as_ref(), applied))
         }
         // The server could not start from this log, but the intact part of its history can still be
         // listed.
@@ -351,6 +375,37 @@ fn log(disk: &FileDisk, place: &str, form: Form, out: &mut impl Write) -> Result
     }
 }
 
+/// Says on standard error why a list that ends with the slot `last` is not whole. Returns whether
+/// damage has no part in that.
+fn explain(place: &str, gaps: &[(Slot, Slot)], met_damage: bool, loss: Option<&Loss>, last: Slot) -> bool {
+    let say = |what: String| print::note(format_args!("{place}: {what}"));
+    let others = "the other servers of the cluster may list";
+    for (from, to) in gaps {
+        say(match (met_damage, from.0) {
+            (true, _) => {
+                format!("the list lacks {}, and the log is damaged (S2); {others} more", slots(*from, *to))
+            }
+            (false, 1) => format!(
+                "the list reaches back only to slot {}: the older log was removed, or the directory began with a \
+                 snapshot because it replaces a lost one or was restored",
+                to.next()
+            ),
+            (false, _) => format!(
+                "the list lacks {}, which the server got as a snapshot; {others} more",
+                slots(*from, *to)
+            ),
+        });
+    }
+    if let Some(loss) = loss {
+        let lacks = match loss.known > last {
+            true => format!("what follows up to slot {} needs the other servers", loss.known),
+            false => format!("later slots may have been decided, which {others}"),
+        };
+        say(format!("the list ends with slot {last}, because the log is damaged (S2); {lacks}"));
+    }
+    loss.is_none() && (gaps.is_empty() || !met_damage)
+}
+
 /// Prints a part of the list. `keys` has those of transactions that began in earlier parts.
 fn list(
     mut part: Listing,
@@ -365,8 +420,7 @@ fn list(
     for (from, to) in &part.gaps {
         if json {
             let missing = Missing { server: server(), missing_from: from.0, missing_to: to.0 };
-            serde_json::to_writer(&mut *out, &missing)?;
-            writeln!(out)?;
+            print::json_line(out, &missing)?;
         } else {
             writeln!(out, "slots {from} to {to} are not in this log any more")?;
         }
@@ -374,14 +428,20 @@ fn list(
     let concerns = |t: &Transfer| account.is_none_or(|account| [t.from, t.to].contains(&account));
     for Committed { slot, id, transfer: t } in part.committed.iter().filter(|c| concerns(&c.transfer)) {
         let scope = Scope::of_later(t, &identity.topology).map(|scope| scope.to_string()).unwrap_or_default();
-        let key = keys.get(id).map(|key| key_text(key));
+        let key = keys.get(id);
         if json {
             let (slot, id, from, to) = (slot.0, id.to_string(), t.from.0, t.to.0);
-            let line = Line { server: server(), slot, id, from, to, amount: t.amount, scope, key };
-            serde_json::to_writer(&mut *out, &line)?;
-            writeln!(out)?;
+            let (key, key_hex) = match key.map(|key| (key, std::str::from_utf8(key))) {
+                None => (None, None),
+                Some((_, Ok(text))) => (Some(text.to_string()), None),
+                Some((key, Err(_))) => {
+                    (Some(key_text(key)), Some(key.iter().map(|byte| format!("{byte:02x}")).collect()))
+                }
+            };
+            let line = Line { server: server(), slot, id, from, to, amount: t.amount, scope, key, key_hex };
+            print::json_line(out, &line)?;
         } else {
-            let key = key.map_or(String::new(), |key| format!("  KEY {key}"));
+            let key = key.map_or(String::new(), |key| format!("  KEY {}", key_text(key)));
             writeln!(out, "slot {slot}  {id}  {t}  {scope}{key}")?;
         }
     }

@@ -110,6 +110,11 @@ impl Replay {
         Replay { audit: wal.audit(), to }
     }
 
+    /// Describes the first damage in the log so far. It may have caused a gap.
+    pub fn damage(&self) -> Option<&str> {
+        self.audit.damage()
+    }
+
     /// Returns the next part of the list, and whether it is the last one.
     ///
     /// # Errors

@@ -37,6 +37,8 @@ pub struct Audit {
     parts: Vec<u8>,
     /// Records of a group that is not complete yet.
     open: Vec<Pending>,
+    /// The first damage behind which the reading continued.
+    damage: Option<String>,
 }
 
 /// A record of a group that is not complete yet.
@@ -60,6 +62,7 @@ impl Audit {
             covered: Slot::ZERO,
             parts: Vec::new(),
             open: Vec::new(),
+            damage: None,
         }
     }
 
@@ -81,6 +84,11 @@ impl Audit {
     /// Returns the last slot of those that were returned.
     pub fn covered(&self) -> Slot {
         self.covered
+    }
+
+    /// Describes the first damage that the reading has passed over (S2).
+    pub fn damage(&self) -> Option<&str> {
+        self.damage.as_deref()
     }
 
     /// Reads up to the end of the segment. Returns `None` at the end of the log.
@@ -115,6 +123,8 @@ impl Audit {
             let (header, kind) = match record_at(&image, self.at.offset) {
                 Ok(record) if record.0.segment.get() == self.at.segment => record,
                 _ if end.is_some() => {
+                    let damage = damaged_file(&name, self.at.offset, "no intact record");
+                    self.damage.get_or_insert_with(|| damage.what());
                     self.skip(&image);
                     if self.at.segment != begun.segment {
                         break;

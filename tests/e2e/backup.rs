@@ -1,6 +1,9 @@
 //! `bank backup` of a bank under load and of a killed one, `bank restore`, and the errors of both.
 
+mod damage;
+
 use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -210,4 +213,35 @@ fn what_is_no_whole_copy_is_refused_by_name() {
     }
     assert!(!target.exists());
     restore(&copy, &target).with_code(0);
+}
+
+/// The root of a volume is never empty and cannot be replaced. Others may read it, but nothing that
+/// is written into it.
+#[test]
+fn copies_and_restored_directories_are_private_and_fit_into_a_volume() {
+    fn assert_private(path: &Path) {
+        let mode = path.metadata().expect("it is there").permissions().mode() & 0o777;
+        assert_eq!(mode, if path.is_dir() { 0o700 } else { 0o600 }, "{}", path.display());
+        path.read_dir().into_iter().flatten().flatten().for_each(|entry| assert_private(&entry.path()));
+    }
+    let dir = temp();
+    let [kept, copy, again, first, second] =
+        ["bank", "copy/", "again", "1", "2"].map(|name| dir.path().join(name));
+    run(&["run", &text(&data("intra.csv")), "--json", "--data-dir", &text(&kept)]).with_code(0);
+    std::fs::write(kept.join("S1/notes"), "no file of the bank").expect("a file");
+    backup(&kept, &copy).with_code(0);
+    restore(&copy, &again).with_code(0);
+    [&copy, &again].into_iter().for_each(|dir| assert_private(dir));
+
+    for volume in [&first, &second] {
+        std::fs::create_dir_all(volume.join("lost+found")).expect("a directory");
+    }
+    backup(&kept, &first).with_code(0);
+    restore(&first, &second).with_code(0);
+    for (volume, entries) in [(&first, 4), (&second, 9)] {
+        std::fs::remove_dir(volume.join("lost+found")).expect("it is still there");
+        let inside = volume.read_dir().expect("a directory").flatten();
+        assert_eq!(inside.map(|entry| assert_private(&entry.path())).count(), entries);
+    }
+    assert_eq!(serve(&second, &Topology::default()), serve(&again, &Topology::default()));
 }

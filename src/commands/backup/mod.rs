@@ -7,6 +7,7 @@
 //! ```
 
 pub mod copy;
+mod target;
 
 use std::fmt::Display;
 use std::fs::{self, File};
@@ -17,6 +18,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use crate::commands::backup::copy::{Backup, Source};
+use crate::commands::backup::target::fill;
 use crate::commands::cluster::server_dir;
 use crate::commands::exit::{CommandError, Exit};
 use crate::commands::inspect::servers;
@@ -24,7 +26,7 @@ use crate::config::{Topology, limits};
 use crate::print;
 use crate::protocol::bank::{self, Bank, ImageError, Incoming};
 use crate::protocol::drive::{self, Checked, ServerConfig};
-use crate::storage::{Expected, FileDisk, Identity, Overlay, Wal, is_formatted};
+use crate::storage::{Expected, FileDisk, Identity, Overlay, Wal};
 use crate::types::{Origin, ShardId, Slot, SnapshotInfo, Time};
 
 const MANIFEST: &str = "backup.json";
@@ -42,6 +44,9 @@ struct Content {
     cluster_id: String,
     topology: Topology,
     shards: Vec<ShardFile>,
+    /// What a salvaged copy lacks. Releases that do not know this field find the checksum wrong.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    left_out: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -66,12 +71,19 @@ impl Content {
     }
 }
 
+/// What a command did.
+struct Done {
+    text: String,
+    /// What the copy lacks.
+    left_out: Vec<String>,
+}
+
 /// `bank backup`: copies a bank to a new directory. `dirs` are the servers' directories, or contain
-/// them.
-pub fn backup(dirs: &[PathBuf], to: &Path) -> Exit {
-    let found: Result<Vec<_>, CommandError> = dirs.iter().map(|dir| servers(dir, is_formatted)).collect();
+/// them. A copy that lacks decided slots is written only with `salvage`, and is still a failure.
+pub fn backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Exit {
+    let found: Result<Vec<_>, CommandError> = dirs.iter().map(|dir| servers(dir)).collect();
     match found {
-        Ok(dirs) => finish(write_backup(&dirs.concat(), to)),
+        Ok(dirs) => finish(write_backup(&dirs.concat(), to, salvage)),
         Err(e) => e.report(),
     }
 }
@@ -85,46 +97,22 @@ pub fn restore(from: &Path, to: &Path, cluster_id: Option<u128>) -> Exit {
     finish(write_servers(from, to, cluster_id.unwrap_or_else(rand::random)))
 }
 
-fn finish(done: Result<String, CommandError>) -> Exit {
+fn finish(done: Result<Done, CommandError>) -> Exit {
     match done {
-        Ok(text) => {
+        Ok(Done { text, left_out }) => {
             print::remark(text.trim_end());
-            Exit::Success
+            if left_out.is_empty() {
+                return Exit::Success;
+            }
+            print::note(left_out.join("\n"));
+            print::note("the copy is incomplete: it may lack transfers that were acknowledged to clients");
+            Exit::Failure
         }
         Err(CommandError { exit, message }) => {
             print::note(message);
             exit
         }
     }
-}
-
-/// Creates a directory and fills it. It gets its final name only when it is complete.
-fn fill(to: &Path, fill: impl FnOnce(&Path) -> Result<String, CommandError>) -> Result<String, CommandError> {
-    let named =
-        |path: &Path, what: &str, e: io::Error| CommandError::failure(e).about(what).about(path.display());
-    if fs::read_dir(to).is_ok_and(|mut entries| entries.next().is_some()) || to.is_file() {
-        return Err(CommandError::failure("already there; name a new directory").about(to.display()));
-    }
-    let mut partial = to.as_os_str().to_owned();
-    partial.push(".partial");
-    let partial = PathBuf::from(partial);
-    if partial.exists() {
-        return Err(CommandError::failure("left by an attempt that was interrupted; remove it first")
-            .about(partial.display()));
-    }
-    fs::create_dir_all(&partial).map_err(|e| named(&partial, "cannot be made", e))?;
-    let done = fill(&partial).and_then(|text| {
-        sync_dir(&partial).map_err(|e| named(&partial, "cannot be synced", e))?;
-        fs::rename(&partial, to).map_err(|e| named(to, "cannot be renamed", e))?;
-        let parent = to.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        sync_dir(parent).map_err(|e| named(parent, "cannot be synced", e))?;
-        Ok(text)
-    });
-    if done.is_err() {
-        // The original error matters more than a failure to clean up.
-        let _ = fs::remove_dir_all(&partial);
-    }
-    done
 }
 
 fn not_written(path: &Path, e: &io::Error) -> CommandError {
@@ -140,17 +128,25 @@ fn unusable(path: &Path, what: impl Display) -> CommandError {
     CommandError::failure(format!("{}: {what}; use another copy", path.display()))
 }
 
-fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
-}
-
-fn write_backup(dirs: &[PathBuf], to: &Path) -> Result<String, CommandError> {
+/// The disks in these directories.
+pub(super) fn sources(dirs: &[PathBuf]) -> Vec<Source<impl Fn() -> Overlay>> {
     let source = |dir: &PathBuf| {
         let dir = dir.clone();
         Source { name: dir.display().to_string(), open: move || Overlay::new(FileDisk::look(&dir)) }
     };
-    let sources: Vec<_> = dirs.iter().map(source).collect();
-    let Backup { cluster_id, topology, banks } = copy::read(&sources)?;
+    dirs.iter().map(source).collect()
+}
+
+fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Done, CommandError> {
+    let Backup { cluster_id, topology, banks, left_out, faults } = copy::read(&sources(dirs))?;
+    faults.iter().for_each(|fault| print::note(format_args!("warning: {fault}")));
+    if !left_out.is_empty() && !salvage {
+        return Err(CommandError::failure(format!(
+            "{}\nno copy was made, because it could lack transfers that were acknowledged to clients; name the \
+             directories of all servers, or copy what is left with --salvage",
+            left_out.join("\n")
+        )));
+    }
     fill(to, |to| {
         let mut shards = Vec::new();
         let mut text = String::new();
@@ -171,7 +167,8 @@ fn write_backup(dirs: &[PathBuf], to: &Path) -> Result<String, CommandError> {
             let digest = format!("{digest:016x}");
             shards.push(ShardFile { shard: shard.0, slot: slot.0, digest, bytes, file: name });
         }
-        let content = Content { format: FORMAT, cluster_id: format!("{cluster_id:032x}"), topology, shards };
+        let cluster_id = format!("{cluster_id:032x}");
+        let content = Content { format: FORMAT, cluster_id, topology, shards, left_out: left_out.clone() };
         let manifest = Manifest { crc32c: content.crc()?, content };
         let path = to.join(MANIFEST);
         let written = File::create_new(&path).and_then(|mut file| {
@@ -180,12 +177,12 @@ fn write_backup(dirs: &[PathBuf], to: &Path) -> Result<String, CommandError> {
             file.sync_all()
         });
         written.map_err(|e| not_written(&path, &e))?;
-        Ok(text)
+        Ok(Done { text, left_out })
     })
 }
 
-/// Reads a copy and verifies its checksums and digests (P4).
-fn read_backup(from: &Path) -> Result<(Topology, Vec<Bank>), CommandError> {
+/// Reads a copy and verifies its checksums and digests (P4). Returns what it lacks, too.
+fn read_backup(from: &Path) -> Result<(Topology, Vec<Bank>, Vec<String>), CommandError> {
     let path = from.join(MANIFEST);
     let text = fs::read(&path).map_err(|e| match e.kind() {
         io::ErrorKind::NotFound => {
@@ -230,11 +227,11 @@ fn read_backup(from: &Path) -> Result<(Topology, Vec<Bank>), CommandError> {
             ImageError::NewerRules(newer_rules) => CommandError::failure(newer_rules).about(path.display()),
         })?);
     }
-    Ok((topology, banks))
+    Ok((topology, banks, content.left_out))
 }
 
-fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<String, CommandError> {
-    let (topology, mut banks) = read_backup(from)?;
+fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Done, CommandError> {
+    let (topology, mut banks, left_out) = read_backup(from)?;
     let copied: Vec<(Slot, u64)> = banks.iter().map(|bank| (bank.applied(), bank.digest())).collect();
     // The clock only has to advance between two restores of the same copy.
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
@@ -273,7 +270,7 @@ fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<String, Com
         }
         Ok(text)
     })?;
-    Ok(format!("{text}cluster id {cluster_id:032x}\n"))
+    Ok(Done { text: format!("{text}cluster id {cluster_id:032x}\n"), left_out })
 }
 
 /// The error for a file in a server's directory. `what` begins with its name.

@@ -9,25 +9,25 @@
 //! that start from it finish them (T4).
 //!
 //! The copy contains everything that clients were told before the reading began, because a majority
-//! of the shard's disks holds each decided slot. Undecided votes are adopted by the rule of phase 1
-//! (P2): for each slot, the vote of the highest ballot among a majority. Otherwise the last decided
-//! slots would be missing after `kill -9` of all servers, since decisions are written later than
-//! votes. Everything that is cut off was decided after the reading began.
+//! of the shard's disks holds each decided slot (see `cluster`). Everything that is cut off was
+//! decided after the reading began. That fails if damage destroyed a slot on too many disks, or if
+//! the disks of a shard are from the past. So a reading that cuts something off is repeated: it
+//! must then keep all that the reading before it found, or the copy is incomplete and says so.
 //!
 //! Snapshots cannot be shortened. So the newest snapshot of each shard is determined first, and
 //! newer ones are not used: the state in an accepted snapshot precedes the reading of every log.
 
+mod cluster;
+
 use std::collections::BTreeMap;
 
+use self::cluster::{Cluster, Directory, enough};
 use crate::commands::exit::CommandError;
-use crate::config::{Topology, limits};
+use crate::config::Topology;
 use crate::protocol::bank::command::{self, Command};
 use crate::protocol::bank::{Bank, Effects, Status, validate};
-use crate::protocol::drive;
-use crate::storage::{
-    Disk, Expected, Identity, Recovered, StorageError, Wal, newest_snapshot, read_identity,
-};
-use crate::types::{Ballot, NodeId, Origin, ShardId, Slot, TxnId, Value};
+use crate::storage::{Disk, Identity, newest_snapshot, read_identity};
+use crate::types::{Session, ShardId, Slot, TxnId, Value};
 
 /// How often to start again if the servers advance too fast.
 const ATTEMPTS: usize = 10;
@@ -45,84 +45,171 @@ pub struct Backup {
     pub cluster_id: u128,
     pub topology: Topology,
     pub banks: Vec<Bank>,
+    /// Names the slots that the state lacks although clients may have been told of them. The copy
+    /// is complete only if this is empty.
+    pub left_out: Vec<String>,
+    /// What is wrong with single disks.
+    pub faults: Vec<String>,
 }
 
 /// Reads a consistent state of the whole bank.
 ///
 /// # Errors
 ///
-/// The directories belong to different banks, a majority of a shard's servers is missing or
-/// unreadable, or the servers advance faster than they can be read.
+/// The directories belong to different banks or contradict each other, a majority of a shard's
+/// servers is missing or unreadable, or the servers advance faster than they can be read.
 pub fn read<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Backup, CommandError> {
-    let (identity, shards) = sort(sources)?;
-    let Identity { cluster_id, topology, .. } = identity;
-    let mut attempt = 1;
+    let Sorted { identity: Identity { cluster_id, topology, .. }, shards, nameless } = sort(sources)?;
+    // The ends of the logs and the faults in the previous reading.
+    let mut before: Option<(Vec<Slot>, Vec<String>)> = None;
+    let mut attempt = 0;
     loop {
-        match read_logs(topology, cluster_id, &shards).and_then(|logs| consistent(&topology, &logs)) {
-            Ok(banks) => return Ok(Backup { cluster_id, topology, banks }),
+        attempt += 1;
+        let read = read_logs(topology, &shards);
+        let read = read.and_then(|(logs, faults)| Ok((state_of(&topology, &logs)?, logs, faults)));
+        let (banks, logs, mut faults) = match read {
+            Ok(read) => read,
             Err(e) if attempt == ATTEMPTS => return Err(e),
-            Err(_) => attempt += 1,
+            Err(_) => continue,
+        };
+        let ends: Vec<Slot> = logs.iter().map(ShardLog::last).collect();
+        let left_out = left_out(&logs, &banks, before.as_ref().map_or(&ends, |(ends, _)| ends));
+        let is_final = match &before {
+            None => left_out.is_empty() && faults.is_empty(),
+            Some((earlier, _)) => left_out.is_empty() || *earlier == ends,
+        };
+        if is_final || attempt == ATTEMPTS {
+            // A write that overtakes the reading looks like damage, but only once.
+            faults.retain(|fault| before.as_ref().is_none_or(|(_, earlier)| earlier.contains(fault)));
+            return Ok(Backup { cluster_id, topology, banks, left_out, faults: [nameless, faults].concat() });
         }
+        before = Some((ends, faults));
     }
 }
 
-type Shards<'a, F> = BTreeMap<ShardId, Vec<(NodeId, &'a Source<F>)>>;
+/// Compares the disks of each cluster, of whichever bank, and describes those that contradict each
+/// other.
+pub fn contradictions<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Vec<CommandError> {
+    let mut clusters: BTreeMap<_, Vec<Directory<'_, F>>> = BTreeMap::new();
+    for source in sources {
+        if let Ok((identity, _)) = read_identity(&(source.open)()) {
+            let shard = identity.topology.shard_of_server(identity.server);
+            let dirs = clusters.entry((identity.cluster_id, shard)).or_default();
+            if dirs.first().is_none_or(|(first, _)| first.topology == identity.topology) {
+                dirs.push((identity, source));
+            }
+        }
+    }
+    let several = clusters.iter().filter(|(_, dirs)| dirs.len() > 1);
+    let opened = several.map(|((_, shard), dirs)| Cluster::open(dirs[0].0.topology, *shard, dirs));
+    opened.filter_map(|mut cluster| cluster.compare(Slot(u64::MAX)).err()).collect()
+}
+
+type Shards<'a, F> = BTreeMap<ShardId, Vec<Directory<'a, F>>>;
+
+/// The directories of one bank.
+struct Sorted<'a, F> {
+    /// The identity of any of them.
+    identity: Identity,
+    shards: Shards<'a, F>,
+    /// Why other directories do not say whose they are.
+    nameless: Vec<String>,
+}
 
 /// Groups the directories by shard, and checks that they belong to one bank.
-fn sort<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<(Identity, Shards<'_, F>), CommandError> {
+fn sort<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Sorted<'_, F>, CommandError> {
     let mut first: Option<(Identity, &str)> = None;
-    let mut shards = Shards::new();
+    let (mut shards, mut nameless) = (Shards::new(), Vec::new());
     for source in sources {
-        let named = |e: StorageError| CommandError::failure(format!("{}/{e}", source.name));
-        let (identity, _) = read_identity(&(source.open)()).map_err(named)?;
+        let identity = match read_identity(&(source.open)()) {
+            Ok((identity, _)) => identity,
+            Err(e) => {
+                nameless.push(format!("{}/{}", source.name, e.what()));
+                continue;
+            }
+        };
         let (known, whose) = *first.get_or_insert((identity, &source.name));
         if (known.cluster_id, known.topology) != (identity.cluster_id, identity.topology) {
             let message = format!("{} and {whose} belong to different banks", source.name);
             return Err(CommandError::failure(message));
         }
         let servers = shards.entry(identity.topology.shard_of_server(identity.server)).or_default();
-        if let Some((_, other)) = servers.iter().find(|(server, _)| *server == identity.server) {
+        if let Some((_, other)) = servers.iter().find(|(known, _)| known.server == identity.server) {
             let message = format!("{} and {} are both of {}", source.name, other.name, identity.server);
             return Err(CommandError::failure(message));
         }
-        servers.push((identity.server, source));
+        servers.push((identity, source));
     }
-    let (identity, _) = first.ok_or_else(|| CommandError::failure("no directory of a server"))?;
+    let none = || format!("no directory of a server can be read ({})", nameless.join("; "));
+    let (identity, _) = first.ok_or_else(|| CommandError::failure(none()))?;
     for shard in identity.topology.shards() {
-        let found = shards.get(&shard).map_or(0, Vec::len);
-        enough(&identity.topology, shard, found)?;
+        enough(&identity.topology, shard, shards.get(&shard).map_or(0, Vec::len), &nameless)?;
     }
-    Ok((identity, shards))
+    Ok(Sorted { identity, shards, nameless })
 }
 
-fn enough(topology: &Topology, shard: ShardId, found: usize) -> Result<(), CommandError> {
-    let all = topology.servers_per_cluster;
-    if found >= topology.majority() {
-        return Ok(());
-    }
-    Err(CommandError::failure(format!(
-        "{shard}: {found} of {all} servers that vote are here; what it decided takes a majority"
-    )))
-}
-
+/// Reads the log of each shard, and returns the faults of single disks, too.
 fn read_logs<D: Disk, F: Fn() -> D>(
     topology: Topology,
-    cluster_id: u128,
     shards: &Shards<'_, F>,
-) -> Result<Vec<ShardLog>, CommandError> {
-    let mut newest = BTreeMap::new();
-    for (shard, servers) in shards {
-        for (_, source) in servers {
-            let slot = newest_snapshot(&(source.open)())
-                .map_err(|e| CommandError::failure(format!("{}/{e}", source.name)))?;
-            let known: &mut Slot = newest.entry(*shard).or_default();
-            *known = slot.max(*known);
+) -> Result<(Vec<ShardLog>, Vec<String>), CommandError> {
+    // A directory that cannot be listed is named when it is opened.
+    let snapshot = |(_, source): &Directory<'_, F>| newest_snapshot(&(source.open)()).ok();
+    let newest: Vec<Slot> =
+        shards.values().map(|dirs| dirs.iter().filter_map(snapshot).max().unwrap_or_default()).collect();
+    let (mut logs, mut faults) = (Vec::new(), Vec::new());
+    for ((shard, dirs), newest) in shards.iter().zip(newest) {
+        let mut cluster = Cluster::open(topology, *shard, dirs);
+        logs.push(cluster.read(newest)?);
+        faults.append(&mut cluster.faults);
+    }
+    Ok((logs, faults))
+}
+
+/// The latest consistent state that the logs lead to.
+fn state_of(topology: &Topology, logs: &[ShardLog]) -> Result<Vec<Bank>, CommandError> {
+    for (log, other) in logs.iter().flat_map(|log| logs.iter().map(move |other| (log, other))) {
+        // A restoration tells all shards where the session numbers of each continue.
+        if other.base.session_floor(log.shard) < log.base.session_floor(log.shard) {
+            return Err(CommandError::failure(format!(
+                "the directories of {} stem from a `bank restore` of which those of {} know nothing; use the \
+                 directories of one bank",
+                log.shard, other.shard
+            )));
         }
     }
-    shards
-        .iter()
-        .map(|(shard, servers)| read_log(topology, cluster_id, *shard, servers, newest[shard]))
-        .collect()
+    let lost: Vec<&str> = logs.iter().filter_map(|log| log.lost.as_deref()).collect();
+    consistent(topology, logs).map_err(|e| match lost.is_empty() {
+        true => e,
+        false => CommandError::failure(format!(
+            "{}; nothing can be salvaged, because snapshots of other shards depend on these slots; restore an \
+             earlier copy",
+            lost.join("; ")
+        )),
+    })
+}
+
+/// Names the slots that `banks` lack although they were in the logs when those ended at `ends`, or
+/// should have been.
+fn left_out(logs: &[ShardLog], banks: &[Bank], ends: &[Slot]) -> Vec<String> {
+    let lost = logs.iter().filter_map(|log| log.lost.clone());
+    let cut = logs.iter().zip(banks).zip(ends).filter_map(|((log, bank), end)| {
+        let (first, last) = (bank.applied().next(), log.last());
+        (first <= last.min(*end)).then(|| {
+            format!(
+                "{}: a copy lacks {}, because the directories of another shard lack their part in these \
+                 transfers: they are damaged, or from an earlier moment",
+                log.shard,
+                slots(first, last)
+            )
+        })
+    });
+    lost.chain(cut).collect()
+}
+
+/// A run of slots in words.
+pub(in crate::commands) fn slots(first: Slot, last: Slot) -> String {
+    if first == last { format!("slot {first}") } else { format!("slots {first} to {last}") }
 }
 
 /// The decided values of one shard since its snapshot.
@@ -132,114 +219,8 @@ struct ShardLog {
     base: Bank,
     /// The values of the slots after the snapshot.
     values: Vec<Value>,
-}
-
-/// The log of one server.
-struct ServerLog<D: Disk> {
-    server: NodeId,
-    wal: Wal<D>,
-    recovered: Recovered,
-}
-
-fn read_log<D: Disk, F: Fn() -> D>(
-    topology: Topology,
-    cluster_id: u128,
-    shard: ShardId,
-    servers: &[(NodeId, &Source<F>)],
-    newest: Slot,
-) -> Result<ShardLog, CommandError> {
-    let mut opened = Vec::new();
-    let mut unusable = Vec::new();
-    for (server, source) in servers {
-        let expected = Expected { cluster_id: Some(cluster_id), topology, server: *server };
-        match Wal::open((source.open)(), expected) {
-            Ok((wal, recovered)) => opened.push(ServerLog { server: *server, wal, recovered }),
-            Err(e) => unusable.push(format!("{}/{}", source.name, e.what())),
-        }
-    }
-    let check_majority = |found: usize| {
-        enough(&topology, shard, found)
-            .map_err(|e| CommandError::failure(format!("{e} ({})", unusable.join("; "))))
-    };
-    check_majority(opened.len())?;
-    let longest = opened.iter_mut().max_by_key(|log| log.recovered.decided);
-    let longest = longest.ok_or_else(|| CommandError::failure(format!("{shard}: no directory")))?;
-    if longest.recovered.snapshot.is_some_and(|cut| cut.slot > newest) {
-        return Err(CommandError::failure(format!(
-            "{shard}: it takes snapshots faster than it can be read; try again when it is less busy"
-        )));
-    }
-    let decided = longest.recovered.decided;
-    let mut log = read_decided(topology, shard, longest)?;
-
-    let before = voters(&log.at(&topology, log.last())?.0, &opened);
-    check_majority(before.len())?;
-    let voting = opened.iter().filter(|log| before.contains(&log.server));
-    log.values.extend(undecided_values(decided, voting));
-    // The added values may have readmitted servers with new disks.
-    let after = voters(&log.at(&topology, log.last())?.0, &opened);
-    check_majority(before.iter().filter(|server| after.contains(server)).count())?;
-    Ok(log)
-}
-
-/// Reads the snapshot of one server, and all decided values after it.
-fn read_decided<D: Disk>(
-    topology: Topology,
-    shard: ShardId,
-    log: &mut ServerLog<D>,
-) -> Result<ShardLog, CommandError> {
-    let ServerLog { wal, recovered, .. } = log;
-    let decided = recovered.decided;
-    let failed = |e: StorageError| CommandError::failure(e).about(shard);
-    let base = drive::load(topology, shard, recovered.snapshot, wal).map_err(failed)?;
-    let mut values = Vec::new();
-    while base.applied().0 + (values.len() as u64) < decided.0 {
-        let next = Slot(base.applied().0 + 1 + values.len() as u64);
-        let entries =
-            wal.read(next, limits::CATCH_UP_BYTES).map_err(|e| CommandError::failure(e).about(shard))?;
-        if entries.is_empty() {
-            return Err(CommandError::failure(format!("{shard}: slot {next} is missing")));
-        }
-        values.extend(entries.into_iter().filter(|(slot, ..)| *slot <= decided).map(|(_, _, value)| value));
-    }
-    Ok(ShardLog { shard, base, values })
-}
-
-/// The servers whose disks have a vote (S3). A disk that was never admitted has none, and a
-/// replaced disk has lost it. For a disk that founds the bank, its own vote may be the only
-/// evidence.
-fn voters<D: Disk>(bank: &Bank, opened: &[ServerLog<D>]) -> Vec<NodeId> {
-    let founds = |server: NodeId, recovered: &Recovered| {
-        let first = recovered.votes.first().filter(|(slot, ..)| *slot == Slot(1));
-        let named = first.map_or(Vec::new(), |(_, _, value)| command::rejoined(value));
-        named.iter().any(|(of, known)| *of == server && known.incarnation == recovered.incarnation)
-    };
-    let counts = |server: NodeId, recovered: &Recovered| match bank.members().get(&server) {
-        Some(known) => known.incarnation == recovered.incarnation,
-        None => recovered.origin == Origin::Founder || founds(server, recovered),
-    };
-    let voters = opened.iter().filter(|log| counts(log.server, &log.recovered));
-    voters.map(|log| log.server).collect()
-}
-
-/// The values after `decided` that phase 1 would adopt from these servers, up to the first gap: for
-/// each slot the vote of the highest ballot (P2).
-fn undecided_values<'a, D: Disk + 'a>(
-    decided: Slot,
-    logs: impl Iterator<Item = &'a ServerLog<D>>,
-) -> Vec<Value> {
-    let mut votes: BTreeMap<Slot, (Ballot, &Value)> = BTreeMap::new();
-    for log in logs {
-        for (slot, ballot, value) in log.recovered.votes.iter().filter(|(slot, ..)| *slot > decided) {
-            let vote = votes.entry(*slot).or_insert((*ballot, value));
-            if vote.0 < *ballot {
-                *vote = (*ballot, value);
-            }
-        }
-    }
-    let expected = (decided.0 + 1..).map(Slot);
-    let tail = votes.into_iter().zip(expected).take_while(|((slot, _), expected)| slot == expected);
-    tail.map(|((_, (_, value)), _)| value.clone()).collect()
+    /// Why the values end too early, if damage is the cause.
+    lost: Option<String>,
 }
 
 impl ShardLog {
@@ -308,7 +289,8 @@ fn consistent(topology: &Topology, logs: &[ShardLog]) -> Result<Vec<Bank>, Comma
 /// included.
 fn check_money(topology: &Topology, banks: &[Bank]) -> Result<(), CommandError> {
     let mut sum: i128 = banks.iter().map(|bank| bank.total() as i128).sum();
-    for bank in banks {
+    for (shard, bank) in topology.shards().zip(banks) {
+        let is_here = |account| topology.home_of(account) == Some(shard);
         for (id, hold) in bank.holds().iter() {
             let mut others = hold.participants().iter().map(|shard| &banks[shard.index()]);
             // The other shard's register may belong to another transfer to which a client gave the
@@ -319,8 +301,8 @@ fn check_money(topology: &Topology, banks: &[Bank]) -> Result<(), CommandError> 
             if others.any(done) {
                 for transfer in hold.transfers() {
                     let amount = i128::from(transfer.amount);
-                    sum -= if bank.balance(transfer.from).is_some() { amount } else { 0 };
-                    sum += if bank.balance(transfer.to).is_some() { amount } else { 0 };
+                    sum -= if is_here(transfer.from) { amount } else { 0 };
+                    sum += if is_here(transfer.to) { amount } else { 0 };
                 }
             }
         }
@@ -352,21 +334,24 @@ fn contradiction(logs: &[ShardLog], states: &[State]) -> Option<(usize, Slot)> {
         }
         // T4: if one shard still holds a transfer in doubt, it would read *finished* in another
         // shard as a NO.
+        let mut passed: BTreeMap<usize, BTreeMap<Session, u64>> = BTreeMap::new();
         for (id, hold) in bank.holds().iter() {
-            for other in hold.participants().iter().map(|shard| shard.index()).filter(|other| *other != index)
-            {
-                let there = &states[other].0;
-                if !matches!(there.status(id), Some(Status::Finished | Status::Expired)) {
-                    continue;
+            for other in hold.participants().iter().map(|shard| shard.index()) {
+                let status = states[other].0.status(id);
+                if other != index && matches!(status, Some(Status::Finished | Status::Expired)) {
+                    let lowest = passed.entry(other).or_default().entry(id.session).or_insert(id.seq);
+                    *lowest = id.seq.min(*lowest);
                 }
-                let passes = |command: &Command<'_>| match command {
-                    Command::Mark { session, mark } => *session == id.session && *mark > id.seq,
-                    Command::Expire { session, .. } => *session == id.session,
-                    _ => false,
-                };
-                if let Some(upto) = logs[other].before(there.applied(), passes) {
-                    return Some((other, upto));
-                }
+            }
+        }
+        for (other, lowest) in passed {
+            let passes = |command: &Command<'_>| match command {
+                Command::Mark { session, mark } => lowest.get(session).is_some_and(|seq| mark > seq),
+                Command::Expire { session, .. } => lowest.contains_key(session),
+                _ => false,
+            };
+            if let Some(upto) = logs[other].before(states[other].0.applied(), passes) {
+                return Some((other, upto));
             }
         }
     }

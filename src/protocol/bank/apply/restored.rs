@@ -116,6 +116,12 @@ impl Issuer {
 }
 
 impl Bank {
+    /// The number below which this shard admits no new session of `issuer`. It never falls. For the
+    /// shard itself it is 0 unless the bank was restored, and stays as the restoration set it.
+    pub fn session_floor(&self, issuer: ShardId) -> u64 {
+        self.floors.get(&issuer).copied().unwrap_or(0)
+    }
+
     /// Keeps the sessions that the issuer keeps, and takes all others of the copied bank for
     /// expired. In the issuer itself, the floor only marks which sessions are those of the copied
     /// bank. Otherwise, a leader would take them for closed sessions whose expiry has begun, and

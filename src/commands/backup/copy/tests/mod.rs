@@ -1,11 +1,12 @@
 //! Logs that were read at different moments, built by hand. `tests/e2e/backup.rs` copies whole
 //! running banks.
 
+mod disks;
+
 use super::*;
 use crate::config::{Locks, Rules};
 use crate::protocol::bank::command::Range;
-use crate::storage::MemDisk;
-use crate::types::{AccountId, Origin, Record, Session, Transfer};
+use crate::types::{AccountId, Transfer};
 
 const TOPOLOGY: Topology = Topology { clusters: 2, servers_per_cluster: 3, accounts: 8, initial_balance: 10 };
 const BOTH: [ShardId; 2] = [ShardId(1), ShardId(2)];
@@ -48,7 +49,7 @@ fn log(shard: u16, values: &[Value]) -> ShardLog {
 
 fn log_of(topology: Topology, shard: u16, values: &[Value]) -> ShardLog {
     let shard = ShardId(shard);
-    ShardLog { shard, base: Bank::new(topology, shard), values: values.to_vec() }
+    ShardLog { shard, base: Bank::new(topology, shard), values: values.to_vec(), lost: None }
 }
 
 /// The number of slots of each log that remain in the copy.
@@ -151,50 +152,19 @@ fn no_copy_has_half_a_payroll() {
     assert_eq!(copied(&late[..1]), [3, 2, 1], "D3 has not voted, so D2 has not paid");
 }
 
-/// Reads a cluster of three servers whose logs hold these records.
-fn read_three(logs: [&[Record]; 3]) -> Result<Bank, CommandError> {
-    let topology = Topology { clusters: 1, accounts: 4, ..TOPOLOGY };
-    let disks = logs.map(|_| MemDisk::new());
-    for ((records, disk), server) in logs.iter().zip(&disks).zip((1..).map(NodeId)) {
-        let identity = Identity {
-            cluster_id: 7,
-            topology,
-            server,
-            incarnation: server.0.into(),
-            origin: Origin::Founder,
-        };
-        let mut wal = Wal::format(disk.clone(), identity, 1 << 16).expect("format");
-        records.iter().for_each(|record| wal.append(record));
-        wal.commit().expect("commit");
-    }
-    let all = disks.iter().filter(|disk| disk.list().is_ok_and(|names| !names.is_empty()));
-    let sources: Vec<_> = all.map(|disk| Source { name: "S".into(), open: || disk.copy() }).collect();
-    read(&sources).map(|backup| backup.banks.into_iter().next().expect("one shard"))
-}
-
-/// No disk records what is decided, but values with a majority of votes must be in the copy: for
-/// each slot the vote of the highest ballot, and nothing after a gap.
+/// One shard has paid, and the other still holds 200,000 transfers, each of which is counted.
 #[test]
-fn votes_of_a_majority_are_taken_in_by_the_rule_of_phase_1() {
-    let accept = |slot, round, number| Record::Accept {
-        slot: Slot(slot),
-        ballot: Ballot { round, server: 1 },
-        value: mark(1, number),
-    };
-    let opened = |round| Record::Accept { slot: Slot(1), ballot: Ballot { round, server: 1 }, value: open() };
-    let mark_of = |bank: &Bank, upto| {
-        let known = |seq| bank.status(TxnId { session: session(1), seq }) == Some(Status::Finished);
-        (1..upto).filter(|seq| known(*seq)).count()
-    };
-    let none: &[Record] = &[];
-    let bank =
-        read_three([&[opened(1), accept(2, 1, 5)], &[opened(1), accept(2, 1, 5), accept(4, 1, 9)], none]);
-    let bank = bank.expect("a majority");
-    assert_eq!((bank.applied(), mark_of(&bank, 20)), (Slot(2), 4));
-    // The highest ballot wins, whichever disk holds it. An older vote for a decided slot does not
-    // count.
-    let decided = [opened(1), accept(2, 1, 5), Record::Decided(Slot(2)), accept(3, 3, 8)];
-    let bank =
-        read_three([&[opened(1), accept(2, 2, 5), accept(3, 2, 7)], &decided, none]).expect("a majority");
-    assert_eq!((bank.applied(), mark_of(&bank, 20)), (Slot(3), 7));
+fn large_undecided_transactions_are_counted_in_one_pass() {
+    let topology = Topology { accounts: 4000, initial_balance: 1000, ..TOPOLOGY };
+    let transfer = |n| Transfer { from: AccountId(n), to: AccountId(2000 + n), amount: 1 };
+    let transfers: Vec<Transfer> = (1..=1000).map(transfer).collect();
+    let level = value(|out| command::put_level(out, Rules { level: 2, locks: Locks::Shared }, ""));
+    let prepare =
+        |seq| value(|out| command::put_bundle(out, one(1, seq).id(seq), &BOTH, &transfers, None, None));
+    let payer: Vec<Value> = [level.clone(), open()].into_iter().chain((1..=200).map(prepare)).collect();
+    let paid = (1..=200).flat_map(|seq| [prepare(seq), outcome(seq, true)]);
+    let payee: Vec<Value> = [level].into_iter().chain(paid).collect();
+    let banks = consistent(&topology, &[log_of(topology, 1, &payer), log_of(topology, 2, &payee)]);
+    let totals: Vec<u128> = banks.expect("all money is there").iter().map(Bank::total).collect();
+    assert_eq!(totals, [2_000_000, 2_200_000]);
 }

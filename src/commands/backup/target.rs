@@ -1,0 +1,87 @@
+//! The directory that `bank backup` or `bank restore` writes: it appears only when it is complete,
+//! and only its owner can read it.
+
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use super::MANIFEST;
+use crate::commands::exit::CommandError;
+
+/// Ends the name of a directory that is being filled.
+const PARTIAL: &str = ".partial";
+/// The directory that an empty file system has in its root.
+const LOST_AND_FOUND: &str = "lost+found";
+
+/// Fills a new or empty directory.
+///
+/// A new one is filled under another name, and then renamed. An existing one may be the root of a
+/// volume, which nothing can replace, so its content is prepared inside it and then moved up.
+pub(super) fn fill<T>(
+    to: &Path,
+    fill: impl FnOnce(&Path) -> Result<T, CommandError>,
+) -> Result<T, CommandError> {
+    let named =
+        |path: &Path, what: &str, e: io::Error| CommandError::failure(e).about(what).about(path.display());
+    let exists = to.is_dir();
+    let partial = if exists {
+        to.join(PARTIAL)
+    } else {
+        // The components have no slash at their end.
+        let mut name = to.components().collect::<PathBuf>().into_os_string();
+        name.push(PARTIAL);
+        name.into()
+    };
+    if partial.exists() {
+        let what = if exists { "remove it and what stands beside it" } else { "remove it first" };
+        let message = format!("left by an attempt that was interrupted; {what}");
+        return Err(CommandError::failure(message).about(partial.display()));
+    }
+    let is_used = || names(to).map(|names| names.iter().any(|name| name != Path::new(LOST_AND_FOUND)));
+    if to.is_file() || exists && is_used().map_err(|e| named(to, "cannot be read", e))? {
+        return Err(CommandError::failure("already there; name a new or empty directory").about(to.display()));
+    }
+    let parent = partial.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let made = fs::create_dir_all(parent).and_then(|()| DirBuilder::new().mode(0o700).create(&partial));
+    made.map_err(|e| named(&partial, "cannot be made", e))?;
+    let done = fill(&partial).and_then(|done| {
+        seal(&partial).map_err(|e| named(&partial, "cannot be synced", e))?;
+        let moved = if exists { move_up(&partial, to) } else { fs::rename(&partial, to) };
+        moved.map_err(|e| named(to, "cannot be renamed", e))?;
+        sync(parent).map_err(|e| named(parent, "cannot be synced", e))?;
+        Ok(done)
+    });
+    if done.is_err() {
+        // The original error matters more than a failure to clean up.
+        let _ = fs::remove_dir_all(&partial);
+    }
+    done
+}
+
+fn names(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().into())).collect()
+}
+
+fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+/// Makes a file, or a directory with all that is in it, private and durable.
+fn seal(path: &Path) -> io::Result<()> {
+    let is_dir = path.is_dir();
+    if is_dir {
+        names(path)?.iter().try_for_each(|name| seal(&path.join(name)))?;
+    }
+    fs::set_permissions(path, Permissions::from_mode(if is_dir { 0o700 } else { 0o600 }))?;
+    sync(path)
+}
+
+/// Moves the content of `partial` to its parent. The manifest comes last, because it makes a copy
+/// usable.
+fn move_up(partial: &Path, to: &Path) -> io::Result<()> {
+    let mut names = names(partial)?;
+    names.sort_by_key(|name| name == Path::new(MANIFEST));
+    names.iter().try_for_each(|name| fs::rename(partial.join(name), to.join(name)))?;
+    fs::remove_dir(partial)
+}
