@@ -213,13 +213,13 @@ fn transfers_are_counted_by_outcome_and_scope() {
     assert_eq!((performance.intra.committed, performance.intra.aborted), (1, 0));
     assert_eq!((performance.cross.aborted, performance.cross.unknown), (1, 1));
     assert_eq!(performance.latency.summary().count, 4);
-    assert_eq!(performance.throughput_tps, 250.0);
+    assert_eq!(performance.throughput_tps, 1.0 / 0.012, "aborts are no throughput");
 
     let mut run = performance.clone();
     run.merge(&performance);
     assert_eq!((run.committed, run.aborted_total(), run.unknown, run.syncs), (2, 4, 2, 80));
     assert_eq!((run.latency.summary().count, run.cross.aborted, run.peak_in_flight), (8, 2, 5));
-    assert_eq!(run.throughput_tps, 250.0);
+    assert_eq!(run.throughput_tps, performance.throughput_tps);
 }
 
 // ---- JSON --------------------------------------------------------------------------------------
@@ -272,7 +272,7 @@ fn json_says_what_happened_and_nothing_else() {
         "performance": {
             "committed": 1,
             "aborted": {"unknown-account": 1, "insufficient-balance": 1},
-            "throughput_tps": 250.0,
+            "throughput_tps": 1.0 / 0.012,
             "latency_us": {"p50": 300, "p95": 1500, "p99": 1500, "max": 1500},
             "held_back_us": {"p50": 77, "p95": 77, "p99": 77, "max": 77},
             "peak_in_flight": 5,
@@ -467,7 +467,7 @@ fn performance_shows_totals_and_servers() {
 │ unknown                                   ┆         1 ┆         1 │
 │ intra-shard committed / aborted / unknown ┆ 1 / 0 / 0 ┆ 1 / 0 / 0 │
 │ cross-shard committed / aborted / unknown ┆ 0 / 1 / 1 ┆ 0 / 1 / 1 │
-│ throughput                                ┆  250 tx/s ┆  250 tx/s │
+│ throughput                                ┆   83 tx/s ┆   83 tx/s │
 │ time                                      ┆   12.0 ms ┆   12.0 ms │
 │ peak in flight                            ┆         5 ┆         5 │
 │ syncs                                     ┆        40 ┆        40 │
@@ -493,15 +493,15 @@ Servers, with their logs since each one started:
 │ S3     ┆ crashed ┆ —        ┆   3.S1 ┆      17 ┆      16 ┆ 0 B │
 │ S4     ┆ live    ┆ follower ┆   3.S1 ┆      17 ┆      16 ┆ 0 B │
 └────────┴─────────┴──────────┴────────┴─────────┴─────────┴─────┘
-Transactions led, and syncs:
-┌────────┬────────┬──────────┬─────────┬─────────┬───────┬──────────┬──────────┐
-│ server ┆ led tx ┆ led rate ┆ led p50 ┆ led p99 ┆ syncs ┆ sync p50 ┆ sync p99 │
-╞════════╪════════╪══════════╪═════════╪═════════╪═══════╪══════════╪══════════╡
-│ S1     ┆     50 ┆ 500 tx/s ┆  333 µs ┆  333 µs ┆     9 ┆        — ┆        — │
-│ S2     ┆      0 ┆        — ┆       — ┆       — ┆     0 ┆        — ┆        — │
-│ S3     ┆      0 ┆        — ┆       — ┆       — ┆     0 ┆        — ┆        — │
-│ S4     ┆      0 ┆        — ┆       — ┆       — ┆     0 ┆        — ┆        — │
-└────────┴────────┴──────────┴─────────┴─────────┴───────┴──────────┴──────────┘
+Requests led, aborted and repeated ones included, and syncs:
+┌────────┬─────┬──────────┬─────────┬─────────┬───────┬──────────┬──────────┐
+│ server ┆ led ┆ led rate ┆ led p50 ┆ led p99 ┆ syncs ┆ sync p50 ┆ sync p99 │
+╞════════╪═════╪══════════╪═════════╪═════════╪═══════╪══════════╪══════════╡
+│ S1     ┆  50 ┆    500/s ┆  333 µs ┆  333 µs ┆     9 ┆        — ┆        — │
+│ S2     ┆   0 ┆        — ┆       — ┆       — ┆     0 ┆        — ┆        — │
+│ S3     ┆   0 ┆        — ┆       — ┆       — ┆     0 ┆        — ┆        — │
+│ S4     ┆   0 ┆        — ┆       — ┆       — ┆     0 ┆        — ┆        — │
+└────────┴─────┴──────────┴─────────┴─────────┴───────┴──────────┴──────────┘
 Network:
 ┌────────┬─────────┬──────────┬─────────┬─────┬─────────┐
 │ server ┆ msgs in ┆ msgs out ┆ dropped ┆  in ┆     out │

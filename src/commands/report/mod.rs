@@ -120,7 +120,7 @@ pub struct Performance {
     /// neither.
     pub intra: ScopeTally,
     pub cross: ScopeTally,
-    /// Finished transfers per second of `span`; see [`Performance::set_span`].
+    /// Committed transfers per second of `span`; see [`Performance::set_span`].
     pub throughput_tps: f64,
     /// All rows with a reply, including reads.
     pub latency: Latencies,
@@ -272,7 +272,7 @@ impl Performance {
     /// Sets the duration, and derives the throughput from it and the counts so far.
     pub fn set_span(&mut self, span: Duration) {
         self.span = span;
-        self.throughput_tps = per_second(self.committed + self.aborted_total(), span);
+        self.throughput_tps = per_second(self.committed, span);
     }
 
     pub fn aborted_total(&self) -> u64 {

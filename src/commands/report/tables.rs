@@ -237,7 +237,7 @@ pub fn servers(servers: &[ServerRow]) -> String {
     let damage: String = damage.map(|(server, what)| format!("\n{server}: {what}")).collect();
     let title = if damage.is_empty() { "" } else { "\nDamage found on disks since each server started:" };
     format!(
-        "Servers, with their logs since each one started:\n{}\nTransactions led, and syncs:\n{}\nNetwork:\n{}{title}{damage}",
+        "Servers, with their logs since each one started:\n{}\nRequests led, aborted and repeated ones included, and syncs:\n{}\nNetwork:\n{}{title}{damage}",
         logs(servers),
         led(servers),
         traffic(servers)
@@ -319,7 +319,7 @@ fn logs(servers: &[ServerRow]) -> String {
 }
 
 fn led(servers: &[ServerRow]) -> String {
-    let header = ["server", "led tx", "led rate", "led p50", "led p99", "syncs", "sync p50", "sync p99"];
+    let header = ["server", "led", "led rate", "led p50", "led p99", "syncs", "sync p50", "sync p99"];
     let mut table = Grid::new(header).right(1..8);
     for row in servers {
         let metrics = &row.metrics;
@@ -329,7 +329,7 @@ fn led(servers: &[ServerRow]) -> String {
         let cells = [
             row.server.to_string(),
             metrics.led_transactions.to_string(),
-            if has_led { rate(metrics.led_throughput_tps()) } else { NONE.to_string() },
+            if has_led { format!("{:.0}/s", metrics.led_throughput_tps()) } else { NONE.to_string() },
             led_p50,
             led_p99,
             metrics.syncs.to_string(),
