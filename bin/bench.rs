@@ -35,10 +35,13 @@ pub struct Bench {
     /// Encrypt all connections. The servers are then processes.
     #[arg(long, conflicts_with_all = ["config", "pin"])]
     tls: bool,
-    /// Drive a bank that is already running. It needs allow_admin, and must have no other users
-    /// meanwhile.
+    /// Drive a bank that is already running, which changes its balances for good. It needs
+    /// allow_admin, and must have no other users meanwhile.
     #[arg(long)]
     config: Option<PathBuf>,
+    /// Do not ask at a terminal before the balances of --config are changed.
+    #[arg(long, requires = "config")]
+    yes: bool,
     /// Keep the logs of started servers in a temporary subdirectory of this one.
     #[arg(long, conflicts_with = "config")]
     data_dir: Option<PathBuf>,
@@ -142,6 +145,7 @@ impl Bench {
                 (None, true) => Place::Processes,
                 (None, false) => Place::Threads,
             },
+            is_confirmed: self.yes,
             pinned: self.pin,
             tls: self.tls,
             locks: self.locks,

@@ -13,8 +13,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use anstream::adapter::strip_str;
 
 use crate::browser::Browser;
-use crate::common::{LIMIT, bank, put, temp};
+use crate::common::{LIMIT, bank, put, run, temp};
 use crate::local::Local;
+use crate::process::{Guest, Processes};
 
 /// Opens a terminal, and returns the user's end and the program's end.
 fn terminal() -> (File, OwnedFd) {
@@ -302,4 +303,22 @@ fn a_watched_bank_shows_changes() {
     screen.wait_for("no server answers at 127.0.0.1:");
     screen.interrupt();
     assert_eq!(screen.end().0, Some(1));
+}
+
+#[test]
+fn a_benchmark_asks_before_it_changes_real_balances() {
+    let all = Processes::start_clusters(1, |text| text);
+    let bench = ["bench", "--config", &all.path, "--transfers", "50", "--batch", "10", "--warm-up", "0"];
+    let answered = |answer: &str| {
+        let mut screen = Screen::start(bank(&bench), all.dir.path());
+        assert!(screen.wait_for("Type yes").contains("real transfers"));
+        screen.press(answer);
+        screen.end().0
+    };
+    let is_untouched =
+        || (1..=10).all(|account| Guest::of(&all, 1).ask(&format!("BALANCE {account}")).trim() == ":100");
+    assert_eq!((answered("\r"), is_untouched()), (Some(2), true));
+    assert_eq!((answered("yes\r"), is_untouched()), (Some(0), false));
+    assert_eq!(Screen::start(bank(&[&bench[..], &["--yes"]].concat()), all.dir.path()).end().0, Some(0));
+    assert!(run(&bench).with_code(0).err.starts_with("warning: the benchmark makes real transfers"));
 }

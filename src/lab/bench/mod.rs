@@ -19,6 +19,7 @@ mod report;
 mod usage;
 
 use std::collections::BTreeMap;
+use std::io::{self, IsTerminal};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -62,6 +63,8 @@ pub enum Place {
 #[derive(Clone, Debug)]
 pub struct BenchArgs {
     pub place: Place,
+    /// Whether the user has already agreed that the balances of a running bank change.
+    pub is_confirmed: bool,
     /// Whether each server thread is pinned to a core, including those of the floor.
     pub pinned: bool,
     pub locks: Locks,
@@ -91,6 +94,11 @@ pub fn run(args: &BenchArgs) -> Exit {
     if args.predict {
         let valid = args.topology.validate().and_then(|()| args.work_dir().map(drop));
         return fail(&valid.err().unwrap_or_else(|| NO_FORECAST.into()), Exit::Usage);
+    }
+    if let Place::Elsewhere(config) = &args.place
+        && let Err(e) = confirm(config, args.is_confirmed)
+    {
+        return fail(&e, Exit::Usage);
     }
     let stop = Arc::new(AtomicBool::new(false));
     match signals::interrupt() {
@@ -124,6 +132,27 @@ pub fn run(args: &BenchArgs) -> Exit {
     match text {
         Ok(text) => deliver(text, if interrupted { Exit::Interrupted } else { Exit::Success }),
         Err(e) => fail(&e, Exit::Failure),
+    }
+}
+
+/// Says that the run changes the balances of a running bank, and asks a user at a terminal.
+fn confirm(config: &Path, is_confirmed: bool) -> Result<(), String> {
+    config_file::load(config)?;
+    print::note(format_args!(
+        "warning: the benchmark makes real transfers between random accounts of the bank in {}, and does not \
+         undo them",
+        config.display()
+    ));
+    if is_confirmed || !(io::stdin().is_terminal() && print::notes_are_seen()) {
+        return Ok(());
+    }
+    print::note("Type yes to change these balances:");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).map_err(|e| format!("standard input cannot be read: {e}"))?;
+    match answer.trim().to_lowercase().as_str() {
+        "yes" | "y" => Ok(()),
+        _ => Err("not confirmed, so nothing was changed; without --config the benchmark starts its own bank"
+            .into()),
     }
 }
 
