@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::Value;
+use shardpaxosbank::client::{AccountId, Bank, Transfer};
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
 
-use crate::common::{audit, audit_set, data, put, run, set_text, temp};
+use crate::common::{LIMIT, audit, audit_set, data, eventually, put, run, set_text, temp};
+use crate::process::Processes;
 
 /// The committed transactions that `bank log` lists, and the ranges of slots that it reports as
 /// missing.
@@ -204,5 +206,28 @@ fn a_bank_goes_on_from_its_snapshots() {
             lines.retain(|line| (begins + 1..=ends).contains(&slot(line)));
         }
         assert!(logs[0].0.len() > 1000 && logs.iter().all(|log| log.0 == logs[0].0));
+    }
+}
+
+/// A key is any bytes. Programs get all of them, and a terminal none that it would obey.
+#[test]
+fn keys_are_listed_byte_for_byte() {
+    let all = Processes::start_clusters(1, |text| text);
+    let client = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
+    let keys: [&[u8]; 3] = [b"a\xff\\", "b\u{202e}\u{1b}[31m\u{9b}é".as_bytes(), b"last"];
+    for key in keys {
+        let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
+        client.transact(key, &[transfer]).expect("a transfer");
+    }
+    let place = all.place(all.leader(1..=3));
+    let lines = eventually("two keys", || Some(listed(&place).0).filter(|lines| lines.len() >= 2));
+    assert_eq!([&lines[0]["key"], &lines[0]["key_hex"]], [r"a\xff\\", "61ff5c"]);
+    assert_eq!((lines[1]["key"].as_str().map(str::as_bytes), lines[1].get("key_hex")), (Some(keys[1]), None));
+    let place = place.display().to_string();
+    let history = ["client", "--config", &all.path, "history", "1"];
+    for arguments in [&["log", &place][..], &history, &["log", &place, "--json"]] {
+        let out = run(arguments).with_code(0).out;
+        assert!(!out.contains(['\u{202e}', '\u{1b}', '\u{9b}', '\u{fffd}']), "{out:?}");
+        assert!(arguments.contains(&"--json") || out.contains(r"b\xe2\x80\xae\x1b[31m\xc2\x9bé"), "{out}");
     }
 }
