@@ -207,15 +207,16 @@ fn slots(text: &str) -> Result<(u64, u64), String> {
 struct Run {
     /// The set file; see below, and docs/set-files.md. Without one, a short tour runs.
     file: Option<PathBuf>,
-    /// Number of clusters; each holds one shard.
-    #[arg(long, default_value_t = Topology::default().clusters, conflicts_with = "config")]
-    clusters: u16,
-    /// Servers in each cluster; an odd number.
-    #[arg(long, default_value_t = Topology::default().servers_per_cluster, conflicts_with = "config")]
-    servers: u16,
-    /// Accounts 1 to N, divided among the shards by range.
-    #[arg(long, default_value_t = Topology::default().accounts, conflicts_with = "config")]
-    accounts: u64,
+    /// Number of clusters; each holds one shard. By default 3. Without this flag and the next two,
+    /// the data directory or the file may choose another bank.
+    #[arg(long, conflicts_with = "config")]
+    clusters: Option<u16>,
+    /// Servers in each cluster; an odd number, by default 3.
+    #[arg(long, conflicts_with = "config")]
+    servers: Option<u16>,
+    /// Accounts 1 to N, divided among the shards by range; by default 3000.
+    #[arg(long, conflicts_with = "config")]
+    accounts: Option<u64>,
     /// Initial balance of every account.
     #[arg(long, default_value_t = Topology::default().initial_balance, conflicts_with = "config")]
     balance: u64,
@@ -280,14 +281,16 @@ impl Mode {
 
 impl Run {
     fn into_args(self) -> RunArgs {
+        let usual = Topology::default();
         RunArgs {
             file: self.file,
             topology: Topology {
-                clusters: self.clusters,
-                servers_per_cluster: self.servers,
-                accounts: self.accounts,
+                clusters: self.clusters.unwrap_or(usual.clusters),
+                servers_per_cluster: self.servers.unwrap_or(usual.servers_per_cluster),
+                accounts: self.accounts.unwrap_or(usual.accounts),
                 initial_balance: self.balance,
             },
+            is_shape_open: (self.clusters, self.servers, self.accounts) == (None, None, None),
             options: Options {
                 in_flight: self.in_flight as usize,
                 race: self.race,

@@ -15,10 +15,11 @@ use crate::commands::report::reshard::Plan;
 use crate::commands::report::{ServerState, SetReport, layout, tables};
 
 use crate::commands::runner::{Factory, Options, Runner};
-use crate::commands::{signals, tracing};
+use crate::commands::{inspect, signals, tracing};
 use crate::config::{Keep, Locks, Settings, Topology};
 use crate::print;
-use crate::testset::{self, Set, SetFile, parse};
+use crate::storage::{FileDisk, read_identity};
+use crate::testset::{self, Set, SetFile, parse, shape};
 
 pub use crate::commands::exit::{Exit, deliver};
 
@@ -33,6 +34,9 @@ pub struct RunArgs {
     /// Run the demo if there is none.
     pub file: Option<PathBuf>,
     pub topology: Topology,
+    /// Whether no flag chose the clusters, servers or accounts, so that the data directory or the
+    /// file may.
+    pub is_shape_open: bool,
     pub options: Options,
     pub keep: Keep,
     pub locks: Locks,
@@ -53,6 +57,7 @@ impl RunArgs {
         RunArgs {
             file: None,
             topology: Topology::default(),
+            is_shape_open: false,
             options: Options { in_flight, race: false, reset_each_set: false, progress: !json },
             keep: Keep::default(),
             locks: Locks::default(),
@@ -151,16 +156,7 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<(Runner, SetFi
     let usage = |what: String| CommandError::usage(what);
     let name = args.file.as_ref().map_or("demo".into(), |path| path.display().to_string());
     let config = args.config.as_deref().map(configuration::load).transpose()?;
-    let topology = config.as_ref().map_or(args.topology, |c| c.context.topology);
-    topology.validate().map_err(usage)?;
-    let bytes = match &args.file {
-        Some(path) => testset::read(path).map_err(|e| usage(format!("{name}: cannot be read: {e}")))?,
-        None => DEMO.to_vec(),
-    };
-    let file = parse(&name, &bytes, &topology).map_err(|e| usage(e.to_string()))?;
-    for warning in &file.warnings {
-        print::note(format_args!("warning: {name}:{warning}"));
-    }
+    let (topology, file) = read_file(args, &name, config.as_ref().map(|config| config.context.topology))?;
     if args.options.reset_each_set && (args.data_dir.is_some() || args.config.is_some()) {
         return Err(usage(
             "--reset-each-set: goes with servers in temporary directories only, neither with \
@@ -205,6 +201,58 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<(Runner, SetFi
         runner.trace(dir, &name, &file)?;
     }
     Ok((runner, file))
+}
+
+/// Reads the set file, and returns the bank on which it runs: that of the configuration, of the
+/// flags, of the data directory, or the one that the file suggests.
+fn read_file(
+    args: &RunArgs,
+    name: &str,
+    configured: Option<Topology>,
+) -> Result<(Topology, SetFile), CommandError> {
+    let mut topology = configured.unwrap_or(args.topology);
+    topology.validate().map_err(CommandError::usage)?;
+    let unread = |e| CommandError::usage(format!("{name}: cannot be read: {e}"));
+    let bytes = args.file.as_deref().map_or(Ok(DEMO.to_vec()), testset::read).map_err(unread)?;
+    let mut reason = None;
+    if args.is_shape_open && configured.is_none() {
+        let kept = args.data_dir.as_deref().filter(|_| !args.fresh).and_then(kept_topology);
+        let found = match kept {
+            Some(kept) => Some((kept, "the data directory holds it".to_string())),
+            None => shape::guess(&bytes, &topology).map(|guess| (guess.topology, guess.evidence)),
+        };
+        if let Some((found, why)) = found {
+            let found = Topology { initial_balance: topology.initial_balance, ..found };
+            found.validate().map_err(CommandError::usage)?;
+            (reason, topology) = ((found != topology).then_some(why), found);
+        }
+    }
+    let file = parse(name, &bytes, &topology).map_err(|e| {
+        let is_too_small = configured.is_none() && e.message.starts_with("unknown server");
+        let advice = if is_too_small { "; --clusters and --servers choose another bank" } else { "" };
+        CommandError::usage(format!("{e}{advice}"))
+    })?;
+    for warning in &file.warnings {
+        print::note(format_args!("warning: {name}:{warning}"));
+    }
+    if let Some(why) = reason {
+        let Topology { clusters, servers_per_cluster, accounts, .. } = topology;
+        print::note(format_args!(
+            "{name} runs on {} of {} with {accounts} accounts, because {why} (--clusters {clusters} --servers \
+             {servers_per_cluster} --accounts {accounts})",
+            layout::count(clusters.into(), "cluster"),
+            layout::count(servers_per_cluster.into(), "server"),
+        ));
+    }
+    Ok((topology, file))
+}
+
+/// The topology of the bank in a data directory, if it holds one.
+fn kept_topology(data: &Path) -> Option<Topology> {
+    let dirs = inspect::servers(data).ok()?;
+    dirs.iter()
+        .find_map(|dir| read_identity(&FileDisk::look(dir)).ok())
+        .map(|(identity, _)| identity.topology)
 }
 
 /// Names accounts that the bank does not have. It may have more than it began with.

@@ -131,13 +131,17 @@ pub(crate) fn server(text: &str, topology: &Topology) -> Result<NodeId, String> 
     let name = &*plain(text);
     let name = name.trim().trim_matches(['\'', '"']);
     let count = topology.server_count();
-    let digits = name.strip_prefix(['S', 's', 'N', 'n']).map(|rest| rest.trim_start_matches([' ', '_', '-']));
-    let digits = digits
-        .filter(|digits| is_digits(digits))
+    let digits = server_number(name)
         .ok_or_else(|| format!("malformed server {}; accepted: S1…S{count} or n1…n{count}", excerpt(name)))?;
     // A number that overflows the type is reported like one that is too large for the topology.
     let server = digits.parse().ok().map(NodeId).filter(|server| topology.contains_server(*server));
     server.ok_or_else(|| format!("unknown server {}; accepted: S1…S{count} or n1…n{count}", excerpt(name)))
+}
+
+/// Returns the digits in the name of a server.
+fn server_number(name: &str) -> Option<&str> {
+    let digits = name.strip_prefix(['S', 's', 'N', 'n'])?.trim_start_matches([' ', '_', '-']);
+    is_digits(digits).then_some(digits)
 }
 
 /// Parses a list of servers and sorts it. Returns `None` for an empty cell, whereas `[]` is a list
@@ -201,6 +205,13 @@ pub(super) fn looks_like_data(text: &str) -> bool {
         text.contains('(') && keyed::split_verb(text).is_some_and(|(_, rest)| rest.starts_with('('));
     let is_change = matches!(name, "F" | "f" | "R" | "r");
     text.starts_with(['(', '[']) || is_change || is_pending || are_numbers || holds_transfer
+}
+
+/// Whether the first item of a list is a server, whatever stands around it.
+pub(super) fn begins_with_server(text: &str) -> bool {
+    let text = &*plain(text);
+    let first = text.split([',', ';']).next().unwrap_or("");
+    server_number(first.trim_matches(|c: char| !c.is_alphanumeric())).is_some()
 }
 
 /// Whether a cell holds a set number, even a malformed one.

@@ -34,7 +34,7 @@ pub struct Keyed {
 pub type KeyedRows = BTreeMap<usize, Keyed>;
 
 /// The quotes that people and word processors put around a text.
-const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('„', '“'), ('‘', '’')];
+pub(super) const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('„', '“'), ('‘', '’')];
 
 pub(super) const ACCEPTED: &str = "accepted: \"(100, 501, 8) KEY rent\", \"HOLD (100, 501, 8) KEY table-4 TTL 60\", \
                                    \"POST (100, 501, 5) KEY table-4\", \"VOID (100) KEY table-4\"";
@@ -45,7 +45,7 @@ fn is_separator(c: char) -> bool {
 }
 
 /// How many parentheses a text opens and does not close.
-fn open_parentheses(text: &str) -> isize {
+pub(super) fn open_parentheses(text: &str) -> isize {
     let one = |c| match c {
         '(' | '（' => 1,
         ')' | '）' => -1,

@@ -7,11 +7,15 @@
 use std::borrow::Cow;
 
 use super::cell::{excerpt, is_formula_error, looks_like_data, looks_like_number, set_number, transaction};
-use super::rows::{Fault, Row, Rows};
+use super::columns::Columns;
+use super::rows::{Fault, Row, Rows, is_comment};
+use super::semicolons::{self, begins_row};
 use super::{Kind, Warnings};
 use crate::config::Topology;
 
 const SEPARATORS: [char; 3] = [',', ';', '\t'];
+/// What stands before the text of a comment.
+const MARKS: [char; 3] = ['#', '/', ' '];
 /// Number of rows in which the separator must show. Otherwise the file has another problem anyway.
 const ROWS_TO_LOOK_AT: usize = 100;
 
@@ -21,7 +25,14 @@ pub(super) struct Layout<'a> {
     topology: &'a Topology,
     /// The header, if there is one. Rows above it are titles.
     header: Option<Row<'a>>,
-    begun: bool,
+    /// How the rows are laid out, once the first one is read.
+    form: Option<Form>,
+}
+
+struct Form {
+    /// Whether the rows begin with their transactions. The file is then one set.
+    is_bare: bool,
+    columns: Columns,
 }
 
 /// A row of a set.
@@ -50,7 +61,7 @@ impl DataRow<'_> {
 impl<'a> Layout<'a> {
     pub fn new(text: &'a str, topology: &'a Topology) -> Layout<'a> {
         let separator = find_separator(text, topology);
-        Layout { rows: Rows::new(text, separator), topology, header: None, begun: false }
+        Layout { rows: Rows::new(text, separator), topology, header: None, form: None }
     }
 
     pub fn next_row(&mut self, warnings: &mut Warnings) -> Result<Option<DataRow<'a>>, Fault> {
@@ -64,7 +75,7 @@ impl<'a> Layout<'a> {
                 continue;
             }
             let others_filled = row.fields.iter().skip(1).any(|field| !field.is_empty());
-            if (row.comment || first.starts_with('#')) && !(is_formula_error(first) && others_filled) {
+            if (row.comment || is_comment(first)) && !(is_formula_error(first) && others_filled) {
                 check_lines(&row)?;
                 commented_out = self.start_of_set(&row).map(|number| (row.line, number)).or(commented_out);
                 if !self.is_disabled(&row) {
@@ -72,16 +83,10 @@ impl<'a> Layout<'a> {
                 }
                 continue;
             }
-            let is_data =
-                || looks_like_number(first) || row.fields.iter().any(|field| looks_like_data(field));
-            if self.begun || is_data() {
-                self.begun = true;
-                return Ok(Some(DataRow {
-                    line: row.line,
-                    fields: row.fields,
-                    commented_out,
-                    comment: comment.text,
-                }));
+            let has_data = || row.fields.iter().any(|field| looks_like_data(field));
+            if self.form.is_some() || looks_like_number(first) || begins_row(first) || has_data() {
+                let (line, fields) = (row.line, self.arrange(row, warnings));
+                return Ok(Some(DataRow { line, fields, commented_out, comment: comment.text }));
             }
             check_lines(&row)?;
             if let Some(title) = self.header.replace(row) {
@@ -94,18 +99,36 @@ impl<'a> Layout<'a> {
         Ok(None)
     }
 
+    /// Returns the fields of a row in the usual order. The first row decides how.
+    fn arrange(&mut self, mut row: Row<'a>, warnings: &mut Warnings) -> Vec<Cow<'a, str>> {
+        let form = self.form.get_or_insert_with(|| {
+            let is_bare = begins_row(&row.fields[0]);
+            if is_bare {
+                warnings.add(Kind::NoNumbers, row.line, || {
+                    "the rows have no set numbers: they are set 1, and without a list all servers are live".into()
+                });
+            }
+            let names = self.header.iter().flat_map(|header| &header.fields).map(|name| &**name);
+            Form { is_bare, columns: Columns::new(is_bare.then_some("").into_iter().chain(names)) }
+        });
+        if form.is_bare {
+            row.fields.insert(0, Cow::Borrowed("1"));
+        }
+        form.columns.arrange(row.fields, row.line, warnings)
+    }
+
     /// Whether a comment is a row of a set that its author disabled.
     fn is_disabled(&self, comment: &Row<'_>) -> bool {
         let [number, command, ..] = &comment.fields[..] else { return false };
-        let number = number.trim_start_matches(['#', ' ']);
-        transaction(command, self.topology).is_ok() && (number.is_empty() || looks_like_number(number))
+        let number = number.trim_start_matches(MARKS);
+        are_transactions(command, self.topology) && (number.is_empty() || looks_like_number(number))
     }
 
     /// Returns the number of the set that begins in this comment, if the comment is a disabled row.
     fn start_of_set(&self, comment: &Row<'_>) -> Option<u64> {
         let (number, command) = (comment.fields.first()?, comment.fields.get(1)?);
-        transaction(command, self.topology).ok()?;
-        set_number(number.trim_start_matches(['#', ' '])).ok().map(|(number, _)| number)
+        let (number, _) = set_number(number.trim_start_matches(MARKS)).ok()?;
+        are_transactions(command, self.topology).then_some(number)
     }
 }
 
@@ -125,15 +148,21 @@ impl Comment {
             // A spreadsheet adds a separator for each column.
             _ => row.text.trim().trim_end_matches(SEPARATORS),
         };
-        let Some(line) = line.strip_prefix('#') else { return };
+        if !is_comment(line) {
+            return;
+        }
         if std::mem::take(&mut self.is_closed) {
             self.text.clear();
         }
         if !self.text.is_empty() {
             self.text.push('\n');
         }
-        self.text += line.trim_start_matches('#').trim();
+        self.text += line.trim_start_matches(['#', '/']).trim();
     }
+}
+
+fn are_transactions(cell: &str, topology: &Topology) -> bool {
+    semicolons::split(cell).into_iter().all(|text| transaction(text, topology).is_ok())
 }
 
 /// Refuses an unclosed quote in a header or comment, because it would swallow the rows behind it.
@@ -158,7 +187,7 @@ fn is_separator_hint(row: &Row<'_>) -> bool {
 }
 
 /// Returns the separator that first puts a transaction into the second column, or else a set number
-/// into the first one.
+/// into the first one, or else a list behind a transaction.
 fn find_separator(text: &str, topology: &Topology) -> char {
     let first = |fits: &dyn Fn(&Row<'_>) -> bool| {
         let found = SEPARATORS.iter().filter_map(|separator| {
@@ -168,7 +197,12 @@ fn find_separator(text: &str, topology: &Topology) -> char {
         });
         found.min()
     };
-    first(&|row| transaction(&row.fields[1], topology).is_ok())
-        .or_else(|| first(&|row| looks_like_number(&row.fields[0])))
-        .map_or(',', |(_, separator)| separator)
+    first(&|row| {
+        !row.fields[0].contains('(')
+            && !begins_row(&row.fields[0])
+            && are_transactions(&row.fields[1], topology)
+    })
+    .or_else(|| first(&|row| looks_like_number(&row.fields[0])))
+    .or_else(|| first(&|row| are_transactions(&row.fields[0], topology) && row.fields[1].starts_with('[')))
+    .map_or(',', |(_, separator)| separator)
 }

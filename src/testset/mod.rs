@@ -5,8 +5,10 @@
 //!
 //! * [`parse`] turns bytes into a [`SetFile`], or into a one-line error with a position. It accepts
 //!   the variants that spreadsheets, editors and other banks produce: `text` handles encodings,
-//!   `rows` fields, `layout` headers and comments, `cell` transactions and servers, and `leaders`
-//!   rows that fail a leader.
+//!   `rows` fields, `layout` headers and comments, `columns` what a header names, `semicolons`
+//!   cells with several rows, `cell` transactions and servers, and `leaders` rows that fail a
+//!   leader.
+//! * [`shape`] guesses the bank for which a file was written.
 //! * [`model`] runs the file row by row on a map of balances. End-to-end tests compare the real
 //!   servers with it.
 //! * [`schedule`] decides which rows may run concurrently so that every outcome still equals that
@@ -16,6 +18,7 @@
 //! unknown accounts is a valid row; the servers abort it.
 
 pub(crate) mod cell;
+mod columns;
 pub(crate) mod keyed;
 mod keys;
 mod layout;
@@ -24,6 +27,8 @@ pub mod model;
 pub mod parse;
 mod rows;
 pub mod schedule;
+mod semicolons;
+pub mod shape;
 mod text;
 pub(crate) mod together;
 mod warnings;
@@ -80,7 +85,8 @@ pub struct Set {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Row {
-    /// Line of the file, from 1.
+    /// Line of the file, from 1. It identifies the row, so rows that share a line get the next
+    /// numbers, as if each had its own.
     pub line: usize,
     pub command: Command,
 }

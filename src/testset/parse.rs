@@ -15,8 +15,8 @@ use super::cell::{self, Said, excerpt};
 use super::layout::{DataRow, Layout};
 use super::leaders::{self, LeaderFailures};
 use super::rows::Fault;
-use super::text;
 use super::{Command, KeyedRows, Kind, Row, Set, SetFile, Together, Warnings};
+use super::{semicolons, text};
 use crate::config::Topology;
 use crate::types::NodeId;
 
@@ -85,8 +85,10 @@ struct Sets<'a> {
     keyed: KeyedRows,
     warnings: Warnings,
     comments: BTreeMap<usize, String>,
-    /// Lines of the rows with the note [`RESHARD`].
+    /// First lines of the sets with the note [`RESHARD`].
     reshard: BTreeSet<usize>,
+    /// [`Row::line`] of the last row.
+    last_line: usize,
 }
 
 impl<'a> Sets<'a> {
@@ -101,6 +103,7 @@ impl<'a> Sets<'a> {
             warnings: Warnings::default(),
             comments: BTreeMap::new(),
             reshard: BTreeSet::new(),
+            last_line: 0,
         }
     }
 
@@ -123,39 +126,42 @@ impl<'a> Sets<'a> {
         let number = self.number(row)?;
         // If the file lists no contact servers, a note may stand in their column.
         let has_list = row.field(3).starts_with(['[', '［']);
-        self.read_notes(row, if has_list { 4 } else { 3 })?;
+        let asks_to_reshard = self.read_notes(row, if has_list { 4 } else { 3 })?;
         if row.field(1).is_empty() {
             return Err(format!("the row has no transaction; {}", cell::COMMANDS));
         }
-        let command = self.command(row)?;
+        let rows = self.rows(row)?;
         let live = cell::servers(row.field(2), "live servers", self.topology)?;
         let contacts = if has_list { row.field(3) } else { "" };
         let contacts = cell::servers(contacts, "contact servers", self.topology)?;
         self.check_contacts(contacts.as_deref().unwrap_or_default())?;
-        let comment = &row.comment;
-        let row = Row { line: row.line, command };
         let open = self.done.last().is_some_and(|set| number.is_none_or(|number| number == set.number));
         match number {
-            _ if open => self.continue_set(row, number, live, contacts),
+            _ if open => self.continue_set(row.line, number, live, contacts)?,
             Some(number) => {
                 if live.is_none() {
                     self.without_list.insert(self.done.len());
                 }
-                if !comment.is_empty() {
-                    self.comments.insert(row.line, comment.clone());
+                if !row.comment.is_empty() {
+                    self.comments.insert(row.line, row.comment.clone());
                 }
                 let (live, contacts) = (live.unwrap_or_default(), contacts.unwrap_or_default());
-                self.done.push(Set { number, line: row.line, live, contacts, rows: vec![row] });
-                Ok(())
+                self.done.push(Set { number, line: row.line, live, contacts, rows: Vec::new() });
             }
-            None => Err("a row before the first set; accepted: a set number in the first field".to_string()),
+            None => {
+                return Err("a row before the first set; accepted: a set number in the first field".into());
+            }
         }
+        let set = self.done.last_mut().expect("a set is open");
+        set.rows.extend(rows);
+        self.reshard.extend(asks_to_reshard.then_some(set.line));
+        Ok(())
     }
 
-    /// Adds a row to the open set.
+    /// Checks that the lists in a line fit the open set.
     fn continue_set(
         &mut self,
-        row: Row,
+        line: usize,
         number: Option<u64>,
         live: Option<Vec<NodeId>>,
         contacts: Option<Vec<NodeId>>,
@@ -172,7 +178,7 @@ impl<'a> Sets<'a> {
             ));
         }
         if live.is_some() && number.is_none() {
-            self.warnings.add(Kind::ListWithoutNumber, row.line, || {
+            self.warnings.add(Kind::ListWithoutNumber, line, || {
                 format!(
                     "the row has a list of live servers but no set number, and belongs to set {}",
                     set.number
@@ -189,22 +195,23 @@ impl<'a> Sets<'a> {
             }
             _ => {}
         }
-        set.rows.push(row);
         Ok(())
     }
 
-    fn read_notes(&mut self, row: &DataRow<'_>, from: usize) -> Result<(), String> {
+    /// Returns whether one of the notes is [`RESHARD`].
+    fn read_notes(&mut self, row: &DataRow<'_>, from: usize) -> Result<bool, String> {
+        let mut asks_to_reshard = false;
         for note in row.fields_from(from) {
             if !is_note(note) {
                 return Err(format!(
                     "unexpected field {}; accepted: set number, transaction, live servers, contact servers, and the notes {}; a \
-                     remark stands on a line of its own that starts with #",
+                     remark stands on a line of its own that starts with #, or in a column that the header names",
                     excerpt(note),
                     NOTES.join(" and ")
                 ));
             }
             if note.eq_ignore_ascii_case(RESHARD) {
-                self.reshard.insert(row.line);
+                asks_to_reshard = true;
                 continue;
             }
             self.warnings.add(Kind::Note, row.line, || {
@@ -214,7 +221,7 @@ impl<'a> Sets<'a> {
                 )
             });
         }
-        Ok(())
+        Ok(asks_to_reshard)
     }
 
     fn number(&mut self, row: &DataRow<'_>) -> Result<Option<u64>, String> {
@@ -231,25 +238,40 @@ impl<'a> Sets<'a> {
         Ok(Some(number))
     }
 
-    fn command(&mut self, row: &DataRow<'_>) -> Result<Command, String> {
-        let text = row.field(1);
+    /// The rows in the cell of a transaction.
+    fn rows(&mut self, row: &DataRow<'_>) -> Result<Vec<Row>, String> {
+        let texts = semicolons::split(row.field(1));
+        if texts.len() > 1 {
+            self.warnings.add(Kind::Semicolons, row.line, || {
+                let count = texts.len();
+                format!("semicolons separate {count} rows; transfers with only spaces between them take effect together")
+            });
+        }
+        let one = |text| {
+            self.last_line = row.line.max(self.last_line + 1);
+            Ok(Row { line: self.last_line, command: self.command(text, row)? })
+        };
+        texts.into_iter().map(one).collect()
+    }
+
+    fn command(&mut self, text: &str, row: &DataRow<'_>) -> Result<Command, String> {
         Ok(match cell::transaction(text, self.topology)? {
             Said::Command(command) => command,
             Said::Together(transfers) => {
                 let first = transfers[0];
-                self.together.insert(row.line, transfers.into());
+                self.together.insert(self.last_line, transfers.into());
                 Command::Transfer(first)
             }
             Said::Keyed(transfers, keyed) => {
                 let first = transfers[0];
-                self.keyed.insert(row.line, keyed);
+                self.keyed.insert(self.last_line, keyed);
                 if transfers.len() > 1 {
-                    self.together.insert(row.line, transfers.into());
+                    self.together.insert(self.last_line, transfers.into());
                 }
                 Command::Transfer(first)
             }
             Said::LeaderFails => {
-                self.leaders.insert(row.line);
+                self.leaders.insert(self.last_line);
                 // The leader depends on the other rows of the set, and is filled in at the end.
                 Command::Fail(NodeId(1))
             }
@@ -297,9 +319,11 @@ impl<'a> Sets<'a> {
                 let list = "accepted: one in the third field, such as \"[S1, S2, n3]\"";
                 return Err((set.line, format!("set {} {what}; {list}", set.number)));
             }
-            self.warnings.add(Kind::NoLists, first.line, || {
-                "no set has a list of live servers: all servers are live in each".to_string()
-            });
+            if !self.warnings.has(Kind::NoNumbers) {
+                self.warnings.add(Kind::NoLists, first.line, || {
+                    "no set has a list of live servers: all servers are live in each".to_string()
+                });
+            }
             self.done.iter_mut().for_each(|set| set.live = self.topology.servers().collect());
         }
         let mut leader_failures = LeaderFailures::new();
@@ -309,13 +333,11 @@ impl<'a> Sets<'a> {
             }
         }
         let warnings = self.warnings.finish();
-        let asks = |set: &&Set| set.rows.iter().any(|row| self.reshard.contains(&row.line));
-        let reshard = self.done.iter().filter(asks).map(|set| set.line).collect();
-        let (together, keyed, comments) = (self.together, self.keyed, self.comments);
+        let Sets { together, keyed, comments, reshard, .. } = self;
         Ok(SetFile { sets: self.done, leader_failures, together, keyed, warnings, comments, reshard })
     }
 }
 
-fn is_note(text: &str) -> bool {
+pub(super) fn is_note(text: &str) -> bool {
     NOTES.iter().any(|note| note.eq_ignore_ascii_case(text))
 }

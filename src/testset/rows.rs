@@ -8,6 +8,7 @@ use std::fmt;
 
 use super::cell::excerpt;
 use super::keyed;
+use super::semicolons::begins_row;
 
 /// Maximum size of a row or of an unfinished quote. A list of 9,000 servers takes a tenth of it.
 pub(super) const ROW_BYTES: usize = 1 << 20;
@@ -20,7 +21,7 @@ pub(super) struct Row<'a> {
     pub line: usize,
     /// The fields, trimmed and without their quotes.
     pub fields: Vec<Cow<'a, str>>,
-    /// Whether the line begins with `#` or is the fence of a code block.
+    /// Whether the line begins with `#` or `//`, or is the fence of a code block.
     pub comment: bool,
     /// The row as it stands in the file.
     pub text: &'a str,
@@ -46,7 +47,7 @@ impl<'a> Rows<'a> {
         let within = begin_of(self.rest);
         let is_whole = within.len() == self.rest.len();
         let start = within.trim_start_matches(' ');
-        let comment = start.starts_with('#') || start.starts_with("```");
+        let comment = is_comment(start) || start.starts_with("```");
         let (fields, length) = if comment {
             // A comment always ends with its line.
             let text = &within[..within.find('\n').map_or(within.len(), |at| at + 1)];
@@ -84,11 +85,15 @@ impl<'a> Iterator for Rows<'a> {
     }
 }
 
+pub(super) fn is_comment(text: &str) -> bool {
+    text.starts_with('#') || text.starts_with("//")
+}
+
 /// Splits a row that arrived as a single field. A spreadsheet that expects another separator puts
 /// the whole row into the first cell, and saves that in quotes.
 fn unwrapped<'a>(fields: &[Cow<'_, str>], separator: char) -> Option<Vec<Cow<'a, str>>> {
     let (whole, others) = fields.split_first()?;
-    let is_row = whole.contains(separator) && whole.contains('"') && !whole.starts_with('#');
+    let is_row = whole.contains(separator) && whole.contains('"') && !is_comment(whole);
     if !is_row || others.iter().any(|field| !field.is_empty()) {
         return None;
     }
@@ -150,7 +155,7 @@ fn field(text: &str, separator: char) -> Result<Field<'_>, Unclosed<'_>> {
     }
     // Separators inside a transaction or list belong to it. Without a closing bracket, it takes the
     // rest of the line.
-    let from = match start.as_bytes().first() {
+    let mut from = match start.as_bytes().first() {
         Some(b'(') => end_of_transfers(start),
         _ if keyed::split_verb(start).is_some_and(|(_, rest)| rest.starts_with('(')) => {
             end_of_transfers(start)
@@ -158,8 +163,15 @@ fn field(text: &str, separator: char) -> Result<Field<'_>, Unclosed<'_>> {
         Some(b'[') => start.find([']', '\n']).unwrap_or(start.len()),
         _ => 0,
     };
-    let end = start[from..].find([separator, '\n']).map_or(start.len(), |at| from + at);
-    Ok((Cow::Borrowed(start[..end].trim()), &start[end..]))
+    loop {
+        let end = start[from..].find([separator, '\n']).map_or(start.len(), |at| from + at);
+        // A further transaction may follow behind a semicolon.
+        let further = start[from..end].rsplit_once(';').map(|(_, last)| last).filter(|last| begins_row(last));
+        match further.and_then(|last| Some(end - last.len() + last.find('(')?)) {
+            Some(open) => from = open + end_of_transfers(&start[open..]),
+            None => return Ok((Cow::Borrowed(start[..end].trim()), &start[end..])),
+        }
+    }
 }
 
 /// Returns the end of the last parenthesis. Several transfers may stand side by side.

@@ -36,11 +36,15 @@ const WINDOWS_1252: [char; 32] = [
 ///
 /// The file cannot be read, or is too large. Pipes and devices without an end are too large, too.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(FILE_BYTES + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > FILE_BYTES {
-        return Err(io::Error::other("more than 1 GiB; accepted: several smaller files"));
-    }
+    let check = |length: u64| match length > FILE_BYTES {
+        true => Err(io::Error::other("more than 1 GiB; accepted: several smaller files")),
+        false => Ok(()),
+    };
+    let (file, mut bytes) = (File::open(path)?, Vec::new());
+    check(file.metadata()?.len())?;
+    // Pipes and devices do not know their length.
+    file.take(FILE_BYTES + 1).read_to_end(&mut bytes)?;
+    check(bytes.len() as u64)?;
     Ok(bytes)
 }
 

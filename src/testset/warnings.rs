@@ -23,6 +23,9 @@ pub(super) enum Kind {
     Note,
     ListWithoutNumber,
     NoLists,
+    NoNumbers,
+    Semicolons,
+    Column,
 }
 
 #[derive(Default)]
@@ -36,6 +39,10 @@ impl Warnings {
             Some(first) => first.more += 1,
             None => _ = self.found.insert(kind, Warning { line, message: message(), more: 0 }),
         }
+    }
+
+    pub fn has(&self, kind: Kind) -> bool {
+        self.found.contains_key(&kind)
     }
 
     /// Returns the warnings in the order of their lines.

@@ -278,3 +278,43 @@ fn an_interrupt_stops_cleanly() {
     let left = std::fs::read_dir(dir.path()).expect("a directory").count();
     assert_eq!(left, 1, "only the set file is left of it");
 }
+
+/// Letters and five servers mean one cluster, which survives the loss of two leaders.
+#[test]
+fn a_file_chooses_its_bank_unless_a_flag_or_a_directory_does() {
+    let dir = temp();
+    let letters =
+        put(dir.path(), "letters.csv", "1,\"(E, F, 2);LF;LF;(F, G, 12)\",\"[n1, n2, n3, n4, n5]\"\n");
+    let outcome = |file: &str, flags: &[&str]| {
+        let ran = run(&[&["run", file, "--json"], flags].concat()).with_code(0);
+        let last = ran.sets()[0]["results"].as_array().and_then(|rows| rows.last().cloned()).expect("rows");
+        (last.get("reason").unwrap_or(&last["outcome"]).to_string(), ran.err.contains(" runs on "))
+    };
+    let said = |outcome: &str, is_told| (json!(outcome).to_string(), is_told);
+    assert_eq!(outcome(&letters, &[]), said("committed", true));
+    assert_eq!(outcome(&letters, &["--clusters", "3"]), said("no-quorum", false));
+
+    let [small, large] =
+        [("small", "(1, 2, 1)"), ("large", "(1, 7000, 1)")].map(|(name, row)| put(dir.path(), name, row));
+    let [usual, larger] = ["usual", "larger"].map(|name| dir.path().join(name).display().to_string());
+    assert_eq!(outcome(&small, &["--data-dir", &usual]), said("committed", false));
+    assert_eq!(outcome(&large, &["--data-dir", &usual]), said("unknown-account", false));
+    assert_eq!(outcome(&large, &["--data-dir", &usual, "--fresh"]), said("committed", true));
+    assert_eq!(outcome(&large, &["--data-dir", &larger]), said("committed", true));
+    assert_eq!(outcome(&small, &["--data-dir", &larger]), said("committed", true));
+
+    let refused = run(&["run", &put(dir.path(), "ten.csv", "1,(1),[n10]")]).with_code(2).err;
+    assert!(refused.contains("--clusters and --servers"), "{refused}");
+}
+
+/// The process may not take as much memory as the file is long.
+#[test]
+fn a_file_beyond_the_limit_is_refused_unread() {
+    let dir = temp();
+    let path = put(dir.path(), "huge.csv", "");
+    std::fs::File::create(&path).and_then(|file| file.set_len((1 << 30) + 1)).expect("a sparse file");
+    let mut command = std::process::Command::new("sh");
+    command.args(["-c", "ulimit -d 500000 && exec \"$0\" run \"$1\"", env!("CARGO_BIN_EXE_bank"), &path]);
+    let refused = Running::start(command).finish().with_code(2).err;
+    assert!(refused.contains("more than 1 GiB"), "{refused}");
+}

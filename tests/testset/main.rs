@@ -1,6 +1,7 @@
 //! Set files: what is accepted, what is refused and how, and the generator's random files.
 
 mod keyed;
+mod other_labs;
 mod repairs;
 mod spellings;
 mod together;

@@ -1,0 +1,110 @@
+//! Finds the lists of servers among the columns that a header names, and passes over the others.
+
+use std::borrow::Cow;
+
+use super::cell::{begins_with_server, excerpt};
+use super::keyed::open_parentheses;
+use super::parse::is_note;
+use super::{Kind, Warnings};
+
+/// The usual places of the live servers and of the contact servers.
+const LIVE: usize = 2;
+const CONTACTS: usize = 3;
+
+/// What the name of a column says about it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Meaning {
+    /// The list that usually stands in this place.
+    List(usize),
+    /// Servers in a role that this bank does not know.
+    OtherServers,
+    /// Anything, because the header may be in any language.
+    Unclear,
+}
+
+/// The beginnings of words in the names of columns. The first line that fits counts.
+const WORDS: [(&[&str], Meaning); 3] = [
+    (&["live", "alive", "active"], Meaning::List(LIVE)),
+    (&["contact"], Meaning::List(CONTACTS)),
+    (&["byzantine", "malicious", "faulty", "failed", "down", "expected"], Meaning::OtherServers),
+];
+
+/// The columns that the header of a file names, up to the last one. Without a header there are
+/// none.
+pub(super) struct Columns(Vec<(String, Meaning)>);
+
+impl Columns {
+    pub fn new<'a>(header: impl Iterator<Item = &'a str>) -> Columns {
+        let mut names: Vec<String> = Vec::new();
+        for field in header {
+            // `Transaction (from, to, amount)` is one name, even without quotes.
+            match names.last_mut().filter(|name| open_parentheses(name) > 0) {
+                Some(name) => *name += &format!(", {field}"),
+                None => names.push(field.into()),
+            }
+        }
+        names.truncate(names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1));
+        let mut columns: Vec<(String, Meaning)> = Vec::new();
+        for (at, name) in names.into_iter().enumerate() {
+            let lower = name.to_lowercase();
+            let has =
+                |start: &&str| lower.split(|c: char| !c.is_alphabetic()).any(|word| word.starts_with(start));
+            let found = WORDS.iter().find(|(starts, _)| at >= LIVE && starts.iter().any(has));
+            let meaning = found.map_or(Meaning::Unclear, |(_, meaning)| *meaning);
+            let is_second = matches!(meaning, Meaning::List(_)) && columns.iter().any(|(_, m)| *m == meaning);
+            columns.push((name, if is_second { Meaning::OtherServers } else { meaning }));
+        }
+        Columns(columns)
+    }
+
+    /// Puts the fields of a row into the usual order: set number, transaction, live servers,
+    /// contact servers, and whatever else the parser has to judge.
+    pub fn arrange<'a>(
+        &self,
+        fields: Vec<Cow<'a, str>>,
+        line: usize,
+        warnings: &mut Warnings,
+    ) -> Vec<Cow<'a, str>> {
+        if self.0.len() <= LIVE {
+            return fields;
+        }
+        let mut arranged = vec![Cow::Borrowed(""); CONTACTS + 1];
+        for (at, field) in fields.into_iter().enumerate().filter(|(_, field)| !field.is_empty()) {
+            match self.place(at, &field) {
+                Ok(place) if arranged.get(place).is_some_and(|taken| taken.is_empty()) => {
+                    arranged[place] = field
+                }
+                Err(name) if !is_note(&field) => {
+                    warnings
+                        .add(Kind::Column, line, || format!("the column {} is passed over", excerpt(name)));
+                }
+                _ => arranged.push(field),
+            }
+        }
+        arranged
+    }
+
+    /// The usual column for a field of the column `at`, or the name of a column that is none of
+    /// ours.
+    fn place(&self, at: usize, field: &str) -> Result<usize, &str> {
+        let (has_bracket, has_server) = (field.starts_with(['[', '［']), begins_with_server(field));
+        let lacks_live = self.0.iter().all(|(_, meaning)| *meaning != Meaning::List(LIVE));
+        let is_list = match at {
+            // Outcomes depend on this list, so even a malformed one is not passed over.
+            LIVE => lacks_live && (has_bracket || has_server),
+            CONTACTS => has_bracket && has_server,
+            _ => false,
+        };
+        match self.0.get(at) {
+            _ if at < LIVE => Ok(at),
+            Some((_, Meaning::List(place))) => Ok(*place),
+            Some((name, Meaning::Unclear)) if is_list || name.is_empty() => Ok(at),
+            Some((name, _)) => Err(name),
+            // A remark behind the lists may contain separators, and so reach beyond the header.
+            None => match self.0.last() {
+                Some((name, Meaning::Unclear)) if self.0.len() > CONTACTS => Err(name),
+                _ => Ok(at),
+            },
+        }
+    }
+}

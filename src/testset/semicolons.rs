@@ -1,0 +1,49 @@
+//! Cells in which semicolons separate several rows: `(1, 2, 4); LF; (5, 6, 2)`.
+
+use super::keyed::{self, QUOTES};
+use super::text::plain;
+
+/// Whether a text begins like a transaction, even a malformed one.
+pub(super) fn begins_row(text: &str) -> bool {
+    // The start is enough, and a cell may be long.
+    let start: String = text.trim_start().chars().take(16).collect();
+    let start = plain(&start);
+    let name = start.split(['(', ';']).next().unwrap_or("");
+    let has_parenthesis = start[name.len()..].starts_with('(');
+    match name.trim_end() {
+        "" | "F" | "f" | "R" | "r" => has_parenthesis,
+        name if name.eq_ignore_ascii_case("LF") => !has_parenthesis,
+        _ => keyed::split_verb(&start).is_some_and(|(_, rest)| rest.starts_with('(')),
+    }
+}
+
+/// Splits a cell at each semicolon that a transaction or the end follows. Semicolons in parentheses
+/// and in quoted keys separate nothing.
+pub(super) fn split(cell: &str) -> Vec<&str> {
+    let (mut rows, mut from) = (Vec::new(), 0);
+    let (mut depth, mut closing) = (0usize, None);
+    for (at, c) in cell.char_indices() {
+        let behind = at + c.len_utf8();
+        match c {
+            _ if closing.is_some() => closing = closing.filter(|closing| *closing != c),
+            '(' | '（' => depth += 1,
+            ')' | '）' => depth = depth.saturating_sub(1),
+            ';' | '；' if depth == 0 && (behind == cell.len() || begins_row(&cell[behind..])) => {
+                rows.push(cell[from..at].trim());
+                from = behind;
+            }
+            _ => {
+                let quote = QUOTES.iter().find(|(open, _)| *open == c && ends_with_key(&cell[..at]));
+                closing = quote.map(|(_, close)| *close);
+            }
+        }
+    }
+    if from < cell.len() || rows.is_empty() {
+        rows.push(cell[from..].trim());
+    }
+    rows
+}
+
+fn ends_with_key(text: &str) -> bool {
+    text.trim_end().as_bytes().last_chunk::<3>().is_some_and(|word| word.eq_ignore_ascii_case(b"key"))
+}
