@@ -129,8 +129,8 @@ fn look_up(stories: &[Story]) -> Result<Vec<String>, String> {
         let server = (i as u16) % SERVERS + 1;
         for ((id, reply), found) in last.iter().zip(ask(server, &asks)?) {
             let agrees = match reply {
-                Reply::Committed => found == "+committed",
-                _ => found.starts_with("+aborted") || found == "+never seen",
+                Reply::Committed => found == "committed",
+                _ => found.starts_with("aborted") || found == "never seen",
             };
             if !agrees {
                 wrong.push(format!("{id} was {reply:?}, and S{server} finds it {found:?}"));
@@ -156,6 +156,11 @@ fn ask(server: u16, requests: &[String]) -> Result<Vec<String>, String> {
         for _ in some {
             let mut line = String::new();
             stream.read_line(&mut line).map_err(name)?;
+            // The content of a bulk string follows its length.
+            if line.starts_with('$') {
+                line.clear();
+                stream.read_line(&mut line).map_err(name)?;
+            }
             replies.push(line.trim_end().to_string());
         }
     }

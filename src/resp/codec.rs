@@ -213,6 +213,8 @@ pub enum Reply {
     Array(Vec<Reply>),
     /// Keys and values in order. RESP2 sends them as an array in which they alternate.
     Map(Vec<(Reply, Reply)>),
+    /// A large reply that never changes.
+    Shared(&'static Reply),
 }
 
 impl Reply {
@@ -238,6 +240,7 @@ impl Reply {
                 put_length(b'*', items.len(), out);
                 items.iter().for_each(|item| item.encode(protocol, out));
             }
+            Reply::Shared(reply) => reply.encode(protocol, out),
             Reply::Map(pairs) => {
                 match protocol {
                     Protocol::Resp2 => put_length(b'*', 2 * pairs.len(), out),

@@ -1,28 +1,12 @@
 //! Parses arguments into commands. Names and keywords may be in either letter case.
-//!
-//! | request | |
-//! |---|---|
-//! | `SESSION` | opens a session, which makes repetitions of its transfers safe |
-//! | `TRANSFER from to amount [ID session:seq]` | moves money, once per ID |
-//! | `TRANSFER from to amount KEY key` | moves money, once per key |
-//! | `HOLD from to amount KEY key TTL seconds` | reserves money for a transfer |
-//! | `POST from to amount KEY key`, `VOID from KEY key` | spends it, or gives it back |
-//! | `BALANCE account [LOCAL]` | reads a balance; `LOCAL` reads the state of one server |
-//! | `HISTORY account [COUNT n]` | lists the last transfers of an account |
-//! | `TXN session:seq` | returns the outcome of a transfer |
-//! | `PING [message]`, `ECHO message`, `QUIT`, `RESET`, `SELECT 0` | as in Redis |
-//! | `MULTI`, `TRANSFER …`, `EXEC` or `DISCARD` | transfers made [together](super::transaction) |
-//! | `UNWATCH` | as in Redis |
-//! | `AUTH [user] password` | logs in |
-//! | `HELLO [2\|3 [AUTH user password] [SETNAME name]]`, `INFO [section ...]` | as in Redis |
-//! | `COMMAND [COUNT\|DOCS\|...]`, `CONFIG GET pattern ...` | sent by tools when they connect |
-//! | `CLIENT ID\|GETNAME\|SETNAME\|SETINFO` | sent by libraries when they connect |
+//! [`catalog`] lists the requests and their forms.
 //!
 //! Numbers are decimal, with leading zeros allowed. A session is written as the bank shows it
 //! (`D1-2`) or as a plain number.
 
 use std::fmt;
 
+use crate::resp::catalog::{self, Query, REQUESTS};
 use crate::resp::codec::{MAX_ARG_BYTES, Protocol, Reply, is_word, number};
 use crate::types::{AccountId, MOST_HISTORY, MOST_HOLD_SECONDS, MOST_KEY_BYTES, Transfer, TxnId};
 
@@ -85,8 +69,8 @@ pub enum Command {
     Auth(Credentials),
     /// The requested sections, in lower case.
     Info(Vec<String>),
-    /// The requested subject in lower case, or `None` for everything.
-    Command(Option<String>),
+    /// Describe the requests.
+    Command(Query),
     Quit,
     Echo(Vec<u8>),
     /// Select the only database, number 0.
@@ -163,7 +147,7 @@ pub fn parse(args: &[Vec<u8>]) -> Result<Command, Reply> {
         ("auth", [user, password]) => Ok(Command::Auth(credentials(user, password))),
         ("hello", [version, options @ ..]) => hello(version, options),
         ("info", sections) => Ok(Command::Info(sections.iter().map(|section| lower(section)).collect())),
-        ("command", asked) => Ok(Command::Command(asked.first().map(|asked| lower(asked)))),
+        ("command", asked) => query(asked).map(Command::Command),
         ("quit", _) => Ok(Command::Quit),
         ("echo", [message]) => Ok(Command::Echo(message.to_vec())),
         ("select", [database]) => match number(database) {
@@ -187,11 +171,7 @@ pub fn parse(args: &[Vec<u8>]) -> Result<Command, Reply> {
         ("watch", _) => {
             Err(error("nothing can be watched; a transfer refuses by itself what the balance does not allow"))
         }
-        (
-            name @ ("session" | "transfer" | "balance" | "txn" | "ping" | "echo" | "select" | "client"
-            | "config" | "reset" | "exec" | "discard" | "unwatch" | "auth"),
-            _,
-        ) => Err(wrong_count(name)),
+        (name, _) if REQUESTS.iter().any(|request| request.name == name) => Err(wrong_count(name)),
         _ => Err(unknown_command(name, rest)),
     }
 }
@@ -303,6 +283,19 @@ fn client(what: &[u8], rest: &[&[u8]]) -> Result<Command, Reply> {
     Ok(Command::Client(client))
 }
 
+fn query(asked: &[&[u8]]) -> Result<Query, Reply> {
+    let Some((what, names)) = asked.split_first() else { return Ok(Query::Info(Vec::new())) };
+    let names: Vec<String> = names.iter().map(|name| lower(name)).collect();
+    match lower(what).as_str() {
+        "info" => Ok(Query::Info(names)),
+        "docs" => Ok(Query::Docs(names)),
+        what @ ("count" | "list") if !names.is_empty() => Err(wrong_count(&format!("command|{what}"))),
+        "count" => Ok(Query::Count),
+        "list" => Ok(Query::List),
+        _ => Err(unknown_subcommand(what, "COMMAND", "COUNT, DOCS, INFO, LIST")),
+    }
+}
+
 // ---- Arguments --------------------------------------------------------------------------------
 
 fn parse_account(word: &[u8], what: &str) -> Result<AccountId, Reply> {
@@ -351,17 +344,8 @@ fn not_a_number(what: &str, max: u64, word: &[u8]) -> Reply {
 }
 
 /// The whole form of a request for money, as part of an error.
-fn form(name: &str) -> &'static str {
-    match name {
-        "transfer" => "; the form is TRANSFER from to amount [ID session:seq | KEY key]",
-        "hold" => "; the form is HOLD from to amount KEY key TTL seconds",
-        "post" => "; the form is POST from to amount KEY key",
-        "void" => "; the form is VOID from KEY key",
-        "balance" => "; the form is BALANCE account [FULL | LOCAL]",
-        "history" => "; the form is HISTORY account [COUNT n]",
-        "txn" => "; the form is TXN session:seq",
-        _ => "",
-    }
+fn form(name: &str) -> String {
+    catalog::form(name).map_or(String::new(), |form| format!("; the form is {form}"))
 }
 
 fn expect_word(name: &str, word: &[u8], expected: &str) -> Result<(), Reply> {

@@ -8,7 +8,7 @@
 //! * [`command`] parses arguments into a [`Command`], or returns the error reply that explains the
 //!   mistake.
 //! * [`transaction`] gathers the transfers between `MULTI` and `EXEC`.
-//! * [`parameters`] answers `CONFIG GET`.
+//! * [`catalog`] answers `COMMAND`, and [`parameters`] answers `CONFIG GET`.
 //! * [`outcome`] has the replies with the outcome of a request. An error begins with a code in
 //!   capitals for programs, by which [`errors`] counts it.
 //!
@@ -21,6 +21,7 @@
 //! of a request. The bank judges amount 0 and unknown accounts. Of RESP, push messages, attributes
 //! and quotes in inline commands are missing.
 
+pub mod catalog;
 pub mod codec;
 pub mod command;
 pub mod errors;

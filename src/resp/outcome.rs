@@ -113,6 +113,13 @@ pub fn overloaded(id: Option<TxnId>) -> Reply {
     Reply::Error(format!("BUSY {text}{with}"))
 }
 
+/// The server found no transfer of an account before its time for reading the log was over.
+pub fn history_timed_out() -> Reply {
+    let text = "BUSY the time for reading the log ran out before a transfer of this account was found; send HISTORY \
+                again, and the server skips what it has read";
+    Reply::Error(text.into())
+}
+
 /// The password of a login was not checked.
 pub fn unchecked_password(why: &str) -> Reply {
     Reply::Error(format!("BUSY {why}; log in again later"))

@@ -44,6 +44,17 @@ fn refuse(text: &str) -> Step {
     Step::Answer(Reply::Error(text.into()))
 }
 
+/// Answers the end of a transaction that did not begin on this connection. A library may have
+/// reconnected in the middle of it, and sent the remaining requests again. Then an earlier `EXEC`
+/// may have arrived, or some transfers were carried out alone, so the reply must not claim that
+/// nothing was done.
+fn stray(name: &str) -> Step {
+    refuse(&format!(
+        "UNKNOWN {name} without MULTI; if the connection broke after MULTI, all or some of the transfers may have taken \
+         effect: look at HISTORY before you send them again, and then keep their KEY or ID"
+    ))
+}
+
 impl Transaction {
     /// Decides what happens to a request. An error is the reply that refuses a malformed one.
     pub fn step(&mut self, request: &Result<Command, Reply>) -> Step {
@@ -53,8 +64,8 @@ impl Transaction {
                     self.queue = Some(Queue::default());
                     Step::Answer(Reply::OK)
                 }
-                Ok(Command::Exec) => refuse("ERR EXEC without MULTI"),
-                Ok(Command::Discard) => refuse("ERR DISCARD without MULTI"),
+                Ok(Command::Exec) => stray("EXEC"),
+                Ok(Command::Discard) => stray("DISCARD"),
                 _ => Step::Single,
             };
         };

@@ -3,7 +3,7 @@
 //! Wrong passwords slow down the network that sends them: after some, each further check from there
 //! waits, twice as long each time, and only one may wait. Others pass by.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use mio::Waker;
 use sha2::{Digest, Sha256};
 
+use crate::config::limits::CONNECTIONS;
 use crate::connections::refusals::LOGINS;
 use crate::resp::command::Credentials;
 use crate::security::users::verify_password;
@@ -24,8 +25,9 @@ const FREE_FAILURES_OF_ALL: u32 = 16;
 const PAUSE: Duration = Duration::from_millis(250);
 pub const LONGEST_PAUSE: Duration = Duration::from_secs(16);
 /// Checks that may wait at the same time, in all and from one [`site`]. Others are refused.
-const WAITING: usize = 4096;
-const WAITING_TOGETHER: usize = 256;
+/// A program may open all connections of a server at once.
+const WAITING: usize = 16 * WAITING_TOGETHER;
+const WAITING_TOGETHER: usize = CONNECTIONS as usize;
 /// Wrong passwords are forgotten after this time.
 const FORGOTTEN: Duration = Duration::from_secs(600);
 
@@ -158,6 +160,11 @@ impl Failures {
         own.max(pause_after(several, FREE_FAILURES_OF_ALL, last))
     }
 
+    /// The end of the pause that holds this check back, if there is one.
+    fn pause(&self, check: &Check, now: Instant) -> Option<Instant> {
+        self.admit(check).filter(|due| *due > now)
+    }
+
     /// A right password makes up for wrong ones of the same user only. Otherwise, everybody with a
     /// password could guess those of others without a pause.
     /// `wrong` is the digest of a wrong one.
@@ -186,8 +193,8 @@ fn refuse(Check { number, remote, user, .. }: Check, tell: impl Fn(usize, Verdic
 #[derive(Default)]
 struct Checker {
     failures: Failures,
-    /// In the order in which they are checked.
-    waiting: Vec<Check>,
+    /// A queue for each [`site`], in the order of their turns. None is empty.
+    waiting: Vec<(IpAddr, VecDeque<Check>)>,
     /// For each hash, a quick digest of the password that has fitted it. Programs with many
     /// connections log in over and over.
     known: HashMap<String, [u8; 32]>,
@@ -198,9 +205,8 @@ impl Checker {
     fn run(mut self, checks: &Receiver<Check>, tell: impl Fn(usize, Verdict)) {
         self.salt = rand::random();
         loop {
-            let due = self.waiting.iter().map(|check| self.failures.admit(check)).min();
-            let next = match due {
-                Some(due) => checks.recv_deadline(due.unwrap_or_else(Instant::now)),
+            let next = match self.next_due(Instant::now()) {
+                Some(due) => checks.recv_deadline(due),
                 None => checks.recv().map_err(|_| RecvTimeoutError::Disconnected),
             };
             let now = Instant::now();
@@ -211,9 +217,7 @@ impl Checker {
                     for check in std::iter::once(first).chain(checks.try_iter()) {
                         if self.is_repeated(&check) {
                             tell(check.number, Verdict::Wrong);
-                        } else if self.has_room(&check, now) {
-                            self.waiting.push(check);
-                        } else {
+                        } else if let Err(check) = self.enqueue(check, now) {
                             refuse(check, &tell);
                         }
                     }
@@ -225,46 +229,70 @@ impl Checker {
             if let Some(check) = self.take_next(now) {
                 let (fits, now) = (self.fits(&check), Instant::now());
                 self.failures.note(&check, (!fits).then(|| self.digest(&check)), now);
+                tell(check.number, if fits { Verdict::Right } else { Verdict::Wrong });
                 if !fits {
                     LOGINS.log(format_args!("a wrong password for {:?} from {}", check.user, check.remote));
+                    self.take_excess(check.remote, now).into_iter().for_each(|check| refuse(check, &tell));
                 }
-                tell(check.number, if fits { Verdict::Right } else { Verdict::Wrong });
-                self.take_excess(check.remote, now).into_iter().for_each(|check| refuse(check, &tell));
             }
         }
     }
 
-    /// Takes the next check that may take place now. The others from its site go behind all others,
-    /// so that the sites take turns.
-    fn take_next(&mut self, now: Instant) -> Option<Check> {
-        let is_due = |check: &Check| self.failures.admit(check).is_none_or(|due| due <= now);
-        let place = self.waiting.iter().position(is_due)?;
-        let next = self.waiting.remove(place);
-        // A stable sort.
-        self.waiting.sort_by_key(|check| site(check.remote) == site(next.remote));
-        Some(next)
+    /// When the next check may take place, `None` if none waits.
+    fn next_due(&self, now: Instant) -> Option<Instant> {
+        let mut earliest: Option<Instant> = None;
+        for check in self.waiting.iter().flat_map(|(_, queue)| queue) {
+            let Some(due) = self.failures.pause(check, now) else { return Some(now) };
+            earliest = Some(earliest.map_or(due, |other| other.min(due)));
+        }
+        earliest
     }
 
-    /// Whether another check may wait. Of those that have a pause, only one from each network may.
-    fn has_room(&self, check: &Check, now: Instant) -> bool {
-        let has_pause = |check| self.failures.admit(check).is_some_and(|due| due > now);
-        let near = self.waiting.iter().filter(|other| site(other.remote) == site(check.remote));
-        let mut own = self.waiting.iter().filter(|other| other.remote == check.remote);
-        self.waiting.len() < WAITING
-            && near.count() < WAITING_TOGETHER
-            && !(has_pause(check) && own.any(has_pause))
+    /// Takes the next check that may take place now. Its site goes behind all others, so that the
+    /// sites take turns.
+    fn take_next(&mut self, now: Instant) -> Option<Check> {
+        let is_due = |check: &Check| self.failures.pause(check, now).is_none();
+        let mut queues = self.waiting.iter().enumerate();
+        let (turn, place) = queues.find_map(|(turn, (_, queue))| Some((turn, queue.iter().position(is_due)?)))?;
+        let (site, mut queue) = self.waiting.remove(turn);
+        let next = queue.remove(place);
+        self.waiting.extend((!queue.is_empty()).then_some((site, queue)));
+        next
+    }
+
+    /// Lets a check wait, or returns it if there is no room. Of those that have a pause, only one
+    /// from each network may wait. Room does not depend on the password, because a refusal would
+    /// otherwise tell a guesser something without a pause.
+    fn enqueue(&mut self, check: Check, now: Instant) -> Result<(), Check> {
+        if self.waiting.iter().map(|(_, queue)| queue.len()).sum::<usize>() >= WAITING {
+            return Err(check);
+        }
+        let own = site(check.remote);
+        let Some((_, queue)) = self.waiting.iter_mut().find(|(site, _)| *site == own) else {
+            self.waiting.push((own, [check].into()));
+            return Ok(());
+        };
+        let has_pause = |other: &Check| other.remote == check.remote && self.failures.pause(other, now).is_some();
+        if queue.len() >= WAITING_TOGETHER || has_pause(&check) && queue.iter().any(has_pause) {
+            return Err(check);
+        }
+        queue.push_back(check);
+        Ok(())
     }
 
     /// Removes the checks that no longer may wait.
-    fn take_excess(&mut self, remote: IpAddr, now: Instant) -> Vec<Check> {
-        let (failures, mut kept) = (&self.failures, 0);
-        let is_excess = |check: &mut Check| {
-            let has_pause = || failures.admit(check).is_some_and(|due| due > now);
-            let has_pause = check.remote == remote && has_pause();
-            kept += usize::from(has_pause);
-            has_pause && kept > 1
+    fn take_excess(&mut self, remote: IpAddr, now: Instant) -> VecDeque<Check> {
+        let Some((_, queue)) = self.waiting.iter_mut().find(|(own, _)| *own == site(remote)) else {
+            return VecDeque::new();
         };
-        self.waiting.extract_if(.., is_excess).collect()
+        let mut paused = 0;
+        let (excess, kept) = std::mem::take(queue).into_iter().partition(|check| {
+            let has_pause = check.remote == remote && self.failures.pause(check, now).is_some();
+            paused += usize::from(has_pause);
+            has_pause && paused > 1
+        });
+        *queue = kept;
+        excess
     }
 
     /// A quick digest of a password and of what it should fit.
@@ -331,6 +359,23 @@ mod tests {
         assert_eq!([answer(), answer(), answer()], expected);
         drop(checks);
         assert!(results.recv().is_err(), "the thread ends with its owner");
+    }
+
+    /// A program opens its whole pool of connections while the first password is still hashed.
+    #[test]
+    fn many_right_passwords_at_once_are_all_accepted() {
+        let ((checks, waiting), (done, results)) = (unbounded(), unbounded());
+        let (hash, count) = (hash_password("right").expect("random numbers"), CONNECTIONS as usize);
+        for number in 0..count {
+            let check = Check { number, ..from([10, 0, 0, 1], "till", "right", Some(&hash)) };
+            checks.send(check).expect("the other end");
+        }
+        std::thread::spawn(move || {
+            Checker::default().run(&waiting, |number, verdict| _ = done.send((number, verdict)))
+        });
+        for number in 0..count {
+            assert_eq!(results.recv_timeout(Duration::from_secs(60)), Ok((number, Verdict::Right)));
+        }
     }
 
     /// A program goes on with the password from before a change.
@@ -415,8 +460,7 @@ mod tests {
         }
         let mut wait = |number, remote, user| {
             let check = Check { number, ..from(remote, user, "", None) };
-            let has_room = checker.has_room(&check, now);
-            has_room.then(|| checker.waiting.push(check)).is_some()
+            checker.enqueue(check, now).is_ok()
         };
         assert_eq!((0..5000).filter(|n| wait(1000 + n, flood, "eve")).count(), WAITING_TOGETHER);
         assert!((0..10).all(|number| wait(number, shop, "till")));
@@ -427,7 +471,8 @@ mod tests {
         for _ in 0..FREE_FAILURES {
             checker.failures.note(&from(flood, "eve", "", None), Some(WRONG), now);
         }
-        checker.waiting = (0..3).map(|number| Check { number, ..from(flood, "eve", "", None) }).collect();
+        let queue = (0..3).map(|number| Check { number, ..from(flood, "eve", "", None) }).collect();
+        checker.waiting = vec![(flood.into(), queue)];
         assert_eq!(checker.take_excess(flood.into(), now + PAUSE).len(), 0, "the pause is over");
         let excess = checker.take_excess(flood.into(), now);
         assert_eq!(excess.iter().map(|check| check.number).collect::<Vec<_>>(), [1, 2]);

@@ -12,19 +12,19 @@ fn a_transfer_with_an_id_takes_effect_once_at_whatever_servers() {
     for guest in &mut guests {
         assert_eq!(guest.ask(&format!("TRANSFER 1 11 7 ID {session}:1")), "+OK");
         assert_eq!(guest.ask("BALANCE 11"), ":107");
-        assert_eq!(guest.ask(&format!("TXN {session}:1")), "+committed");
+        assert_eq!(guest.ask(&format!("TXN {session}:1")), "committed");
         let other = guest.ask(&format!("TRANSFER 1 11 8 ID {session}:1"));
         assert!(other.starts_with("-IDREUSED "), "{other}");
-        assert_eq!(guest.ask(&format!("TXN {session}:2")), "+never seen");
+        assert_eq!(guest.ask(&format!("TXN {session}:2")), "never seen");
     }
     let s5 = &mut guests[4];
     for (request, part) in [
         (format!("TRANSFER 1 2 1000 ID {session}:2"), "-INSUFFICIENT "),
-        (format!("TXN {session}:2"), "+aborted: insufficient-balance"),
+        (format!("TXN {session}:2"), "aborted: insufficient-balance"),
         (format!("TRANSFER 1 2 1 ID {session}:4097"), "-SESSIONFULL "),
         ("TRANSFER 1 2 1 ID D1-999:1".into(), "-EXPIRED "),
         ("TRANSFER 1 2 1 ID D9-1:1".into(), "-EXPIRED "),
-        ("TXN D1-999:1".into(), "+never seen"),
+        ("TXN D1-999:1".into(), "never seen"),
         (format!("TRANSFER 1 2 1 ID {session}:0"), "-ERR "),
     ] {
         let said = s5.ask(&request);
@@ -61,7 +61,7 @@ fn a_transfer_with_an_id_takes_effect_once_at_whatever_servers() {
     assert_eq!(guests[8].ask(&third), told, "a definite answer stays");
     assert_eq!(guests[8].ask("BALANCE 21"), format!(":{}", 100 + moved));
     assert_eq!(guests[4].ask("BALANCE 3"), format!(":{}", 100 - moved));
-    assert_eq!(guests[4].ask(&format!("TXN {first}")), "+committed");
+    assert_eq!(guests[4].ask(&format!("TXN {first}")), "committed");
     all.launch(2);
     all.listens(2);
     all.agree();

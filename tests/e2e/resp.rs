@@ -222,6 +222,7 @@ fn a_server_describes_itself_as_redis_does() {
         "loading:0",
         "total_connections_received:",
         "total_commands_processed:1",
+        "role:master",
         "disputed:0",
         "used_cpu_user:",
         "db0:keys=10,expires=0",
@@ -240,6 +241,34 @@ fn a_server_describes_itself_as_redis_does() {
     // redis-benchmark requests these two values, and complains if it does not like the answers.
     let bench = tool("redis-benchmark", &["-p", &port, "-n", "10", "-c", "1", "PING"]);
     assert!(!bench.contains("WARN") && bench.contains("\"appendonly\": yes"), "{bench}");
+}
+
+/// phpredis turns every simple string into `true`, Valkey GLIDE connects only to a master, and
+/// redis-cli builds its help from `COMMAND DOCS`.
+#[test]
+fn replies_have_the_forms_that_libraries_rely_on() {
+    let all = Processes::start_clusters(1, |text| text);
+    let (s1, port) = address(&all, 1);
+    assert_eq!(talk(&s1, b"TXN D1-999:1\r\n"), "$10\r\nnever seen\r\n");
+    let mut followers = 0;
+    for server in 1..=3 {
+        let said = talk(&address(&all, server).0, b"INFO replication\r\nHELLO 2\r\n");
+        assert!(said.contains("\nrole:master\r\n") && said.contains("role\r\n$6\r\nmaster\r\n"), "{said}");
+        followers += usize::from(said.contains("\npaxos_role:follower\r\n"));
+    }
+    assert!(followers > 0);
+    let help = tool("redis-cli", &["-p", &port, "help", "transfer"]);
+    assert!(help.contains("from to amount [ID session:seq|KEY key]") && help.contains("Moves money"), "{help}");
+}
+
+/// A library loses its connection before the reply to `EXEC`, reconnects, and repeats only `EXEC`.
+#[test]
+fn a_repeated_exec_does_not_deny_that_money_has_moved() {
+    let all = Processes::start_clusters(1, |text| text);
+    let (s1, _) = address(&all, 1);
+    assert!(talk(&s1, b"MULTI\r\nTRANSFER 1 2 5 KEY a\r\nEXEC\r\n").ends_with("*1\r\n+OK\r\n"));
+    let said = talk(&s1, b"EXEC\r\nBALANCE 2\r\n");
+    assert!(said.starts_with("-UNKNOWN EXEC without MULTI") && said.ends_with(":105\r\n"), "{said}");
 }
 
 #[test]

@@ -72,10 +72,11 @@ impl Sample {
     fn check(&self, all: &Processes) {
         let mut guest = Guest::of(all, 1);
         for Told { id, transfer, outcome } in &self.transactions {
-            assert_eq!(guest.ask(&format!("TXN {id}")), *outcome, "{id}");
+            // Releases up to 0.2.0 answered with a simple string.
+            assert_eq!(guest.ask(&format!("TXN {id}")), outcome.trim_start_matches('+'), "{id}");
             if let Some(transfer) = transfer {
                 let said = guest.ask(&format!("TRANSFER {transfer} ID {id}"));
-                assert_eq!(said == "+OK", outcome == "+committed", "{id}: {said}");
+                assert_eq!(said == "+OK", outcome.ends_with("committed"), "{id}: {said}");
             }
         }
         let held: Vec<String> = (1..=self.accounts).map(|a| guest.ask(&format!("BALANCE {a}"))).collect();

@@ -287,6 +287,7 @@ fn in_resp2(reply: &Reply) -> resp2::types::OwnedFrame {
         Reply::Integer(number) => Frame::Integer(*number),
         Reply::Bulk(bytes) => Frame::BulkString(bytes.clone()),
         Reply::Null => Frame::Null,
+        Reply::Shared(reply) => in_resp2(reply),
         Reply::Array(items) => Frame::Array(items.iter().map(in_resp2).collect()),
         Reply::Map(pairs) => {
             Frame::Array(pairs.iter().flat_map(|(key, value)| [in_resp2(key), in_resp2(value)]).collect())
@@ -303,6 +304,7 @@ fn in_resp3(reply: &Reply) -> resp3::types::OwnedFrame {
         Reply::Integer(number) => Frame::Number { data: *number, attributes },
         Reply::Bulk(bytes) => Frame::BlobString { data: bytes.clone(), attributes },
         Reply::Null => Frame::Null,
+        Reply::Shared(reply) => in_resp3(reply),
         Reply::Array(items) => Frame::Array { data: items.iter().map(in_resp3).collect(), attributes },
         Reply::Map(pairs) => {
             let data = pairs.iter().map(|(key, value)| (in_resp3(key), in_resp3(value))).collect();

@@ -5,6 +5,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::{error, words};
+use crate::resp::catalog::Query;
 use crate::resp::command::Credentials;
 use crate::resp::{Client, Command, Protocol, Reply, outcome, parse};
 use crate::types::{AccountId, Reason, Session, ShardId, Transfer, TxnId};
@@ -78,9 +79,9 @@ fn every_command_in_each_spelling() {
         ("HELLO 2 SETNAME n AUTH me secret", hello(Protocol::Resp2, true, Some("n"))),
         ("INFO", Command::Info(vec![])),
         ("INFO Server CLIENTS", Command::Info(vec!["server".into(), "clients".into()])),
-        ("COMMAND", Command::Command(None)),
-        ("COMMAND COUNT", Command::Command(Some("count".into()))),
-        ("COMMAND DOCS transfer balance", Command::Command(Some("docs".into()))),
+        ("COMMAND", Command::Command(Query::Info(Vec::new()))),
+        ("COMMAND COUNT", Command::Command(Query::Count)),
+        ("COMMAND DOCS transfer balance", Command::Command(Query::Docs(vec!["transfer".into(), "balance".into()]))),
         ("QUIT", Command::Quit),
         ("ECHO Hi", Command::Echo(b"Hi".to_vec())),
         ("SELECT 0", Command::Select),

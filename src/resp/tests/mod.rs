@@ -1,5 +1,6 @@
 //! Tests for all requests that clients may send, and for the exact replies.
 
+mod catalog;
 mod codec;
 mod command;
 mod parameters;

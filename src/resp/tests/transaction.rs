@@ -37,13 +37,14 @@ fn transfers_wait_for_the_end_of_their_transaction() {
         ("MULTI,TRANSFER 1 2 3,TRANSFER 1 2 3 ID D1-2:7,EXEC", "OK QUEUED ERR EXECABORT"),
         ("MULTI,TRANSFER 1 2 3,BALANCE 1,EXEC,TRANSFER 1 2 3", "OK QUEUED ERR EXECABORT -"),
         // Neither a second `MULTI` nor a malformed request ends the transaction.
-        ("MULTI,MULTI,TRANSFER 1 2 3,EXEC,EXEC", "OK ERR QUEUED 1 ERR"),
+        ("MULTI,MULTI,TRANSFER 1 2 3,EXEC,EXEC", "OK ERR QUEUED 1 UNKNOWN"),
         ("MULTI now,TRANSFER 1 2 3,EXEC now,TRANSFER 1 2 3,EXEC", "OK QUEUED ERR QUEUED EXECABORT"),
         ("MULTI,TRANSFER 1 2,EXEC", "OK ERR EXECABORT"),
         ("MULTI,NOSUCH,WATCH 1,UNWATCH,HELLO 3,PING,EXEC", "OK ERR ERR ERR ERR ERR EXECABORT"),
         ("MULTI,RESET,TRANSFER 1 2 3", "OK - -"),
         ("MULTI,QUIT", "OK -"),
-        ("EXEC,DISCARD,UNWATCH,TRANSFER 1 2 3", "ERR ERR - -"),
+        // A library has reconnected after `MULTI`, and sends the rest.
+        ("EXEC,DISCARD,UNWATCH,TRANSFER 1 2 3,EXEC", "UNKNOWN UNKNOWN - - UNKNOWN"),
     ] {
         assert_eq!(answers(lines).join(" "), expected, "{lines}");
     }

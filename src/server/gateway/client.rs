@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use crate::connections::login::{Login, OUTDATED};
-use crate::protocol::shard::Shard;
 use crate::resp::codec::Args;
 use crate::resp::{self, Command, Protocol, ProtocolError, Reply, Transaction};
 use crate::security::Security;
 use crate::server::gateway::GRANTED;
 use crate::server::gateway::access::LoggingIn;
+use crate::server::gateway::info::REDIS_ROLE;
 
 /// The size from which replies are passed on before the next one is encoded.
 const PART: usize = 1024 * 1024;
@@ -133,7 +133,7 @@ impl RespClient {
     }
 
     /// Executes a command that needs neither the coordinator nor the gateway.
-    pub fn answer_locally(&mut self, token: usize, command: Command, shard: &Shard) -> Reply {
+    pub fn answer_locally(&mut self, token: usize, command: Command) -> Reply {
         let bulk = |text: &str| Reply::Bulk(text.as_bytes().to_vec());
         match command {
             Command::Ping(None) => Reply::Simple("PONG".into()),
@@ -152,14 +152,13 @@ impl RespClient {
                 self.protocol = protocol.unwrap_or(self.protocol);
                 self.name = name.unwrap_or_else(|| std::mem::take(&mut self.name));
                 let proto = if self.protocol == Protocol::Resp3 { 3 } else { 2 };
-                let role = if shard.replica().is_leader() { "master" } else { "replica" };
                 Reply::Map(vec![
                     (bulk("server"), bulk("shardpaxosbank")),
                     (bulk("version"), bulk(env!("CARGO_PKG_VERSION"))),
                     (bulk("proto"), Reply::Integer(proto)),
                     (bulk("id"), Reply::Integer(token as i64)),
                     (bulk("mode"), bulk("standalone")),
-                    (bulk("role"), bulk(role)),
+                    (bulk("role"), bulk(REDIS_ROLE)),
                     (bulk("modules"), Reply::Array(Vec::new())),
                 ])
             }
@@ -170,9 +169,7 @@ impl RespClient {
                 self.name = name;
                 Reply::OK
             }
-            Command::Command(Some(what)) if what == "count" => Reply::Integer(0),
-            Command::Command(Some(what)) if what == "docs" => Reply::Map(Vec::new()),
-            Command::Command(_) => Reply::Array(Vec::new()),
+            Command::Command(query) => resp::catalog::answer(&query),
             Command::Session
             | Command::Txn(_)
             | Command::FullBalance(_)
@@ -195,7 +192,6 @@ impl RespClient {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connections::order::tests::disputed;
 
     /// A client that reads late gets all of its replies, but the server limits how many it keeps.
     #[test]
@@ -225,11 +221,11 @@ mod tests {
     /// Replies to requests before `HELLO 3` keep the old version, even if they are sent later.
     #[test]
     fn a_reply_has_the_form_that_was_agreed_when_it_was_asked_for() {
-        let (mut client, shard) = (RespClient::default(), disputed());
+        let mut client = RespClient::default();
         client.queue(None);
         let hello = Command::Hello { protocol: Some(Protocol::Resp3), credentials: None, name: None };
         for command in [hello, Command::Client(resp::Client::GetName), Command::Reset] {
-            let reply = client.answer_locally(7, command, &shard);
+            let reply = client.answer_locally(7, command);
             client.queue(Some(reply));
         }
         client.queue(Some(Reply::Null));

@@ -12,6 +12,9 @@ use crate::server::usage;
 /// libraries for this version set up connections.
 const REDIS_VERSION: &str = "7.2.0";
 
+/// Every server takes every request, and libraries send writes only to a master.
+pub(super) const REDIS_ROLE: &str = "master";
+
 /// Counters of the gateway.
 pub(super) struct Load {
     pub uptime: Duration,
@@ -107,7 +110,9 @@ fn stats(load: &Load) -> Fields {
 fn replication(shard: &Shard) -> Fields {
     let (replica, bank) = (shard.replica(), shard.bank());
     vec![
-        ("role", if replica.is_leader() { "leader" } else { "follower" }.into()),
+        ("role", REDIS_ROLE.into()),
+        ("connected_slaves", "0".into()),
+        ("paxos_role", if replica.is_leader() { "leader" } else { "follower" }.into()),
         ("ballot", replica.promised().to_string()),
         ("decided", replica.decided().to_string()),
         ("applied", bank.applied().to_string()),

@@ -379,7 +379,7 @@ impl Gateway {
             }
             command => {
                 let (token, client) = (from.token, self.clients.entry(from.token).or_default());
-                Some(client.answer_locally(token, command, shard))
+                Some(client.answer_locally(token, command))
             }
         }
     }

@@ -32,7 +32,7 @@ pub(super) fn to_outcome(
         }
         Outcome::Balance(balance) => resp::outcome::balance(balance),
         Outcome::Statement(Statement { movements, end: End::TimeUp }) if movements.is_empty() => {
-            resp::outcome::overloaded(None)
+            resp::outcome::history_timed_out()
         }
         Outcome::Statement(statement) => listed(&statement),
         Outcome::Aborted(Reason::IdReused) if is_pending(op) => resp::outcome::key_spent(),
@@ -46,7 +46,8 @@ pub(super) fn to_outcome(
         Outcome::SessionFull => resp::outcome::session_full(coordinator.named_max()),
         Outcome::Closed => resp::outcome::closed(),
         Outcome::Forgotten => resp::outcome::forgotten(),
-        Outcome::Found(found) => Reply::Simple(found.to_string().into()),
+        // Some libraries turn every simple string into `true`.
+        Outcome::Found(found) => Reply::Bulk(found.to_string().into_bytes()),
     }
 }
 
@@ -90,6 +91,16 @@ pub(super) fn local_balance(account: AccountId, shard: &Shard) -> Reply {
 mod tests {
     use super::*;
     use crate::connections::order::tests::disputed;
+
+    #[test]
+    fn a_history_that_runs_out_of_time_says_so() {
+        let (topology, now) = (*disputed().topology(), Time::default());
+        let coordinator = Coordinator::hosted(topology, Default::default(), now);
+        let outcome = Outcome::Statement(Statement { movements: Vec::new(), end: End::TimeUp });
+        let reply = to_outcome(&coordinator, now, &Op::Statement(AccountId(1), 10), Form::One, outcome);
+        let Reply::Error(text) = reply else { panic!("{reply:?}") };
+        assert!(text.starts_with("BUSY the time for reading the log ran out"), "{text}");
+    }
 
     /// All other reads wait until a majority has settled whose state is right (P4).
     #[test]

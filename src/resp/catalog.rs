@@ -1,0 +1,249 @@
+//! Describes the requests, for `COMMAND` and for errors that show the form of a request.
+//!
+//! The replies have the layout of Redis 7, from which redis-cli builds its help and its hints.
+
+use std::fmt;
+use std::sync::LazyLock;
+
+use crate::resp::codec::Reply;
+
+use Arg::{After, All, Many, Number, OneOf, Optional, Text, Word};
+
+/// What `COMMAND` asks for. Names are in lower case, and none stands for all.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum Query {
+    Count,
+    List,
+    Info(Vec<String>),
+    Docs(Vec<String>),
+}
+
+/// A part of a request.
+#[derive(Clone, Copy)]
+pub(super) enum Arg {
+    Number(&'static str),
+    Text(&'static str),
+    /// A keyword that stands alone.
+    Word(&'static str),
+    /// A keyword and its value.
+    After(&'static str, &'static Arg),
+    Optional(&'static Arg),
+    /// One or more.
+    Many(&'static Arg),
+    OneOf(&'static str, &'static [Arg]),
+    All(&'static str, &'static [Arg]),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// Changes the state of the bank.
+    Write,
+    Read,
+    /// The others are groups of Redis.
+    Transactions,
+    Connection,
+    Server,
+}
+
+pub(super) struct Request {
+    pub name: &'static str,
+    kind: Kind,
+    pub args: &'static [Arg],
+    summary: &'static str,
+}
+
+const fn request(name: &'static str, kind: Kind, args: &'static [Arg], summary: &'static str) -> Request {
+    Request { name, kind, args, summary }
+}
+
+const FROM: Arg = Number("from");
+const TO: Arg = Number("to");
+const AMOUNT: Arg = Number("amount");
+const ACCOUNT: Arg = Number("account");
+const ID: Arg = Text("session:seq");
+const KEY: Arg = After("KEY", &Text("key"));
+const NAMES: Arg = Optional(&Many(&Text("name")));
+const HELLO: [Arg; 3] = [
+    Number("version"),
+    Optional(&After("AUTH", &All("login", &[Text("user"), Text("password")]))),
+    Optional(&After("SETNAME", &Text("name"))),
+];
+const CLIENT: [Arg; 4] = [
+    Word("ID"),
+    Word("GETNAME"),
+    After("SETNAME", &Text("name")),
+    After("SETINFO", &All("library", &[Text("attribute"), Text("value")])),
+];
+const COMMAND: [Arg; 4] =
+    [Word("COUNT"), Word("LIST"), All("info", &[Word("INFO"), NAMES]), All("docs", &[Word("DOCS"), NAMES])];
+
+pub(super) const REQUESTS: &[Request] = &[
+    request(
+        "transfer",
+        Kind::Write,
+        &[FROM, TO, AMOUNT, Optional(&OneOf("identity", &[After("ID", &ID), KEY]))],
+        "Moves money. Under one key or id it moves once, however often the request is sent.",
+    ),
+    request(
+        "hold",
+        Kind::Write,
+        &[FROM, TO, AMOUNT, KEY, After("TTL", &Number("seconds"))],
+        "Reserves money for a transfer until POST, VOID or the end of its time.",
+    ),
+    request("post", Kind::Write, &[FROM, TO, AMOUNT, KEY], "Transfers reserved money, and returns the rest."),
+    request("void", Kind::Write, &[FROM, KEY], "Gives reserved money back."),
+    request("session", Kind::Write, &[], "Opens a session, whose ids make transfers safe to repeat."),
+    request(
+        "balance",
+        Kind::Read,
+        &[ACCOUNT, Optional(&OneOf("view", &[Word("FULL"), Word("LOCAL")]))],
+        "Returns what an account can spend. FULL adds what is reserved, and LOCAL may be out of date.",
+    ),
+    request(
+        "history",
+        Kind::Read,
+        &[ACCOUNT, Optional(&After("COUNT", &Number("n")))],
+        "Lists the last transfers of an account, newest first.",
+    ),
+    request("txn", Kind::Read, &[ID], "Returns the outcome of the transfer with this id."),
+    request("multi", Kind::Transactions, &[], "Begins a list of transfers that take effect together."),
+    request("exec", Kind::Transactions, &[], "Carries out all transfers since MULTI, or none."),
+    request("discard", Kind::Transactions, &[], "Drops the transfers since MULTI."),
+    request("unwatch", Kind::Transactions, &[], "Does nothing, because nothing can be watched."),
+    request("auth", Kind::Connection, &[Optional(&Text("user")), Text("password")], "Logs in."),
+    request("hello", Kind::Connection, &[Optional(&All("options", &HELLO))], "Chooses RESP2 or RESP3."),
+    request("client", Kind::Connection, &[OneOf("subcommand", &CLIENT)], "Names this connection."),
+    request("ping", Kind::Connection, &[Optional(&Text("message"))], "Returns PONG, or the message."),
+    request("echo", Kind::Connection, &[Text("message")], "Returns the message."),
+    request("select", Kind::Connection, &[Number("index")], "Selects the only database, which is 0."),
+    request("reset", Kind::Connection, &[], "Returns the connection to its initial state."),
+    request("quit", Kind::Connection, &[], "Closes the connection after the last reply."),
+    request("info", Kind::Server, &[Optional(&Many(&Text("section")))], "Describes this server."),
+    request("config", Kind::Server, &[After("GET", &Many(&Text("pattern")))], "Returns parameters."),
+    request("command", Kind::Server, &[Optional(&OneOf("subcommand", &COMMAND))], "Describes requests."),
+];
+
+/// The replies to `COMMAND INFO` and `COMMAND DOCS` for each request. Connections share them, so
+/// that unread replies take little memory.
+static DESCRIPTIONS: LazyLock<Vec<(Reply, Reply)>> =
+    LazyLock::new(|| REQUESTS.iter().map(|request| (request.info(), request.docs())).collect());
+
+/// Answers `COMMAND`. As in Redis, `INFO` has a null for an unknown name, and `DOCS` leaves it out.
+pub fn answer(query: &Query) -> Reply {
+    let places = |names: &[String]| -> Vec<Option<usize>> {
+        match names {
+            [] => (0..REQUESTS.len()).map(Some).collect(),
+            _ => names.iter().map(|name| REQUESTS.iter().position(|known| known.name == name)).collect(),
+        }
+    };
+    match query {
+        Query::Count => Reply::Integer(REQUESTS.len() as i64),
+        Query::List => Reply::Array(REQUESTS.iter().map(|request| bulk(request.name)).collect()),
+        Query::Info(names) => {
+            let info = |place: Option<usize>| place.map_or(Reply::Null, |at| Reply::Shared(&DESCRIPTIONS[at].0));
+            Reply::Array(places(names).into_iter().map(info).collect())
+        }
+        Query::Docs(names) => {
+            let docs = |at: usize| (bulk(REQUESTS[at].name), Reply::Shared(&DESCRIPTIONS[at].1));
+            Reply::Map(places(names).into_iter().flatten().map(docs).collect())
+        }
+    }
+}
+
+/// The whole form of a request for money, such as `VOID from KEY key`. `None` for the requests of
+/// Redis, whose errors keep the words that libraries know.
+pub(super) fn form(name: &str) -> Option<String> {
+    let request = REQUESTS.iter().find(|request| request.name == name)?;
+    let is_own = matches!(request.kind, Kind::Write | Kind::Read) && !request.args.is_empty();
+    is_own.then(|| format!("{} {}", name.to_uppercase(), All("", request.args)))
+}
+
+fn bulk(text: &str) -> Reply {
+    Reply::Bulk(text.as_bytes().to_vec())
+}
+
+fn flags(words: &[&'static str]) -> Reply {
+    Reply::Array(words.iter().map(|word| Reply::Simple((*word).into())).collect())
+}
+
+impl Request {
+    /// Name, number of words, flags, three positions of Redis keys, and four lists that are empty
+    /// here. A negative number of words is a minimum.
+    fn info(&self) -> Reply {
+        let (least, is_exact) = All("", self.args).words();
+        let arity = if is_exact { 1 + least } else { -1 - least };
+        let own = match self.kind {
+            Kind::Write => flags(&["write"]),
+            Kind::Read => flags(&["readonly"]),
+            _ => flags(&[]),
+        };
+        let first = [bulk(self.name), Reply::Integer(arity), own];
+        Reply::Array([first.to_vec(), vec![Reply::Integer(0); 3], vec![flags(&[]); 4]].concat())
+    }
+
+    fn docs(&self) -> Reply {
+        let group = match self.kind {
+            Kind::Write | Kind::Read => "bank",
+            Kind::Transactions => "transactions",
+            Kind::Connection => "connection",
+            Kind::Server => "server",
+        };
+        let mut fields = vec![(bulk("summary"), bulk(self.summary)), (bulk("group"), bulk(group))];
+        fields.extend((!self.args.is_empty()).then(|| arguments(self.args)));
+        Reply::Map(fields)
+    }
+}
+
+fn arguments(args: &[Arg]) -> (Reply, Reply) {
+    (bulk("arguments"), Reply::Array(args.iter().map(|arg| arg.docs(None, &[])).collect()))
+}
+
+impl Arg {
+    /// The least number of words, and whether it is the only possible one.
+    fn words(self) -> (i64, bool) {
+        match self {
+            Number(_) | Text(_) | Word(_) => (1, true),
+            After(_, value) => (1 + value.words().0, value.words().1),
+            Optional(_) => (0, false),
+            Many(one) => (one.words().0, false),
+            OneOf(_, choices) => (choices.iter().map(|choice| choice.words().0).min().unwrap_or(0), false),
+            All(_, parts) => {
+                let words = parts.iter().map(|part| part.words());
+                words.fold((0, true), |all, one| (all.0 + one.0, all.1 && one.1))
+            }
+        }
+    }
+
+    /// Describes the argument, with the keyword and the flags that surround it.
+    fn docs(self, token: Option<&str>, marks: &[&'static str]) -> Reply {
+        let (name, kind, token, parts) = match self {
+            After(keyword, value) => return value.docs(Some(keyword), marks),
+            Optional(inner) => return inner.docs(token, &[marks, &["optional"]].concat()),
+            Many(inner) => return inner.docs(token, &[marks, &["multiple"]].concat()),
+            Number(name) => (name, "integer", token, None),
+            Text(name) => (name, "string", token, None),
+            Word(word) => (word, "pure-token", Some(word), None),
+            OneOf(name, choices) => (name, "oneof", token, Some(choices)),
+            All(name, parts) => (name, "block", token, Some(parts)),
+        };
+        let mut fields = vec![(bulk("name"), bulk(&name.to_lowercase())), (bulk("type"), bulk(kind))];
+        fields.extend(token.map(|token| (bulk("token"), bulk(token))));
+        fields.extend((!marks.is_empty()).then(|| (bulk("flags"), flags(marks))));
+        fields.extend(parts.map(arguments));
+        Reply::Map(fields)
+    }
+}
+
+impl fmt::Display for Arg {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let join = |parts: &[Arg], between| parts.iter().map(Arg::to_string).collect::<Vec<_>>().join(between);
+        match self {
+            Number(text) | Text(text) | Word(text) => f.write_str(text),
+            After(keyword, value) => write!(f, "{keyword} {value}"),
+            Optional(inner) => write!(f, "[{inner}]"),
+            Many(one) => write!(f, "{one} ..."),
+            OneOf(_, choices) => f.write_str(&join(choices, " | ")),
+            All(_, parts) => f.write_str(&join(parts, " ")),
+        }
+    }
+}
