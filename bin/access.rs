@@ -36,6 +36,11 @@ enum CertCommand {
         config: Config,
         /// Servers and users, such as S1; all of them by default.
         names: Vec<String>,
+        /// A further name or IP address by which clients reach the servers, such as that of a load
+        /// balancer. Repeat it for several. Later renewals keep these names unless they give
+        /// others. With this flag, only servers are renewed by default.
+        #[arg(long = "host", value_name = "HOST")]
+        hosts: Vec<String>,
     },
 }
 
@@ -45,7 +50,9 @@ impl Cert {
             None => access::list_certificates(&self.config.path),
             Some(CertCommand::List { config }) => access::list_certificates(&config.path),
             Some(CertCommand::Create { config }) => access::create_certificates(&config.path),
-            Some(CertCommand::Renew { config, names }) => access::renew_certificates(&config.path, &names),
+            Some(CertCommand::Renew { config, names, hosts }) => {
+                access::renew_certificates(&config.path, &names, &hosts)
+            }
         }
     }
 }
@@ -62,7 +69,7 @@ pub enum User {
         #[arg(long)]
         role: UserRole,
         /// The accounts that the user may take money from, such as "1-1000, 2001", or "all", which
-        /// is the default for a new user.
+        /// is the default for a new user. Another role does not lift this limit.
         #[arg(long)]
         accounts: Option<Accounts>,
         /// Read a password from standard input, for clients of the Redis protocol and for the HTTP

@@ -13,10 +13,12 @@ use crate::commands::exit::CommandError;
 use crate::commands::report::layout::{Entry, Grid, Tone, count};
 use crate::connections::Context;
 use crate::print;
-use crate::security::OPERATOR;
-use crate::security::authority::{Authority, CERTIFICATE_LIFE};
-use crate::security::certificate::{self, AUTHORITY, Subject};
-use crate::security::users::{self, Accounts, User, UserRole, Users, check_name, hash_password};
+use crate::security::authority::{self, Authority};
+use crate::security::certificate::{self, AUTHORITY, Certificate, Subject};
+use crate::security::users::{
+    self, Accounts, PASSWORD_BYTES, User, UserRole, Users, check_name, hash_password,
+};
+use crate::security::{self, Lock, OPERATOR};
 use crate::types::NodeId;
 
 /// Certificates that expire sooner are pointed out.
@@ -34,18 +36,57 @@ impl Bank {
         Ok(Bank { config, dir })
     }
 
+    fn lock(&self) -> Result<Lock, CommandError> {
+        security::lock(&self.dir).map_err(CommandError::usage)
+    }
+
     fn authority(&self) -> Result<Authority, CommandError> {
         Authority::open(&self.dir).map_err(CommandError::usage)
     }
 
-    fn issue(&self, authority: &Authority, subject: &Subject) -> Result<(), CommandError> {
-        let hosts = match subject {
-            Subject::Server(server) => hosts(&self.config.context, *server),
-            Subject::User(_) => Vec::new(),
+    fn users(&self) -> Result<Users, CommandError> {
+        Users::load(&self.dir).map_err(CommandError::usage)
+    }
+
+    /// The present certificate of a server or user, if it is here and can be read.
+    fn certificate(&self, subject: &Subject) -> Option<Certificate> {
+        let [file, _] = certificate::files(&self.dir, subject);
+        certificate::read(&file).ok().filter(|found| found.subject == *subject)
+    }
+
+    /// Whether a certificate is here with which this user can log in.
+    fn has_certificate(&self, name: &str, user: &User) -> bool {
+        self.certificate(&Subject::User(name.into())).is_some_and(|found| found.generation == user.generation)
+    }
+
+    /// Issues a certificate. That of a server names its hosts in the configuration, and `further`
+    /// ones. If there are none, it keeps those of its present certificate.
+    fn issue(
+        &self,
+        authority: &Authority,
+        subject: Subject,
+        users: &Users,
+        further: &[String],
+    ) -> Result<(), CommandError> {
+        let (mut hosts, generation) = match &subject {
+            Subject::Server(server) => {
+                let kept = self.certificate(&subject).filter(|_| further.is_empty());
+                let further = kept.map_or(further.to_vec(), |present| present.hosts);
+                ([hosts(&self.config.context, *server), further].concat(), None)
+            }
+            Subject::User(name) => (Vec::new(), users.0.get(name).and_then(|user| user.generation.clone())),
         };
-        authority
-            .issue(&self.dir, subject, &hosts, SystemTime::now() + CERTIFICATE_LIFE)
-            .map_err(CommandError::usage)
+        hosts.sort();
+        hosts.dedup();
+        let wanted = Certificate { subject, hosts, generation, expires: authority::usual_expiry() };
+        authority.issue(&self.dir, &wanted).map_err(CommandError::usage)
+    }
+
+    fn remove_certificate(&self, name: &str) {
+        for file in certificate::files(&self.dir, &Subject::User(name.into())) {
+            // A user with a password has none.
+            let _ = fs::remove_file(file);
+        }
     }
 }
 
@@ -61,8 +102,6 @@ fn hosts(context: &Context, server: NodeId) -> Vec<String> {
             hosts.push("localhost".into());
         }
     }
-    hosts.sort();
-    hosts.dedup();
     hosts
 }
 
@@ -77,19 +116,22 @@ fn hosts(context: &Context, server: NodeId) -> Vec<String> {
 pub fn create_certificates(path: &Path) -> Result<String, CommandError> {
     let bank = Bank::open(path)?;
     let context = &bank.config.context;
+    authority::create_dir(&bank.dir).map_err(CommandError::usage)?;
+    let _lock = bank.lock()?;
     let authority = Authority::open_or_create(&bank.dir, context.cluster_id).map_err(CommandError::usage)?;
-    let servers = context.topology.servers().map(Subject::Server);
-    let mut created = 0;
-    for subject in servers.chain([Subject::User(OPERATOR.into())]) {
-        if !certificate::files(&bank.dir, &subject).iter().all(|file| file.exists()) {
-            bank.issue(&authority, &subject)?;
-            created += 1;
-        }
-    }
+    let first = Subject::User(OPERATOR.into());
     if !bank.dir.join(users::FILE).exists() {
-        let operator = User { role: UserRole::Operator, accounts: None, password: None };
+        let generation = bank.certificate(&first).and_then(|found| found.generation);
+        let operator = User { role: UserRole::Operator, accounts: None, password: None, generation };
         let users = Users([(OPERATOR.to_string(), operator)].into());
         users.store(&bank.dir).map_err(CommandError::usage)?;
+    }
+    let (users, mut created) = (bank.users()?, 0);
+    for subject in context.topology.servers().map(Subject::Server).chain([first]) {
+        if !certificate::files(&bank.dir, &subject).iter().all(|file| file.exists()) {
+            bank.issue(&authority, subject, &users, &[])?;
+            created += 1;
+        }
     }
     let shown = bank.dir.display();
     let next = match context.security() {
@@ -102,20 +144,27 @@ pub fn create_certificates(path: &Path) -> Result<String, CommandError> {
     ))
 }
 
-/// Issues new certificates with new keys for these servers and users, or for all.
+/// Issues new certificates with new keys for these servers and users, or for all. `hosts` replace
+/// the further names of servers; with them, "all" means the servers only.
 ///
 /// # Errors
 ///
-/// A name has no certificate yet, or the authority's key is not here.
-pub fn renew_certificates(path: &Path, names: &[String]) -> Result<String, CommandError> {
+/// A name has no certificate yet, a host is invalid, or the authority's key is not here.
+pub fn renew_certificates(path: &Path, names: &[String], hosts: &[String]) -> Result<String, CommandError> {
+    let checked = hosts.iter().try_for_each(|host| authority::check_host(host));
+    checked.map_err(|e| CommandError::usage(e).about("--host"))?;
     let bank = Bank::open(path)?;
-    let authority = bank.authority()?;
+    let _lock = bank.lock()?;
+    let (authority, users) = (bank.authority()?, bank.users()?);
     let held = certificates(&bank.dir)?.into_iter().filter_map(|(subject, _)| subject);
-    let mut chosen: Vec<Subject> = held.collect();
+    let is_wanted = |subject: &Subject| match subject {
+        Subject::Server(_) => true,
+        Subject::User(name) => hosts.is_empty() && users.0.contains_key(name),
+    };
+    let mut chosen: Vec<Subject> = held.filter(is_wanted).collect();
     if !names.is_empty() {
         // A user who has only a password can get a certificate as well.
-        let users = Users::load(&bank.dir).map_err(CommandError::usage)?;
-        chosen.extend(users.0.into_keys().map(Subject::User));
+        chosen.extend(users.0.keys().cloned().map(Subject::User));
         let find = |name: &String| {
             let found = chosen.iter().find(|subject| subject.to_string().eq_ignore_ascii_case(name));
             let unknown = || format!("{name}: has no certificate in {}", bank.dir.display());
@@ -124,12 +173,12 @@ pub fn renew_certificates(path: &Path, names: &[String]) -> Result<String, Comma
         chosen = names.iter().map(find).collect::<Result<_, _>>()?;
     }
     for subject in &chosen {
-        bank.issue(&authority, subject)?;
+        bank.issue(&authority, subject.clone(), &users, hosts)?;
     }
     Ok(format!("Renewed {}; running servers notice it", count(chosen.len() as u64, "certificate")))
 }
 
-/// All certificates in a directory, each with the seconds until it expires. The authority has no
+/// All certificates in a directory, each with the seconds until it expires. Authorities have no
 /// subject.
 fn certificates(dir: &Path) -> Result<Vec<(Option<Subject>, i64)>, CommandError> {
     let unreadable = |e: io::Error| CommandError::usage(e).about(dir.display());
@@ -141,10 +190,11 @@ fn certificates(dir: &Path) -> Result<Vec<(Option<Subject>, i64)>, CommandError>
             continue;
         }
         let chain = certificate::read_chain(&path).map_err(CommandError::usage)?;
-        let parsed =
-            certificate::parse(&chain[0]).map_err(|e| CommandError::usage(e).about(path.display()))?;
         let is_authority = path.file_name().is_some_and(|name| name == AUTHORITY);
-        found.push(((!is_authority).then_some(parsed.subject), parsed.expires - now));
+        for der in chain.iter().take(if is_authority { chain.len() } else { 1 }) {
+            let parsed = certificate::parse(der).map_err(|e| CommandError::usage(e).about(path.display()))?;
+            found.push(((!is_authority).then_some(parsed.subject), parsed.expires - now));
+        }
     }
     found.sort();
     Ok(found)
@@ -200,35 +250,63 @@ pub fn add_user(path: &Path, new: NewUser) -> Result<String, CommandError> {
     let NewUser { name, role, accounts, has_password } = new;
     check_name(&name).map_err(CommandError::usage)?;
     let bank = Bank::open(path)?;
-    let mut users = Users::load(&bank.dir).map_err(CommandError::usage)?;
-    let subject = Subject::User(name.clone());
-    let before = users.0.get(&name);
-    let accounts = match accounts {
-        Some(accounts) => Some(accounts).filter(|accounts| !accounts.are_all()),
-        // A change of something else must not lift the limit.
-        None => before.and_then(|user| user.accounts.clone()).filter(|_| role == UserRole::Transfer),
-    };
+    // Others need not wait for the lock while somebody types.
     let password = match has_password {
         true => Some(hash_password(&ask_password(&name)?).map_err(CommandError::usage)?),
-        false => before.and_then(|user| user.password.clone()),
+        false => None,
     };
-    let user = User { role, accounts, password };
-    user.check().map_err(CommandError::usage)?;
+    let _lock = bank.lock()?;
+    let mut users = bank.users()?;
+    let before = users.0.get(&name).cloned();
+    let user = User {
+        role,
+        accounts: choose_accounts(&name, role, accounts, before.as_ref()).map_err(CommandError::usage)?,
+        password: password.or_else(|| before.as_ref()?.password.clone()),
+        generation: before
+            .as_ref()
+            .map_or_else(|| Some(User::new_generation()), |user| user.generation.clone()),
+    };
+    users.0.insert(name.clone(), user.clone());
+    let subject = Subject::User(name.clone());
     let [file, _] = certificate::files(&bank.dir, &subject);
-    let needs_certificate = user.password.is_none() && !file.exists();
-    if needs_certificate {
-        bank.issue(&bank.authority()?, &subject)?;
+    let mut how = String::new();
+    if user.password.is_none() && !bank.has_certificate(&name, &user) {
+        bank.issue(&bank.authority()?, subject, &users, &[])?;
+        how = format!("; its certificate is {}", file.display());
+    } else if before.is_none() {
+        // That of an earlier user, who was removed elsewhere or by hand.
+        bank.remove_certificate(&name);
     }
-    let limit = user.accounts.clone();
-    let is_new = users.0.insert(name.clone(), user).is_none();
     users.store(&bank.dir).map_err(CommandError::usage)?;
-    let done = if is_new { "Added" } else { "Changed" };
-    let limit = limit.map_or(String::new(), |accounts| format!(", which may debit {accounts}"));
-    let how = match needs_certificate {
-        true => format!("; its certificate is {}", file.display()),
-        false => String::new(),
+    let done = if before.is_none() { "Added" } else { "Changed" };
+    let limit = match (user.accounts, role) {
+        (None, _) => String::new(),
+        (Some(accounts), UserRole::Read) => {
+            format!("; with the role transfer, it may debit {accounts} again")
+        }
+        (Some(accounts), _) => format!(", which may debit {accounts}"),
     };
     Ok(format!("{done} the user {name} with the role {role}{limit}{how}"))
+}
+
+/// The accounts that a user may debit after a change. Only `--accounts` lifts a limit.
+fn choose_accounts(
+    name: &str,
+    role: UserRole,
+    given: Option<Accounts>,
+    before: Option<&User>,
+) -> Result<Option<Accounts>, String> {
+    match (given, before.and_then(|user| user.accounts.clone())) {
+        (Some(given), _) if given.are_all() => Ok(None),
+        (Some(given), _) if role == UserRole::Transfer => Ok(Some(given)),
+        (Some(_), _) => Err(format!(
+            "a list of accounts limits what a user with the role transfer may debit; the role {role} has none"
+        )),
+        (None, Some(kept)) if role == UserRole::Operator => Err(format!(
+            "{name} may debit only {kept}, but an operator may debit all accounts; `--accounts all` lifts the limit"
+        )),
+        (None, kept) => Ok(kept),
+    }
 }
 
 /// Removes a user, and its certificate if that is here.
@@ -238,15 +316,13 @@ pub fn add_user(path: &Path, new: NewUser) -> Result<String, CommandError> {
 /// There is no such user, or the files cannot be read or written.
 pub fn remove_user(path: &Path, name: &str) -> Result<String, CommandError> {
     let bank = Bank::open(path)?;
-    let mut users = Users::load(&bank.dir).map_err(CommandError::usage)?;
+    let _lock = bank.lock()?;
+    let mut users = bank.users()?;
     if users.0.remove(name).is_none() {
         return Err(CommandError::usage(format!("there is no user {name:?}; `bank user list` shows all")));
     }
     users.store(&bank.dir).map_err(CommandError::usage)?;
-    for file in certificate::files(&bank.dir, &Subject::User(name.into())) {
-        // A user with a password has none.
-        let _ = fs::remove_file(file);
-    }
+    bank.remove_certificate(name);
     Ok(format!("Removed the user {name}"))
 }
 
@@ -257,7 +333,7 @@ pub fn remove_user(path: &Path, name: &str) -> Result<String, CommandError> {
 /// The files cannot be read.
 pub fn list_users(path: &Path) -> Result<String, CommandError> {
     let bank = Bank::open(path)?;
-    let users = Users::load(&bank.dir).map_err(CommandError::usage)?;
+    let users = bank.users()?;
     let mut grid = Grid::new(["user", "role", "may debit", "logs in with"]);
     for (name, user) in &users.0 {
         let accounts = match (&user.accounts, user.role) {
@@ -265,8 +341,7 @@ pub fn list_users(path: &Path) -> Result<String, CommandError> {
             (None, _) => "all accounts".into(),
             (Some(accounts), _) => accounts.to_string(),
         };
-        let [certificate, _] = certificate::files(&bank.dir, &Subject::User(name.clone()));
-        let login = match (user.password.is_some(), certificate.exists()) {
+        let login = match (user.password.is_some(), bank.has_certificate(name, user)) {
             (true, true) => "certificate or password",
             (true, false) => "password",
             (false, _) => "certificate",
@@ -293,8 +368,11 @@ fn ask_password(name: &str) -> Result<String, CommandError> {
     }
     read.map_err(|e| CommandError::usage(format!("the password cannot be read: {e}")))?;
     let password = line.trim_end_matches(['\r', '\n']);
-    match password.is_empty() {
-        true => Err(CommandError::usage("an empty password protects nothing; type one, or pipe it in")),
-        false => Ok(password.to_string()),
+    match password.len() {
+        0 => Err(CommandError::usage("an empty password protects nothing; type one, or pipe it in")),
+        1..=PASSWORD_BYTES => Ok(password.to_string()),
+        bytes => Err(CommandError::usage(format!(
+            "the password has {bytes} bytes, and AUTH takes at most {PASSWORD_BYTES}; choose a shorter one"
+        ))),
     }
 }

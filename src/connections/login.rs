@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::connections::{Conn, Conns};
 use crate::protocol::txn::Op;
 use crate::security::Security;
-use crate::security::certificate::Subject;
+use crate::security::certificate::{Certificate, Subject};
 use crate::security::users::{User, UserRole, Users};
 use crate::types::{AccountId, NodeId};
 
@@ -59,27 +59,34 @@ impl Login {
     ///
     /// # Errors
     ///
-    /// The connection has to be encrypted and is not, or the certificate names an unknown user.
+    /// The connection has to be encrypted and is not, or the certificate belongs to no present user.
     pub fn of(
         security: Option<&Security>,
         is_encrypted: bool,
-        certificate: Option<&Subject>,
+        certificate: Option<&Certificate>,
     ) -> Result<Login, String> {
         let Some(security) = security else { return Ok(Login::Open) };
-        match certificate {
-            Some(Subject::Server(server)) => Ok(Login::Server(*server)),
+        match certificate.map(|shown| (&shown.subject, &shown.generation)) {
+            Some((Subject::Server(server), _)) => Ok(Login::Server(*server)),
             _ if !security.is_required() => Ok(Login::Open),
             _ if !is_encrypted => {
                 Err("this bank takes encrypted connections only: connect with TLS (tls in cluster.toml)"
                     .into())
             }
-            Some(Subject::User(name)) => match security.users()?.0.get(name) {
-                Some(user) => Ok(Login::User(name.as_str().into(), user.clone().into())),
-                None => {
-                    security.count_failed_login();
-                    Err(format!("its certificate names {name}, who is no user of this bank"))
-                }
-            },
+            Some((Subject::User(name), generation)) => {
+                let why = match security.users()?.0.get(name) {
+                    Some(user) if user.generation == *generation => {
+                        return Ok(Login::User(name.as_str().into(), user.clone().into()));
+                    }
+                    Some(_) => format!(
+                        "its certificate belongs to an earlier user named {name}; `bank cert renew {name}` makes one \
+                         for the present user"
+                    ),
+                    None => format!("its certificate names {name}, who is no user of this bank"),
+                };
+                security.count_failed_login();
+                Err(why)
+            }
             None => Ok(Login::Missing),
         }
     }

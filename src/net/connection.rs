@@ -38,7 +38,7 @@ use super::Slack;
 use super::channel::Channel;
 use super::frame::{self, Frame, FrameError, FrameReader};
 use crate::security::Security;
-use crate::security::certificate::Subject;
+use crate::security::certificate::{Certificate, Subject};
 use crate::security::session::Session;
 use crate::types::NodeId;
 
@@ -377,8 +377,8 @@ impl Connection {
         self.channel.session().is_some_and(|session| !session.is_established())
     }
 
-    /// Whom the certificate of the other end names, if it has shown one.
-    pub fn peer(&self) -> Option<&Subject> {
+    /// The certificate of the other end, if it has shown one.
+    pub fn peer(&self) -> Option<&Certificate> {
         self.channel.session()?.peer()
     }
 

@@ -140,7 +140,8 @@ pub fn answer(query: &Query) -> Reply {
         Query::Count => Reply::Integer(REQUESTS.len() as i64),
         Query::List => Reply::Array(REQUESTS.iter().map(|request| bulk(request.name)).collect()),
         Query::Info(names) => {
-            let info = |place: Option<usize>| place.map_or(Reply::Null, |at| Reply::Shared(&DESCRIPTIONS[at].0));
+            let info =
+                |place: Option<usize>| place.map_or(Reply::Null, |at| Reply::Shared(&DESCRIPTIONS[at].0));
             Reply::Array(places(names).into_iter().map(info).collect())
         }
         Query::Docs(names) => {
@@ -236,7 +237,8 @@ impl Arg {
 
 impl fmt::Display for Arg {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let join = |parts: &[Arg], between| parts.iter().map(Arg::to_string).collect::<Vec<_>>().join(between);
+        let join =
+            |parts: &[Arg], between| parts.iter().map(Arg::to_string).collect::<Vec<_>>().join(between);
         match self {
             Number(text) | Text(text) | Word(text) => f.write_str(text),
             After(keyword, value) => write!(f, "{keyword} {value}"),

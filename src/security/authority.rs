@@ -1,30 +1,37 @@
 //! The authority of a bank, which signs the certificates of its servers and users.
 
-use std::fs::{self, File};
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
+use rustls::pki_types::{CertificateDer, ServerName};
+use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::certificate::{AUTHORITY, Subject, dns_name, files, read_secret};
+use super::certificate::{
+    AUTHORITY, Certificate, GENERATION, Subject, dns_name, files, read_chain, read_secret,
+};
+use super::files::{write_public, write_secret};
 
 const KEY: &str = "ca.key";
-const DAY: Duration = Duration::from_secs(24 * 3600);
-/// How long the authority and the certificates that it signs are valid.
-const AUTHORITY_LIFE: Duration = Duration::from_secs(3650 * 24 * 3600);
-pub const CERTIFICATE_LIFE: Duration = Duration::from_secs(825 * 24 * 3600);
+const DAY: u64 = 24 * 3600;
+/// Certificates are valid from this long ago, because the clocks of other machines may be behind.
+const BACKDATING: Duration = Duration::from_secs(DAY);
+const AUTHORITY_LIFE: Duration = Duration::from_secs(3650 * DAY);
+/// Apple's systems refuse certificates that are valid for more than 825 days, which include the
+/// back-dating and the last second.
+const CERTIFICATE_LIFE: Duration = Duration::from_secs(825 * DAY - BACKDATING.as_secs() - 1);
 
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    /// Opens the authority in `dir`, or creates one for this bank if there is none.
+    /// Opens the authority in the directory `dir`, or creates one for this bank if there is none.
     ///
     /// # Errors
     ///
@@ -33,101 +40,116 @@ impl Authority {
         if dir.join(AUTHORITY).exists() || dir.join(KEY).exists() {
             return Authority::open(dir);
         }
-        create_dir(dir)?;
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         // The name differs from that of any other bank's authority.
         params.distinguished_name.push(DnType::CommonName, format!("ShardPaxosBank {cluster_id:032x}"));
         set_validity(&mut params, SystemTime::now() + AUTHORITY_LIFE);
-        let key = KeyPair::generate().map_err(|e| e.to_string())?;
+        let key = generate_key()?;
         let certificate = params.self_signed(&key).map_err(|e| e.to_string())?;
         write_secret(&dir.join(KEY), &key.serialize_pem())?;
-        write(&dir.join(AUTHORITY), &certificate.pem(), 0o644)?;
+        write_public(&dir.join(AUTHORITY), &certificate.pem())?;
         Ok(Authority { issuer: Issuer::new(params, key) })
     }
 
-    /// Opens the authority in `dir`.
+    /// Opens the authority whose key is in `dir`. While one authority replaces another, the file of
+    /// certificates has both.
     ///
     /// # Errors
     ///
-    /// Its files cannot be read.
+    /// Its files cannot be read, or do not belong together.
     pub fn open(dir: &Path) -> Result<Authority, String> {
         let (certificate, key) = (dir.join(AUTHORITY), dir.join(KEY));
-        let text = fs::read_to_string(&certificate)
-            .map_err(|e| format!("{}: cannot be read: {e}", certificate.display()))?;
+        let trusted = read_chain(&certificate)?;
         let key_text = read_secret(&key).map_err(|e| {
             format!("{e}; only the machine that keeps the authority's key can issue certificates")
         })?;
         let named = |e: rcgen::Error| format!("{}: {e}", key.display());
         let pair = KeyPair::from_pem(&key_text).map_err(named)?;
-        let issuer = Issuer::from_ca_cert_pem(&text, pair).map_err(named)?;
+        let has_key = |der: &&CertificateDer| {
+            let parsed = X509Certificate::from_der(der);
+            parsed.is_ok_and(|(_, parsed)| {
+                *parsed.public_key().subject_public_key.data == *pair.public_key_raw()
+            })
+        };
+        let own = trusted.iter().find(has_key).ok_or_else(|| {
+            format!(
+                "{}: belongs to no authority in {}; add its certificate there",
+                key.display(),
+                certificate.display()
+            )
+        })?;
+        let issuer = Issuer::from_ca_cert_der(own, pair).map_err(named)?;
         Ok(Authority { issuer })
     }
 
-    /// Issues a certificate with a new key, and writes both. They replace older ones. `hosts` are
-    /// the other names by which a server can be reached.
+    /// Issues a certificate with a new key, and writes both. They replace older ones.
     ///
     /// # Errors
     ///
     /// A host is no valid name, or a file cannot be written.
-    pub fn issue(
-        &self,
-        dir: &Path,
-        subject: &Subject,
-        hosts: &[String],
-        expires: SystemTime,
-    ) -> Result<(), String> {
-        let mut names: Vec<String> = hosts.to_vec();
+    pub fn issue(&self, dir: &Path, wanted: &Certificate) -> Result<(), String> {
+        let Certificate { subject, hosts, generation, expires } = wanted;
+        let mut names: Vec<String> = hosts.clone();
         if let Subject::Server(server) = subject {
-            names.insert(0, dns_name(*server));
+            let own = dns_name(*server);
+            names.retain(|name| *name != own);
+            names.insert(0, own);
         }
         let mut params = CertificateParams::new(names).map_err(|e| format!("{subject}: {e}"))?;
         params.distinguished_name.push(DnType::CommonName, subject.to_string());
+        if let Some(generation) = generation {
+            params
+                .distinguished_name
+                .push(DnType::OrganizationalUnitName, format!("{GENERATION}{generation}"));
+        }
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         if matches!(subject, Subject::Server(_)) {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         params.use_authority_key_identifier_extension = true;
-        set_validity(&mut params, expires);
-        let key = KeyPair::generate().map_err(|e| e.to_string())?;
+        set_validity(&mut params, UNIX_EPOCH + Duration::from_secs(expires.unsigned_abs()));
+        let key = generate_key()?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(|e| format!("{subject}: {e}"))?;
         let [certificate_file, key_file] = files(dir, subject);
         write_secret(&key_file, &key.serialize_pem())?;
-        write(&certificate_file, &certificate.pem(), 0o644)
+        write_public(&certificate_file, &certificate.pem())
     }
 }
 
-fn set_validity(params: &mut CertificateParams, expires: SystemTime) {
-    // The clocks of other machines may be behind.
-    params.not_before = (SystemTime::now() - DAY).into();
-    params.not_after = expires.into();
+/// When a certificate that is issued now expires, in seconds since 1970.
+pub fn usual_expiry() -> i64 {
+    (SystemTime::now() + CERTIFICATE_LIFE).duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as i64
 }
 
-fn create_dir(dir: &Path) -> Result<(), String> {
-    let created = fs::DirBuilder::new().mode(0o700).recursive(true).create(dir);
-    created.map_err(|e| format!("{}: cannot be created: {e}", dir.display()))
-}
-
-/// Writes a file that only its owner can read. Readers see the old contents or the new ones.
+/// Checks a further name for the certificate of a server.
 ///
 /// # Errors
 ///
-/// The directory cannot be written.
-pub fn write_secret(path: &Path, text: &str) -> Result<(), String> {
-    write(path, text, 0o600)
+/// It is neither the name of a host, which may begin with `*.`, nor an IP address.
+pub fn check_host(host: &str) -> Result<(), String> {
+    let checked = ServerName::try_from(host.strip_prefix("*.").unwrap_or(host));
+    checked.map(drop).map_err(|_| format!("{host:?} is no host name or IP address; give one without a port"))
 }
 
-fn write(path: &Path, text: &str, mode: u32) -> Result<(), String> {
-    let new = path.with_extension("new");
-    let written = || {
-        // The file of an interrupted attempt may be there.
-        let _ = fs::remove_file(&new);
-        let mut file = File::options().write(true).create_new(true).mode(mode).open(&new)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&new, path)
-    };
-    written().map_err(|e| format!("{}: cannot be written: {e}", path.display()))
+/// Handshakes run in the event loop, and take many times as long with the library's default, P-384.
+fn generate_key() -> Result<KeyPair, String> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|e| e.to_string())
+}
+
+fn set_validity(params: &mut CertificateParams, expires: SystemTime) {
+    params.not_before = (SystemTime::now() - BACKDATING).into();
+    params.not_after = expires.into();
+}
+
+/// Creates the directory for the secrets of a bank, unless it exists.
+///
+/// # Errors
+///
+/// Its parent cannot be written.
+pub fn create_dir(dir: &Path) -> Result<(), String> {
+    let created = fs::DirBuilder::new().mode(0o700).recursive(true).create(dir);
+    created.map_err(|e| format!("{}: cannot be created: {e}", dir.display()))
 }

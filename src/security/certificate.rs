@@ -2,17 +2,22 @@
 
 use std::fmt;
 use std::fs;
+use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
+use super::files::OTHERS;
 use crate::types::NodeId;
 
 /// The certificate of the bank's authority.
 pub const AUTHORITY: &str = "ca.crt";
+
+/// What precedes the generation of a user in the organizational unit of its certificate.
+pub(super) const GENERATION: &str = "generation ";
 
 /// Whom a certificate names.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -78,7 +83,7 @@ pub fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
 pub fn read_secret(path: &Path) -> Result<String, String> {
     let shown = path.display();
     let unreadable = |e: std::io::Error| format!("{shown}: cannot be read: {e}");
-    if fs::metadata(path).map_err(unreadable)?.mode() & 0o007 != 0 {
+    if fs::metadata(path).map_err(unreadable)?.mode() & OTHERS != 0 {
         return Err(format!(
             "{shown}: every user of this machine can read it; `chmod 600 {shown}` keeps it secret"
         ));
@@ -90,6 +95,10 @@ pub fn read_secret(path: &Path) -> Result<String, String> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Certificate {
     pub subject: Subject,
+    /// The names and IP addresses by which a server can be reached.
+    pub hosts: Vec<String>,
+    /// The [generation](super::users::User::generation) of a user.
+    pub generation: Option<String>,
     /// When it expires, in seconds since 1970.
     pub expires: i64,
 }
@@ -110,5 +119,29 @@ pub fn parse(der: &[u8]) -> Result<Certificate, String> {
         Some(number) => Subject::Server(NodeId(number)),
         None => Subject::User(name),
     };
-    Ok(Certificate { subject, expires: parsed.validity().not_after.timestamp() })
+    let names = parsed.subject_alternative_name().ok().flatten();
+    let hosts = names.iter().flat_map(|names| &names.value.general_names).filter_map(host).collect();
+    let unit = parsed.subject().iter_organizational_unit().next().and_then(|unit| unit.as_str().ok());
+    let generation = unit.and_then(|unit| unit.strip_prefix(GENERATION)).map(String::from);
+    Ok(Certificate { subject, hosts, generation, expires: parsed.validity().not_after.timestamp() })
+}
+
+/// Reads the first certificate in a file.
+///
+/// # Errors
+///
+/// The file cannot be read, or holds no certificate that names somebody.
+pub fn read(path: &Path) -> Result<Certificate, String> {
+    parse(&read_chain(path)?[0]).map_err(|e| format!("{}: {e}", path.display()))
+}
+
+fn host(name: &GeneralName) -> Option<String> {
+    match *name {
+        GeneralName::DNSName(name) => Some(name.into()),
+        GeneralName::IPAddress(bytes) => {
+            let short = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            Some(short.or(<[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()?.to_string())
+        }
+        _ => None,
+    }
 }

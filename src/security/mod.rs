@@ -12,22 +12,23 @@
 //! the roles, and [`session`] encrypts the bytes of one connection.
 //!
 //! Deliberately absent: lists of revoked certificates. A user who is removed from `users.toml` has
-//! no rights, whatever certificate it shows.
+//! no rights, whatever certificate it shows, and a new user of the same name has another
+//! [generation](users::User::generation).
 
 pub mod authority;
 pub mod certificate;
 mod credentials;
+mod files;
 mod reloaded;
 pub mod session;
 pub mod users;
 mod verifier;
 
-use std::os::unix::fs::PermissionsExt;
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::{fmt, fs, io};
 
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, ServerConnection};
@@ -38,6 +39,8 @@ use certificate::Subject;
 use credentials::Credentials;
 use reloaded::Reloaded;
 use users::Users;
+
+pub use files::{Lock, keep_private, lock};
 
 /// The user whose certificate a program shows if the environment names no other.
 pub const OPERATOR: &str = "operator";
@@ -200,20 +203,6 @@ impl Security {
 impl fmt::Debug for Security {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} with {}", self.me, self.dir.display())
-    }
-}
-
-/// Makes a file or directory its owner's alone if every user of the machine has access to it. One
-/// that is shared only with its group stays as it is.
-///
-/// # Errors
-///
-/// It does not exist, or belongs to another user.
-pub fn keep_private(path: &Path) -> io::Result<()> {
-    let mode = fs::metadata(path)?.permissions().mode();
-    match mode & 0o007 {
-        0 => Ok(()),
-        _ => fs::set_permissions(path, fs::Permissions::from_mode(mode & !0o077)),
     }
 }
 

@@ -6,14 +6,14 @@ use std::ops::Range;
 use rustls::Connection;
 use rustls::pki_types::CertificateDer;
 
-use super::certificate::{self, Subject};
+use super::certificate::{self, Certificate, Subject};
 use super::{explain, refuses_certificate};
 
 /// Bytes that one read of the socket takes at most. A record has up to 16 KiB.
 const READ_BYTES: usize = 16 * 1024 + 1024;
 
-/// Whom a certificate names, which must be `expected` if that is given. The name in the handshake
-/// is not enough: the hosts in a server's certificate may look like the name of another server.
+/// Parses a certificate, which must name `expected` if that is given. The name in the handshake is
+/// not enough: the hosts in a server's certificate may look like the name of another server.
 ///
 /// # Errors
 ///
@@ -21,12 +21,12 @@ const READ_BYTES: usize = 16 * 1024 + 1024;
 pub fn subject(
     chain: Option<&[CertificateDer<'_>]>,
     expected: Option<&Subject>,
-) -> Result<Option<Subject>, String> {
+) -> Result<Option<Certificate>, String> {
     let Some(certificate) = chain.and_then(|chain| chain.first()) else { return Ok(None) };
-    let subject = certificate::parse(certificate)?.subject;
-    match expected.filter(|expected| **expected != subject) {
-        Some(expected) => Err(format!("its certificate is for {subject}, not for {expected}")),
-        None => Ok(Some(subject)),
+    let parsed = certificate::parse(certificate)?;
+    match expected.filter(|expected| **expected != parsed.subject) {
+        Some(expected) => Err(format!("its certificate is for {}, not for {expected}", parsed.subject)),
+        None => Ok(Some(parsed)),
     }
 }
 
@@ -41,7 +41,7 @@ pub struct Session {
     has_ended: bool,
     /// Whom the other end has to be.
     expected: Option<Subject>,
-    peer: Option<Subject>,
+    peer: Option<Certificate>,
 }
 
 impl Session {
@@ -51,8 +51,8 @@ impl Session {
         Session { tls, arrived, waiting, is_dry: false, has_ended: false, expected, peer: None }
     }
 
-    /// Whom the certificate of the other end names, if it showed one.
-    pub fn peer(&self) -> Option<&Subject> {
+    /// The certificate of the other end, if it showed one.
+    pub fn peer(&self) -> Option<&Certificate> {
         self.peer.as_ref()
     }
 

@@ -2,12 +2,14 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
-use std::time::{Duration, SystemTime};
+use std::os::unix::fs::PermissionsExt;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use mio::{Events, Poll, Token};
 use tempfile::TempDir;
 
-use super::authority::{Authority, CERTIFICATE_LIFE};
+use super::authority::{Authority, usual_expiry};
+use super::certificate::Certificate;
 use super::session::Session;
 use super::users::{User, UserRole, Users};
 use super::*;
@@ -18,17 +20,23 @@ const S2: NodeId = NodeId(2);
 const LIMITS: Limits = Limits { frame_bytes: 1 << 20, send_bytes: 1 << 20 };
 const PATIENCE: Duration = Duration::from_secs(30);
 
-fn later() -> SystemTime {
-    SystemTime::now() + CERTIFICATE_LIFE
+fn a_minute_ago() -> i64 {
+    UNIX_EPOCH.elapsed().expect("a clock").as_secs() as i64 - 60
+}
+
+fn issue(dir: &TempDir, subject: Subject, expires: i64) {
+    let wanted = Certificate { subject, hosts: vec!["127.0.0.1".into()], generation: None, expires };
+    Authority::open(dir.path()).expect("an authority").issue(dir.path(), &wanted).expect("a certificate");
 }
 
 /// The secrets of a bank with two servers and one user.
-fn secrets(expires: SystemTime) -> TempDir {
+fn secrets(expires: i64) -> TempDir {
     let dir = tempfile::tempdir().expect("a directory");
-    let authority = Authority::open_or_create(dir.path(), rand::random()).expect("an authority");
+    Authority::open_or_create(dir.path(), rand::random()).expect("an authority");
     for subject in [Subject::Server(S1), Subject::Server(S2), Subject::User("alice".into())] {
-        authority.issue(dir.path(), &subject, &["127.0.0.1".into()], expires).expect("a certificate");
+        issue(&dir, subject, expires);
     }
+    Users::default().store(dir.path()).expect("users");
     dir
 }
 
@@ -96,7 +104,7 @@ impl Pair {
 
 #[test]
 fn both_ends_prove_their_names_and_exchange_frames_of_any_size() {
-    let dir = secrets(later());
+    let dir = secrets(usual_expiry());
     for (me, size) in [(Subject::Server(S2), 1), (Subject::User("alice".into()), 700_000)] {
         let mut pair = Pair::new(&of(&dir, me.clone()), &of(&dir, Subject::Server(S1)));
         let sent: Vec<u8> = (0..size).map(|n| (n % 251) as u8).collect();
@@ -114,15 +122,14 @@ fn both_ends_prove_their_names_and_exchange_frames_of_any_size() {
             got == [true, true]
         });
         assert_eq!(failed, [None, None]);
-        assert_eq!(pair.ends[0].peer(), Some(&Subject::Server(S1)));
-        assert_eq!(pair.ends[1].peer(), Some(&me));
+        assert_eq!(pair.ends[0].peer().map(|shown| &shown.subject), Some(&Subject::Server(S1)));
+        assert_eq!(pair.ends[1].peer().map(|shown| &shown.subject), Some(&me));
     }
 }
 
 #[test]
 fn a_wrong_certificate_is_refused_with_its_cause() {
-    let (bank, other, old) =
-        (secrets(later()), secrets(later()), secrets(SystemTime::now() - Duration::from_secs(60)));
+    let (bank, other, old) = (secrets(usual_expiry()), secrets(usual_expiry()), secrets(a_minute_ago()));
     let [s1, s2] = [S1, S2].map(Subject::Server);
     let alice = Subject::User("alice".into());
     let refusals = |dialler: &Security, acceptor: Arc<Security>| {
@@ -151,15 +158,15 @@ fn a_wrong_certificate_is_refused_with_its_cause() {
 /// changes nothing.
 #[test]
 fn changed_secrets_are_read_again() {
-    let dir = secrets(later());
-    let user = User { role: UserRole::Read, accounts: None, password: None };
+    let dir = secrets(usual_expiry());
+    let user = User { role: UserRole::Read, accounts: None, password: None, generation: None };
     let mut users = Users([("alice".to_string(), user)].into());
     users.store(dir.path()).expect("users");
     let security = of(&dir, Subject::Server(S1));
     assert_eq!(*security.users().expect("users"), users);
     users.0.clear();
     users.store(dir.path()).expect("users");
-    let began = std::time::Instant::now();
+    let began = Instant::now();
     while *security.users().expect("users") != users {
         assert!(began.elapsed() < PATIENCE);
     }
@@ -169,10 +176,94 @@ fn changed_secrets_are_read_again() {
     assert_eq!(*security.users().expect("the earlier ones"), users);
 }
 
+/// Waits until the condition of a server is as wanted, and returns it.
+fn condition_when(security: &Security, is_wanted: impl Fn(&Condition) -> bool) -> Condition {
+    let began = Instant::now();
+    loop {
+        let condition = security.condition();
+        if is_wanted(&condition) {
+            return condition;
+        }
+        assert!(began.elapsed() < PATIENCE, "{condition:?}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// The remedy may be one that leaves the file as it is, such as a new mode for its directory.
+#[test]
+fn a_refused_file_is_tried_again_although_it_has_not_changed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let reloaded = Reloaded::new(vec![dir.path().join("file")]);
+    assert_eq!(reloaded.get(|_| Ok(1)), Ok(1.into()));
+    std::fs::write(dir.path().join("file"), "2").expect("a file");
+    let (began, mut attempts) = (Instant::now(), 0);
+    let mut read = |_: Option<&i32>| {
+        attempts += 1;
+        if attempts < 3 { Err("no access".to_string()) } else { Ok(2) }
+    };
+    while reloaded.get(&mut read) == Ok(1.into()) {
+        assert!(began.elapsed() < PATIENCE);
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    assert_eq!(reloaded.refusal(), (None, 1), "two attempts with one result count once");
+}
+
+#[test]
+fn a_good_certificate_stays_in_force_until_another_good_one_comes() {
+    let s1 = Subject::Server(S1);
+    let copy = |from: &TempDir, to: &TempDir, names: &[(&str, &str)]| {
+        for (source, target) in names {
+            std::fs::copy(from.path().join(source), to.path().join(target)).expect("a copy");
+        }
+    };
+    let other = secrets(usual_expiry() - 1000);
+    let all = [("S1.crt", "S1.crt"), ("S1.key", "S1.key"), ("ca.crt", "ca.crt")];
+    let spoilers: [(&(dyn Fn(&TempDir) + Sync), &str); 4] = [
+        (&|dir| issue(dir, s1.clone(), a_minute_ago()), "S1.crt: has expired"),
+        (&|dir| copy(&other, dir, &all[..2]), "S1.crt: does not come from an authority in ca.crt"),
+        (&|dir| copy(&other, dir, &all), "ca.crt: is the authority of another bank"),
+        (&|dir| copy(dir, dir, &[("S2.crt", "S1.crt"), ("S2.key", "S1.key")]), "of S2, not of S1"),
+    ];
+    let attempt = |spoil: &dyn Fn(&TempDir), reason: &str| {
+        let (good, renewed) = (usual_expiry() - 2000, usual_expiry());
+        let dir = secrets(good);
+        let (server, client) = (of(&dir, s1.clone()), of(&dir, Subject::Server(S2)));
+        let authority = std::fs::read(dir.path().join("ca.crt")).expect("it");
+        assert_eq!((server.condition().refused, client.check()), (Vec::new(), Ok(())));
+        spoil(&dir);
+        let refused = condition_when(&server, |now| now.refused.iter().any(|why| why.contains(reason)));
+        assert!(refused.failed_reloads > 0 && refused.expires == Some(good), "{refused:?}");
+        assert_eq!(Pair::new(&client, &server).run(|ends| ends[1].peer().is_some()), [None, None]);
+        std::fs::write(dir.path().join("ca.crt"), authority).expect("a file");
+        issue(&dir, s1.clone(), renewed);
+        let mended = condition_when(&server, |now| now.refused.is_empty());
+        assert!(mended.expires == Some(renewed) && mended.authority_expires > mended.expires, "{mended:?}");
+    };
+    std::thread::scope(|scope| {
+        for (spoil, reason) in spoilers {
+            scope.spawn(move || attempt(spoil, reason));
+        }
+    });
+}
+
+#[test]
+fn certificates_use_p256_and_last_at_most_825_days() {
+    use x509_parser::oid_registry::OID_EC_P256;
+    use x509_parser::prelude::{FromDer, X509Certificate};
+    let dir = secrets(usual_expiry());
+    for (name, days) in [("S1.crt", 825), ("alice.crt", 825), ("ca.crt", 3652)] {
+        let chain = certificate::read_chain(&dir.path().join(name)).expect("a file");
+        let (_, parsed) = X509Certificate::from_der(&chain[0]).expect("a certificate");
+        let curve = parsed.public_key().algorithm.parameters.as_ref().and_then(|curve| curve.as_oid().ok());
+        assert_eq!(curve, Some(OID_EC_P256), "{name}");
+        let seconds = parsed.validity().not_after.timestamp() - parsed.validity().not_before.timestamp() + 1;
+        assert!(((days - 2) * 86_400..=days * 86_400).contains(&seconds), "{name}: {seconds}");
+    }
+}
+
 #[test]
 fn secrets_that_others_can_read_are_refused() {
-    use std::os::unix::fs::PermissionsExt;
-    let dir = secrets(later());
+    let dir = secrets(usual_expiry());
     let key = dir.path().join("S1.key");
     std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o644)).expect("a mode");
     let e = of(&dir, Subject::Server(S1)).check().expect_err("others can read it");
@@ -206,7 +297,7 @@ impl Write for Wire {
 
 /// A server and a client in memory, whose handshake is done.
 fn sessions() -> [(Session, Wire); 2] {
-    let dir = secrets(later());
+    let dir = secrets(usual_expiry());
     let dialled = of(&dir, Subject::User("alice".into())).dial(S1).expect("a client");
     let accepted = of(&dir, Subject::Server(S1)).accept().expect("a server");
     let mut ends = [dialled.into(), accepted].map(|tls| (Session::new(tls, None), Wire::default()));
@@ -249,7 +340,7 @@ fn damaged_traffic_is_no_refusal() {
 /// To try all ways through a chain that a stranger has made up takes seconds.
 #[test]
 fn long_chains_are_refused_unread() {
-    let dir = secrets(later());
+    let dir = secrets(usual_expiry());
     let [own, authority] =
         ["alice.crt", "ca.crt"].map(|name| std::fs::read(dir.path().join(name)).expect("it"));
     let alice = Subject::User("alice".into());

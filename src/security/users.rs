@@ -11,14 +11,20 @@ use argon2::password_hash::{PasswordHash, PasswordHasher, PasswordVerifier, Salt
 use serde::{Deserialize, Serialize};
 
 use super::CREATE;
-use super::authority::write_secret;
 use super::certificate::{is_missing, read_secret};
+use super::files::write_secret;
 use crate::types::AccountId;
 
 pub const FILE: &str = "users.toml";
 
+/// Begins a line with a field that servers of release 0.2.0 would refuse. They take it for a
+/// comment, and later ones read it like any other line.
+const NEWER: &str = "#: ";
+
 /// The maximum length of a user's name.
 const NAME_BYTES: usize = 64;
+/// The maximum length of a password, which is that of any argument of a RESP request.
+pub const PASSWORD_BYTES: usize = 256;
 
 /// What a user may do. Each role includes those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
@@ -136,27 +142,34 @@ impl From<Accounts> for String {
 #[serde(deny_unknown_fields)]
 pub struct User {
     pub role: UserRole,
-    /// The accounts that the user may debit. `None` stands for all.
+    /// The accounts that the user may debit. `None` stands for all. A user who may only read keeps
+    /// the list for a later change of its role.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accounts: Option<Accounts>,
     /// The salted hash of the password, in the form of the PHC. `None` if the user logs in with a
     /// certificate only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
+    /// Tells this user from earlier ones of the same name, whose certificates have another
+    /// generation. The first operator and users that release 0.2.0 added have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub generation: Option<String>,
 }
 
 impl User {
+    /// A generation that no user has had.
+    pub fn new_generation() -> String {
+        format!("{:016x}", rand::random::<u64>())
+    }
+
     /// Checks that the parts fit together.
     ///
     /// # Errors
     ///
-    /// A role other than `transfer` has a list of accounts, or the password is no hash.
+    /// An operator has a list of accounts, or the password is no hash.
     pub fn check(&self) -> Result<(), String> {
-        if self.accounts.is_some() && self.role != UserRole::Transfer {
-            return Err(format!(
-                "a list of accounts limits what a user with the role transfer may debit; the role {} has none",
-                self.role
-            ));
+        if self.accounts.is_some() && self.role == UserRole::Operator {
+            return Err("an operator may debit all accounts, so it cannot have a list of them".into());
         }
         match self.password.as_deref().map(PasswordHash::new) {
             Some(Err(_)) => {
@@ -189,8 +202,9 @@ impl Users {
             return Err(format!("{}: there is none; {CREATE}", path.display()));
         }
         let text = read_secret(&path)?;
-        let text = text.trim_start_matches('\u{feff}');
-        let users: Users = toml::from_str(text).map_err(|e| {
+        let lines = text.trim_start_matches('\u{feff}').split_inclusive('\n');
+        let text: String = lines.map(|line| line.trim_start().strip_prefix(NEWER).unwrap_or(line)).collect();
+        let users: Users = toml::from_str(&text).map_err(|e| {
             let line =
                 e.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
             format!("{}:{line}: {}", path.display(), e.message().replace('\n', " "))
@@ -208,9 +222,20 @@ impl Users {
     ///
     /// The file cannot be written.
     pub fn store(&self, dir: &Path) -> Result<(), String> {
-        let table = toml::to_string(self).map_err(|e| e.to_string())?;
-        let head = "# The users of this bank; see `bank user --help`. Every server reads this file, and notices changes.\n\n";
-        write_secret(&dir.join(FILE), &(head.to_string() + &table))
+        let mut text = format!(
+            "# The users of this bank; see `bank user --help`. Every server reads this file, and notices changes.\n\
+             # Keep the lines that begin with {:?}. They are in force, and only release 0.2.0 skips them.\n",
+            NEWER.trim()
+        );
+        for (name, user) in &self.0 {
+            text += &format!("\n[{name}]\n");
+            for line in toml::to_string(user).map_err(|e| e.to_string())?.lines() {
+                let is_newer = line.starts_with("generation ")
+                    || line.starts_with("accounts ") && user.role == UserRole::Read;
+                text += &format!("{}{line}\n", if is_newer { NEWER } else { "" });
+            }
+        }
+        write_secret(&dir.join(FILE), &text)
     }
 }
 
@@ -270,16 +295,31 @@ mod tests {
     fn a_role_includes_the_lower_ones_and_accounts_limit_it() {
         let user = |role, accounts: Option<&str>| {
             let accounts = accounts.map(|text| text.parse().expect("accounts"));
-            User { role, accounts, password: None }
+            User { role, accounts, password: None, generation: None }
         };
         assert!(!user(UserRole::Read, None).may_debit(AccountId(1)));
         assert!(user(UserRole::Transfer, None).may_debit(AccountId(1)));
         assert!(user(UserRole::Operator, Some("2-4")).check().is_err());
         let bound = user(UserRole::Transfer, Some("2-4"));
-        assert!(bound.check().is_ok() && user(UserRole::Read, Some("2-4")).check().is_err());
+        assert!(bound.check().is_ok() && !user(UserRole::Read, Some("2-4")).may_debit(AccountId(2)));
         let typed = User { password: Some("abc123".into()), ..user(UserRole::Read, None) };
         assert!(typed.check().expect_err("no hash").contains("`bank user add --password`"));
         assert_eq!([1, 2, 4, 5].map(|a| bound.may_debit(AccountId(a))), [false, true, true, false]);
+    }
+
+    /// Release 0.2.0 refuses a file with an unknown field, or with accounts for a reader.
+    #[test]
+    fn fields_that_older_servers_would_refuse_are_comments_for_them() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (accounts, generation) = ("2-4".parse().ok(), Some(User::new_generation()));
+        let shop = User { role: UserRole::Transfer, accounts, password: None, generation };
+        let paused = User { role: UserRole::Read, ..shop.clone() };
+        let users = Users([("shop".into(), shop), ("7".into(), paused)].into());
+        users.store(dir.path()).expect("a file");
+        assert_eq!(Users::load(dir.path()), Ok(users));
+        let text = std::fs::read_to_string(dir.path().join(FILE)).expect("the file");
+        let older = "[7]\nrole = 'read'\n[shop]\nrole = 'transfer'\naccounts = '2-4'";
+        assert_eq!(text.parse::<toml::Table>(), older.parse::<toml::Table>());
     }
 
     #[test]

@@ -253,7 +253,8 @@ impl Checker {
     fn take_next(&mut self, now: Instant) -> Option<Check> {
         let is_due = |check: &Check| self.failures.pause(check, now).is_none();
         let mut queues = self.waiting.iter().enumerate();
-        let (turn, place) = queues.find_map(|(turn, (_, queue))| Some((turn, queue.iter().position(is_due)?)))?;
+        let (turn, place) =
+            queues.find_map(|(turn, (_, queue))| Some((turn, queue.iter().position(is_due)?)))?;
         let (site, mut queue) = self.waiting.remove(turn);
         let next = queue.remove(place);
         self.waiting.extend((!queue.is_empty()).then_some((site, queue)));
@@ -272,7 +273,8 @@ impl Checker {
             self.waiting.push((own, [check].into()));
             return Ok(());
         };
-        let has_pause = |other: &Check| other.remote == check.remote && self.failures.pause(other, now).is_some();
+        let has_pause =
+            |other: &Check| other.remote == check.remote && self.failures.pause(other, now).is_some();
         if queue.len() >= WAITING_TOGETHER || has_pause(&check) && queue.iter().any(has_pause) {
             return Err(check);
         }

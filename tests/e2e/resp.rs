@@ -258,7 +258,10 @@ fn replies_have_the_forms_that_libraries_rely_on() {
     }
     assert!(followers > 0);
     let help = tool("redis-cli", &["-p", &port, "help", "transfer"]);
-    assert!(help.contains("from to amount [ID session:seq|KEY key]") && help.contains("Moves money"), "{help}");
+    assert!(
+        help.contains("from to amount [ID session:seq|KEY key]") && help.contains("Moves money"),
+        "{help}"
+    );
 }
 
 /// A library loses its connection before the reply to `EXEC`, reconnects, and repeats only `EXEC`.

@@ -1,5 +1,7 @@
 //! Banks with encryption, certificates, users and roles.
 
+mod secrets;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;

@@ -11,12 +11,16 @@ use crate::connections::refusals;
 use crate::protocol::bank::pending::Intent;
 use crate::protocol::shard::Shard;
 use crate::protocol::txn::{Input, Op, Outcome};
+use crate::resp::codec::MAX_ARG_BYTES;
 use crate::resp::command::Credentials;
 use crate::resp::outcome;
 use crate::resp::{Command, Reply};
+use crate::security::users::PASSWORD_BYTES;
 use crate::server::gateway::{Form, Gateway, Pending, RequestId, Requester};
 use crate::server::passwords::{UNCHECKED, Verdict};
 use crate::types::{MOST_HISTORY, MOST_HOLD_SECONDS, MOST_KEY_BYTES, Time, Transfer};
+
+const _: () = assert!(PASSWORD_BYTES <= MAX_ARG_BYTES, "AUTH must be able to carry every password");
 
 /// A login whose password is being checked.
 pub(super) struct LoggingIn {

@@ -1,0 +1,98 @@
+//! Writes the files of a bank's secrets, and keeps other users of the machine away from files.
+
+use std::fs::{self, File, Metadata, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::path::Path;
+
+const SECRET: u32 = 0o600;
+const PUBLIC: u32 = 0o644;
+/// The bits of a mode that apply to every user of the machine.
+pub(super) const OTHERS: u32 = 0o007;
+
+/// The right to change the files in a directory. It ends when the value is dropped.
+#[must_use]
+pub struct Lock {
+    _directory: File,
+}
+
+/// Waits until no other command changes the files in `dir`. Of two commands that read `users.toml`
+/// at the same time, the later one would otherwise undo the change of the earlier one.
+///
+/// # Errors
+///
+/// The directory cannot be opened or locked.
+pub fn lock(dir: &Path) -> Result<Lock, String> {
+    // The files themselves are replaced, so a lock on one of them would not last.
+    let locked =
+        File::open(dir).and_then(|directory| directory.lock().map(|()| Lock { _directory: directory }));
+    locked.map_err(|e| match e.kind() {
+        io::ErrorKind::NotFound => format!("{}: there is none; {}", dir.display(), super::CREATE),
+        _ => format!("{}: cannot be locked: {e}", dir.display()),
+    })
+}
+
+/// Makes a file or directory its owner's alone if every user of the machine has access to it. One
+/// that is shared only with its group stays as it is.
+///
+/// # Errors
+///
+/// It does not exist, or belongs to another user.
+pub fn keep_private(path: &Path) -> io::Result<()> {
+    let mode = fs::metadata(path)?.mode();
+    match mode & OTHERS {
+        0 => Ok(()),
+        _ => fs::set_permissions(path, Permissions::from_mode(mode & !0o077)),
+    }
+}
+
+/// Writes a file that other users of the machine cannot read.
+pub(super) fn write_secret(path: &Path, text: &str) -> Result<(), String> {
+    write(path, text, SECRET)
+}
+
+pub(super) fn write_public(path: &Path, text: &str) -> Result<(), String> {
+    write(path, text, PUBLIC)
+}
+
+/// Readers see the old contents or the new ones, and whoever could read the old file can read the
+/// new one.
+fn write(path: &Path, text: &str, mode: u32) -> Result<(), String> {
+    let new = path.with_extension("new");
+    let written = || {
+        // The file of an interrupted attempt may be there.
+        let _ = fs::remove_file(&new);
+        let mut file = File::options().write(true).create_new(true).mode(mode).open(&new)?;
+        if let Ok(old) = fs::metadata(path) {
+            inherit(&file, &old, mode)?;
+        }
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&new, path)?;
+        // Otherwise, a power cut could bring a removed user back.
+        let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        File::open(dir)?.sync_all()
+    };
+    written().map_err(|e| {
+        let _ = fs::remove_file(&new);
+        format!("{}: cannot be written: {e}", path.display())
+    })
+}
+
+/// Gives a file the owner, group and mode of the one that it replaces. Root often changes the files
+/// of a server that runs as another user.
+fn inherit(file: &File, old: &Metadata, usual: u32) -> io::Result<()> {
+    let is_secret = usual == SECRET;
+    let mode = if is_secret && old.mode() & OTHERS != 0 { SECRET } else { old.mode() & 0o777 };
+    // The group matters only if it has access.
+    let group = (mode & 0o070 != 0).then_some(old.gid());
+    if let Err(e) = fchown(file, Some(old.uid()), group)
+        && mode & OTHERS == 0
+    {
+        let (user, group) = (old.uid(), old.gid());
+        let why =
+            format!("it must keep its owner {user}:{group} ({e}); run this command as that user or as root");
+        return Err(io::Error::new(e.kind(), why));
+    }
+    file.set_permissions(Permissions::from_mode(mode))
+}

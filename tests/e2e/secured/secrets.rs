@@ -1,0 +1,200 @@
+//! Changes of users, certificates and authorities, and the files that hold them.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::path::{Path, PathBuf};
+
+use shardpaxosbank::security::certificate;
+use shardpaxosbank::security::users::Users;
+
+use super::{Encrypted, add_user, secured, start};
+use crate::common::{Ran, Running, bank, eventually, run, temp};
+use crate::local::{Stops, base_port};
+use crate::process::{Processes, free_ports};
+use crate::resp::tool;
+
+/// A secured bank whose servers do not run.
+fn stopped() -> Processes {
+    let all = Processes::of(&secured(1, &free_ports(3), "required"));
+    command(&all, "cert create").with_code(0);
+    all
+}
+
+fn command(all: &Processes, words: &str) -> Ran {
+    run(&[words.split(' ').collect(), vec!["--config", &all.path]].concat())
+}
+
+fn secret(all: &Processes, name: &str) -> PathBuf {
+    all.dir.path().join("certificates").join(name)
+}
+
+fn set_mode(path: &Path, mode: u32) {
+    fs::set_permissions(path, Permissions::from_mode(mode)).expect("a mode");
+}
+
+/// Waits until S1 gives a user with a certificate this reply to a transfer.
+fn hears(all: &Processes, user: &str, part: &str) {
+    eventually(part, || {
+        Encrypted::of(all, user).ask("TRANSFER 1 2 1 KEY k\n")[0].contains(part).then_some(())
+    });
+}
+
+#[test]
+fn a_refused_file_of_users_is_reported_and_comes_into_force_after_chmod() {
+    let all = start(&[("shop", "transfer", "", None)]);
+    hears(&all, "shop", "+OK");
+    // An editor saves the file without the user, and with the usual mode of new files.
+    let (file, edited) = (secret(&all, "users.toml"), secret(&all, "edited"));
+    fs::write(&edited, "[operator]\nrole = \"operator\"\n").expect("a file");
+    set_mode(&edited, 0o644);
+    fs::rename(&edited, &file).expect("a new name");
+    let refused = || Some(command(&all, "status")).filter(|ran| ran.out.contains("users.toml: every user"));
+    eventually("the status names the file", refused).with_code(1);
+    set_mode(&file, 0o600);
+    hears(&all, "shop", "shop, who is no user");
+    eventually("the status is good again", || (command(&all, "status").code == Some(0)).then_some(()));
+}
+
+#[test]
+fn a_name_that_is_used_again_revives_no_certificate() {
+    let all = start(&[("shop", "transfer", "", None)]);
+    // The first operator has no generation, like the users of release 0.2.0.
+    for name in ["shop", "operator"] {
+        hears(&all, name, "+OK");
+        for kind in ["crt", "key"] {
+            fs::copy(secret(&all, &format!("{name}.{kind}")), secret(&all, &format!("stolen.{kind}")))
+                .expect("a copy");
+        }
+        command(&all, &format!("user remove {name}")).with_code(0);
+        add_user(&all, name, "transfer", "", None).with_code(0);
+        hears(&all, "stolen", &format!("-ERR its certificate belongs to an earlier user named {name}"));
+        hears(&all, name, "+OK");
+    }
+    // Neither a renewal nor a change of rights makes another user of it.
+    command(&all, "cert renew shop").with_code(0);
+    add_user(&all, "shop", "transfer", "5", None).with_code(0);
+    hears(&all, "shop", "-NOPERM shop may not take money from account 1");
+}
+
+#[test]
+fn only_the_flag_lifts_a_limit_to_accounts() {
+    let all = stopped();
+    let change = |role, accounts| add_user(&all, "shop", role, accounts, None);
+    change("transfer", "1-3").with_code(0);
+    for role in ["transfer", "read"] {
+        change(role, "").with_code(0);
+        assert!(change("operator", "").with_code(2).err.contains("`--accounts all` lifts the limit"));
+    }
+    assert!(change("transfer", "").with_code(0).out.contains("which may debit 1-3"));
+    change("read", "4").with_code(2);
+    change("operator", "all").with_code(0);
+    assert!(!change("transfer", "").with_code(0).out.contains("may debit"));
+}
+
+#[test]
+fn a_password_is_accepted_only_if_auth_can_carry_it() {
+    let all = start(&[("till", "read", "", Some(&"ä".repeat(128)))]);
+    assert_eq!(Encrypted::of(&all, "operator").ask(&format!("AUTH till {}\n", "ä".repeat(128))), ["+OK"]);
+    let said = add_user(&all, "till", "read", "", Some(&"ä".repeat(129))).with_code(2).err;
+    assert!(said.contains("258 bytes, and AUTH takes at most 256"), "{said}");
+}
+
+#[test]
+fn simultaneous_changes_of_users_all_take_effect() {
+    let all = stopped();
+    add_user(&all, "gone", "transfer", "", None).with_code(0);
+    let mut changes: Vec<String> = (0..16).map(|number| format!("add user-{number} --role read")).collect();
+    changes.insert(8, "remove gone".into());
+    let begin = |words: &String| {
+        Running::start(bank(
+            &[vec!["user"], words.split(' ').collect(), vec!["--config", &all.path]].concat(),
+        ))
+    };
+    for running in changes.iter().map(begin).collect::<Vec<_>>() {
+        running.finish().with_code(0);
+    }
+    let users = Users::load(&secret(&all, "")).expect("users").0;
+    assert!(users.len() == 17 && !users.contains_key("gone"), "{:?}", users.keys());
+}
+
+#[test]
+fn replaced_files_keep_their_owner_and_mode() {
+    let all = stopped();
+    let files = ["users.toml", "S1.key"].map(|name| secret(&all, name));
+    for file in &files {
+        set_mode(file, 0o640);
+        // Only root can give a file away.
+        if rustix::process::geteuid().is_root() {
+            chown(file, Some(999), Some(998)).expect("another owner");
+        }
+    }
+    let describe = || files.each_ref().map(|file| fs::metadata(file).expect("a file"));
+    let before = describe();
+    add_user(&all, "shop", "transfer", "", None).with_code(0);
+    command(&all, "cert renew S1").with_code(0);
+    for (old, new) in before.iter().zip(describe()) {
+        assert_eq!((new.uid(), new.gid(), new.mode()), (old.uid(), old.gid(), old.mode()));
+    }
+}
+
+#[test]
+fn further_names_of_servers_survive_a_renewal() {
+    let all = stopped();
+    let hosts = || certificate::read(&secret(&all, "S2.crt")).expect("a certificate").hosts.join(" ");
+    let said = command(&all, "cert renew --host bank-clients --host ::1").with_code(0).out;
+    assert!(said.starts_with("Renewed 3 certificates"), "{said}");
+    command(&all, "cert renew").with_code(0);
+    assert_eq!(hosts(), "s2 127.0.0.1 ::1 bank-clients localhost");
+    command(&all, "cert renew S2 --host *.example").with_code(0);
+    assert_eq!(hosts(), "s2 *.example 127.0.0.1 localhost");
+    assert!(command(&all, "cert renew --host bank:7101").with_code(2).err.contains("without a port"));
+}
+
+/// The steps of the manual, while the servers run.
+#[test]
+fn a_new_authority_overlaps_with_the_old_one() {
+    let all = start(&[("shop", "transfer", "", None)]);
+    let next = all.dir.path().join("next");
+    let mut create = bank(&["cert", "create", "--config", &all.path]);
+    create.env("BANK_CERTIFICATES", &next);
+    Running::start(create).finish().with_code(0);
+    let [old, new] = [secret(&all, "ca.crt"), next.join("ca.crt")].map(|file| fs::read(file).expect("it"));
+    fs::write(secret(&all, "ca.crt"), [old, new.clone()].concat()).expect("a file");
+    for kind in ["crt", "key"] {
+        fs::copy(secret(&all, &format!("shop.{kind}")), secret(&all, &format!("late.{kind}")))
+            .expect("a copy");
+    }
+    let [late, late_key] = ["late.crt", "late.key"].map(|name| secret(&all, name).display().to_string());
+    fs::copy(next.join("ca.key"), secret(&all, "ca.key")).expect("a copy");
+    command(&all, "cert renew S1 S2 S3 operator shop").with_code(0);
+    hears(&all, "shop", "+OK");
+    hears(&all, "late", "+OK");
+    // OpenSSL also tells the two authorities apart, although they have the same name.
+    let (address, both) = (all.client_address(1), secret(&all, "ca.crt").display().to_string());
+    let port = address.rsplit(':').next().expect("a port");
+    let ping = ["-p", port, "--tls", "--cacert", &both, "--cert", &late, "--key", &late_key, "PING"];
+    assert_eq!(tool("redis-cli", &ping), "PONG\n");
+
+    fs::write(secret(&all, "ca.crt"), new).expect("a file");
+    eventually("the old authority is out", || {
+        let mut old = bank(&["client", "--config", &all.path, "balance", "1"]);
+        let ran = old.env("BANK_USER", "late").output().expect("it runs");
+        String::from_utf8_lossy(&ran.stderr).contains("does not come from its bank's authority").then_some(())
+    });
+    hears(&all, "shop", "+OK");
+}
+
+#[test]
+fn the_logs_of_a_secured_bank_are_its_owners_alone() {
+    let dir = temp();
+    let (place, port) = (dir.path().display().to_string(), base_port(1).to_string());
+    let config = format!("{place}/cluster.toml");
+    let _stops = Stops(config.clone());
+    run(&["init", &place, "--tls", "--clusters", "1", "--servers", "1", "--base-port", &port]).with_code(0);
+    // As an earlier release has left them.
+    fs::write(dir.path().join("S1.log"), "").expect("a file");
+    let paths = ["S1", "S1.log"].map(|name| dir.path().join(name));
+    paths.iter().for_each(|path| set_mode(path, 0o755));
+    run(&["up", "--config", &config]).with_code(0);
+    assert_eq!(paths.map(|path| fs::metadata(path).expect("it exists").mode() & 0o777), [0o700; 2]);
+}
