@@ -2,11 +2,13 @@
 # folder first:
 #
 #   bank init . --tls --config-only --host s1 --host s2 --host s3 --host s4 --host s5 --host s6 --host s7 --host s8 --host s9
+#   bank cert renew --host localhost --host 127.0.0.1
 #   bank user add shop --role transfer --password
 #   sudo chown -R 999 certificates
 #   docker compose up
 #   sudo redis-cli -p 7101 --tls --cacert certificates/ca.crt --user shop --askpass TRANSFER 100 1501 8
 #
+# The second command adds the names by which clients on this machine reach the published ports.
 # The user 999 runs the servers. All of them see all keys, which is no loss on one machine.
 #
 # --format has no effect on a volume that already holds a server. The bank starts to work when all servers

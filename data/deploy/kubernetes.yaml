@@ -2,10 +2,14 @@
 # All use the same ports. Create the configuration first:
 #
 #   bank init . --tls --config-only $(for i in 0 1 2 3 4 5 6 7 8; do echo --host bank-$i.bank; done)
+#   bank cert renew --host=bank-clients{,.default,.default.svc,.default.svc.cluster.local} --host=localhost
 #   bank user add shop --role transfer --password
 #   kubectl create configmap bank --from-file=cluster.toml
 #   kubectl create secret generic bank-certificates $(ls certificates/{ca.crt,S?.*,users.toml} | sed s/^/--from-file=/)
 #   kubectl apply -f kubernetes.yaml
+#
+# The second command adds the names that clients verify: those of the Service bank-clients, here in the
+# namespace "default", and localhost for `kubectl port-forward`.
 #
 # --format has no effect on a volume that already holds a server. The bank starts to work when all servers
 # of a cluster run. If a server later loses its volume, it gets a new one, catches up, and is readmitted by
@@ -101,6 +105,13 @@ spec:
               containerPort: 7101
             - name: admin
               containerPort: 7201
+          # A server answers only after it has read its log, which may take up to an hour here.
+          startupProbe:
+            httpGet:
+              path: /livez
+              port: admin
+            periodSeconds: 2
+            failureThreshold: 1800
           # A server is ready if it is in contact with its cluster's leader, and alive if its event loop runs.
           readinessProbe:
             httpGet:

@@ -218,13 +218,14 @@ fn a_good_certificate_stays_in_force_until_another_good_one_comes() {
     };
     let other = secrets(usual_expiry() - 1000);
     let all = [("S1.crt", "S1.crt"), ("S1.key", "S1.key"), ("ca.crt", "ca.crt")];
-    let spoilers: [(&(dyn Fn(&TempDir) + Sync), &str); 4] = [
+    type Spoil<'a> = &'a (dyn Fn(&TempDir) + Sync);
+    let spoilers: [(Spoil, &str); 4] = [
         (&|dir| issue(dir, s1.clone(), a_minute_ago()), "S1.crt: has expired"),
         (&|dir| copy(&other, dir, &all[..2]), "S1.crt: does not come from an authority in ca.crt"),
         (&|dir| copy(&other, dir, &all), "ca.crt: is the authority of another bank"),
         (&|dir| copy(dir, dir, &[("S2.crt", "S1.crt"), ("S2.key", "S1.key")]), "of S2, not of S1"),
     ];
-    let attempt = |spoil: &dyn Fn(&TempDir), reason: &str| {
+    let attempt = |spoil: Spoil, reason: &str| {
         let (good, renewed) = (usual_expiry() - 2000, usual_expiry());
         let dir = secrets(good);
         let (server, client) = (of(&dir, s1.clone()), of(&dir, Subject::Server(S2)));

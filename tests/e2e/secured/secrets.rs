@@ -1,14 +1,16 @@
 //! Changes of users, certificates and authorities, and the files that hold them.
 
 use std::fs::{self, Permissions};
+use std::io::{BufRead, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use shardpaxosbank::security::certificate;
 use shardpaxosbank::security::users::Users;
 
 use super::{Encrypted, add_user, secured, start};
-use crate::common::{Ran, Running, bank, eventually, run, temp};
+use crate::common::{Ran, Running, bank, data, eventually, run, temp};
 use crate::local::{Stops, base_port};
 use crate::process::{Processes, free_ports};
 use crate::resp::tool;
@@ -32,11 +34,22 @@ fn set_mode(path: &Path, mode: u32) {
     fs::set_permissions(path, Permissions::from_mode(mode)).expect("a mode");
 }
 
-/// Waits until S1 gives a user with a certificate this reply to a transfer.
+/// Waits until S1 gives a user with a certificate this reply to a transfer, or refuses it so.
 fn hears(all: &Processes, user: &str, part: &str) {
     eventually(part, || {
-        Encrypted::of(all, user).ask("TRANSFER 1 2 1 KEY k\n")[0].contains(part).then_some(())
+        let (Encrypted(mut line), mut reply) = (Encrypted::of(all, user), String::new());
+        let sent = line.get_mut().write_all(b"TRANSFER 1 2 1 KEY k\r\n");
+        let heard = sent.and_then(|()| line.read_line(&mut reply));
+        heard.map_or_else(|e| e.to_string(), |_| reply).contains(part).then_some(())
     });
+}
+
+/// Keeps a user's certificate and key under another name.
+fn copy_certificate(all: &Processes, user: &str, to: &str) {
+    for kind in ["crt", "key"] {
+        let [from, to] = [user, to].map(|name| secret(all, &format!("{name}.{kind}")));
+        fs::copy(from, to).expect("a copy");
+    }
 }
 
 #[test]
@@ -61,10 +74,7 @@ fn a_name_that_is_used_again_revives_no_certificate() {
     // The first operator has no generation, like the users of release 0.2.0.
     for name in ["shop", "operator"] {
         hears(&all, name, "+OK");
-        for kind in ["crt", "key"] {
-            fs::copy(secret(&all, &format!("{name}.{kind}")), secret(&all, &format!("stolen.{kind}")))
-                .expect("a copy");
-        }
+        copy_certificate(&all, name, "stolen");
         command(&all, &format!("user remove {name}")).with_code(0);
         add_user(&all, name, "transfer", "", None).with_code(0);
         hears(&all, "stolen", &format!("-ERR its certificate belongs to an earlier user named {name}"));
@@ -150,20 +160,34 @@ fn further_names_of_servers_survive_a_renewal() {
     assert!(command(&all, "cert renew --host bank:7101").with_code(2).err.contains("without a port"));
 }
 
+/// Runs the commands of `bank` with which each file begins.
+#[test]
+fn deployed_servers_have_the_names_that_their_clients_use() {
+    for (file, host) in [("compose.yaml", "localhost"), ("kubernetes.yaml", "bank-clients")] {
+        let text = fs::read_to_string(data(&format!("deploy/{file}"))).expect("a file");
+        let (dir, mut script) = (temp(), "set -e\n".to_string());
+        for words in text.lines().filter_map(|line| line.strip_prefix("#   bank ")) {
+            script += &format!("echo password | \"$0\" {words}\n");
+        }
+        let mut shell = Command::new("bash");
+        shell.args(["-c", &script, env!("CARGO_BIN_EXE_bank")]).current_dir(dir.path());
+        Running::start(shell).finish().with_code(0);
+        let hosts = certificate::read(&dir.path().join("certificates/S9.crt")).expect("a certificate").hosts;
+        assert!(hosts.iter().any(|named| named == host), "{file}: {hosts:?}");
+    }
+}
+
 /// The steps of the manual, while the servers run.
 #[test]
 fn a_new_authority_overlaps_with_the_old_one() {
     let all = start(&[("shop", "transfer", "", None)]);
-    let next = all.dir.path().join("next");
+    let next = secret(&all, "next");
     let mut create = bank(&["cert", "create", "--config", &all.path]);
     create.env("BANK_CERTIFICATES", &next);
     Running::start(create).finish().with_code(0);
     let [old, new] = [secret(&all, "ca.crt"), next.join("ca.crt")].map(|file| fs::read(file).expect("it"));
     fs::write(secret(&all, "ca.crt"), [old, new.clone()].concat()).expect("a file");
-    for kind in ["crt", "key"] {
-        fs::copy(secret(&all, &format!("shop.{kind}")), secret(&all, &format!("late.{kind}")))
-            .expect("a copy");
-    }
+    copy_certificate(&all, "shop", "late");
     let [late, late_key] = ["late.crt", "late.key"].map(|name| secret(&all, name).display().to_string());
     fs::copy(next.join("ca.key"), secret(&all, "ca.key")).expect("a copy");
     command(&all, "cert renew S1 S2 S3 operator shop").with_code(0);
@@ -176,11 +200,7 @@ fn a_new_authority_overlaps_with_the_old_one() {
     assert_eq!(tool("redis-cli", &ping), "PONG\n");
 
     fs::write(secret(&all, "ca.crt"), new).expect("a file");
-    eventually("the old authority is out", || {
-        let mut old = bank(&["client", "--config", &all.path, "balance", "1"]);
-        let ran = old.env("BANK_USER", "late").output().expect("it runs");
-        String::from_utf8_lossy(&ran.stderr).contains("does not come from its bank's authority").then_some(())
-    });
+    hears(&all, "late", "does not come from its bank's authority");
     hears(&all, "shop", "+OK");
 }
 
