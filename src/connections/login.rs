@@ -59,7 +59,7 @@ impl Login {
     ///
     /// # Errors
     ///
-    /// The connection has to be encrypted and is not, or the certificate belongs to no present user.
+    /// The connection has to be encrypted and is not, or the certificate is of no present user.
     pub fn of(
         security: Option<&Security>,
         is_encrypted: bool,

@@ -185,7 +185,7 @@ fn condition_when(security: &Security, is_wanted: impl Fn(&Condition) -> bool) -
             return condition;
         }
         assert!(began.elapsed() < PATIENCE, "{condition:?}");
-        std::thread::sleep(Duration::from_millis(20));
+        std::thread::park_timeout(Duration::from_millis(20));
     }
 }
 
@@ -203,7 +203,7 @@ fn a_refused_file_is_tried_again_although_it_has_not_changed() {
     };
     while reloaded.get(&mut read) == Ok(1.into()) {
         assert!(began.elapsed() < PATIENCE);
-        std::thread::sleep(Duration::from_millis(20));
+        std::thread::park_timeout(Duration::from_millis(20));
     }
     assert_eq!(reloaded.refusal(), (None, 1), "two attempts with one result count once");
 }

@@ -81,10 +81,7 @@ fn every_command_in_each_spelling() {
         ("INFO Server CLIENTS", Command::Info(vec!["server".into(), "clients".into()])),
         ("COMMAND", Command::Command(Query::Info(Vec::new()))),
         ("COMMAND COUNT", Command::Command(Query::Count)),
-        (
-            "COMMAND DOCS transfer balance",
-            Command::Command(Query::Docs(vec!["transfer".into(), "balance".into()])),
-        ),
+        ("COMMAND DOCS Txn", Command::Command(Query::Docs(vec!["txn".into()]))),
         ("QUIT", Command::Quit),
         ("ECHO Hi", Command::Echo(b"Hi".to_vec())),
         ("SELECT 0", Command::Select),
