@@ -148,11 +148,6 @@ impl Security {
         self.credentials().map(drop)
     }
 
-    /// When the certificate of this program expires, in seconds since 1970.
-    pub fn expires(&self) -> Option<i64> {
-        Some(self.credentials().ok()?.own.expires)
-    }
-
     /// Looks at the files of a server, unless it did so within the last second.
     pub fn condition(&self) -> Condition {
         let (credentials, users) = (self.credentials(), self.users());
