@@ -18,6 +18,7 @@ use shardpaxosbank::connections::call::Call;
 use shardpaxosbank::connections::order::Order;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::net::{FrameReader, encode};
+use shardpaxosbank::protocol::shard::witness::Testimony;
 use shardpaxosbank::protocol::txn::Op;
 use shardpaxosbank::protocol::txn::message::Request;
 use shardpaxosbank::resp;
@@ -315,7 +316,7 @@ fn hello(random: &mut SplitMix64) -> bool {
         let _ = hello.check(7, (&topology, &timeouts), NodeId(1));
     }
     let others = [
-        Capabilities::decode(&bytes).is_ok(),
+        codec::decode_prefix::<(Capabilities, Option<Testimony>)>(&bytes).is_ok(),
         codec::decode::<Request>(&bytes).is_ok(),
         codec::decode::<Call>(&bytes).is_ok(),
         codec::decode::<Order>(&bytes).is_ok(),

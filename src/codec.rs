@@ -39,7 +39,8 @@ pub mod kind {
     pub const ADMIN: u8 = 6;
     /// The report that answers an order.
     pub const REPORT: u8 = 7;
-    /// The [`Capabilities`](super::Capabilities) of the opener, directly behind its hello.
+    /// The [`Capabilities`](super::Capabilities) of the opener, directly behind its hello. A
+    /// server repeats them with a testimony appended, which release 0.2.0 skips.
     pub const CAPABILITIES: u8 = 8;
     /// An operation for the gateway of a server, as a [`crate::connections::call::Call`].
     pub const CALL: u8 = 9;
@@ -160,12 +161,6 @@ impl Capabilities {
     pub fn up_to_level(highest_level: u32) -> Capabilities {
         Capabilities { oldest_version: OLDEST_VERSION, newest_version: VERSION, highest_level }
     }
-
-    /// Decodes the fields that this release knows.
-    pub fn decode(bytes: &[u8]) -> Result<Capabilities, String> {
-        let decoded = bincode::serde::decode_from_slice(bytes, format()).map_err(|e| e.to_string())?;
-        Ok(decoded.0)
-    }
 }
 
 /// Decodes the reason for a refusal. Release 0.1.0 names only wire versions, so this adds what to
@@ -195,11 +190,17 @@ pub fn encode<T: Serialize>(message: &T, out: &mut Vec<u8>) {
         .expect("own messages are plain data, and a Vec takes any number of bytes");
 }
 
+/// Decodes a message to which later releases may append fields. Returns the bytes behind it, too.
+pub fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), String> {
+    let (message, read) = bincode::serde::decode_from_slice(bytes, format()).map_err(|e| e.to_string())?;
+    Ok((message, &bytes[read..]))
+}
+
 /// Decodes a message that fills `bytes` exactly.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    let (message, read) = bincode::serde::decode_from_slice(bytes, format()).map_err(|e| e.to_string())?;
-    if read != bytes.len() {
-        return Err(format!("{} bytes follow the message", bytes.len() - read));
+    let (message, rest) = decode_prefix(bytes)?;
+    if !rest.is_empty() {
+        return Err(format!("{} bytes follow the message", rest.len()));
     }
     Ok(message)
 }
@@ -260,9 +261,9 @@ mod tests {
         let capabilities = Capabilities::up_to_level(3);
         let mut bytes = Vec::new();
         encode(&capabilities, &mut bytes);
-        assert_eq!(Capabilities::decode(&bytes), Ok(capabilities));
-        encode(&"a field of a later release", &mut bytes);
-        assert_eq!(Capabilities::decode(&bytes), Ok(capabilities));
-        assert!(Capabilities::decode(&bytes[..11]).is_err());
+        assert_eq!(decode_prefix(&bytes), Ok((capabilities, &[][..])));
+        encode(&7u8, &mut bytes);
+        assert_eq!(decode_prefix(&bytes), Ok((capabilities, &[7][..])));
+        assert!(decode_prefix::<Capabilities>(&bytes[..11]).is_err());
     }
 }

@@ -64,6 +64,8 @@
 //!   disk votes when a majority without it has let it in again, and what its old disk vouched for
 //!   no longer counts. A disk that a start line formatted founds a bank only together with one of
 //!   every other server.
+//! * **S4** A disk that is behind what another server remembers of it does not vote, and a shard
+//!   that is behind serves nobody.
 
 pub mod client;
 pub mod codec;

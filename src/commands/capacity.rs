@@ -7,7 +7,7 @@ use rustix::fs::statvfs;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::commands::exit::CommandError;
-use crate::config::limits::{CONNECTIONS_LEAST, SEGMENT_BYTES};
+use crate::config::limits::{CONNECTIONS_LEAST, SEGMENT_BYTES, WITNESS_REACH};
 use crate::config::{Timeouts, Topology};
 
 /// File descriptors that each server keeps for its disk, peers, pages and operators, and the number
@@ -42,7 +42,7 @@ fn descriptors() -> u64 {
 /// Logs a warning if there are not enough file descriptors for all.
 pub fn affordable(wanted: u32, servers: usize, topology: &Topology) -> u32 {
     let limit = descriptors();
-    let kept = KEPT + KEPT_FOR_EACH * topology.server_count() as u64;
+    let kept = KEPT + KEPT_FOR_EACH * topology.server_count() as u64 + remote_witnesses(topology);
     let fitting = fitting(wanted, limit / servers.max(1) as u64, kept);
     if fitting < wanted {
         log::warn!(
@@ -78,6 +78,19 @@ pub fn check_descriptors(topology: &Topology) -> Result<(), CommandError> {
 fn needed_descriptors(topology: &Topology) -> u64 {
     let peers = u64::from(topology.servers_per_cluster) - 1;
     OPEN_BESIDES + topology.server_count() as u64 * (OPEN_AT_ONCE + 2 * peers)
+}
+
+/// The servers of other clusters that testify to one server (S4).
+fn remote_witnesses(topology: &Topology) -> u64 {
+    u64::from((topology.clusters - 1).min(2 * WITNESS_REACH)) * u64::from(topology.servers_per_cluster)
+}
+
+/// For how many clusters on either side the servers of one process are witnesses. That takes two
+/// connections for each pair of servers, so in a large bank they watch only their own cluster.
+pub fn witness_reach(topology: &Topology) -> u16 {
+    let servers = topology.server_count();
+    let needed = needed_descriptors(topology) + 2 * servers as u64 * remote_witnesses(topology);
+    if servers <= SERVERS_ON_A_CORE && 2 * needed <= descriptors() { WITNESS_REACH } else { 0 }
 }
 
 /// Checks that there is enough memory for all servers of a bank in this process.

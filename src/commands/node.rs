@@ -18,7 +18,7 @@ use crate::commands::capacity::affordable;
 use crate::commands::cluster::{Blank, EventLoop, open_log, prepare};
 use crate::commands::exit::{CommandError, Exit};
 use crate::commands::signals;
-use crate::config::Settings;
+use crate::config::{Settings, limits};
 use crate::connections::clock::Clock;
 use crate::connections::status::Status;
 use crate::connections::{Audience, Context, Endpoints};
@@ -103,6 +103,7 @@ fn run(args: NodeArgs) -> Result<io::Result<()>, CommandError> {
         control: orders,
         status: Arc::new(Mutex::new(Status::new(server))),
         admin: config.allow_admin,
+        reach: limits::WITNESS_REACH,
     };
     let (status, clock) = (event_loop.status.clone(), Clock::start());
     let connections = affordable(config.settings.connections, 1, &topology);

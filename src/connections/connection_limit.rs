@@ -8,6 +8,7 @@ use std::time::Duration;
 use mio::net::TcpStream;
 
 use crate::connections::{Audience, Conn, Conns, Item, Role};
+use crate::types::NodeId;
 
 /// Connections at a listener for peers only. A cluster has at most eight other servers.
 const PEERS: usize = 32;
@@ -17,7 +18,7 @@ const PEERS: usize = 32;
 const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
 
 pub(super) struct ConnectionLimit {
-    /// Accepted connections, at most, not counting servers of the cluster.
+    /// Accepted connections, at most, not counting peers and witnesses.
     most: usize,
     /// Connections refused, and idle connections closed, since the last report.
     refused: u64,
@@ -36,12 +37,24 @@ impl Conns {
         self.limit.most = connections;
     }
 
+    /// Exempts the connection on which a server of another cluster testifies. Each server has at
+    /// most one such connection.
+    pub fn exempt_witness(&mut self, token: usize, server: NodeId) {
+        if self.conns.get(&token).is_some_and(|conn| conn.witness != Some(server)) {
+            for (other, conn) in &mut self.conns {
+                conn.witness =
+                    if *other == token { Some(server) } else { conn.witness.filter(|s| *s != server) };
+            }
+        }
+    }
+
     /// Whether one more connection for `audience` fits. At the limit, this closes the connection
     /// that has been idle for longest, except for operators and for clients that wait for a reply.
     pub(super) fn has_room(&mut self, audience: Audience, received: &mut Vec<Item>) -> bool {
         let most = if audience == Audience::Peers { PEERS } else { self.limit.most };
         let counts = |conn: &Conn| match conn.role {
             Role::Dialled(_) => false,
+            Role::Client if conn.witness.is_some() => false,
             Role::Peer(_) => audience == Audience::Peers && conn.audience == audience,
             _ => (conn.audience == Audience::Peers) == (audience == Audience::Peers),
         };

@@ -48,6 +48,10 @@ pub enum Kind {
     CertificateExpires,
     /// This server continued from a snapshot of another one, so its log lacks transactions.
     ShortHistory,
+    /// This server's directory is older than others remember it, or of another founding (S4).
+    DiskFromThePast,
+    /// This server's shard has lost what it had decided (S4).
+    ShardFromThePast,
 }
 
 impl Kind {
@@ -61,6 +65,8 @@ impl Kind {
         Kind::FileRefused,
         Kind::CertificateExpires,
         Kind::ShortHistory,
+        Kind::DiskFromThePast,
+        Kind::ShardFromThePast,
     ];
 
     /// The name, which never changes, and the severity.
@@ -75,6 +81,8 @@ impl Kind {
             Kind::FileRefused => ("file-refused", Severity::Fault),
             Kind::CertificateExpires => ("certificate-expires", Severity::Warning),
             Kind::ShortHistory => ("short-history", Severity::Note),
+            Kind::DiskFromThePast => ("disk-from-the-past", Severity::Fault),
+            Kind::ShardFromThePast => ("shard-from-the-past", Severity::Fault),
         }
     }
 }

@@ -108,6 +108,8 @@ struct Conn {
     audience: Audience,
     /// Whether the client has logged in, if it needs to.
     is_admitted: bool,
+    /// The server of another cluster that testifies on this connection (S4).
+    witness: Option<NodeId>,
     /// Requests in RESP without a reply so far.
     unanswered: usize,
     /// The connection is not read until it has fewer unanswered requests than this.
@@ -287,6 +289,7 @@ impl Conns {
                 may_be_plain: self.security.as_ref().is_some_and(|security| !security.is_required()),
                 audience,
                 is_admitted: !self.security.as_ref().is_some_and(|security| security.is_required()),
+                witness: None,
                 unanswered: 0,
                 resumes_below: None,
                 remote,

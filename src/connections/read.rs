@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use crate::codec::{self, Capabilities, kind};
+use crate::codec::{self, kind};
 use crate::config::limits;
 use crate::connections::{Audience, Conn, Item, Received, Role, Share, UNKNOWN_PIPELINE, name, refusals};
 use crate::net::{Frame, Limits, ReadStatus};
@@ -202,7 +202,11 @@ fn decode(role: Role, frame: Frame<'_>) -> Result<Received, String> {
     match (role, frame.kind) {
         (Role::Stranger, kind::HELLO) => codec::decode(frame.payload).map(Received::Hello),
         (Role::Peer(_) | Role::Client | Role::Caller | Role::Admin, kind::CAPABILITIES) => {
-            Capabilities::decode(frame.payload).map(Received::Capabilities)
+            let (capabilities, rest) = codec::decode_prefix(frame.payload)?;
+            Ok(match codec::decode_prefix(rest) {
+                Ok((Some(testimony), _)) => Received::Testimony(testimony),
+                _ => Received::Capabilities(capabilities),
+            })
         }
         (Role::Peer(_), kind::PEER) => codec::decode(frame.payload).map(Received::Peer),
         (Role::Client | Role::Caller, kind::REQUEST) => codec::decode(frame.payload).map(Received::Request),

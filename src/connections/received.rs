@@ -4,6 +4,7 @@ use crate::codec::{Capabilities, Hello};
 use crate::connections::call::{Call, CallAnswer};
 use crate::connections::order::{Order, Report};
 use crate::protocol::paxos::Message;
+use crate::protocol::shard::witness::Testimony;
 use crate::protocol::txn::message::{Request, Response};
 use crate::resp::ProtocolError;
 use crate::resp::codec::Args;
@@ -39,6 +40,7 @@ pub enum Received {
     Hello(Hello),
     /// Follows the hello.
     Capabilities(Capabilities),
+    Testimony(Box<Testimony>),
     Peer(Message),
     Request(Request),
     Response(Response),

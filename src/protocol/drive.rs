@@ -16,12 +16,13 @@ use crate::config::{Limits, Timeouts, Topology, limits};
 use crate::protocol::bank::{Bank, Effects, Image, ImageError, Incoming, NewerRules, Verifier, command};
 use crate::protocol::paxos::disk_space::record_bytes;
 use crate::protocol::paxos::{self, DurableState, Membership, Message, ReadLog, RejoinCodec, Replica};
+use crate::protocol::shard::witness::{DiskMark, Memory, Start, Testimony};
 use crate::protocol::shard::{
     self, Divergence, Event, History, Input, Output, ReadPiece, Shard, SnapshotSchedule,
 };
 use crate::protocol::txn::message::{Request, Response};
-use crate::storage::{CommitStats, Pieces, Recovered, StableLog, StorageError};
-use crate::types::{ClientId, NodeId, Record, ShardId, Slot, SnapshotInfo, Time, Value};
+use crate::storage::{CommitStats, Disk, Pieces, Recovered, StableLog, StorageError, Wal};
+use crate::types::{ClientId, NodeId, Origin, Record, ShardId, Slot, SnapshotInfo, Time, Value};
 
 /// The interface of a driver. Delivery is not guaranteed: the protocol tolerates the loss of any
 /// message.
@@ -31,6 +32,8 @@ pub trait Ports {
     fn client(&mut self, to: ClientId, response: Response);
     /// Sends a request to a server of another cluster, in the role of a client.
     fn remote(&mut self, to: NodeId, request: Request);
+    /// Sends a testimony to any server of the bank. Only a [witness](watch) has some.
+    fn testimony(&mut self, _to: NodeId, _testimony: Testimony) {}
     /// Asks for a connection to a server of another cluster.
     fn connect(&mut self, to: NodeId);
     /// Sends everything that is buffered, because a slow disk operation follows.
@@ -100,6 +103,7 @@ fn send_now(round: &mut Output, ports: &mut impl Ports) {
     round.paxos.now.iter().for_each(|(to, message)| ports.peer(*to, message));
     round.replies.drain(..).for_each(|(to, response)| ports.client(to, response));
     round.remote.drain(..).for_each(|(to, request)| ports.remote(to, request));
+    round.testimonies.drain(..).for_each(|(to, testimony)| ports.testimony(to, testimony));
     round.connect.drain(..).for_each(|to| ports.connect(to));
     round.paxos.events.drain(..).for_each(|event| ports.paxos_event(event));
     round.events.drain(..).for_each(|event| ports.shard_event(event));
@@ -402,4 +406,22 @@ pub fn restore(
         shard.remember_digest(slot, digest);
     }
     Ok(shard)
+}
+
+/// Makes a restored server a witness for its own cluster, and for the `reach` nearest ones on either
+/// side (S4). Its driver calls [`remember`] after each turn.
+pub fn watch<D: Disk>(shard: Shard, random: u64, wal: &Wal<D>, reach: u16) -> Shard {
+    let ((incarnation, origin), (reincarnation, bytes)) = (wal.counts_as(), wal.memory());
+    let disk = DiskMark { incarnation, is_founder: origin == Origin::Founder, synced: wal.synced_bytes() };
+    shard.with_witness(Start { memory: Memory::decode(reincarnation, bytes), disk, process: random, reach })
+}
+
+/// Tells a witness how far the log is synced, and stores its memory if that is due.
+///
+/// # Errors
+///
+/// The disk failed, and the server must stop.
+pub fn remember<D: Disk>(shard: &mut Shard, wal: &mut Wal<D>) -> std::io::Result<()> {
+    let Some(witness) = shard.witness_mut() else { return Ok(()) };
+    witness.remember(wal.synced_bytes(), |memory| wal.store_memory(memory.reincarnation(), &memory.encode()))
 }

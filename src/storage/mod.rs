@@ -54,6 +54,7 @@ mod stable_log;
 mod survey;
 mod sync_point;
 mod wal;
+mod witness;
 
 pub use audit::{Audit, Entry, LogReader};
 use format::{OLDEST_VERSION, VERSION};
@@ -68,6 +69,7 @@ pub use spare::SPARE;
 pub use stable_log::StableLog;
 pub use survey::{Fault, Seen, Survey, snapshot_pieces, survey};
 pub use wal::{CommitStats, Wal, holds_log, is_formatted};
+pub use witness::WITNESS;
 
 /// Owner of a data directory. It is written once, when the directory is formatted, and checked at
 /// every start.

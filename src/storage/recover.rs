@@ -21,7 +21,7 @@ use super::sync_point::{Jump, SYNC_POINT, SyncPoint, SyncPointFiles, read_sync_p
 use super::wal::{Tail, Wal, io_error, names_identity};
 use super::{Expected, Identity, Recovered, StorageError};
 use crate::config::Topology;
-use crate::types::{Ballot, Incarnation, Loss, Slot, Value, Vote};
+use crate::types::{Ballot, Loss, Slot, Value, Vote};
 
 pub(super) fn damaged_file(
     file: &str,
@@ -101,7 +101,8 @@ impl<D: Disk> Wal<D> {
         let mut ready = open_segments(&disk, end.segment..=segments)?;
         let active = ready.pop_front().expect("the log ends in one of its segments");
         let tail = Tail { group, end, active, ready, sync_points, boundaries, snapshots, jump, oldest };
-        let wal = Wal::new(disk, identity, segment_bytes, contents, tail);
+        let mut wal = Wal::new(disk, identity, segment_bytes, contents, tail);
+        wal.load_memory();
 
         let recovered = recovered(&wal, torn, damaged)?;
         Ok((wal, recovered))
@@ -120,9 +121,10 @@ fn recovered<D: Disk>(
     damaged: Vec<String>,
 ) -> Result<Recovered, StorageError> {
     let (votes, loss) = votes(wal)?;
+    let (incarnation, origin) = wal.counts_as();
     Ok(Recovered {
-        incarnation: Incarnation(wal.identity().incarnation),
-        origin: wal.identity().origin,
+        incarnation,
+        origin,
         promised: wal.promised(),
         decided: wal.decided(),
         noted: wal.contents.noted,

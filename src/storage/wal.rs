@@ -16,6 +16,7 @@ use super::retention::{KeptSnapshots, Retention};
 use super::snapshot::{self, Snapshot, Start, Writing};
 use super::spare::SPARE;
 use super::sync_point::{Jump, SYNC_POINT, SyncPoint, SyncPointFiles};
+use super::witness::WitnessFiles;
 use super::{Identity, StorageError};
 use crate::config::limits;
 use crate::types::{Ballot, Record, Slot, Value};
@@ -51,6 +52,7 @@ pub struct Wal<D: Disk> {
     pub(super) retired: u32,
     pub(super) retention: Retention,
     next_group: NextGroup,
+    pub(super) witness: WitnessFiles,
     /// The error that made the log unusable.
     pub(super) failed: Option<(io::ErrorKind, String)>,
 }
@@ -185,6 +187,7 @@ impl<D: Disk> Wal<D> {
             retired: tail.oldest,
             retention: Retention::default(),
             next_group: NextGroup::default(),
+            witness: WitnessFiles::default(),
             failed: None,
         }
     }

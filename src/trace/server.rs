@@ -6,6 +6,7 @@ use std::io;
 use super::recorder::{Event, Packet, Place, Recorder, What};
 use crate::protocol::drive::{self, Ports};
 use crate::protocol::paxos::{self, Message};
+use crate::protocol::shard::witness::Testimony;
 use crate::protocol::shard::{self, Input, Shard};
 use crate::protocol::txn;
 use crate::protocol::txn::message::{Request, Response};
@@ -152,6 +153,10 @@ impl<P: Ports, C: Fn(&P) -> Time> Ports for Tapped<'_, P, C> {
     fn remote(&mut self, to: NodeId, request: Request) {
         self.sent(Place::Server(to), Packet::Request(request.clone()));
         self.ports.remote(to, request);
+    }
+
+    fn testimony(&mut self, to: NodeId, testimony: Testimony) {
+        self.ports.testimony(to, testimony);
     }
 
     fn connect(&mut self, to: NodeId) {

@@ -174,7 +174,7 @@ impl Bank {
             let listeners = vec![(listener, Audience::Anybody)];
             let waking = waker.clone();
             let event_loop =
-                EventLoop { poll, waker: waking, listeners, control: orders, status, admin: false };
+                EventLoop { poll, waker: waking, listeners, control: orders, status, admin: false, reach: 0 };
             let setup =
                 prepare(id, context.clone(), timeouts.into(), clock, log, event_loop).expect("restore");
             let thread = Some(std::thread::spawn(move || node::run(setup)));

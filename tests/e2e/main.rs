@@ -27,6 +27,7 @@ mod leaving;
 mod left_out;
 mod library;
 mod local;
+mod past;
 mod printing;
 mod process;
 mod resp;

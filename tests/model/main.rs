@@ -34,6 +34,7 @@
 //!   that begins a campaign. Pre-votes and timeouts concern liveness.
 //! * Damage of the disk, torn writes, and the bytes of the log. `tests/wal` and the simulator cover
 //!   them.
+//! * Witnesses (S4), whose messages would multiply the states. The simulator covers them.
 //! * Reading entries back from disk for a server that lags far behind, full windows, renewed
 //!   sessions, moving marks, and expiring sessions (T7).
 //! * Connections. A client's connection may break and return, and messages between servers are

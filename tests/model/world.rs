@@ -432,7 +432,7 @@ impl World {
                 Sent::Remote(to, request) => state.send(Packet::Request { from, to, request }),
                 Sent::Paxos(event) => rules::note_paxos(self, &event),
                 Sent::Shard(event) => rules::note_shard(self, &event),
-                Sent::Connect(_) | Sent::Synced => {}
+                Sent::Testimony(..) | Sent::Connect(_) | Sent::Synced => {}
             }
         }
         if turned.died {

@@ -26,6 +26,7 @@ use crate::config::{Topology, limits};
 use crate::print;
 use crate::protocol::bank::{self, Bank, ImageError, Incoming};
 use crate::protocol::drive::{self, Checked, ServerConfig};
+use crate::protocol::shard::witness::Memory;
 use crate::storage::{Expected, FileDisk, Identity, Overlay, Wal};
 use crate::types::{Origin, ShardId, Slot, SnapshotInfo, Time};
 
@@ -289,7 +290,9 @@ fn write_server(dir: &Path, identity: Identity, bank: &Bank) -> Result<(), Comma
     while wal.has_work() {
         wal.prepare_ahead().map_err(|e| in_directory(dir, e))?;
     }
-    if wal.snapshot() != Some(cut) {
+    // S4: the founding tells this directory from those of the copied bank.
+    let founding = Memory::founded(cut.digest).encode();
+    if wal.snapshot() != Some(cut) || !wal.store_memory(None, &founding).map_err(|e| in_directory(dir, e))? {
         return Err(in_directory(dir, "no space is left for the state; free some and begin again"));
     }
     Ok(())

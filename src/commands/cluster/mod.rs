@@ -19,7 +19,7 @@ use mio::net::TcpListener;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use crate::commands::capacity::{affordable, check_descriptors, check_memory};
+use crate::commands::capacity::{affordable, check_descriptors, check_memory, witness_reach};
 use crate::commands::cores;
 use crate::commands::exit::CommandError;
 use crate::commands::report::ServerState;
@@ -274,6 +274,7 @@ impl Cluster {
                 // The console asks the servers like an operator. They listen on this machine only,
                 // whose users could move money as well.
                 admin: true,
+                reach: witness_reach(&self.context.topology),
             },
         )?;
         // Usually the first server of each cluster leads. This assigns the first servers to
@@ -335,6 +336,8 @@ pub struct EventLoop {
     pub control: Receiver<Control>,
     pub status: Arc<Mutex<Status>>,
     pub admin: bool,
+    /// The server is a witness for so many clusters on either side of its own (S4).
+    pub reach: u16,
 }
 
 /// Restores a server from its log, and assembles what its event loop needs.
@@ -375,7 +378,8 @@ pub fn prepare<D: SharedDisk>(
     let shard = drive::restore(config, now, rand::random(), &mut wal, recovered).map_err(named)?;
     let retention = Retention { audit_bytes: keep.audit_bytes(), audit_age: keep.audit_age() };
     let wal = wal.with_retention(retention).map_err(|e| CommandError::usage(e).about(server))?;
-    let EventLoop { poll, waker, listeners, control, status, admin } = event_loop;
+    let EventLoop { poll, waker, listeners, control, status, admin, reach } = event_loop;
+    let shard = drive::watch(shard, rand::random(), &wal, reach);
     Ok(Setup { context, shard, wal, clock, poll, waker, listeners, settings, control, status, admin })
 }
 

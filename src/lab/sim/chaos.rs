@@ -287,6 +287,7 @@ impl Run {
     fn heal(&mut self) {
         self.world.note(|| "healing".into());
         let topology = self.world.options.topology;
+        topology.servers().for_each(|id| self.world.give_up_rollback(id));
         // A server with undiscovered damage restarts, which makes it discover the damage.
         for id in topology.servers() {
             if self.world.servers[&id].disk_fault.is_some() && self.world.servers[&id].running.is_some() {

@@ -90,6 +90,8 @@ situations! {
     Rejoined "a server with a new disk was readmitted and voted (S3)",
     Founded "a bank was founded when all servers of a cluster had promised (S3)",
     ProvisionalRejoined "a server that had formatted its new disk itself was readmitted (S3)",
+    RolledBack "a server found out that its disk had come back from an older image (S4)",
+    ExposedFromAfar "a server of another cluster exposed a disk from the past (S4)",
     Misled "a server started with a wrong state",
     // Snapshots.
     SnapshotTaken "a server finished a snapshot of its own state",
@@ -126,7 +128,7 @@ situations! {
     LeaderBusy "a leader with a full queue refused a request",
     // Digests (P4).
     DigestConfirmed "a majority reported the same digest",
-    DigestsDiffer "a server heard of a digest that differed from its own, and had to wait",
+    DigestsDiffer "a server heard of a digest that differed from its own",
     Outvoted "a server with a wrong state was outvoted by a majority and stopped",
     StoppedInDispute "a server stopped because no majority could tell who was right",
     // Transactions.

@@ -14,6 +14,7 @@ impl Run {
         self.harm_network();
         self.harm_coordinators();
         self.harm_memories();
+        self.use_images();
     }
 
     fn harm_servers(&mut self) {
@@ -119,6 +120,23 @@ impl Run {
         if self.plan.swarm.mislead > 0 && self.chance(self.plan.swarm.mislead) {
             let id = self.any_server();
             self.world.mislead(id);
+        }
+    }
+
+    /// Copies a disk, or puts its copy back.
+    fn use_images(&mut self) {
+        if self.plan.swarm.image == 0 || !self.chance(self.plan.swarm.image) {
+            return;
+        }
+        let id = self.any_server();
+        let server = &self.world.servers[&id];
+        if server.image.is_none() {
+            self.world.take_image(id);
+        } else if !server.is_gone()
+            && self.world.can_spare(id)
+            && self.world.is_founded(self.plan.topology.shard_of_server(id))
+        {
+            self.world.roll_back(id);
         }
     }
 

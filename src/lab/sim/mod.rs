@@ -28,6 +28,7 @@ mod damage;
 mod disk;
 mod faults;
 mod helix;
+mod images;
 mod keys;
 mod listing;
 mod naming;

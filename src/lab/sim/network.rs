@@ -15,6 +15,7 @@ use crate::lab::sim::coverage::{Coverage, Seen};
 use crate::lab::workload::SplitMix64;
 use crate::net;
 use crate::protocol::paxos::Message;
+use crate::protocol::shard::witness::Testimony;
 use crate::protocol::txn::message::{Request, Response};
 use crate::types::{ClientId, NodeId, Time};
 
@@ -35,11 +36,12 @@ impl fmt::Display for Place {
     }
 }
 
-/// The unit that travels over a link. Everything but [`Packet::Peer`] belongs to a connection,
+/// The unit that travels over a link. Everything but the first two kinds belongs to a connection,
 /// numbered by [`ClientId`].
 #[derive(Clone, PartialEq, Hash, Debug)]
 pub enum Packet {
     Peer(Message),
+    Testimony(Box<Testimony>),
     Open(ClientId),
     Opened(ClientId),
     Request(ClientId, Request),
@@ -57,7 +59,7 @@ impl Packet {
     /// Whether the packet carries data. Losses do not affect the other packets, which open and
     /// close connections.
     pub fn is_payload(&self) -> bool {
-        matches!(self, Packet::Peer(_) | Packet::Request(..) | Packet::Late(_) | Packet::Response(..))
+        !matches!(self, Packet::Open(_) | Packet::Opened(_) | Packet::Close(_) | Packet::Reset(_))
     }
 
     /// Encodes and decodes the payload, as sockets require. The result must be equal, and a
@@ -75,6 +77,7 @@ impl Packet {
         }
         match self {
             Packet::Peer(message) => check(message),
+            Packet::Testimony(testimony) => check(testimony),
             Packet::Request(_, request) | Packet::Late(request) => check(request),
             Packet::Response(_, response) => check(response),
             _ => {}
@@ -282,7 +285,7 @@ impl Network {
             self.coverage.see(Seen::FrameLost);
             return Vec::new();
         }
-        let repeatable = matches!(packet, Packet::Peer(_) | Packet::Request(..));
+        let repeatable = matches!(packet, Packet::Peer(_) | Packet::Testimony(_) | Packet::Request(..));
         if repeatable && chance(rng, weather.kept_frames) {
             if self.kept_frames.len() == KEPT_FRAMES {
                 self.kept_frames.remove(0);

@@ -3,6 +3,7 @@
 use crate::protocol::drive::Ports;
 use crate::protocol::paxos::{self, Message};
 use crate::protocol::shard;
+use crate::protocol::shard::witness::Testimony;
 use crate::protocol::txn::message::{Request, Response};
 use crate::storage::CommitStats;
 use crate::types::{ClientId, NodeId, Time};
@@ -12,6 +13,7 @@ pub enum Sent {
     Peer(NodeId, Message),
     Client(ClientId, Response),
     Remote(NodeId, Request),
+    Testimony(NodeId, Box<Testimony>),
     Connect(NodeId),
     Paxos(paxos::Event),
     Shard(shard::Event),
@@ -58,6 +60,10 @@ impl Ports for Outbox {
 
     fn remote(&mut self, to: NodeId, request: Request) {
         self.push(Sent::Remote(to, request));
+    }
+
+    fn testimony(&mut self, to: NodeId, testimony: Testimony) {
+        self.push(Sent::Testimony(to, Box::new(testimony)));
     }
 
     fn connect(&mut self, to: NodeId) {

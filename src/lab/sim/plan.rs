@@ -49,6 +49,8 @@ pub struct Swarm {
     pub full: u64,
     /// The disk of a stopped server is replaced by an empty one.
     pub wipe: u64,
+    /// A disk is copied, or comes back from its copy.
+    pub image: u64,
     pub damage: u64,
     /// A server restarts and reads one bit of its log wrongly.
     pub mislead: u64,
@@ -149,6 +151,10 @@ impl Plan {
         plan.swarm.keyed = if rng.one_in(4) { 100 + rng.below(600) } else { 0 };
         plan.choose_key_limits(rng);
         plan.choose_later_accounts(rng);
+        if rng.one_in(2) {
+            plan.releases = plan.releases.with_witnesses();
+            plan.swarm.image = on(rng, 100);
+        }
         plan
     }
 
@@ -311,6 +317,7 @@ fn swarm(rng: &mut SplitMix64) -> Swarm {
         full: 0,
         wipe: if rng.one_in(8) { 5 } else { 0 },
         damage: if rng.one_in(6) { 20 } else { 0 },
+        image: 0,
         mislead: 0,
         plot: 0,
         named: 0,

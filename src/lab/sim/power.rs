@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::config::limits::WITNESS_REACH;
 use crate::lab::sim::acceptances::first_disk;
 use crate::lab::sim::checker::Observed;
 use crate::lab::sim::coverage::Seen;
@@ -172,6 +173,7 @@ impl World {
         let Options { topology, timeouts, limits, retention, .. } = self.options;
         let (now, random) = (self.now, self.rng.next_u64());
         let limits = self.options.releases.limits(id, now, limits);
+        let is_witness = self.options.releases.is_witness(id, now);
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         assert!(server.running.is_none(), "{id} is already running");
         server.highest_level = limits.highest_level;
@@ -195,8 +197,11 @@ impl World {
             let nothing = if misreads { recovered.decided } else { Slot::ZERO };
             let mut log = MisreadLog::new(&mut wal, nothing);
             let config = ServerConfig { server: id, topology, timeouts, limits };
-            let shard = drive::restore(config, local, random, &mut log, recovered)?;
+            let mut shard = drive::restore(config, local, random, &mut log, recovered)?;
             misread = log.misread.map(|(slot, _)| slot);
+            if is_witness {
+                shard = drive::watch(shard, random, &wal, WITNESS_REACH);
+            }
             let io = |source| StorageError::Io { file: "the log".into(), doing: "retire it", source };
             Ok(Running { shard, wal: wal.with_retention(retention).map_err(io)? })
         });

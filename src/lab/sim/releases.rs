@@ -21,6 +21,8 @@ pub struct Releases {
     locks: Option<Locks>,
     /// The servers that have the other kind in theirs.
     differing: BTreeSet<NodeId>,
+    /// Whether servers of the newest release are witnesses (S4). Those of release 0.2.0 are not.
+    witnesses: bool,
 }
 
 impl Releases {
@@ -37,13 +39,25 @@ impl Releases {
         let mut some = |all: bool| servers.iter().copied().filter(|_| all && rng.one_in(2)).collect();
         let (old, differing) = (some(upgrades), some(differs));
         let old_level = rng.below(u64::from(HIGHEST_LEVEL)) as u32;
-        Releases { old, old_level, upgrade_at, locks, differing }
+        Releases { old, old_level, upgrade_at, locks, differing, witnesses: false }
+    }
+
+    /// Lets the newest release have witnesses.
+    pub fn with_witnesses(self) -> Releases {
+        Releases { witnesses: true, ..self }
+    }
+
+    pub fn is_witness(&self, server: NodeId, now: Time) -> bool {
+        self.witnesses && !self.is_old(server, now)
+    }
+
+    fn is_old(&self, server: NodeId, now: Time) -> bool {
+        now < self.upgrade_at && self.old.contains(&server)
     }
 
     /// The limits with which a server starts.
     pub fn limits(&self, server: NodeId, now: Time, limits: Limits) -> Limits {
-        let is_old = now < self.upgrade_at && self.old.contains(&server);
-        let highest_level = if is_old { self.old_level } else { HIGHEST_LEVEL };
+        let highest_level = if self.is_old(server, now) { self.old_level } else { HIGHEST_LEVEL };
         let locks = match self.locks {
             Some(Locks::Shared) if self.differing.contains(&server) => Some(Locks::Exclusive),
             Some(Locks::Exclusive) if self.differing.contains(&server) => Some(Locks::Shared),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::lab::sim::clock::Clock;
 use crate::lab::sim::damage::Damage;
 use crate::lab::sim::disk::{OverwriteFault, SimDisk};
+use crate::lab::sim::images::{Image, Rollback};
 use crate::lab::sim::network::Place;
 use crate::lab::sim::promises::Told;
 use crate::protocol::shard::{Input, Shard};
@@ -143,6 +144,8 @@ pub struct Server {
     pub disks: u64,
     /// The disk that was removed, although it was not lost.
     pub other: Option<RemovedDisk>,
+    pub image: Option<Image>,
+    pub rollback: Option<Rollback>,
     /// Whether another server ever began to send a snapshot to this one.
     pub was_sent_snapshot: bool,
     /// The server has just installed such a snapshot.
@@ -193,6 +196,8 @@ impl Server {
             highest_level: 0,
             disks: 0,
             other: None,
+            image: None,
+            rollback: None,
             was_sent_snapshot: false,
             installed: false,
             leaves_by: None,
@@ -211,7 +216,7 @@ impl Server {
     /// Whether a majority cannot count on this server: it is lost, may turn out to be, or waits for
     /// readmission or repair.
     pub fn is_gone(&self) -> bool {
-        self.lost || self.disk_fault.is_some() || self.rejoining || self.healing
+        self.lost || self.disk_fault.is_some() || self.rejoining || self.healing || self.rollback.is_some()
     }
 
     pub fn is_up(&self) -> bool {

@@ -61,10 +61,10 @@ impl World {
         let (now, random) = (self.now, self.rng.next_u64());
         let (low, high) = self.options.sync_us;
         let sync_us = low + self.rng.below(high - low + 1);
-        let server = self.servers.get_mut(&id).expect("a server of this topology");
-        if !server.is_up() {
+        if !self.servers[&id].is_up() || !self.awaits_witness(id) {
             return;
         }
+        let server = self.servers.get_mut(&id).expect("a server of this topology");
         if server.busy_until > now {
             let at = server.busy_until;
             return self.wake(Place::Server(id), at);
@@ -121,6 +121,7 @@ impl World {
     /// Compares a server with what the checker knows. Returns false if it has to crash, because its
     /// wrong state is beyond the fault model.
     fn check_turn(&mut self, id: NodeId, durable: bool) -> bool {
+        self.check_guard(id);
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         let Some(running) = &server.running else { return false };
         let misled = server.misreading.is_present();
@@ -148,6 +149,7 @@ impl World {
         let by_age = self.options.retention.audit_age.is_some() && random.is_multiple_of(16);
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         let Some(running) = &mut server.running else { return Ok(()) };
+        drive::remember(&mut running.shard, &mut running.wal)?;
         running.wal.prepare_ahead()?;
         let oldest = running.wal.oldest_segment();
         if by_age {
@@ -237,6 +239,9 @@ impl World {
                     self.tell(me, txn::Input::Disconnected(to));
                 }
             }
+            Sent::Testimony(to, testimony) => {
+                self.send(at, me, Place::Server(to), Packet::Testimony(testimony))
+            }
             Sent::Connect(to) => self.connect(me, to),
             Sent::Paxos(event) => {
                 self.see_paxos(id, &event);
@@ -244,6 +249,9 @@ impl World {
             }
             Sent::Shard(event) => {
                 self.see_shard(id, &event);
+                if let shard::Event::DiskFromThePast { witness } = event {
+                    self.check_exposure(id, witness);
+                }
                 if !matches!(event, shard::Event::Led { .. } | shard::Event::Applied { .. }) {
                     self.note(|| format!("{id} {event:?}"));
                 }

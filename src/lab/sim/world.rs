@@ -251,6 +251,9 @@ impl World {
                 self.see_message(id, &message);
                 self.push(id, Input::Peer { from, message });
             }
+            (Packet::Testimony(testimony), Place::Server(id), _) => {
+                self.push(id, Input::Testimony(testimony))
+            }
             (Packet::Open(connection), Place::Server(id), _) => {
                 self.server(id).clients.insert(connection, from);
                 self.send(self.now, to, from, Packet::Opened(connection));

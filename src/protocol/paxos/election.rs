@@ -240,7 +240,8 @@ impl Replica {
         let fresh = || grants.values().filter(|(at, _)| now.since(*at) <= timeout);
         // The candidate's own vote and those of others. A new bank needs every server instead (S3).
         let voters = 1 + fresh().filter(|(_, voter)| *voter).count();
-        if self.votes() && voters >= self.majority() || 1 + fresh().count() == self.servers.len() {
+        let may_found = !self.membership.is_founded && 1 + fresh().count() == self.servers.len();
+        if self.votes() && voters >= self.majority() || may_found {
             self.campaign(now, out);
         }
     }

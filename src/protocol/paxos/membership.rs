@@ -53,6 +53,8 @@ pub struct Membership {
     /// Whether the promise in this server's own `Rejoin` lacks a record of its own. The entry
     /// itself implies the promise, so a full disk may delay the record.
     pub(super) promise_unsaved: bool,
+    /// Whether a witness remembers decided slots of this shard, so that it is not new (S4).
+    pub(super) is_founded: bool,
 }
 
 impl Default for Membership {
@@ -65,7 +67,17 @@ impl Default for Membership {
 impl Membership {
     pub fn new(me: NodeId, mine: Incarnation, origin: Origin, codec: RejoinCodec) -> Membership {
         let (rejoined, known, outdated) = Default::default();
-        Membership { me, mine, origin, rejoined, codec, known, outdated, promise_unsaved: false }
+        Membership {
+            me,
+            mine,
+            origin,
+            rejoined,
+            codec,
+            known,
+            outdated,
+            promise_unsaved: false,
+            is_founded: false,
+        }
     }
 
     pub fn mine(&self) -> Incarnation {
@@ -141,6 +153,24 @@ impl Replica {
             self.membership.outdated = m.decided;
             self.step_down(now, REPLACED, out);
         }
+    }
+
+    /// S4: gives up any role in the cluster, because this server's log may be from the past.
+    pub fn withdraw(&mut self, now: Time, out: &mut Output) {
+        self.step_down(now, "its directory is from the past", out);
+        self.election.forget_leader();
+    }
+
+    /// S4: makes this disk count as one that replaces a lost one. It is a learner until a `Rejoin`
+    /// names the new incarnation.
+    pub fn reincarnate(&mut self, now: Time, incarnation: Incarnation, out: &mut Output) {
+        self.withdraw(now, out);
+        (self.membership.mine, self.membership.origin) = (incarnation, Origin::Replacement);
+    }
+
+    /// S4: keeps this server from founding a bank, because its shard is known to have one.
+    pub fn forbid_founding(&mut self) {
+        self.membership.is_founded = true;
     }
 
     /// S3: counts another disk of a server from now on.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::config::Rules;
 use crate::protocol::bank::{Image, NewerRules};
 use crate::protocol::paxos::{self, Message, Purpose};
+use crate::protocol::shard::witness::Testimony;
 use crate::protocol::shard::{Divergence, ReadPiece};
 use crate::protocol::txn;
 use crate::protocol::txn::message::{Request, Response};
@@ -41,6 +42,8 @@ pub enum Input {
         server: NodeId,
         level: u32,
     },
+    /// A message from a witness, in this cluster or another one (S4).
+    Testimony(Box<Testimony>),
     /// The deadline passed.
     Timer {
         random: u64,
@@ -79,6 +82,7 @@ pub struct Output {
     /// needs a connection.
     pub remote: Vec<(NodeId, Request)>,
     pub connect: Vec<NodeId>,
+    pub testimonies: Vec<(NodeId, Testimony)>,
     /// A snapshot to write in the background, and whether it came from another server.
     pub snapshot: Option<(Image, bool)>,
     /// Pieces of snapshots that the driver reads from disk and passes back.
@@ -132,9 +136,13 @@ pub enum Event {
     DigestConfirmed {
         slot: Slot,
     },
-    /// Other servers have another digest, and no majority agrees yet.
+    /// Some other server has another digest than this one.
     DigestsDiffer {
         slot: Slot,
+    },
+    /// This witness has seen more of this server's disk than the disk holds (S4).
+    DiskFromThePast {
+        witness: NodeId,
     },
     /// This server lags so far behind that another one sends it a snapshot.
     SnapshotBegun {

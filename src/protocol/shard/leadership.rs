@@ -16,7 +16,8 @@ impl Shard {
     pub fn has_left(&self, now: Time) -> bool {
         let alone = self.topology.servers_per_cluster == 1;
         let followed = matches!(self.replica.standing(now), Standing::Following(_));
-        self.leaving && (followed || alone && self.requests.is_empty() && !self.requests.has_open_slots())
+        let is_idle = self.requests.is_empty() && !self.requests.has_open_slots();
+        self.leaving && (followed || alone && is_idle || self.stands_aside())
     }
 
     /// Starts to transfer leadership if this leader is too slow and another server could take over.

@@ -20,6 +20,7 @@ mod io;
 mod key_limit;
 mod leadership;
 mod learners;
+mod past;
 mod reads;
 mod recovery;
 mod requests;
@@ -30,6 +31,7 @@ mod snapshot_transfer;
 mod space;
 #[cfg(test)]
 mod tests;
+pub mod witness;
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -44,6 +46,7 @@ use crate::types::{Ballot, ClientId, NodeId, Reason, ShardId, Slot, SnapshotInfo
 pub use digests::Divergence;
 pub use history::{History, Run};
 pub use io::{Event, Input, Output};
+pub use past::Past;
 pub use snapshot_schedule::SnapshotSchedule;
 pub use snapshot_transfer::ReadPiece;
 
@@ -52,6 +55,7 @@ use digests::Comparison;
 use drain::Drain;
 use idle::IdleSessions;
 use in_doubt::InDoubt;
+use past::Guard;
 use reads::{Pending, Question};
 use requests::{Batch, ProposalQueue, Queued, Requester};
 use rules::Levels;
@@ -99,6 +103,7 @@ pub struct Shard {
     snapshots: SnapshotTransfer,
     recoverer: Coordinator,
     levels: Levels,
+    guard: Option<Guard>,
     /// Whether this server is about to stop.
     leaving: bool,
 
@@ -147,6 +152,7 @@ impl Shard {
             bank,
             recoverer,
             levels: Levels::default(),
+            guard: None,
             leaving: false,
             leading: None,
             requests: ProposalQueue::default(),
@@ -227,8 +233,10 @@ impl Shard {
             self.next_idle_check(),
             self.next_clock(),
             self.slow_leader.next_deadline(),
+            self.next_testimony(),
         ];
-        deadlines.into_iter().flatten().fold(self.replica.next_deadline(), Time::min)
+        let replica = if self.stands_aside() { Time(u64::MAX) } else { self.replica.next_deadline() };
+        deadlines.into_iter().flatten().fold(replica, Time::min)
     }
 
     /// Handles the inputs that have arrived for one turn, in their order.
@@ -246,6 +254,7 @@ impl Shard {
         self.apply_decided(now, out);
         if turn_ends {
             self.comparison.turn_end(now, out);
+            self.testify(now, out);
             self.begin_snapshot(out);
             self.snapshots.free_replaced();
             // Thousands of reads may wait, so they are checked only once in a turn.
@@ -272,11 +281,15 @@ impl Shard {
                 self.replica.log_unreadable(now, purpose, slot, &mut out.paxos);
             }
             Input::Remote(input) => self.recovery_step(now, input, out),
-            Input::Supports { server, level } => self.levels.reported(server, level),
+            Input::Supports { server, level } => {
+                self.levels.reported(server, level);
+                self.compare_digests();
+            }
+            Input::Testimony(testimony) => self.on_testimony(now, &testimony, out),
             Input::Timer { random } => {
                 self.random = random;
                 self.check_own_speed(now, out);
-                if self.replica.next_deadline() <= now {
+                if self.replica.next_deadline() <= now && !self.stands_aside() {
                     self.replica.timer(now, random, &mut out.paxos);
                 }
             }
@@ -287,7 +300,10 @@ impl Shard {
             Input::Snapshot(info) => self.on_snapshot(now, info, out),
             Input::SnapshotLost => self.on_snapshot_lost(now),
             Input::PieceRead { read, bytes } => self.send_piece(read, bytes, out),
-            Input::Leave => self.leaving = true,
+            Input::Leave => {
+                self.leaving = true;
+                self.witness_mut().into_iter().for_each(|witness| witness.hurry(now));
+            }
             Input::Grow { total } => self.propose_growth(total),
             Input::Resume => {
                 self.comparison.resume();
@@ -298,8 +314,12 @@ impl Shard {
     }
 
     fn peer_message(&mut self, now: Time, from: NodeId, message: Message, out: &mut Output) {
+        let Some(message) = self.unless_aside(from, message) else { return };
         if let Message::Digests(digests) = &message {
             self.comparison.hear(from, digests, out);
+            if self.comparison.awaits_report(digests.slot, self.bank.applied()) {
+                self.compare_digests();
+            }
         }
         if let Message::Learner(learner) = &message {
             self.on_learner(now, from, learner);
@@ -312,6 +332,7 @@ impl Shard {
     /// Does the work that is done once for all inputs of a turn. A leader turns the waiting
     /// requests into slots here.
     fn end_turn(&mut self, now: Time, out: &mut Output) {
+        self.follow_witness(now, out);
         self.recover_in_doubt(now, out);
         self.retire_sessions(now, out);
         self.propose_more_sessions(now, out);
@@ -319,6 +340,7 @@ impl Shard {
         self.propose_clock(now);
         self.refuse_for_space(now, out);
         self.propose_rules(now, out);
+        self.hold_still(now, out);
         self.propose_queue(now, out);
         self.transfer_leadership(now, out);
         self.begin_reads(out);
@@ -384,6 +406,9 @@ impl Shard {
     /// Why this server can accept no request now, if it does not lead or is about to stop leading.
     /// If no leader is known, it may `campaign` first.
     fn refusal(&mut self, now: Time, campaign: bool, out: &mut Output) -> Option<Refusal> {
+        if let Some(why) = self.refusal_for_the_past(now) {
+            return Some(why);
+        }
         let mut standing = self.replica.standing(now);
         if self.leaves(now).is_some() {
             let leader = if let Standing::Following(leader) = standing { Some(leader) } else { None };
@@ -451,6 +476,9 @@ impl Shard {
                 return;
             }
             self.comparison.applied(slot, self.bank.digest());
+            if let Some(guard) = self.guard.as_mut().filter(|_| slot == Slot(1)) {
+                guard.witness.founded(self.bank.digest());
+            }
             self.snapshot_schedule.applied(&self.bank, &value);
             self.history.applied(slot, &effects.history);
             committed += effects.commits;

@@ -504,7 +504,8 @@ impl Alone {
         let status = Arc::new(Mutex::new(Status::new(me)));
         let pages = Pages::new(status.clone(), context.clone(), clock);
         let (listeners, waking) = (vec![(listener, Audience::Anybody)], waker.clone());
-        let event_loop = EventLoop { poll, waker: waking, listeners, control: orders, status, admin: false };
+        let event_loop =
+            EventLoop { poll, waker: waking, listeners, control: orders, status, admin: false, reach: 0 };
         let setup = prepare(me, context.clone(), timeouts.into(), clock, log, event_loop).expect("restore");
         let thread = Some(std::thread::spawn(move || node::run(setup)));
         let http = serve(local, pages).expect("a port and a thread");

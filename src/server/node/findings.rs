@@ -9,6 +9,7 @@ use crate::connections::findings::{Finding, Kind};
 use crate::connections::reach::Trouble;
 use crate::connections::{Conns, Context, Item, Received};
 use crate::protocol::paxos::Standing;
+use crate::protocol::shard::Past;
 use crate::security::Condition;
 use crate::server::health::list;
 use crate::server::node::Node;
@@ -91,6 +92,10 @@ impl<D: SharedDisk> Node<D> {
                         it answers no client until a majority has settled whose is right";
             findings.push(Finding::new(Kind::StatesDiffer, text));
         }
+        findings.extend(self.shard.past(now).map(|past| match past {
+            Past::Disk(_) | Past::Founding(_) => Finding::new(Kind::DiskFromThePast, past.to_string()),
+            Past::Shard { .. } => Finding::new(Kind::ShardFromThePast, past.to_string()),
+        }));
         findings.extend(self.storage_findings());
         if let Some(security) = self.conns.context.security() {
             let date = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();

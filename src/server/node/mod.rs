@@ -26,6 +26,7 @@ use crate::codec::{Capabilities, Hello, Opener, kind};
 use crate::config::Settings;
 use crate::connections::clock::{Clock, until, uptime};
 use crate::connections::coordinator_io::Refusals;
+use crate::connections::login::Login;
 use crate::connections::order::{Order, Report};
 use crate::connections::refusals;
 use crate::connections::status::Status;
@@ -310,6 +311,7 @@ impl<D: SharedDisk> Node<D> {
 
     /// Work on the log that no reply has to wait for.
     fn tend_log(&mut self, now: Time) -> io::Result<()> {
+        drive::remember(&mut self.shard, &mut self.wal)?;
         if self.retire_at <= now {
             self.retire_at = now + RETIRE_EVERY;
             self.wal.retire_audit()?;
@@ -352,6 +354,12 @@ impl<D: SharedDisk> Node<D> {
             Received::Capabilities(Capabilities { highest_level: level, .. }) => {
                 let Role::Peer(server) = role else { return };
                 return inputs.push(Input::Supports { server, level });
+            }
+            Received::Testimony(testimony) => {
+                if self.is_from(token, role, testimony.from) {
+                    inputs.push(Input::Testimony(testimony));
+                }
+                return;
             }
             Received::Order(order) => return self.order_over_the_wire(now, order, token, inputs),
             Received::Closed => return self.closed(token, role, inputs),
@@ -399,6 +407,17 @@ impl<D: SharedDisk> Node<D> {
             Received::Report(_) | Received::CallAnswer(_) => return,
         }
         self.publisher.turn().messages_in += 1;
+    }
+
+    /// Whether a connection may speak for this server. One of another cluster connects as a client.
+    fn is_from(&mut self, token: usize, role: Role, server: NodeId) -> bool {
+        let is_proved = |login: &Login| matches!(login, Login::Open) || *login == Login::Server(server);
+        let is_remote = self.shard.topology().contains_server(server) && !self.peers.contains(&server);
+        if role == Role::Client && is_remote && self.conns.login(token).is_ok_and(is_proved) {
+            self.conns.exempt_witness(token, server);
+            return true;
+        }
+        role == Role::Peer(server)
     }
 
     fn closed(&mut self, token: usize, role: Role, inputs: &mut Vec<Input>) {

@@ -9,7 +9,8 @@ use crate::connections::clock::{Clock, uptime};
 use crate::connections::status::{Won, lost};
 use crate::protocol::drive::Ports;
 use crate::protocol::paxos::{self, Message};
-use crate::protocol::shard::{self, Shard};
+use crate::protocol::shard::witness::Testimony;
+use crate::protocol::shard::{self, Past, Shard};
 use crate::protocol::txn::message;
 use crate::server::node::statements::Asked;
 use crate::server::turn_log::TurnLog;
@@ -57,6 +58,16 @@ impl Ports for NodePorts<'_> {
             self.turn.messages_out += 1;
         } else {
             self.unreached.push(to);
+        }
+    }
+
+    fn testimony(&mut self, to: NodeId, testimony: Testimony) {
+        let topology = self.conns.context.topology;
+        let is_peer = topology.shard_of_server(to) == topology.shard_of_server(self.me);
+        let opener = if is_peer { self.opener } else { Opener::Client };
+        if let Some(token) = self.conns.dial(self.now, to, opener) {
+            let capabilities = self.conns.capabilities;
+            self.conns.send(token, kind::CAPABILITIES, &(capabilities, Some(testimony)));
         }
     }
 
@@ -121,6 +132,7 @@ impl Ports for NodePorts<'_> {
             TooSlow => {
                 log::warn!("{me} is too slow to lead; it transfers its leadership if another server can lead")
             }
+            DiskFromThePast { witness } => log::error!("{me}: {witness} reports that {}", Past::Disk(me)),
             Recovering { id } => log::info!("{me} finishes {id}, which has been in doubt for too long"),
             SnapshotBegun { from, slot } => {
                 log::info!("{me} lags: {from} sends it the snapshot of slot {slot}")
@@ -138,9 +150,7 @@ impl Ports for NodePorts<'_> {
                 self.turn.damage.push(format!("slot {slot} is decided and cannot be read back (S2): {why}"));
             }
             DigestsDiffer { slot } => {
-                log::warn!(
-                    "{me}: other servers report another state after slot {slot}; waiting for a majority"
-                )
+                log::warn!("{me}: another server reports another state after slot {slot}")
             }
             Malformed { client, what } => log::warn!("{me}: {client} sent a malformed request: {what}"),
             _ => log::debug!("{me}: {event:?}"),

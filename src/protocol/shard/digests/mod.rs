@@ -1,8 +1,9 @@
 //! P4 between servers: compares the digests of their states at agreed slots.
 //!
 //! An *agreed slot* is one whose number is a multiple of
-//! [`Limits::digest_slots`](crate::config::Limits::digest_slots). After applying one, a server
-//! *reports* its digest to the others. For each of the latest agreed slots, every server keeps a
+//! [`Limits::digest_slots`](crate::config::Limits::digest_slots), or one at which some server stood
+//! when it connected to a peer. After applying one, a server *reports* its digest to the others, so
+//! an idle cluster compares its states, too. For each of the latest agreed slots, a server keeps a
 //! *view*: the digests that it knows, by server. A report carries the sender's whole view, so news
 //! travels around broken links. Once in a heartbeat interval, a server sends its view of the latest
 //! agreed slot to every server that has not shown the same view, and asks for that server's view.
@@ -72,6 +73,8 @@ struct View {
     /// reveals a difference, was added.
     sent: bool,
     disputed: Option<Time>,
+    /// Whether an event has reported that digests differ.
+    noted: bool,
 }
 
 enum Finding {
@@ -222,17 +225,34 @@ impl Comparison {
     /// Notes the digest of this server after a slot that it has applied.
     pub fn applied(&mut self, slot: Slot, digest: u64) {
         self.reached = slot;
-        if slot.0.is_multiple_of(self.every) {
+        if slot.0.is_multiple_of(self.every) || self.views.contains_key(&slot) {
+            self.report(slot, digest);
+        }
+    }
+
+    /// Makes the last slot that this server has applied an agreed one.
+    pub fn report(&mut self, slot: Slot, digest: u64) {
+        if slot > Slot::ZERO {
+            self.reached = slot;
             self.views.entry(slot).or_default().reports.insert(self.me, digest);
             self.news = true;
             self.trim();
         }
     }
 
+    /// Whether a report about `slot` calls for one about `applied`, where this server stands. If it
+    /// has passed a slot at which others differ, only a later one can settle their dispute.
+    pub fn awaits_report(&self, slot: Slot, applied: Slot) -> bool {
+        let lacks = |view: &&View| !view.reports.contains_key(&self.me);
+        self.views
+            .get(&slot)
+            .filter(lacks)
+            .is_some_and(|view| slot == applied || slot < applied && view.differs())
+    }
+
     /// Handles a report from another server.
     pub fn hear(&mut self, from: NodeId, m: &Digests, out: &mut Output) {
-        let expected = m.slot > Slot::ZERO && m.slot.0.is_multiple_of(self.every);
-        if !expected || from == self.me || !self.servers.contains(&from) {
+        if m.slot == Slot::ZERO || from == self.me || !self.servers.contains(&from) {
             return;
         }
         self.news = true;
@@ -292,6 +312,13 @@ impl Comparison {
         // Where a majority agrees at a later slot, earlier differences do not matter.
         let settled = self.confirmed.map_or(Slot::ZERO, |(slot, _)| slot);
         for (slot, view) in &mut self.views {
+            // The majority notes it as well, because a server that is outvoted stops at once.
+            if view.reports.contains_key(&self.me)
+                && view.differs()
+                && !std::mem::replace(&mut view.noted, true)
+            {
+                out.events.push(Event::DigestsDiffer { slot: *slot });
+            }
             let finding = match view.judge(self.me, self.servers.len()) {
                 _ if *slot <= settled => Finding::Open,
                 finding => finding,
@@ -304,9 +331,6 @@ impl Comparison {
                 Finding::Outvoted => stop = stop.or(Some((*slot, true))),
                 Finding::Hopeless => stop = stop.or(Some((*slot, false))),
                 Finding::Disputed => {
-                    if view.disputed.is_none() {
-                        out.events.push(Event::DigestsDiffer { slot: *slot });
-                    }
                     let ends = *view.disputed.get_or_insert(now) + self.patience;
                     if now < ends {
                         self.dispute_ends = Some(self.dispute_ends.map_or(ends, |e| e.min(ends)));

@@ -1,0 +1,227 @@
+//! What a server does when its [witnesses](super::witness) show that its disk or its shard comes
+//! from the past (S4).
+//!
+//! * A *disk* that is behind its mark has forgotten promises and votes, like a lost one. It takes a
+//!   new incarnation, and is a learner until the others readmit it (S3). It keeps its log.
+//! * A *log* of another founding has nothing in common with the shard. Its server stays out for
+//!   good.
+//! * A *leader* whose log ends before its shard's mark proposes nothing and answers nobody, so the
+//!   shard recovers if a server with the missing slots returns. Such a leader may merely have been
+//!   deposed. It reports its shard only once a majority has confirmed it (P5).
+
+use std::collections::VecDeque;
+use std::fmt;
+
+use crate::protocol::paxos::{Message, Standing};
+use crate::protocol::shard::witness::{Condition, Start, Testimony, Witness};
+use crate::protocol::shard::{Event, Input, Output, Shard};
+use crate::protocol::txn::message::Refusal;
+use crate::types::{Ballot, NodeId, ShardId, Slot, Time};
+
+/// The most messages that wait while a server stands aside.
+const DEFERRED: usize = 32;
+
+/// A server's witness, and the state of acting on its findings.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Guard {
+    pub witness: Witness,
+    /// Whether the server stays out of its cluster.
+    is_aside: bool,
+    /// The latest small messages of that time. Without them, an election that begins while servers
+    /// start would have to wait for a time-out.
+    deferred: VecDeque<(NodeId, Message)>,
+    /// The heartbeat round that this leader began when it found itself behind the mark.
+    suspicion: Option<(Ballot, u64)>,
+}
+
+/// What has come back from the past.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Past {
+    /// The disk of this server, which waits for its readmission.
+    Disk(NodeId),
+    /// The log of this server belongs to another founding.
+    Founding(NodeId),
+    /// The shard has lost slots, of which `decided` is the last one that anybody remembers.
+    Shard { shard: ShardId, decided: Slot },
+}
+
+impl fmt::Display for Past {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Past::Disk(server) => write!(
+                f,
+                "the directory of {server} is older than other servers remember it (S4); {server} does not vote \
+                 until a majority of its cluster has readmitted it, so start all of its peers"
+            ),
+            Past::Founding(server) => write!(
+                f,
+                "the directory of {server} comes from another founding or restoration of the bank than other \
+                 servers remember (S4), so {server} takes no part; give it its latest directory, or an empty one \
+                 with --rejoin"
+            ),
+            Past::Shard { shard, decided } => write!(
+                f,
+                "{shard} had decided slot {decided}, but most of its directories are empty or from the past (S4), \
+                 so it serves nobody; start its servers on their latest directories, or else restore the whole \
+                 bank from a backup"
+            ),
+        }
+    }
+}
+
+impl Shard {
+    /// Makes this server a witness. It stands aside until its own witnesses have answered.
+    pub fn with_witness(mut self, start: Start) -> Shard {
+        let witness = Witness::new(self.me, self.topology, &self.timeouts, start);
+        self.guard = Some(Guard { witness, is_aside: true, deferred: VecDeque::new(), suspicion: None });
+        self
+    }
+
+    pub fn witness(&self) -> Option<&Witness> {
+        self.guard.as_ref().map(|guard| &guard.witness)
+    }
+
+    pub(crate) fn witness_mut(&mut self) -> Option<&mut Witness> {
+        self.guard.as_mut().map(|guard| &mut guard.witness)
+    }
+
+    /// Whether this server neither votes nor campaigns, because its disk may be from the past.
+    pub(super) fn stands_aside(&self) -> bool {
+        self.guard.as_ref().is_some_and(|guard| guard.is_aside)
+    }
+
+    /// When the witness needs the next turn.
+    pub(super) fn next_testimony(&self) -> Option<Time> {
+        let Guard { witness, is_aside, .. } = self.guard.as_ref()?;
+        Some(if *is_aside && !witness.stands_aside() { Time::default() } else { witness.next_deadline() })
+    }
+
+    /// Returns the message unless this server stands aside. A message with values is dropped then,
+    /// because it would need space in the log later.
+    pub(super) fn unless_aside(&mut self, from: NodeId, message: Message) -> Option<Message> {
+        let Some(guard) = self.guard.as_mut().filter(|guard| guard.is_aside) else { return Some(message) };
+        if message.values().next().is_none() {
+            guard.deferred.push_back((from, message));
+        }
+        if guard.deferred.len() > DEFERRED {
+            guard.deferred.pop_front();
+        }
+        None
+    }
+
+    pub(super) fn on_testimony(&mut self, now: Time, testimony: &Testimony, out: &mut Output) {
+        let Some(Guard { witness, is_aside, .. }) = &mut self.guard else { return };
+        if witness.hear(now, testimony) {
+            self.replica.reincarnate(now, witness.disk().incarnation, &mut out.paxos);
+            out.events.push(Event::DiskFromThePast { witness: testimony.from });
+        }
+        if witness.stands_aside() && !std::mem::replace(is_aside, true) {
+            self.replica.withdraw(now, &mut out.paxos);
+        }
+    }
+
+    /// Lets this server leave or enter its cluster, as its witness demands.
+    pub(super) fn follow_witness(&mut self, now: Time, out: &mut Output) {
+        let Some(Guard { witness, is_aside, deferred, .. }) = &mut self.guard else { return };
+        if witness.mark().decided > Slot::ZERO {
+            self.replica.forbid_founding();
+        }
+        if std::mem::replace(is_aside, witness.stands_aside()) == *is_aside {
+            return;
+        }
+        if *is_aside {
+            self.replica.withdraw(now, &mut out.paxos);
+            return self.follow_leadership(now, out);
+        }
+        let deferred = std::mem::take(deferred);
+        self.compare_digests();
+        deferred.into_iter().for_each(|(from, message)| self.step(now, Input::Peer { from, message }, out));
+    }
+
+    /// Asks the peers to compare their digests with that of the present state (P4).
+    pub(super) fn compare_digests(&mut self) {
+        if self.guard.as_ref().is_some_and(|guard| !guard.is_aside) {
+            self.comparison.report(self.bank.applied(), self.bank.digest());
+        }
+    }
+
+    /// Whether this server leads although its log ends before a slot that is known as decided.
+    fn leads_behind(&self) -> bool {
+        self.replica.is_leader() && self.witness().is_some_and(|w| self.replica.position() < w.mark().decided)
+    }
+
+    /// Keeps a leader that is behind the mark of its shard from proposing or answering anything.
+    pub(super) fn hold_still(&mut self, now: Time, out: &mut Output) {
+        if !self.leads_behind() {
+            return;
+        }
+        self.answer_waiting(now, &Refusal::NoQuorum, out);
+        let ballot = self.replica.promised();
+        if let Some(guard) = &mut self.guard
+            && guard.suspicion.is_none_or(|(earlier, _)| earlier != ballot)
+        {
+            guard.suspicion = Some((ballot, self.replica.begin_round(&mut out.paxos)));
+        }
+    }
+
+    /// Why this server accepts no request, if the reason is rule S4.
+    pub(super) fn refusal_for_the_past(&self, now: Time) -> Option<Refusal> {
+        let witness = self.witness()?;
+        if witness.is_foreign() || self.leads_behind() || self.follows_behind(now) {
+            return Some(Refusal::NoQuorum);
+        }
+        self.stands_aside().then_some(Refusal::NotLeader(None))
+    }
+
+    /// Whether the leader of this server has reported that their shard is behind its mark.
+    fn follows_behind(&self, now: Time) -> bool {
+        let Some(witness) = self.witness() else { return false };
+        let mut behind = witness.peers_in(now, Condition::LeadsBehind);
+        behind.any(|leader| self.replica.standing(now) == Standing::Following(leader))
+    }
+
+    /// Whether this server may answer reads as of this heartbeat round (P5).
+    fn is_confirmed(&self, round: u64) -> bool {
+        self.replica.phase1_decided() && self.replica.confirmed_round() >= round
+    }
+
+    pub fn condition(&self) -> Condition {
+        let Some(Guard { witness, suspicion, .. }) = &self.guard else { return Condition::Sound };
+        let is_proved = |(ballot, round)| ballot == self.replica.promised() && self.is_confirmed(round);
+        if witness.is_foreign() || witness.mark().decided > Slot::ZERO && !self.replica.votes() {
+            Condition::Unfit
+        } else if suspicion.is_some_and(is_proved) {
+            Condition::LeadsBehind
+        } else {
+            Condition::Sound
+        }
+    }
+
+    pub(super) fn testify(&mut self, now: Time, out: &mut Output) {
+        if !self.witness().is_some_and(|witness| witness.has_work(now)) {
+            return;
+        }
+        let condition = self.condition();
+        let led = (self.is_confirmed(1) && !self.leads_behind()).then(|| self.replica.decided());
+        if let Some(witness) = self.witness_mut() {
+            witness.testify(now, condition, led, &mut out.testimonies);
+        }
+    }
+
+    /// What this server knows to have come back from the past, if anything. A shard comes first,
+    /// because its remedy replaces those for single servers.
+    pub fn past(&self, now: Time) -> Option<Past> {
+        let (witness, condition) = (self.witness()?, self.condition());
+        let spare = usize::from(self.topology.servers_per_cluster) - self.topology.majority();
+        let is_lost = condition == Condition::Unfit
+            && !matches!(self.replica.standing(now), Standing::Following(_))
+            && witness.peers_in(now, Condition::Unfit).count() >= spare;
+        if is_lost || condition == Condition::LeadsBehind {
+            Some(Past::Shard { shard: self.shard, decided: witness.mark().decided })
+        } else if witness.is_foreign() {
+            Some(Past::Founding(self.me))
+        } else {
+            (witness.reincarnation().is_some() && !self.replica.votes()).then_some(Past::Disk(self.me))
+        }
+    }
+}

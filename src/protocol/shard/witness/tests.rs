@@ -1,0 +1,128 @@
+//! Two witnesses that talk to each other directly.
+
+use super::*;
+
+const S1: NodeId = NodeId(1);
+const S2: NodeId = NodeId(2);
+const PAIR: Topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
+
+fn disk(incarnation: u128, synced: u64) -> DiskMark {
+    DiskMark { incarnation: Incarnation(incarnation), is_founder: true, synced }
+}
+
+fn start(me: NodeId, process: u64, disk: DiskMark, memory: Memory) -> Witness {
+    Witness::new(me, PAIR, &Timeouts::default(), Start { memory, disk, process, reach: 1 })
+}
+
+/// The testimony that a witness sends next to the only other one.
+fn say(witness: &mut Witness, led: Option<u64>) -> Testimony {
+    let mut out = Vec::new();
+    witness.testify(witness.next_deadline(), Condition::Sound, led.map(Slot), &mut out);
+    out.pop().expect("a testimony is due").1
+}
+
+fn sync(witness: &mut Witness, synced: u64) {
+    witness.remember(synced, |_| Ok::<_, ()>(true)).expect("a sound disk");
+}
+
+/// Lets both ask, answer and testify. Returns whether `one` turns out to be from the past.
+fn meet(one: &mut Witness, other: &mut Witness) -> bool {
+    let mut is_behind = false;
+    for _ in 0..2 {
+        assert!(!other.hear(Time(0), &say(one, None)));
+        is_behind |= one.hear(Time(0), &say(other, None));
+    }
+    is_behind
+}
+
+/// S2, which has seen the first disk of S1 at byte 500.
+fn witness_of_500() -> Witness {
+    let mut witness = start(S2, 20, disk(2, 0), Memory::default());
+    assert!(!meet(&mut start(S1, 10, disk(1, 500), Memory::default()), &mut witness));
+    witness
+}
+
+#[test]
+fn only_a_disk_behind_its_mark_is_from_the_past() {
+    let replacement = DiskMark { is_founder: false, ..disk(9, 0) };
+    let cases = [(disk(1, 499), true), (disk(1, 500), false), (disk(9, 900), true), (replacement, false)];
+    for (disk, is_behind) in cases {
+        let mut restarted = start(S1, 11, disk, Memory::default());
+        assert_eq!(meet(&mut restarted, &mut witness_of_500()), is_behind, "{disk:?}");
+        assert_eq!(restarted.disk().incarnation != disk.incarnation, is_behind);
+    }
+}
+
+#[test]
+fn a_witness_that_was_away_exposes_a_disk_that_has_grown_since() {
+    let mut old = start(S1, 11, disk(1, 100), Memory::default());
+    while old.stands_aside() {
+        say(&mut old, None);
+    }
+    sync(&mut old, 9_000);
+    assert!(meet(&mut old, &mut witness_of_500()));
+}
+
+/// Otherwise the witness would answer with the progress of this very process.
+#[test]
+fn a_disk_that_has_grown_since_its_start_is_sound() {
+    let (mut sound, mut witness) = (start(S1, 11, disk(1, 500), Memory::default()), witness_of_500());
+    sync(&mut sound, 9_000);
+    assert!(!meet(&mut sound, &mut witness));
+    assert_eq!(witness.memory.disks_of(S1), [disk(1, 9_000)]);
+    assert!(!meet(&mut sound, &mut witness));
+}
+
+#[test]
+fn an_answer_to_an_earlier_process_does_not_count() {
+    let mut witness = start(S2, 20, disk(2, 0), Memory::default());
+    witness.hear(Time(0), &say(&mut start(S1, 10, disk(1, 0), Memory::default()), None));
+    let mut restarted = start(S1, 11, disk(1, 0), Memory::default());
+    restarted.hear(Time(0), &say(&mut witness, None));
+    assert!(restarted.stands_aside());
+}
+
+#[test]
+fn a_new_incarnation_counts_once_it_is_stored() {
+    let mut old = start(S1, 11, disk(1, 100), Memory::default());
+    assert!(meet(&mut old, &mut witness_of_500()));
+    old.remember(100, |_| Ok::<_, ()>(false)).expect("the disk is merely full");
+    assert!(old.stands_aside());
+    say(&mut old, None);
+    sync(&mut old, 100);
+    assert!(!old.stands_aside());
+    let mut restarted = start(S1, 12, old.disk(), old.stored().clone());
+    assert!(restarted.reincarnation().is_some());
+    assert!(!meet(&mut restarted, &mut witness_of_500()));
+    assert!(restarted.stands_aside(), "S4: what it found may exist in the page cache only");
+}
+
+#[test]
+fn a_log_of_another_founding_stays_out_and_spoils_no_mark() {
+    let mut witness = start(S2, 20, disk(2, 0), Memory::default());
+    let mut first = start(S1, 10, disk(1, 0), Memory::founded(77));
+    meet(&mut first, &mut witness);
+    witness.hear(Time(0), &say(&mut first, Some(5)));
+    let mark = ShardMark { founding: Some(Founding(77)), decided: Slot(5) };
+
+    for (founding, is_foreign) in [(Some(78), true), (Some(77), false), (None, false)] {
+        let memory = founding.map(Memory::founded).unwrap_or_default();
+        let mut later = start(S1, 11, disk(1, 0), memory);
+        meet(&mut later, &mut witness);
+        assert_eq!((later.is_foreign(), later.stands_aside()), (is_foreign, is_foreign), "{founding:?}");
+        witness.hear(Time(0), &say(&mut later, Some(if is_foreign { 99 } else { 5 })));
+        assert_eq!(witness.memory.shard(ShardId(1)), mark);
+    }
+}
+
+#[test]
+fn servers_watch_each_other_mutually() {
+    let topology = Topology { clusters: 12, servers_per_cluster: 3, accounts: 12, initial_balance: 1 };
+    for server in topology.servers() {
+        assert_eq!(witnesses(&topology, server, 0).count(), 2);
+        assert_eq!(witnesses(&topology, server, 4).count(), 9 * 3 - 1);
+        for other in witnesses(&topology, server, 4) {
+            assert!(witnesses(&topology, other, 4).any(|watched| watched == server));
+        }
+    }
+}
