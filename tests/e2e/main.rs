@@ -20,6 +20,7 @@ mod founding;
 mod full;
 mod growth;
 mod harm;
+mod health;
 mod hostile;
 mod ids;
 mod inspect;

@@ -1,0 +1,360 @@
+//! Outages of real servers, and what `bank status`, `/readyz`, `bank up` and the alerts make of
+//! them. This file has those of servers and connections.
+
+mod prometheus;
+mod requests;
+mod secrets;
+mod storage;
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+
+use serde_json::Value;
+use shardpaxosbank::client::{admin, config_file};
+use shardpaxosbank::codec::{self, Opener, kind};
+use shardpaxosbank::connections::Context;
+use shardpaxosbank::connections::findings::{Kind, Severity};
+use shardpaxosbank::connections::order::Order;
+use shardpaxosbank::net::encode;
+use shardpaxosbank::types::NodeId;
+
+use crate::common::{LIMIT, Running, bank, data, eventually, put, run};
+use crate::local::Local;
+use crate::process::{Guest, Processes, config_text, free_ports};
+use prometheus::Recording;
+
+/// A bank whose servers have separate addresses for peers, clients and pages.
+pub struct Watched {
+    all: Processes,
+    /// The three ports of each server.
+    ports: Vec<[u16; 3]>,
+}
+
+const PEER: usize = 0;
+const CLIENT: usize = 1;
+const PAGES: usize = 2;
+
+impl Watched {
+    /// Prepares the servers. `settings` are lines of the configuration.
+    fn new(clusters: u16, settings: &str) -> Watched {
+        let ports: Vec<[u16; 3]> = (0..clusters).flat_map(|_| free_ports(9).as_chunks().0.to_vec()).collect();
+        let mut text = config_text(clusters, &[]).replace("[servers]", &format!("{settings}\n[servers]"));
+        for (i, ports) in ports.iter().enumerate() {
+            let [peer, client, admin] = ports.map(|port| format!("\"127.0.0.1:{port}\""));
+            text += &format!("S{} = {{ peer = {peer}, client = {client}, admin = {admin} }}\n", i + 1);
+        }
+        Watched { all: Processes::of(&text), ports }
+    }
+
+    fn start(clusters: u16, settings: &str) -> Watched {
+        Watched::new(clusters, settings).started()
+    }
+
+    fn started(mut self) -> Watched {
+        (1..=self.ports.len()).for_each(|server| self.all.launch(server));
+        (1..=self.ports.len()).for_each(|server| self.all.listens(server));
+        self.is_well();
+        self
+    }
+
+    /// Restarts a server with a configuration in which each first port is replaced by the second.
+    fn restart_with(&mut self, server: usize, replaced: &[(u16, u16)]) {
+        let text = replace_ports(&self.all.path, replaced);
+        let own = put(self.all.dir.path(), &format!("S{server}.toml"), &text);
+        let path = std::mem::replace(&mut self.all.path, own);
+        self.all.kill(server);
+        self.all.launch(server);
+        self.all.listens(server);
+        self.all.path = path;
+    }
+
+    fn port(&self, server: usize, purpose: usize) -> u16 {
+        self.ports[server - 1][purpose]
+    }
+
+    /// The code and the body of a page, if the server answers.
+    fn page(&self, server: usize, path: &str) -> Option<(u16, String)> {
+        let mut stream = TcpStream::connect(("127.0.0.1", self.port(server, PAGES))).ok()?;
+        stream.set_read_timeout(Some(LIMIT)).expect("a socket");
+        stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: bank\r\n\r\n").as_bytes()).ok()?;
+        let mut text = String::new();
+        stream.read_to_string(&mut text).ok()?;
+        let (head, body) = text.split_once("\r\n\r\n")?;
+        Some((head.split(' ').nth(1)?.parse().ok()?, body.to_string()))
+    }
+
+    /// The sum of a server's series whose text contains `part`.
+    fn metric(&self, server: usize, part: &str) -> f64 {
+        let (_, page) = self.page(server, "/metrics").expect("the metrics");
+        let lines = page.lines().filter(|line| !line.starts_with('#') && line.contains(part));
+        lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
+    }
+
+    /// Waits until `/readyz` of a server begins like this.
+    fn readyz_says(&self, server: usize, code: u16, beginning: &str) {
+        let fits = |page: &(u16, String)| page.0 == code && page.1.starts_with(beginning);
+        eventually(&format!("S{server} to say {beginning}"), || self.page(server, "/readyz").filter(fits));
+    }
+
+    /// Waits until `bank status` says this, with this exit code.
+    fn status_says(&self, code: i32, part: &str) {
+        eventually(&format!("the status to say {part}"), || {
+            let ran = run(&["status", "--config", &self.all.path]);
+            let words: Vec<&str> = ran.out.split_whitespace().collect();
+            (ran.code == Some(code) && words.join(" ").contains(part)).then_some(())
+        });
+    }
+
+    fn is_well(&self) {
+        self.status_says(0, "servers are up");
+    }
+
+    /// Records a moment at which the scraped series whose text contains `part` add up to more than
+    /// `least` at a server.
+    fn record_when(&self, server: usize, part: &str, least: f64) -> Recording {
+        eventually(part, || (self.metric(server, part) > least).then_some(()));
+        Recording::of(self)
+    }
+
+    fn order(&self, server: usize, order: &Order) {
+        admin::ask(&context_of(&self.all.path), NodeId(server as u16), order).expect("it answers");
+    }
+
+    /// Repeats a request until its reply begins like this.
+    fn answers(&self, server: usize, request: &str, beginning: &str) {
+        let mut guest = Guest::of(&self.all, server);
+        eventually(beginning, || guest.ask(request).starts_with(beginning).then_some(()));
+    }
+}
+
+fn context_of(path: &str) -> Context {
+    config_file::load(Path::new(path)).expect("a sound configuration").context
+}
+
+fn replace_ports(path: &str, replaced: &[(u16, u16)]) -> String {
+    let text = fs::read_to_string(path).expect("the configuration");
+    let replace = |part: &str| {
+        let port = part.strip_prefix("127.0.0.1:").and_then(|port| port.parse().ok());
+        let other = replaced.iter().find(|(from, _)| Some(*from) == port);
+        other.map_or(part.to_string(), |(_, to)| format!("127.0.0.1:{to}"))
+    };
+    text.split('"').map(replace).collect::<Vec<_>>().join("\"")
+}
+
+fn swapped(a: u16, b: u16) -> [(u16, u16); 2] {
+    [(a, b), (b, a)]
+}
+
+/// These two alerts judge the machine on which the test runs.
+const ABOUT_THE_BANK: &str = r#"alertname!~"BankDiskSlow|BankDiskNearlyFull""#;
+
+#[test]
+fn a_healthy_bank_raises_nothing_whatever_strangers_and_clients_get_wrong() {
+    let bank = Watched::start(2, "");
+    // A server of another bank claims to be S2.
+    let other = Context { cluster_id: 7, ..context_of(&bank.all.path) };
+    let hello = other.hello(NodeId(1), Opener::Peer { server: NodeId(2), incarnation: 1, process: 1 });
+    let mut frame = Vec::new();
+    encode(kind::HELLO, &mut frame, |out| codec::encode(&hello, out));
+    let mut guest = Guest::of(&bank.all, 1);
+    let recording = eventually("a minute without an election", || {
+        let before = Recording::default().scrape(&bank);
+        let mut stranger = TcpStream::connect(("127.0.0.1", bank.port(1, PEER))).expect("S1");
+        stranger.write_all(&frame).expect("room");
+        let mut refusal = Vec::new();
+        stranger.read_to_end(&mut refusal).expect("a refusal");
+        assert!(String::from_utf8_lossy(&refusal).contains("belongs to the bank"));
+        let requests = ["TRANSFER 1 11 1", "TRANSFER 11 1 1", "TRANSFER 1 2 5000", "NONSENSE"];
+        let words = requests.map(|request| guest.ask(request).split(' ').next().map(String::from));
+        let is_usual = words == ["+OK", "+OK", "-INSUFFICIENT", "-ERR"].map(|word| Some(word.into()));
+        let ran = run(&["status", "--config", &bank.all.path]);
+        assert!(!ran.out.contains("belongs to the bank"), "{ran:?}");
+        let is_ready = (1..=6).all(|server| bank.metric(server, "_ready{") == 1.0);
+        (is_usual && is_ready && ran.code == Some(0)).then(|| before.scrape(&bank).goes_on())
+    });
+    assert!(bank.metric(1, r#"word="INSUFFICIENT""#) >= 1.0);
+    recording.spares(ABOUT_THE_BANK);
+
+    // The kinds that are left out here have rules of their own.
+    let own_rules = [Kind::Isolated, Kind::DiskFull, Kind::CertificateExpires];
+    for (name, severity) in Kind::ALL.iter().filter(|kind| !own_rules.contains(kind)).map(|k| k.describe()) {
+        let reported = recording.clone().with(&format!("kind=\"{name}\""), 1.0);
+        match severity {
+            Severity::Fault if name == "unreachable" => reported.fires("BankServerUnreachable", ""),
+            Severity::Fault => reported.fires("BankFault", &format!("kind=\"{name}\"")),
+            Severity::Warning => reported.fires("BankWarning", &format!("kind=\"{name}\"")),
+            Severity::Note => reported.spares(ABOUT_THE_BANK),
+        };
+    }
+    let of_a_later_release = recording.renamed("certificate-expires", "new").with("kind=\"new\"", 1.0);
+    of_a_later_release.fires("BankWarning", "");
+}
+
+#[test]
+fn a_server_with_two_peers_swapped_is_not_ready_until_it_is_mended() {
+    let mut bank = Watched::start(1, "");
+    bank.restart_with(3, &swapped(bank.port(1, PEER), bank.port(2, PEER)));
+    bank.readyz_says(3, 503, "isolated: it cannot connect to S1 and S2");
+    bank.status_says(1, "S2 turned it away: it looks for S1, this is S2");
+    (1..=2).for_each(|server| bank.readyz_says(server, 200, "ok"));
+    let listed = run(&["status", "--json", "--config", &bank.all.path]).with_code(1).out;
+    let listed: Value = serde_json::from_str(&listed).expect("JSON");
+    let own: Value = serde_json::from_str(&bank.page(3, "/status").expect("a page").1).expect("JSON");
+    for s3 in [&listed[2], &own] {
+        assert_eq!((&s3["ready"], &s3["findings"][0]["kind"]), (&false.into(), &"refused".into()), "{s3}");
+    }
+    eventually("the console", || {
+        bank.page(1, "/console.json").filter(|(_, shown)| shown.contains("Fault at S3: no connection to S1"))
+    });
+
+    // It hears what is decided, but cannot ask for what it has missed.
+    bank.order(3, &Order::Fail);
+    let mut guest = Guest::of(&bank.all, 1);
+    let mut pay = || ["TRANSFER 1 2 1", "TRANSFER 2 1 1"].map(|request| guest.ask(request));
+    (0..550).for_each(|_| _ = pay());
+    bank.order(3, &Order::Recover);
+    eventually("a lag", || (pay(), (bank.metric(3, "lag_slots") > 1000.0).then_some(())).1);
+    let s3 = r#"server="S3""#;
+    let recording = bank.record_when(3, r#"kind="refused""#, 0.0);
+    recording.fires("BankServerNotReady", s3).fires("BankFault", s3).fires("BankServerLags", s3);
+
+    bank.restart_with(3, &[]);
+    bank.is_well();
+}
+
+/// Consensus works then, but the server's gateway finds no leader.
+#[test]
+fn a_server_with_two_client_addresses_swapped_is_not_ready() {
+    let mut bank = Watched::start(1, "");
+    bank.restart_with(3, &swapped(bank.port(1, CLIENT), bank.port(2, CLIENT)));
+    bank.readyz_says(3, 503, "isolated: it cannot connect to S1 and S2");
+    bank.status_says(1, "S2 turned it away: it looks for S1, this is S2");
+}
+
+#[test]
+fn a_wrong_address_of_a_server_that_is_up_is_a_fault() {
+    let mut bank = Watched::start(1, "");
+    let nobody = free_ports(1)[0];
+    bank.restart_with(3, &[(bank.port(2, CLIENT), nobody)]);
+    bank.status_says(1, &format!("Fault at S3: no connection to S2 at 127.0.0.1:{nobody}"));
+    bank.record_when(3, "unreachable_servers", 0.0).fires("BankServerUnreachable", r#"server="S3""#);
+}
+
+#[test]
+fn clusters_that_refuse_each_other_stay_ready_but_are_not_well() {
+    let mut bank = Watched::start(2, "");
+    // Each server of C2 has moved to the address of the next one, and C1 was not told.
+    let old = [4, 5, 6].map(|server| bank.port(server, CLIENT));
+    let moved = [(old[0], old[1]), (old[1], old[2]), (old[2], old[0])];
+    (4..=6).for_each(|server| bank.all.kill(server));
+    let true_path = put(bank.all.dir.path(), "moved.toml", &replace_ports(&bank.all.path, &moved));
+    let old_path = std::mem::replace(&mut bank.all.path, true_path);
+    (4..=6).for_each(|server| bank.all.launch(server));
+    bank.status_says(1, "Fault at S1, S2 and S3: no connection to S4");
+    (1..=6).for_each(|server| bank.readyz_says(server, 200, "ok"));
+
+    let before = Recording::default().scrape(&bank);
+    bank.answers(1, "TRANSFER 1 11 1", "-NOQUORUM");
+    let recording = before.scrape(&bank).goes_on();
+    recording.fires("BankFault", r#"kind="refused""#).fires("BankRequestsFail", r#"word="NOQUORUM""#);
+
+    // C2 moves back. The servers of C1 notice that without a restart.
+    (4..=6).for_each(|server| bank.all.kill(server));
+    bank.all.path = old_path;
+    (4..=6).for_each(|server| bank.all.launch(server));
+    bank.is_well();
+}
+
+#[test]
+fn dead_servers_are_reported_down_to_the_last_one() {
+    let mut bank = Watched::start(2, "");
+    bank.all.kill(6);
+    bank.status_says(1, "C2 works, but S6 is down ┌");
+    let recording = bank.record_when(4, "unreachable_servers", 0.0);
+    recording.fires("BankServerDown", r#"instance="host-6""#);
+    recording.spares(r#"alertname=~"BankDown|BankFault|BankServerUnreachable""#);
+    (1..=5).for_each(|server| bank.readyz_says(server, 200, "ok"));
+
+    (4..=5).for_each(|server| bank.all.kill(server));
+    (1..=3).for_each(|server| bank.readyz_says(server, 200, "ok"));
+    Recording::of(&bank).fires("BankWithoutLeader", r#"shard="D2""#);
+
+    (1..=3).for_each(|server| bank.all.kill(server));
+    Recording::of(&bank).fires("BankDown", "");
+}
+
+#[test]
+fn a_leader_that_is_left_disconnected_leads_nothing() {
+    let bank = Watched::start(1, "");
+    let leader = eventually("a disconnected leader", || {
+        let leader = bank.all.leader(1..=3);
+        bank.order(leader, &Order::Fail);
+        let still_leads = bank.metric(leader, r#"role="leader""#) == 1.0;
+        still_leads.then_some(leader).or_else(|| (bank.order(leader, &Order::Recover), None).1)
+    });
+    Recording::of(&bank).fires("BankServerNotReady", &format!("server=\"S{leader}\""));
+    let [follower, last] = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    bank.order(follower, &Order::Fail);
+    bank.readyz_says(last, 503, "no-quorum");
+    Recording::of(&bank).fires("BankWithoutLeader", r#"shard="D1""#);
+}
+
+#[test]
+fn a_cluster_that_elects_often_is_reported() {
+    let bank = Watched::start(1, "");
+    let mut recording = Recording::default().scrape(&bank);
+    for _ in 0..4 {
+        let won = || (1..=3).map(|server| bank.metric(server, "elections_won")).sum::<f64>();
+        let (leader, before) = (bank.all.leader(1..=3), won());
+        bank.order(leader, &Order::Fail);
+        eventually("an election", || (won() > before).then_some(()));
+        bank.order(leader, &Order::Recover);
+        bank.is_well();
+        recording = recording.scrape(&bank);
+    }
+    recording.fires("BankElectsOften", r#"shard="D1""#);
+}
+
+#[test]
+fn bank_up_names_a_server_that_is_cut_off() {
+    let local = Local::started();
+    admin::ask(&context_of(&local.config), NodeId(2), &Order::Fail).expect("S2 answers");
+    let said = local.run("up", &[]).with_code(1).err;
+    assert!(said.contains("S2 is cut off (failed: "), "{said}");
+    local.run("down", &[]).with_code(0);
+
+    // S3 runs with two peers swapped, in a bank that takes no orders.
+    let text = fs::read_to_string(&local.config).expect("the configuration");
+    fs::write(&local.config, text.replace("allow_admin = true", "allow_admin = false")).expect("room");
+    let wrong = replace_ports(&local.config, &swapped(local.base_port + 1, local.base_port + 2));
+    let wrong = put(local.dir.path(), "wrong.toml", &wrong);
+    let [dir, pid] = ["S3", "S3.pid"].map(|name| local.config.replace("cluster.toml", name));
+    let place = ["--data-dir", &dir, "--pid-file", &pid];
+    let mut s3 =
+        Running::start(bank(&[&["node", "--config", &wrong, "--server", "S3"], &place[..]].concat()));
+    s3.line().expect("it listens");
+    let said = local.run("up", &[]).with_code(1).err;
+    assert!(said.contains("S3 is cut off (") && !said.contains("S1 is cut off"), "{said}");
+    s3.kill();
+    local.run("up", &[]).with_code(0);
+}
+
+#[test]
+fn every_alert_has_a_test_and_every_kind_of_finding_is_documented() {
+    let tests = [
+        include_str!("health.rs"),
+        include_str!("health/requests.rs"),
+        include_str!("health/secrets.rs"),
+        include_str!("health/storage.rs"),
+    ];
+    let rules = fs::read_to_string(data("deploy/alerts.yaml")).expect("the alerts");
+    for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
+        assert!(tests.iter().any(|test| test.contains(&format!("fires(\"{alert}\""))), "{alert}");
+    }
+    for (name, severity) in Kind::ALL.iter().map(|kind| kind.describe()) {
+        let row = format!("| `{name}` | {} |", severity.name());
+        assert!(include_str!("../../docs/monitoring.md").contains(&row), "{row}");
+    }
+}

@@ -1,0 +1,105 @@
+//! Records the metrics of real servers, and lets promtool evaluate the shipped alerts on them. Each
+//! scrape stands for one minute, so no test waits for the `for` of a rule.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Command;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde_json::{Value, json};
+
+use super::Watched;
+use crate::common::{data, put, temp};
+
+/// The value of each series in one minute.
+type Samples = BTreeMap<String, f64>;
+
+#[derive(Clone, Default)]
+pub struct Recording(Vec<Samples>);
+
+impl Recording {
+    /// A Prometheus that starts now, and sees the same for a quarter of an hour.
+    pub fn of(bank: &Watched) -> Recording {
+        Recording::default().scrape(bank).goes_on()
+    }
+
+    /// Adds one minute.
+    pub fn scrape(mut self, bank: &Watched) -> Recording {
+        let date = SystemTime::now().duration_since(UNIX_EPOCH).expect("a date").as_secs_f64();
+        let mut samples = Samples::new();
+        for server in 1..=bank.all.running.len() {
+            let target = format!("job=\"bank\",instance=\"host-{server}\"");
+            let page = bank.page(server, "/metrics");
+            samples.insert(format!("up{{{target}}}"), f64::from(page.is_some()));
+            let lines = page.iter().flat_map(|(_, body)| body.lines());
+            for line in lines.filter(|line| line.starts_with("shardpaxosbank_")) {
+                let (series, value) = line.rsplit_once(' ').expect("a series and its value");
+                // The time of promtool begins in 1970.
+                let shift = if series.contains("_timestamp_") { date } else { 0.0 };
+                let value = value.parse::<f64>().expect("a number") - shift;
+                samples.insert(series.replacen('{', &format!("{{{target},"), 1), value);
+            }
+        }
+        self.0.push(samples);
+        self
+    }
+
+    /// Adds a quarter of an hour in which requests and syncs go on as in the last minute.
+    pub fn goes_on(mut self) -> Recording {
+        let last = self.0[self.0.len() - 1].clone();
+        let before = self.0[self.0.len().saturating_sub(2)].clone();
+        for minutes in 1..=15 {
+            let continued = |(series, value): (&String, &f64)| {
+                let is_counter = series.contains("_total{") || series.contains("_bucket{");
+                let earlier = before.get(series).filter(|_| is_counter && !series.contains("elections"));
+                (series.clone(), value + f64::from(minutes) * (value - earlier.unwrap_or(value)))
+            };
+            self.0.push(last.iter().map(continued).collect());
+        }
+        self
+    }
+
+    /// Sets the series whose text contains `part`, for states that a test cannot cause.
+    pub fn with(mut self, part: &str, value: f64) -> Recording {
+        let mut found = self.0.iter_mut().flatten().filter(|(series, _)| series.contains(part)).peekable();
+        assert!(found.peek().is_some(), "no series contains {part}");
+        found.for_each(|(_, old)| *old = value);
+        self
+    }
+
+    /// Replaces a part of the names and labels of all series.
+    pub fn renamed(self, from: &str, to: &str) -> Recording {
+        let rename = |samples: Samples| samples.into_iter().map(|(s, v)| (s.replace(from, to), v)).collect();
+        Recording(self.0.into_iter().map(rename).collect())
+    }
+
+    /// Checks that an alert fires in the last minute. `labels` select it further, as in PromQL.
+    pub fn fires(&self, alert: &str, labels: &str) -> &Recording {
+        let query = format!("group(ALERTS{{alertstate=\"firing\",alertname=\"{alert}\",{labels}}})");
+        self.expect(&query, json!([{"labels": "{}", "value": 1}]))
+    }
+
+    /// Checks that no alert with these labels fires in the last minute.
+    pub fn spares(&self, labels: &str) -> &Recording {
+        self.expect(&format!("ALERTS{{alertstate=\"firing\",{labels}}}"), json!([]))
+    }
+
+    fn expect(&self, query: &str, samples: Value) -> &Recording {
+        let series = |name: &String| {
+            let value = |minute: &Samples| minute.get(name).map_or("stale".into(), f64::to_string);
+            json!({"series": name, "values": self.0.iter().map(value).collect::<Vec<_>>().join(" ")})
+        };
+        let names: BTreeSet<&String> = self.0.iter().flat_map(Samples::keys).collect();
+        let check =
+            json!({"expr": query, "eval_time": format!("{}m", self.0.len() - 1), "exp_samples": samples});
+        let input: Vec<Value> = names.into_iter().map(series).collect();
+        let test = json!({"interval": "1m", "input_series": input, "promql_expr_test": [check]});
+        let file =
+            json!({"rule_files": [data("deploy/alerts.yaml")], "evaluation_interval": "1m", "tests": [test]});
+        let dir = temp();
+        let path = put(dir.path(), "test.yaml", &file.to_string());
+        let ran = Command::new("promtool").args(["test", "rules", &path]).output();
+        let ran = ran.expect("promtool, from the package prometheus; install it (as .ci/run does)");
+        assert!(ran.status.success(), "{}", String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()));
+        self
+    }
+}
