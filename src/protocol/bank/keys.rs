@@ -20,6 +20,10 @@ const SWEEP: usize = 64;
 /// still while the shard has no leader or remembers no keys.
 pub type ShardTime = u64;
 
+/// The time limit of an attempt that may not take its key, because the shard remembers as many as
+/// it may. It finds out whether an earlier attempt took effect.
+pub const ONLY_KNOWN: ShardTime = 0;
+
 /// What a shard knows of one key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct KeyEntry {
@@ -139,8 +143,8 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// The table behaves like a map from which old entries disappear. Equal contents are equal
-        /// in memory, and a clone stays as it is.
+        /// The table behaves like a map from which old entries disappear. Equal contents are
+        /// equal, and a clone stays as it is.
         #[test]
         fn keys_are_a_map_that_forgets(
             steps in prop::collection::vec((0u8..5, 0u64..30, 0u64..40), 1..200)
@@ -166,15 +170,14 @@ mod tests {
                         model.retain(|_, entry| !entry.is_older(forgotten));
                         prop_assert_eq!(keys.table.len(), model.len());
                     }
-                    _ => snapshot = (keys.clone(), keys.table.buckets().map(|bucket| bucket.len()).sum()),
+                    _ => snapshot = (keys.clone(), keys.table.chunks().map(|chunk| chunk.len()).sum()),
                 }
                 prop_assert_eq!(keys.get(key), model.get(&key).filter(|entry| !entry.is_older(forgotten)));
-                prop_assert_eq!(keys.table.buckets().count(), keys.table.used_buckets());
-                prop_assert_eq!(keys.table.buckets().map(|bucket| bucket.len()).sum::<usize>(), keys.table.len());
+                prop_assert_eq!(keys.table.chunks().map(|chunk| chunk.len()).sum::<usize>(), keys.table.len());
             }
-            prop_assert_eq!(snapshot.0.table.buckets().map(|bucket| bucket.len()).sum::<usize>(), snapshot.1);
+            prop_assert_eq!(snapshot.0.table.chunks().map(|chunk| chunk.len()).sum::<usize>(), snapshot.1);
             let mut anew = Keys { clock: keys.clock(), ..Keys::default() };
-            keys.table.buckets().flat_map(|bucket| bucket.iter().rev()).for_each(|entry| _ = anew.table.insert(*entry));
+            keys.table.chunks().flat_map(|chunk| chunk.iter().rev()).for_each(|entry| _ = anew.table.insert(*entry));
             prop_assert_eq!(anew, keys);
         }
     }

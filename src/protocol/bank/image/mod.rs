@@ -43,6 +43,7 @@ pub struct Image {
     cut: SnapshotInfo,
     /// The number of pieces that were read.
     given: u64,
+    capacity: PartCapacity,
     balances: VecDeque<Arc<[Account]>>,
     /// The encoded parts before the later accounts.
     first: Vec<u8>,
@@ -56,14 +57,16 @@ pub struct Image {
     reservations: Table<Reservation>,
     /// The encoded parts after the holds.
     last: Vec<u8>,
-    /// The bytes of the next piece that are already encoded.
+    /// Bytes that are already encoded. The next piece begins at `ready_from`.
     ready: Vec<u8>,
+    ready_from: usize,
 }
 
 /// How much one call of [`Image::free_some`] frees. It takes some tens of microseconds, and more if
 /// the sessions are full.
 const FREED_CHUNKS: usize = 1024;
 const FREED_SESSIONS: usize = 32;
+const FREED_ENTRIES: usize = 1024;
 
 fn put(part: &Part, out: &mut Vec<u8>) {
     let start = out.len();
@@ -99,6 +102,31 @@ const KEY_BYTES: u64 = 41;
 /// The encoded size of a reservation.
 const RESERVATION_BYTES: u64 = 49;
 
+/// The size of the largest part, without its length. Readers refuse larger ones, which protects
+/// their memory.
+const PART_BYTES: usize = limits::PEER_FRAME_BYTES;
+
+/// The encoded size of a part for keys or reservations that has none.
+fn empty_bucket_bytes() -> u64 {
+    bytes_of(&Part::Keys(Arc::default()))
+}
+
+/// How many entries of a bucket fit into one part. Clients can choose keys that all fall into one
+/// bucket, which then takes several parts. A bucket that fits is never split, so every release
+/// makes the same image of it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct PartCapacity {
+    keys: usize,
+    reservations: usize,
+}
+
+impl PartCapacity {
+    fn new(part_bytes: usize) -> PartCapacity {
+        let room = (size_of::<u32>() + part_bytes) as u64 - empty_bucket_bytes();
+        PartCapacity { keys: (room / KEY_BYTES) as usize, reservations: (room / RESERVATION_BYTES) as usize }
+    }
+}
+
 impl Image {
     pub fn info(&self) -> SnapshotInfo {
         self.cut
@@ -108,12 +136,12 @@ impl Image {
     pub fn next_piece(&mut self) -> Vec<u8> {
         let (_, size) = self.cut.piece(self.given);
         self.given += 1;
-        self.ready.reserve(size.saturating_sub(self.ready.len()));
-        while self.ready.len() < size {
+        while self.ready.len() - self.ready_from < size {
+            self.ready.drain(..std::mem::take(&mut self.ready_from));
             self.encode_more();
         }
-        let behind = self.ready.split_off(size);
-        std::mem::replace(&mut self.ready, behind)
+        self.ready_from += size;
+        self.ready[self.ready_from - size..self.ready_from].to_vec()
     }
 
     /// Frees a small part of an image that nobody needs any more. Freeing all of it at once would
@@ -125,7 +153,7 @@ impl Image {
         let some = 0..FREED_SESSIONS;
         some.for_each(|_| {
             drop((self.sessions.pop_first(), self.holds.pop_first(), self.holds.pop_first_bundle()));
-            drop((self.keys.table.pop_bucket(), self.reservations.pop_bucket()));
+            drop((self.keys.table.pop_part(FREED_ENTRIES), self.reservations.pop_part(FREED_ENTRIES)));
         });
         !(self.balances.is_empty()
             && self.later.is_empty()
@@ -148,7 +176,7 @@ impl Image {
             put(&Part::LaterAccounts(first, balances), out);
         } else if let Some((first, last)) = self.expired.pop_first() {
             put(&Part::Expired(first, last), out);
-        } else if let Some(all) = self.reservations.pop_bucket() {
+        } else if let Some(all) = self.reservations.pop_part(self.capacity.reservations) {
             put(&Part::Reservations(all), out);
         } else if let Some((session, state)) = self.sessions.pop_first() {
             put(&Part::Session(session, state), out);
@@ -157,7 +185,7 @@ impl Image {
             parts.for_each(|part| put(&part, out));
         } else if let Some((id, hold)) = self.holds.pop_first_bundle() {
             put(&Part::BundleHold(id, hold), out);
-        } else if let Some(entries) = self.keys.table.pop_bucket() {
+        } else if let Some(entries) = self.keys.table.pop_part(self.capacity.keys) {
             put(&Part::Keys(entries), out);
         } else {
             assert!(!self.last.is_empty(), "P4: an image is as long as its cut says");
@@ -171,11 +199,15 @@ impl Bank {
     /// increments a reference count for every 128 accounts and for every few sessions, and
     /// copies nothing.
     pub fn image(&self, piece_bytes: u32) -> Image {
+        self.image_with(piece_bytes, PartCapacity::new(PART_BYTES))
+    }
+
+    fn image_with(&self, piece_bytes: u32, capacity: PartCapacity) -> Image {
         assert!(piece_bytes > 0 && piece_bytes.is_multiple_of(8), "balances are not cut apart");
         let cut = SnapshotInfo {
             slot: self.applied(),
             digest: self.digest(),
-            bytes: self.image_bytes(),
+            bytes: self.image_bytes_with(capacity),
             piece_bytes,
         };
         let [first, last] = self.ends();
@@ -185,6 +217,7 @@ impl Bank {
         Image {
             cut,
             given: 0,
+            capacity,
             balances,
             first,
             later,
@@ -196,11 +229,16 @@ impl Bank {
             reservations,
             last,
             ready: Vec::new(),
+            ready_from: 0,
         }
     }
 
     /// The size in bytes of an image of the present state.
     pub fn image_bytes(&self) -> u64 {
+        self.image_bytes_with(PartCapacity::new(PART_BYTES))
+    }
+
+    fn image_bytes_with(&self, capacity: PartCapacity) -> u64 {
         let balances = self.accounts.len() as u64 * 8;
         let later = self.accounts.chunks_from(self.first_count) as u64
             * bytes_of(&Part::LaterAccounts(0, Vec::new()));
@@ -209,12 +247,10 @@ impl Bank {
         let sessions = self.sessions.len() as u64 * session_bytes() + registers;
         let expired = self.expired.len() as u64 * expired_bytes();
         let holds = self.holds.singles_len() as u64 * hold_bytes() + self.holds.bundle_bytes() as u64;
-        let buckets = self.keys.table.used_buckets() as u64 * bytes_of(&Part::Keys(Arc::default()));
-        let keys = buckets + self.keys.table.len() as u64 * KEY_BYTES;
-        let reserved = self.reservations.table();
-        let buckets = reserved.used_buckets() as u64 * bytes_of(&Part::Reservations(Arc::default()));
-        let reservations = buckets + reserved.len() as u64 * RESERVATION_BYTES;
-        balances + later + ends as u64 + expired + sessions + holds + keys + reservations
+        let (keys, reserved) = (&self.keys.table, self.reservations.table());
+        let parts = (keys.parts(capacity.keys) + reserved.parts(capacity.reservations)) as u64;
+        let entries = keys.len() as u64 * KEY_BYTES + reserved.len() as u64 * RESERVATION_BYTES;
+        balances + later + ends as u64 + expired + sessions + holds + parts * empty_bucket_bytes() + entries
     }
 
     /// The few parts before the expired sessions and after the holds, encoded.
@@ -267,6 +303,8 @@ pub struct Verifier {
     dense: usize,
     left: u64,
     digest: u64,
+    /// The size of the largest part that it accepts.
+    part_bytes: usize,
     /// The beginning of a part whose end is still to come.
     open: Vec<u8>,
 }
@@ -275,7 +313,7 @@ impl Verifier {
     pub fn new(cut: SnapshotInfo, topology: &Topology, shard: ShardId) -> Verifier {
         let next_account = *topology.accounts_of(shard).start();
         let (dense, left) = (accounts(topology, shard) * 8, cut.bytes);
-        Verifier { cut, next_account, dense, left, digest: 0, open: Vec::new() }
+        Verifier { cut, next_account, dense, left, digest: 0, part_bytes: PART_BYTES, open: Vec::new() }
     }
 
     /// Processes the next piece.
@@ -299,7 +337,7 @@ impl Verifier {
         let (mut parts, mut at) = (Vec::new(), 0);
         while let Some((bytes, behind)) = self.open[at..].split_first_chunk::<4>() {
             let bytes = u32::from_le_bytes(*bytes) as usize;
-            if bytes > limits::PEER_FRAME_BYTES {
+            if bytes > self.part_bytes {
                 return Err(format!("a part of {bytes} bytes").into());
             }
             let Some(part) = behind.get(..bytes) else { break };

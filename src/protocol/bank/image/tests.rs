@@ -4,6 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::config::{Locks, Rules};
+use crate::protocol::bank::keys::KeyEntry;
 use crate::protocol::bank::{Effects, Span, command};
 use crate::types::{AccountId, Slot, Transfer, Value};
 
@@ -97,8 +98,8 @@ proptest! {
         prop_assert_eq!(given.iter().map(Vec::len).sum::<usize>() as u64, image.info().bytes);
         let again = taken(image.info(), &given, topology);
         prop_assert_eq!(again.as_ref(), Ok(&before));
-        // The sums of held accounts are no part of the comparison, and were kept step by step in one
-        // bank and rebuilt in the other.
+        // The sums of held accounts are no part of the comparison, and were kept step by step in
+        // one bank and rebuilt in the other.
         let accounts = |bank: &Bank| (1..=8).map(AccountId).map(|a| (bank.balance(a), bank.holds_on(a))).collect::<Vec<_>>();
         prop_assert_eq!(again.as_ref().map(accounts), Ok(accounts(&before)));
         prop_assert_eq!(again.map(|bank| bank.image(piece)), Ok(image));
@@ -264,4 +265,51 @@ fn an_image_of_a_later_release_is_not_called_damaged() {
     let old = Limits { highest_level: 0, ..Limits::default() };
     let needed = NewerRules { level: 1, release: None };
     assert_eq!(bank.with_limits(&old).check_rules(), Err(needed));
+}
+
+/// A bank whose keys are all in one bucket, and its reservations too.
+fn crowded_bank(keys: usize, reservations: usize) -> Bank {
+    let mut bank = Bank::new(topology(20), D1);
+    let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
+    let key = |n| KeyEntry { key: n as u128, contents: 7, is_done: true, since: 0 };
+    let reservation = |n| Reservation { key: (keys + n) as u128, transfer, until: 9, is_posting: false };
+    let mut digest = bank.digest();
+    for part in [
+        Part::Keys(Arc::new((0..keys).map(key).collect())),
+        Part::Reservations(Arc::new((0..reservations).map(reservation).collect())),
+    ] {
+        digest = digest.wrapping_add(part.share());
+        bank.put(part).expect("new entries");
+    }
+    bank.complete(Slot(1), digest).expect("a whole bank");
+    bank
+}
+
+#[test]
+fn a_bucket_is_split_only_if_it_exceeds_the_largest_part() {
+    // Such a part has room for exactly 49 keys, or 41 reservations.
+    let part_bytes = 12 + 41 * 49;
+    for (keys, reservations, more_parts) in [(49, 41, 0), (50, 41, 1), (49, 42, 1), (2000, 2000, 40 + 48)] {
+        let bank = crowded_bank(keys, reservations);
+        let (whole, split) = (bank.image(256), bank.image_with(256, PartCapacity::new(part_bytes)));
+        let read = |image: &Image| {
+            let mut incoming = Incoming::new(image.info(), &topology(20), D1).expect("a likely size");
+            incoming.verifier.part_bytes = part_bytes;
+            pieces(image).iter().for_each(|piece| assert!(incoming.push(piece)));
+            incoming.finish()
+        };
+        assert_eq!(read(&split).as_ref(), Ok(&bank), "{keys} keys, {reservations} reservations");
+        assert_eq!(split.info().bytes, whole.info().bytes + more_parts * empty_bucket_bytes());
+        assert_eq!(pieces(&split) == pieces(&whole), more_parts == 0);
+        assert_eq!(read(&whole).is_ok(), more_parts == 0);
+    }
+}
+
+/// The decoder has a limit of its own, which the largest part must not exceed either.
+#[test]
+fn chosen_keys_cannot_make_an_image_unreadable() {
+    let bank = crowded_bank(PART_BYTES / KEY_BYTES as usize + 1, 0);
+    let image = bank.image(PIECE);
+    let taken = taken(image.info(), &pieces(&image), topology(20));
+    assert_eq!(taken.map(|taken| taken == bank), Ok(true));
 }
