@@ -1,6 +1,8 @@
 //! Full disks under real servers with threads, sockets and files. A layer between the log and its
 //! directory refuses space on demand, because a small tmpfs would need root.
 
+mod keys;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;

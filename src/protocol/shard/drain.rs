@@ -24,8 +24,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::protocol::bank::Bank;
 use crate::protocol::bank::command::Command;
+use crate::protocol::bank::{Bank, Effects};
+use crate::protocol::shard::later_holds::LaterHolds;
 use crate::protocol::shard::{Event, Output, Requester, Shard};
 use crate::protocol::txn::message::Response;
 use crate::types::{AccountId, ClientId, Time, TxnId};
@@ -36,9 +37,11 @@ const SHORTEST: Duration = Duration::from_millis(2);
 /// The drain of a leader, if there is one, and what it remembers of earlier ones.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Drain {
-    /// The accounts for which reads wait, each with the transactions whose outcomes they need:
-    /// those that held the account when its drain began. Empty between two drains.
-    awaited: BTreeMap<AccountId, BTreeSet<TxnId>>,
+    /// The accounts for which reads wait. They need the outcomes of the transactions that held the
+    /// account when its drain began. Empty between two drains.
+    awaited: BTreeSet<AccountId>,
+    /// Watches these accounts, and those whose drains some transactions have outlived.
+    later: LaterHolds,
     /// Responses with votes on later transactions.
     kept: Vec<(Requester, Response)>,
     /// How long the drain may last, and when that time is over.
@@ -48,24 +51,8 @@ pub(super) struct Drain {
     pauses_until: Time,
     /// When a drain was last active.
     last_active: Time,
-    /// The accounts whose last drain was in vain.
-    in_vain: BTreeMap<AccountId, FailedDrain>,
-}
-
-/// A drain that ended while reads of an account still waited.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct FailedDrain {
-    limit: Duration,
-    /// The transactions that outlived it.
-    outlived: BTreeSet<TxnId>,
-}
-
-/// Whether all of these transactions have ended.
-fn are_over(transactions: &mut BTreeSet<TxnId>, bank: &Bank) -> bool {
-    while transactions.last().is_some_and(|id| bank.holds().get(id).is_none()) {
-        transactions.pop_last();
-    }
-    transactions.is_empty()
+    /// The accounts whose last drain was in vain, with the limit of that drain.
+    in_vain: BTreeMap<AccountId, Duration>,
 }
 
 impl Drain {
@@ -83,21 +70,16 @@ impl Drain {
     }
 
     /// Whether nobody knows the vote of this shard on a transaction that holds a drained account.
-    pub fn conceals(&self, id: TxnId, bank: &Bank) -> bool {
-        let Some(hold) = bank.holds().get(&id).filter(|_| self.is_active()) else { return false };
-        let mut awaited = hold.accounts().filter_map(|account| self.awaited.get(&account));
-        awaited.any(|awaited| !awaited.contains(&id))
+    pub fn conceals(&self, id: TxnId) -> bool {
+        self.later.accounts_of(id).any(|account| self.awaited.contains(&account))
     }
 
     /// Whether the results of these blocks contain such a vote.
-    pub fn conceals_any<'a>(&self, blocks: impl Iterator<Item = Command<'a>>, bank: &Bank) -> bool {
+    pub fn conceals_any<'a>(&self, blocks: impl Iterator<Item = Command<'a>>) -> bool {
         let conceals = |block: Command<'a>| match block {
-            Command::Prepare { range, records, .. } => range.seqs().zip(records).any(|(seq, record)| {
-                let concerns = record.accounts().into_iter().any(|a| self.awaited.contains_key(&a));
-                concerns && self.conceals(range.id(seq), bank)
-            }),
-            Command::Bundle { id, .. } => self.conceals(id, bank),
-            Command::Fence { range, .. } => range.seqs().any(|seq| self.conceals(range.id(seq), bank)),
+            Command::Prepare { range, .. } => range.seqs().any(|seq| self.conceals(range.id(seq))),
+            Command::Bundle { id, .. } => self.conceals(id),
+            Command::Fence { range, .. } => range.seqs().any(|seq| self.conceals(range.id(seq))),
             _ => false,
         };
         // The caller continues behind these blocks, so all of them are read.
@@ -121,13 +103,21 @@ impl Drain {
 
     /// Whether the balance of a drained account includes every transaction that somebody may know
     /// to be committed.
-    pub fn is_drained(&self, account: AccountId) -> bool {
-        self.awaited.get(&account).is_some_and(BTreeSet::is_empty)
+    pub fn is_drained(&self, account: AccountId, bank: &Bank) -> bool {
+        self.awaited.contains(&account) && !self.later.has_earlier(account, bank)
     }
 
-    /// Notes which of the awaited transactions have ended.
-    pub fn follow(&mut self, bank: &Bank) {
-        self.awaited.values_mut().for_each(|awaited| _ = are_over(awaited, bank));
+    /// Follows the slot that the bank has just applied.
+    pub fn applied(&mut self, bank: &Bank, effects: &Effects) {
+        self.later.applied(bank, effects);
+        if !self.is_active() {
+            self.later.unwatch_ended(bank);
+        }
+    }
+
+    #[cfg(test)]
+    pub fn watches_nothing(&self) -> bool {
+        self.later == LaterHolds::default()
     }
 
     #[cfg(test)]
@@ -135,18 +125,16 @@ impl Drain {
         self.in_vain.keys().copied().collect()
     }
 
-    /// Whether another drain of this account may succeed.
-    fn is_worthwhile(&mut self, account: AccountId, bank: &Bank) -> bool {
-        self.in_vain.get_mut(&account).is_none_or(|failed| are_over(&mut failed.outlived, bank))
-    }
-
     /// Ends the drain although reads still wait for its accounts.
     fn give_up(&mut self, waiting: &BTreeSet<AccountId>, bank: &Bank) {
-        self.in_vain
-            .retain(|account, failed| waiting.contains(account) || !are_over(&mut failed.outlived, bank));
-        for (account, outlived) in std::mem::take(&mut self.awaited) {
-            self.in_vain.insert(account, FailedDrain { limit: self.limit, outlived });
+        let ended =
+            |account: &AccountId| !waiting.contains(account) && !self.later.has_earlier(*account, bank);
+        for account in self.in_vain.keys().copied().filter(ended).collect::<Vec<_>>() {
+            self.in_vain.remove(&account);
+            self.later.unwatch(account);
         }
+        let limit = self.limit;
+        self.in_vain.extend(std::mem::take(&mut self.awaited).into_iter().map(|account| (account, limit)));
     }
 }
 
@@ -162,7 +150,8 @@ impl Shard {
     ) {
         let mut drain = std::mem::take(&mut self.drain);
         if drain.is_active() {
-            drain.awaited.retain(|account, _| waiting.contains(account) && !served.contains(account));
+            let is_over = |account: &AccountId| !waiting.contains(account) || served.contains(account);
+            drain.awaited.extract_if(.., is_over).for_each(|account| drain.later.unwatch(account));
             drain.last_active = now;
             if drain.is_active() && (drain.ends <= now || self.leaves(now).is_some()) {
                 drain.give_up(waiting, &self.bank);
@@ -186,22 +175,17 @@ impl Shard {
     /// Begins a drain of the accounts for which reads wait.
     fn begin_drain(&mut self, now: Time, drain: &mut Drain, waiting: &BTreeSet<AccountId>, out: &mut Output) {
         for account in waiting.iter().filter(|account| self.bank.is_held(**account)) {
-            if drain.is_worthwhile(*account, &self.bank) {
-                drain.awaited.insert(*account, BTreeSet::new());
+            // A transaction that has outlived the last drain would outlive this one, too.
+            if !drain.later.has_earlier(*account, &self.bank) {
+                drain.awaited.insert(*account);
+                drain.later.watch(*account, &self.bank);
             }
         }
         if !drain.is_active() {
             return;
         }
-        for (id, hold) in self.bank.holds().iter() {
-            for account in hold.accounts() {
-                if let Some(awaited) = drain.awaited.get_mut(&account) {
-                    awaited.insert(id);
-                }
-            }
-        }
-        let failed = drain.awaited.keys().filter_map(|account| drain.in_vain.remove(account));
-        drain.limit = self.longest_drain(failed.map(|failed| failed.limit).max());
+        let failed = drain.awaited.iter().filter_map(|account| drain.in_vain.remove(account));
+        drain.limit = self.longest_drain(failed.max());
         drain.ends = now + drain.limit;
         out.events.push(Event::Draining { accounts: drain.awaited.len() });
     }

@@ -1,7 +1,7 @@
 //! Tracks the transactions in doubt at a leader, and when it should finish them (T4). Transactions
 //! that were prepared together are tracked together until they are due.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::protocol::bank::command::Range;
@@ -16,6 +16,8 @@ const FADING: u32 = 64;
 pub(super) struct InDoubt {
     /// Runs by their first transaction.
     runs: BTreeMap<TxnId, Run>,
+    /// The same runs by the time to finish them, which every turn asks for.
+    deadlines: BTreeSet<(Time, TxnId)>,
     /// How long the last transactions were in doubt: the longest time, which fades as others end.
     longest: Duration,
 }
@@ -33,12 +35,14 @@ struct Run {
 impl InDoubt {
     pub fn clear(&mut self) {
         self.runs.clear();
+        self.deadlines.clear();
     }
 
     /// Adds transactions that are in doubt from now on, with the time to finish them.
     pub fn add(&mut self, now: Time, range: Range, at: Time) {
         let run = Run { count: range.count, left: range.count, since: now, at };
         self.runs.insert(range.id(range.first), run);
+        self.deadlines.insert((at, range.id(range.first)));
     }
 
     /// Removes decided transactions. Only those that were prepared since `undisturbed` show how
@@ -54,6 +58,7 @@ impl InDoubt {
             run.left -= run_end.min(end).saturating_sub(begin.seq.max(first)) as u32;
             if run.left == 0 {
                 over.push(*begin);
+                self.deadlines.remove(&(run.at, *begin));
                 if run.since >= undisturbed {
                     self.longest = (self.longest - self.longest / FADING).max(now.since(run.since));
                 }
@@ -68,19 +73,18 @@ impl InDoubt {
     }
 
     pub fn next_deadline(&self) -> Option<Time> {
-        self.runs.values().map(|run| run.at).min()
+        self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// Takes out the runs that are due. Some of their transactions may be decided.
+    /// Takes out the runs that are due, in order of ids. Some of their transactions may be decided.
     pub fn due(&mut self, now: Time) -> Vec<Range> {
         let mut due = Vec::new();
-        self.runs.retain(|id, run| {
-            let waits = run.at > now;
-            if !waits {
-                due.push(Range { session: id.session, first: id.seq, count: run.count });
-            }
-            waits
-        });
+        while let Some((_, id)) = self.deadlines.first().copied().filter(|(at, _)| *at <= now) {
+            self.deadlines.pop_first();
+            let run = self.runs.remove(&id).expect("T4: each deadline has its run");
+            due.push(Range { session: id.session, first: id.seq, count: run.count });
+        }
+        due.sort_unstable_by_key(|range| range.id(range.first));
         due
     }
 }

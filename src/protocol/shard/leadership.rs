@@ -4,6 +4,7 @@
 use crate::protocol::bank::command::Range;
 use crate::protocol::paxos::Standing;
 use crate::protocol::paxos::leadership_transfer::{STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS};
+use crate::protocol::shard::clock::ShardClock;
 use crate::protocol::shard::idle::IdleSessions;
 use crate::protocol::shard::{Event, Output, Shard};
 use crate::protocol::txn;
@@ -24,6 +25,7 @@ impl Shard {
     pub(super) fn check_own_speed(&mut self, now: Time, out: &mut Output) {
         if self.slow_leader.is_too_slow(now, &self.timeouts) && self.replica.successor(now).is_some() {
             self.slow_leader.leave(now, &self.timeouts);
+            self.log_present_time(now);
             out.events.push(Event::TooSlow);
         }
     }
@@ -67,6 +69,7 @@ impl Shard {
         self.slow_leader.begin(now, &self.timeouts);
         self.readmissions.clear();
         self.in_doubt.clear();
+        self.clock = ShardClock::default();
         let kept = std::mem::take(&mut self.drain).take_kept();
         self.send_kept(now, kept, out);
         self.idle_sessions = IdleSessions::default();

@@ -18,6 +18,7 @@ mod idle;
 mod in_doubt;
 mod io;
 mod key_limit;
+mod later_holds;
 mod leadership;
 mod learners;
 mod past;
@@ -303,6 +304,7 @@ impl Shard {
             Input::Leave => {
                 self.leaving = true;
                 self.witness_mut().into_iter().for_each(|witness| witness.hurry(now));
+                self.log_present_time(now);
             }
             Input::Grow { total } => self.propose_growth(total),
             Input::Resume => {
@@ -380,13 +382,9 @@ impl Shard {
         if let Some(why) = self.refusal(now, campaign, out) {
             return refuse(why);
         }
-        if let Request::Clock { .. } = request {
-            let is_full = self.keys_in_use() >= self.key_limit();
-            return Some(Response::Clock { request: number, now: self.shard_time(now), is_full });
-        }
         let question = match request {
             Request::Submit { blocks, .. } => {
-                let why = self.enqueue(from, number, blocks).err()?;
+                let why = self.enqueue(now, from, number, blocks).err()?;
                 if let (Refusal::Malformed(what), Requester::Client(client)) = (&why, from) {
                     out.events.push(Event::Malformed { client, what: what.clone() });
                 }
@@ -398,7 +396,8 @@ impl Shard {
             }
             Request::Status { id, .. } => Question::Status { id, in_full: false },
             Request::Inquire { id, .. } => Question::Status { id, in_full: true },
-            Request::Clock { .. } | Request::Probe { .. } => Question::Leading,
+            Request::Clock { .. } => Question::Time { logged: self.log_recent_time(now) },
+            Request::Probe { .. } => Question::Leading,
         };
         self.take_question(now, from, number, question).err().and_then(refuse)
     }
@@ -426,7 +425,13 @@ impl Shard {
         }
     }
 
-    fn enqueue(&mut self, requester: Requester, request: u64, blocks: Value) -> Result<(), Refusal> {
+    fn enqueue(
+        &mut self,
+        now: Time,
+        requester: Requester,
+        request: u64,
+        blocks: Value,
+    ) -> Result<(), Refusal> {
         if blocks.len() > limits::VALUE_BYTES {
             let what = format!("{} bytes of blocks, a slot holds {}", blocks.len(), limits::VALUE_BYTES);
             return Err(Refusal::Malformed(what));
@@ -437,7 +442,8 @@ impl Shard {
         if self.requests.bytes() >= self.limits.queue_bytes {
             return Err(Refusal::Busy);
         }
-        self.requests.push(Queued { requester, request, blocks, size });
+        let overdue = if size.posts > 0 { self.end_overdue(now, &blocks) } else { None };
+        self.requests.push(Queued { requester, request, blocks, size, overdue });
         Ok(())
     }
 
@@ -454,6 +460,7 @@ impl Shard {
                 let input = txn::Input::Response { from: self.me, response };
                 self.recovery_step(now, input, out);
             }
+            Requester::Clock => self.clock.answered(now, &response),
             Requester::Nobody => {}
         }
     }
@@ -507,6 +514,7 @@ impl Shard {
         // What a drain prolongs tells nothing about the time that transactions need.
         let undisturbed = self.drain.undisturbed_since(now);
         effects.settled.iter().for_each(|range| self.in_doubt.settle(now, *range, undisturbed));
+        self.drain.applied(&self.bank, effects);
         let after = self.timeouts.session_idle();
         self.idle_sessions.used(now, after, &effects.used, is_own, &self.bank);
         if effects.crowded {
@@ -537,7 +545,7 @@ impl Shard {
                 false => Response::Done { request, results },
             };
             let blocks = blocks.by_ref().take(answered.blocks);
-            let secret = self.drain.is_active() && self.drain.conceals_any(blocks, &self.bank);
+            let secret = self.drain.is_active() && self.drain.conceals_any(blocks);
             match secret {
                 true => self.drain.keep(answered.requester, response),
                 false => self.reply(now, answered.requester, response, out),

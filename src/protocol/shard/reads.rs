@@ -1,10 +1,11 @@
 //! Questions that a leader answers from its state without writing anything: balances, the status of
-//! a transaction, and whether it leads. Each waits for a heartbeat round that starts after its
-//! arrival (P5).
+//! a transaction, the time of the shard, and whether it leads. Each waits for a heartbeat round
+//! that starts after its arrival (P5).
 
 use std::collections::BTreeSet;
 
 use crate::protocol::bank::Status;
+use crate::protocol::bank::keys::ShardTime;
 use crate::protocol::shard::{Event, Input, Output, Requester, Shard};
 use crate::protocol::txn::message::{Refusal, Request, Response};
 use crate::types::{AccountId, Reason, ShardId, Slot, Time, TxnId};
@@ -13,6 +14,8 @@ use crate::types::{AccountId, Reason, ShardId, Slot, Time, TxnId};
 pub(super) enum Question {
     /// Whether this server leads, for a probe.
     Leading,
+    /// The time of the shard, once the log has at least this one.
+    Time { logged: ShardTime },
     Balance {
         account: AccountId,
         /// The client also wants to know what is reserved.
@@ -95,7 +98,7 @@ impl Shard {
         // Reads may wait long for a lock. Meanwhile the coordinator that can free it must be able
         // to find this leader (T6).
         let most = match question {
-            Question::Leading => 2 * self.limits.waiting_reads,
+            Question::Leading | Question::Time { .. } => 2 * self.limits.waiting_reads,
             _ => self.limits.waiting_reads,
         };
         if self.reads.len() >= most {
@@ -121,7 +124,6 @@ impl Shard {
         // Thousands of reads may wait for their round while nothing is held anywhere.
         let may_drain = self.drain.is_active() || !self.bank.holds().is_empty();
         let (mut waiting, mut served) = (BTreeSet::new(), BTreeSet::new());
-        self.drain.follow(&self.bank);
         let confirmed = self.replica.confirmed_round();
         let ready = self.replica.phase1_decided();
         let silent = self.comparison.is_silent();
@@ -138,7 +140,7 @@ impl Shard {
             };
             match response {
                 Some(response) => match read.question {
-                    Question::Status { id, .. } if self.drain.conceals(id, &self.bank) => {
+                    Question::Status { id, .. } if self.drain.conceals(id) => {
                         self.drain.keep(read.requester, response);
                     }
                     question => {
@@ -168,7 +170,7 @@ impl Shard {
     /// Whether somebody may know that a transaction committed whose outcome the balance of this
     /// account lacks (T6).
     fn may_lack_outcomes(&self, account: AccountId) -> bool {
-        self.bank.is_held(account) && !self.drain.is_drained(account)
+        self.bank.is_held(account) && !self.drain.is_drained(account, &self.bank)
     }
 
     /// The answer to a question whose round is confirmed, or `None` if it has to wait for the
@@ -183,6 +185,10 @@ impl Shard {
                 let level = self.bank.rules().level;
                 Some(Response::Leading { request, ballot, decided, level })
             }
+            Question::Time { logged } => self.may_tell_time(logged).then(|| {
+                let is_full = self.keys_in_use() >= self.key_limit();
+                Response::Clock { request, now: self.shard_time(now), is_full }
+            }),
             Question::Status { id, in_full } => {
                 let (status, name) = (self.bank.lookup(id).map(Status::code), self.bank.name(id));
                 let participants = self.bank.holds().get(&id).map(|hold| hold.participants());

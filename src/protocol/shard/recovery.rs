@@ -83,7 +83,7 @@ impl Shard {
                 command::put_expire(&mut blocks, *session, &[]);
             }
             // If the queue is full, the next check tries again.
-            let _ = self.enqueue(Requester::Nobody, 0, Value(blocks.into()));
+            let _ = self.enqueue(now, Requester::Nobody, 0, Value(blocks.into()));
         }
     }
 

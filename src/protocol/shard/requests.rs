@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::protocol::bank::command;
+use crate::protocol::bank::keys::ShardTime;
 use crate::protocol::shard::{Output, Shard};
 use crate::protocol::txn::message::{Refusal, Response};
 use crate::types::{ClientId, Slot, Time, Value};
@@ -14,6 +15,8 @@ pub(super) enum Requester {
     Client(ClientId),
     /// The recoverer of this server, which asks its own shard.
     Recoverer,
+    /// The leader's clock, which has proposed a later time.
+    Clock,
     /// Nobody: the leader itself made the request, or its client is gone.
     Nobody,
 }
@@ -25,6 +28,16 @@ pub(super) struct Queued {
     pub request: u64,
     pub blocks: Value,
     pub size: command::Size,
+    /// It waits until all reservations have ended whose time is over by this one.
+    pub overdue: Option<ShardTime>,
+}
+
+impl Queued {
+    /// A block of the leader's own.
+    fn own(requester: Requester, block: Vec<u8>) -> Queued {
+        let size = command::check(&block).expect("it was just encoded");
+        Queued { requester, request: 0, blocks: Value(block.into()), size, overdue: None }
+    }
 }
 
 /// A request in a slot that is not applied yet.
@@ -44,6 +57,8 @@ pub(super) struct Batch {
     pub requests: Vec<Proposed>,
     /// The number of sessions that it opens for clients.
     opens: usize,
+    /// The most keys that it adds to those of the shard.
+    new_keys: usize,
 }
 
 /// All requests that this leader has accepted and not answered. Empty while the server does not
@@ -85,6 +100,11 @@ impl ProposalQueue {
         self.batches.values().map(|batch| batch.opens).sum()
     }
 
+    /// The most keys that open slots will add to those of the shard.
+    fn new_keys(&self) -> usize {
+        self.batches.values().map(|batch| batch.new_keys).sum()
+    }
+
     pub fn front(&self) -> Option<&Queued> {
         self.queue.front()
     }
@@ -97,13 +117,18 @@ impl ProposalQueue {
     /// Queues a block of the leader's own. Returns `false` if the same one waits already: leaders
     /// repeat these blocks until they take effect, and all of them wait while a slot is open.
     pub fn push_own(&mut self, block: Vec<u8>) -> bool {
-        let size = command::check(&block).expect("it was just encoded");
-        let blocks = Value(block.into());
-        if self.blocks().any(|waiting| *waiting == blocks) {
+        let own = Queued::own(Requester::Nobody, block);
+        if self.blocks().any(|waiting| *waiting == own.blocks) {
             return false;
         }
-        self.push(Queued { requester: Requester::Nobody, request: 0, blocks, size });
+        self.push(own);
         true
+    }
+
+    /// Queues a later time ahead of all requests, which may wait for it.
+    pub fn push_tick(&mut self, block: Vec<u8>) {
+        self.bytes += block.len();
+        self.queue.push_front(Queued::own(Requester::Clock, block));
     }
 
     fn pop(&mut self) -> Option<Queued> {
@@ -165,6 +190,11 @@ impl Shard {
     /// slot before is decided (T7): another leader may replace an undecided one by the first use of
     /// such a session.
     fn may_follow(&self, next: &Queued) -> bool {
+        // The slots of an election may take keys, which nobody has counted.
+        let is_uncounted = next.size.new_keys > 0 && !self.replica.phase1_decided();
+        if is_uncounted || next.overdue.is_some_and(|end| !self.have_ended(end)) {
+            return false;
+        }
         next.requester != Requester::Nobody || self.replica.entry(self.bank.applied().next()).is_none()
     }
 
@@ -187,7 +217,7 @@ impl Shard {
         free_sessions: &mut Option<usize>,
         out: &mut Output,
     ) -> Option<(Batch, Value)> {
-        let mut batch = Batch { proposed: now, requests: Vec::new(), opens: 0 };
+        let mut batch = Batch { proposed: now, requests: Vec::new(), opens: 0, new_keys: 0 };
         let mut bytes = Vec::new();
         let mut single = None;
         let mut sequences = 0;
@@ -212,7 +242,11 @@ impl Shard {
                 *free = free.saturating_sub(opens);
                 batch.opens += opens;
             }
-            let Queued { requester, request, blocks, size } = next;
+            let Queued { requester, request, mut blocks, size, .. } = next;
+            if size.new_keys > 0 {
+                let promised = self.requests.new_keys() + batch.new_keys;
+                batch.new_keys += self.admit_keys(&mut blocks, size.new_keys, promised);
+            }
             batch.requests.push(Proposed { requester, request, blocks: size.blocks });
             bytes.extend_from_slice(&blocks.0);
             single = Some(blocks);

@@ -105,6 +105,10 @@ impl Coordinator {
                     self.bundles.push(waiting);
                     continue;
                 }
+                Readiness::Full => {
+                    self.answer(waiting.tag, Outcome::KeysFull, None, out);
+                    continue;
+                }
                 // Nothing was sent, but an earlier attempt may still take effect.
                 Readiness::TooLate => {
                     self.answer(waiting.tag, Outcome::Unknown, None, out);

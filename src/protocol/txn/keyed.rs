@@ -8,12 +8,15 @@
 //! a coordinator that was suspended with a transfer in hand would carry it out after the shard has
 //! forgotten the key, and pay twice. The limit therefore follows from a time that the coordinator
 //! knew when its client asked, or learned at once.
+//!
+//! A leader without room for another key shortens the limit, so that the attempt is late. The
+//! coordinator then asks for the time again, which tells the two reasons apart.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::protocol::bank::command::Keyed;
-use crate::protocol::bank::keys::{KeyAnswer, ShardTime, hash_contents};
+use crate::protocol::bank::keys::{KeyAnswer, ONLY_KNOWN, ShardTime, hash_contents};
 use crate::protocol::bank::pending::Intent;
 use crate::protocol::bank::{Status, bundle};
 use crate::protocol::txn::bundles::WaitingBundle;
@@ -24,9 +27,12 @@ use crate::protocol::txn::link::KnownClock;
 use crate::protocol::txn::message::Request;
 use crate::types::{AccountId, Reason, ShardId, Time, Transfer};
 
-/// The limit of an attempt that may not take its key, because the shard remembers as many as it
-/// may. It finds out whether an earlier attempt took effect.
-const ONLY_KNOWN: ShardTime = 0;
+/// The age up to which the time of a shard serves as the base of a limit, as a share of that limit.
+const USABLE: u32 = 4;
+/// The age from which a coordinator asks for the time again.
+const REFRESHED: u32 = 100;
+/// The age up to which a reservation is counted from it.
+const EXACT: u32 = 600;
 
 /// Whether an attempt has what it needs from the shard of its key.
 pub(super) enum Readiness {
@@ -34,6 +40,8 @@ pub(super) enum Readiness {
     Waits,
     /// The client asked so long ago that a new limit would prove nothing.
     TooLate,
+    /// The shard has no room for the key.
+    Full,
 }
 
 /// A key, and what it stands for.
@@ -49,6 +57,8 @@ pub(super) struct Key {
     pub until: Option<ShardTime>,
     /// [`ShardLink::losses`](super::link::ShardLink::losses) when the client asked.
     losses: u64,
+    /// The shard called the last attempt late, and the reason is not known yet.
+    was_late: bool,
 }
 
 impl Key {
@@ -56,6 +66,37 @@ impl Key {
     pub fn encoded(&self) -> Keyed<'_> {
         let until = self.until.expect("B3: no attempt leaves without its limit");
         Keyed { account: self.account, text: &self.text, contents: self.contents, until, intent: self.intent }
+    }
+
+    /// The key for the next attempt.
+    pub fn after_attempt(self, was_late: bool) -> Key {
+        Key { was_late, ..self }
+    }
+
+    fn needs_clock(&self) -> bool {
+        self.until.is_none() || self.was_late
+    }
+
+    /// Makes the next attempt ready with this time of the shard, unless it shows that none helps.
+    fn learn(&mut self, now: Time, clock: KnownClock, attempt_ms: u64) -> Readiness {
+        let Some(until) = self.until else {
+            let has_room = !clock.is_full || !self.intent.takes_key();
+            self.until = Some(if has_room { clock.now + attempt_ms } else { ONLY_KNOWN });
+            if let Intent::Hold { ms } = &mut self.intent {
+                *ms += clock.now + now.since(clock.at).as_millis() as ShardTime;
+            }
+            return Readiness::Ready;
+        };
+        self.was_late = false;
+        let has_ended = matches!(self.intent, Intent::Hold { ms: end } if end <= clock.now);
+        if until <= clock.now || has_ended {
+            Readiness::TooLate
+        } else if clock.is_full {
+            Readiness::Full
+        } else {
+            // The room was promised to other attempts, which did not need it.
+            Readiness::Ready
+        }
     }
 }
 
@@ -70,6 +111,12 @@ impl Group {
             KeyAnswer::Late if only_known => Outcome::KeysFull,
             KeyAnswer::Pending | KeyAnswer::Late => Outcome::Unknown,
         }
+    }
+
+    /// Whether the leader may have refused transaction `i` for lack of room for its key.
+    pub fn may_lack_room(&self, i: usize) -> bool {
+        self.key_answer(i) == Some(KeyAnswer::Late)
+            && self.key.as_ref().is_some_and(|key| key.encoded().may_take_key())
     }
 
     /// What the key says about transaction `i`, if it is a NO because of that.
@@ -113,6 +160,7 @@ impl Coordinator {
             intent,
             until: None,
             losses,
+            was_late: false,
         });
         self.look_for(now, &participants);
         let waiting = WaitingBundle::new(now, tag, transfers, participants);
@@ -127,7 +175,7 @@ impl Coordinator {
         out: &mut Output,
     ) -> Readiness {
         let attempt = Duration::from_millis(self.limits.attempt_ms);
-        let Some(key) = waiting.key.as_mut().filter(|key| key.until.is_none()) else {
+        let Some(key) = waiting.key.as_mut().filter(|key| key.needs_clock()) else {
             return Readiness::Ready;
         };
         let home = key.home.index();
@@ -135,20 +183,19 @@ impl Coordinator {
         let age = link.clock.map_or(attempt, |clock| now.since(clock.at));
         // A virtual machine that was suspended does not know it, but its connections end.
         let may_have_slept = key.losses != link.losses;
-        let is_old = may_have_slept || now.since(waiting.since) >= attempt / 4;
+        let is_old = may_have_slept || now.since(waiting.since) >= attempt / USABLE;
         let is_true = |clock: &KnownClock| !is_old || clock.at <= waiting.since;
-        // The time of a reservation begins now. While a shard remembers no keys, its time stands
-        // still.
+        // The time of a reservation begins now. The time of a shard stands still while it
+        // remembers no keys, and a new leader may be behind the old one.
         let is_hold = matches!(key.intent, Intent::Hold { .. });
-        let is_exact = |clock: &KnownClock| !is_hold || clock.at >= waiting.since || age < attempt / 600;
-        let known = link.clock.filter(|clock| age < attempt / 4 && is_true(clock) && is_exact(clock));
-        let has_room = |clock: &KnownClock| !clock.is_full || !key.intent.takes_key();
-        let limit = |clock| if has_room(&clock) { clock.now + self.limits.attempt_ms } else { ONLY_KNOWN };
-        key.until = known.map(limit);
-        if let (Intent::Hold { ms }, Some(clock)) = (key.intent, known) {
-            let ends = clock.now + now.since(clock.at).as_millis() as ShardTime + ms;
-            key.intent = Intent::Hold { ms: ends };
-        }
+        let is_new = |clock: &KnownClock| clock.at >= waiting.since;
+        let is_exact = |clock: &KnownClock| {
+            link.leader() == Some(clock.from) && (is_new(clock) || age < attempt / EXACT)
+        };
+        let known = link.clock.filter(|clock| match key.was_late {
+            true => is_new(clock),
+            false => age < attempt / USABLE && is_true(clock) && (!is_hold || is_exact(clock)),
+        });
         let asked = link.clock_asked.values().next().copied();
         let patience = self.timeouts.unreachable();
         if known.is_none()
@@ -161,13 +208,13 @@ impl Coordinator {
             link.search(now, self.next_request);
         }
         let readiness = match known {
-            Some(_) => Readiness::Ready,
+            Some(clock) => key.learn(now, clock, self.limits.attempt_ms),
             None if is_old => Readiness::TooLate,
             None if now.since(waiting.since) < self.timeouts.read() => Readiness::Waits,
             None => Readiness::TooLate,
         };
         if let Some(leader) =
-            link.leader().filter(|_| (known.is_none() || age >= attempt / 100) && link.clock_due <= now)
+            link.leader().filter(|_| (known.is_none() || age >= attempt / REFRESHED) && link.clock_due <= now)
         {
             link.clock_due = now + self.timeouts.heartbeat();
             let request = self.request_number();
@@ -179,7 +226,7 @@ impl Coordinator {
 
     /// When to ask for the time of a shard again.
     pub(super) fn next_clock_request(&self, waiting: &WaitingBundle) -> Option<Time> {
-        let key = waiting.key.as_ref().filter(|key| key.until.is_none())?;
+        let key = waiting.key.as_ref().filter(|key| key.needs_clock())?;
         let link = &self.links[key.home.index()];
         link.leader().map(|_| link.clock_due)
     }

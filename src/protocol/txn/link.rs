@@ -105,6 +105,8 @@ pub struct KnownClock {
     pub is_full: bool,
     /// When the coordinator asked, by its own clock.
     pub at: Time,
+    /// The leader that answered.
+    pub from: NodeId,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

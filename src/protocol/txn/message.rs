@@ -25,8 +25,8 @@ pub enum Request {
     /// Like [`Request::Status`], for a shard whose transactions may have more than two
     /// participants.
     Inquire { request: u64, id: TxnId },
-    /// Asks for the time of the shard, which limits attempts with keys. Any server may answer: an
-    /// old time is safe.
+    /// Asks for the time of the shard, which limits attempts with keys, and from which reservations
+    /// are counted.
     Clock { request: u64 },
     /// Like [`Request::Read`], for the reserved money too.
     ReadFull { request: u64, account: AccountId },

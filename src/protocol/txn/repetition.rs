@@ -47,7 +47,8 @@ impl Repeated {
             return Repeated::Transfer(Participants::of(group), group.transfers[i]);
         }
         let (transfers, participants) = (Arc::from(&group.transfers[..]), group.participants.clone());
-        let (tag, key) = (group.tags[i], group.key.clone());
+        let tag = group.tags[i];
+        let key = group.key.clone().map(|key| key.after_attempt(group.may_lack_room(i)));
         Repeated::Bundle(WaitingBundle { key, ..WaitingBundle::new(now, tag, transfers, participants) })
     }
 }
@@ -120,7 +121,8 @@ impl Coordinator {
                 continue;
             }
             // An attempt that comes after an undecided one waits as a read waits for a hold (T6).
-            let waits = group.key_answer(i) == Some(KeyAnswer::Pending);
+            // So does one for whose key there may be room once others are decided.
+            let waits = group.key_answer(i) == Some(KeyAnswer::Pending) || group.may_lack_room(i);
             let patience = if waits { self.timeouts.read() } else { PATIENCE };
             if group.never_executed(i) {
                 self.repeat(now, group_id, i);

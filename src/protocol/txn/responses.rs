@@ -42,7 +42,7 @@ impl Coordinator {
                 // A leader that was suspended answers late, and with an old time.
                 if let Some(at) = link.clock_asked.remove(&request) {
                     link.clock_asked.retain(|other, _| *other > request);
-                    link.clock = Some(KnownClock { now: shard_time, is_full, at });
+                    link.clock = Some(KnownClock { now: shard_time, is_full, at, from });
                 }
             }
             (Response::Refused { why, .. }, None) => {

@@ -19,7 +19,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::config::limits::{SESSION_WINDOW, VALUE_BYTES};
 use crate::config::rules::{HIGHEST_LEVEL, Locks, Rules};
 use crate::protocol::bank::expired::Span;
-use crate::protocol::bank::keys::ShardTime;
+use crate::protocol::bank::keys::{ONLY_KNOWN, ShardTime};
 use crate::protocol::bank::pending::Intent;
 use crate::types::{
     AccountId, Ballot, Incarnation, MOST_KEY_BYTES, NodeId, Rejoined, Session, ShardId, Transfer, TxnId,
@@ -144,6 +144,13 @@ pub struct Keyed<'a> {
     pub intent: Intent,
 }
 
+impl Keyed<'_> {
+    /// Whether this attempt may add a key to those that its shard remembers.
+    pub fn may_take_key(&self) -> bool {
+        self.intent.takes_key() && self.until != ONLY_KNOWN
+    }
+}
+
 /// The fixed part of a key, which its text follows.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
@@ -222,7 +229,12 @@ pub enum Command<'a> {
     Grow { total: u64 },
 }
 
-impl Command<'_> {
+impl<'a> Command<'a> {
+    /// The key of the transaction, if this shard remembers it.
+    pub fn attempt(&self) -> Option<Keyed<'a>> {
+        if let Command::Bundle { bundle, .. } = self { bundle.key } else { None }
+    }
+
     /// The transactions that this block refers to.
     pub fn range(&self) -> Option<Range> {
         match self {
@@ -364,6 +376,9 @@ pub struct Size {
     pub sequences: u64,
     /// The number of blocks that open a session for named transactions.
     pub opens: usize,
+    /// The number of attempts that may take a key, and of those that spend a reservation.
+    pub new_keys: usize,
+    pub posts: usize,
 }
 
 /// Checks bytes from outside, block by block, and returns their size.
@@ -374,6 +389,8 @@ pub fn check(value: &[u8]) -> Result<Size, String> {
         size.blocks += 1;
         size.sequences += block.work();
         size.opens += usize::from(matches!(block, Command::Open { named: true }));
+        size.new_keys += usize::from(block.attempt().is_some_and(|attempt| attempt.may_take_key()));
+        size.posts += usize::from(block.attempt().is_some_and(|attempt| attempt.intent == Intent::Post));
     }
     if size.sequences > MAX_SEQUENCES {
         return Err(format!("{} sequences in all; a slot has at most {MAX_SEQUENCES}", size.sequences));

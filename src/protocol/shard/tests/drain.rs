@@ -251,6 +251,32 @@ fn a_leader_forgets_drains_in_vain_that_matter_no_more() {
         turn(&mut shard, now, Input::Timer { random: 1 });
         assert_eq!(shard.drain.accounts_in_vain(), [AccountId(account)]);
         turn(&mut shard, now, submit(3, commit(account)));
+        assert!(shard.drain.watches_nothing());
         now = now + Duration::from_millis(100);
     }
+}
+
+/// A transaction of two payments to account 1.
+fn two_payments(seq: u64) -> Value {
+    let (id, mut blocks) = (TxnId { session: SESSION, seq }, Vec::new());
+    let transfers = [3, 4].map(|from| Transfer { from: AccountId(from), to: AccountId(1), amount: 1 });
+    command::put_bundle(&mut blocks, id, &[ShardId(1), ShardId(2)], &transfers, None, None);
+    Value(blocks.into())
+}
+
+/// A drain counts transactions. If it counted a later one twice, or still counted it after its
+/// abort, it would overlook the one that it waits for.
+#[test]
+fn later_transactions_do_not_hide_an_earlier_one() {
+    let (mut shard, now) = shared();
+    turn(&mut shard, now, submit(1, two_payments(1)));
+    turn(&mut shard, now, read(2, 1));
+    assert_eq!(answers(&turn(&mut shard, now, submit(3, two_payments(2)))), []);
+    let mut abort = Vec::new();
+    command::put_outcome(&mut abort, Range { session: SESSION, first: 2, count: 1 }, &[0]);
+    assert_eq!(answers(&turn(&mut shard, now, submit(4, Value(abort.into())))), [(4, Err(Status::Done))]);
+    assert_eq!(answers(&turn(&mut shard, now, submit(5, two_payments(3)))), []);
+    let out = turn(&mut shard, now, submit(6, commit(1)));
+    assert_eq!(answers(&out)[..2], [(6, Err(Status::Done)), (2, Ok(12))]);
+    assert!(shard.drain.watches_nothing());
 }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::bank::pending::Intent;
+use crate::protocol::txn::link::KnownClock;
 
 fn keyed(tag: u64) -> Input {
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
@@ -64,8 +65,28 @@ fn all_attempts_have_the_limit_of_the_first() {
     assert_eq!(out.answers, []);
     let out = world.later(Duration::from_secs(1), []);
     assert_eq!(until(&out), 5_000 + limit);
-    let out = world.turn([answer(&out, KeyAnswer::Late)]);
+    world.turn([answer(&out, KeyAnswer::Late)]);
+    let out = world.later(Duration::from_secs(1), []);
+    let out = world.turn([clock(&out, 5_000 + limit, true)]);
     assert_eq!(out.answers.iter().map(|a| (a.tag, &a.outcome)).collect::<Vec<_>>(), [(7, &Outcome::Unknown)]);
+}
+
+/// The shard had room when it told its time. Its leader has since promised that room to others.
+#[test]
+fn an_attempt_that_finds_no_room_is_repeated_until_the_shard_is_full() {
+    let mut world = client();
+    let mut out = world.turn([keyed(7)]);
+    for time in [5_000, 6_000] {
+        out = world.turn([clock(&out, time, false)]);
+        assert_eq!(until(&out), 5_000 + crate::config::limits::ATTEMPT_MS);
+        assert_eq!(world.later(Duration::from_millis(1), [answer(&out, KeyAnswer::Late)]).answers, []);
+        out = world.later(Duration::from_secs(1), []);
+    }
+    let out = world.turn([clock(&out, 7_000, true)]);
+    assert_eq!(
+        out.answers.iter().map(|a| (a.tag, &a.outcome)).collect::<Vec<_>>(),
+        [(7, &Outcome::KeysFull)]
+    );
 }
 
 /// Two coordinators have one session number after a careless restoration. The register of this id
@@ -98,17 +119,32 @@ fn a_full_shard_takes_no_new_key() {
 #[test]
 fn the_time_of_a_reservation_begins_with_the_question() {
     let mut world = client();
-    let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
-    let (key, intent) = (b"table"[..].into(), Intent::Hold { ms: 60_000 });
-    let hold = Op::Keyed { key, transfers: [transfer].into(), intent };
-    let out = world.turn([Input::Submit { tag: 7, op: hold }]);
+    let out = world.turn([hold(7, 60_000)]);
     let out = world.later(Duration::from_secs(100), [clock(&out, 5_000, false)]);
+    assert_eq!(intent(&out), Some(Intent::Hold { ms: 5_000 + 100_000 + 60_000 }));
+}
+
+/// The earlier leader had measured 45 s that never reached the log.
+#[test]
+fn a_reservation_is_counted_from_the_time_of_the_present_leader() {
+    let mut world = client();
+    let earlier = KnownClock { now: 50_000, is_full: false, at: world.now, from: NodeId(9) };
+    world.coordinator.links[0].clock = Some(earlier);
+    let out = world.turn([hold(7, 2_000)]);
+    let out = world.turn([clock(&out, 5_000, false)]);
+    assert_eq!(intent(&out), Some(Intent::Hold { ms: 7_000 }));
+}
+
+fn hold(tag: u64, ms: u64) -> Input {
+    let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
+    let (key, intent) = (b"table"[..].into(), Intent::Hold { ms });
+    Input::Submit { tag, op: Op::Keyed { key, transfers: [transfer].into(), intent } }
+}
+
+/// What the first attempt in the only frame for S1 is for.
+fn intent(out: &Output) -> Option<Intent> {
     let (_, blocks) = frame(&out.send, S1);
-    let mut intents = command::blocks(&blocks.0).filter_map(|block| match block {
-        Ok(Command::Bundle { bundle, .. }) => bundle.key.map(|key| key.intent),
-        _ => None,
-    });
-    assert_eq!(intents.next(), Some(Intent::Hold { ms: 5_000 + 100_000 + 60_000 }));
+    command::blocks(&blocks.0).flatten().find_map(|block| block.attempt()).map(|attempt| attempt.intent)
 }
 
 /// The end of a connection may mean that this machine slept. A failed attempt to connect does not.
