@@ -408,8 +408,8 @@ pub fn restore(
     Ok(shard)
 }
 
-/// Makes a restored server a witness for its own cluster, and for the `reach` nearest ones on either
-/// side (S4). Its driver calls [`remember`] after each turn.
+/// Makes a restored server a witness for its own cluster, and for the `reach` nearest ones on
+/// either side (S4). Its driver calls [`remember`] after each turn.
 pub fn watch<D: Disk>(shard: Shard, random: u64, wal: &Wal<D>, reach: u16) -> Shard {
     let ((incarnation, origin), (reincarnation, bytes)) = (wal.counts_as(), wal.memory());
     let disk = DiskMark { incarnation, is_founder: origin == Origin::Founder, synced: wal.synced_bytes() };
