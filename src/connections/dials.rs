@@ -31,6 +31,8 @@ pub(super) struct Dial {
     /// When the first message was sent since this peer was last heard, and how many messages were
     /// sent since.
     pub(super) unheard: Option<(Time, u32)>,
+    /// The last process of the server that has asked for a testimony.
+    process: Option<u64>,
     /// The next connection is not encrypted, unless it has to be.
     pub(super) is_plain: bool,
     /// The purpose of the connection, while the server's name is being resolved.
@@ -146,13 +148,31 @@ impl Conns {
             } else {
                 continue;
             };
-            // If the old hello arrived after that of the next connection, it would close the new
-            // one.
-            if let Err(e) = conn.connection.forget_undelivered() {
-                log::debug!("what was sent to {peer} may still arrive: {e}");
-            }
-            self.close(token, why, received);
+            self.abandon(token, why, received);
         }
+    }
+
+    /// Notes that a process of `server` has been heard. If it is a new one, and the connection to
+    /// that server is stuck, it is closed and may be dialled again at once: TCP would retry only
+    /// after the server has stopped waiting for its witnesses (S4).
+    pub fn has_started(&mut self, now: Time, server: NodeId, process: u64, received: &mut Vec<Item>) {
+        let dial = self.dials.entry(server).or_default();
+        if dial.process.replace(process) == Some(process) {
+            return;
+        }
+        let Some((token, conn)) = dial.token.and_then(|t| Some((t, self.conns.get(&t)?))) else { return };
+        if !conn.established && now > dial.retry_at || conn.connection.unanswered().is_some() {
+            self.abandon(token, "the other end has started again", received);
+        }
+    }
+
+    /// Closes a connection that this end dialled, and discards what it has not delivered. If the
+    /// old hello arrived after that of the next connection, it would close the new one.
+    fn abandon(&mut self, token: usize, why: &str, received: &mut Vec<Item>) {
+        if let Some(Err(e)) = self.conns.get(&token).map(|conn| conn.connection.forget_undelivered()) {
+            log::debug!("what was sent to {} may still arrive: {e}", self.name(token));
+        }
+        self.close(token, why, received);
     }
 
     /// Dials the servers whose names have been resolved.

@@ -421,6 +421,19 @@ fn a_peer_that_nothing_reaches_is_dialled_anew_after_an_election_time_out() {
     assert!(!is_given_up(false, false), "it got all, and has nothing to say");
 }
 
+/// The host of a server was gone, and has booted again. It waits for its witnesses only briefly.
+#[test]
+fn a_stuck_connection_to_a_server_that_has_started_is_given_up_once() {
+    let mut end = End::new(&[S2]);
+    cut(&end.listener);
+    for (second, is_kept) in [(1, false), (2, true)] {
+        let now = START + Duration::from_secs(second);
+        end.conns.dial(now, S2, Opener::Client).expect("nobody refuses it");
+        end.conns.has_started(now + Duration::from_millis(500), S2, 7, &mut Vec::new());
+        assert_eq!(end.conns.dialled(S2).is_some(), is_kept);
+    }
+}
+
 /// A peer that dials again sends its hello and first message together. They count as a sign of
 /// life.
 #[test]

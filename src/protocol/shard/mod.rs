@@ -539,8 +539,9 @@ impl Shard {
             let request = answered.request;
             let results: Vec<_> = results.by_ref().take(answered.blocks).collect();
             transactions += results.iter().map(|result| result.transactions()).sum::<u64>();
-            // P4, T8: the request is decided, but others contradict its results.
-            let response = match self.comparison.is_silent() {
+            // P4, T8: the request is decided, but others contradict its results. The clock must
+            // know all the same, or it would count the time of its tick again.
+            let response = match self.comparison.is_silent() && answered.requester != Requester::Clock {
                 true => Response::Unsure { request },
                 false => Response::Done { request, results },
             };

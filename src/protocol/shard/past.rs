@@ -3,8 +3,8 @@
 //!
 //! * A *disk* that is behind its mark has forgotten promises and votes, like a lost one. It takes a
 //!   new incarnation, and is a learner until the others readmit it (S3). It keeps its log.
-//! * A *log* of another founding has nothing in common with the shard. Its server stays out for
-//!   good.
+//! * A *log* of another founding has nothing in common with the shard. Its server stays out
+//!   while its witnesses say so.
 //! * A *leader* whose log ends before its shard's mark proposes nothing and answers nobody, so the
 //!   shard recovers if a server with the missing slots returns. Such a leader may merely have been
 //!   deposed. It reports its shard only once a majority has confirmed it (P5).
@@ -217,7 +217,7 @@ impl Shard {
             && !matches!(self.replica.standing(now), Standing::Following(_))
             && witness.peers_in(now, Condition::Unfit).count() >= spare;
         if is_lost || condition == Condition::LeadsBehind {
-            Some(Past::Shard { shard: self.shard, decided: witness.mark().decided })
+            Some(Past::Shard { shard: self.shard, decided: witness.remembered() })
         } else if witness.is_foreign() {
             Some(Past::Founding(self.me))
         } else {

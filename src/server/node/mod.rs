@@ -32,6 +32,7 @@ use crate::connections::refusals;
 use crate::connections::status::Status;
 use crate::connections::{Audience, Conns, Context, Item, Received, Role};
 use crate::protocol::drive;
+use crate::protocol::shard::witness::Testimony;
 use crate::protocol::shard::{Input, Shard};
 use crate::protocol::txn;
 use crate::server::gateway::Gateway;
@@ -356,10 +357,7 @@ impl<D: SharedDisk> Node<D> {
                 return inputs.push(Input::Supports { server, level });
             }
             Received::Testimony(testimony) => {
-                if self.is_from(token, role, testimony.from) {
-                    inputs.push(Input::Testimony(testimony));
-                }
-                return;
+                return self.take_testimony(now, token, role, testimony, inputs);
             }
             Received::Order(order) => return self.order_over_the_wire(now, order, token, inputs),
             Received::Closed => return self.closed(token, role, inputs),
@@ -407,6 +405,25 @@ impl<D: SharedDisk> Node<D> {
             Received::Report(_) | Received::CallAnswer(_) => return,
         }
         self.publisher.turn().messages_in += 1;
+    }
+
+    fn take_testimony(
+        &mut self,
+        now: Time,
+        token: usize,
+        role: Role,
+        m: Box<Testimony>,
+        inputs: &mut Vec<Input>,
+    ) {
+        if !self.is_from(token, role, m.from) {
+            return;
+        }
+        let mut closed = Vec::new();
+        if let Some(process) = m.asks {
+            self.conns.has_started(now, m.from, process, &mut closed);
+        }
+        closed.into_iter().for_each(|item| self.take(now, item, inputs));
+        inputs.push(Input::Testimony(m));
     }
 
     /// Whether a connection may speak for this server. One of another cluster connects as a client.

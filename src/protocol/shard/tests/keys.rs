@@ -6,6 +6,7 @@ use crate::protocol::bank::Status;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, ShardTime, hash_contents};
 use crate::protocol::bank::pending::Intent;
+use crate::protocol::paxos::message::Digests;
 
 const SESSION: Session = Session(2 << 48 | 1);
 const DONE: Status = Status::Keyed(KeyAnswer::Done);
@@ -244,4 +245,19 @@ fn a_new_leader_counts_the_keys_in_the_slots_of_its_election() {
     turn(&mut shard, now, requests.request([2], 2, Intent::Pay));
     decide(&mut shard, now, 2);
     assert_eq!((decide(&mut shard, now, 3).replies.len(), shard.keys_in_use()), (1, 1));
+}
+
+#[test]
+fn a_dispute_about_digests_does_not_speed_up_the_time() {
+    let mut leader = Leader::new(10);
+    assert_eq!(leader.attempt(1, Intent::Hold { ms: 100_000 }), DONE);
+    let mut disputed = Comparison::new(S1, vec![S1, S2, NodeId(3)], &Timeouts::default(), 64);
+    disputed.report(Slot(1), 11);
+    let digests = Digests { slot: Slot(1), reports: [(S2, 22)].into(), asks: false };
+    disputed.hear(S2, &digests, &mut Output::default());
+    leader.shard.comparison = disputed;
+    leader.turn(vec![Input::Timer { random: 1 }]);
+    assert!(leader.shard.is_silent());
+    leader.wait(2_000);
+    assert!((1_500..=2_000).contains(&leader.logged()), "{} ms", leader.logged());
 }

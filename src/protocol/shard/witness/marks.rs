@@ -52,10 +52,11 @@ impl ShardMark {
         self.founding.zip(founding).is_some_and(|(one, other)| one != other)
     }
 
-    /// Adds what another mark of the same history says.
+    /// Adds what another mark of the same history says. A mark without a founding may stem from a
+    /// bank of release 0.2.0 that this one was restored from, so it raises no mark that has one.
     pub fn raise(&mut self, other: ShardMark) {
-        if !self.contradicts(other.founding) {
-            self.founding = self.founding.or(other.founding);
+        if self.founding.is_none() || self.founding == other.founding {
+            self.founding = other.founding;
             self.decided = self.decided.max(other.decided);
         }
     }

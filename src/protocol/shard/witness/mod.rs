@@ -71,6 +71,8 @@ struct Other {
     condition: Option<(Condition, Time)>,
     /// The question that it waits to have answered.
     asks: Option<u64>,
+    /// What it last said about this server's shard.
+    your_shard: ShardMark,
 }
 
 /// One server's part in S4. See the module documentation.
@@ -91,6 +93,8 @@ pub struct Witness {
     stored: Memory,
     /// Whether to write the memory after this turn if it has changed.
     may_store: bool,
+    /// Follows from `others`, but every turn asks for it.
+    is_foreign: bool,
     /// The rounds of questions that are left before the server starts without some answers. A
     /// process that is suspended uses up none of them.
     rounds: u32,
@@ -113,6 +117,7 @@ impl Witness {
             stored: Memory::default(),
             memory,
             may_store: true,
+            is_foreign: false,
             rounds: rounds as u32 + 1,
             due: Time::default(),
         }
@@ -141,9 +146,21 @@ impl Witness {
         self.memory.reincarnation
     }
 
-    /// Whether this server's log belongs to another founding than its shard.
+    /// The last slot of this server's shard that any witness remembers, of whichever founding.
+    pub fn remembered(&self) -> Slot {
+        self.others.values().map(|other| other.your_shard.decided).fold(self.mark().decided, Slot::max)
+    }
+
+    /// Whether this server's log belongs to another founding than its shard: more of its witnesses
+    /// name another one than its own.
     pub fn is_foreign(&self) -> bool {
-        self.mark().contradicts(self.memory.founding)
+        self.is_foreign
+    }
+
+    fn weigh_foundings(&mut self) {
+        let Some(own) = self.memory.founding else { return };
+        let named = || self.others.values().filter_map(|other| other.your_shard.founding);
+        self.is_foreign = 2 * named().filter(|founding| *founding != own).count() > named().count();
     }
 
     /// The rounds for which this server still waits for answers, or 0 if it waits no more.
@@ -173,6 +190,7 @@ impl Witness {
     /// Notes the digest after the first slot, which this server has just applied.
     pub fn founded(&mut self, digest: u64) {
         self.memory.founding = Some(Founding(digest));
+        self.weigh_foundings();
     }
 
     /// Handles a testimony. Returns whether it shows that this disk is from the past, which then
@@ -183,6 +201,13 @@ impl Witness {
         other.asks = m.asks.or(other.asks);
         let is_first_answer =
             m.answers == Some(self.process) && !std::mem::replace(&mut other.answered, true);
+        other.your_shard = m.your_shard;
+        self.weigh_foundings();
+        // Which of two foundings is the right one is left to `is_foreign`, and is never stored. A
+        // single stale directory could otherwise stop a correct bank for good.
+        if m.your_shard.contradicts(self.memory.founding) {
+            return false;
+        }
         if m.asks.is_none() {
             self.memory.raise_disk(m.from, m.disk);
             if let Some(led) = m.led {
@@ -190,7 +215,7 @@ impl Witness {
             }
         }
         self.raise(self.home(), m.your_shard);
-        let is_behind = is_first_answer && !self.is_foreign() && self.disk.is_behind(&m.your_disks);
+        let is_behind = is_first_answer && self.disk.is_behind(&m.your_disks);
         if is_behind {
             let incarnation = Incarnation(u128::from(self.process) << 64 | u128::from(self.disk.synced));
             self.disk = DiskMark { incarnation, is_founder: false, ..self.disk };
@@ -200,16 +225,8 @@ impl Witness {
         is_behind
     }
 
-    /// Raises the mark of a shard. Of two foundings, a witness keeps the first one that it heard
-    /// of, unless the second one shows that its own log is foreign.
     fn raise(&mut self, shard: ShardId, mark: ShardMark) {
-        let exposes = shard == self.home() && mark.contradicts(self.memory.founding) && !self.is_foreign();
-        let known = self.memory.shards.entry(shard).or_default();
-        if exposes {
-            *known = mark;
-        } else {
-            known.raise(mark);
-        }
+        self.memory.shards.entry(shard).or_default().raise(mark);
     }
 
     /// Whether [`Witness::testify`] has anything to do.

@@ -115,6 +115,26 @@ fn a_log_of_another_founding_stays_out_and_spoils_no_mark() {
     }
 }
 
+/// The bank was restored under its old cluster id, and S2 starts once on its old volume.
+#[test]
+fn one_stale_witness_stops_no_correct_server() {
+    let topology = Topology { clusters: 4, accounts: 4, ..PAIR };
+    let start = Start { memory: Memory::founded(78), disk: disk(1, 0), process: 10, reach: 2 };
+    let mut sound = Witness::new(S1, topology, &Timeouts::default(), start);
+    let says = |from, founding: Option<u64>, decided| {
+        let your_shard = ShardMark { founding: founding.map(Founding), decided: Slot(decided) };
+        Testimony { from, answers: Some(10), your_shard, ..say(&mut witness_of_500(), None) }
+    };
+    let agrees = |from| Testimony { your_disks: Vec::new(), ..says(from, Some(78), 5) };
+    assert!(!sound.hear(Time(0), &says(S2, Some(77), 900)));
+    assert!(sound.is_foreign(), "S4: nobody else has spoken yet");
+    sound.hear(Time(0), &agrees(NodeId(3)));
+    sound.hear(Time(0), &agrees(NodeId(4)));
+    assert!(!sound.stands_aside());
+    sound.hear(Time(0), &says(S2, None, 900));
+    assert_eq!(sound.mark(), agrees(S2).your_shard);
+}
+
 #[test]
 fn servers_watch_each_other_mutually() {
     let topology = Topology { clusters: 12, servers_per_cluster: 3, accounts: 12, initial_balance: 1 };
