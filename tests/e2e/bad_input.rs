@@ -147,7 +147,7 @@ fn completions_and_man_pages_name_every_command() {
     let place = dir.path().display().to_string();
     run(&["man", &place]).with_code(0);
     let page = std::fs::read_to_string(dir.path().join("bank-run.1")).expect("a page");
-    assert!(page.contains("race") && page.contains("default: 3000"), "{page}");
+    assert!(page.contains("race") && page.contains("by default 3000"), "{page}");
     assert_refused(&run(&["man", &format!("{place}/missing")]), &["missing"]);
 }
 

@@ -7,6 +7,8 @@
 
 use std::path::Path;
 
+use shardpaxosbank::storage::WITNESS;
+
 use crate::common::{eventually, put, set_text, traced, whole_trace};
 use crate::process::Processes;
 
@@ -81,23 +83,31 @@ fn a_call_fails(all: &mut Processes, call: &str, n: usize) -> String {
     file
 }
 
-/// Starts three servers. In each turn, a server writes a group, syncs it, and writes the mark to
-/// both of its files. So little is written here that the next segment needs only one piece of
-/// zeros, which precedes the failing calls.
-fn three() -> Processes {
-    Processes::start_clusters(1, |text| text)
+/// Lets one call after the other fail, from the `first` one on, until each of these files was hit.
+///
+/// In each turn, a server writes a group, syncs it, and writes the mark to both of its files. The
+/// writes of its witness fall in between at any time. So little is written here that the next
+/// segment needs only one piece of zeros, which precedes the failing calls.
+fn calls_fail(call: &str, first: usize, files: &[&str]) {
+    let mut all = Processes::start_clusters(1, |text| text);
+    let mut missing = files.to_vec();
+    for n in first..first + 30 {
+        let file = a_call_fails(&mut all, call, n);
+        assert!(files.contains(&&*file) || WITNESS.contains(&&*file), "{file}");
+        missing.retain(|name| *name != file);
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("no {call} failed for {missing:?}");
 }
 
 #[test]
 fn a_sync_that_fails_ends_the_server() {
-    assert_eq!(a_call_fails(&mut three(), "fdatasync", 15), "wal-00000001.seg");
+    calls_fail("fdatasync", 15, &["wal-00000001.seg"]);
 }
 
 #[test]
 fn a_write_that_fails_ends_the_server() {
-    let mut all = three();
-    // These three writes follow each other in any order.
-    let mut files = [14, 15, 16].map(|n| a_call_fails(&mut all, "pwrite64", n));
-    files.sort();
-    assert_eq!(files, ["mark", "wal-00000000.seg.new", "wal-00000001.seg"]);
+    calls_fail("pwrite64", 14, &["mark", "wal-00000000.seg.new", "wal-00000001.seg"]);
 }

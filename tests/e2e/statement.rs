@@ -59,10 +59,10 @@ fn a_statement_leads_back_to_the_first_balance() {
     assert!(guest.ask("HISTORY 1 COUNT 0").starts_with("-ERR COUNT is 1 to 1000"));
     assert!(guest.ask("HISTORY 99").starts_with("-UNKNOWNACCOUNT"));
     let table = run(&["client", "--config", &all.path, "history", "1"]).with_code(0).out;
-    assert!(table.contains("-20") && table.contains("rent\u{fffd}"), "{table}");
+    assert!(table.contains("-20") && table.contains("rent\\x0a"), "{table}");
     let filtered = run(&["log", &all.place(1).display().to_string(), "--account", "1"]).with_code(0).out;
     assert_eq!(filtered.lines().count(), expected.len(), "{filtered}");
-    assert!(filtered.contains("KEY rent\u{fffd}") && filtered.contains("KEY table"), "{filtered}");
+    assert!(filtered.contains("KEY rent\\x0a") && filtered.contains("KEY table"), "{filtered}");
 
     // Many transfers of others, in batches that end in new segments and snapshots.
     let others: Vec<(_, Transfer)> =

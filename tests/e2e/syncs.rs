@@ -10,20 +10,20 @@ use crate::common::{Running, bank, eventually, put, run, set_text, temp, traced,
 
 const CALLS: &str = "trace=write,fsync,fdatasync,sync_file_range,msync,sync,syncfs";
 
-/// The number of syncs before the first line on standard output, between the lines, and after the
-/// last one.
-fn syncs_by_set(trace: &str) -> Vec<u64> {
+/// The number of `wanted` syncs before the first line on standard output, between the lines, and
+/// after the last one.
+fn syncs_by_set(trace: &str, wanted: impl Fn(&str) -> bool) -> Vec<u64> {
     let mut counts = vec![0];
     for line in trace.lines() {
         // The format is `PID call(…) = …`. A call that another thread interrupts appears once more
         // as resumed.
         let call = line.split_whitespace().nth(1).unwrap_or("");
         // A long line takes several writes. The first one ends the set.
-        if call.starts_with("write(1,") && line.contains(r#""{\"set\":"#) {
+        if call.starts_with("write(1<") && line.contains(r#""{\"set\":"#) {
             counts.push(0);
         }
         let is_sync = ["fsync(", "fdatasync(", "sync_file_range(", "msync(", "sync(", "syncfs("];
-        if is_sync.iter().any(|name| call.starts_with(name)) {
+        if is_sync.iter().any(|name| call.starts_with(name)) && wanted(call) {
             *counts.last_mut().expect("never empty") += 1;
         }
     }
@@ -47,10 +47,12 @@ fn reported_syncs_are_real_syncs() {
     let trace = dir.path().join("trace");
     // No segment fills up here, so no server prepares further ones.
     let plain = bank(&["run", &file, "--json", "--in-flight", "8"]);
-    let ran = Running::start(traced(&plain, &trace, &["-s", "16", "-e", CALLS])).finish();
+    let ran = Running::start(traced(&plain, &trace, &["-y", "-s", "16", "-e", CALLS])).finish();
     assert_eq!(ran.code, Some(0), "strace must be allowed to trace others: {}", ran.err);
     let real = eventually("the whole trace", || whole_trace(&trace));
-    let real = syncs_by_set(&real);
+    // Witnesses sync their files, and at first their directories, at a pace of their own.
+    let paced = syncs_by_set(&real, |call| call.contains("/witness-") || call.starts_with("fsync("));
+    let real = syncs_by_set(&real, |_| true);
     let reported: Vec<u64> =
         ran.sets().iter().map(|s| s["performance"]["syncs"].as_u64().expect("valid")).collect();
     assert_eq!(real.len(), sizes.len() + 1, "the line of every set is in the trace: {real:?}");
@@ -61,13 +63,16 @@ fn reported_syncs_are_real_syncs() {
         // An idle server records its decided slot after a while. The runner reads the counters at
         // both ends of a set, so such a sync may fall between two sets and count for neither: at
         // most once for each server.
-        let between = real.checked_sub(*reported);
-        assert!(between.is_some_and(|n| n <= 9), "set {}: {real} syncs, {reported} reported", set + 2);
+        // A witness syncs after its server has published the counters, so that may count for the
+        // next set.
+        let between = (real + paced[set]).checked_sub(*reported);
+        let most = 9 + paced[set] + paced[set + 1];
+        assert!(between.is_some_and(|n| n <= most), "set {}: {real} syncs, {reported} reported", set + 2);
     }
     assert!(reported[1] >= 40 * 2 / 8, "a majority syncs every batch: {reported:?}");
     // For a transfer across two shards, two or three servers of each sync the vote and later the
     // outcome. Each server may also record the decided slot of the previous set.
-    assert!((8..=12 + 9).contains(&reported[2]), "{reported:?}");
+    assert!((8..=12 + 9 + paced[1] + paced[2]).contains(&reported[2]), "{reported:?}");
 }
 
 /// The cost of running one row at a time: a majority syncs every decision before anybody hears of

@@ -224,7 +224,9 @@ impl Starting {
         for cluster in &self.leaderless {
             let shown = self.data.display();
             self.failed.push(match self.has_majority(*cluster) {
-                true => format!("{cluster} has no leader after {PATIENCE:?}; see the logs in {shown}"),
+                true => format!(
+                    "{cluster} has no leader after {PATIENCE:?}; see `bank status`, and the logs in {shown}"
+                ),
                 false => format!("{cluster} has no leader: too few of its servers run"),
             });
         }

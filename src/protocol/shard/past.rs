@@ -50,18 +50,18 @@ impl fmt::Display for Past {
         match self {
             Past::Disk(server) => write!(
                 f,
-                "the directory of {server} is older than other servers remember it (S4); {server} does not vote \
+                "the directory of {server} is older than other servers remember it; {server} does not vote \
                  until a majority of its cluster has readmitted it, so start all of its peers"
             ),
             Past::Founding(server) => write!(
                 f,
                 "the directory of {server} comes from another founding or restoration of the bank than other \
-                 servers remember (S4), so {server} takes no part; give it its latest directory, or an empty one \
+                 servers remember, so {server} takes no part; give it its latest directory, or an empty one \
                  with --rejoin"
             ),
             Past::Shard { shard, decided } => write!(
                 f,
-                "{shard} had decided slot {decided}, but most of its directories are empty or from the past (S4), \
+                "{shard} had decided slot {decided}, but most of its directories are empty or from the past, \
                  so it serves nobody; start its servers on their latest directories, or else restore the whole \
                  bank from a backup"
             ),

@@ -167,7 +167,7 @@ pub fn readiness(status: &Status, now: Duration) -> Result<String, String> {
             return Err(format!("founding: {}", awaits(&status.awaited)));
         }
         Role::Learner if finding.is_none() => {
-            "learner: it has a new disk, and does not vote until the others readmit it"
+            "learner: its disk is new or from the past, and it does not vote until the others readmit it"
         }
         _ if status.repairing && finding.is_none() => {
             "repairing: damage destroyed some of its votes, and the others do not all count"

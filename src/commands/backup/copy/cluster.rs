@@ -326,6 +326,7 @@ pub(super) fn enough(
     let all = topology.servers_per_cluster;
     let why = if faults.is_empty() { String::new() } else { format!(" ({})", faults.join("; ")) };
     Err(CommandError::failure(format!(
-        "{shard}: {found} of {all} servers that vote are here; what it decided takes a majority{why}"
+        "{shard}: {found} of {all} servers that vote are here; what it decided takes a majority{why}; a \
+         directory that waits for its readmission has no vote"
     )))
 }

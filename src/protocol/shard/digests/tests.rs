@@ -410,10 +410,8 @@ fn a_server_that_lags_compares_with_what_others_reported_before() {
     }
     world.deliver_all();
     let reports = Reports::from([(NodeId(2), 0)]);
-    for slot in [Slot(0), Slot(401), Slot(3)] {
-        let m = Digests { slot, reports: reports.clone(), asks: true };
-        world.turn(3, |server, out| server.hear(NodeId(2), &m, out));
-    }
+    let before_the_log = Digests { slot: Slot::ZERO, reports: reports.clone(), asks: true };
+    world.turn(3, |server, out| server.hear(NodeId(2), &before_the_log, out));
     let stranger = Digests { slot: Slot(404), reports, asks: true };
     world.turn(3, |server, out| server.hear(NodeId(9), &stranger, out));
     let kept: Vec<usize> = world.servers.values().map(|s| s.views.len()).collect();
