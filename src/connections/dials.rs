@@ -32,7 +32,7 @@ pub(super) struct Dial {
     /// sent since.
     pub(super) unheard: Option<(Time, u32)>,
     /// The last process of the server that has asked for a testimony.
-    process: Option<u64>,
+    pub(super) process: Option<u64>,
     /// The next connection is not encrypted, unless it has to be.
     pub(super) is_plain: bool,
     /// The purpose of the connection, while the server's name is being resolved.
