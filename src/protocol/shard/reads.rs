@@ -185,6 +185,9 @@ impl Shard {
                 let level = self.bank.rules().level;
                 Some(Response::Leading { request, ballot, decided, level })
             }
+            Question::Time { logged } if read.deadline <= now && !self.may_tell_time(logged) => {
+                Some(Response::Refused { request, why: Refusal::Busy })
+            }
             Question::Time { logged } => self.may_tell_time(logged).then(|| {
                 let is_full = self.keys_in_use() >= self.key_limit();
                 Response::Clock { request, now: self.shard_time(now), is_full }
