@@ -25,7 +25,7 @@ use shardpaxosbank::connections::{Audience, Context};
 use shardpaxosbank::net::{Address, listen};
 use shardpaxosbank::protocol::txn::{Op, Outcome};
 use shardpaxosbank::server::node::{self, Control, poll_and_waker};
-use shardpaxosbank::storage::{Disk, DiskFile, Expected, FileDisk, Identity, RealFile, Wal};
+use shardpaxosbank::storage::{Disk, DiskFile, Expected, FileDisk, Identity, RealFile, WITNESS, Wal};
 use shardpaxosbank::types::{AccountId, NodeId, Origin, Reason, Transfer};
 use tempfile::TempDir;
 
@@ -60,8 +60,10 @@ struct BoundedFile {
 }
 
 impl Bounded {
-    fn file(&self, inner: RealFile) -> BoundedFile {
-        BoundedFile { inner, full: self.full.clone(), growths: self.growths.clone() }
+    fn file(&self, name: &str, inner: RealFile) -> BoundedFile {
+        // The files of a witness grow at a pace of their own, and are no space for the log.
+        let growths = if WITNESS.contains(&name) { Arc::default() } else { self.growths.clone() };
+        BoundedFile { inner, full: self.full.clone(), growths }
     }
 }
 
@@ -69,11 +71,11 @@ impl Disk for Bounded {
     type File = BoundedFile;
 
     fn create(&self, name: &str) -> io::Result<BoundedFile> {
-        Ok(self.file(self.inner.create(name)?))
+        Ok(self.file(name, self.inner.create(name)?))
     }
 
     fn open(&self, name: &str) -> io::Result<BoundedFile> {
-        Ok(self.file(self.inner.open(name)?))
+        Ok(self.file(name, self.inner.open(name)?))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
