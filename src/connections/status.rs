@@ -80,6 +80,10 @@ pub struct Status {
     /// They travel beside the status, whose layout earlier releases have fixed.
     #[serde(skip)]
     pub findings: Vec<Finding>,
+    /// The status came over the wire without findings, so its server speaks only the oldest
+    /// version, and closes the connection at a newer order.
+    #[serde(skip)]
+    pub is_of_older_release: bool,
 }
 
 /// An election that the server won.
@@ -127,6 +131,7 @@ impl Status {
             leaving: false,
             stopped: None,
             findings: Vec::new(),
+            is_of_older_release: false,
         }
     }
 

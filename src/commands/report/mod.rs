@@ -133,6 +133,39 @@ pub struct Performance {
     pub span: Duration,
     /// The state of the servers at the end.
     pub servers: Vec<ServerRow>,
+    /// The work of each server while the transactions ran.
+    pub work: BTreeMap<NodeId, Work>,
+    /// Their time is no part of `span`.
+    pub failovers: Vec<Failover>,
+    pub coordinator_failures: Vec<CoordinatorFailure>,
+}
+
+/// The work of one server in some period.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Work {
+    /// Committed transactions that it applied, whoever led.
+    pub commits: u64,
+    pub syncs: u64,
+}
+
+/// A cluster got a new leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Failover {
+    pub shard: ShardId,
+    /// The leader that failed. `None` if the cluster had none, and got its majority back.
+    pub from: Option<NodeId>,
+    pub to: NodeId,
+    /// From the failure or the recovery until the new leader was confirmed.
+    pub took: Duration,
+}
+
+/// A coordinator died between the phases of a transfer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CoordinatorFailure {
+    /// The row of the transfer in its set.
+    pub n: usize,
+    /// From its death until the shards had released their locks.
+    pub locked: Duration,
 }
 
 #[derive(Clone, Default, PartialEq, Debug)]
@@ -225,6 +258,28 @@ impl RowReport {
     }
 }
 
+impl Work {
+    /// The work of a server since its start.
+    pub fn of(metrics: &ServerMetrics) -> Work {
+        Work { commits: metrics.counts.committed, syncs: metrics.syncs }
+    }
+
+    /// The part of this work that followed `before`. A server that was restarted meanwhile counts
+    /// from zero.
+    pub fn since(self, before: Work) -> Work {
+        match (self.commits.checked_sub(before.commits), self.syncs.checked_sub(before.syncs)) {
+            (Some(commits), Some(syncs)) => Work { commits, syncs },
+            _ => self,
+        }
+    }
+}
+
+impl Resolved {
+    pub fn row_outcome(&self) -> RowOutcome {
+        self.outcome.map_or_else(RowOutcome::Aborted, |()| RowOutcome::Committed)
+    }
+}
+
 impl SetReport {
     /// The number of transfers whose outcome was unknown at the end of this set.
     pub fn unknown(&self) -> usize {
@@ -241,32 +296,32 @@ impl SetReport {
 impl Performance {
     /// Counts one finished row, without its latency, which the coordinator has already recorded.
     pub fn count(&mut self, row: &RowReport) {
-        let Command::Transfer(_) = row.command else { return };
-        let mut nowhere = ScopeTally::default();
-        let tally = match row.scope {
-            Some(Scope::IntraShard) => &mut self.intra,
-            Some(Scope::CrossShard) => &mut self.cross,
-            None => &mut nowhere,
-        };
-        match row.outcome {
-            RowOutcome::Committed => {
-                self.committed += 1;
-                tally.committed += 1;
-            }
-            RowOutcome::Aborted(reason) => {
-                *self.aborted.entry(reason).or_default() += 1;
-                tally.aborted += 1;
-            }
-            RowOutcome::Refused(why) => {
-                *self.refused.entry(why).or_default() += 1;
-                tally.aborted += 1;
-            }
-            RowOutcome::Unknown => {
-                self.unknown += 1;
-                tally.unknown += 1;
-            }
-            RowOutcome::Balance(_) | RowOutcome::Done => {}
+        if let Command::Transfer(_) = row.command {
+            self.count_outcome(row.scope, row.outcome);
         }
+    }
+
+    fn count_outcome(&mut self, scope: Option<Scope>, outcome: RowOutcome) {
+        match outcome {
+            RowOutcome::Committed => self.committed += 1,
+            RowOutcome::Aborted(reason) => *self.aborted.entry(reason).or_default() += 1,
+            RowOutcome::Refused(why) => *self.refused.entry(why).or_default() += 1,
+            RowOutcome::Unknown => self.unknown += 1,
+            RowOutcome::Balance(_) | RowOutcome::Done => return,
+        }
+        let Some(tally) = self.tally(scope) else { return };
+        match outcome {
+            RowOutcome::Committed => tally.committed += 1,
+            RowOutcome::Unknown => tally.unknown += 1,
+            _ => tally.aborted += 1,
+        }
+    }
+
+    fn tally(&mut self, scope: Option<Scope>) -> Option<&mut ScopeTally> {
+        scope.map(|scope| match scope {
+            Scope::IntraShard => &mut self.intra,
+            Scope::CrossShard => &mut self.cross,
+        })
     }
 
     /// Sets the duration, and derives the throughput from it and the counts so far.
@@ -297,6 +352,22 @@ impl Performance {
         self.syncs += later.syncs;
         self.set_span(self.span + later.span);
         self.servers.clone_from(&later.servers);
+        for (server, work) in &later.work {
+            let sum = self.work.entry(*server).or_default();
+            *sum = Work { commits: sum.commits + work.commits, syncs: sum.syncs + work.syncs };
+        }
+        self.failovers.extend(&later.failovers);
+        self.coordinator_failures.extend(&later.coordinator_failures);
+    }
+
+    /// Counts a transfer by its late outcome, instead of as unknown.
+    pub fn resolve(&mut self, late: &Resolved) {
+        self.unknown = self.unknown.saturating_sub(1);
+        if let Some(tally) = self.tally(late.scope) {
+            tally.unknown = tally.unknown.saturating_sub(1);
+        }
+        self.count_outcome(late.scope, late.row_outcome());
+        self.set_span(self.span);
     }
 }
 

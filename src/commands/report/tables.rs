@@ -105,7 +105,7 @@ pub fn resolved(report: &SetReport) -> String {
     }
     let mut table = Grid::new(["set", "n", "transaction", "scope", "outcome"]).right([0, 1]).wrapping();
     for resolved in &report.resolved {
-        let outcome = resolved.outcome.map_or_else(RowOutcome::Aborted, |()| RowOutcome::Committed);
+        let outcome = resolved.row_outcome();
         table.add([
             resolved.set.to_string().into(),
             resolved.n.to_string().into(),

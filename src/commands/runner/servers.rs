@@ -7,10 +7,11 @@ use crate::commands::cluster::Fleet;
 use crate::commands::exit::CommandError;
 use crate::commands::report::health::{Health, reconnect};
 use crate::commands::report::layout::{Tone, fold};
-use crate::commands::report::{Election, Log, LogLine, Scope, ServerRow, ServerState};
+use crate::commands::report::{Election, Log, LogLine, Performance, Scope, ServerRow, ServerState, Work};
 use crate::commands::status::settled;
 use crate::config::Topology;
 use crate::config::rules::GROWTH;
+use crate::connections::Context;
 use crate::connections::order::{Order, Report};
 use crate::connections::status::Status;
 use crate::protocol::audit::Listing;
@@ -35,6 +36,11 @@ impl Servers {
 
     pub(super) fn topology(&self) -> &Topology {
         &self.topology
+    }
+
+    /// The configuration and the addresses of the servers.
+    pub fn context(&self) -> &Context {
+        self.fleet.context()
     }
 
     pub fn states(&self) -> Vec<(NodeId, ServerState)> {
@@ -161,20 +167,26 @@ impl Servers {
             .collect()
     }
 
-    /// Counts the accounts of the bank and the syncs of each server. Returns the latter.
-    pub(super) fn count_before_set(&mut self) -> BTreeMap<NodeId, u64> {
+    /// Counts the accounts of the bank, and returns the work of each server since its start.
+    pub(super) fn count_before_set(&mut self) -> BTreeMap<NodeId, Work> {
         let statuses = self.statuses();
         self.count_in(&statuses);
-        syncs_in(statuses)
+        let work = |status: Option<Status>| status.map_or_else(Work::default, |s| Work::of(&s.metrics));
+        statuses.into_iter().map(|(server, status)| (server, work(status))).collect()
     }
 
-    /// Syncs since `before`. A server that was restarted meanwhile counts from zero.
-    pub(super) fn syncs_since(&mut self, before: &BTreeMap<NodeId, u64>) -> u64 {
-        let grown = |(server, now): (NodeId, u64)| {
-            let then = before.get(&server).copied().unwrap_or(0);
-            if now >= then { now - then } else { now }
-        };
-        syncs_in(self.statuses()).into_iter().map(grown).sum()
+    /// Fills in the state of the servers, and their work since `before`.
+    pub(super) fn measure(&mut self, before: &BTreeMap<NodeId, Work>, performance: &mut Performance) {
+        performance.servers = self.server_rows();
+        let work = |row: &ServerRow| (row.server, Work::of(&row.metrics).since(before[&row.server]));
+        performance.work = performance.servers.iter().map(work).collect();
+        performance.syncs = performance.work.values().map(|work| work.syncs).sum();
+    }
+
+    pub(super) fn syncs_since(&mut self, before: &BTreeMap<NodeId, Work>) -> u64 {
+        let mut performance = Performance::default();
+        self.measure(before, &mut performance);
+        performance.syncs
     }
 
     pub fn server_rows(&mut self) -> Vec<ServerRow> {
@@ -272,8 +284,4 @@ impl Servers {
         self.collect_elections();
         self.elections.values().copied().collect()
     }
-}
-
-fn syncs_in(statuses: Vec<(NodeId, Option<Status>)>) -> BTreeMap<NodeId, u64> {
-    statuses.into_iter().map(|(server, status)| (server, status.map_or(0, |s| s.metrics.syncs))).collect()
 }

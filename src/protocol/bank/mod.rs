@@ -25,6 +25,7 @@ pub mod history;
 mod holds;
 mod image;
 pub mod keys;
+pub mod money;
 mod names;
 pub mod pending;
 mod session;
