@@ -1,7 +1,9 @@
 //! Reads that servers with older rules do not know: of a balance together with the money that is
 //! reserved beside it, and of an account's last transfers.
 //!
-//! What a coordinator knows of a shard's rules may be old, so it asks first.
+//! A coordinator's knowledge of a shard's rules may be old, so it asks first. A new bank also
+//! begins with old rules, and leaves them within moments. So a request for a statement waits for
+//! new rules as long as a transaction does, and only then is refused.
 
 use crate::config::rules::{BUNDLES, GROWTH};
 use crate::protocol::txn::coordinator::Coordinator;
@@ -17,6 +19,7 @@ pub(super) struct NewerRead {
     account: AccountId,
     question: Question,
     shard: ShardId,
+    since: Time,
     /// The number of the next request when the read was submitted. A leader that answers a probe
     /// from then on tells the level that its shard has now.
     first_probe: u64,
@@ -43,7 +46,7 @@ impl Coordinator {
         };
         self.look_for(now, &[shard]);
         let first_probe = self.next_request;
-        self.newer_reads.push(NewerRead { tag, account, question, shard, first_probe });
+        self.newer_reads.push(NewerRead { tag, account, question, shard, since: now, first_probe });
     }
 
     pub(super) fn send_newer_reads(&mut self, now: Time, out: &mut Output) {
@@ -54,7 +57,7 @@ impl Coordinator {
             if link.level >= read.level() || has_older_rules && !is_statement {
                 // Where nothing can be reserved, an ordinary read says as much.
                 self.submit_read(now, read.tag, read.account, read.question, out);
-            } else if has_older_rules {
+            } else if has_older_rules && now.since(read.since) >= self.timeouts.read() {
                 self.answer(read.tag, Outcome::Unsupported, None, out);
             } else if link.servers.reach == Reach::NoQuorum {
                 self.answer(read.tag, Outcome::Aborted(Reason::NoQuorum), None, out);

@@ -10,6 +10,34 @@ fn asked(out: &Output) -> Vec<u64> {
     statements.collect()
 }
 
+/// A new bank elects its leaders first, and changes its rules a moment later.
+#[test]
+fn a_statement_waits_for_new_rules() {
+    let mut world = World::client();
+    let out = world.turn([Input::Submit { tag: 1, op: Op::Statement(AccountId(1), 10) }]);
+    assert_eq!((&out.answers[..], asked(&out).len()), (&[][..], 0));
+    let out = world.later(Timeouts::default().election(), []);
+    assert_eq!((&out.answers[..], asked(&out).len()), (&[][..], 0));
+    world.coordinator.links[0].level = crate::config::rules::GROWTH;
+    assert_eq!(asked(&world.turn([])).len(), 1);
+}
+
+#[test]
+fn a_statement_is_refused_if_the_rules_stay_old() {
+    let mut world = World::client();
+    world.turn([Input::Submit { tag: 1, op: Op::Statement(AccountId(1), 10) }]);
+    let (heartbeat, patience) = (Timeouts::default().heartbeat(), Timeouts::default().read());
+    let answers = loop {
+        assert_eq!(world.coordinator.next_deadline(), Some(world.now + heartbeat));
+        let out = world.later(heartbeat, []);
+        if !out.answers.is_empty() {
+            break out.answers;
+        }
+        assert!(world.now.since(START) < patience);
+    };
+    assert_eq!((&answers[0].outcome, world.now.since(START)), (&Outcome::Unsupported, patience));
+}
+
 #[test]
 fn a_leader_gets_a_few_at_a_time() {
     let mut world = World::client();
