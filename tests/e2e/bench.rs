@@ -53,6 +53,22 @@ fn a_run_is_summed_up() {
     assert_eq!(course.iter().filter_map(Value::as_f64).sum::<f64>(), number(&said, "/committed"));
 }
 
+#[test]
+fn the_text_says_what_ran_and_what_was_checked() {
+    let flags =
+        ["--clusters", "2", "--accounts", "1000", "--batch", "40", "--clients", "3", "--cross", "0.25"];
+    let text = bench(&flags).with_code(0).out.replace('\n', " ");
+    for said in [
+        "2 clusters of 3 servers",
+        "3 clients each send transfers in batches of 40",
+        "25 % of the transfers go across shards",
+        "transfers/s committed",
+        "on every server, all 1,000 balances match",
+    ] {
+        assert!(text.contains(said), "{said}: {text}");
+    }
+}
+
 /// A batch contains more reads than the requested number of operations, and they are answered
 /// first. The run must continue until transfers are measured, too.
 #[test]

@@ -25,6 +25,10 @@ pub struct Cost {
 
 pub struct Figures {
     pub settings: Value,
+    /// The bank and the load of the run, in sentences.
+    pub description: String,
+    /// The result of the final check, as a sentence.
+    pub checked: String,
     pub measured: Measured,
     /// By the name of the server, or [`CLIENTS`].
     pub costs: BTreeMap<String, Cost>,
@@ -216,7 +220,7 @@ impl Figures {
 pub const CLIENTS: &str = "clients";
 
 /// Groups digits by threes.
-fn grouped(number: u64) -> String {
+pub(super) fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::new();
     for (i, digit) in digits.chars().enumerate() {

@@ -9,6 +9,7 @@
 //! could see. Only the kernel and the servers' own counters add to that.
 
 mod check;
+mod describe;
 mod draw;
 mod drive;
 mod figures;
@@ -34,6 +35,7 @@ pub use drive::{End, Load, MAX_BATCH};
 use crate::client::config_file;
 use crate::commands::cluster::{Cluster, DataDir, Fleet, Processes};
 use crate::commands::local::{self, InitArgs};
+use crate::commands::report::layout::fold;
 use crate::commands::report::progress::share_bar;
 use crate::commands::run::{Exit, deliver};
 use crate::commands::signals;
@@ -116,7 +118,10 @@ pub fn run(args: &BenchArgs) -> Exit {
     }
     let told = |figures: Figures| match args.json {
         true => figures.json().to_string(),
-        false => format!("{}\n{}", figures.headline(), figures.table()),
+        false => {
+            let (description, checked) = (fold(&figures.description), fold(&figures.checked));
+            format!("{description}\n\n{}\n{}\n{checked}", figures.headline(), figures.table())
+        }
     };
     let text = match &args.report {
         Some(dir) => report::write(args, dir, &stop).map(|(page, figures)| {
@@ -326,10 +331,12 @@ fn measure(args: &BenchArgs, mut bank: Bank, stop: &Arc<AtomicBool>) -> Result<F
     check::check(&mut *bank.fleet, &topology, &before, &finished)
         .map_err(|e| format!("the bank is in a wrong state: {e}"))?;
     let settings = settings(args, &topology);
+    let (description, checked) =
+        (describe::run(args, &topology), describe::check(&topology, finished.unresolved));
     let Bank { fleet, _stops: stops, dir, .. } = bank;
     drop((fleet, stops));
     let floor = args.floor.map(|span| measure_floor(args, &topology, span, dir.path())).transpose()?;
-    Ok(Figures { settings, measured: finished.measured, costs, floor })
+    Ok(Figures { settings, description, checked, measured: finished.measured, costs, floor })
 }
 
 /// Runs the same load on the floor, after the servers have stopped.
