@@ -9,7 +9,8 @@ mod request;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::builder::{PathBufValueParser, TypedValueParser};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use shardpaxosbank::commands::allocator;
 use shardpaxosbank::commands::backup;
@@ -34,6 +35,8 @@ use crate::request::Request;
 const LOCKS_HELP: &str = "Whether transfers in progress exclude others from their accounts. shared: others pass as \
     long as the accounts have the money. exclusive: others abort, as in textbook two-phase locking";
 
+const CONFIG_HELP: &str = "The directory that `bank init` created, or the bank's configuration file";
+
 /// The form of a set file, for people who have no manual.
 const SET_FILE_HELP: &str = "\
 A set file has a row for each transaction, for example:
@@ -48,7 +51,7 @@ A third column may list the servers that are up in a set, such as
 
 /// A fault-tolerant, sharded bank: Multi-Paxos per shard, two-phase commit across shards.
 #[derive(Parser)]
-#[command(name = "bank", version, term_width = 80, after_help = "Begin with the tour: bank demo")]
+#[command(name = "bank", version, term_width = 80)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -56,30 +59,34 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Take a tour: nine servers in this process, four sets of transactions, and a prompt.
-    Demo(Mode),
-    /// Start all servers in this process and run the transactions of a set file on them.
+    /// Take a tour of nine servers, with failures and a prompt.
+    #[command(after_help = "The servers run in this process, on temporary directories. At the prompt, the \
+        bank also has a console for a browser, and answers Redis clients.")]
+    Demo(Demo),
+    /// Run the transactions and failures of a set file.
     #[command(after_help = SET_FILE_HELP)]
     Run(Run),
     /// Run one server as a process of its own.
     Node(Node),
-    /// Write a configuration for a new bank, and create its servers' directories.
+    /// Create the configuration and directories of a new bank.
     Init(Init),
-    /// Start all servers of a configuration as processes of this machine, and wait until each
-    /// cluster has a leader.
+    /// Start all servers of a bank as processes of this machine.
+    #[command(after_help = "The command waits until each cluster has a leader, and then prints the \
+        addresses.")]
     Up(Local),
     /// Stop the servers that `bank up` started.
     Down(Local),
-    /// Show or renew the certificates of a secured bank, or secure an open one.
+    /// Create, list or renew the certificates of a secured bank.
     Cert(access::Cert),
     /// Add, remove or list the users of a secured bank.
     #[command(subcommand)]
     User(access::User),
-    /// Show what is wrong with a bank, and the state of every server; needs allow_admin. Exit code
-    /// 1 if a server does not answer or is not ready.
+    /// Show the state of every server, and what is wrong.
+    #[command(after_help = "The configuration must set allow_admin. The exit code is 1 if a server does \
+        not answer or is not ready.")]
     Status {
         #[command(flatten)]
-        config: Config,
+        bank: Named,
         /// Print JSON.
         #[arg(long)]
         json: bool,
@@ -87,7 +94,8 @@ enum Command {
         #[arg(long, conflicts_with = "json")]
         watch: bool,
     },
-    /// Give a running bank more accounts, which begin without money; needs allow_admin.
+    /// Give a running bank more accounts.
+    #[command(after_help = "The new accounts begin without money. The configuration must set allow_admin.")]
     Grow {
         #[command(flatten)]
         config: Config,
@@ -95,20 +103,22 @@ enum Command {
         #[arg(long, value_name = "N")]
         accounts: u64,
     },
-    /// Use a bank whose servers run elsewhere. Without a request, this starts a prompt, which needs
-    /// allow_admin.
+    /// Move money and read balances in a running bank.
+    #[command(after_help = "Without a request, this starts a prompt, for which the configuration must set \
+        allow_admin.")]
     Client {
         #[command(flatten)]
         config: Config,
         #[command(subcommand)]
         request: Option<Request>,
     },
-    /// Read the write-ahead log in a data directory, whether its server runs or not. Nothing is
-    /// changed.
+    /// Verify or print the write-ahead log in a data directory.
+    #[command(after_help = "The server may be running. Nothing is changed.")]
     #[command(subcommand)]
     Wal(WalCommand),
-    /// List the committed transactions in a data directory, in log order. Exit code 1 if damage
-    /// keeps some out of the list.
+    /// List the committed transactions in a data directory.
+    #[command(after_help = "The list is in log order. The exit code is 1 if damage keeps some transactions \
+        out of it.")]
     Log {
         /// A server's data directory, or a directory that contains several.
         dir: PathBuf,
@@ -119,8 +129,8 @@ enum Command {
         #[arg(long, value_name = "A")]
         account: Option<u64>,
     },
-    /// Copy the state of a bank to a new directory, whether its servers run or not. Nothing else is
-    /// changed.
+    /// Copy the state of a bank to a new directory.
+    #[command(after_help = "The servers may be running. Nothing else is changed.")]
     Backup {
         /// The servers' data directories, or directories that contain them: a majority of each
         /// cluster.
@@ -134,7 +144,7 @@ enum Command {
         #[arg(long)]
         salvage: bool,
     },
-    /// Create data directories for all servers of a bank from a copy of it.
+    /// Create the data directories of all servers from a backup.
     Restore {
         /// The directory that `bank backup` wrote.
         backup: PathBuf,
@@ -145,14 +155,16 @@ enum Command {
         #[arg(long, value_name = "HEX", value_parser = cluster_id)]
         cluster_id: Option<u128>,
     },
-    /// Run the servers' own code in a simulated world that tries to make them lose money.
+    /// Test the servers' own code against simulated failures.
     Sim(Sim),
     /// Put a bank under load, and measure it.
     Bench(Box<bench::Bench>),
-    /// Print completions for a shell, such as: bank completions bash >
-    /// ~/.local/share/bash-completion/completions/bank
+    /// Print completions for a shell.
+    #[command(after_help = "For example: bank completions bash > ~/.local/share/bash- \
+        completion/completions/bank")]
     Completions { shell: Shell },
-    /// Print the man page, for example for: bank man | man -l -
+    /// Print the man page.
+    #[command(after_help = "For example: bank man | man -l -")]
     Man {
         /// Write a page for each command to this directory instead, such as
         /// ~/.local/share/man/man1.
@@ -163,9 +175,33 @@ enum Command {
 /// A bank whose servers are processes.
 #[derive(Args)]
 struct Config {
-    /// The bank's configuration file, the same for all servers and clients.
-    #[arg(long = "config", value_name = "FILE", env = configuration::VARIABLE, default_value = configuration::DEFAULT)]
+    #[arg(long = "config", help = CONFIG_HELP, value_name = "BANK", value_parser = config_file())]
+    #[arg(env = configuration::VARIABLE, default_value = configuration::DEFAULT)]
     path: PathBuf,
+}
+
+/// A bank for a command that has no other operand, so that `--config` may be left out.
+#[derive(Args)]
+struct Named {
+    #[arg(help = CONFIG_HELP, value_parser = config_file())]
+    bank: Option<PathBuf>,
+    /// The same as BANK. Without either, $BANK_CONFIG names the bank, or else it is ./cluster.toml.
+    #[arg(long, value_name = "BANK", value_parser = config_file(), conflicts_with = "bank")]
+    config: Option<PathBuf>,
+}
+
+impl Named {
+    fn path(self) -> PathBuf {
+        // To clap, the variable would count as the flag, and so conflict with the operand.
+        let variable = || std::env::var_os(configuration::VARIABLE).filter(|path| !path.is_empty());
+        let named = self.bank.or(self.config).or_else(|| Some(configuration::locate(variable()?.into())));
+        named.unwrap_or_else(|| configuration::DEFAULT.into())
+    }
+}
+
+/// Parses the path of a configuration file, or of the directory that contains it.
+fn config_file() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().map(configuration::locate)
 }
 
 #[derive(Subcommand)]
@@ -248,9 +284,18 @@ struct Run {
     /// Remove the servers' directories in the data directory first.
     #[arg(long, requires = "data_dir")]
     fresh: bool,
-    /// Use the servers of this configuration, which run as processes, instead of starting some.
-    #[arg(long)]
+    /// Use the servers of this bank, which run as processes, instead of starting some.
+    #[arg(long, value_name = "BANK", value_parser = config_file())]
     config: Option<PathBuf>,
+    #[command(flatten)]
+    mode: Mode,
+}
+
+#[derive(Args)]
+struct Demo {
+    /// Keep transfers flowing in the background, between accounts that the tour does not use.
+    #[arg(long)]
+    load: bool,
     #[command(flatten)]
     mode: Mode,
 }
@@ -383,7 +428,7 @@ struct Init {
 #[derive(Args)]
 struct Local {
     #[command(flatten)]
-    config: Config,
+    bank: Named,
     /// The parent of the servers' directories; by default, the directory of the configuration.
     #[arg(long)]
     data_dir: Option<PathBuf>,
@@ -461,14 +506,15 @@ impl Sim {
 fn main() -> ExitCode {
     allocator::merge_at_once();
     print::obey_dumb_terminals();
-    let cli = match Cli::try_parse() {
+    let parsed = manual::grouped(Cli::command()).try_get_matches();
+    let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(e) => return ExitCode::from(manual::bad_arguments(&e) as u8),
     };
     let default = if matches!(cli.command, Command::Node(_)) { "info" } else { "error" };
     shardpaxosbank::commands::logs::begin(default);
     let exit = match cli.command {
-        Command::Demo(mode) => {
+        Command::Demo(Demo { load: _, mode }) => {
             let args = RunArgs::demo(mode.is_interactive(), mode.json);
             run::run(RunArgs { trace: mode.trace, ..args })
         }
@@ -493,17 +539,17 @@ fn main() -> ExitCode {
             let Init { dir, hosts, base_port, locks, tls, config_only, .. } = init;
             finish(local::init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only }))
         }
-        Command::Status { config, json, watch } => {
+        Command::Status { bank, json, watch } => {
             let form = if watch { Form::Watch } else { Form::Text };
-            status::status(&config.path, if json { Form::Json } else { form })
+            status::status(&bank.path(), if json { Form::Json } else { form })
         }
         Command::Grow { config, accounts } => finish(grow::grow(&config.path, accounts)),
         Command::Client { config, request: Some(request) } => {
             client::client(&config.path, &request.into_request())
         }
         Command::Client { config, request: None } => run::prompt(&config.path),
-        Command::Up(Local { config, data_dir }) => finish(local::up(&config.path, data_dir)),
-        Command::Down(Local { config, data_dir }) => finish(local::down(&config.path, data_dir)),
+        Command::Up(Local { bank, data_dir }) => finish(local::up(&bank.path(), data_dir)),
+        Command::Down(Local { bank, data_dir }) => finish(local::down(&bank.path(), data_dir)),
         Command::Cert(cert) => finish(cert.run()),
         Command::User(user) => finish(user.run()),
         Command::Wal(WalCommand::Verify { dir }) => inspect::command(&dir, &Look::Verify),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::LOCKS_HELP;
+use crate::{LOCKS_HELP, config_file};
 use shardpaxosbank::config::{Locks, Topology};
 use shardpaxosbank::lab::bench::{BenchArgs, End, Load, MAX_BATCH, Mix, Place};
 
@@ -37,7 +37,7 @@ pub struct Bench {
     tls: bool,
     /// Drive a bank that is already running, which changes its balances for good. It needs
     /// allow_admin, and must have no other users meanwhile.
-    #[arg(long)]
+    #[arg(long, value_name = "BANK", value_parser = config_file())]
     config: Option<PathBuf>,
     /// Do not ask at a terminal before the balances of --config are changed.
     #[arg(long, requires = "config")]

@@ -8,6 +8,33 @@ use clap_mangen::Man;
 use shardpaxosbank::commands::exit::{CommandError, Exit, deliver};
 use shardpaxosbank::print;
 
+/// The commands by purpose. The help has one line for each, and fits 24 rows with the shell's prompt.
+const GROUPS: [(&str, &[&str]); 5] = [
+    ("Try", &["demo", "run"]),
+    ("Use", &["init", "up", "down", "client", "status"]),
+    ("Operate", &["node", "grow", "cert", "user", "backup", "restore"]),
+    ("Inspect", &["log", "wal"]),
+    ("Test", &["bench", "sim"]),
+];
+
+/// Gives `bank` a help that lists its commands in groups, which clap cannot do by itself.
+pub fn grouped(command: clap::Command) -> clap::Command {
+    let (heading, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
+    let mut help = "A fault-tolerant, sharded bank: Multi-Paxos and two-phase commit.\n\n".to_string();
+    for (group, names) in GROUPS {
+        let listed = names.iter().filter_map(|name| command.find_subcommand(name));
+        for (index, listed) in listed.enumerate() {
+            let (group, name) = (if index == 0 { group } else { "" }, listed.get_name());
+            let (about, gap) = (listed.get_about().cloned().unwrap_or_default(), 9 - group.len());
+            help += &format!("{heading}{group}{heading:#}{:gap$}{literal}{name:9}{literal:#}", "");
+            help += &format!("{about}\n");
+        }
+    }
+    help += "\nUsage: bank COMMAND. See also: bank help COMMAND, man, completions, --version.\n";
+    help += &format!("Begin with the tour: {literal}bank demo{literal:#}\n");
+    command.override_help(help)
+}
+
 /// Prints help as it is, and an invalid argument as one line, like all other errors.
 pub fn bad_arguments(e: &clap::Error) -> Exit {
     if !e.use_stderr() {
@@ -47,5 +74,24 @@ pub fn man(command: clap::Command, dir: Option<&Path>) -> Exit {
     match Man::new(command).render(&mut page) {
         Ok(()) => deliver(String::from_utf8_lossy(&page).trim_end(), Exit::Success),
         Err(e) => CommandError::failure(e).report(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn the_help_names_every_command_on_one_screen() {
+        let help = grouped(crate::Cli::command()).render_help().to_string();
+        assert!(help.lines().count() < 24 && help.lines().all(|line| line.chars().count() <= 80), "{help}");
+        for command in crate::Cli::command().get_subcommands().map(clap::Command::get_name) {
+            assert!(
+                help.contains(&format!("  {command:9}")) || help.contains(&format!(" {command},")),
+                "{command}"
+            );
+        }
     }
 }

@@ -4,11 +4,10 @@
 //! library runs the latter one after the other.
 //!
 //! ```sh
-//! cargo build --release
-//! ./target/release/bank init mybank --balance 1000
-//! ./target/release/bank up --config mybank/cluster.toml
+//! bank init mybank --balance 1000
+//! bank up mybank
 //! cargo run --release --example batch -- mybank/cluster.toml 20000
-//! ./target/release/bank down --config mybank/cluster.toml
+//! bank down mybank
 //! ```
 
 use std::collections::BTreeMap;

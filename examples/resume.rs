@@ -11,12 +11,12 @@
 //!
 //! ```sh
 //! cargo build --release --example resume --bin bank
-//! ./target/release/bank init mybank
-//! ./target/release/bank up --config mybank/cluster.toml
+//! bank init mybank
+//! bank up mybank
 //! timeout -s KILL 1 ./target/release/examples/resume mybank/cluster.toml notes 1500
 //! timeout -s KILL 1 ./target/release/examples/resume mybank/cluster.toml notes 1500
 //! ./target/release/examples/resume mybank/cluster.toml notes 1500
-//! ./target/release/bank down --config mybank/cluster.toml
+//! bank down mybank
 //! ```
 //!
 //! The bank forgets the outcomes of a session that nobody has used for ten minutes. After a longer

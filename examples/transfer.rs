@@ -1,11 +1,10 @@
 //! Moves money once and prints the outcome.
 //!
 //! ```sh
-//! cargo build --release
-//! ./target/release/bank init mybank
-//! ./target/release/bank up --config mybank/cluster.toml
+//! bank init mybank
+//! bank up mybank
 //! cargo run --release --example transfer -- mybank/cluster.toml 100 1501 8
-//! ./target/release/bank down --config mybank/cluster.toml
+//! bank down mybank
 //! ```
 
 use std::process::ExitCode;

@@ -37,7 +37,23 @@ impl From<Address> for Endpoints {
     }
 }
 
+impl Endpoints {
+    /// The command that connects `redis-cli` to this server, if its bank is open.
+    pub fn redis_cli(&self) -> String {
+        match self.client.host() {
+            "127.0.0.1" => format!("redis-cli -p {}", self.client.port()),
+            host => format!("redis-cli -h {host} -p {}", self.client.port()),
+        }
+    }
+}
+
 impl Context {
+    /// The URL of a server's console; `None` if the server has no HTTP pages.
+    pub fn console(&self, server: NodeId) -> Option<String> {
+        let scheme = if self.security().is_some() { "https" } else { "http" };
+        Some(format!("{scheme}://{}/", self.addresses.get(&server)?.admin.as_ref()?))
+    }
+
     /// The address at which `server` expects a connection of this kind.
     pub fn address(&self, server: NodeId, opener: &Opener) -> Option<&Address> {
         let endpoints = self.addresses.get(&server)?;

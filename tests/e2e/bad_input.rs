@@ -122,15 +122,11 @@ fn wrong_flags_are_named() {
 #[test]
 fn help_fits_an_ordinary_terminal() {
     let all = run(&[]).with_code(2).err;
-    let commands = all.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let names = commands.take_while(|line| !line.is_empty()).filter_map(|line| line.strip_prefix("  "));
-    let names: Vec<&str> =
-        names.filter(|line| !line.starts_with(' ')).filter_map(|line| line.split(' ').next()).collect();
-    assert!(
-        ["demo", "run", "up", "status", "completions", "man"].iter().all(|name| names.contains(name)),
-        "{all}"
-    );
-    for name in names {
+    assert_eq!(all, run(&["help"]).with_code(0).out);
+    let commands = all.lines().skip(2).take_while(|line| !line.is_empty());
+    let names: Vec<&str> = commands.filter_map(|line| line[9..].split(' ').next()).collect();
+    assert!(["demo", "run", "up", "status"].iter().all(|name| names.contains(name)), "{all}");
+    for name in names.into_iter().chain(["completions", "man"]) {
         let help = run(&["help", name]).with_code(0).out;
         assert!(help.lines().all(|line| line.chars().count() <= 80), "{help}");
     }
@@ -165,7 +161,7 @@ fn the_configuration_is_found() {
     put(dir.path(), "cluster.toml", &config_text(1, &crate::process::free_ports(3)));
     assert!(in_place(None).with_code(1).err.contains("start them with `bank up`"));
     put(dir.path(), "other.toml", &config_text(1, &crate::process::free_ports(3)));
-    assert!(in_place(Some("other.toml")).with_code(1).err.contains("`bank up --config other.toml`"));
+    assert!(in_place(Some("other.toml")).with_code(1).err.contains("`bank up other.toml`"));
 }
 
 #[test]
@@ -232,7 +228,7 @@ fn a_bank_that_nobody_started_is_named_with_the_command_that_starts_it() {
     let dir = temp();
     let sets = put(dir.path(), "good.csv", "1,(1),[S1]\n");
     let config = put(dir.path(), "cluster.toml", &config_text(1, &crate::process::free_ports(3)));
-    let start = format!("start them with `bank up --config {config}`");
+    let start = format!("start them with `bank up {}`", dir.path().display());
     assert_refused(&run(&["run", &sets, "--config", &config, "--json"]), &["no server answers", &start]);
     assert_refused(&run(&["client", "--config", &config]), &["no server answers", &start]);
     for (request, code, said) in [

@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -70,6 +70,31 @@ fn a_bank_on_the_ports_of_another_says_so_and_leaves_nothing_behind() {
     assert_eq!(run(&["down", "--config", &config]).with_code(0).out.trim(), "0 servers have stopped");
     first.run("down", &[]).with_code(0);
     first.run("up", &[]).with_code(0);
+}
+
+/// Each command names the next one, and these work as they are printed.
+#[test]
+fn the_directions_of_a_new_bank_can_be_pasted() {
+    let (dir, base) = (temp(), base_port(3));
+    let _stops = Stops(dir.path().join("my bank").display().to_string());
+    let shell = |line: &str| {
+        let mut command = Command::new("sh");
+        command.args(["-c", &format!("bank() {{ \"$0\" \"$@\"; }}; {line}"), env!("CARGO_BIN_EXE_bank")]);
+        // The operand counts, and not the variable.
+        command.current_dir(dir.path()).env("BANK_CONFIG", "another");
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        Running::start(command).finish()
+    };
+    assert!(shell("bank up 'my bank'").with_code(2).err.contains("`bank init 'my bank'` creates a bank"));
+    let created = shell(&format!("bank init 'my bank' --clusters 1 --base-port {base}")).with_code(0).out;
+    let started = shell(created.split('`').nth(1).expect("a command")).with_code(0).out;
+    for address in [format!(" 127.0.0.1:{} ", base + 103), format!("http://127.0.0.1:{}/", base + 203)] {
+        assert!(started.contains(&address), "{started}");
+    }
+    shell("bank down 'my bank' --config 'my bank'").with_code(2);
+    let (_, commands) = started.split_once("Try next:\n").expect("directions");
+    let said: Vec<String> = commands.lines().map(|line| shell(line).with_code(0).out).collect();
+    assert_eq!([&said[0], &said[1], &said[3]], ["10\n", "10\n", "3 servers have stopped\n"]);
 }
 
 impl Local {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use crate::client::config_file;
 use crate::commands::access::create_certificates;
 use crate::commands::cluster::server_dir;
+use crate::commands::configuration;
 use crate::commands::exit::CommandError;
 use crate::commands::side_by_side::side_by_side;
 use crate::config::{Locks, Topology, limits};
@@ -17,6 +18,7 @@ use crate::storage::{FileDisk, Identity, Wal};
 use crate::types::{NodeId, Origin};
 
 mod cut_off;
+mod directions;
 mod processes;
 
 pub use processes::{down, pids, up};
@@ -45,7 +47,7 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
     args.topology.validate().map_err(CommandError::usage)?;
     let cluster_id = rand::random();
     let text = example(args, cluster_id)?;
-    let path = args.dir.join("cluster.toml");
+    let path = args.dir.join(configuration::DEFAULT);
     let shown = path.display();
     // Checked before anything is created.
     config_file::check(&path, &text).map_err(CommandError::usage)?;
@@ -85,8 +87,9 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
         false => "",
     };
     Ok(format!(
-        "Created {shown} and directories for {} servers; start them with `bank up --config {shown}`{advice}",
-        servers.count()
+        "Created {shown} and directories for {} servers; start them with `bank up {}`{advice}",
+        servers.count(),
+        configuration::argument(&path)
     ))
 }
 

@@ -20,7 +20,7 @@ use crate::client::worker::{self, Client, News};
 use crate::commands::cluster::server_dir;
 use crate::commands::configuration;
 use crate::commands::exit::CommandError;
-use crate::commands::local::cut_off;
+use crate::commands::local::{cut_off, directions};
 use crate::commands::node::{NOTIFY_SOCKET, socket_of};
 use crate::config::Topology;
 use crate::print;
@@ -243,7 +243,8 @@ impl Starting {
 }
 
 /// Starts all servers of a configuration that do not run yet, and waits until each cluster has a
-/// leader and each server takes part in its cluster.
+/// leader and each server takes part in its cluster. Returns a message with the addresses, and with
+/// commands to try next.
 ///
 /// # Errors
 ///
@@ -253,6 +254,7 @@ impl Starting {
 pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
     let config = configuration::load(path)?;
     let begun = Instant::now();
+    let directions = directions::text(&config.context, path, data.as_deref());
     let data = data_dir(path, data)?;
     let topology = config.context.topology;
     let older: BTreeMap<NodeId, OwnedFd> =
@@ -291,7 +293,7 @@ pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
         count => format!("{count} servers run"),
     };
     let elapsed = begun.elapsed().as_secs_f64();
-    Ok(format!("{run}, and every cluster has a leader, after {elapsed:.1} s{there}"))
+    Ok(format!("{run}, and every cluster has a leader, after {elapsed:.1} s{there}\n\n{directions}"))
 }
 
 /// Waits until all started servers listen and all clusters with a majority have a leader, or for
