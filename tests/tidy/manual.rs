@@ -1,5 +1,8 @@
-//! The manual, `README.md` and the pages under `docs/`: its links lead somewhere, and its Rust
-//! programs are compiled.
+//! The manual, `README.md` and the pages under `docs/`: its links lead somewhere, its Rust
+//! programs are compiled, and its reference of `cluster.toml` agrees with the parser.
+
+#[path = "configuration.rs"]
+mod configuration;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -94,6 +97,13 @@ fn rust_programs_are_compiled() {
     let programs = blocks.filter(|(_, (info, code))| *info == "rust" && code.contains("fn main"));
     let complaints = programs.filter(|(_, (_, code))| !is_compiled(code));
     assert_clean(complaints.map(|(page, _)| format!("{page}: no source contains its program")).collect());
+}
+
+/// This also covers the text and the examples that `tests/e2e/docs.rs` does not run.
+#[test]
+fn the_command_is_bank() {
+    let stale = pages().into_iter().filter(|(_, text)| text.contains("target/release/bank"));
+    assert_clean(stale.map(|(page, _)| format!("{page}: after installing, the command is `bank`")).collect());
 }
 
 #[test]
