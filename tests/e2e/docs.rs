@@ -1,17 +1,23 @@
-//! Runs the commands of the manual exactly as they are written. The info string of a code block may
-//! say `no-run`, or `running` if the block needs the nine processes of the README.
+//! Runs the commands of the manual exactly as they are written, for a user who has installed `bank`
+//! and has no checkout. The info string of a code block may say `no-run`, or `running` if the block
+//! needs the nine processes of the README.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::common::{run, temp};
-use crate::local::{Stops, base_port};
+use crate::common::{eventually, run, temp};
+use crate::local::{Local, Stops, base_port};
+
+fn read(page: &str) -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).expect("a page")
+}
 
 /// The shell commands of a page by block, and whether each block needs servers.
 fn blocks(page: &str) -> Vec<(String, bool)> {
-    let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).expect("a page");
+    let text = read(page);
     let fenced = text.split("\n```").skip(1).step_by(2);
     let (infos, codes): (Vec<&str>, Vec<&str>) = fenced.filter_map(|block| block.split_once('\n')).unzip();
     let shell = infos.into_iter().zip(codes).filter(|(info, _)| info.split(' ').next() == Some("sh"));
@@ -19,16 +25,15 @@ fn blocks(page: &str) -> Vec<(String, bool)> {
     runs.map(|(info, code)| (code.to_string(), info.contains("running"))).collect()
 }
 
-/// Runs all commands of a page in a new directory, and returns their output. The servers get free
-/// ports.
+/// Runs all commands of a page in an empty directory, and returns their output. The servers get
+/// free ports.
 fn run_page(page: &str) -> String {
-    let dir = temp();
+    let (dir, installed) = (temp(), temp());
+    symlink(env!("CARGO_BIN_EXE_bank"), installed.path().join("bank")).expect("a link");
+    let search_path = format!("{}:{}", installed.path().display(), std::env::var("PATH").expect("a PATH"));
     let path = |name: &str| dir.path().join(name).display().to_string();
-    fs::create_dir_all(path("target/release")).expect("a directory");
-    symlink(env!("CARGO_BIN_EXE_bank"), path("target/release/bank")).expect("a link");
-    symlink(Path::new(env!("CARGO_MANIFEST_DIR")).join("data"), path("data")).expect("a link");
     let (base, config) = (base_port(9), path("mybank/cluster.toml"));
-    let _stops = Stops(config.clone());
+    let _stops = [Stops(config.clone()), Stops(path("safe/cluster.toml"))];
     let mut printed = String::new();
     for (code, needs_servers) in blocks(page) {
         if needs_servers && !Path::new(&config).exists() {
@@ -42,6 +47,8 @@ fn run_page(page: &str) -> String {
         let shell = Command::new("sh")
             .args(["-eu", "-c", &code])
             .current_dir(dir.path())
+            .env("PATH", &search_path)
+            .env_remove("BANK_CONFIG")
             .stdin(Stdio::null())
             .output();
         let ran = shell.expect("a shell");
@@ -54,7 +61,7 @@ fn run_page(page: &str) -> String {
 #[test]
 fn the_readme_moves_money() {
     let printed = run_page("README.md");
-    assert!(printed.contains("committed\n18\n"), "{printed}");
+    assert!(printed.contains("OK\n18\n"), "{printed}");
 }
 
 #[test]
@@ -66,4 +73,31 @@ fn the_commands_of_the_manual_run() {
     for page in pages {
         run_page(&page);
     }
+}
+
+/// People attach profilers and debuggers by these names.
+#[test]
+fn the_manual_lists_the_threads_of_a_server() {
+    let page = read("docs/architecture.md");
+    let (_, table) = page.split_once("\n## Threads\n").expect("a section on threads");
+    let listed: BTreeSet<&str> =
+        table.lines().filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
+
+    let bank = Local::started();
+    bank.page(1, "/console.json");
+    bank.run("client", &["history", "1"]).with_code(0);
+    let threads_of = |server: &str| {
+        let pid_file = Path::new(&bank.config).with_file_name(format!("{server}.pid"));
+        let pid = fs::read_to_string(pid_file).expect("a process id");
+        let tasks = fs::read_dir(format!("/proc/{}/task", pid.trim())).expect("a process");
+        let names = tasks.filter_map(|task| fs::read_to_string(task.ok()?.path().join("comm")).ok());
+        names.map(|name| name.trim().replace(server, "S1")).collect::<Vec<_>>()
+    };
+    let mut running = BTreeSet::new();
+    eventually("each listed thread of a server", || {
+        running.extend(["S1", "S2", "S3"].into_iter().flat_map(threads_of));
+        listed.iter().filter(|name| name.starts_with("S1")).all(|name| running.contains(*name)).then_some(())
+    });
+    running.retain(|name| name != "bank" && !listed.contains(name.as_str()));
+    assert!(running.is_empty(), "docs/architecture.md does not list {running:?}");
 }
