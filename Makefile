@@ -48,8 +48,10 @@ help:
 	@echo 'make perf             profile each server under load, and draw flamegraphs     PERF_BANK="$(PERF_BANK)"  PERF_ARGS="$(PERF_ARGS)"  PERF_SECONDS=$(PERF_SECONDS)'
 	@echo 'make clean-perf       remove the profiles'
 
+# Servers of a configuration are processes, which cannot be traced.
+run: TRACE = $(if $(filter --config% --trace%,$(ARGS)),,--trace target/trace)
 run:
-	$(CARGO) run --config .cargo/quick.toml --release --bin bank -- run $(TESTSET) $(ARGS)
+	$(CARGO) run --config .cargo/quick.toml --release --bin bank -- run $(TESTSET) $(TRACE) $(ARGS)
 
 # A test that lacks a program names it, and the others run all the same.
 # Many tests wait for servers and time-outs, so more of them run at once than there are processors.
