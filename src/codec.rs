@@ -15,7 +15,7 @@ use crate::types::NodeId;
 /// The first bytes of the first frame on every connection.
 pub const MAGIC: u64 = u64::from_le_bytes(*b"SHPXBANK");
 /// The newest version of the wire format that this release speaks.
-pub const VERSION: u32 = 12;
+pub const VERSION: u32 = 13;
 /// The oldest one. A connection begins in this version, so that servers of both releases of a
 /// rolling upgrade understand it.
 pub const OLDEST_VERSION: u32 = 11;
@@ -40,7 +40,8 @@ pub mod kind {
     /// The report that answers an order.
     pub const REPORT: u8 = 7;
     /// The [`Capabilities`](super::Capabilities) of the opener, directly behind its hello. A
-    /// server repeats them with a testimony appended, which release 0.2.0 skips.
+    /// server repeats them with a testimony appended, and a program with its
+    /// [failures](crate::connections::failures). Release 0.2.0 skips both.
     pub const CAPABILITIES: u8 = 8;
     /// An operation for the gateway of a server, as a [`crate::connections::call::Call`].
     pub const CALL: u8 = 9;
@@ -237,12 +238,12 @@ mod tests {
     fn programs_without_a_common_version_are_refused_with_a_remedy() {
         let old = refusal(8);
         assert!(
-            old.starts_with("it speaks wire version 8, this is 12; release 0.1.0 cannot work with"),
+            old.starts_with("it speaks wire version 8, this is 13; release 0.1.0 cannot work with"),
             "{old}"
         );
         assert!(old.contains("stop all servers and clients"), "{old}");
         let later = refusal(99);
-        assert!(later.starts_with("it speaks wire version 99, this is 12; this is release"), "{later}");
+        assert!(later.starts_with("it speaks wire version 99, this is 13; this is release"), "{later}");
 
         let explained = |reason: &str| {
             let mut payload = Vec::new();

@@ -6,14 +6,18 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::connections::failures::Failures;
 use crate::connections::status::Status;
 use crate::metrics::{Counts, Durations};
 use crate::types::{Transfer, TxnId};
 
-/// The time between two samples.
-pub const SAMPLE_EVERY: Duration = Duration::from_secs(5);
-/// Samples that a server keeps: one more than five minutes have, because a rate needs two.
-pub const SAMPLES: usize = 62;
+/// The time between two samples of the last minute.
+const SAMPLE_EVERY: Duration = Duration::from_secs(1);
+const RECENT_SAMPLES: usize = 61;
+/// The time between two older samples.
+const OLD_SAMPLE_EVERY: Duration = Duration::from_secs(5);
+/// The time that the console shows. Samples reach back a little further, because a rate needs two.
+pub const WINDOW: Duration = Duration::from_secs(300);
 /// The maximum number of transfers in doubt that a server lists.
 pub const LISTED_IN_DOUBT: usize = 200;
 
@@ -27,12 +31,26 @@ pub struct Sample {
     pub transfers: Durations,
     /// Times from proposing a slot to applying its decision.
     pub decisions: Durations,
+    /// It travels beside the sample, whose layout release 0.2.0 has fixed. That release has none.
+    #[serde(skip)]
+    pub tally: Option<Tally>,
+}
+
+/// The counters of one server that only the console shows.
+#[derive(Clone, Copy, Default, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Tally {
+    /// Committed transactions of this shard, without those that another participant counts.
+    pub committed: u64,
+    /// The failures of this server's gateway, and those that programs reported to it.
+    pub failures: Failures,
+    /// Times to make one turn's records durable.
+    pub syncs: Durations,
 }
 
 /// A server's answer to [`Order::Activity`](crate::connections::order::Order::Activity).
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Activity {
-    /// Oldest first.
+    /// Oldest first. The last one shows the present, except in release 0.2.0.
     pub samples: Vec<Sample>,
     /// Some transfers with an undecided YES vote of the server's shard.
     pub in_doubt: Vec<(TxnId, Transfer)>,
@@ -45,24 +63,31 @@ pub struct Samples {
 }
 
 impl Sample {
-    pub fn of(status: &Status) -> Sample {
+    pub fn of(status: &Status, tally: Option<Tally>) -> Sample {
         let metrics = &status.metrics;
         let mut transfers = metrics.served.within;
         transfers.add(&metrics.served.across);
-        Sample { uptime: status.uptime, counts: metrics.counts, transfers, decisions: metrics.led_durations }
+        let (uptime, decisions) = (status.uptime, metrics.led_durations);
+        Sample { uptime, counts: metrics.counts, transfers, decisions, tally }
     }
 }
 
 impl Samples {
-    /// Takes a sample of a status if one is due.
-    pub fn observe(&mut self, status: &Status) {
-        if self.ring.back().is_some_and(|last| status.uptime < last.uptime + SAMPLE_EVERY) {
+    /// Takes a sample if one is due at this uptime, and thins out the older ones.
+    pub fn observe(&mut self, uptime: Duration, sample: impl FnOnce() -> Sample) {
+        let ring = &mut self.ring;
+        if ring.back().is_some_and(|last| uptime < last.uptime + SAMPLE_EVERY) {
             return;
         }
-        if self.ring.len() >= SAMPLES {
-            self.ring.pop_front();
+        ring.push_back(sample());
+        if let Some(old @ 1..) = ring.len().checked_sub(RECENT_SAMPLES + 1)
+            && ring[old].uptime < ring[old - 1].uptime + OLD_SAMPLE_EVERY
+        {
+            ring.remove(old);
         }
-        self.ring.push_back(Sample::of(status));
+        while ring.get(2).is_some_and(|third| third.uptime + WINDOW <= uptime) {
+            ring.pop_front();
+        }
     }
 
     /// The samples that were taken after this uptime.
@@ -86,13 +111,14 @@ mod tests {
         for second in 0..1000 {
             status.uptime = Duration::from_secs(second);
             status.metrics.counts.committed = second;
-            samples.observe(&status);
+            samples.observe(status.uptime, || Sample::of(&status, None));
         }
-        let all = samples.after(None);
-        assert_eq!((all.len(), all[SAMPLES - 1].counts.committed), (SAMPLES, 995));
-        assert!(all[0].uptime + 60 * SAMPLE_EVERY <= all[SAMPLES - 1].uptime);
-        assert!(all.windows(2).all(|pair| pair[0].uptime + SAMPLE_EVERY == pair[1].uptime));
-        assert_eq!(samples.after(Some(Duration::from_secs(989))), all[SAMPLES - 2..]);
-        assert_eq!(samples.after(Some(status.uptime)), []);
+        let seconds = |after: Option<u64>| -> Vec<u64> {
+            let taken = samples.after(after.map(Duration::from_secs));
+            taken.iter().map(|sample| sample.counts.committed).collect()
+        };
+        assert_eq!(seconds(None), (690..939).step_by(5).chain(939..1000).collect::<Vec<_>>());
+        assert_eq!(seconds(Some(997)), [998, 999]);
+        assert!(seconds(Some(999)).is_empty());
     }
 }

@@ -13,6 +13,7 @@ mod context;
 pub mod coordinator_io;
 mod dials;
 mod draining;
+pub mod failures;
 pub mod findings;
 pub mod login;
 pub mod order;

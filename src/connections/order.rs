@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::connections::activity::Activity;
+use crate::connections::activity::{Activity, Tally};
 use crate::connections::findings::Finding;
 use crate::connections::status::Status;
 use crate::protocol::audit::Listing;
+use crate::protocol::bank::money::Money;
 use crate::protocol::shard::Shard;
 use crate::types::{AccountId, Slot, TxnId};
 
@@ -41,6 +42,11 @@ pub enum Order {
     /// Like [`Order::Log`], with the keys of transactions. As many servers know this order as the
     /// previous one.
     KeyedLog,
+    /// The money of the server's shard, and which of these transactions it has committed. Servers of
+    /// an [older release](Status::is_of_older_release) do not know this order.
+    Money {
+        about: Vec<TxnId>,
+    },
 }
 
 impl Order {
@@ -69,10 +75,16 @@ pub enum Report {
     KeyedLog(Listing, BTreeMap<TxnId, Vec<u8>>),
     /// How a [`Report::Status`] travels to programs that speak [`FINDINGS_VERSION`].
     StatusWithFindings(Box<Status>, Vec<Finding>),
+    /// How a [`Report::Activity`] travels to programs that speak [`TALLIES_VERSION`], with the tally
+    /// of each sample.
+    ActivityWithTallies(Activity, Vec<Option<Tally>>),
+    Money(Money),
 }
 
 /// The first version of the wire format in which a status comes with its findings.
 pub const FINDINGS_VERSION: u32 = 12;
+/// The first version in which samples come with their tallies.
+pub const TALLIES_VERSION: u32 = 13;
 
 impl Report {
     /// The report as it is sent to a program whose newest wire version is `version`.
@@ -81,6 +93,10 @@ impl Report {
             Report::Status(mut status) if version >= FINDINGS_VERSION => {
                 let findings = std::mem::take(&mut status.findings);
                 Report::StatusWithFindings(status, findings)
+            }
+            Report::Activity(activity) if version >= TALLIES_VERSION => {
+                let tallies = activity.samples.iter().map(|sample| sample.tally).collect();
+                Report::ActivityWithTallies(activity, tallies)
             }
             report => report,
         }
@@ -92,6 +108,14 @@ impl Report {
             Report::StatusWithFindings(mut status, findings) => {
                 status.findings = findings;
                 Report::Status(status)
+            }
+            Report::Status(mut status) => {
+                status.is_of_older_release = true;
+                Report::Status(status)
+            }
+            Report::ActivityWithTallies(mut activity, tallies) => {
+                activity.samples.iter_mut().zip(tallies).for_each(|(sample, tally)| sample.tally = tally);
+                Report::Activity(activity)
             }
             report => report,
         }
@@ -110,7 +134,9 @@ pub fn withheld(shard: &Shard) -> Option<Report> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use crate::codec;
     use crate::config::{Timeouts, Topology, limits};
+    use crate::connections::activity::Sample;
     use crate::protocol::bank::Bank;
     use crate::protocol::paxos::message::Digests;
     use crate::protocol::paxos::{DurableState, Message, Replica};
@@ -133,6 +159,25 @@ pub(crate) mod tests {
         }
         assert!(shard.is_silent());
         shard
+    }
+
+    /// The console of release 0.2.0 knows neither the new report nor more fields in the old one.
+    #[test]
+    fn tallies_reach_only_those_who_know_them() {
+        let activity = |tally| {
+            let samples = vec![Sample::of(&Status::new(NodeId(1)), tally)];
+            Activity { samples, in_doubt: Vec::new() }
+        };
+        let sent = |report: &Report| {
+            let mut bytes = Vec::new();
+            codec::encode(report, &mut bytes);
+            bytes
+        };
+        let full = activity(Some(Tally { committed: 7, ..Tally::default() }));
+        let packed = |version| sent(&Report::Activity(full.clone()).packed(version));
+        assert_eq!(packed(codec::OLDEST_VERSION), sent(&Report::Activity(activity(None))));
+        let received = codec::decode(&packed(codec::VERSION)).map(Report::unpacked);
+        assert!(matches!(received, Ok(Report::Activity(activity)) if activity == full));
     }
 
     #[test]

@@ -205,6 +205,9 @@ fn decode(role: Role, frame: Frame<'_>) -> Result<Received, String> {
             let (capabilities, rest) = codec::decode_prefix(frame.payload)?;
             Ok(match codec::decode_prefix(rest) {
                 Ok((Some(testimony), _)) => Received::Testimony(testimony),
+                Ok((None, rest)) if let Ok((failures, _)) = codec::decode_prefix(rest) => {
+                    Received::Failures(failures)
+                }
                 _ => Received::Capabilities(capabilities),
             })
         }

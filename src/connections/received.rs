@@ -2,6 +2,7 @@
 
 use crate::codec::{Capabilities, Hello};
 use crate::connections::call::{Call, CallAnswer};
+use crate::connections::failures::Failures;
 use crate::connections::order::{Order, Report};
 use crate::protocol::paxos::Message;
 use crate::protocol::shard::witness::Testimony;
@@ -41,6 +42,8 @@ pub enum Received {
     /// Follows the hello.
     Capabilities(Capabilities),
     Testimony(Box<Testimony>),
+    /// A program reports the transactions that its own coordinator could not commit.
+    Failures(Box<Failures>),
     Peer(Message),
     Request(Request),
     Response(Response),

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::connections::activity::{Sample, Samples};
+use crate::connections::activity::{Sample, Samples, Tally};
 use crate::connections::clock::uptime;
+use crate::connections::failures::Failures;
 use crate::connections::findings::Finding;
 use crate::connections::status::{Role, Status, Won, awaits};
 use crate::metrics::{Counts, Served, ServerMetrics};
@@ -41,6 +42,8 @@ pub struct TurnLog {
     pub wal_bytes: u64,
     pub won: Vec<Won>,
     counts: Counts,
+    /// Committed transactions that no other shard counts.
+    committed_once: u64,
 }
 
 impl TurnLog {
@@ -55,8 +58,9 @@ impl TurnLog {
 
     pub fn count_shard(&mut self, event: &shard::Event) {
         match event {
-            shard::Event::Applied { committed, aborted } => {
+            shard::Event::Applied { committed, counted_elsewhere, aborted } => {
                 self.counts.committed += committed;
+                self.committed_once += committed - counted_elsewhere;
                 aborted.iter().for_each(|why| self.counts.abort(*why));
             }
             shard::Event::SnapshotInstalled { .. } => self.counts.snapshots_installed += 1,
@@ -91,6 +95,7 @@ pub struct LoopState {
     pub dropped: u64,
     pub served: Served,
     pub error_replies: ErrorCounts,
+    pub failures: Failures,
 }
 
 /// Measures how long transactions stay in doubt. A busy shard always has some, so this follows
@@ -126,6 +131,8 @@ pub struct StatusPublisher {
     /// Every fault of the disk that was reported since the start.
     damage: BTreeSet<String>,
     samples: Samples,
+    committed_once: u64,
+    failures: Failures,
     doubts: Doubts,
 }
 
@@ -137,6 +144,8 @@ impl StatusPublisher {
             known_decided: Slot::ZERO,
             damage: BTreeSet::new(),
             samples: Samples::default(),
+            committed_once: 0,
+            failures: Failures::default(),
             doubts: Doubts::default(),
         }
     }
@@ -156,9 +165,11 @@ impl StatusPublisher {
         self.status.lock().clone()
     }
 
-    /// The samples of the status that were taken after this uptime.
+    /// The samples of the status that were taken after this uptime, and one of the present.
     pub fn samples(&self, after: Option<Duration>) -> Vec<Sample> {
-        self.samples.after(after)
+        let mut samples = self.samples.after(after);
+        samples.push(sample(&self.status.lock(), self.committed_once, self.failures));
+        samples
     }
 
     pub fn publish_findings(&self, findings: Vec<Finding>) {
@@ -225,8 +236,10 @@ impl StatusPublisher {
         metrics.dropped_messages = state.dropped;
         metrics.served = state.served;
         metrics.syncs = syncs;
+        self.committed_once += turn.committed_once;
+        self.failures = state.failures;
         turn.add_to(metrics, now);
-        self.samples.observe(&status);
+        self.samples.observe(state.uptime, || sample(&status, self.committed_once, self.failures));
     }
 
     /// Ends the log of this turn, and logs the damage that was not reported before.
@@ -238,6 +251,10 @@ impl StatusPublisher {
         turn.damage.iter().for_each(|what| log::error!("{}: {what}", shard.id()));
         turn
     }
+}
+
+fn sample(status: &Status, committed: u64, failures: Failures) -> Sample {
+    Sample::of(status, Some(Tally { committed, failures, syncs: status.metrics.sync_durations }))
 }
 
 fn role(standing: Standing, votes: bool) -> Role {

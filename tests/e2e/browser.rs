@@ -1,14 +1,16 @@
-//! A headless browser, which tests control through its debugging pipe. The pipe carries JSON
-//! messages that end with a zero byte.
+//! A headless browser, which tests and `make pictures` control through its debugging pipe. The pipe
+//! carries JSON messages that end with a zero byte.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::common::{LIMIT, temp};
+/// The limit for anything that must happen. Only a hang reaches it, even on slow machines.
+const LIMIT: Duration = Duration::from_secs(180);
 
 /// One page in a browser of its own. Dropping it ends the browser.
 pub struct Browser {
@@ -24,7 +26,7 @@ pub struct Browser {
 impl Browser {
     /// Opens a page, and waits until it is loaded.
     pub fn open(url: &str) -> Browser {
-        let profile = temp();
+        let profile = TempDir::new().expect("a temporary directory");
         // The browser reads from descriptor 3 and writes to descriptor 4.
         let mut command = Command::new("sh");
         command.args(["-c", "exec chromium \"$@\" 3<&0 4>&1 >&2", "sh"]);
@@ -72,7 +74,8 @@ impl Browser {
         message
     }
 
-    fn call(&mut self, method: &str, params: Value) -> Value {
+    /// Calls a method of the DevTools protocol, and returns its result.
+    pub fn call(&mut self, method: &str, params: Value) -> Value {
         self.last_id += 1;
         let mut call = json!({"id": self.last_id, "method": method, "params": params});
         if !self.session.is_null() {

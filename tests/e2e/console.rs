@@ -1,24 +1,116 @@
 //! The console in a browser, compared with what clients are told.
 
+use std::io::Write;
 use std::path::Path;
 
-use shardpaxosbank::client::{admin, config_file};
+use serde_json::json;
+use shardpaxosbank::client::{AccountId, Bank, admin, config_file};
 use shardpaxosbank::connections::order::Order;
-use shardpaxosbank::types::NodeId;
+use shardpaxosbank::types::{NodeId, Transfer};
 
 use crate::browser::Browser;
-use crate::local::Local;
+use crate::common::{Running, bank, run, temp};
+use crate::local::{Local, Stops, base_port};
 use crate::process::Guest;
 
 /// Types into the search field, and waits until the answer begins like this.
 fn search(browser: &mut Browser, text: &str, beginning: &str) -> String {
-    let (text, beginning) = (serde_json::json!(text), serde_json::json!(beginning));
+    let (text, beginning) = (json!(text), json!(beginning));
     browser.until(&format!(
         "(document.querySelector('#search').value = {text}, document.forms[0].requestSubmit(), true)"
     ));
     let found = "document.querySelector('#found')";
     let found = browser.until(&format!("{found}.textContent.startsWith({beginning}) && {found}.innerText"));
     found.as_str().expect("text").to_string()
+}
+
+/// Waits until the page shows these numbers of committed and aborted transactions.
+fn await_totals(browser: &mut Browser, committed: u64, aborted: u64) {
+    let totals =
+        "[...document.querySelectorAll('[data-total]')].slice(0, 2).map((total) => total.textContent)";
+    let shown = format!("{totals}.join(', ')");
+    let wanted = format!("{committed} committed, {aborted} aborted");
+    let numbers = format!("{totals}.map((text) => parseInt(text))");
+    browser.until(&format!("{numbers}[0] >= {committed} && {numbers}[1] >= {aborted}"));
+    assert_eq!(browser.until(&shown), wanted);
+}
+
+/// Whether the text of an element is red.
+fn is_red(browser: &mut Browser, selector: &str) -> bool {
+    let style = format!("getComputedStyle(document.querySelector('{selector}'))");
+    let colour = browser.until(&format!("{style}.color.match(/\\d+/g).map(Number)"));
+    let [red, green, blue] = [0, 1, 2].map(|part| colour[part].as_u64().expect("a colour"));
+    red > 2 * green.max(blue)
+}
+
+/// The tour has transfers across shards, and aborts that reach no log.
+#[test]
+fn the_console_counts_as_the_prompt_does() {
+    let (input, mut keys) = std::io::pipe().expect("a pipe");
+    let mut command = bank(&["demo", "--interactive"]);
+    command.stdin(input);
+    let mut demo = Running::start(command);
+    let mut said = std::iter::from_fn(|| demo.line());
+    writeln!(keys, "console").expect("it reads");
+    let address = |line: String| line.split(' ').find(|word| word.starts_with("http://")).map(String::from);
+    let mut browser = Browser::open(&said.find_map(address).expect("an address"));
+    let tour = std::fs::read_to_string(crate::common::data("demo.csv")).expect("the tour");
+    let (mut committed, mut aborted) = (0, 0);
+    for _ in tour.lines().filter(|line| line.starts_with(|first: char| first.is_ascii_digit())) {
+        writeln!(keys, "next").expect("it reads");
+        let summary =
+            said.find(|line| line.contains("set ") && line.contains(" committed, ")).expect("a set");
+        let before = |word| -> u64 {
+            let number = summary.split_once(word).and_then(|(text, _)| text.rsplit(' ').next()?.parse().ok());
+            number.unwrap_or_else(|| panic!("no number before {word:?} in {summary}"))
+        };
+        (committed, aborted) = (committed + before(" committed"), aborted + before(" aborted"));
+        await_totals(&mut browser, committed, aborted);
+    }
+    browser.until("document.querySelector('#aborted').textContent.includes('no quorum')");
+}
+
+#[test]
+fn processes_count_each_transaction_once_and_show_an_outage() {
+    let dir = temp();
+    let place = dir.path().join("bank").display().to_string();
+    let path = format!("{place}/cluster.toml");
+    let _stops = Stops(path.clone());
+    run(&["init", &place, "--base-port", &base_port(9).to_string()]).with_code(0);
+    run(&["up", "--config", &path]).with_code(0);
+    let config = config_file::load(Path::new(&path)).expect("a sound configuration").context;
+    let endpoints = &config.addresses[&NodeId(1)];
+
+    let mut guest = Guest::at(&endpoints.client.to_string());
+    for request in ["TRANSFER 1 2 1", "TRANSFER 1 1001 1", "TRANSFER 2001 3 1", "TRANSFER 1002 4 1 KEY rent"]
+    {
+        assert_eq!(guest.ask(request), "+OK", "{request}");
+    }
+    assert!(guest.ask("TRANSFER 5 1005 99").starts_with("-INSUFFICIENT"));
+    assert!(guest.ask("TRANSFER 5 5 1").starts_with("-INVALID"));
+    assert!(guest.ask("BALANCE 9999").starts_with("-UNKNOWNACCOUNT"), "a read is no transaction");
+
+    let library = Bank::connect(&path).expect("a bank");
+    let transfer = |from, to, amount| Transfer { from: AccountId(from), to: AccountId(to), amount };
+    library.transact("three shards", &[transfer(6, 1006, 1), transfer(1006, 2006, 1)]).expect("it commits");
+    library.transact("too much", &[transfer(7, 1007, 99)]).expect_err("it aborts");
+    run(&["client", "--config", &path, "transfer", "1008", "8", "99"]);
+
+    let mut browser = Browser::open(&format!("http://{}/", endpoints.admin.as_ref().expect("pages")));
+    await_totals(&mut browser, 5, 4);
+    let figures = "[...document.querySelectorAll('tr[data-server]')].map((row) => row.innerText)";
+    browser.until(&format!(
+        "{figures}.filter((row) => /\\t[\\d.]+\\t[\\d.,]+ [µm]?s\\t/.test(row)).length === 9"
+    ));
+    assert!(!is_red(&mut browser, "#verdict"));
+
+    for server in [5, 6] {
+        admin::ask(&config, NodeId(server), &Order::Fail).expect("it answers");
+    }
+    browser.until("document.querySelector('#verdict').textContent.startsWith('C2 has no majority')");
+    assert!(is_red(&mut browser, "#verdict") && is_red(&mut browser, ".cluster:nth-child(2) > p"));
+    search(&mut browser, "1001", "No leader of C2 confirms the balance");
+    browser.until("document.querySelector('#found').textContent.split('11stale: ').length === 4");
 }
 
 #[test]
@@ -44,7 +136,7 @@ fn people_see_the_bank_and_find_accounts_and_transactions() {
     search(&mut browser, "8", "Account 8 has 13 units.");
     let servers = "[...document.querySelectorAll('#found li b')].map((held) => held.textContent)";
     let held = browser.until(&format!("{servers}.length === 3 && {servers}"));
-    assert_eq!(held, serde_json::json!(["13", "13", "13"]));
+    assert_eq!(held, json!(["13", "13", "13"]));
 
     search(&mut browser, &id, &format!("Transaction {id} is committed."));
     search(&mut browser, "D1-77:1", "Transaction D1-77:1 was never seen");

@@ -13,6 +13,7 @@ use mio::{Events, Poll, Token, Waker};
 use crate::config::Timeouts;
 use crate::connections::clock::{Clock, until};
 use crate::connections::coordinator_io::CoordinatorIo;
+use crate::connections::failures::Reporter;
 use crate::connections::{Conns, Context, Item, Received, Role};
 use crate::metrics::Latencies;
 use crate::protocol::txn::{Coordinator, Input, Op, Outcome, Output};
@@ -245,6 +246,7 @@ struct Worker {
     /// The reason of each server that rejected this client, until the server answers a request.
     refusals: BTreeMap<NodeId, Arc<str>>,
     recorder: Option<Recorder>,
+    reporter: Reporter,
 }
 
 /// The coordinator of a client's thread, for the recorder.
@@ -263,6 +265,7 @@ impl Worker {
             asked: HashMap::new(),
             refusals: BTreeMap::new(),
             recorder: None,
+            reporter: Reporter::default(),
         }
     }
 
@@ -278,6 +281,9 @@ impl Worker {
         let mut events = Events::with_capacity(256);
         let mut received = Vec::new();
         while self.step(&mut poll, &mut events, &mut received) {}
+        self.reporter.hurry();
+        self.reporter.report(self.clock.now(), &mut self.io.conns);
+        self.io.conns.flush_quietly();
     }
 
     /// Waits, then runs one turn of the loop. Returns `false` to stop.
@@ -300,6 +306,7 @@ impl Worker {
         for item in std::mem::take(received) {
             if let (Role::Dialled(server), Received::Response(response)) = (item.role, &item.received) {
                 self.refusals.remove(&server);
+                self.reporter.heard = Some(server);
                 let packet = || Packet::Response(response.clone());
                 self.record(|| What::Received { from: Place::Server(server), packet: packet() });
             }
@@ -315,6 +322,7 @@ impl Worker {
             return false;
         }
         self.turn(now, out);
+        self.reporter.report(now, &mut self.io.conns);
         self.io.conns.flush(received);
         true
     }
@@ -343,6 +351,8 @@ impl Worker {
                         Some(Run { rows, scheduler, given: now, left, first_sent, last_done, segment });
                 }
                 Ok(Command::Op(op)) => {
+                    // Servers may be disconnected after this barrier.
+                    self.reporter.hurry();
                     let tag = self.next_op;
                     self.next_op += 1;
                     self.io.coordinator.step(now, Input::Submit { tag, op }, out);
@@ -415,6 +425,7 @@ impl Worker {
         };
         run.scheduler.finish(index);
         run.left -= 1;
+        self.reporter.unsent.count(&run.rows[index].op, &outcome);
         if let Some(recorder) = recording(&self.recorder) {
             recorder.add_one(recorder.now(), ME, What::Answered { tag, outcome: outcome.clone() });
         }
@@ -434,6 +445,7 @@ impl Worker {
 
     fn reply(&mut self, now: Time, tag: u64, outcome: Outcome) {
         let Some((number, op, to)) = self.asked.remove(&tag) else { return };
+        self.reporter.unsent.count(&op, &outcome);
         let refusal = self.refusals.values().next().filter(|_| is_unreached(&outcome)).cloned();
         let trouble = match outcome {
             Outcome::Unknown => self.io.coordinator.trouble(now, &op),

@@ -108,6 +108,8 @@ pub enum Event {
     /// out.
     Applied {
         committed: u64,
+        /// The committed transactions that a total of the whole bank takes from another participant.
+        counted_elsewhere: u64,
         aborted: Vec<Option<Reason>>,
     },
     /// This leader has proposed other rules for its shard.

@@ -38,11 +38,12 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
 use crate::config::{Limits, Timeouts, Topology, limits};
+use crate::protocol::bank::history::count_across;
 use crate::protocol::bank::{Bank, Effects, command};
 use crate::protocol::paxos::{Message, Replica, Standing};
 use crate::protocol::txn::message::{Refusal, Request, Response};
 use crate::protocol::txn::{self, Coordinator};
-use crate::types::{Ballot, ClientId, NodeId, Reason, ShardId, Slot, SnapshotInfo, Time, Value};
+use crate::types::{AccountId, Ballot, ClientId, NodeId, Reason, ShardId, Slot, SnapshotInfo, Time, Value};
 
 pub use digests::Divergence;
 pub use history::{History, Run};
@@ -471,7 +472,7 @@ impl Shard {
             return;
         }
         let mut effects = std::mem::take(&mut self.scratch.0);
-        let mut committed = 0;
+        let (mut committed, mut counted_elsewhere) = (0, 0);
         let mut aborted = Vec::new();
         while self.bank.applied() < self.replica.decided() {
             let slot = self.bank.applied().next();
@@ -489,6 +490,7 @@ impl Shard {
             self.snapshot_schedule.applied(&self.bank, &value);
             self.history.applied(slot, &effects.history);
             committed += effects.commits;
+            counted_elsewhere += self.counted_elsewhere(&value, &effects);
             aborted.append(&mut effects.aborted);
             // There is none for a slot that this leader found in its election.
             let batch = self.requests.take_batch(slot);
@@ -501,9 +503,27 @@ impl Shard {
         }
         self.scratch.0 = effects;
         if committed > 0 || !aborted.is_empty() {
-            out.events.push(Event::Applied { committed, aborted });
+            out.events.push(Event::Applied { committed, counted_elsewhere, aborted });
         }
         self.replica.trim();
+    }
+
+    /// The commits of a slot that another shard counts, so that each counts once in the whole bank.
+    /// The payer's shard counts a single transfer, and the first participant any other transaction.
+    fn counted_elsewhere(&self, value: &Value, effects: &Effects) -> u64 {
+        if effects.settled.is_empty() {
+            return 0;
+        }
+        let topology = self.topology();
+        let shard = topology.shard_of_server(self.id());
+        let first_accounts = topology.accounts_of(shard);
+        let is_foreign = |payer: AccountId| match payer.0 <= topology.accounts {
+            true => !first_accounts.contains(&payer.0),
+            false => topology.home_of(payer) != Some(shard),
+        };
+        let transfers = count_across(value, &effects.history, is_foreign);
+        let bundles = effects.bundles.iter().filter(|(_, participants)| participants[0] != shard);
+        transfers.expect("a history fits the value that it was written for") + bundles.count() as u64
     }
 
     /// Updates a leader's view of transactions in doubt and of idle sessions. `is_own` says whether

@@ -16,6 +16,7 @@ use crate::config::Scope;
 use crate::config::{Settings, Topology};
 use crate::connections::clock::uptime;
 use crate::connections::coordinator_io::{CoordinatorIo, Refusals};
+use crate::connections::failures::Failures;
 use crate::connections::login::Visitor;
 use crate::connections::{Conns, Item, Role};
 use crate::metrics::{Durations, Served};
@@ -128,6 +129,8 @@ pub struct Gateway {
     topology: Topology,
     served: Served,
     errors: ErrorCounts,
+    /// The failures of its own clients, and those that programs report to this server.
+    pub failures: Failures,
     /// Connections that have ever sent a request, and all requests so far.
     connected: u64,
     requests: u64,
@@ -156,6 +159,7 @@ impl Gateway {
             topology,
             served: Served::default(),
             errors: ErrorCounts::default(),
+            failures: Failures::default(),
             connected: 0,
             requests: 0,
         }
@@ -441,6 +445,7 @@ impl Gateway {
                 if let Some(durations) = self.durations(&op) {
                     durations.record(now.since(since));
                 }
+                self.failures.count(&op, &answer.outcome);
                 self.statements -= usize::from(matches!(op, Op::Statement(..)));
                 let RequestId { token, number } = match from {
                     Requester::Resp(from) => from,

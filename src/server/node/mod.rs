@@ -337,6 +337,7 @@ impl<D: SharedDisk> Node<D> {
             dropped: self.conns.dropped,
             served: self.gateway.served(),
             error_replies: self.gateway.error_replies(),
+            failures: self.gateway.failures,
         };
         self.publisher.publish(now, &self.shard, &self.wal, state);
     }
@@ -358,6 +359,9 @@ impl<D: SharedDisk> Node<D> {
             }
             Received::Testimony(testimony) => {
                 return self.take_testimony(now, token, role, testimony, inputs);
+            }
+            Received::Failures(failures) if role == Role::Client => {
+                return self.gateway.failures.add(&failures);
             }
             Received::Order(order) => return self.order_over_the_wire(now, order, token, inputs),
             Received::Closed => return self.closed(token, role, inputs),
@@ -402,7 +406,7 @@ impl<D: SharedDisk> Node<D> {
             }
             Received::Call(_) if self.failed => return,
             Received::Call(call) => self.gateway.call(now, &mut self.conns, token, call),
-            Received::Report(_) | Received::CallAnswer(_) => return,
+            Received::Report(_) | Received::CallAnswer(_) | Received::Failures(_) => return,
         }
         self.publisher.turn().messages_in += 1;
     }

@@ -14,6 +14,7 @@ use crate::connections::login::Login;
 use crate::connections::order::{Order, Report, withheld};
 use crate::connections::refusals;
 use crate::protocol::audit::{Listing, Replay};
+use crate::protocol::bank::money::Money;
 use crate::protocol::shard::Input;
 use crate::server::node::{Control, Node};
 use crate::storage::SharedDisk;
@@ -122,6 +123,11 @@ impl<D: SharedDisk> Node<D> {
             }
             Order::Balances(accounts) => withheld(&self.shard).unwrap_or_else(|| {
                 Report::Balances(accounts.into_iter().map(|a| self.shard.bank().balance(a)).collect())
+            }),
+            Order::Money { about } => withheld(&self.shard).unwrap_or_else(|| {
+                let topology = self.shard.topology();
+                let shard = topology.shard_of_server(self.me);
+                Report::Money(Money::count(self.shard.bank(), topology, shard, about))
             }),
             Order::AwaitApplied(slot) => return self.pending.awaited_slots.push((slot, reply)),
             Order::Log => return self.begin_listing(false, reply),

@@ -245,7 +245,7 @@ fn what_was_applied_is_said_once_and_for_all_slots_together() {
     };
     let out = turn(&mut shard, now, transfer(3, 2, 1, 1));
     let aborted = vec![Some(Reason::InsufficientBalance)];
-    assert_eq!(applied(&out), [Event::Applied { committed: 2, aborted }]);
+    assert_eq!(applied(&out), [Event::Applied { committed: 2, counted_elsewhere: 0, aborted }]);
     assert_eq!(shard.queue(), (0, 0));
     // The client repeats its request.
     let out = turn(&mut shard, now, transfer(3, 2, 1, 1));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::codec::Opener;
 use crate::connections::Context;
-use crate::connections::activity::Activity;
+use crate::connections::activity::{Activity, Sample};
 use crate::connections::admin::{AskError, OrderConnection};
 use crate::connections::order::{Order, Report};
 use crate::connections::status::Status;
@@ -53,10 +53,14 @@ pub(super) fn ask(
     // The uptime of a server that was restarted begins again.
     let after = after.filter(|after| *after <= status.uptime);
     // An earlier release does not know this order, and closes the connection.
-    let activity = match connection.ask(&Order::Activity { after }) {
+    let mut activity = match connection.ask(&Order::Activity { after }) {
         Ok(Report::Activity(activity)) => activity,
         _ => Activity::default(),
     };
+    if activity.samples.last().is_none_or(|last| last.uptime < status.uptime) {
+        // Release 0.2.0 sends no sample of the present.
+        activity.samples.push(Sample::of(&status, None));
+    }
     Ok(Answers { status, activity, balances })
 }
 

@@ -4,28 +4,35 @@
 //! Servers take their samples at different times. Counters are therefore interpolated at the edges
 //! of steps that are common to all servers.
 
-use crate::connections::activity::{SAMPLE_EVERY, Sample};
-use crate::connections::status::Status;
-use crate::metrics::{Counts, Durations};
+use std::time::Duration;
 
-/// The steps of each curve.
-pub(super) const STEPS: usize = 60;
+use crate::connections::activity::{Sample, WINDOW};
+use crate::connections::failures::Failures;
+use crate::metrics::Durations;
+
+/// The most steps of a curve.
+const STEPS: f64 = 60.0;
+/// The lengths of a step. Curves use the shortest one with which they cover all samples.
+const STEP_LENGTHS: [Seconds; 3] = [1.0, 2.0, WINDOW.as_secs() as f64 / STEPS];
 /// Ranges of durations, including the one without an upper bound.
 const RANGES: usize = Durations::BOUNDS_US.len() + 1;
 
 /// Seconds on the clock of the gatherer. Earlier times are negative.
 pub(super) type Seconds = f64;
 
-pub(super) fn step_seconds() -> Seconds {
-    SAMPLE_EVERY.as_secs_f64()
+/// Returns the length of a step, and the edges of the steps that fit between two times.
+pub(super) fn steps(first: Seconds, last: Seconds) -> (Seconds, Vec<Seconds>) {
+    let [.., longest] = STEP_LENGTHS;
+    let step = STEP_LENGTHS.into_iter().find(|step| last - first <= step * STEPS).unwrap_or(longest);
+    let end = (last / step).floor() * step;
+    let count = ((end - first) / step).clamp(1.0, STEPS) as u32;
+    (step, (0..=count).rev().map(|back| end - f64::from(back) * step).collect())
 }
 
 /// The samples of one server, oldest first.
 #[derive(Default)]
 pub(super) struct Course {
     points: Vec<Point>,
-    /// The counters in the last status.
-    latest: Option<Point>,
 }
 
 #[derive(Clone, Copy)]
@@ -39,6 +46,7 @@ struct Point {
 /// What happened in one step.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Change {
+    /// See [`committed_once`].
     pub committed: f64,
     /// Numbers of transfers of RESP clients in each range of durations.
     pub transfers: [f64; RANGES],
@@ -46,23 +54,67 @@ pub(super) struct Change {
     pub decisions: [f64; RANGES],
 }
 
+/// The transactions that ended between the first and the last sample.
+#[derive(Default, PartialEq, Debug)]
+pub(super) struct Totals {
+    /// See [`committed_once`].
+    pub committed: u64,
+    pub failures: Failures,
+}
+
+/// The committed transactions that this shard adds to a total of the whole bank. Release 0.2.0
+/// cannot tell them from those that another shard counts as well.
+fn committed_once(sample: &Sample) -> u64 {
+    sample.tally.map_or(sample.counts.committed, |tally| tally.committed)
+}
+
+/// What happened between two samples, or `None` if the server has restarted between them. Servers
+/// that are threads of one process keep its uptime, so only their counters show a restart.
+fn growth(earlier: &Sample, later: &Sample) -> Option<Totals> {
+    later.uptime.checked_sub(earlier.uptime)?;
+    later.counts.committed.checked_sub(earlier.counts.committed)?;
+    let (before, after) = (earlier.tally.unwrap_or_default(), later.tally.unwrap_or_default());
+    after.syncs.count().checked_sub(before.syncs.count())?;
+    Some(Totals {
+        committed: committed_once(later).checked_sub(committed_once(earlier))?,
+        failures: after.failures.since(&before.failures)?,
+    })
+}
+
 impl Course {
-    /// Adds a status that arrived at `now`, and the samples that the server took before it.
-    pub fn add(&mut self, now: Seconds, status: &Status, samples: &[Sample]) {
-        let latest = Sample::of(status);
-        let before = self.latest.map_or((0, latest.uptime), |point| (point.process, point.sample.uptime));
-        let process = before.0 + u32::from(latest.uptime < before.1);
-        let at = |sample: &Sample| now - latest.uptime.saturating_sub(sample.uptime).as_secs_f64();
-        self.points.extend(samples.iter().map(|sample| Point { at: at(sample), process, sample: *sample }));
-        self.latest = Some(Point { at: now, process, sample: latest });
-        let oldest = now - (STEPS + 2) as f64 * step_seconds();
-        self.points.retain(|point| point.at >= oldest);
+    /// Adds the samples that arrived at `now`. The last one shows the present.
+    pub fn add(&mut self, now: Seconds, samples: &[Sample]) {
+        let Some(latest) = samples.last() else { return };
+        for sample in samples {
+            let at = now - latest.uptime.saturating_sub(sample.uptime).as_secs_f64();
+            let (at, process) = self.points.last().map_or((at, 0), |last| {
+                (at.max(last.at), last.process + u32::from(growth(&last.sample, sample).is_none()))
+            });
+            self.points.push(Point { at, process, sample: *sample });
+        }
+        self.forget(now);
+    }
+
+    /// Drops the samples that the first step of a curve no longer needs.
+    pub fn forget(&mut self, now: Seconds) {
+        let [.., longest] = STEP_LENGTHS;
+        let old = self.points.partition_point(|point| point.at < now - (STEPS + 1.0) * longest);
+        self.points.drain(..old.saturating_sub(1));
+    }
+
+    /// The time of the first sample.
+    pub fn begin(&self) -> Option<Seconds> {
+        Some(self.points.first()?.at)
     }
 
     /// The uptime of the last sample, after which the server has to be asked for more.
-    pub fn last_uptime(&self) -> Option<std::time::Duration> {
-        let last = self.points.last()?;
-        (Some(last.process) == self.latest.map(|latest| latest.process)).then_some(last.sample.uptime)
+    pub fn last_uptime(&self) -> Option<Duration> {
+        Some(self.points.last()?.sample.uptime)
+    }
+
+    /// Whether the server sends tallies, which release 0.2.0 does not.
+    pub fn has_tallies(&self) -> bool {
+        self.points.last().is_some_and(|point| point.sample.tally.is_some())
     }
 
     /// What happened between two times, or `None` if the server did not run all the time.
@@ -78,9 +130,8 @@ impl Course {
 
     /// The process that ran at a time, and its counters.
     fn at(&self, time: Seconds) -> Option<(u32, Change)> {
-        let all = || self.points.iter().chain(&self.latest);
-        let before = all().rfind(|point| point.at <= time)?;
-        let after = all().find(|point| point.at >= time)?;
+        let before = self.points[..self.points.partition_point(|point| point.at <= time)].last()?;
+        let after = self.points.get(self.points.partition_point(|point| point.at < time))?;
         if before.process != after.process {
             return None;
         }
@@ -92,18 +143,48 @@ impl Course {
         };
         let (first, last) = (&before.sample, &after.sample);
         let change = Change {
-            committed: mix(first.counts.committed, last.counts.committed),
+            committed: mix(committed_once(first), committed_once(last)),
             transfers: ranges(&first.transfers, &last.transfers),
             decisions: ranges(&first.decisions, &last.decisions),
         };
         Some((before.process, change))
     }
 
-    /// The first and last counts of the process that runs now, and the seconds between them.
-    pub fn span(&self) -> Option<(Counts, Counts, Seconds)> {
-        let latest = self.latest?;
-        let first = self.points.iter().find(|point| point.process == latest.process).unwrap_or(&latest);
-        Some((first.sample.counts, latest.sample.counts, latest.at - first.at))
+    /// The totals of all processes that the samples have seen.
+    pub fn totals(&self) -> Totals {
+        let mut totals = Totals::default();
+        for run in self.points.chunk_by(|one, next| one.process == next.process) {
+            let grown = growth(&run[0].sample, &run[run.len() - 1].sample).unwrap_or_default();
+            totals.committed += grown.committed;
+            totals.failures.add(&grown.failures);
+        }
+        totals
+    }
+
+    /// The last sample, and the earlier ones of the same process from the newest on, if they are at
+    /// least `age` older.
+    fn looking_back(&self, age: Seconds) -> Option<(&Point, impl Iterator<Item = &Point>)> {
+        let last = self.points.last()?;
+        let same = self.points.iter().rev().take_while(|point| point.process == last.process);
+        Some((last, same.filter(move |point| last.at - point.at >= age)))
+    }
+
+    /// The transactions per second that this server has applied in the last seconds.
+    pub fn rate(&self, seconds: Seconds) -> Option<f64> {
+        let (last, mut earlier) = self.looking_back(seconds)?;
+        let first = earlier.next()?;
+        Some((last.sample.counts.committed - first.sample.counts.committed) as f64 / (last.at - first.at))
+    }
+
+    /// The mean of some durations in the last seconds, in milliseconds. If there were none, this
+    /// looks back until it finds some.
+    pub fn mean(&self, seconds: Seconds, of: impl Fn(&Sample) -> Option<Durations>) -> Option<f64> {
+        let (last, earlier) = self.looking_back(seconds)?;
+        let last = of(&last.sample)?;
+        let first =
+            earlier.filter_map(|point| of(&point.sample)).find(|first| first.count() < last.count())?;
+        let sum = last.sum().saturating_sub(first.sum());
+        Some(sum.as_secs_f64() * 1e3 / (last.count() - first.count()) as f64)
     }
 }
 

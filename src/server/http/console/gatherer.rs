@@ -298,7 +298,7 @@ impl Worker {
             Ok(Answers { status, activity, balances }) => {
                 known.heard = heard;
                 known.won = status.elections.last().copied();
-                known.course.add(heard, &status, &activity.samples);
+                known.course.add(heard, &activity.samples);
                 let seen = std::mem::take(&mut known.in_doubt);
                 for (id, transfer) in activity.in_doubt {
                     let since = seen.get(&id).map_or(heard, |doubt| doubt.since);
@@ -311,6 +311,7 @@ impl Worker {
             }
             Err(e) => {
                 known.ask_at = now + RETRY;
+                known.course.forget(heard);
                 known.in_doubt.clear();
                 known.said = Some(Err(e));
             }

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::course::{Change, STEPS, Seconds, quantile, step_seconds};
+use super::course::{self, Change, Seconds, quantile};
 use super::gatherer::{Doubt, Known};
 use crate::connections::Context;
+use crate::connections::activity::{Sample, WINDOW};
 use crate::connections::admin::AskError;
+use crate::connections::failures::Failures;
 use crate::connections::findings::Severity;
 use crate::connections::status::{Role, Status};
 use crate::server::health::{self, Cluster};
@@ -18,6 +20,10 @@ use crate::types::{AccountId, NodeId, ShardId, TxnId};
 const LISTED: usize = 20;
 /// The page lists a transfer after this time in doubt. Most are in doubt for milliseconds.
 const NOTEWORTHY: Seconds = 2.0;
+/// The time over which the rate and the latency of a server are taken.
+const LATELY: Seconds = 2.0;
+/// Curves end this long ago, so that the answers of the last round cover their last step.
+const DELAY: Seconds = 0.5;
 
 type Servers = BTreeMap<NodeId, Known>;
 
@@ -34,8 +40,8 @@ pub(super) fn bank(
     let answers: health::Answers<'_> =
         servers.iter().filter_map(|(server, known)| Some((*server, known.status()?))).collect();
     let clusters: Vec<Cluster> = shown.iter().map(|shard| Cluster::new(*shard, topology, &answers)).collect();
-    let last = (now / step_seconds()).floor() * step_seconds();
-    let steps: Vec<Seconds> = (0..=STEPS).rev().map(|back| last - back as f64 * step_seconds()).collect();
+    let first = servers.values().filter_map(|known| known.course.begin()).fold(now, f64::min);
+    let (step, steps) = course::steps(first, now - DELAY);
     let boxes = clusters.iter().map(|cluster| describe(context, cluster, servers, accounts, now));
     json!({
         "server": me.to_string(),
@@ -43,10 +49,10 @@ pub(super) fn bank(
         "verdict": verdict(&clusters, servers),
         "other_clusters": usize::from(topology.clusters) - shown.len(),
         "clusters": boxes.collect::<Vec<_>>(),
-        "step_seconds": step_seconds(),
+        "step_seconds": step,
         "rate": rates(context, &clusters, servers, &steps),
         "latency": latencies(servers, &steps),
-        "outcomes": outcomes(context, &clusters, servers),
+        "outcomes": outcomes(context, &clusters, servers, now - first),
         "in_doubt": in_doubt(context, servers, now),
     })
 }
@@ -112,16 +118,18 @@ fn describe_server(server: NodeId, known: &Known, newest: u64) -> Value {
         }
         None => return json!({"name": server.to_string(), "role": "unknown", "trouble": null}),
     };
-    let role = match status.role {
-        _ if status.stopped.is_some() => "stopped",
-        _ if status.failed => "disconnected",
-        Role::NoQuorum => "no quorum",
-        role => name(role),
+    // A leader waits for a majority, and a follower only for its own disk.
+    let (latency_of, durations): (_, fn(&Sample) -> _) = match status.role {
+        Role::Leader => ("decision", |sample| Some(sample.decisions)),
+        _ => ("sync", |sample| Some(sample.tally?.syncs)),
     };
     json!({
         "name": server.to_string(),
-        "role": role,
+        "role": role(status),
         "trouble": readiness(status, status.uptime).err(),
+        "rate": known.course.rate(LATELY),
+        "latency_ms": known.course.mean(LATELY, durations),
+        "latency_of": latency_of,
         "lag": newest.saturating_sub(status.applied.0),
         "log_bytes": status.log_bytes,
         "room_bytes": status.room,
@@ -129,14 +137,27 @@ fn describe_server(server: NodeId, known: &Known, newest: u64) -> Value {
     })
 }
 
+fn role(status: &Status) -> &'static str {
+    match status.role {
+        _ if status.stopped.is_some() => "stopped",
+        _ if status.failed => "disconnected",
+        Role::NoQuorum => "no quorum",
+        role => name(role),
+    }
+}
+
 /// The servers of a cluster, with the one that knows the most about its transactions first. Every
-/// server counts them all, but one that catches up counts them late.
+/// server counts them all, but one that catches up counts them late. Servers of release 0.2.0 are
+/// left out if there are others.
 fn best<'a>(context: &Context, cluster: &Cluster, servers: &'a Servers) -> Vec<&'a Known> {
     let mut members: Vec<(NodeId, &Known)> = context
         .topology
         .servers_of(cluster.shard)
         .filter_map(|server| Some((server, servers.get(&server)?)))
         .collect();
+    if members.iter().any(|(_, known)| known.course.has_tallies()) {
+        members.retain(|(_, known)| known.course.has_tallies());
+    }
     members.sort_by_key(|(server, known)| {
         (cluster.leader != Some(*server), known.status().map_or(u64::MAX, |status| status.lag))
     });
@@ -149,7 +170,7 @@ fn rates(context: &Context, clusters: &[Cluster], servers: &Servers, steps: &[Se
     let rate = |step: &[Seconds]| {
         let in_step = |known: &&Known| known.course.between(step[0], step[1]).map(|change| change.committed);
         let each: Vec<f64> = members.iter().filter_map(|members| members.iter().find_map(in_step)).collect();
-        (!each.is_empty()).then(|| each.iter().sum::<f64>().max(0.0) / step_seconds())
+        (!each.is_empty()).then(|| each.iter().sum::<f64>().max(0.0) / (step[1] - step[0]))
     };
     steps.windows(2).map(rate).collect()
 }
@@ -171,27 +192,25 @@ fn latencies(servers: &Servers, steps: &[Seconds]) -> Value {
     json!({"of": if has_clients { "clients" } else { "decisions" }, "p50_ms": curve(0.5), "p99_ms": curve(0.99)})
 }
 
-/// Committed and aborted transactions of the last minutes, each abort at the shard that refused.
-fn outcomes(context: &Context, clusters: &[Cluster], servers: &Servers) -> Value {
-    let (mut committed, mut seconds) = (0, 0.0_f64);
-    let mut aborted: BTreeMap<&str, u64> = BTreeMap::new();
-    for cluster in clusters {
-        let spans = best(context, cluster, servers).into_iter().filter_map(|known| known.course.span());
-        let Some((first, last, span)) = spans.reduce(|a, b| if b.2 > a.2 + step_seconds() { b } else { a })
-        else {
-            continue;
-        };
-        seconds = seconds.max(span);
-        committed += last.committed.saturating_sub(first.committed);
-        for ((reason, before), (_, after)) in first.aborted().zip(last.aborted()) {
-            if reason != "other-shard" && after > before {
-                *aborted.entry(reason).or_default() += after - before;
-            }
-        }
-    }
-    let mut aborted: Vec<(&str, u64)> = aborted.into_iter().collect();
+/// The transactions of the last `seconds`: the commits in the logs, and the failures that clients
+/// saw.
+fn outcomes(context: &Context, clusters: &[Cluster], servers: &Servers, seconds: Seconds) -> Value {
+    // A server misses the commits before its start, and those in a snapshot.
+    let of_cluster = |cluster| {
+        best(context, cluster, servers).into_iter().map(|known| known.course.totals().committed).max()
+    };
+    let mut failures = Failures::default();
+    servers.values().for_each(|known| failures.add(&known.course.totals().failures));
+    let mut aborted: Vec<(&str, u64)> = failures.aborted().collect();
     aborted.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-    json!({"seconds": seconds, "committed": committed, "aborted": aborted})
+    let older = servers.iter().filter(|(_, known)| known.status().is_some() && !known.course.has_tallies());
+    json!({
+        "seconds": seconds.min(WINDOW.as_secs_f64()),
+        "committed": clusters.iter().filter_map(of_cluster).sum::<u64>(),
+        "aborted": aborted,
+        "unknown": failures.unknown,
+        "older_servers": older.map(|(server, _)| server.to_string()).collect::<Vec<_>>(),
+    })
 }
 
 /// Transfers between clusters that are not decided.
@@ -230,17 +249,45 @@ pub(super) fn account(context: &Context, account: AccountId, servers: &Servers) 
     let is_answered =
         |known: &Known| known.balances.contains_key(&account) || matches!(known.said, Some(Err(_)));
     members().any(|(_, known)| is_answered(known)).then_some(())?;
+    let answers = members().filter_map(|(server, known)| Some((server, known.status()?))).collect();
+    let cluster = Cluster::new(shard, &context.topology, &answers);
+    let leader = cluster.leader.filter(|_| cluster.works()).and_then(|leader| servers.get(&leader));
+    let current = leader.and_then(|leader| Some((leader.status()?, balance(leader, account)?)));
     let one = |(server, known): (NodeId, &Known)| {
+        let held = known.status().zip(balance(known, account));
+        let stale = held.and_then(|held| staleness(held, current));
         let (balance, why) = match (known.balances.get(&account), &known.said) {
             (Some(Ok(balance)), _) => (Some(*balance), None),
             (Some(Err(why)), _) => (None, Some(why.clone())),
             (None, Some(Err(why))) => (None, Some(why.to_string())),
             (None, _) => (None, Some("has not answered yet".into())),
         };
-        json!({"name": server.to_string(), "balance": balance, "trouble": why})
+        json!({"name": server.to_string(), "balance": balance, "trouble": why, "stale": stale})
     };
     let balances: Vec<Value> = members().map(one).collect();
-    Some(json!({"account": account.0, "cluster": format!("C{}", shard.0), "servers": balances}))
+    Some(json!({
+        "account": account.0,
+        "cluster": format!("C{}", shard.0),
+        "balance": current.map(|(_, balance)| balance),
+        "servers": balances,
+    }))
+}
+
+fn balance(known: &Known, account: AccountId) -> Option<u64> {
+    known.balances.get(&account)?.as_ref().ok().copied()
+}
+
+/// Why the balance on a server may be out of date, given that of a leader with a majority.
+fn staleness((status, balance): (&Status, u64), current: Option<(&Status, u64)>) -> Option<String> {
+    match current {
+        _ if status.failed || status.role == Role::NoQuorum => Some(role(status).into()),
+        None => Some("no leader confirms it".into()),
+        Some(_) if readiness(status, status.uptime).is_err() => Some("not ready".into()),
+        // Servers answer at different times, so a follower may also be ahead of its leader's answer.
+        Some((leader, current)) => {
+            (balance != current && status.applied < leader.applied).then(|| "behind its leader".into())
+        }
+    }
 }
 
 /// What became of a transaction.

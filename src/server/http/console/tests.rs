@@ -6,17 +6,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use crossbeam::channel::{Receiver, bounded};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::ask::Answers;
-use super::course::{Course, quantile};
+use super::course::{Course, quantile, steps};
 use super::gatherer::{Ask, Gatherer, SERVERS};
 use super::*;
 use crate::config::{Timeouts, Topology};
-use crate::connections::activity::{Activity, Sample};
+use crate::connections::activity::{Activity, Sample, Tally};
 use crate::connections::admin::AskError;
 use crate::connections::status::{Role, Status};
 use crate::metrics::Durations;
+use crate::protocol::txn::{Op, Outcome};
+use crate::types::{Reason, Slot, Transfer};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// The accounts of a bank that began with 100,000 and has got 1500 more.
@@ -143,23 +145,71 @@ fn a_search_names_an_account_or_a_transaction() {
     }
 }
 
+/// S2 is disconnected, S3 has yet to apply a transfer, and C2 has lost its majority.
+#[test]
+fn stale_balances_are_marked() {
+    let ask: Arc<Ask> = Arc::new(|_, server, accounts, _| {
+        let mut answers = answers(server, accounts);
+        answers.status.applied = Slot(if server == NodeId(3) { 4 } else { 5 });
+        answers.status.failed = matches!(server.0, 2 | 5 | 6);
+        Ok(answers)
+    });
+    let gatherer = Gatherer::start_with(NodeId(1), context(3), ask).expect("a thread");
+    let marks = |account| {
+        until(&gatherer, Search { account: Some(AccountId(account)), txn: None }, |page| {
+            let servers = page["account"]["servers"].as_array()?;
+            let stale: Value = servers.iter().map(|server| server["stale"].clone()).collect();
+            let is_whole = servers.iter().all(|server| server["balance"].is_u64());
+            is_whole.then(|| json!([page["account"]["balance"], stale]))
+        })
+    };
+    assert_eq!(marks(1), json!([1, [null, "disconnected", "behind its leader"]]));
+    assert_eq!(marks(1001), json!([null, ["no leader confirms it", "disconnected", "disconnected"]]));
+    assert_eq!(marks(2001), json!([7, [null, null, null]]));
+}
+
 // ---- curves ----
 
-/// A server that commits ten transactions a second, after this uptime.
-fn busy(seconds: u64) -> Status {
-    let mut status = status(NodeId(1));
+/// A server that applies twenty transactions a second, after this uptime. Another shard counts half
+/// of them. Each second it has one sync of 2 ms, and a client of it sees one abort.
+fn busy(seconds: u64) -> Sample {
+    let (mut status, mut tally) = (status(NodeId(1)), Tally { committed: 10 * seconds, ..Tally::default() });
     status.uptime = Duration::from_secs(seconds);
-    status.metrics.counts.committed = 10 * seconds;
-    status
+    status.metrics.counts.committed = 20 * seconds;
+    let transfer = Op::Transfer(Transfer { from: AccountId(1), to: AccountId(2), amount: 3 });
+    for _ in 0..seconds {
+        tally.failures.count(&transfer, &Outcome::Aborted(Reason::NoQuorum));
+        tally.syncs.record(Duration::from_millis(2));
+    }
+    Sample::of(&status, Some(tally))
+}
+
+/// S1 and S4 run release 0.2.0, and so does all of C3.
+#[test]
+fn totals_take_commits_from_one_server_of_a_cluster_and_aborts_from_all() {
+    let ask: Arc<Ask> = Arc::new(|_, server, accounts, after| {
+        let is_old = matches!(server.0, 1 | 4 | 7..);
+        let sample = |seconds| Sample { tally: busy(seconds).tally.filter(|_| !is_old), ..busy(seconds) };
+        let mut answers = answers(server, accounts);
+        answers.activity.samples =
+            after.is_none().then(|| sample(0)).into_iter().chain([sample(10)]).collect();
+        Ok(answers)
+    });
+    let gatherer = Gatherer::start_with(NodeId(1), context(3), ask).expect("a thread");
+    let is_whole = |page: &Value| verdict(page).is_some_and(|line| line.starts_with("All 3"));
+    let page = until(&gatherer, Search::default(), |page| is_whole(page).then(|| page.clone()));
+    let outcomes = &page["bank"]["outcomes"];
+    assert_eq!(outcomes["committed"], 100 + 100 + 200);
+    assert_eq!(outcomes["aborted"], json!([["no-quorum", 40]]));
+    assert_eq!(outcomes["older_servers"], json!(["S1", "S4", "S7", "S8", "S9"]));
 }
 
 #[test]
 fn rates_follow_from_samples_at_any_time() {
-    let sample = |seconds| Sample::of(&busy(seconds));
     let mut course = Course::default();
     // The server has been running for 12 s, and the console for 2 s.
-    course.add(2.0, &busy(12), &[sample(0), sample(5), sample(10)]);
-    assert_eq!(course.last_uptime(), Some(Duration::from_secs(10)));
+    course.add(2.0, &[0, 5, 10, 12].map(busy));
+    assert_eq!(course.last_uptime(), Some(Duration::from_secs(12)));
     let committed =
         |course: &Course, from, to| course.between(from, to).map(|change| change.committed.round());
     assert_eq!(committed(&course, -10.0, 0.0), Some(100.0));
@@ -167,11 +217,36 @@ fn rates_follow_from_samples_at_any_time() {
     assert_eq!(committed(&course, -11.0, 0.0), None, "it did not run yet");
     assert_eq!(committed(&course, 0.0, 3.0), None, "that has not happened yet");
     // It restarts, and counts from zero.
-    course.add(20.0, &busy(8), &[sample(0), sample(5)]);
+    course.add(20.0, &[0, 5, 8].map(busy));
     assert_eq!(committed(&course, 0.0, 15.0), None);
     assert_eq!(committed(&course, 12.0, 20.0), Some(80.0));
-    let (first, last, seconds) = course.span().expect("it has answered");
-    assert_eq!((first.committed, last.committed, seconds), (0, 80, 8.0));
+    // It restarts as a thread, whose uptime continues.
+    let as_thread = |seconds| Sample { uptime: Duration::from_secs(10 + seconds), ..busy(seconds) };
+    course.add(25.0, &[0, 3].map(as_thread));
+    assert_eq!(committed(&course, 19.0, 24.0), None);
+    let totals = course.totals();
+    assert_eq!((totals.committed, totals.failures.aborted().next()), (230, Some(("no-quorum", 23))));
+}
+
+#[test]
+fn an_idle_server_has_no_rate_and_keeps_its_last_latency() {
+    let syncs = |sample: &Sample| Some(sample.tally?.syncs);
+    let figures = |course: &Course| (course.rate(2.0), course.mean(2.0, syncs).map(f64::round));
+    let mut course = Course::default();
+    course.add(0.0, &[0, 5, 10].map(busy));
+    assert_eq!(figures(&course), (Some(20.0), Some(2.0)));
+    course.add(30.0, &[Sample { uptime: Duration::from_secs(40), ..busy(10) }]);
+    assert_eq!(figures(&course), (Some(0.0), Some(2.0)));
+}
+
+#[test]
+fn curves_fit_the_time_that_has_passed() {
+    let shape = |seconds: f64| {
+        let (step, edges) = steps(0.3 - seconds, 0.3);
+        (step, edges.len() - 1)
+    };
+    let shapes = [0.1, 12.0, 100.0, 200.0, 310.0].map(shape);
+    assert_eq!(shapes, [(1.0, 1), (1.0, 11), (2.0, 49), (5.0, 39), (5.0, 60)]);
 }
 
 #[test]
