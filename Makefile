@@ -24,7 +24,7 @@ MUTATION_DIR := target/mutants-out
 SHARD        ?=
 SIM_SEEDS    ?= 150
 
-.PHONY: help run test check sim soak kills power model torture overload fuzz mutants mutation mutation-report bench bench-peers deploy perf clean-perf
+.PHONY: help run test check sim soak kills power model torture overload fuzz mutants mutation mutation-report bench bench-peers deploy pictures perf clean-perf
 .DEFAULT_GOAL := help
 
 help:
@@ -45,6 +45,7 @@ help:
 	@echo 'make bench            measure throughput, latencies, start times and 50 million transfers; writes a page with plots     REPORT=$(REPORT)'
 	@echo 'make bench-peers      run the same transfers on PostgreSQL, etcd and the bank     PEERS_ARGS="--seconds 5 --json FILE"'
 	@echo 'make deploy           check the files in data/deploy: systemd unit, Dockerfile, Compose and Kubernetes'
+	@echo 'make pictures         make the pictures of the README from a running bank; needs chromium'
 	@echo 'make perf             profile each server under load, and draw flamegraphs     PERF_BANK="$(PERF_BANK)"  PERF_ARGS="$(PERF_ARGS)"  PERF_SECONDS=$(PERF_SECONDS)'
 	@echo 'make clean-perf       remove the profiles'
 
@@ -68,6 +69,9 @@ check:
 
 deploy:
 	data/deploy/check.sh
+
+pictures:
+	$(CARGO) bench --bench pictures
 
 bench:
 	$(CARGO) run --release --bin bank -- bench --clusters 3 --accounts 1000000 --cross 0.1 --seconds 3 --floor --report $(REPORT)

@@ -1,0 +1,188 @@
+//! Makes the pictures of the README from a running bank, and writes them to `docs/pictures`.
+//!
+//! Run it with `make pictures`, which needs chromium. Arguments such as `console` select pictures.
+
+#[path = "../../tests/e2e/browser.rs"]
+mod browser;
+mod drawing;
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use serde_json::json;
+use shardpaxosbank::commands::cluster::{Cluster, DataDir, Fleet};
+use shardpaxosbank::config::{Settings, Topology};
+use shardpaxosbank::connections::order::{Order, Report};
+use shardpaxosbank::connections::status::{Role, Status};
+use shardpaxosbank::types::{AccountId, NodeId, ShardId, Transfer};
+
+use browser::Browser;
+use drawing::{Scene, Server, Shard};
+
+/// The transfer of the README.
+const TRANSFER: Transfer = Transfer { from: AccountId(100), to: AccountId(1501), amount: 8 };
+/// The part of the tour's trace page that shows a transfer across shards.
+const TRACE_FRAGMENT: &str = "";
+const TRACE_WINDOW: (u32, u32) = (1366, 768);
+const CONSOLE_WINDOW: (u32, u32) = (1366, 720);
+/// The transfers that each client of the load has in progress.
+const PIPELINE: usize = 16;
+
+fn main() {
+    let wanted: Vec<String> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
+    let pictures: [(&str, fn() -> Vec<u8>); 3] =
+        [("bank.svg", bank), ("trace.png", trace), ("console.png", console)];
+    for (name, make) in pictures {
+        if wanted.is_empty() || wanted.iter().any(|word| name.starts_with(word)) {
+            let (path, bytes) = (Path::new("docs/pictures").join(name), make());
+            std::fs::write(&path, &bytes).expect("the checkout can be written");
+            println!("{}: {} kB", path.display(), bytes.len().div_ceil(1000));
+        }
+    }
+}
+
+/// Draws the clusters after one transfer across two of them.
+fn bank() -> Vec<u8> {
+    let mut bank = start(Topology::default());
+    let topology = bank.context().topology;
+    let mut client = Client::connect(&bank, NodeId(1));
+    // These reads return once every shard has a leader.
+    let first_account = |shard| AccountId(*topology.accounts_of(shard).start());
+    topology.shards().for_each(|shard| _ = client.balance(first_account(shard)));
+    let before = [TRANSFER.from, TRANSFER.to].map(|account| (account, client.balance(account)));
+    let Transfer { from, to, amount } = TRANSFER;
+    assert_eq!(client.ask(&[format!("TRANSFER {from} {to} {amount}")]), ["+OK"]);
+    let describe = |shard| {
+        let own = before.into_iter().find(|(account, _)| topology.home_of(*account) == Some(shard));
+        // A read waits for the outcome of the transfer.
+        own.into_iter().for_each(|(account, _)| _ = client.balance(account));
+        let leader = leader(&mut bank, shard);
+        let mut server = |name| {
+            bank.ask(name, Order::AwaitApplied(leader.decided)).expect("the server catches up");
+            let accounts = own.iter().map(|(account, _)| *account).collect();
+            let Ok(Report::Balances(held)) = bank.ask(name, Order::Balances(accounts)) else {
+                panic!("{name} tells no balance")
+            };
+            Server { name, balance: held.first().copied().flatten() }
+        };
+        let mut servers: Vec<Server> = topology.servers_of(shard).map(&mut server).collect();
+        servers.sort_by_key(|server| server.name != leader.server);
+        Shard { id: shard, accounts: topology.accounts_of(shard), before: own, servers }
+    };
+    drawing::draw(&Scene { transfer: TRANSFER, shards: topology.shards().map(describe).collect() })
+        .into_bytes()
+}
+
+/// Photographs the trace page of the tour.
+fn trace() -> Vec<u8> {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let mut tour = Command::new(env!("CARGO_BIN_EXE_bank"));
+    tour.args(["demo", "--no-interactive", "--trace"]).arg(dir.path()).stdout(Stdio::null());
+    assert!(tour.status().expect("bank starts").success(), "the tour fails");
+    let page = dir.path().join("index.html");
+    let mut browser = open(&format!("file://{}#{TRACE_FRAGMENT}", page.display()), TRACE_WINDOW);
+    browser.until("document.querySelector('svg') !== null");
+    photograph(&mut browser)
+}
+
+/// Photographs the console of a bank under load, some seconds after C2 has lost its leader.
+fn console() -> Vec<u8> {
+    let mut bank = start(Topology { initial_balance: 100, ..Topology::default() });
+    let address = bank.console().expect("a port");
+    let mut browser = open(&format!("{address}#{}", TRANSFER.to), CONSOLE_WINDOW);
+    let (is_over, accounts) = (AtomicBool::new(false), bank.context().topology.accounts);
+    let begun = Instant::now();
+    let mut watch_until = |second: u64| {
+        let left = (second * 1000).saturating_sub(begun.elapsed().as_millis() as u64);
+        let now = browser.until("Date.now()");
+        browser.until(&format!("Date.now() > {now} + {left}"));
+        photograph(&mut browser)
+    };
+    std::thread::scope(|scope| {
+        for server in [2, 3, 8, 9] {
+            let (client, is_over) = (Client::connect(&bank, NodeId(server)), &is_over);
+            scope.spawn(move || client.keep_busy(accounts, is_over));
+        }
+        let _ends_the_load = Ends(&is_over);
+        watch_until(20);
+        let leader = leader(&mut bank, ShardId(2)).server;
+        bank.fail(leader).expect("the leader obeys");
+        watch_until(32)
+    })
+}
+
+/// Sets its flag when it is dropped, also after a panic.
+struct Ends<'a>(&'a AtomicBool);
+
+impl Drop for Ends<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+fn start(topology: Topology) -> Cluster {
+    let data = DataDir::temporary().expect("a temporary directory");
+    Cluster::start(topology, Settings::default(), data).expect("the servers start")
+}
+
+/// The status of a cluster's leader.
+fn leader(bank: &mut Cluster, shard: ShardId) -> Status {
+    let topology = bank.context().topology;
+    let leads = |server| match bank.ask(server, Order::Status) {
+        Ok(Report::Status(status)) if status.role == Role::Leader => Some(*status),
+        _ => None,
+    };
+    topology.servers_of(shard).find_map(leads).expect("a cluster that answers has a leader")
+}
+
+fn open(url: &str, (width, height): (u32, u32)) -> Browser {
+    let mut browser = Browser::open(url);
+    let window = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
+    browser.call("Emulation.setDeviceMetricsOverride", window);
+    browser.call("Emulation.setScrollbarsHidden", json!({"hidden": true}));
+    browser
+        .until("new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(() => done(true))))");
+    browser
+}
+
+fn photograph(browser: &mut Browser) -> Vec<u8> {
+    let picture = browser.call("Page.captureScreenshot", json!({"format": "png"}));
+    let text = picture["data"].as_str().expect("a picture");
+    data_encoding::BASE64.decode(text.as_bytes()).expect("Base64")
+}
+
+/// A Redis client.
+struct Client(BufReader<TcpStream>);
+
+impl Client {
+    fn connect(bank: &Cluster, server: NodeId) -> Client {
+        let address = bank.context().addresses[&server].client.to_string();
+        Client(BufReader::new(TcpStream::connect(address).expect("the server listens")))
+    }
+
+    /// Sends requests at once, and returns their replies, which have one line each.
+    fn ask(&mut self, requests: &[String]) -> Vec<String> {
+        self.0.get_mut().write_all((requests.join("\r\n") + "\r\n").as_bytes()).expect("a connection");
+        self.0.by_ref().lines().take(requests.len()).map(|line| line.expect("a reply")).collect()
+    }
+
+    fn balance(&mut self, account: AccountId) -> u64 {
+        let reply = self.ask(&[format!("BALANCE {account}")]).concat();
+        reply.trim_start_matches(':').parse().unwrap_or_else(|_| panic!("no balance: {reply}"))
+    }
+
+    /// Sends transfers between random accounts. Some of them exceed the payer's balance.
+    fn keep_busy(mut self, accounts: u64, is_over: &AtomicBool) {
+        let transfer = |_| {
+            let [from, to, amount] = [accounts, accounts, 10].map(|most| rand::random_range(1..=most));
+            format!("TRANSFER {from} {to} {amount}")
+        };
+        while !is_over.load(Ordering::Relaxed) {
+            self.ask(&(0..PIPELINE).map(transfer).collect::<Vec<_>>());
+        }
+    }
+}
