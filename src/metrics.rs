@@ -115,7 +115,7 @@ pub struct ServerMetrics {
     pub led_latency: Latencies,
     /// The times of `led_latency` in fixed ranges.
     pub led_durations: Durations,
-    /// Time from the first proposal to the last decision.
+    /// Time from the first proposal to the last decision. Only release 0.2.0 shows it.
     pub led_span: Duration,
     /// Time of the first proposal on the server's own clock.
     pub led_first: Option<Duration>,
@@ -143,6 +143,11 @@ impl Latencies {
         // A histogram returns the upper end of a bucket, which may exceed the longest recorded
         // latency.
         self.histogram.as_ref().map_or(0, |h| h.value_at_quantile(share).min(h.max()).min(Self::MAX_US))
+    }
+
+    /// Returns the number of records of at most `us` microseconds.
+    pub fn count_up_to(&self, us: u64) -> u64 {
+        self.histogram.as_ref().map_or(0, |h| h.count_between(0, us))
     }
 
     /// Adds the records of `other`.
@@ -289,11 +294,6 @@ impl ServerMetrics {
         self.led_latency.record(latency);
         self.led_durations.record(latency);
         self.led_span = self.led_span.max(decided.saturating_sub(first));
-    }
-
-    /// Transactions per second during the time in which this server led, or 0 if it never did.
-    pub fn led_throughput_tps(&self) -> f64 {
-        per_second(self.led_transactions, self.led_span)
     }
 }
 

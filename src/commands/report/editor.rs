@@ -63,17 +63,18 @@ impl Prompt {
         Ok(Prompt { language, asks, lines, pasted: VecDeque::new(), terminal })
     }
 
-    /// Reads lines until one is a valid command, and reports errors on standard error. The end of
-    /// the input, and Ctrl-C on an empty line, mean [`PromptCommand::Quit`].
+    /// Reads lines until one is a valid command, and reports errors on standard error. Returns
+    /// `None` for an empty line. The end of the input, and Ctrl-C on an empty line, mean
+    /// [`PromptCommand::Quit`].
     ///
     /// # Errors
     ///
     /// The error has the kind `Interrupted` if `interrupt` receives a message.
-    pub fn read(&mut self, prompt: &str, interrupt: &Receiver<()>) -> io::Result<PromptCommand> {
+    pub fn read(&mut self, prompt: &str, interrupt: &Receiver<()>) -> io::Result<Option<PromptCommand>> {
         loop {
             while let Some(line) = self.pasted.pop_front() {
                 match self.language.parse(&line) {
-                    Ok(Some(command)) => return Ok(command),
+                    Ok(Some(command)) => return Ok(Some(command)),
                     Ok(None) => {}
                     Err(why) => print::note(why),
                 }
@@ -90,10 +91,11 @@ impl Prompt {
                 }
             };
             match line {
+                Ok(text) if text.trim().is_empty() => return Ok(None),
                 // Some terminals always use bracketed paste, so several lines may arrive as one
                 // text.
                 Ok(text) => self.pasted.extend(text.lines().map(String::from)),
-                Err(ReadlineError::Eof | ReadlineError::Interrupted) => return Ok(PromptCommand::Quit),
+                Err(ReadlineError::Eof | ReadlineError::Interrupted) => return Ok(Some(PromptCommand::Quit)),
                 // The size of the window changed. Ask for the line again.
                 Err(ReadlineError::Signal(_)) => {}
                 Err(error) => return Err(into_io(error)),

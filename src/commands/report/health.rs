@@ -1,6 +1,6 @@
 //! The health of a bank as text for terminals: a verdict, and a table of the clusters.
 
-use super::layout::{Entry, Grid, Tone};
+use super::layout::{self, Entry, Grid, Tone};
 use crate::config::Topology;
 use crate::connections::findings::{Finding, Severity};
 use crate::server::health::{Answers, Cluster, all_work, are, finding_lines};
@@ -67,7 +67,8 @@ impl Health {
 
     /// One line for each cluster.
     pub fn table(&self) -> String {
-        let mut table = Grid::new(["cluster", "accounts", "leader", "lag", "in doubt", "down"]).right([3, 4]);
+        let mut table =
+            Grid::new(["cluster", "shard", "accounts", "leader", "lag", "in doubt", "down"]).right([4, 5]);
         for cluster in &self.clusters {
             let accounts = self.topology.accounts_of(cluster.shard);
             let down: Vec<String> = cluster.absent().iter().map(NodeId::to_string).collect();
@@ -76,7 +77,8 @@ impl Health {
                 None => Entry::new("none", Tone::Bad),
             };
             table.add([
-                format!("C{}", cluster.shard.0).into(),
+                layout::cluster(cluster.shard).into(),
+                cluster.shard.to_string().into(),
                 match cluster.later_accounts {
                     0 => format!("{} to {}", accounts.start(), accounts.end()),
                     later => format!("{} to {}, and {later} later ones", accounts.start(), accounts.end()),
@@ -94,9 +96,11 @@ impl Health {
 
 /// How to undo `fail`.
 pub fn reconnect(disconnected: &[NodeId]) -> String {
-    let first = disconnected.first().map(NodeId::to_string).unwrap_or_default();
     let still = are(disconnected, "still disconnected by `fail`");
-    format!("{still}; `recover {first}` at the prompt reconnects {first}")
+    match disconnected {
+        [one] => format!("{still}; `recover {one}` at the prompt reconnects {one}"),
+        _ => format!("{still}; `recover all` at the prompt reconnects them"),
+    }
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
+use std::time::Duration;
 
 use anstream::adapter::strip_str;
 use anstyle::{AnsiColor, Effects, Style};
@@ -12,10 +13,14 @@ use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{Attribute, Cell, CellAlignment, Color, ContentArrangement, Table};
 
 use crate::print;
+use crate::types::ShardId;
 
 /// The columns of an ordinary terminal. All output fits into it, whatever the width of the present
 /// terminal, so that the output of two runs can be compared.
 pub const WIDTH: usize = 80;
+
+/// Marks an empty cell.
+pub const NONE: &str = "—";
 
 /// What a text says, which determines its colour.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,6 +33,8 @@ pub enum Tone {
     /// Unknown.
     Unsure,
     Leader,
+    /// A heading.
+    Title,
     /// A server that is down.
     Down,
 }
@@ -40,7 +47,7 @@ impl Tone {
             Tone::Good => AnsiColor::Green.on_default(),
             Tone::Bad => AnsiColor::Red.on_default(),
             Tone::Unsure => AnsiColor::Yellow.on_default(),
-            Tone::Leader => Style::new().effects(Effects::BOLD),
+            Tone::Leader | Tone::Title => Style::new().effects(Effects::BOLD),
             Tone::Down => Style::new().effects(Effects::DIMMED),
         };
         format!("{style}{text}{style:#}")
@@ -52,7 +59,7 @@ impl Tone {
             Tone::Good => cell.fg(Color::DarkGreen),
             Tone::Bad => cell.fg(Color::DarkRed),
             Tone::Unsure => cell.fg(Color::DarkYellow),
-            Tone::Leader => cell.add_attribute(Attribute::Bold),
+            Tone::Leader | Tone::Title => cell.add_attribute(Attribute::Bold),
             Tone::Down => cell.add_attribute(Attribute::Dim),
         }
     }
@@ -91,12 +98,13 @@ pub struct Grid {
     /// The columns that are aligned to the right.
     right: BTreeSet<usize>,
     wraps: bool,
+    has_borders: bool,
 }
 
 impl Grid {
     pub fn new(header: impl IntoIterator<Item = impl Into<Entry>>) -> Grid {
         let header = header.into_iter().map(Into::into).collect();
-        Grid { header, rows: Vec::new(), right: BTreeSet::new(), wraps: false }
+        Grid { header, rows: Vec::new(), right: BTreeSet::new(), wraps: false, has_borders: true }
     }
 
     /// Aligns these columns to the right.
@@ -108,6 +116,12 @@ impl Grid {
     /// Breaks long cells into several lines instead of moving columns below.
     pub fn wrapping(mut self) -> Grid {
         self.wraps = true;
+        self
+    }
+
+    /// Leaves out all borders, which saves three lines.
+    pub fn bare(mut self) -> Grid {
+        self.has_borders = false;
         self
     }
 
@@ -137,23 +151,38 @@ impl Grid {
         table
     }
 
-    /// The columns of each part.
-    fn parts(&self) -> Vec<Vec<usize>> {
-        let all: Vec<usize> = (0..self.header.len()).collect();
-        let widths: Vec<usize> =
-            self.table(&all).column_max_content_widths().into_iter().map(usize::from).collect();
-        let cost = |column: usize| widths.get(column).map_or(0, |width| width + BORDER);
-        let width = all.iter().fold(1, |width, column| width + cost(*column));
-        if self.wraps || width <= WIDTH {
+    /// A part of the columns as lines without borders.
+    fn bare_table(&self, columns: &[usize], widths: &[usize]) -> String {
+        let line = |row: &[Entry], tone: Option<Tone>| {
+            let cells = columns.iter().filter_map(|column| {
+                let (entry, width) = (row.get(*column)?, widths[*column]);
+                let text = tone.unwrap_or(entry.tone).paint(&entry.text);
+                let fill = " ".repeat(width.saturating_sub(width_of(&text)));
+                Some(if self.right.contains(column) { fill + &text } else { text + &fill })
+            });
+            cells.collect::<Vec<_>>().join(GAP).trim_end().to_string()
+        };
+        let rows = self.rows.iter().map(|row| line(row, None));
+        [line(&self.header, Some(Tone::Title))].into_iter().chain(rows).collect::<Vec<_>>().join("\n")
+    }
+
+    /// The columns of each part, given the width of each column's content.
+    fn parts(&self, widths: &[usize]) -> Vec<Vec<usize>> {
+        let all: Vec<usize> = (0..widths.len()).collect();
+        // A table has one border more than columns, or one gap less.
+        let (between, room) =
+            if self.has_borders { (BORDER, WIDTH - 1) } else { (GAP.len(), WIDTH + GAP.len()) };
+        let cost = |column: usize| widths[column] + between;
+        if self.wraps || all.iter().map(|column| cost(*column)).sum::<usize>() <= room {
             return vec![all];
         }
         let mut parts = vec![vec![0]];
-        let mut used = 1 + cost(0);
+        let mut used = cost(0);
         for column in 1..all.len() {
             let part = parts.last_mut().expect("there is a first part");
-            if part.len() > 1 && used + cost(column) > WIDTH {
+            if part.len() > 1 && used + cost(column) > room {
                 parts.push(vec![0, column]);
-                used = 1 + cost(0) + cost(column);
+                used = cost(0) + cost(column);
             } else {
                 part.push(column);
                 used += cost(column);
@@ -165,17 +194,78 @@ impl Grid {
 
 /// The padding and the border of a column.
 const BORDER: usize = 3;
+/// The space between two columns without a border.
+const GAP: &str = "  ";
 
 impl fmt::Display for Grid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (n, columns) in self.parts().iter().enumerate() {
+        let all: Vec<usize> = (0..self.header.len()).collect();
+        let widths: Vec<usize> =
+            self.table(&all).column_max_content_widths().into_iter().map(usize::from).collect();
+        let part = |columns: &Vec<usize>| {
+            if !self.has_borders {
+                return self.bare_table(columns, &widths);
+            }
             let mut table = self.table(columns);
             // This changes only tables with a cell that is too wide by itself.
             table.set_content_arrangement(ContentArrangement::Dynamic).set_width(WIDTH as u16);
-            write!(f, "{}{table}", if n == 0 { "" } else { "\n" })?;
-        }
-        Ok(())
+            table.to_string()
+        };
+        f.write_str(&self.parts(&widths).iter().map(part).collect::<Vec<_>>().join("\n"))
     }
+}
+
+/// Puts blocks of lines beside each other, as many as fit, with `between` between them. The others
+/// continue below, after an empty line.
+pub fn side_by_side(blocks: &[String], between: &str) -> String {
+    let mut bands: Vec<Vec<(&str, usize)>> = Vec::new();
+    let mut used = 0;
+    for block in blocks {
+        let width = block.lines().map(width_of).max().unwrap_or(0);
+        used += width_of(between) + width;
+        match bands.last_mut() {
+            Some(band) if used <= WIDTH => band.push((block, width)),
+            _ => {
+                bands.push(vec![(block, width)]);
+                used = width;
+            }
+        }
+    }
+    let join = |band: &Vec<(&str, usize)>| {
+        let height = band.iter().map(|(block, _)| block.lines().count()).max().unwrap_or(0);
+        let mut lines = vec![String::new(); height];
+        for (n, (block, width)) in band.iter().enumerate() {
+            for (line, own) in lines.iter_mut().zip(block.lines().chain(std::iter::repeat(""))) {
+                *line += &format!(
+                    "{}{own}{}",
+                    if n == 0 { "" } else { between },
+                    " ".repeat(width - width_of(own))
+                );
+            }
+        }
+        lines.iter().map(|line| line.trim_end()).collect::<Vec<_>>().join("\n")
+    };
+    bands.iter().map(join).collect::<Vec<_>>().join("\n\n")
+}
+
+/// The number of columns that a line takes, without its colours.
+fn width_of(line: &str) -> usize {
+    strip_str(line).map(|part| part.chars().count()).sum()
+}
+
+/// The parts that are not empty, each on lines of its own.
+pub fn stack(parts: impl IntoIterator<Item = String>) -> String {
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
+}
+
+/// The name of the cluster that keeps a shard: C1 for D1.
+pub fn cluster(shard: ShardId) -> String {
+    format!("C{}", shard.0)
+}
+
+/// A heading with both names of a group of servers.
+pub fn cluster_title(shard: ShardId) -> String {
+    Tone::Title.paint(format_args!("Cluster {} (shard {shard})", cluster(shard)))
 }
 
 /// A table with these rows, some of which may be short. The columns in `numbers` are aligned to the
@@ -215,7 +305,7 @@ pub fn fold(text: &str) -> String {
     for line in text.lines() {
         let mut width = 0;
         for word in line.split_whitespace() {
-            let length = strip_str(word).map(|part| part.chars().count()).sum::<usize>();
+            let length = width_of(word);
             if width > 0 && width + 1 + length > WIDTH {
                 folded.push('\n');
                 width = 0;
@@ -231,4 +321,30 @@ pub fn fold(text: &str) -> String {
     }
     folded.truncate(folded.trim_end().len());
     folded
+}
+
+/// A duration in microseconds, as [`duration`] writes it.
+pub fn micros(us: u64) -> String {
+    duration(Duration::from_micros(us))
+}
+
+/// A duration with about three digits, in a suitable unit.
+pub fn duration(duration: Duration) -> String {
+    let us = duration.as_micros();
+    match us {
+        0..1_000 => format!("{us} µs"),
+        1_000..10_000 => format!("{:.2} ms", us as f64 / 1e3),
+        10_000..100_000 => format!("{:.1} ms", us as f64 / 1e3),
+        100_000..1_000_000 => format!("{:.0} ms", us as f64 / 1e3),
+        _ => format!("{:.2} s", us as f64 / 1e6),
+    }
+}
+
+pub fn bytes(bytes: u64) -> String {
+    match bytes {
+        0..1_000 => format!("{bytes} B"),
+        1_000..1_000_000 => format!("{:.1} kB", bytes as f64 / 1e3),
+        1_000_000..1_000_000_000 => format!("{:.1} MB", bytes as f64 / 1e6),
+        _ => format!("{:.1} GB", bytes as f64 / 1e9),
+    }
 }

@@ -3,7 +3,8 @@
 //! The runner fills in [`SetReport`], and the modules below only format it. So people, programs and
 //! tests all see the same numbers.
 //!
-//! * [`tables`]: text for people.
+//! * [`tables`]: outcomes and balances for people, [`logs`] the committed transactions,
+//!   [`performance`] throughput and latency, and [`total`] all money.
 //! * [`json`]: one object for each set, as defined by `data/run-output.schema.json`.
 //! * [`health`]: how the clusters are, and what is wrong.
 //! * [`prompt`]: the commands that a person can type between two sets, and [`editor`], which reads
@@ -17,10 +18,13 @@ pub mod editor;
 pub mod health;
 pub mod json;
 pub mod layout;
+pub mod logs;
+pub mod performance;
 pub mod progress;
 pub mod prompt;
 pub mod reshard;
 pub mod tables;
+pub mod total;
 
 pub use progress::{progress, soak_bar};
 
@@ -35,6 +39,9 @@ use crate::metrics::{Latencies, ServerMetrics, per_second};
 use crate::testset::{Command, Keyed};
 use crate::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Transfer, TxnId};
 
+/// The balances of accounts on each server of their clusters. `None` if the server has crashed.
+pub type Balances = BTreeMap<AccountId, BTreeMap<NodeId, Option<u64>>>;
+
 /// The results of one set.
 #[derive(Clone, PartialEq, Debug)]
 pub struct SetReport {
@@ -46,9 +53,8 @@ pub struct SetReport {
     pub results: Vec<RowReport>,
     /// Transfers of earlier sets whose unknown outcome became known during this set.
     pub resolved: Vec<Resolved>,
-    /// The balances of all accounts in the set's transfers, on each server of their clusters.
-    /// `None` if the server has crashed.
-    pub modified: BTreeMap<AccountId, BTreeMap<NodeId, Option<u64>>>,
+    /// The balances of all accounts in the set's transfers.
+    pub modified: Balances,
     pub performance: Performance,
     /// Which accounts to move to other shards, if the set file asks for it.
     pub reshard: Option<reshard::Plan>,
@@ -181,6 +187,7 @@ pub struct ScopeTally {
 #[derive(Clone, PartialEq, Debug)]
 pub struct ServerRow {
     pub server: NodeId,
+    pub shard: ShardId,
     pub up: ServerState,
     pub role: Role,
     pub ballot: Ballot,

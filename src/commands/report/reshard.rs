@@ -9,7 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::layout::{count, fold};
+use super::layout::{cluster, count, fold};
 use super::{RowOutcome, RowReport, SetReport};
 use crate::config::Topology;
 use crate::testset::{Action, Command, Keyed};
@@ -83,7 +83,14 @@ impl Plan {
             percent(self.cross_after),
             percent(self.cross_before)
         );
-        format!("{}\n{}", fold(&summary), fold(&moves.collect::<Vec<_>>().join(" ")))
+        let Move { account, from, to } = self.moves[0];
+        let legend = format!(
+            "({account}, {from}, {to}) would move account {account} from shard {from}, on cluster {}, to shard {to}, \
+             on cluster {}. This is a proposal: no account has moved.",
+            cluster(from),
+            cluster(to)
+        );
+        fold(&[summary, moves.collect::<Vec<_>>().join(" "), legend].join("\n"))
     }
 }
 
@@ -258,7 +265,9 @@ mod tests {
         assert_eq!((plan.cross_before, plan.cross_after), (0.4, 0.2));
         assert_eq!(
             plan.text(),
-            "After 1 move, 20 % of the committed transfers cross shards, not 40 %:\n(2001, D3, D1)"
+            "After 1 move, 20 % of the committed transfers cross shards, not 40 %:\n(2001, D3, D1)\n\
+             (2001, D3, D1) would move account 2001 from shard D3, on cluster C3, to shard\n\
+             D1, on cluster C1. This is a proposal: no account has moved."
         );
     }
 

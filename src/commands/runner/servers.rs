@@ -7,7 +7,9 @@ use crate::commands::cluster::Fleet;
 use crate::commands::exit::CommandError;
 use crate::commands::report::health::{Health, reconnect};
 use crate::commands::report::layout::{Tone, fold};
-use crate::commands::report::{Election, Log, LogLine, Performance, Scope, ServerRow, ServerState, Work};
+use crate::commands::report::{
+    Balances, Election, Log, LogLine, Performance, Scope, ServerRow, ServerState, Work,
+};
 use crate::commands::status::settled;
 use crate::config::Topology;
 use crate::config::rules::GROWTH;
@@ -34,7 +36,7 @@ impl Servers {
         Servers { topology, accounts: topology.accounts, fleet, elections: BTreeMap::new() }
     }
 
-    pub(super) fn topology(&self) -> &Topology {
+    pub fn topology(&self) -> &Topology {
         &self.topology
     }
 
@@ -47,9 +49,13 @@ impl Servers {
         self.topology.servers().map(|s| (s, self.fleet.state(s))).collect()
     }
 
+    pub fn state(&self, server: NodeId) -> ServerState {
+        self.fleet.state(server)
+    }
+
     /// Gives an order to a server that is up. Returns `None` if the server turns out to be down,
     /// which does not end the run.
-    pub(super) fn ask(&mut self, server: NodeId, order: Order) -> Result<Option<Report>, CommandError> {
+    pub fn ask(&mut self, server: NodeId, order: Order) -> Result<Option<Report>, CommandError> {
         match self.fleet.ask(server, order) {
             Ok(report) => Ok(Some(report)),
             Err(e) if self.fleet.state(server) == ServerState::Crashed => {
@@ -148,7 +154,8 @@ impl Servers {
         settled(look).1
     }
 
-    fn statuses(&mut self) -> Vec<(NodeId, Option<Status>)> {
+    /// The status of each server that answers.
+    pub fn statuses(&mut self) -> Vec<(NodeId, Option<Status>)> {
         let servers: Vec<NodeId> = self.topology.servers().collect();
         servers
             .into_iter()
@@ -168,7 +175,7 @@ impl Servers {
     }
 
     /// Counts the accounts of the bank, and returns the work of each server since its start.
-    pub(super) fn count_before_set(&mut self) -> BTreeMap<NodeId, Work> {
+    pub fn count_before_set(&mut self) -> BTreeMap<NodeId, Work> {
         let statuses = self.statuses();
         self.count_in(&statuses);
         let work = |status: Option<Status>| status.map_or_else(Work::default, |s| Work::of(&s.metrics));
@@ -176,7 +183,7 @@ impl Servers {
     }
 
     /// Fills in the state of the servers, and their work since `before`.
-    pub(super) fn measure(&mut self, before: &BTreeMap<NodeId, Work>, performance: &mut Performance) {
+    pub fn measure(&mut self, before: &BTreeMap<NodeId, Work>, performance: &mut Performance) {
         performance.servers = self.server_rows();
         let work = |row: &ServerRow| (row.server, Work::of(&row.metrics).since(before[&row.server]));
         performance.work = performance.servers.iter().map(work).collect();
@@ -199,6 +206,7 @@ impl Servers {
                 let status = status.unwrap_or_else(|| Status::new(server));
                 ServerRow {
                     server,
+                    shard: self.topology.shard_of_server(server),
                     up,
                     role: status.role,
                     ballot: status.ballot,
@@ -216,14 +224,14 @@ impl Servers {
     pub fn balances(
         &mut self,
         accounts: impl IntoIterator<Item = AccountId>,
-    ) -> Result<BTreeMap<AccountId, BTreeMap<NodeId, Option<u64>>>, CommandError> {
+    ) -> Result<Balances, CommandError> {
         let mut by_shard: BTreeMap<ShardId, Vec<AccountId>> = BTreeMap::new();
         for account in accounts {
             if let Some(shard) = self.shard_of(account) {
                 by_shard.entry(shard).or_default().push(account);
             }
         }
-        let mut table: BTreeMap<AccountId, BTreeMap<NodeId, Option<u64>>> = BTreeMap::new();
+        let mut table = Balances::new();
         for (shard, accounts) in by_shard {
             for server in self.topology.servers_of(shard) {
                 let up = self.fleet.state(server) != ServerState::Crashed;

@@ -1,10 +1,16 @@
 //! The prompt of `bank run` and `bank client`: carries out one command after the other.
 
+mod changes;
+mod queries;
+
 use std::io::ErrorKind;
+
+pub(super) use queries::{logs, performance, total};
 
 use crate::commands::exit::{CommandError, Exit};
 use crate::commands::report::editor::Prompt;
-use crate::commands::report::layout::{Tone, count, fold};
+use crate::commands::report::layout::{Tone, count, fold, stack};
+use crate::commands::report::performance::details;
 use crate::commands::report::prompt::{Language, PromptCommand};
 use crate::commands::report::{RowOutcome, ServerState, SetReport, tables};
 use crate::commands::run::{Ended, at_terminal, comment};
@@ -38,10 +44,12 @@ pub(super) fn interact(runner: &mut Runner, file: &SetFile) -> Result<(), Ended>
             }
             command => command?,
         };
-        match command {
-            PromptCommand::Quit => break,
-            PromptCommand::Help => print::line(language.help())?,
-            command => match session.obey(command) {
+        let has_next = has_user && session.next_set().is_some();
+        match command.or(has_next.then_some(PromptCommand::Next)) {
+            None => {}
+            Some(PromptCommand::Quit) => break,
+            Some(command) => match session.obey(command) {
+                Ok(answer) if answer.is_empty() => {}
                 Ok(answer) => print::line(answer)?,
                 Err(e) if e.exit == Exit::Interrupted => return Err(e.into()),
                 Err(e) => print::line(fold(&format!("error: {e}")))?,
@@ -83,7 +91,7 @@ impl Session<'_> {
         );
         let first = format!("run the first of {all}");
         let examples = [
-            ("next", first.as_str()),
+            ("next, or Enter", first.as_str()),
             ("transfer 1 2 5000", "move money, or learn why not"),
             ("fail S1", "disconnect a server"),
             ("status", "see who leads, and what is wrong"),
@@ -113,15 +121,13 @@ impl Session<'_> {
             PromptCommand::Transfer(transfer) => self.transfer(transfer)? + &self.traced(),
             PromptCommand::Together(transfers) => self.together(transfers, None)? + &self.traced(),
             PromptCommand::Keyed(transfers, keyed) => self.together(transfers, Some(keyed))? + &self.traced(),
-            PromptCommand::Balance(account) => balance(runner, account)?,
-            PromptCommand::History(account) => runner.history(account)?,
+            PromptCommand::Balance(accounts) => queries::balances(runner, &accounts)?,
+            PromptCommand::History(accounts) => queries::histories(runner, &accounts)?,
+            PromptCommand::Log(servers, rows) => queries::logs_of(runner, &servers, rows)?,
+            PromptCommand::Total => total(runner)?,
             PromptCommand::Status => {
                 let health = runner.servers.health();
                 format!("{}\n{}", fold(&health.verdict()), health.table())
-            }
-            PromptCommand::Log(server) => {
-                runner.catch_up()?;
-                tables::log(server, &runner.servers.log(server)?)
             }
             PromptCommand::Db => match &mut self.last {
                 Some(report) => {
@@ -133,13 +139,14 @@ impl Session<'_> {
                 }
                 None => none(),
             },
-            PromptCommand::Performance => match &mut self.last {
-                Some(report) => {
-                    report.performance.servers = runner.servers.server_rows();
-                    tables::performance(&report.performance, Some(runner.whole_run()))
-                }
-                None => tables::servers(&runner.servers.server_rows()),
-            },
+            PromptCommand::Performance => {
+                queries::overview(runner, self.last.as_ref().map(|set| &set.performance))
+            }
+            PromptCommand::AllPerformance => {
+                let mut set = self.last.as_ref().map(|set| set.performance.clone()).unwrap_or_default();
+                set.servers = runner.servers.server_rows();
+                details(&set, Some(runner.whole_run()))
+            }
             PromptCommand::Console => format!("open {} in a browser", runner.servers.console()?),
             PromptCommand::Views => tables::views(&runner.servers.views()),
             PromptCommand::Reshard => match &self.last {
@@ -161,13 +168,12 @@ impl Session<'_> {
                 )
             }
             PromptCommand::FailLeader => {
-                let server = runner.fail_leader(last_cluster(runner, self.last.as_ref()))?;
-                self.after(format!("{server} has failed; it was the leader, and is disconnected"))
+                changes::fail_leader(runner, last_cluster(runner, self.last.as_ref()))?
             }
-            command => {
-                let done = change(runner, command)?;
-                self.after(done)
-            }
+            PromptCommand::Change(change, servers) => changes::apply(runner, change, &servers)?,
+            PromptCommand::Help(text) => text,
+            PromptCommand::Clear if print::out_is_terminal() => print::CLEAR.into(),
+            PromptCommand::Clear | PromptCommand::Quit => String::new(),
         })
     }
 
@@ -182,12 +188,11 @@ impl Session<'_> {
             tables::results(&report, tables::Rows::Abridged),
             tables::resolved(&report),
         ];
-        shown.retain(|part| !part.is_empty());
         if report.performance.aborted.contains_key(&Reason::NoQuorum) {
             shown.extend(self.runner.servers.health().outages());
         }
         self.last = Some(report);
-        Ok(shown.join("\n"))
+        Ok(stack(shown))
     }
 
     /// Writes the page of a traced run, and says where it is.
@@ -248,11 +253,6 @@ impl Session<'_> {
         self.last = Some(report);
         Ok(table)
     }
-
-    /// The answer to a change of a server, with the clusters that do not work now.
-    fn after(&mut self, done: String) -> String {
-        [vec![done], self.runner.servers.health().outages()].concat().join("\n")
-    }
 }
 
 /// Says which servers a set reconnects and disconnects before it begins.
@@ -277,54 +277,6 @@ fn held(report: &SetReport, account: AccountId) -> Option<u64> {
     let balances = report.modified.get(&account)?;
     let is_live = |server: &NodeId| report.state_of(*server) == ServerState::Live;
     balances.iter().find(|(server, held)| is_live(server) && held.is_some()).and_then(|(_, held)| *held)
-}
-
-/// Fails, recovers, crashes or restarts a server, and says so.
-fn change(runner: &mut Runner, command: PromptCommand) -> Result<String, CommandError> {
-    let states = runner.servers.states();
-    let is = |server: NodeId, state| states.contains(&(server, state));
-    Ok(match command {
-        PromptCommand::Fail(server) if is(server, ServerState::Failed) => {
-            format!("{server} is disconnected already")
-        }
-        PromptCommand::Recover(server) if is(server, ServerState::Live) => format!("{server} is up already"),
-        PromptCommand::Fail(server) => {
-            runner.fail(server)?;
-            format!("{server} has failed; it is disconnected")
-        }
-        PromptCommand::Recover(server) => {
-            runner.recover(server)?;
-            format!("{server} is back")
-        }
-        PromptCommand::Crash(server) => {
-            runner.crash(server)?;
-            format!("{server} has crashed; only its disk is left")
-        }
-        PromptCommand::Restart(server) => {
-            runner.restart(server)?;
-            format!("{server} has restarted from its disk")
-        }
-        PromptCommand::Rejoin(server) => {
-            let kept =
-                runner.rejoin(server)?.map(|path| format!("; the old one is kept as {}", path.display()));
-            format!("{server} runs again, on an empty directory{}", kept.unwrap_or_default())
-        }
-        other => return Err(CommandError::failure(format!("{other:?} changes no server"))),
-    })
-}
-
-/// The balance of an account on each of its servers.
-fn balance(runner: &mut Runner, account: AccountId) -> Result<String, CommandError> {
-    runner.catch_up()?;
-    let accounts = runner.servers.count_accounts();
-    let Some(shard) = runner.servers.shard_of(account) else {
-        return Ok(format!("there is no account {account}; the accounts are 1 to {accounts}"));
-    };
-    let table = runner.servers.balances([account])?;
-    let states = runner.servers.states();
-    let held = table.get(&account).cloned().unwrap_or_default();
-    let rows = states.into_iter().filter_map(|(server, state)| Some((server, state, *held.get(&server)?)));
-    Ok(tables::balance(account, shard, &rows.collect::<Vec<_>>()))
 }
 
 /// The cluster of the last transaction, as for `LF` in a set file.

@@ -1,0 +1,110 @@
+//! The commands of the prompt that fail, recover, crash and restart servers.
+
+use crate::commands::exit::{CommandError, Exit};
+use crate::commands::report::layout::{fold, stack};
+use crate::commands::report::prompt::Change;
+use crate::commands::report::{ServerState, tables};
+use crate::commands::runner::Runner;
+use crate::connections::order::{Order, Report};
+use crate::server::health::list;
+use crate::types::{NodeId, ShardId};
+
+/// Changes servers one after the other, and says what came of it. An error of one server does not
+/// keep the others from their change.
+pub fn apply(runner: &mut Runner, change: Change, servers: &[NodeId]) -> Result<String, CommandError> {
+    let failovers = runner.whole_run().failovers.len();
+    let (mut changed, mut unchanged, mut notes) = (Vec::new(), Vec::new(), Vec::new());
+    for &server in servers {
+        if is_needless(runner, change, server)? {
+            unchanged.push(server);
+            continue;
+        }
+        match carry_out(runner, change, server) {
+            Ok(note) => {
+                changed.push(server);
+                notes.extend(note);
+            }
+            Err(e) if e.exit == Exit::Interrupted => return Err(e),
+            Err(e) => notes.push(format!("error: {e}")),
+        }
+    }
+    let (done, needless) = wording(change);
+    let say = |servers: &[NodeId], [one, several]: [&str; 2]| match servers {
+        [] => String::new(),
+        [server] => format!("{server} {one}"),
+        _ => format!("{} {several}", list(servers)),
+    };
+    let said =
+        if changed.is_empty() && notes.is_empty() { say(&unchanged, needless) } else { say(&changed, done) };
+    Ok(with_consequences(runner, stack([said].into_iter().chain(notes)), failovers))
+}
+
+/// Disconnects the leader of a cluster, and says what came of it.
+pub fn fail_leader(runner: &mut Runner, cluster: ShardId) -> Result<String, CommandError> {
+    let (failovers, before) = (runner.whole_run().failovers.len(), runner.servers.states());
+    let server = runner.fail_leader(cluster)?;
+    let said = match before.contains(&(server, ServerState::Live)) {
+        true => format!("{server} has failed; it was the leader, and is disconnected"),
+        false => "there is no leader to disconnect".into(),
+    };
+    Ok(with_consequences(runner, said, failovers))
+}
+
+/// Adds the failovers behind the first `known` ones, and the clusters that do not work now.
+fn with_consequences(runner: &mut Runner, said: String, known: usize) -> String {
+    let failovers = stack(runner.whole_run().failovers[known..].iter().map(tables::failover));
+    fold(&stack([said, failovers, stack(runner.servers.health().outages())]))
+}
+
+/// Whether a server is already as the change would leave it.
+fn is_needless(runner: &mut Runner, change: Change, server: NodeId) -> Result<bool, CommandError> {
+    let state = runner.servers.state(server);
+    // Another operator may have changed a server that runs as a process.
+    let mut says = |failed: bool| {
+        let report = runner.servers.ask(server, Order::Status)?;
+        Ok(matches!(report, Some(Report::Status(status)) if status.failed == failed))
+    };
+    match (change, state) {
+        (Change::Fail, ServerState::Failed) => says(true),
+        (Change::Recover, ServerState::Live) => says(false),
+        (Change::Fail | Change::Recover, _) => Ok(false),
+        (Change::Crash, _) => Ok(state == ServerState::Crashed),
+        (Change::Restart | Change::Rejoin, _) => Ok(state != ServerState::Crashed),
+    }
+}
+
+/// Changes one server. Returns a note if there is more to say than that it worked.
+fn carry_out(runner: &mut Runner, change: Change, server: NodeId) -> Result<Option<String>, CommandError> {
+    let mut kept = None;
+    match change {
+        Change::Fail => runner.fail(server)?,
+        Change::Recover => runner.recover(server)?,
+        Change::Crash => runner.crash(server)?,
+        Change::Restart => runner.restart(server)?,
+        Change::Rejoin => kept = runner.rejoin(server)?,
+    }
+    if change != Change::Crash && runner.servers.state(server) == ServerState::Crashed {
+        let remedy =
+            if runner.servers.are_threads() { "`restart` starts it" } else { "start it where it runs" };
+        return Err(CommandError::failure(format!("{server} is not running; {remedy}")));
+    }
+    Ok(kept.map(|path| format!("the old directory of {server} is kept as {}", path.display())))
+}
+
+/// The words for one and for several servers: after the change, and if it was needless.
+fn wording(change: Change) -> ([&'static str; 2], [&'static str; 2]) {
+    let running = ["is running; crash it first", "are running; crash them first"];
+    match change {
+        Change::Fail => (
+            ["has failed; it is disconnected", "have failed; they are disconnected"],
+            ["is disconnected already", "are disconnected already"],
+        ),
+        Change::Recover => (["is back", "are back"], ["is up already", "are up already"]),
+        Change::Crash => (
+            ["has crashed; only its disk is left", "have crashed; only their disks are left"],
+            ["has crashed already", "have crashed already"],
+        ),
+        Change::Restart => (["has restarted from its disk", "have restarted from their disks"], running),
+        Change::Rejoin => (["runs again, on an empty directory", "run again, on empty directories"], running),
+    }
+}

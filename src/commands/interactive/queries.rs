@@ -1,0 +1,155 @@
+//! The commands of the prompt that ask the servers for balances, logs, money and figures.
+
+use std::time::{Duration, Instant};
+
+use crate::commands::exit::CommandError;
+use crate::commands::report::layout::{Tone, fold, stack};
+use crate::commands::report::logs::{self, ClusterLog, Replica};
+use crate::commands::report::performance::Overview;
+use crate::commands::report::tables::{self, Rows};
+use crate::commands::report::total::{Holding, ShardMoney, Total};
+use crate::commands::report::{Performance, Role, ServerRow, ServerState};
+use crate::commands::runner::{Runner, Servers};
+use crate::connections::order::{Order, Report};
+use crate::connections::status::Status;
+use crate::protocol::bank::money::Money;
+use crate::types::{AccountId, NodeId, TxnId};
+
+/// How long `total` looks for a moment in which no shard changes.
+const QUIET_PATIENCE: Duration = Duration::from_secs(2);
+/// How long `performance` watches the work of other clients.
+const WATCHED: Duration = Duration::from_millis(500);
+
+/// The balances of accounts on each of their servers.
+pub fn balances(runner: &mut Runner, accounts: &[AccountId]) -> Result<String, CommandError> {
+    runner.catch_up()?;
+    let servers = &mut runner.servers;
+    let last = servers.count_accounts();
+    let mut missing = accounts.iter().filter(|account| servers.shard_of(**account).is_none());
+    let note = missing.next().map(|first| match missing.count() {
+        0 => format!("there is no account {first}; the accounts are 1 to {last}"),
+        more => {
+            format!("there is no account {first}, nor {more} more of these; the accounts are 1 to {last}")
+        }
+    });
+    let balances = servers.balances(accounts.iter().copied())?;
+    Ok(stack([
+        tables::balances(&balances, &servers.server_rows(), Rows::All),
+        fold(&note.unwrap_or_default()),
+    ]))
+}
+
+/// The last transfers of accounts. Several of them have a heading each.
+pub fn histories(runner: &mut Runner, accounts: &[AccountId]) -> Result<String, CommandError> {
+    let mut parts = Vec::new();
+    for account in accounts {
+        parts.extend((accounts.len() > 1).then(|| Tone::Title.paint(format_args!("Account {account}"))));
+        parts.push(runner.history(*account)?);
+    }
+    Ok(stack(parts))
+}
+
+/// The logs of all servers.
+pub fn logs(runner: &mut Runner) -> Result<String, CommandError> {
+    let servers: Vec<NodeId> = runner.topology().servers().collect();
+    logs_of(runner, &servers, Rows::Abridged)
+}
+
+/// The whole log of one server, or those of several side by side.
+pub fn logs_of(runner: &mut Runner, wanted: &[NodeId], rows: Rows) -> Result<String, CommandError> {
+    runner.catch_up()?;
+    let servers = &mut runner.servers;
+    if let [server] = *wanted {
+        return Ok(logs::one(server, &servers.log(server)?));
+    }
+    let topology = *servers.topology();
+    let mut replica = |server: NodeId| {
+        let log = servers.log(server).map_err(|e| e.to_string());
+        Replica { server, state: servers.state(server), log }
+    };
+    let cluster = |shard| {
+        let wanted = topology.servers_of(shard).filter(|server| wanted.contains(server));
+        let replicas: Vec<Replica> = wanted.map(&mut replica).collect();
+        (!replicas.is_empty()).then(|| ClusterLog::new(shard, &replicas))
+    };
+    Ok(logs::many(&topology.shards().filter_map(cluster).collect::<Vec<_>>(), rows))
+}
+
+/// The overview of the whole run's throughput and latency.
+pub fn performance(runner: &mut Runner) -> Result<String, CommandError> {
+    runner.catch_up()?;
+    Ok(overview(runner, None))
+}
+
+/// The overview of the whole run, which also names the throughput of the last set.
+pub fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> String {
+    let commits = |rows: &[ServerRow]| rows.iter().map(|row| row.metrics.counts.committed).sum::<u64>();
+    let mut servers = runner.servers.server_rows();
+    let mut others = None;
+    // Commits since the last set come from other clients, or from a server that has caught up.
+    if commits(&servers) != commits(&runner.whole_run().servers) {
+        let (begun, before) = (Instant::now(), runner.servers.count_before_set());
+        let _ = crossbeam::channel::after(WATCHED).recv();
+        let mut watched = Performance::default();
+        runner.servers.measure(&before, &mut watched);
+        watched.set_span(begun.elapsed());
+        servers = std::mem::take(&mut watched.servers);
+        others = watched.work.values().any(|work| work.commits > 0).then_some(watched);
+    }
+    Overview { whole_run: runner.whole_run(), last_set, servers: &servers, others: others.as_ref() }.text()
+}
+
+/// All money, on every server. While transfers run, this counts again and again, until no shard
+/// has changed between two counts.
+pub fn total(runner: &mut Runner) -> Result<String, CommandError> {
+    runner.catch_up()?;
+    let (begun, statuses) = (Instant::now(), runner.servers.statuses());
+    let mut last = count_money(&mut runner.servers, &statuses, &[]);
+    let mut alarm = None;
+    loop {
+        let mut total = count_money(&mut runner.servers, &statuses, &last.in_doubt());
+        total.is_simultaneous = total.confirms(&last);
+        if total.is_alarming() {
+            // A new leader may be about to apply the last slots of one that has crashed.
+            alarm = Some(total.text());
+        } else if total.is_simultaneous {
+            return Ok(total.text());
+        }
+        if begun.elapsed() > QUIET_PATIENCE {
+            return Ok(alarm.unwrap_or_else(|| total.text()));
+        }
+        last = total;
+    }
+}
+
+/// Asks each server for its money, and which of the transactions `about` it has committed.
+fn count_money(servers: &mut Servers, statuses: &[(NodeId, Option<Status>)], about: &[TxnId]) -> Total {
+    let topology = *servers.topology();
+    let nothing = |shard| ShardMoney { shard, has_leader: false, servers: Vec::new() };
+    let mut shards: Vec<ShardMoney> = topology.shards().map(nothing).collect();
+    for (server, status) in statuses {
+        let money = match status {
+            Some(status) if status.is_of_older_release => {
+                Err(format!("{server} runs an older release, which does not add up its money"))
+            }
+            _ => money(servers, *server, about),
+        };
+        let shard = &mut shards[topology.shard_of_server(*server).index()];
+        let leads = status.as_ref().is_some_and(|status| status.role == Role::Leader && !status.failed);
+        shard.has_leader |= leads && money.is_ok();
+        shard.servers.push(Holding { server: *server, state: servers.state(*server), money });
+    }
+    let expected = u128::from(topology.accounts) * u128::from(topology.initial_balance);
+    Total { expected, shards, is_simultaneous: false }
+}
+
+fn money(servers: &mut Servers, server: NodeId, about: &[TxnId]) -> Result<Money, String> {
+    let is_up = servers.state(server) != ServerState::Crashed;
+    let report = is_up.then(|| servers.ask(server, Order::Money { about: about.to_vec() }));
+    match report.transpose().map_err(|e| e.to_string())?.flatten() {
+        Some(Report::Money(money)) => Ok(money),
+        Some(Report::Failed(why)) => Err(why),
+        Some(_) => Err(format!("{server} answered another question")),
+        None => Err(format!("{server} has crashed")),
+    }
+}

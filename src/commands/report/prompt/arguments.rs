@@ -1,0 +1,156 @@
+//! The arguments of commands, as people type them.
+//!
+//! The items of a list may have spaces, commas, semicolons or `and` between them, and any brackets
+//! around them. `1-5`, `1..5` and `1 to 5` are ranges. The name of the command may be repeated, as
+//! in `F(S1) F(S2)`.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use super::vocabulary::Spec;
+use crate::config::Topology;
+use crate::testset::{Command, cell};
+use crate::types::{AccountId, NodeId, Transfer};
+
+/// The most accounts in one command.
+const MAX_ACCOUNTS: u64 = 10_000;
+
+/// The words in `100 501 8` or `(100, 501, 8)`.
+pub fn words(argument: &str) -> Vec<&str> {
+    let inner = argument.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')).unwrap_or(argument);
+    inner.split(|c: char| c == ',' || c.is_whitespace()).filter(|word| !word.is_empty()).collect()
+}
+
+pub fn is_separator(c: char) -> bool {
+    c.is_whitespace() || ",;()[]{}'\"".contains(c)
+}
+
+/// The items of a list in lower case, with each range as one item such as `1-5`. Each of `prefixes`
+/// belongs to the number behind it, as in `S 3`.
+fn items(argument: &str, prefixes: &[&str]) -> Vec<String> {
+    let text = argument.to_lowercase().replace("...", "-").replace("..", "-").replace(['…', '–'], "-");
+    let mut items: Vec<String> = Vec::new();
+    for word in text.split(is_separator).filter(|word| !matches!(*word, "" | "and")) {
+        let word = if word == "to" { "-" } else { word };
+        match items.last_mut() {
+            Some(last) if word == "-" || last.ends_with('-') || prefixes.contains(&last.as_str()) => {
+                *last += word
+            }
+            _ => items.push(word.into()),
+        }
+    }
+    items
+}
+
+/// The first and the last number of an item, which `one` reads whole or on both sides of a dash.
+fn range(item: &str, one: impl Fn(&str) -> Option<(u64, u64)>) -> Option<(u64, u64)> {
+    let across = |(at, _)| Some((one(&item[..at])?.0, one(&item[at + 1..])?.1));
+    one(item).or_else(|| item.match_indices('-').find_map(across)).filter(|(first, last)| first <= last)
+}
+
+/// The numbers in some ranges, in order, and each once.
+fn expand(ranges: Vec<(u64, u64)>) -> impl Iterator<Item = u64> {
+    let mut seen = BTreeSet::new();
+    ranges.into_iter().flat_map(|(first, last)| first..=last).filter(move |number| seen.insert(*number))
+}
+
+/// The account in `100` or `(100)`, or in the negative number that a spreadsheet makes of the
+/// latter.
+pub fn read_account(argument: &str) -> Option<AccountId> {
+    match cell::command(&words(argument)) {
+        Ok(Some(Command::Balance(account))) => Some(account),
+        _ => cell::negated(argument).ok(),
+    }
+}
+
+/// Accounts that the bank has, or may get while the prompt is open.
+pub fn accounts(spec: &Spec, argument: &str, topology: &Topology) -> Result<Vec<AccountId>, String> {
+    let is_possible = |account: &AccountId| topology.home_of(*account).is_some();
+    if let Some(account) = read_account(argument).filter(is_possible) {
+        return Ok(vec![account]);
+    }
+    // A leading zero is a sign of a thousands separator: `1,001` is not account 1 twice.
+    let one = |text: &str| cell::account(text).ok().filter(|a| is_possible(a) && !text.starts_with('0'));
+    let wrong = |text: &str| {
+        format!("A is an account, a whole number from 1, or a range such as 1-10, got {}", quoted(text))
+    };
+    let read = |item: &String| range(item, |text| one(text).map(|a| (a.0, a.0))).ok_or_else(|| wrong(item));
+    let items = items(argument, &[]);
+    let ranges: Vec<(u64, u64)> =
+        items.iter().filter(|item| !spec.is_called(item)).map(read).collect::<Result<_, _>>()?;
+    match ranges.iter().map(|(first, last)| last - first + 1).sum() {
+        0 => Err(wrong(argument)),
+        1..=MAX_ACCOUNTS => Ok(expand(ranges).map(AccountId).collect()),
+        n => Err(format!("one command takes {MAX_ACCOUNTS} accounts at most, got {n}; `total` adds up all")),
+    }
+}
+
+/// Servers, each named by itself, by its cluster or shard, or by `all`.
+pub fn servers(spec: &Spec, argument: &str, topology: &Topology) -> Result<Vec<NodeId>, String> {
+    let number = |server: NodeId| u64::from(server.0);
+    let one = |text: &str| {
+        if matches!(text, "all" | "*") {
+            return Some((1, topology.server_count() as u64));
+        }
+        if let Some(digits) = text.strip_prefix(['c', 'd']) {
+            let shard = topology.shards().find(|shard| digits.parse() == Ok(shard.0))?;
+            return Some((
+                number(topology.servers_of(shard).next()?),
+                number(topology.servers_of(shard).last()?),
+            ));
+        }
+        let is_number = text.starts_with(|c: char| c.is_ascii_digit());
+        let server = cell::server(&format!("{}{text}", if is_number { "S" } else { "" }), topology).ok()?;
+        Some((number(server), number(server)))
+    };
+    let wrong = |text: &str| {
+        let (servers, clusters) = (topology.server_count(), topology.clusters);
+        format!(
+            "S is a server, S1 to S{servers}, a cluster, C1 to C{clusters}, or `all`, got {}",
+            quoted(text)
+        )
+    };
+    let items = items(argument, &["s", "n", "c", "d"]);
+    let read = |item: &String| range(item, one).ok_or_else(|| wrong(&item.to_uppercase()));
+    let ranges: Vec<(u64, u64)> =
+        items.iter().filter(|item| !spec.is_called(item)).map(read).collect::<Result<_, _>>()?;
+    if ranges.is_empty() {
+        return Err(wrong(argument));
+    }
+    Ok(expand(ranges).map(|number| NodeId(number as u16)).collect())
+}
+
+/// Takes an option out of an argument, and returns the rest and whether it was there.
+pub fn option(argument: &str, option: &str) -> (String, bool) {
+    match argument.to_ascii_lowercase().find(option) {
+        Some(at) => (format!("{} {}", &argument[..at], &argument[at + option.len()..]).trim().into(), true),
+        None => (argument.into(), false),
+    }
+}
+
+pub fn transfer(argument: &str) -> Result<Transfer, String> {
+    match cell::command(&words(argument))? {
+        Some(Command::Transfer(transfer)) => Ok(transfer),
+        _ => Err(format!("three numbers are needed, as in `transfer 100 501 8`, got {}", quoted(argument))),
+    }
+}
+
+/// The rest of the line as a path, which may contain spaces. Quotes around it are removed.
+pub fn file(argument: &str) -> Result<PathBuf, String> {
+    let unquoted = ['"', '\'']
+        .into_iter()
+        .find_map(|quote| argument.strip_prefix(quote).and_then(|rest| rest.strip_suffix(quote)))
+        .unwrap_or(argument);
+    if unquoted.is_empty() {
+        return Err("the name of the file to write is missing".to_string());
+    }
+    Ok(PathBuf::from(unquoted))
+}
+
+/// The input in quotes, shortened, and on one line whatever it contains.
+pub fn quoted(text: &str) -> String {
+    const LONGEST: usize = 40;
+    let start: String = text.chars().take(LONGEST).collect();
+    let more = if start.len() < text.len() { "…" } else { "" };
+    format!("`{}{more}`", start.escape_debug())
+}

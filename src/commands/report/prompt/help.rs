@@ -1,0 +1,51 @@
+//! The list of all commands, which fits one screen, and the explanation of each.
+
+use super::Language;
+use super::vocabulary::{COLUMNS, Group, Spec, Takes};
+use crate::commands::report::layout::{Tone, fold, side_by_side, stack};
+
+const NOTES: &str = "\
+A, B: accounts. S: a server (S3), a cluster (C1) or all. …: one or several.
+(1, 2, 5) is a transfer of 5 units from account 1 to 2, and (1) a balance.
+Cluster C1 keeps shard D1. PrintBalance, PrintDatastore and PrintDB work, too.";
+
+impl Language {
+    /// All commands, in two columns.
+    pub fn help(&self) -> String {
+        let column = |groups: &[Group; 2]| {
+            let width =
+                groups.iter().flat_map(|group| group.commands).map(|spec| short_usage(spec).chars().count());
+            let width = width.max().unwrap_or(0);
+            let section = |group: &Group| {
+                let offered = group.commands.iter().filter(|spec| self.offers(spec));
+                let lines = offered.map(|spec| format!("{:width$}  {}", short_usage(spec), spec.brief));
+                stack([Tone::Title.paint(group.title)].into_iter().chain(lines))
+            };
+            groups.each_ref().map(section).join("\n\n")
+        };
+        format!("{}\n\n{NOTES}", side_by_side(&COLUMNS.each_ref().map(column), "   "))
+    }
+}
+
+/// The usage without options and long arguments.
+fn short_usage(spec: &Spec) -> String {
+    match spec.takes {
+        Takes::Pending(_) => format!("{} A …", spec.name),
+        Takes::Topic => format!("{} WORD", spec.name),
+        _ => spec.usage().split(" [--").next().unwrap_or(spec.name).to_string(),
+    }
+}
+
+/// The usage of a command, what it does, examples, and its other names.
+pub fn explain(spec: &Spec) -> String {
+    let list = |title: &str, items: &[&str], between: &str| match items {
+        [] => String::new(),
+        _ => format!("{title}{}", items.join(between)),
+    };
+    stack([
+        Tone::Title.paint(spec.usage()),
+        fold(spec.about),
+        list("For example:\n  ", spec.examples, "\n  "),
+        list("Other names: ", spec.aliases, ", "),
+    ])
+}

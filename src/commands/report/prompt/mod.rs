@@ -1,0 +1,261 @@
+//! The language of the prompt.
+//!
+//! Older names such as `PrintBalance(100)` are aliases. Upper and lower case are equal, and
+//! parentheses are optional. Transactions can be typed as in set files, whose parser also reads the
+//! names of accounts and servers.
+//!
+//! Deliberately absent: the execution of commands, and the [line editor](super::editor).
+
+mod arguments;
+mod help;
+mod vocabulary;
+
+use std::path::PathBuf;
+
+use arguments::{is_separator, quoted, read_account, words};
+use vocabulary::{ALL, REJOIN, Spec, Takes, Where, find};
+
+use super::layout::cluster;
+use super::tables::Rows;
+use crate::config::Topology;
+use crate::testset::{Keyed, keyed, together};
+use crate::types::{AccountId, NodeId, Transfer};
+
+/// A command. Each list has at least one item, and none twice.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum PromptCommand {
+    /// Run the next set.
+    Next,
+    /// Skip the next set.
+    Skip,
+    /// Show the balances of accounts on each server of their clusters.
+    Balance(Vec<AccountId>),
+    History(Vec<AccountId>),
+    Log(Vec<NodeId>, Rows),
+    /// Show all money.
+    Total,
+    Db,
+    /// Show how each cluster is, and what is wrong.
+    Status,
+    /// Show the overview of throughput and latency.
+    Performance,
+    AllPerformance,
+    /// Show the address of the console.
+    Console,
+    Views,
+    /// Show which accounts to move to other shards.
+    Reshard,
+    Change(Change, Vec<NodeId>),
+    /// Fail the leader of the cluster of the last transaction.
+    FailLeader,
+    /// The transfer is not validated; see [`Transfer`].
+    Transfer(Transfer),
+    /// Transfers that take effect together or not at all.
+    Together(Vec<Transfer>),
+    /// Transfers with a key, or a pending one.
+    Keyed(Vec<Transfer>, Keyed),
+    Save(PathBuf),
+    /// Record all further sets for a page in this directory.
+    Trace(PathBuf),
+    /// Show this explanation.
+    Help(String),
+    Clear,
+    Quit,
+}
+
+/// A change of a server's state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Change {
+    Fail,
+    Recover,
+    Crash,
+    Restart,
+    /// Restart on an empty directory.
+    Rejoin,
+}
+
+/// What the commands of a prompt refer to.
+#[derive(Clone, Copy, Debug)]
+pub struct Language {
+    pub topology: Topology,
+    pub has_sets: bool,
+    /// Whether the servers are threads of this process.
+    pub has_threads: bool,
+}
+
+impl Language {
+    fn offers(&self, spec: &Spec) -> bool {
+        match spec.works {
+            Where::Everywhere => true,
+            Where::Sets => self.has_sets,
+            Where::Threads(_) => self.has_threads,
+        }
+    }
+
+    fn commands(&self) -> impl Iterator<Item = &'static Spec> {
+        vocabulary::commands().filter(|spec| self.offers(spec))
+    }
+
+    /// Parses one line. Returns `None` if it is empty. Errors are one line that names the fault and
+    /// the valid input.
+    pub fn parse(&self, line: &str) -> Result<Option<PromptCommand>, String> {
+        let line = line.trim();
+        if line.is_empty() {
+            return Ok(None);
+        }
+        let (name, argument) = match line.starts_with(['(', '-']) {
+            true => (name_of_bare(line), line),
+            false => split_name(line),
+        };
+        let spec = self.offered(name)?;
+        let argument = argument.trim();
+        if argument == "--help" {
+            return Ok(Some(PromptCommand::Help(help::explain(spec))));
+        }
+        self.build(spec, line, argument).map(Some).map_err(|why| format!("{}: {why}", spec.usage()))
+    }
+
+    /// The command of this name, or the reason why this prompt has none.
+    fn offered(&self, name: &str) -> Result<&'static Spec, String> {
+        let spec = find(name).ok_or_else(|| self.unknown(name))?;
+        match spec.works {
+            _ if self.offers(spec) => Ok(spec),
+            Where::Threads(advice) => Err(format!("{}: these servers are processes; {advice}", spec.name)),
+            _ => Err(format!("{}: there are no sets here; `bank run FILE` has some", spec.name)),
+        }
+    }
+
+    fn build(&self, spec: &Spec, line: &str, argument: &str) -> Result<PromptCommand, String> {
+        let topology = &self.topology;
+        let is_empty = |text: &str| text.chars().all(is_separator);
+        match &spec.takes {
+            Takes::Nothing(command) if is_empty(argument) => Ok(command.clone()),
+            Takes::Nothing(_) => Err(format!("nothing may follow it, got {}", quoted(argument))),
+            Takes::Accounts(make) => arguments::accounts(spec, argument, topology).map(make),
+            Takes::Servers(change) => {
+                let (change, servers) = match (change, arguments::option(argument, REJOIN)) {
+                    (Change::Restart, (servers, true)) => (Change::Rejoin, servers),
+                    _ => (*change, argument.into()),
+                };
+                Ok(PromptCommand::Change(change, arguments::servers(spec, &servers, topology)?))
+            }
+            Takes::Log => {
+                let (servers, is_whole) = arguments::option(argument, ALL);
+                let servers =
+                    arguments::servers(spec, if is_empty(&servers) { "all" } else { &servers }, topology)?;
+                Ok(PromptCommand::Log(servers, if is_whole { Rows::All } else { Rows::Abridged }))
+            }
+            Takes::Performance => match words(argument)[..] {
+                [] => Ok(PromptCommand::Performance),
+                [all] if all.trim_start_matches('-').eq_ignore_ascii_case("all") => {
+                    Ok(PromptCommand::AllPerformance)
+                }
+                _ => Err(format!("only {ALL} may follow it, got {}", quoted(argument))),
+            },
+            Takes::Transfer => match (keyed::parse(argument), together::parse(argument)) {
+                (Some(parsed), _) => parsed.map(|(transfers, keyed)| PromptCommand::Keyed(transfers, keyed)),
+                (None, Some(transfers)) => transfers.map(PromptCommand::Together),
+                (None, None) => arguments::transfer(argument).map(PromptCommand::Transfer),
+            },
+            Takes::Pending(_) => keyed::parse(line)
+                .unwrap_or_else(|| Err(format!("its parts are missing, got {}", quoted(argument))))
+                .map(|(transfers, keyed)| PromptCommand::Keyed(transfers, keyed)),
+            Takes::File(make) => arguments::file(argument).map(make),
+            Takes::Directory(usual, make) => {
+                arguments::file(if argument.is_empty() { usual } else { argument }).map(make)
+            }
+            Takes::Topic => {
+                Ok(PromptCommand::Help(match argument.split(is_separator).find(|word| !word.is_empty()) {
+                    Some(name) => help::explain(self.offered(name)?),
+                    None => self.help(),
+                }))
+            }
+        }
+    }
+
+    fn unknown(&self, name: &str) -> String {
+        let lower = name.to_lowercase();
+        let distance = |known: &&str| strsim::damerau_levenshtein(&lower, &known.to_lowercase());
+        let names = self.commands().flat_map(Spec::names).filter(|known| known.len() > 2);
+        let nearest =
+            names.min_by_key(distance).filter(|known| distance(known) <= name.chars().count().div_ceil(3));
+        let advice = nearest.map(|known| format!("did you mean `{known}`?"));
+        let advice = advice.unwrap_or_else(|| "`help` lists all commands".into());
+        format!("unknown command {}; {advice}", quoted(name))
+    }
+
+    /// The rest of the command that `typed` begins, and how much of it can be taken over. There is
+    /// none for an empty line.
+    pub fn hint(&self, typed: &str) -> Option<(String, usize)> {
+        let (name, argument) = split_name(typed);
+        if name.is_empty() {
+            return None;
+        }
+        if argument.is_empty() {
+            let begins = |spec: &&Spec| starts_with(spec.name, name);
+            let spec =
+                find(name).filter(|spec| self.offers(spec)).or_else(|| self.commands().find(begins))?;
+            let rest = if starts_with(spec.name, name) { &spec.name[name.len()..] } else { "" };
+            let arguments: String = spec.arguments().iter().map(|argument| format!(" {argument}")).collect();
+            return Some((format!("{rest}{arguments}"), rest.len())).filter(|(hint, _)| !hint.is_empty());
+        }
+        let spec = find(name).filter(|spec| self.offers(spec))?;
+        let given = words(argument);
+        let left = spec.arguments().get(given.len()..).filter(|left| !left.is_empty());
+        // An option is the last argument.
+        let left = left.filter(|_| !given.iter().any(|word| word.starts_with("--")))?;
+        let space = if typed.ends_with([' ', '(', ',']) { "" } else { " " };
+        Some((format!("{space}{}", left.join(" ")), 0))
+    }
+
+    /// The completions of `typed`, and the start of the word that they replace. Completes no file
+    /// names.
+    pub fn completions(&self, typed: &str) -> (usize, Vec<String>) {
+        let start =
+            typed.char_indices().rfind(|(_, c)| is_separator(*c)).map_or(0, |(at, c)| at + c.len_utf8());
+        let (before, word) = typed.split_at(start);
+        let (name, _) = split_name(before.trim_start());
+        let takes = find(name).filter(|spec| self.offers(spec)).map(|spec| &spec.takes);
+        // Aliases and clusters are offered only after their first letter.
+        let more = if word.is_empty() { 0 } else { usize::MAX };
+        let servers = |option: Option<&str>| {
+            let clusters = self.topology.shards().map(cluster).take(more);
+            let others = ["all"].into_iter().chain(option).map(String::from);
+            self.topology.servers().map(|server| server.to_string()).chain(clusters).chain(others).collect()
+        };
+        let mut offered: Vec<String> = match takes {
+            Some(Takes::Servers(change)) => servers((*change == Change::Restart).then_some(REJOIN)),
+            Some(Takes::Log) => servers(Some(ALL)),
+            Some(Takes::Performance) => vec![ALL.into()],
+            _ if before.trim().is_empty() || matches!(takes, Some(Takes::Topic)) => {
+                let names = self.commands().flat_map(|spec| spec.names().take(more.saturating_add(1)));
+                names.filter(|name| name.len() > word.len()).map(String::from).collect()
+            }
+            _ => Vec::new(),
+        };
+        offered.retain(|name| starts_with(name, word));
+        (start, offered)
+    }
+}
+
+/// Whether a name begins with what was typed, in any case.
+fn starts_with(name: &str, typed: &str) -> bool {
+    name.get(..typed.len()).is_some_and(|head| head.eq_ignore_ascii_case(typed))
+}
+
+/// Whether the argument of the command in `typed` is a file.
+pub(super) fn takes_file(typed: &str) -> bool {
+    let (name, rest) = split_name(typed.trim_start());
+    !rest.is_empty()
+        && find(name).is_some_and(|spec| matches!(spec.takes, Takes::File(_) | Takes::Directory(..)))
+}
+
+fn split_name(line: &str) -> (&str, &str) {
+    line.split_at(line.find(|c: char| c.is_whitespace() || "([{".contains(c)).unwrap_or(line.len()))
+}
+
+/// The command for transactions as in set files: `(100, 501, 8)`, or reads such as `(100) (200)`.
+fn name_of_bare(transactions: &str) -> &'static str {
+    let mut each = transactions.split_inclusive(')').map(|one| one.trim_start_matches([' ', ',', ';']));
+    if each.all(|one| one.is_empty() || read_account(one).is_some()) { "balance" } else { "transfer" }
+}
