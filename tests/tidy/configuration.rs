@@ -61,8 +61,9 @@ fn load(path: &str, value: Option<&str>) -> Result<String, String> {
     let file = dir.path().join("cluster.toml");
     let text: String = keys.iter().map(|(key, value)| format!("{key} = {value}\n")).collect();
     fs::write(&file, text).expect("a file");
-    let loaded = config_file::load_with_certificates(&file)?;
-    Ok(format!("{loaded:?}").replace(&dir.path().display().to_string(), ""))
+    let (config, certificates) = config_file::load_with_certificates(&file)?;
+    let requires_tls = config.context.security().map(|security| security.is_required());
+    Ok(format!("{config:?} {requires_tls:?} {:?}", certificates.strip_prefix(dir.path())))
 }
 
 /// The keys below a table. The parser lists them when it meets an unknown one.
