@@ -53,7 +53,7 @@ pub(super) fn bank(
         "rate": rates(context, &clusters, servers, &steps),
         "latency": latencies(servers, &steps),
         "outcomes": outcomes(context, &clusters, servers, now - first),
-        "in_doubt": in_doubt(context, servers, now),
+        "in_doubt": in_doubt(context, &clusters, servers, now),
     })
 }
 
@@ -214,20 +214,24 @@ fn outcomes(context: &Context, clusters: &[Cluster], servers: &Servers, seconds:
 }
 
 /// Transfers between clusters that are not decided.
-fn in_doubt(context: &Context, servers: &Servers, now: Seconds) -> Value {
+fn in_doubt(context: &Context, clusters: &[Cluster], servers: &Servers, now: Seconds) -> Value {
+    // A server that is behind has doubts that its cluster has resolved.
+    let newest = |cluster: &Cluster| {
+        let members = || context.topology.servers_of(cluster.shard).filter_map(|server| servers.get(&server));
+        let answering = || members().filter_map(|known| Some((known, known.status()?)));
+        let leader = answering().find(|(_, status)| Some(status.server) == cluster.leader);
+        leader.or_else(|| answering().max_by_key(|(_, status)| status.applied))
+    };
+    let newest: Vec<(&Known, &Status)> = clusters.iter().filter_map(newest).collect();
     let mut seen: BTreeMap<TxnId, (Value, Seconds)> = BTreeMap::new();
-    for (id, Doubt { first, transfers, since }) in servers.values().flat_map(|known| &known.in_doubt) {
+    for (id, Doubt { first, transfers, since }) in newest.iter().flat_map(|(known, _)| &known.in_doubt) {
         let what =
             json!({"from": first.from.0, "to": first.to.0, "amount": first.amount, "more": transfers - 1});
         let entry = seen.entry(*id).or_insert((what, *since));
         entry.1 = entry.1.min(*since);
     }
-    let count = |shard| -> u64 {
-        let members = context.topology.servers_of(shard).filter_map(|server| servers.get(&server)?.status());
-        members.map(|status| status.in_doubt).max().unwrap_or(0)
-    };
     // A transfer is usually in doubt at both of its clusters.
-    let most = context.topology.shards().map(count).max().unwrap_or(0);
+    let most = newest.iter().map(|(_, status)| status.in_doubt).max().unwrap_or(0);
     let mut old: Vec<(TxnId, Value, Seconds)> = seen
         .into_iter()
         .map(|(id, (what, since))| (id, what, now - since))

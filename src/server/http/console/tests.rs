@@ -168,6 +168,21 @@ fn stale_balances_are_marked() {
     assert_eq!(marks(2001), json!([7, [null, null, null]]));
 }
 
+/// S2 was disconnected with five transfers in doubt, of which its cluster has decided four.
+#[test]
+fn doubts_of_a_server_that_is_behind_do_not_count() {
+    let ask: Arc<Ask> = Arc::new(|_, server, accounts, _| {
+        let mut answers = answers(server, accounts);
+        answers.status.failed = server == NodeId(2);
+        answers.status.in_doubt = if answers.status.failed { 5 } else { 1 };
+        Ok(answers)
+    });
+    let gatherer = Gatherer::start_with(NodeId(1), context(1), ask).expect("a thread");
+    let is_whole = |page: &Value| verdict(page).is_some_and(|line| line.starts_with("C1 works"));
+    let page = until(&gatherer, Search::default(), |page| is_whole(page).then(|| page.clone()));
+    assert_eq!(page["bank"]["in_doubt"]["count"], 1);
+}
+
 // ---- curves ----
 
 /// A server that applies twenty transactions a second, after this uptime. Another shard counts half
