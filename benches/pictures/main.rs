@@ -5,13 +5,13 @@
 #[path = "../../tests/e2e/browser.rs"]
 mod browser;
 mod drawing;
+mod palette;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
 
 use serde_json::json;
 use shardpaxosbank::commands::cluster::{Cluster, DataDir, Fleet};
@@ -26,9 +26,9 @@ use drawing::{Scene, Server, Shard};
 /// The transfer of the README.
 const TRANSFER: Transfer = Transfer { from: AccountId(100), to: AccountId(1501), amount: 8 };
 /// The part of the tour's trace page that shows a transfer across shards.
-const TRACE_FRAGMENT: &str = "";
+const TRACE_FRAGMENT: &str = "1.5";
 const TRACE_WINDOW: (u32, u32) = (1366, 768);
-const CONSOLE_WINDOW: (u32, u32) = (1366, 720);
+const CONSOLE_WINDOW: (u32, u32) = (1366, 700);
 /// The transfers that each client of the load has in progress.
 const PIPELINE: usize = 16;
 
@@ -95,23 +95,18 @@ fn console() -> Vec<u8> {
     let address = bank.console().expect("a port");
     let mut browser = open(&format!("{address}#{}", TRANSFER.to), CONSOLE_WINDOW);
     let (is_over, accounts) = (AtomicBool::new(false), bank.context().topology.accounts);
-    let begun = Instant::now();
-    let mut watch_until = |second: u64| {
-        let left = (second * 1000).saturating_sub(begun.elapsed().as_millis() as u64);
-        let now = browser.until("Date.now()");
-        browser.until(&format!("Date.now() > {now} + {left}"));
-        photograph(&mut browser)
-    };
+    let after = |seconds: u32| format!("performance.now() > {seconds} * 1000");
     std::thread::scope(|scope| {
         for server in [2, 3, 8, 9] {
             let (client, is_over) = (Client::connect(&bank, NodeId(server)), &is_over);
             scope.spawn(move || client.keep_busy(accounts, is_over));
         }
         let _ends_the_load = Ends(&is_over);
-        watch_until(20);
+        browser.until(&after(20));
         let leader = leader(&mut bank, ShardId(2)).server;
         bank.fail(leader).expect("the leader obeys");
-        watch_until(32)
+        browser.until(&after(32));
+        photograph(&mut browser)
     })
 }
 
@@ -152,7 +147,7 @@ fn open(url: &str, (width, height): (u32, u32)) -> Browser {
 fn photograph(browser: &mut Browser) -> Vec<u8> {
     let picture = browser.call("Page.captureScreenshot", json!({"format": "png"}));
     let text = picture["data"].as_str().expect("a picture");
-    data_encoding::BASE64.decode(text.as_bytes()).expect("Base64")
+    palette::shrink(&data_encoding::BASE64.decode(text.as_bytes()).expect("Base64"))
 }
 
 /// A Redis client.

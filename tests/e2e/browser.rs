@@ -31,6 +31,8 @@ impl Browser {
         let mut command = Command::new("sh");
         command.args(["-c", "exec chromium \"$@\" 3<&0 4>&1 >&2", "sh"]);
         command.args(["--headless", "--no-sandbox", "--disable-gpu", "--remote-debugging-pipe"]);
+        // Text without coloured edges makes smaller pictures.
+        command.arg("--disable-lcd-text");
         // It does not know the authority of a bank.
         command.arg("--ignore-certificate-errors");
         command.arg(format!("--user-data-dir={}", profile.path().display()));

@@ -1,12 +1,14 @@
-//! The limits on the size of files, functions and comments.
+//! The limits on the size of files, functions, comments and pictures.
 
 use super::source::{Source, functions};
-use super::{assert_sources_pass, complaints};
+use super::{assert_sources_pass, complaints, files, root};
 
 const MAX_FILE_LINES: usize = 600;
 const MAX_FUNCTION_LINES: usize = 70;
 /// Narrower than the code, which `.rustfmt.toml` limits: prose is harder to read in long lines.
 const MAX_COMMENT_COLUMNS: usize = 100;
+/// Every version of a picture stays in the repository's history.
+const MAX_PICTURE_BYTES: u64 = 100_000;
 
 fn check_files(source: &Source) -> Vec<String> {
     let lines = source.text.lines().count();
@@ -56,6 +58,16 @@ fn no_function_is_too_long() {
 #[test]
 fn no_comment_is_too_wide() {
     assert_sources_pass(check_comments);
+}
+
+#[test]
+fn no_picture_is_too_large() {
+    let pictures = files(&root().join("docs/pictures"));
+    assert!(!pictures.is_empty());
+    for picture in pictures {
+        let bytes = picture.metadata().expect("a file").len();
+        assert!(bytes <= MAX_PICTURE_BYTES, "{}: {bytes} bytes", picture.display());
+    }
 }
 
 #[test]
