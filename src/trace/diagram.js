@@ -20,6 +20,8 @@ function bank(about) {
 }
 
 const CLIENT = "client";
+/** A wait of this many microseconds gets a line of its own. */
+const PAUSE = 200_000;
 
 /** Everything about one row: its participants, votes and steps. */
 function transaction(about, set, index) {
@@ -32,8 +34,9 @@ function transaction(about, set, index) {
   // A transfer may begin with the question whether an account exists. Only later requests make a shard take part.
   const asked = acts.filter((act) => act.purpose !== "read" || row.kind === "balance");
   const shards = [...new Set(asked.map((act) => act.shard))].sort((a, b) => a - b);
+  const attempts = [...new Set(acts.filter(isAttempt).map((act) => act.id))];
   const tx = {
-    about, set, index, row, acts, shards, submitted, answered,
+    about, attempts, set, index, row, acts, shards, submitted, answered,
     isCross: about.partiesOf(row).length > 1,
     majority: Math.floor(about.servers / 2) + 1,
     // Latencies count from the first request, which may have to wait until the coordinator knows all leaders.
@@ -42,44 +45,62 @@ function transaction(about, set, index) {
     votes: {},
     shardName: (shard) => `D${shard}`,
     name: (place) => (place === CLIENT ? "the client" : place > 0 ? `S${place}` : "the coordinator"),
-    isDown: (server, at) => set.bands.some(([kind, who, from, until]) => kind === "down" && who === server && from <= at && (until === null || at < until)),
+    isDown: (place, at) => (place < 0
+      ? tx.death?.from === place && tx.death.at <= at
+      : set.outages.some(([server, from, until]) => server === place && from <= at && (until === null || at < until))),
     leader: (shard) => (tx.leaderOf[shard] ? `S${tx.leaderOf[shard]}` : "the leader"),
   };
   // If a transfer was repeated under a new id, its last vote counts. Repeated requests get the same answer again.
   for (const act of acts) {
     const isNew = !act.again || tx.votes[act.shard]?.id !== act.id;
-    if (["prepare", "execute"].includes(act.purpose) && isNew) tx.votes[act.shard] = act;
+    if (isAttempt(act) && isNew) tx.votes[act.shard] = act;
   }
   // The key of a row may show that the same was done before. The client then hears that it is committed.
   tx.isRepeated = row.outcome === "committed" && Object.values(tx.votes).some((act) => act.answer === "no done-before");
-  const parts = partsOf(set, path, acts);
-  for (const part of parts) {
-    const leads = part.role === "Accept" || part.role === "AcceptDecided" || (part.role === "Answer" && part.from > 0);
-    if (leads && part.act) tx.leaderOf[part.act.shard] = part.from;
+  // A row that fails or recovers a server is only about the shard of that server.
+  const own = row.server && about.shardOfServer(Number(row.server.slice(1)));
+  const parts = partsOf(set, path, acts).filter((part) => !own || about.shardOfServer(part.from) === own);
+  for (const { role, from, act } of parts) {
+    if (role === "Leads") tx.leaderOf[about.shardOfServer(from)] = from;
+    if (act && ["Accept", "Answer"].includes(role)) tx.leaderOf[act.shard] = act.leader = from;
   }
-  tx.items = group(tx, [...parts, ...clientParts(tx, parts)].sort((a, b) => a.at - b.at || a.order - b.order));
+  tx.parts = parts;
+  tx.death = parts.find((part) => part.role === "Down" && part.from < 0);
+  tx.recoverers = [...new Set(parts.filter((part) => part.role === "Recovering").map((part) => tx.name(part.from)))];
+  // Repeated attempts look alike, so the overview has the first and the last one.
+  const hidden = EXPANDED ? [] : attempts.slice(1, -1);
+  const shown = hidden.length ? partsOf(set, path, acts, hidden) : parts;
+  tx.items = group(tx, [...shown, ...clientParts(tx, parts)].sort((a, b) => a.at - b.at || a.order - b.order));
+  tx.origin = own || submitted === null ? tx.items[0]?.at : submitted;
   tx.lanes = lanesOf(tx);
+  tx.locks = locksOf(tx);
   return tx;
 }
 
-function partsOf(set, path, acts) {
+const isAttempt = (act) => ["prepare", "execute"].includes(act.purpose);
+const isOutcome = (act) => ["commit", "abort"].includes(act?.purpose);
+
+/** The steps of a row, without those of the attempts with the hidden ids. */
+function partsOf(set, path, acts, hidden = []) {
   const flat = set.paths[path];
   const parts = new Map();
   for (let i = 0; i < flat.length; i += 3) {
-    const [at, lasted, from, to] = set.steps[flat[i]];
+    const [at, lasted, from, to, ballot] = set.steps[flat[i]];
     const role = DATA.about.roles[flat[i + 1]];
     const act = acts[flat[i + 2]];
+    if (hidden.includes(act?.id)) continue;
     const known = parts.get(flat[i]);
-    // A message that proposes an entry may also say that an earlier one is final.
-    if (known && known.role !== role && [known.role, role].includes("Decided")) {
-      if (known.role === "Decided") Object.assign(known, { role, act });
-      known.alsoFinal = true;
-    } else if (!known) parts.set(flat[i], { at, lasted, from, to, role, act, order: i + 10 });
+    if (!known) parts.set(flat[i], { at, lasted, from, to, ballot, role, act, slots: [act?.slot], order: i + 10 });
+    else if (known.role !== role && [known.role, role].includes("Decided")) {
+      // A message that proposes an entry may also say that an earlier one is chosen.
+      if (known.role === "Decided") Object.assign(known, { role, act, slots: [act.slot] });
+      known.alsoLearn = true;
+    } else known.slots.push(act?.slot);
   }
   return [...parts.values()];
 }
 
-/** What happens between the client and its coordinator. */
+/** The steps between the client and its coordinator. */
 function clientParts(tx, parts) {
   const { row, submitted, answered } = tx;
   if (submitted === null || !accountsOf(row).length) return [];
@@ -87,9 +108,11 @@ function clientParts(tx, parts) {
   const made = [{ at: submitted, lasted: 0, from: CLIENT, to: me, role: "Ask", order: 0 }];
   if (answered === null) return made;
   // The outcome may leave in the same moment in which the client is answered.
-  const outcome = parts.find((part) => part.role === "Request" && ["commit", "abort"].includes(part.act?.purpose) && part.from === me);
+  const outcome = parts.find((part) => part.role === "Request" && isOutcome(part.act) && part.act.id === tx.attempts.at(-1) && part.from === me);
   const at = Math.min(answered, outcome?.at ?? answered);
-  if (tx.isCross && tx.shards.length && ["committed", "aborted"].includes(row.outcome)) {
+  if (row.reason === "no-quorum" && !Object.values(tx.votes).some(isNo)) {
+    made.push({ at, lasted: 0, from: me, to: me, role: "GivesUp", order: 1 });
+  } else if (tx.isCross && tx.shards.length && ["committed", "aborted"].includes(row.outcome)) {
     made.push({ at, lasted: 0, from: me, to: me, role: "Decision", order: 1 });
   }
   made.push({ at, lasted: 0, from: me, to: CLIENT, role: "Reply", order: 2 });
@@ -97,43 +120,102 @@ function clientParts(tx, parts) {
 }
 
 /**
- * Steps of the same kind that happen side by side form one item. A step may only move up to an earlier item if none
- * of its participants did anything else in between, so every participant keeps the order of its own steps.
+ * Steps of the same kind form one item, so that shards appear side by side even if one was faster. A step moves up to
+ * an earlier item only past steps that it does not depend on.
  */
 function group(tx, parts) {
   const items = [];
-  const slack = Math.max(300, 0.15 * ((tx.answered ?? 0) - (tx.submitted ?? 0)));
   for (const part of parts) {
     const purpose = part.act?.purpose;
-    const byLeader = part.act ? part.from === tx.leaderOf[part.act.shard] : false;
-    const key = [part.role, purpose, part.role === "Applied" && byLeader].join();
+    const byLeader = part.role === "Applied" && part.from === (part.act.leader ?? tx.leaderOf[part.act.shard]);
+    const key = [part.role, purpose, part.act?.id, byLeader, part.from < 0].join();
     let into = null;
-    for (let i = items.length - 1; i >= 0 && !EXPANDED; i--) {
+    for (let i = items.length - 1; i >= 0 && !EXPANDED && !into; i--) {
       const item = items[i];
-      if (item.key === key && part.at <= item.end + slack) { into = item; break; }
-      if (item.lanes.has(part.from) || item.lanes.has(part.to)) break;
+      if (item.key === key && part.at < item.end + PAUSE) into = item;
+      else if (item.members.some((earlier) => dependsOn(tx, part, earlier, item))) break;
     }
-    if (!into) items.push(into = { key, role: part.role, purpose, byLeader, at: part.at, end: part.at, members: [], lanes: new Set() });
+    if (!into) {
+      into = { key, role: part.role, purpose, byLeader, at: part.at, end: part.at, members: [] };
+      items.splice(placeOf(items, part), 0, into);
+    }
     into.members.push(part);
     into.end = Math.max(into.end, part.at + Math.max(0, part.lasted));
-    into.lanes.add(part.from).add(part.to);
   }
+  // The times of the items never go back.
+  for (let i = 1; i < items.length; i++) items[i].at = Math.max(items[i].at, items[i - 1].at);
   return items;
 }
 
+/** The position of a new item. A shard's Learn stays above its next Accept, even if another shard has sent that already. */
+function placeOf(items, { role, act }) {
+  const isAhead = (item) => item.members.every((part) => part.act?.id === act.id && isOutcome(part.act) && part.act.shard !== act.shard);
+  const ahead = role === "Decided" && !isOutcome(act) && !EXPANDED ? items.findIndex((item) => item.role === "Accept" && isAhead(item)) : -1;
+  return ahead < 0 ? items.length : ahead;
+}
+
+/** Whether a step has to stay below an earlier one, which is a member of this item. */
+function dependsOn(tx, part, earlier, item) {
+  const shard = (place) => (place > 0 ? tx.about.shardOfServer(place) : place);
+  if (["Down", "Up", "Leads"].includes(earlier.role)) return [part.from, part.to].map(shard).includes(shard(earlier.from));
+  // Nobody waits for a follower to apply a slot.
+  if (earlier.role === "Applied" && !item.byLeader) return part.role === "Applied" && part.from === earlier.from;
+  if (part.act && earlier.act) {
+    const isSame = (...fields) => fields.every((field) => part.act[field] === earlier.act[field]);
+    // A coordinator talks to all shards at once, and Paxos runs for each slot by itself.
+    if (part.from < 0 && !isSame("shard")) return false;
+    if (part.role !== "Request" && !isSame("shard", "id", "purpose")) return false;
+    if (["Disk", "Accepted"].includes(part.role) && (earlier.role === "Decided" || !isSame("slot"))) return false;
+  }
+  return earlier.from === part.from || (earlier.to === part.from && earlier.lasted >= 0 && earlier.at + earlier.lasted <= part.at);
+}
+
 function lanesOf(tx) {
-  const used = new Set(tx.items.flatMap((item) => [...item.lanes]));
+  const used = new Set(tx.items.flatMap((item) => item.members.flatMap((part) => [part.from, part.to])));
   const lanes = [];
-  if (used.has(CLIENT)) lanes.push({ place: CLIENT, name: "Client", short: "Cl" });
+  if (used.has(CLIENT)) lanes.push({ place: CLIENT, name: "Client", short: "Client" });
   const coordinators = [...used].filter((place) => place < 0).sort((a, b) => b - a);
-  for (const place of coordinators) lanes.push({ place, name: "Coordi\u00adnator", short: "Co" });
-  const shards = new Set([...tx.shards, ...[...used].filter((place) => place > 0).map(tx.about.shardOfServer)]);
+  for (const place of coordinators) lanes.push({ place, name: "Coordinator", short: "Coord." });
+  const needed = tx.row.reason === "no-quorum" ? tx.about.partiesOf(tx.row) : [];
+  const shards = new Set([...tx.shards, ...needed, ...[...used].filter((place) => place > 0).map(tx.about.shardOfServer)]);
   for (const shard of [...shards].sort((a, b) => a - b)) {
-    for (const server of tx.about.serversOf(shard)) {
-      lanes.push({ place: server, name: `S${server}`, short: `S${server}`, shard, leads: tx.leaderOf[shard] === server });
-    }
+    for (const server of tx.about.serversOf(shard)) lanes.push({ place: server, name: `S${server}`, short: `S${server}`, shard });
   }
   return lanes;
+}
+
+// ---- Locks ----------------------------------------------------------------------------------------
+
+/** The locks of a row on each server: the items and the times with which they begin and end. */
+function locksOf(tx) {
+  const locks = [];
+  tx.items.forEach((item, index) => {
+    if (item.role !== "Applied") return;
+    for (const { from: server, act, at } of item.members) {
+      const open = locks.find((lock) => lock.server === server && lock.id === act.id && lock.until === Infinity);
+      if (open && isOutcome(act)) Object.assign(open, { until: index, ended: at });
+      else if (!open && act.purpose === "prepare" && act.answer === "yes" && !act.again) {
+        locks.push({ server, id: act.id, from: index, until: Infinity, begun: at, ended: Infinity });
+      }
+    }
+  });
+  return locks;
+}
+
+/** The other rows whose locks made this one wait or fail, each with the account and the locks. */
+function blockersOf(tx) {
+  const conflict = tx.parts.find((part) => part.role === "ReadWaits" || (part.role === "Applied" && part.act.answer === "no lock-contention"));
+  if (!conflict) return [];
+  const mine = accountsIn(tx, conflict.act.shard);
+  const candidates = tx.set.rows.flatMap((row, index) => {
+    const account = accountsOf(row).find((account) => mine.includes(account));
+    const [submitted] = tx.set.stories[index];
+    return index !== tx.index && account && isAcross(row) && submitted !== null && submitted < conflict.at ? [{ row, index, account }] : [];
+  });
+  // A set may have thousands of rows on one account, and locks are short. The latest rows suffice.
+  return candidates.slice(-50)
+    .map((other) => ({ ...other, locks: transaction(tx.about, tx.set, other.index).locks.filter((lock) => tx.about.shardOfServer(lock.server) === conflict.act.shard) }))
+    .filter(({ locks }) => locks.some((lock) => lock.server === conflict.from && lock.begun <= conflict.at && conflict.at <= lock.ended));
 }
 
 // ---- Time -----------------------------------------------------------------------------------------
@@ -143,7 +225,7 @@ function lanesOf(tx) {
  * participant waited for, back to the first request.
  */
 function timeline(tx) {
-  const parts = tx.items.flatMap((item) => item.members).filter((part) => part.lasted >= 0 && part.from !== CLIENT && part.to !== CLIENT);
+  const parts = tx.parts.filter((part) => part.lasted >= 0 && part.act);
   const me = parts.find((part) => part.from < 0)?.from;
   if (me === undefined || tx.answered === null) return [];
   const spans = [];
@@ -167,6 +249,62 @@ function timeline(tx) {
   return spans.reverse();
 }
 
+// ---- The names on the arrows ------------------------------------------------------------------------
+
+/** Each name with its protocol, and with its place in a lecture. */
+const ARROWS = {
+  "2PC PREPARE": ["twopc", "Two-phase commit, phase 1, also called VOTE-REQUEST. It has nothing to do with the Prepare of Paxos."],
+  "2PC VOTE YES": ["twopc", "The shard is prepared: it has locked its accounts, and can no longer abort on its own."],
+  "2PC VOTE NO": ["twopc", "The shard refuses, so the transaction aborts everywhere."],
+  "2PC COMMIT": ["twopc", "Two-phase commit, phase 2: every vote was YES."],
+  "2PC ABORT": ["twopc", "Two-phase commit, phase 2: not every vote was YES."],
+  "2PC ACK": ["twopc", "The shard has applied the outcome."],
+  "2PC QUERY": ["twopc", "The termination protocol: somebody who lacks the outcome asks a shard for its vote. A shard that has not voted yet votes NO."],
+  "2PC DONE": ["twopc", "The shard has finished the transaction, and no longer keeps its vote."],
+  PreVote: ["paxos", "No part of textbook Paxos: a server asks whether the others miss the leader too, before it starts a ballot."],
+  PreVoteReply: ["paxos", "The answer to a PreVote. It promises nothing."],
+  Prepare: ["paxos", "Paxos, phase 1a. Multi-Paxos sends it once for each election, for all later slots. Ballot 2.S3 is round 2 of server S3."],
+  Promise: ["paxos", "Paxos, phase 1b: the acceptor will refuse lower ballots, and reports the values that it has accepted."],
+  Nack: ["paxos", "The acceptor has promised this higher ballot."],
+  Accept: ["paxos", "Paxos, phase 2a: the leader proposes a value for one slot of the log. Ballot 2.S3 is round 2 of server S3."],
+  Accepted: ["paxos", "Paxos, phase 2b: the acceptor has the value on disk. With a majority, the value is chosen."],
+  Learn: ["paxos", "Also called Commit or Decide: the leader says that the slot is chosen. This rides on its next Accept or heartbeat."],
+  "Catch-up": ["paxos", "A server learns the slots that were chosen without it."],
+  Heartbeat: ["paxos", "The leader checks that a majority still follows its ballot."],
+  HeartbeatReply: ["paxos", "The follower has promised no higher ballot."],
+  Resign: ["paxos", "The leader steps down, so that the next election need not wait for a time-out."],
+};
+
+function nameOf({ role, act }) {
+  const vote = act?.answer === "yes" ? "2PC VOTE YES" : isNo(act) ? "2PC VOTE NO" : act?.answer ? "2PC DONE" : "Reply";
+  if (role === "Request") return { prepare: "2PC PREPARE", commit: "2PC COMMIT", abort: "2PC ABORT", fence: "2PC QUERY", read: "Read" }[act.purpose] ?? role;
+  if (role === "Answer") return { prepare: vote, fence: vote, commit: "2PC ACK", abort: "2PC ACK" }[act.purpose] ?? "Reply";
+  return {
+    Ask: "Request", AcceptDecided: "Accept", Decided: "Learn", Refuse: "Nack", CatchUp: "Catch-up",
+    Probe: "Who leads?", NotLeader: "Not leader", NoQuorum: "No quorum",
+  }[role] ?? role;
+}
+
+const protocolOf = (name) => ARROWS[name]?.[0] ?? "plain";
+
+/** A server that finishes a transfer also sends messages to itself. */
+const isMessage = (part) => part.from !== part.to || ["Request", "Answer", "NotLeader", "NoQuorum", "Refused", "Unsure"].includes(part.role);
+const messagesOf = (tx) => tx.items.flatMap((item) => item.members).filter(isMessage);
+const learns = (part) => part.alsoLearn || part.role === "AcceptDecided";
+
+/** “Accept (ballot 1.S1, slot 7)”. Narrow diagrams hide the words before the numbers. */
+function labelOf(part) {
+  const word = (text) => element("span", { class: "word" }, `${text} `);
+  const label = element("span", {}, element("b", {}, nameOf(part)));
+  if (part.ballot) {
+    const slots = [...new Set(part.slots.filter(Boolean))].sort((a, b) => a - b);
+    const slot = slots.length ? [", ", word(slots.length > 1 ? "slots" : "slot"), slots.length > 1 ? `${slots[0]}–${slots.at(-1)}` : slots[0]] : [];
+    label.append(" (", word("ballot"), part.ballot, ...slot, ")");
+  }
+  if (learns(part)) label.append(" + ", element("b", {}, "Learn"));
+  return label;
+}
+
 // ---- Drawing --------------------------------------------------------------------------------------
 
 const SVG = "http://www.w3.org/2000/svg";
@@ -178,97 +316,110 @@ function svg(name, attributes, ...children) {
   return node;
 }
 
-const TRACK = 15;
-const PAD = 15;
+/** In pixels: between parallel arrows, below the lowest one, for a label, and for a note beside a mark. */
+const TRACK = 7;
+const PAD = 8;
+const LABEL = 18;
+const NOTE = 20;
 
-const centre = (tx, column) => ((column + 0.5) * 100) / tx.lanes.length;
+const columnOf = (tx, place) => tx.lanes.findIndex((lane) => lane.place === place);
+const percent = (tx, columns) => `${(columns * 100) / tx.lanes.length}%`;
 
-/** The lines of all participants behind an item, thicker while a server has an account locked. */
+/** The lines of all participants behind an item, with a bar while a server has an account locked. */
 function lifelines(tx, index, at) {
-  return tx.lanes.flatMap((lane, column) => {
-    const left = `left:${centre(tx, column)}%`;
-    const held = heldPart(tx, lane.place, index);
+  const others = tx.blockers.flatMap((other) => other.locks);
+  return tx.lanes.flatMap(({ place }, column) => {
+    const left = `left:${percent(tx, column + 0.5)}`;
+    const lock = tx.locks.find((lock) => lock.server === place && lock.from <= index && index <= lock.until);
+    const isBlocked = others.some((lock) => lock.server === place && lock.begun <= at && at < lock.ended);
+    const middle = `calc(100% - ${NOTE / 2}px)`;
     return [
-      element("i", { class: tx.isDown(lane.place, at) ? "life down" : "life", style: left }),
-      held ? element("i", { class: "held", style: `${left};top:${held.begins ? `calc(100% - ${PAD}px)` : 0};bottom:${held.ends ? PAD : 0}px` }) : "",
+      element("i", { class: tx.isDown(place, at) ? "life down" : "life", style: left }),
+      isBlocked ? element("i", { class: "lock other", style: left }) : "",
+      lock ? element("i", { class: "lock", style: `${left};top:${lock.from === index ? middle : 0};bottom:${lock.until === index ? NOTE / 2 : 0}px` }) : "",
     ];
   });
 }
 
-/** Draws one item across the lanes. Positions are percentages, so the drawing fits any width. */
-function draw(tx, item, height) {
-  const column = (place) => tx.lanes.findIndex((lane) => lane.place === place);
-  const x = (place) => centre(tx, column(place));
-  const node = svg("svg", { height, "aria-hidden": "true" });
-  const tracks = [];
-  for (const part of item.members) {
-    const [a, b] = [column(part.from), column(part.to)];
-    const [low, high] = [Math.min(a, b), Math.max(a, b)];
-    let track = tracks.findIndex((taken) => taken.every(([l, h]) => high <= l || h <= low) );
-    if (low === high) track = 0;
-    if (track < 0) track = tracks.length;
-    (tracks[track] ??= []).push([low, high]);
-    const y = height - PAD - TRACK * track;
-    if (part.from !== part.to) arrow(node, x(part.from), x(part.to), y, part.lasted < 0);
-    else local(node, part, x(part.from), y, item);
+/** Distributes things over as few rows as possible. Each covers the columns from `low` up to, but without, `high`. */
+function stack(things) {
+  const rows = [];
+  for (const thing of things) {
+    const free = rows.find((row) => row.every(({ low, high }) => thing.high <= low || high <= thing.low));
+    if (free) free.push(thing);
+    else rows.push([thing]);
   }
+  return rows;
+}
+
+/** The messages of an item, gathered under their labels. Messages inside a shard have a label as wide as the shard. */
+function bundlesOf(tx, item) {
+  const bundles = new Map();
+  for (const part of item.members.filter(isMessage)) {
+    const [from, to] = [columnOf(tx, part.from), columnOf(tx, part.to)];
+    const [low, high] = [Math.min(from, to), Math.max(from, to)];
+    const shard = tx.lanes[from].shard === tx.lanes[to].shard ? tx.lanes[from].shard : undefined;
+    const label = labelOf(part);
+    const key = `${shard} ${label.textContent}`;
+    if (!bundles.has(key)) bundles.set(key, { label, protocol: protocolOf(nameOf(part)), arrows: new Map(), columns: [] });
+    const bundle = bundles.get(key);
+    const isLost = part.lasted < 0;
+    bundle.arrows.set([from, to, isLost].join(), { from, to, low, high, isLost });
+    bundle.columns.push(...(shard && low < high ? tx.about.serversOf(shard).map((server) => columnOf(tx, server)) : [low, high]));
+  }
+  return [...bundles.values()].map(({ columns, ...bundle }) => {
+    const arrows = [...bundle.arrows.values()].sort((a, b) => b.high - b.low - a.high + a.low);
+    const [low, high] = [Math.min(...columns), Math.max(...columns) + 1];
+    // The label stands above the middle of its arrows, and takes from these margins if it needs more room.
+    const margins = [Math.min(...arrows.map((one) => one.low)) - low, high - 1 - Math.max(...arrows.map((one) => one.high))];
+    return { ...bundle, low, high, tracks: stack(arrows), margins: margins.map((margin) => `${(100 * margin) / (high - low)}%`) };
+  });
+}
+
+/** Draws one item across the lanes, below `gap` pixels of space. Positions are percentages, so the drawing fits any width. */
+function draw(tx, item, gap) {
+  const node = svg("svg", { "aria-hidden": "true" });
+  const drawing = element("div", { class: "drawing" }, node);
+  let y = gap;
+  for (const tier of stack(bundlesOf(tx, item))) {
+    for (const { label, protocol, low, high, tracks, margins: [before, after] } of tier) {
+      const style = `top:${y}px;left:${percent(tx, low)};width:${percent(tx, high - low)};--before:${before};--after:${after}`;
+      drawing.append(element("span", { class: `label ${protocol}`, style }, label));
+      tracks.forEach((track, i) => node.append(...track.map((one) => arrow(tx, one, protocol, y + LABEL + i * TRACK))));
+    }
+    y += LABEL + (Math.max(...tier.map(({ tracks }) => tracks.length)) - 1) * TRACK + PAD;
+  }
+  const marks = [...new Map(item.members.filter((part) => !isMessage(part)).map((part) => [part.from, part])).values()];
+  const notes = marks.map((part) => notesOf(tx, item, part));
+  if (marks.length) y += NOTE * Math.max(1, ...notes.map((lines) => lines.length));
+  marks.forEach((part, i) => {
+    const column = columnOf(tx, part.from);
+    node.append(svg("svg", { x: percent(tx, column + 0.5), y: y - NOTE / 2 }, mark(part, item)));
+    const isLast = column > 0 && part.from > 0 && tx.lanes[column + 1]?.shard !== tx.lanes[column].shard;
+    const side = isLast ? `right:${percent(tx, tx.lanes.length - column - 0.5)}` : `left:${percent(tx, column + 0.5)};right:-8px`;
+    drawing.append(element("span", { class: "notes", style: side }, element("span", {}, ...notes[i].map((text) => element("span", {}, text)))));
+  });
+  drawing.style.height = `${y}px`;
+  return drawing;
+}
+
+function arrow(tx, { from, to, isLost }, protocol, y) {
+  const direction = Math.sign(to - from);
+  // A lost message ends between two lines, just before its receiver.
+  const [start, end] = [from, isLost ? to - 0.35 * (direction || -1) : to].map((column) => percent(tx, column + 0.5));
+  // A nested drawing moves a shape to a position in percent.
+  const at = (x, name, attributes) => svg("svg", { x, y }, svg(name, attributes));
+  const node = svg("g", { class: `arrow ${protocol}${isLost ? " lost" : ""}` }, svg("line", { x1: start, x2: end, y1: y, y2: y }));
+  if (isLost) node.append(at(start, "circle", { r: 2 }), at(end, "path", { class: "cross", d: "M-3.5-3.5l7 7m-7 0 7-7" }));
+  else if (direction) node.append(at(start, "circle", { r: 2 }), at(end, "path", { d: `M0 0l${-8 * direction}-3.5v7z` }));
+  else node.append(at(start, "path", { class: "loop", d: "M0-2h20a3.5 3.5 0 0 1 0 7h-16" }), at(end, "path", { d: "M0 5l8-3.5v7z" }));
   return node;
 }
 
-function tracksOf(tx, item) {
-  const column = (place) => tx.lanes.findIndex((lane) => lane.place === place);
-  const tracks = [];
-  for (const part of item.members) {
-    if (part.from === part.to) continue;
-    const [low, high] = [column(part.from), column(part.to)].sort((a, b) => a - b);
-    let track = tracks.findIndex((taken) => taken.every(([l, h]) => high <= l || h <= low));
-    if (track < 0) track = tracks.length;
-    (tracks[track] ??= []).push([low, high]);
-  }
-  return Math.max(1, tracks.length);
-}
-
-function arrow(node, from, to, y, isLost) {
-  const right = to > from;
-  const end = isLost ? (from + to) / 2 : to;
-  node.append(svg("line", { class: isLost ? "arrow lost" : "arrow", x1: `${from}%`, x2: `${end}%`, y1: y, y2: y }));
-  node.append(svg("circle", { class: "tail", cx: `${from}%`, cy: y, r: 2.5 }));
-  // A nested drawing moves the head to a position in percent.
-  const head = isLost ? svg("path", { class: "cross", d: "M-4-4 4 4M-4 4 4-4" }) : svg("path", { class: "head", d: right ? "M-8-4.5 0 0-8 4.5z" : "M8-4.5 0 0 8 4.5z" });
-  node.append(svg("svg", { x: `${end}%`, y, overflow: "visible" }, head));
-}
-
-function local(node, part, x, y, item) {
-  const at = svg("svg", { x: `${x}%`, y, overflow: "visible" });
-  if (part.role === "Disk") {
-    at.append(svg("rect", { class: "disk", x: -5, y: -8, width: 10, height: 16, rx: 2 }), svg("text", { x: 9, y: 4 }, time(part.lasted)));
-  } else if (part.role === "Decision") {
-    at.append(svg("path", { class: "mark strong", d: "M0-9 9 0 0 9-9 0z" }));
-  } else {
-    const isNo = part.act?.answer?.startsWith("no");
-    at.append(svg("circle", { class: item.byLeader || !part.act ? (isNo ? "mark no" : "mark") : "mark small", r: item.byLeader || !part.act ? 6 : 4 }));
-  }
-  node.append(at);
-}
-
-/** Whether a server has an account of this transaction locked, and whether the lock begins or ends with this item. */
-function heldPart(tx, server, index) {
-  tx.held ??= holds(tx);
-  const hold = tx.held.find((h) => h.server === server && h.from <= index && index <= h.until);
-  if (!hold) return null;
-  return { begins: hold.from === index, ends: hold.until === index };
-}
-
-function holds(tx) {
-  const found = [];
-  tx.items.forEach((item, index) => {
-    if (item.role !== "Applied") return;
-    for (const { from, act } of item.members) {
-      if (!act) continue;
-      if (act.purpose === "prepare" && act.answer === "yes") found.push({ server: from, from: index, until: tx.items.length });
-      const open = found.find((hold) => hold.server === from && hold.until === tx.items.length);
-      if (open && ["commit", "abort"].includes(act.purpose)) open.until = index;
-    }
-  });
-  return found;
+function mark(part, item) {
+  if (part.role === "Disk") return svg("rect", { class: "disk", x: -5, y: -6, width: 10, height: 12, rx: 2 });
+  if (part.role === "Down") return svg("path", { class: "cross large", d: "M-6-6 6 6M-6 6 6-6" });
+  if (["Decision", "Recovering", "GivesUp"].includes(part.role)) return svg("path", { class: "mark twopc", d: "M0-8 8 0 0 8-8 0z" });
+  if (part.role === "Applied" && !item.byLeader) return svg("circle", { class: "mark small", r: 3.5 });
+  return svg("circle", { class: isNo(part.act) || part.role === "ReadWaits" ? "mark no" : "mark", r: 5.5 });
 }

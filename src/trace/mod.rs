@@ -10,11 +10,13 @@
 //!
 //! [`Ports`]: crate::protocol::drive::Ports
 
+mod background;
 mod operations;
 pub mod page;
 mod recorder;
 mod replay;
 mod server;
+mod step;
 pub mod story;
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,6 @@ const SHOWN = 1000;
 const ZOOM = [0, 0.5, 1, 2, 4, 8, 16];
 
 const $ = (id) => document.getElementById(id);
-const media = (query) => matchMedia(query).matches;
 
 let EXPANDED = false;
 let zoom = 0;
@@ -29,9 +28,17 @@ function element(name, attributes = {}, ...children) {
 
 // ---- The list -------------------------------------------------------------------------------------
 
+/** The events that make a row worth a look, by the roles of its steps. */
+const EVENTS = { Recovering: "recovery", Leads: "election" };
+const EVENTS_OF = new Map(DATA.sets.map((set) => [set, set.paths.map((flat) => {
+  const roles = new Set(flat.filter((_, i) => i % 3 === 1).map((role) => ABOUT.roles[role]));
+  return EVENTS[Object.keys(EVENTS).find((role) => roles.has(role))];
+})]));
+const eventOf = (set, r) => EVENTS_OF.get(set)[set.stories[r][2]];
+
 const ROWS = DATA.sets.flatMap((set, s) => set.rows.map((row, r) => ({
-  set, row, key: `${s + 1}.${r + 1}`, s, r,
-  text: [titleOf(row), outcomeOf(row), row.scope, row.kind, row.key, `set ${set.name}`, row.account, row.from,
+  set, row, key: `${s + 1}.${r + 1}`, r, event: eventOf(set, r),
+  text: [titleOf(row), eventOf(set, r), outcomeOf(row), row.scope, row.kind, row.key, `set ${set.name}`, row.account, row.from,
     ...transfersOf(row).flatMap(({ from, to, amount }) => [from, to, amount])].join(" ").toLowerCase(),
 })));
 
@@ -65,15 +72,15 @@ const setTitle = (set) => (ABOUT.simulated ? set.name : set.name === "0" ? "Type
 const isAcross = (row) => row.scope && ABOUT.partiesOf(row).length > 1;
 const shardsText = (row) => (ABOUT.partiesOf(row).length === 2 ? "two shards" : `${ABOUT.partiesOf(row).length} shards`);
 
-function rowNode({ row, key }) {
+function rowNode({ row, key, event }) {
   const outcome = outcomeOf(row);
   const latency = row.latency_us === undefined ? "" : time(row.latency_us);
   return element("a", { class: "row", href: `#${key}`, "data-key": key, role: "option", "aria-selected": String(key === current) },
     element("span", { class: "n" }, String(row.n)),
-    element("span", { class: "what" }, titleOf(row), row.amount === undefined ? "" : element("b", {}, ` ${row.amount}`)),
-    element("span", { class: "latency", title: latency && `${row.latency_us} µs` }, latency),
-    element("span", { class: `outcome ${row.outcome ?? "done"}` }, outcome),
-    element("span", { class: "scope" }, isAcross(row) ? shardsText(row) : ""));
+    element("span", { class: "line" }, element("span", { class: "what" }, titleOf(row), ...(row.amount === undefined ? [] : [": ", element("b", {}, units(row.amount))])),
+      element("span", { class: "latency", title: latency && `${row.latency_us} µs` }, latency)),
+    element("span", { class: "line" }, element("span", { class: `outcome ${row.outcome ?? "done"}` }, outcome),
+      element("span", { class: event ? "scope event" : "scope" }, event ?? (isAcross(row) ? shardsText(row) : ""))));
 }
 
 // ---- One transaction ------------------------------------------------------------------------------
@@ -82,17 +89,25 @@ function rowNode({ row, key }) {
 function open(place, focus = false) {
   const [key, step] = place.split("/");
   const entry = ROWS.find((row) => row.key === key);
-  if (!entry) return;
-  if (current !== key) chosen = -1;
-  if (step) chosen = Number(step) - 1;
+  if (!entry) return openBest();
+  if (current !== key || focus) chosen = -1;
+  if (step) chosen = (parseInt(step, 10) || 0) - 1;
   current = key;
   for (const node of document.querySelectorAll(".row")) node.setAttribute("aria-selected", String(node.dataset.key === key));
   document.querySelector(`.row[data-key="${key}"]`)?.scrollIntoView({ block: "nearest" });
   document.body.dataset.view = "story";
   tx = transaction(ABOUT, entry.set, entry.r);
+  tx.blockers = blockersOf(tx);
   $("story").replaceChildren(...storyNodes(entry));
   choose(chosen);
   if (focus && !step) $("main").scrollTop = 0;
+}
+
+/** Shows the row that has the most to show: a committed transfer across shards, if there is one. */
+function openBest() {
+  const across = ROWS.filter(({ row }) => isAcross(row));
+  const best = across.find(({ row, event }) => row.outcome === "committed" && !event) ?? across[0] ?? ROWS[0];
+  if (best) open(best.key, true);
 }
 
 function storyNodes({ set, row }) {
@@ -103,9 +118,9 @@ function storyNodes({ set, row }) {
     row.latency_us === undefined ? "" : element("span", { class: "latency", title: `${row.latency_us} µs` }, `answered after ${time(row.latency_us)}`),
     row.scope ? element("span", {}, isAcross(row) ? `across ${shardsText(row)}` : "inside one shard") : "",
   ];
-  const head = element("header", {}, back, element("p", { class: "place" }, place), element("h2", {}, headingOf(row)), element("p", { class: "facts" }, ...facts));
-  if (!tx.items.some((item) => item.members.some((part) => part.from > 0))) return [head, element("section", { class: "cards" }, card("What happened", whyText(tx).map((t) => element("p", {}, t)))), notRecorded(set)];
-  return [head, summary(), timeNodes(), steps()];
+  const head = element("header", {}, back, element("h2", {}, headingOf(row)), element("p", { class: "facts" }, ...facts, element("span", {}, place)), tx.items.length ? tools() : "");
+  const isMissing = tx.parts.length === 0 && (set.cut || tx.items.length === 0);
+  return [head, isMissing ? notRecorded(set) : steps(), summary(), timeNodes()];
 }
 
 function notRecorded(set) {
@@ -121,6 +136,11 @@ function summary() {
   const { row } = tx;
   const verbs = { committed: "Why it committed", aborted: "Why it aborted", unknown: "Why nobody knows" };
   const cards = [];
+  const bullets = (texts) => element("ul", {}, ...texts.map((text) => element("li", {}, text)));
+  const recovery = recoveryText(tx);
+  if (recovery.length) cards.push(card("How the shards finished it", [bullets(recovery)]));
+  const links = tx.blockers.map(({ row, index }) => element("p", {}, element("a", { href: `#${DATA.sets.indexOf(tx.set) + 1}.${index + 1}` }, `Row ${row.n}: ${headingOf(row)}`)));
+  cards.push(card(verbs[row.outcome] ?? "What happened", [bullets(whyText(tx)), ...links]), lecture());
   if (tx.isCross && tx.shards.length && row.reason !== "unknown-account") {
     const parties = ABOUT.partiesOf(row);
     const keeps = parties.map((shard) => {
@@ -132,12 +152,20 @@ function summary() {
       : "No shard sees the accounts of another one, and any server may fail at any moment. Still, the money must move in all places or in none.";
     cards.push(card("The problem", [element("p", {}, [...keeps, all].join(" "))]));
   }
-  cards.push(card(verbs[row.outcome] ?? "What happened", [element("ul", {}, ...whyText(tx).map((text) => element("li", {}, text)))]));
   const parts = partsText(tx);
   if (parts.length) cards.push(card("Who did what", [element("dl", {}, ...parts.flatMap(([who, what]) => [element("dt", {}, who), element("dd", {}, what)]))]));
   const middle = middleText(tx);
-  if (middle) cards.push(card("If the coordinator had died in the middle", [element("p", {}, middle), element("p", { class: "hint" }, "Choose a step below to read the same for that moment.")]));
+  if (middle) cards.push(card("If the coordinator had died in the middle", [element("p", {}, middle), element("p", { class: "hint" }, "Choose a step above to read the same for that moment.")]));
   return element("section", { class: "cards" }, ...cards);
+}
+
+/** The arrows of this diagram that have a place in a lecture. */
+function lecture() {
+  const used = new Set(messagesOf(tx).flatMap((part) => [nameOf(part), learns(part) && "Learn"]));
+  const terms = Object.entries(ARROWS).filter(([name]) => used.has(name));
+  if (!terms.length) return "";
+  return card("The arrows, as a lecture names them", [element("dl", { class: "terms" },
+    ...terms.flatMap(([name, [protocol, text]]) => [element("dt", { class: protocol }, name), element("dd", {}, text)]))]);
 }
 
 function timeNodes() {
@@ -158,29 +186,45 @@ function timeNodes() {
 
 // ---- Steps ----------------------------------------------------------------------------------------
 
-function steps() {
+function tools() {
   const button = (text, label, onclick, pressed) => element("button", { "aria-label": label, title: label, onclick, "aria-pressed": pressed }, text);
-  const tools = element("div", { class: "tools" },
-    button("Every message", "Show every message by itself (m)", toggle, String(EXPANDED)),
+  return element("div", { class: "tools" },
+    button("Every message", "Show every message by itself, in the order of time (m)", toggle, String(EXPANDED)),
     button("−", "Less space between steps (−)", () => setZoom(zoom - 1)),
     button("+", "Space between steps by the time that passed (+)", () => setZoom(zoom + 1)));
-  const begun = tx.start ??= tx.items[0]?.at ?? 0;
+}
+
+function steps() {
   const nodes = [];
   let phase = "";
-  let before = tx.items[0].at;
   tx.items.forEach((item, index) => {
-    const next = phaseOf(item);
-    nodes.push(...bandNodes(before, item.at, index));
-    if (next && next !== phase) nodes.push(element("h4", { class: "phase" }, element("span", {}, next), element("div", { class: "lanes" }, ...lifelines(tx, index - 0.5, item.at))));
-    phase = next || phase;
-    nodes.push(stepNode(item, index, item.at - begun, item.at - before));
-    before = item.at;
+    const before = tx.items[index - 1]?.at ?? item.at;
+    const line = (text, kind) => element("h3", { class: `phase ${kind}` }, element("span", {}, text), element("div", { class: "lanes" }, ...lifelines(tx, index - 0.5, item.at - 1)));
+    if (item.at - before >= PAUSE) nodes.push(line(`${time(item.at - before)} later`, "pause"));
+    const next = phaseOf(tx, item);
+    if (next && next[0] !== phase) nodes.push(line(...next));
+    phase = next?.[0] ?? phase;
+    nodes.push(stepNode(item, index, item.at - tx.origin, item.at - before));
   });
+  const attempts = tx.attempts.length > 2 ? " Only the first and the last attempt are drawn." : "";
   return element("section", { class: "steps", style: `--lanes:${tx.lanes.length}` },
-    element("header", {}, element("h3", {}, "Step by step"), tools),
-    laneHeads(), element("div", { id: "items" }, ...nodes),
-    EXPANDED ? "" : element("p", { class: "hint" }, "Messages and waits that overlap form one step. Its time is that of the first. Choose a step to see the times of all."),
-    element("p", { class: "hint keys" }, "Keys: ↑ ↓ steps, ← → transactions, + − zoom, m every message, / search"));
+    element("div", { class: "heads" }, legend(), laneHeads()), element("div", { id: "items" }, ...nodes),
+    element("p", { class: "hint" }, "Choose a step to read what it is for.",
+      EXPANDED ? "" : ` Steps of one kind share a line, with the time of the first.${attempts} “Every message” shows the exact order.`),
+    element("p", { class: "hint keys" }, "Keys: ↑ ↓ steps, ← → rows, + − zoom, m every message, / search"));
+}
+
+function legend() {
+  const has = (role) => tx.items.some((item) => item.role === role);
+  const messages = messagesOf(tx);
+  const uses = (protocol) => messages.some((part) => protocolOf(nameOf(part)) === protocol);
+  const keys = [["twopc", "Two-phase commit", uses("twopc")], ["paxos", "Paxos", uses("paxos")],
+    ["locked", "lock", tx.locks.length || tx.blockers.length], ["lost", "lost", messages.some((part) => part.lasted < 0)]];
+  const election = ROWS.find(({ event }) => event === "election");
+  return element("div", { class: "legend" },
+    element("p", {}, ...keys.map(([kind, text, isUsed]) => (isUsed ? element("span", { class: `key ${kind}` }, text) : ""))),
+    has("Accept") && !has("Prepare")
+      ? element("p", {}, "Paxos needs Prepare and Promise only in ", element(election ? "a" : "span", { href: election ? `#${election.key}` : null }, "an election"), ".") : "");
 }
 
 function laneHeads() {
@@ -191,64 +235,28 @@ function laneHeads() {
   }
   const isLater = (shard) => tx.row.reason !== "unknown-account" && accountsIn(tx, shard).some((account) => account > ABOUT.founding);
   const range = (shard) => `${ABOUT.ranges[shard - 1].join("–")}${isLater(shard) ? ", …" : ""}`;
-  return element("div", { class: "heads" },
-    element("div", { class: "groups" }, ...groups.map(({ shard, span }) => element("span", { class: shard ? "shard" : "", style: `flex-grow:${span}` },
-      ...(shard ? [element("b", {}, tx.shardName(shard)), element("small", {}, ` accounts ${range(shard)}`)] : [])))),
-    element("div", { class: "names" }, ...tx.lanes.map((lane) => element("span", { title: lane.leads ? "leads this shard" : null },
-      element("span", { class: "long" }, lane.name), element("span", { class: "short" }, lane.short), lane.leads ? element("small", {}, "leader") : ""))));
+  const shardHead = (shard) => element("span", {},
+    element("b", {}, element("span", { class: "word" }, "Shard "), tx.shardName(shard)), ` on ${ABOUT.servers > 1 ? "cluster " : ""}C${shard}`,
+    element("small", {}, `accounts ${range(shard)}`));
+  const isDown = (place) => [tx.items[0].at, tx.answered ?? tx.items[0].at].every((at) => place > 0 && tx.isDown(place, at));
+  const state = ({ place, shard }) => (isDown(place) ? element("small", { class: "down" }, " down") : tx.leaderOf[shard] === place ? element("small", {}, " leader") : "");
+  return element("div", {},
+    element("div", { class: "groups" }, ...groups.map(({ shard, span }) => element("div", { class: shard ? "shard" : "", style: `flex-grow:${span}` }, shard ? shardHead(shard) : ""))),
+    element("div", { class: "names" }, ...tx.lanes.map((lane) => element("div", {},
+      element("span", {}, element("span", { class: "long" }, lane.name), element("span", { class: "short" }, lane.short), state(lane))))));
 }
 
-function phaseOf(item) {
-  if (!tx.isCross) return "";
-  if (item.role === "Request" && item.purpose === "prepare") return "Phase 1: each shard votes";
-  if (item.role === "Decision") return "The decision";
-  if (item.role === "Request" && ["commit", "abort"].includes(item.purpose)) return "Phase 2: each shard carries out the outcome";
-  return "";
-}
-
-/** Elections and failures since the last step, in the shards that take part. */
-function bandNodes(from, until, index) {
-  if (["fail", "recover"].includes(tx.row.kind)) return [];
-  const isNew = (at) => at !== null && from < at && at <= until;
-  const bands = tx.set.bands.filter(([, server]) => tx.shards.includes(ABOUT.shardOfServer(server)));
-  const found = bands.flatMap(([kind, server, begun, ended]) => {
-    const shard = ABOUT.shardOfServer(server);
-    if (kind === "election") return isNew(ended) ? [[ended, ABOUT.serversOf(shard), `S${server} is elected leader of ${tx.shardName(shard)} in ${time(ended - begun)}`]] : [];
-    return [...(isNew(begun) ? [[begun, [server], `S${server} goes down`]] : []), ...(isNew(ended) ? [[ended, [server], `S${server} is back`]] : [])];
-  });
-  return found.sort((a, b) => a[0] - b[0]).map(([at, servers, text]) => {
-    const left = tx.lanes.findIndex((lane) => lane.place === servers[0]);
-    const band = element("i", { class: "across", style: `left:${(100 * left) / tx.lanes.length}%;width:${(100 * servers.length) / tx.lanes.length}%` });
-    return element("p", { class: "band" }, element("time", {}, time(at - tx.start)), element("span", { class: "caption" }, text),
-      element("span", { class: "lanes" }, band, ...lifelines(tx, index - 0.5, at)));
-  });
-}
+const since = (us) => (us === 0 ? "0" : us < 0 ? `−${time(-us)}` : time(us));
 
 function stepNode(item, index, at, passed) {
   const span = Math.max(1, (tx.answered ?? tx.items.at(-1).at) - (tx.submitted ?? tx.items[0].at));
   const gap = Math.min(600, Math.round((passed / span) * 300 * ZOOM[zoom]));
-  const height = 34 + 15 * (tracksOf(tx, item) - 1) + gap;
-  const chips = chipsOf(item);
-  return element("button", { class: `step ${item.role.toLowerCase()}`, "data-step": String(index), "data-role": item.role, onclick: () => choose(chosen === index ? -1 : index) },
-    element("time", { title: "since the first request" }, Math.abs(at) < 100 ? "0" : at < 0 ? `−${time(-at)}` : time(at)),
-    element("span", { class: "caption" }, element("span", {}, caption(tx, item)), waits(item), chips.length ? element("span", { class: "chips" }, ...chips) : ""),
-    element("div", { class: "lanes" }, ...lifelines(tx, index, item.at), draw(tx, item, height)));
-}
-
-/** How long servers waited for their disks. */
-function waits(item) {
-  if (item.role !== "Disk") return "";
-  const all = item.members.map((part) => part.lasted);
-  const [least, most] = [time(Math.min(...all)), time(Math.max(...all))];
-  return element("small", {}, least === most ? ` ${most}` : ` ${least} to ${most}`);
-}
-
-/** Balances and locks that a step changes. */
-function chipsOf(item) {
-  if (item.role !== "Applied" || !item.byLeader) return [];
-  const acts = [...new Set(item.members.map((part) => part.act))].filter(Boolean).sort((a, b) => a.shard - b.shard);
-  return acts.flatMap((act) => act.changes.filter((c) => c.before !== c.after || act.purpose === "prepare" && act.answer === "yes")
-    .map((c) => element("span", { class: "chip" }, element("b", {}, `${c.account}`), c.before === c.after ? ` ${c.before}` : ` ${c.before} → ${c.after}`, c.held ? element("i", { title: "locked" }, " locked") : "")));
+  // A line changes where its participant goes down or comes back.
+  const when = ["Down", "Up"].includes(item.role) ? item.at - 1 : item.at;
+  return element("button", { class: "step", "data-step": String(index), "data-role": item.role, onclick: () => choose(chosen === index ? -1 : index) },
+    element("time", {}, since(at)),
+    element("span", { class: "caption" }, element("span", {}, caption(tx, item))),
+    element("div", { class: "lanes" }, ...lifelines(tx, index, when), draw(tx, item, gap)));
 }
 
 function choose(index) {
@@ -256,19 +264,22 @@ function choose(index) {
   for (const node of document.querySelectorAll(".step")) node.setAttribute("aria-expanded", String(Number(node.dataset.step) === chosen));
   const dock = $("dock");
   dock.hidden = chosen < 0;
-  document.body.classList.toggle("explains", chosen >= 0);
+  if (document.body.dataset.view === "story") history.replaceState(null, "", `#${current}${chosen < 0 ? "" : `/${chosen + 1}`}`);
   if (chosen < 0) return;
   const item = tx.items[chosen];
   const [text, rule] = explain(tx, item);
   const what = whatIf(tx, chosen);
+  const terms = [...new Set(item.members.filter(isMessage).map(nameOf))].filter((name) => ARROWS[name]);
   const message = (part) => {
     const ends = part.from === part.to ? tx.name(part.from) : `${tx.name(part.from)} → ${tx.name(part.to)}`;
     const lasted = part.lasted < 0 ? ", did not arrive" : part.lasted ? `, took ${time(part.lasted)}` : "";
-    return element("li", {}, `${ends} `, element("small", {}, `at ${time(Math.max(0, part.at - tx.start))}${lasted}`));
+    return element("li", {}, `${ends} `, element("small", {}, `at ${since(part.at - tx.origin)}${lasted}`));
   };
   dock.replaceChildren(
     element("button", { class: "close", "aria-label": "Close", onclick: () => choose(-1) }, "×"),
-    element("div", { class: "what" }, element("h3", {}, caption(tx, item)), element("p", {}, text),
+    element("div", { class: "what" }, element("h3", {}, caption(tx, item)),
+      ...terms.map((name) => element("p", { class: "term" }, element("b", { class: protocolOf(name) }, `${name}. `), ARROWS[name][1])),
+      element("p", {}, text),
       rule ? element("p", { class: "rule" }, element("b", {}, `Rule ${rule}: ${RULES[rule][0]}. `), RULES[rule][1]) : "",
       item.members.some((part) => part.lasted) ? element("ul", { class: "messages" }, ...item.members.map(message)) : ""),
     what ? element("div", { class: "if" }, element("h3", {}, "What if the coordinator had died right after this?"), element("p", {}, what)) : "");
@@ -332,15 +343,10 @@ addEventListener("hashchange", follow);
 $("search").addEventListener("input", search);
 
 $("title").textContent = ABOUT.title;
-$("intro").textContent = ABOUT.simulated ? "A simulated run, in virtual time." : `${plural(ROWS.length, "row")}, ${plural(DATA.sets.length, "set")}. Choose one to see how it travelled through the servers.`;
+$("intro").textContent = ABOUT.simulated ? "A simulated run, in virtual time." : `${plural(ROWS.length, "row")}, ${plural(DATA.sets.length, "set")}. Choose one to see its way through the servers.`;
 if (DATA.sets.some((set) => set.cut)) {
   $("intro").append(` Only the beginning has steps: a recording ends after ${ABOUT.limit.toLocaleString("en")} events.`);
 }
 search();
 if (location.hash) follow();
-else if (ROWS.length && (media("(min-width: 900px)") || ROWS.length === 1)) {
-  // The most interesting row is a transfer across shards.
-  const first = ROWS.find(({ row }) => isAcross(row)) ?? ROWS[0];
-  history.replaceState(null, "", `#${first.key}`);
-  follow();
-}
+else openBest();

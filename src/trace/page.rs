@@ -8,9 +8,11 @@ use std::collections::HashMap;
 
 use serde_json::{Value, json};
 
+use super::background::Outage;
 use super::recorder::{LIMIT, Place, Record};
 use super::replay::{Effect, Purpose};
-use super::story::{self, Act, Band, Part, Role, RowStory, Step, Subject};
+use super::step::{Part, Role, Step};
+use super::story::{self, Act, RowStory, Subject};
 use crate::config::{Timeouts, Topology};
 use crate::protocol::bank::Status;
 use crate::protocol::bank::keys::KeyAnswer;
@@ -58,7 +60,7 @@ pub fn data(about: &About, record: &Record, set: Set) -> String {
         "stories": stories,
         "paths": paths.all,
         "steps": story.steps.iter().map(|step| step_data(start, step)).collect::<Vec<_>>(),
-        "bands": story.bands.iter().map(|band| band_data(start, band)).collect::<Vec<_>>(),
+        "outages": story.outages.iter().map(|outage| outage_data(start, outage)).collect::<Vec<_>>(),
     })
     .to_string()
 }
@@ -116,19 +118,13 @@ fn place(place: Place) -> i64 {
 /// A duration of -1 stands for a message that did not arrive.
 fn step_data(start: Time, step: &Step) -> Value {
     let lasted = step.until.map_or(-1, |until| since(step.at, until).max(0));
-    json!([since(start, step.at), lasted, place(step.from), place(step.to)])
+    let ballot = step.ballot.map_or(String::new(), |ballot| ballot.to_string());
+    json!([since(start, step.at), lasted, place(step.from), place(step.to), ballot])
 }
 
-fn band_data(start: Time, band: &Band) -> Value {
-    match *band {
-        Band::Election { server, from, until } => {
-            json!(["election", server.0, since(start, from), since(start, until)])
-        }
-        Band::Down { server, from, until } => {
-            let from = if from == Time::default() { 0 } else { since(start, from) };
-            json!(["down", server.0, from, until.map(|until| since(start, until))])
-        }
-    }
+fn outage_data(start: Time, outage: &Outage) -> Value {
+    let from = since(start, outage.from).max(0);
+    json!([outage.server.0, from, outage.until.map(|until| since(start, until))])
 }
 
 /// The different lists of steps.

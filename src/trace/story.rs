@@ -7,14 +7,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
+use super::background::{Background, Outage};
 use super::recorder::{Event, Packet, Place, Record, What};
 use super::replay::{self, Effect, Entry, Purpose};
+use super::step::{Part, Role, Step, ballot_of};
 use crate::config::Topology;
 use crate::protocol::paxos::{self, Message};
 use crate::protocol::shard;
-use crate::protocol::txn::Op;
-use crate::protocol::txn::message::{Refusal, Request, Response};
-use crate::types::{Ballot, ClientId, NodeId, ShardId, Slot, Time, TxnId};
+use crate::protocol::txn::message::Request;
+use crate::protocol::txn::{Op, Outcome};
+use crate::types::{AccountId, Ballot, ClientId, NodeId, Reason, ShardId, Slot, Time, TxnId};
 
 /// What a row of the page is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,85 +27,6 @@ pub enum Subject {
     Between(Time, Time),
     /// Nothing was recorded.
     Nothing,
-}
-
-/// A message, or work at one place.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Step {
-    pub at: Time,
-    /// When the message arrived or the work was done; `None` for messages that were lost.
-    pub until: Option<Time>,
-    pub from: Place,
-    pub to: Place,
-}
-
-/// What a step means for a row. The page has a text for each.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Role {
-    Request,
-    Answer,
-    /// The server refused the request and proposed nothing of it.
-    NotLeader,
-    Refused,
-    Unsure,
-    Accept,
-    /// The same, and the slot is decided already.
-    AcceptDecided,
-    Accepted,
-    Disk,
-    Decided,
-    Applied,
-    Heartbeat,
-    HeartbeatReply,
-    /// A server begins to finish what another coordinator left behind (T4).
-    Recovering,
-    PreVote,
-    PreVoteReply,
-    Prepare,
-    Promise,
-    Refuse,
-    Resign,
-    Leads,
-    Down,
-    Up,
-}
-
-impl Role {
-    /// All roles, in the order of their numbers.
-    pub const ALL: [Role; 23] = [
-        Role::Request,
-        Role::Answer,
-        Role::NotLeader,
-        Role::Refused,
-        Role::Unsure,
-        Role::Accept,
-        Role::AcceptDecided,
-        Role::Accepted,
-        Role::Disk,
-        Role::Decided,
-        Role::Applied,
-        Role::Heartbeat,
-        Role::HeartbeatReply,
-        Role::Recovering,
-        Role::PreVote,
-        Role::PreVoteReply,
-        Role::Prepare,
-        Role::Promise,
-        Role::Refuse,
-        Role::Resign,
-        Role::Leads,
-        Role::Down,
-        Role::Up,
-    ];
-}
-
-/// A step of a row.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Part {
-    pub step: usize,
-    pub role: Role,
-    /// The position in the acts of the row, if the step serves one of them.
-    pub act: Option<usize>,
 }
 
 /// What one shard did with a transaction.
@@ -126,28 +49,12 @@ pub struct RowStory {
     pub parts: Vec<Part>,
 }
 
-/// Something that lasts and concerns all transactions of a shard, or one server.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Band {
-    /// This server was elected.
-    Election {
-        server: NodeId,
-        from: Time,
-        until: Time,
-    },
-    Down {
-        server: NodeId,
-        from: Time,
-        until: Option<Time>,
-    },
-}
-
 #[derive(Clone, Default, Debug)]
 pub struct Story {
     pub steps: Vec<Step>,
     /// One for each subject.
     pub rows: Vec<RowStory>,
-    pub bands: Vec<Band>,
+    pub outages: Vec<Outage>,
 }
 
 /// Joins a recording to rows. `down` are the servers that were down when it began.
@@ -165,10 +72,9 @@ pub fn tell(topology: &Topology, record: &Record, subjects: &[Subject], down: &[
         rounds: HashMap::new(),
         proposed: HashMap::new(),
         decider: HashMap::new(),
-        tags: HashMap::new(),
-        elections: Vec::new(),
-        campaigns: HashMap::new(),
-        bands: down.iter().map(|s| Band::Down { server: *s, from: Time::default(), until: None }).collect(),
+        reads: HashMap::new(),
+        operations: HashMap::new(),
+        background: Background::new(*topology, down),
     };
     for ((shard, slot), entries) in replay::replay(topology, &record.events) {
         let at = joiner.carrier(shard, Some(slot), entries);
@@ -213,19 +119,22 @@ struct Joiner<'a> {
     proposed: HashMap<(Place, Ballot), BTreeSet<Slot>>,
     /// The last message that told each server about a decided slot.
     decider: HashMap<Place, (usize, Slot)>,
-    tags: HashMap<u64, Times>,
-    /// Steps of elections.
-    elections: Vec<(usize, Role)>,
-    /// When each server began to look for votes.
-    campaigns: HashMap<NodeId, Time>,
-    bands: Vec<Band>,
+    /// The carriers of the reads that each server has received, by account.
+    reads: HashMap<(Place, AccountId), Vec<usize>>,
+    /// The operations by their tags.
+    operations: HashMap<u64, Operation>,
+    background: Background,
 }
 
 #[derive(Clone, Default)]
-struct Times {
-    submitted: Option<Time>,
+struct Operation {
+    /// When it was submitted, and to which coordinator.
+    submitted: Option<(Time, Place)>,
     answered: Option<Time>,
+    shards: BTreeSet<ShardId>,
     ids: Vec<TxnId>,
+    /// The search that ended with an abort for lack of a quorum.
+    failed_search: Vec<Part>,
 }
 
 impl<'a> Joiner<'a> {
@@ -235,9 +144,14 @@ impl<'a> Joiner<'a> {
         self.carriers.len() - 1
     }
 
-    fn step(&mut self, at: Time, until: Option<Time>, from: Place, to: Place) -> usize {
-        self.steps.push(Step { at, until, from, to });
+    fn step(&mut self, step: Step) -> usize {
+        self.steps.push(step);
         self.steps.len() - 1
+    }
+
+    /// Adds a step that happens at one place and takes no time.
+    fn moment(&mut self, at: Time, place: Place) -> usize {
+        self.step(Step { at, until: Some(at), from: place, to: place, ballot: None })
     }
 
     fn shard_of(&self, place: Place) -> Option<ShardId> {
@@ -261,16 +175,20 @@ impl<'a> Joiner<'a> {
         match what {
             What::Sent { to, packet } => self.sent(at, place, *to, packet),
             What::Received { from, packet } => self.received(at, place, *from, packet),
-            What::State(_) => {}
             What::Synced { since, votes } => {
-                let step = self.step(*since, Some(at), place, place);
+                let step =
+                    self.step(Step { at: *since, until: Some(at), from: place, to: place, ballot: None });
                 votes.iter().for_each(|slot| self.add_to_slot(place, *slot, step, Role::Disk));
             }
             What::Applied { slot, .. } => self.applied(at, place, *slot),
-            What::Paxos(event) => self.paxos_event(at, place, event),
+            What::Paxos(paxos::Event::Leading { ballot, .. }) => {
+                let step = self.moment(at, place);
+                self.steps[step].ballot = Some(*ballot);
+                self.background.add(step, Role::Leads);
+            }
             What::Shard(shard::Event::Recovering { id }) => {
                 let Some(shard) = self.shard_of(place) else { return };
-                let step = self.step(at, Some(at), place, place);
+                let step = self.moment(at, place);
                 let refers = vec![(Key::Txn(*id), Purpose::Fence, None)];
                 self.carriers.push(Carrier {
                     shard,
@@ -279,20 +197,14 @@ impl<'a> Joiner<'a> {
                     parts: vec![(step, Role::Recovering)],
                 });
             }
-            What::Shard(_) => {}
+            What::Shard(shard::Event::ReadWaits { account }) => self.read_waits(at, place, *account),
+            What::State(_) | What::Paxos(_) | What::Shard(_) => {}
             What::Down | What::Up => self.changed(at, place, matches!(what, What::Down)),
-            What::Submitted { tag, op } => {
-                let times = self.tags.entry(*tag).or_default();
-                times.submitted.get_or_insert(at);
-                if let Op::Named { id, .. } | Op::Bundle { id: Some(id), .. } = op {
-                    times.ids.push(*id);
-                }
-            }
-            // The last answer counts: an unknown outcome may become known.
-            What::Answered { tag, .. } => self.tags.entry(*tag).or_default().answered = Some(at),
+            What::Submitted { tag, op } => self.submitted(at, place, *tag, op),
+            What::Answered { tag, outcome } => self.answered(at, place, *tag, outcome),
             What::Named { range, tags } => {
                 for (seq, tag) in range.seqs().zip(tags) {
-                    let ids = &mut self.tags.entry(*tag).or_default().ids;
+                    let ids = &mut self.operations.entry(*tag).or_default().ids;
                     if !ids.contains(&range.id(seq)) {
                         ids.push(range.id(seq));
                     }
@@ -301,6 +213,27 @@ impl<'a> Joiner<'a> {
             What::Reads { to, request, tag } => {
                 self.readers.insert((place, Place::Server(*to), *request), *tag);
             }
+        }
+    }
+
+    fn submitted(&mut self, at: Time, place: Place, tag: u64, op: &Op) {
+        let operation = self.operations.entry(tag).or_default();
+        operation.submitted.get_or_insert((at, place));
+        if let Op::Named { id, .. } | Op::Bundle { id: Some(id), .. } = op {
+            operation.ids.push(*id);
+        }
+        let read = if let Op::Read(account) | Op::ReadFull(account) = op { Some(*account) } else { None };
+        let accounts = op.transfers().iter().flat_map(|t| [t.from, t.to]).chain(read);
+        operation.shards.extend(accounts.filter_map(|account| self.topology.home_of(account)));
+    }
+
+    /// The last answer counts: an unknown outcome may become known.
+    fn answered(&mut self, at: Time, place: Place, tag: u64, outcome: &Outcome) {
+        let operation = self.operations.entry(tag).or_default();
+        operation.answered = Some(at);
+        if *outcome == Outcome::Aborted(Reason::NoQuorum) {
+            let search = |shard: &ShardId| self.background.failed_search(place, *shard);
+            operation.failed_search = operation.shards.iter().flat_map(search).collect();
         }
     }
 
@@ -313,20 +246,26 @@ impl<'a> Joiner<'a> {
             },
             to => to,
         };
-        let step = self.step(at, None, place, to);
+        let ballot = if let Packet::Peer(message) = packet { ballot_of(message) } else { None };
+        let step = self.step(Step { at, until: None, from: place, to, ballot });
         self.under_way.entry(to).or_default().push_back((step, packet));
         match packet {
             Packet::Peer(message) => self.peer_sent(place, to, step, message),
             Packet::Request(request) => self.request_sent(place, to, step, request),
             Packet::Response(response) => {
                 if let Some(carrier) = self.requests.get(&(to, place, response.number())) {
-                    self.carriers[*carrier].parts.push((step, role_of(response)));
+                    self.carriers[*carrier].parts.push((step, Role::of(response)));
+                } else if let Place::Server(server) = place {
+                    self.background.response_sent(server, to, step, response);
                 }
             }
         }
     }
 
     fn peer_sent(&mut self, place: Place, to: Place, step: usize, message: &Message) {
+        if let (Place::Server(from), Place::Server(to)) = (place, to) {
+            self.background.peer_sent(from, to, step, message);
+        }
         match message {
             Message::Accept(m) => {
                 for slot in (m.first.0..).map(Slot).take(m.values.len()) {
@@ -350,12 +289,6 @@ impl<'a> Joiner<'a> {
             Message::HeartbeatReply(m) => {
                 self.add_to_round((to, m.ballot, m.round), step, Role::HeartbeatReply)
             }
-            Message::PreVote(_) => self.elections.push((step, Role::PreVote)),
-            Message::PreVoteReply(_) => self.elections.push((step, Role::PreVoteReply)),
-            Message::Prepare(_) => self.elections.push((step, Role::Prepare)),
-            Message::Promise(_) => self.elections.push((step, Role::Promise)),
-            Message::Refuse(_) => self.elections.push((step, Role::Refuse)),
-            Message::Resign { .. } => self.elections.push((step, Role::Resign)),
             _ => {}
         }
     }
@@ -371,7 +304,8 @@ impl<'a> Joiner<'a> {
     }
 
     fn request_sent(&mut self, place: Place, to: Place, step: usize, request: &Request) {
-        let Some(shard) = self.shard_of(to) else { return };
+        let Place::Server(server) = to else { return };
+        let shard = self.topology.shard_of_server(server);
         let key = (place, to, request.number());
         let carrier = match request {
             Request::Submit { blocks, .. } => self.carrier(shard, None, replay::entries(&blocks.0)),
@@ -381,12 +315,14 @@ impl<'a> Joiner<'a> {
                 self.carriers.push(Carrier { shard, slot: None, refers, parts: Vec::new() });
                 self.carriers.len() - 1
             }
+            Request::Probe { request, .. } => {
+                return self.background.probe_sent(place, server, *request, step);
+            }
             Request::Status { .. }
             | Request::Inquire { .. }
             | Request::Clock { .. }
             | Request::ReadFull { .. }
-            | Request::Statement { .. }
-            | Request::Probe { .. } => return,
+            | Request::Statement { .. } => return,
         };
         self.carriers[carrier].parts.push((step, Role::Request));
         self.requests.insert(key, carrier);
@@ -417,9 +353,10 @@ impl<'a> Joiner<'a> {
                     self.decider.insert(place, (step, decided));
                 }
             }
-            Packet::Request(Request::Read { request, .. }) => {
+            Packet::Request(Request::Read { request, account, .. }) => {
                 if let Some(carrier) = self.requests.get(&(sender, place, *request)) {
                     self.unconfirmed.entry(place).or_default().push(*carrier);
+                    self.reads.entry((place, *account)).or_default().push(*carrier);
                 }
             }
             _ => {}
@@ -436,41 +373,31 @@ impl<'a> Joiner<'a> {
                 self.add_to_slot(place, slot, step, Role::Decided);
             }
         }
-        let step = self.step(at, Some(at), place, place);
+        let step = self.moment(at, place);
         self.add_to_slot(place, slot, step, Role::Applied);
     }
 
-    fn paxos_event(&mut self, at: Time, place: Place, event: &paxos::Event) {
-        let Place::Server(server) = place else { return };
-        match event {
-            paxos::Event::PreVoteBegun => _ = self.campaigns.insert(server, at),
-            paxos::Event::Campaigning { .. } => _ = self.campaigns.entry(server).or_insert(at),
-            paxos::Event::Leading { .. } => {
-                let from = self.campaigns.remove(&server).unwrap_or(at);
-                self.bands.push(Band::Election { server, from, until: at });
-                let step = self.step(at, Some(at), place, place);
-                self.elections.push((step, Role::Leads));
-            }
-            _ => {}
+    /// The event does not name the read. It is the oldest one of the account that is still open.
+    fn read_waits(&mut self, at: Time, place: Place, account: AccountId) {
+        let step = self.moment(at, place);
+        let Some(reads) = self.reads.get_mut(&(place, account)) else { return };
+        let is_open = |role| matches!(role, Role::Request | Role::Heartbeat | Role::HeartbeatReply);
+        reads.retain(|read| self.carriers[*read].parts.iter().all(|(_, role)| is_open(*role)));
+        if let Some(read) = reads.first() {
+            self.carriers[*read].parts.push((step, Role::ReadWaits));
         }
     }
 
     fn changed(&mut self, at: Time, place: Place, is_down: bool) {
-        let Place::Server(id) = place else { return };
-        // A server that starts again numbers its connections anew.
-        self.connections.retain(|(server, _), _| *server != place);
-        let open = self.bands.iter_mut().find_map(|band| match band {
-            Band::Down { server, until: until @ None, .. } if *server == id => Some(until),
-            _ => None,
-        });
-        match (is_down, open) {
-            (true, None) => self.bands.push(Band::Down { server: id, from: at, until: None }),
-            (false, Some(until)) => *until = Some(at),
-            // A crash of a disconnected server changes nothing for the others.
-            _ => return,
+        if let Place::Server(server) = place {
+            // A server that starts again numbers its connections anew.
+            self.connections.retain(|(other, _), _| *other != place);
+            if !self.background.set_down(at, server, is_down) {
+                return;
+            }
         }
-        let step = self.step(at, Some(at), place, place);
-        self.elections.push((step, if is_down { Role::Down } else { Role::Up }));
+        let step = self.moment(at, place);
+        self.background.add(step, if is_down { Role::Down } else { Role::Up });
     }
 
     // ---- rows ----
@@ -485,19 +412,24 @@ impl<'a> Joiner<'a> {
         }
         let rows = subjects.iter().map(|subject| match subject {
             Subject::Operation { tag } => self.row(*tag, &places),
-            Subject::Between(from, until) => self.interval(*from, *until),
+            Subject::Between(from, until) => RowStory {
+                submitted: Some(*from),
+                answered: Some(*until),
+                acts: Vec::new(),
+                parts: self.background.between(&self.steps, *from, *until).to_vec(),
+            },
             Subject::Nothing => RowStory::default(),
         });
         let mut rows: Vec<RowStory> = rows.collect();
         let steps = keep_used(std::mem::take(&mut self.steps), &mut rows);
-        Story { steps, rows, bands: self.bands }
+        Story { steps, rows, outages: self.background.into_outages() }
     }
 
     fn row(&self, tag: u64, places: &BTreeMap<Key, Vec<(usize, usize)>>) -> RowStory {
-        let Some(times) = self.tags.get(&tag) else { return RowStory::default() };
-        let mut row =
-            RowStory { submitted: times.submitted, answered: times.answered, ..RowStory::default() };
-        let keys = times.ids.iter().map(|id| Key::Txn(*id)).chain([Key::Tag(tag)]);
+        let Some(operation) = self.operations.get(&tag) else { return RowStory::default() };
+        let submitted = operation.submitted.map(|(at, _)| at);
+        let mut row = RowStory { submitted, answered: operation.answered, ..RowStory::default() };
+        let keys = operation.ids.iter().map(|id| Key::Txn(*id)).chain([Key::Tag(tag)]);
         // Slots come first in the list of carriers, so requests find the acts that they led to.
         for (key, at, i) in
             keys.flat_map(|key| places.get(&key).into_iter().flatten().map(move |(at, i)| (key, *at, *i)))
@@ -519,27 +451,28 @@ impl<'a> Joiner<'a> {
                 act: Some(index),
             }));
         }
+        self.add_background(operation, &mut row);
         row.parts.sort_by_key(|part| (self.steps[part.step].at, part.step, part.act));
         row
     }
 
-    /// All steps of elections in an interval.
-    fn interval(&self, from: Time, until: Time) -> RowStory {
-        let inside = self.elections.iter().filter(|(step, _)| {
-            let at = self.steps[*step].at;
-            from <= at && at <= until
-        });
-        let parts = inside.map(|(step, role)| Part { step: *step, role: *role, act: None }).collect();
-        RowStory { submitted: Some(from), answered: Some(until), acts: Vec::new(), parts }
-    }
-}
-
-fn role_of(response: &Response) -> Role {
-    match response {
-        Response::Refused { why: Refusal::NotLeader(_), .. } => Role::NotLeader,
-        Response::Refused { .. } => Role::Refused,
-        Response::Unsure { .. } => Role::Unsure,
-        _ => Role::Answer,
+    /// Adds the elections and failures that happened while an operation was under way, and the
+    /// search that made it abort.
+    fn add_background(&self, operation: &Operation, row: &mut RowStory) {
+        let Some((from, coordinator)) = operation.submitted else { return };
+        let at = |part: &Part| self.steps[part.step].at;
+        let asked = row.parts.iter().filter(|part| matches!(part.role, Role::Request | Role::Answer));
+        let ended = asked.map(at).chain(row.answered).max().unwrap_or(from);
+        // A server that was down gets the slots long after the end. Only its return explains that.
+        let caught_up = row.parts.iter().map(at).fold(ended, Time::max);
+        row.parts.extend(self.background.between(&self.steps, from, caught_up).iter().filter(|part| {
+            (at(part) <= ended || part.role == Role::Up)
+                && self.background.concerns(&self.steps[part.step], part.role, coordinator, &operation.shards)
+        }));
+        // Only the calls that were lost say why a server has no majority.
+        row.parts.extend(operation.failed_search.iter().filter(|part| {
+            !matches!(part.role, Role::PreVote | Role::Heartbeat) || self.steps[part.step].until.is_none()
+        }));
     }
 }
 

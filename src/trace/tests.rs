@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use super::page::{self, About};
 use super::replay::Purpose::{Commit, Execute, Prepare, Read};
-use super::story::{self, Band, Role, RowStory, Story, Subject};
+use super::step::Role;
+use super::story::{self, RowStory, Story, Subject};
 use super::{LIMIT, Place, Record, Recorder, What, operations};
 use crate::config::{Limits, Locks, Timeouts, Topology};
 use crate::lab::sim::releases::Releases;
@@ -234,27 +235,54 @@ fn a_server_alone_in_its_shard_shows_its_disk() {
     assert_eq!(roles, [Role::Request, Role::Disk, Role::Applied, Role::Answer]);
 }
 
+/// The leader of D1.
+fn leader(world: &World) -> NodeId {
+    world.servers.values().find(|server| server.leads()).expect("a leader").id
+}
+
 #[test]
-fn failures_and_elections_are_bands() {
+fn an_election_shows_phase_1_in_the_rows_that_waited_for_it() {
     let (mut world, client) = world(TOPOLOGY);
     let recorder = record(&mut world);
-    let leader = world.servers.values().find(|server| server.leads()).expect("a leader").id;
-    let begun = world.now;
-    world.fail(leader);
-    run(&mut world, client, &[transfer(1, 2, 1)]);
+    let (old, begun) = (leader(&world), world.now);
+    world.fail(old);
+    let tags = run(&mut world, client, &[transfer(1, 2, 1), transfer(5, 6, 1)]);
     let record = recorder.end();
-    let between = Subject::Between(begun, world.now);
-    let story = story::tell(&TOPOLOGY, &record, &[between], &[]);
-    assert!(matches!(story.bands[0], Band::Down { server, until: None, .. } if server == leader));
-    let elected = story.bands.iter().find_map(|band| match band {
-        Band::Election { server, from, until } if from < until => Some(*server),
-        _ => None,
-    });
-    let elected = elected.expect("another leader");
-    assert!(elected != leader && TOPOLOGY.shard_of_server(elected) == TOPOLOGY.shard_of_server(leader));
-    let roles: BTreeSet<Role> = story.rows[0].parts.iter().map(|part| part.role).collect();
-    assert!([Role::Down, Role::Prepare, Role::Promise, Role::Leads].iter().all(|role| roles.contains(role)));
-    assert!(story.steps.iter().any(|step| step.until.is_none()), "nothing reaches {leader}");
+    let [waited, other] = [0, 1].map(|i| Subject::Operation { tag: tags[i] });
+    let story = story::tell(&TOPOLOGY, &record, &[Subject::Between(begun, world.now), waited, other], &[]);
+    assert_eq!(story.outages.iter().map(|o| (o.server, o.until)).collect::<Vec<_>>(), [(old, None)]);
+    assert_eq!(places(&story, &story.rows[0], Role::Down), [Place::Server(old)]);
+    let last = |row: &RowStory, role| {
+        let part = row.parts.iter().rfind(|part| part.role == role);
+        story.steps[part.unwrap_or_else(|| panic!("no {role:?}")).step]
+    };
+    let ballot = last(&story.rows[1], Role::Accept).ballot.expect("a ballot");
+    assert_ne!(ballot.server, old.0);
+    for row in &story.rows[..2] {
+        let ballots = [Role::Prepare, Role::Promise, Role::Leads].map(|role| last(row, role).ballot);
+        assert_eq!(ballots, [Some(ballot); 3]);
+    }
+    assert_eq!(places(&story, &story.rows[2], Role::Prepare), [], "D2 had no election");
+    assert!(story.steps.iter().any(|step| step.until.is_none()), "nothing reaches {old}");
+}
+
+#[test]
+fn an_abort_for_lack_of_a_quorum_shows_the_search_that_failed() {
+    let (mut world, client) = world(TOPOLOGY);
+    let recorder = record(&mut world);
+    [5, 6].into_iter().for_each(|server| world.fail(NodeId(server)));
+    run(&mut world, client, &[Op::Read(AccountId(5))]);
+    // The coordinator knows of the outage by now, and sends nothing for this transfer.
+    let tags = run(&mut world, client, &[transfer(1, 5, 1)]);
+    let story = story::tell(&TOPOLOGY, &recorder.end(), &[Subject::Operation { tag: tags[0] }], &[]);
+    let row = &story.rows[0];
+    assert_eq!(places(&story, row, Role::Request), []);
+    assert_eq!(places(&story, row, Role::Probe), [Place::Coordinator(client)]);
+    assert_eq!(places(&story, row, Role::NoQuorum), servers([4]));
+    let steps = || row.parts.iter().map(|part| story.steps[part.step]);
+    let lost = steps().filter(|step| step.until.is_none() && step.from == Place::Server(NodeId(4)));
+    assert_eq!(lost.map(|step| step.to).collect::<Vec<_>>(), servers([5, 6]));
+    assert!(steps().all(|step| !servers(1..=3).contains(&step.to)), "D1 has a leader");
 }
 
 #[test]

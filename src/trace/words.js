@@ -67,6 +67,7 @@ function list(words, last = "and") {
 
 const plural = (count, one, many = one + "s") => `${count} ${count === 1 ? one : many}`;
 const verb = (names, one, many) => (new Set(names).size === 1 ? one : many);
+const isNo = (act) => act?.answer?.startsWith("no") ?? false;
 const units = (count) => plural(count, "unit");
 
 const upper = (text) => text[0].toUpperCase() + text.slice(1);
@@ -170,7 +171,14 @@ function voteReason(tx, act) {
     const before = act.changes.find((c) => c.account === account)?.before;
     if (before < amount) return `account ${account} has only ${units(before)}, too few for ${amount}`;
   }
+  if (reason === "lock-contention" && tx.blockers.length) return blockedText(tx);
   return reasonOf(tx.row, reason) ?? "it could not take part";
+}
+
+/** “account 5 was locked by row 2, which was still undecided”. */
+function blockedText(tx) {
+  const [accounts, rows] = [[...new Set(tx.blockers.map(({ account }) => account))], tx.blockers.map(({ row }) => row.n)];
+  return `${named(accounts)} ${verb(accounts, "was", "were")} locked by ${verb(rows, "row", "rows")} ${list(rows)}, whose outcome the shard did not know yet`;
 }
 
 /** What it means that one shard has carried out a row. */
@@ -190,10 +198,18 @@ function belongText(row, shard) {
 
 /** The end of a transfer, in a few sentences. */
 function whyText(tx) {
+  const said = [...endText(tx), ...missingText(tx)];
+  if (tx.row.kind === "balance" && tx.blockers.length) said.push(`The read had to wait, because ${blockedText(tx)}.`);
+  else if (tx.row.reason !== "lock-contention" && tx.blockers.length) said.push(`At first, ${blockedText(tx)}.`);
+  if (tx.attempts.length > 1) said.push(`The coordinator made ${tx.attempts.length} attempts, each under a new id.${tx.row.reason === "lock-contention" ? " Then it gave up. A transfer never waits for a lock inside a shard, so there are no deadlocks." : ""}`);
+  return said;
+}
+
+function endText(tx) {
   const { row, votes } = tx;
   const said = [];
   if (row.kind === "balance") {
-    if (row.outcome !== "ok") return [`The balance could not be read${REASONS[row.reason] ? `, because ${REASONS[row.reason]}` : ""}.`, ...missingText(tx)];
+    if (row.outcome !== "ok") return [`The balance could not be read${REASONS[row.reason] ? `, because ${REASONS[row.reason]}` : ""}.`];
     said.push(`Account ${row.account} has ${units(row.balance)}.`);
     if (tx.leaderOf[tx.shards[0]]) said.push(`${tx.leader(tx.shards[0])} leads the servers that keep this account. Before it answered, it made sure that it still leads, so the balance is not an old one.`);
     return said;
@@ -201,7 +217,7 @@ function whyText(tx) {
   if (!accountsOf(row).length) return changeText(tx);
   if (tx.shards.length === 0) {
     const reason = reasonOf(row, row.reason);
-    return [reason ? `The ${noun(row)} was refused before any shard had to decide, because ${reason}.` : `No message of this ${noun(row)} was recorded.`, ...missingText(tx)];
+    return [reason ? `The ${noun(row)} was refused before any shard had to decide, because ${reason}.` : `No message of this ${noun(row)} was recorded.`];
   }
   const repeated = "The same was done before under this key. So the client hears that it is committed, and nothing is done twice.";
   if (!tx.isCross) {
@@ -228,29 +244,51 @@ function whyText(tx) {
     said.push("The shards moved the money at different moments. Nobody could read an account before its shard had done so, so the money was never seen twice or not at all.");
   } else if (row.outcome === "aborted") {
     if (said.length === 0) said.push(`It aborted, because ${reasonOf(row, row.reason) ?? row.reason}.`);
-    said.push("A single NO is enough to abort. No money moved.");
+    said.push(Object.values(votes).some(isNo) ? "A single NO is enough to abort. No money moved." : "A commit needs a YES from every shard. No money moved.");
   } else said.push(`The coordinator did not learn every vote in time, so it could not say how the ${noun(row)} ended.`);
   return said;
 }
 
+/** The servers of a shard that were down when a row ended, if they left it without a majority. */
+function missingIn(tx, shard) {
+  const down = tx.about.serversOf(shard).filter((server) => tx.isDown(server, tx.answered ?? 0));
+  return down.length > tx.about.servers - tx.majority ? down : [];
+}
+
 /** Which shards of a row had lost their majority. */
 function missingText(tx) {
-  const { row, about } = tx;
-  if (row.reason !== "no-quorum") return [];
-  const shards = about.partiesOf(row);
-  const down = (shard) => about.serversOf(shard).filter((server) => tx.isDown(server, tx.submitted ?? 0));
-  return shards.filter((shard) => down(shard).length > about.servers - tx.majority).flatMap((shard) => [
-    `Shard ${tx.shardName(shard)} needs ${tx.majority} of its ${about.servers} servers, and ${list(down(shard).map(tx.name))} were down.`,
-    "Nothing was changed anywhere. A shard without a majority must not decide alone, because the missing servers might know better.",
-  ]);
+  if (tx.row.reason !== "no-quorum" && tx.row.kind !== "fail") return [];
+  const shards = [...new Set(tx.lanes.map((lane) => lane.shard))].filter((shard) => shard && missingIn(tx, shard).length);
+  const said = shards.map((shard) => {
+    const down = missingIn(tx, shard).map(tx.name);
+    return `Shard ${tx.shardName(shard)} needs ${tx.majority} of its ${plural(tx.about.servers, "server")}, and ${list(down)} ${verb(down, "was", "were")} down.`;
+  });
+  return said.length ? [...said, "Without a majority, Paxos can neither elect a leader nor choose a value. The remaining servers must not decide alone, because the missing ones might know better."] : [];
 }
 
 function changeText(tx) {
   const { row } = tx;
-  const leads = tx.items.filter((item) => item.role === "Leads").map((item) => `${tx.name(item.members[0].from)} was elected leader of ${tx.shardName(tx.about.shardOfServer(item.members[0].from))}.`);
-  if (row.kind === "fail") return [`${row.server} was disconnected from everybody else.`, ...(leads.length ? leads : ["The other servers carried on; no election was necessary."])];
+  const leads = tx.parts.filter((part) => part.role === "Leads").flatMap(({ from, ballot }) => [
+    `${tx.name(from)} was elected leader of ${tx.shardName(tx.about.shardOfServer(from))} in ballot ${ballot}. This is phase 1 of Paxos: it sent Prepare, and a majority promised to follow, ${tx.name(from)} included.`,
+    "The promises cover all later slots. So until the next election, each transaction needs only phase 2: Accept and Accepted.",
+  ]);
   if (row.kind === "recover") return [`${row.server} was connected again, and fetched what it had missed.`, ...leads];
-  return leads;
+  if (row.kind !== "fail") return leads;
+  const carriedOn = leads.length || missingText(tx).length ? [] : ["The other servers carried on; no election was necessary."];
+  return [`${row.server} was disconnected from everybody else.`, ...leads, ...carriedOn];
+}
+
+/** How the shards finished a transfer without its coordinator (T4). */
+function recoveryText(tx) {
+  const begun = tx.parts.find((part) => part.role === "Recovering");
+  if (!begun) return tx.death && tx.locks.some((lock) => lock.until === Infinity) ? ["The coordinator died, and the recording ended before the shards had finished."] : [];
+  const outcome = tx.acts.findLast(isOutcome)?.purpose;
+  const locked = [...new Set(tx.locks.flatMap((lock) => accountsIn(tx, tx.about.shardOfServer(lock.server))))];
+  return [
+    `${tx.death ? "The coordinator died before every shard had the outcome" : "The outcome did not reach every shard"}${locked.length ? `, so ${named(locked)} stayed locked` : ""}. In textbook two-phase commit, a shard that voted YES is now blocked until the coordinator returns.`,
+    `Here the votes are the decision, and Paxos keeps each of them in the log of its shard. ${time(begun.at - tx.origin)} after the request, ${list(tx.recoverers)} began to ask for them (2PC QUERY).`,
+    ...(outcome ? [outcome === "commit" ? "Every vote was YES, so the shards committed among themselves (2PC COMMIT)." : "Not every vote was YES, so the shards aborted among themselves (2PC ABORT)."] : []),
+  ];
 }
 
 /** For sentences about all shards that take part. */
@@ -268,6 +306,7 @@ function partsText(tx) {
   const { row } = tx;
   const who = [];
   if (row.kind === "balance" && tx.shards.length > 0) who.push(["Coordinator", "passed the question on to the leader."]);
+  else if (tx.death && tx.isCross) who.push(["Coordinator", "is a part of the client’s program. It asked the shards to vote, and died. It stores nothing itself, so nothing was lost with it."]);
   else if (tx.shards.length > 0) {
     who.push(["Coordinator", tx.isCross
       ? `is a part of the client’s program. It asked ${every(tx)} shards to vote, told the client the result, and passed the result on to ${every(tx)} shards. It stores nothing itself.`
@@ -292,11 +331,43 @@ function partsText(tx) {
 
 const froms = (tx, item) => item.members.map((m) => tx.name(m.from));
 const tos = (tx, item) => item.members.map((m) => tx.name(m.to));
+/** The senders of an item, or their number if they are many. */
+const few = (tx, item) => (new Set(froms(tx, item)).size > 4 ? `${new Set(froms(tx, item)).size} servers` : list(froms(tx, item)));
 const shardsOf = (tx, item) => item.members.map((m) => (m.act ? tx.shardName(m.act.shard) : "")).filter(Boolean);
 
 /** One line that says what happens in a step. */
 function caption(tx, item) {
   return upper(captionText(tx, item));
+}
+
+/** The heading above an item with which a phase begins, and its protocol. */
+function phaseOf(tx, item) {
+  const { role, purpose, members: [{ act, from }] } = item;
+  if (role === "Request" && isAttempt(act)) {
+    const attempt = tx.attempts.length > 1 ? `Attempt ${tx.attempts.indexOf(act.id) + 1} of ${tx.attempts.length}. ` : "";
+    return purpose === "prepare" ? [`${attempt}Two-phase commit, phase 1: the shards vote`, "twopc"] : [`${attempt}One shard, so one round of Paxos (phase 2)`, "paxos"];
+  }
+  if (role === "Decision" && tx.death) return ["Between the phases", "twopc"];
+  if (role === "Decision" || (role === "Request" && isOutcome(act))) return [`Two-phase commit, phase 2: ${from > 0 ? "without the coordinator" : "the outcome"}`, "twopc"];
+  if (role === "Recovering") return ["Termination: the shards ask each other", "twopc"];
+  if (role === "Prepare") return ["Paxos, phase 1: an election", "paxos"];
+  if (role === "Ask" && item !== tx.items[0]) return ["The request", "plain"];
+  const isSearch = tx.row.reason === "no-quorum" && !act && ["Probe", "PreVote", "Heartbeat"].includes(role);
+  return isSearch ? ["The search for a leader fails", "plain"] : null;
+}
+
+/** The notes beside a mark: balances, locks and ballots. */
+function notesOf(tx, item, { role, act, ballot }) {
+  const blocked = tx.blockers.slice(0, 1).map(({ account, row }) => `${account} locked by row ${row.n}`);
+  if (role === "Leads") return [`leader, ballot ${ballot}`];
+  if (role === "ReadWaits") return blocked;
+  if (role === "GivesUp") return ["abort"];
+  if (role === "Decision") return [tx.row.outcome === "committed" && !tx.isRepeated ? "commit" : "abort"];
+  if (!item.byLeader) return [];
+  if (act.answer === "no lock-contention") return blocked;
+  const isLocking = act.purpose === "prepare" && act.answer === "yes";
+  const notes = act.changes.flatMap(({ account, before, after }) => (before !== after ? [`${account}: ${before} → ${after}`] : isLocking ? [`${account} locked`] : []));
+  return notes.length > 4 ? [...notes.slice(0, 3), `and ${notes.length - 3} more`] : notes;
 }
 
 function askText(row) {
@@ -311,64 +382,71 @@ function askText(row) {
 
 function decisionText(tx) {
   if (tx.isRepeated) return "The same was done before under this key";
-  return tx.row.outcome === "committed" ? `Every vote is YES: the ${noun(tx.row)} is committed` : `A vote is NO: the ${noun(tx.row)} is aborted`;
+  return tx.row.outcome === "committed" ? "Every vote is YES: it is committed" : "A vote is NO: it is aborted";
 }
 
 function captionText(tx, item) {
-  const from = list(froms(tx, item));
+  const from = few(tx, item);
   const to = list(tos(tx, item));
   const shards = list(shardsOf(tx, item));
   const s = verb(froms(tx, item), "s", "");
   const act = item.members[0].act;
   const { row } = tx;
+  const value = `the ${{ prepare: "vote", execute: noun(row), fence: "query" }[item.purpose] ?? item.purpose}`;
   switch (item.role) {
     case "Ask": return askText(row);
     case "Decision": return decisionText(tx);
+    case "GivesUp": return "The coordinator finds no majority";
     case "Reply": return `The client hears: ${outcomeOf(row)}`;
     case "Request": return {
       prepare: `${from} ask${s} ${shards} to vote`,
       execute: `${from} send${s} the ${noun(row)} to ${to}`,
       commit: `${from} tell${s} ${shards}: committed`,
       abort: `${from} tell${s} ${shards}: aborted`,
-      fence: `${from} ask${s} ${shards} for the vote, in place of the coordinator`,
+      fence: `${from} ask${s} ${shards} for the vote`,
       read: row.kind === "balance" ? `${from} ask${s} ${to} for the balance` : `${from} ask${s} ${to} whether account ${lastOf(row)} exists`,
     }[item.purpose];
     case "Answer": {
       if (item.purpose === "prepare" || item.purpose === "fence") {
-        const votes = item.members.map((m) => (m.act?.answer === "yes" ? "YES" : m.act?.answer?.startsWith("no") ? "NO" : "?"));
-        return new Set(votes).size === 1 ? `${shards} vote${verb(shardsOf(tx, item), "s", "")} ${votes[0]}` : item.members.map((m, i) => `${tx.shardName(m.act.shard)} votes ${votes[i]}`).join(", ");
+        const votes = item.members.map(({ act }) => (act.answer === "yes" ? "YES" : isNo(act) ? "NO" : "without a vote"));
+        const does = item.purpose === "prepare" && !votes.includes("without a vote") ? "vote" : "answer";
+        return new Set(votes).size === 1 ? `${shards} ${does}${verb(shardsOf(tx, item), "s", "")} ${votes[0]}` : list(item.members.map((m, i) => `${tx.shardName(m.act.shard)} ${does}s ${votes[i]}`));
       }
       if (item.purpose === "execute") return `${from} report${s}: ${{ committed: "done", "no done-before": "done before" }[act?.answer] ?? "refused"}`;
       if (item.purpose === "read") return row.kind === "balance" ? `${from} return${s} the balance` : `${from} answer${s} whether it exists`;
       return `${shards} confirm${verb(shardsOf(tx, item), "s", "")} the outcome`;
     }
-    case "NotLeader": return `${from} answer${s}: another server leads`;
+    case "NotLeader": return `${from} answer${s}: I do not lead`;
+    case "NoQuorum": return `${from} answer${s}: I reach no majority`;
+    case "Probe": return `${from} ask${s} ${to} who leads`;
+    case "ReadWaits": return `${from} wait${s} for the end of a lock`;
+    case "CatchUp": return `${from} send${s} ${to} the missed slots`;
     case "Refused": return `${from} cannot take the request now`;
     case "Unsure": return `${from} cannot say what became of it`;
-    case "Accept": return `${from} send${s} the log entry to ${to}`;
-    case "AcceptDecided": return `${from} send${s} the entry to ${to} later: it is final`;
-    case "Accepted": return `${from} confirm${s}: it is on disk`;
-    case "Disk": return `${from} write${s} the entry to disk`;
-    case "Decided": return `${from} tell${s} ${to}: the entry is final`;
+    case "Accept": return `${from} propose${s} to log ${value}`;
+    case "AcceptDecided": return `${from} send${s} the chosen entry to ${to}`;
+    case "Accepted": return `${from} accept${s} it`;
+    case "Disk": return `${from} write${s} it to disk: ${item.members.length > 1 ? "up to " : ""}${time(Math.max(...item.members.map((m) => m.lasted)))}`;
+    case "Decided": return `${from} announce${s} that ${value} is chosen`;
     case "Applied": return appliedCaption(tx, item);
     case "Heartbeat": return `${from} ask${s}: do I still lead?`;
     case "HeartbeatReply": return `${from} confirm${s} that ${to} leads`;
-    case "Recovering": return `${from} finish${s === "s" ? "es" : ""} the ${noun(row)} for the coordinator`;
-    case "PreVote": return `${from} ask${s}: would you follow me?`;
+    case "Recovering": return `${from} take${s} over from the coordinator`;
+    case "PreVote": return `${from} miss${s && "es"} a leader: would you follow me?`;
     case "PreVoteReply": return `${from} answer${s}`;
-    case "Prepare": return `${from} ask${s} for promises`;
+    case "Prepare": return `${from} start${s} a ballot and ask${s} for promises`;
     case "Promise": return `${from} promise${s} to follow ${to}`;
-    case "Refuse": return `${from} refuse${s}: there is a newer leader`;
+    case "Refuse": return `${from} refuse${s}: there is a higher ballot`;
     case "Resign": return `${from} hand${s} the leadership to ${to}`;
-    case "Leads": return `${from} lead${s} now`;
-    case "Down": return `${from} ${verb(froms(tx, item), "is", "are")} down`;
+    case "Leads": return `With a majority of promises, ${from} lead${s}`;
+    case "Down": return item.members[0].from < 0 ? "The coordinator dies" : `${from} go${s && "es"} down`;
     case "Up": return `${from} ${verb(froms(tx, item), "is", "are")} back`;
     default: return item.role;
   }
 }
 
 function appliedCaption(tx, item) {
-  const names = list(froms(tx, item));
+  const names = few(tx, item);
   const s = verb(froms(tx, item), "s", "");
   const answers = new Set(item.members.map((m) => m.act?.answer ?? ""));
   const all = (word) => answers.size === 1 && [...answers][0].startsWith(word);
@@ -378,20 +456,18 @@ function appliedCaption(tx, item) {
   const lock = `lock${s} the ${verb(accounts, "account", "accounts")}`;
   const execute = { hold: `set${s} the money aside`, void: `release${s} the money` }[kind] ?? `move${s} the money`;
   if (!item.byLeader) {
-    if (item.purpose === "prepare" && all("yes")) return `${names} ${lock}, too`;
+    if (item.purpose === "prepare" && all("yes")) return `${names} learn${s} the vote and lock${s}`;
     if (item.purpose === "commit" || (item.purpose === "execute" && all("committed"))) return `${names} ${execute}, too`;
     return `${names} come${s} to the same result`;
   }
-  if (item.purpose === "prepare") {
-    if (all("yes")) return `${names} vote${s} YES and ${lock}`;
-    return all("no") ? `${names} vote${s} NO` : "The shards vote";
-  }
-  if (item.purpose === "execute") {
-    if (all("no done-before")) return `${names} find${s} that the same was done before`;
-    return all("committed") ? `${names} ${execute}` : `${names} refuse${s} the ${noun(tx.row)}`;
-  }
-  if (item.purpose === "commit") return `${names} move${s} the money and unlock${s}`;
-  return item.purpose === "abort" ? `${names} release${s} what is locked` : `${names} look${s} up the vote`;
+  const executes = all("no done-before") ? `find${s} that the same was done before` : all("committed") ? execute : `refuse${s} the ${noun(tx.row)}`;
+  return `Chosen: ${names} ${{
+    prepare: all("yes") ? lock : all("no") ? `refuse${s} the ${noun(tx.row)}` : `decide${s} how to vote`,
+    execute: executes,
+    commit: `move${s} the money`,
+    abort: `end${s} the ${noun(tx.row)} and its locks`,
+    fence: `look${s} up the vote`,
+  }[item.purpose]}`;
 }
 
 /** What a step is for, and the rule that it serves. */
@@ -411,6 +487,11 @@ function explain(tx, item) {
       return row.outcome === "committed"
       ? ["The coordinator has heard from every shard, and all said YES. It does not write the decision down anywhere: the votes are the decision, and everybody who reads them comes to the same conclusion.", "T2"]
       : ["One NO is enough: no shard may move money that another one cannot give or take. A shard that said YES will release what it has locked.", "T2"];
+    case "GivesUp": return [`No server of a shard that this ${row.kind === "balance" ? "read" : noun(row)} needs can reach a majority, so the coordinator does not wait for it. It keeps asking in the background, and uses the shard again once it has a leader.`, "T8"];
+    case "Probe": return ["The coordinator knows no leader of this shard, so it asks every server that it can reach. It repeats the question; the diagram shows the last time.", "T8"];
+    case "NoQuorum": return [`${from} has not heard from ${majority} servers for an election time-out, so it can neither lead nor name a leader.`, "T8"];
+    case "ReadWaits": return [`The ${tx.blockers.length ? `read waits, because ${blockedText(tx)}` : "account is locked, so the read waits"}. That transfer may be committed already, so the balance might be an old one.`, "T6"];
+    case "CatchUp": return [`${to} lacks slots that a majority has chosen. It stores and applies them in order, and so comes to the same balances.`, "P4"];
     case "Reply": return tx.isCross && row.outcome === "committed" && !tx.isRepeated
       ? ["The client need not wait until the money has moved, because nothing can change the outcome any more. Until it has moved, reads of the accounts wait.", "T3"]
       : row.kind === "balance" ? ["The client has its balance.", "P5"] : ["The result is final, and the client hears it.", "T8"];
@@ -418,8 +499,8 @@ function explain(tx, item) {
       prepare: [`The coordinator asks the leader of each shard: can you do your part of this ${noun(row)}? A shard that says YES promises to do its part later, whatever happens. No money moves yet.`, "T2"],
       execute: [`${belongText(row, accountsOf(row).length > 1 ? "the same shard" : "one shard")}, so no vote is necessary. ${to} leads this shard and decides what comes next in its log.`, "B3"],
       commit: ["All votes were YES. Now each shard may move the money that it has locked.", "T5"],
-      abort: ["A vote was NO. A shard that has locked money releases it.", "T5"],
-      fence: [`The ${noun(row)} has been undecided for too long, so ${from} finishes it. It asks for the votes of the other shards. A shard without a vote votes NO now, so that no late message can turn it into a YES.`, "T4"],
+      abort: ["Not every vote was YES. A shard that has locked money releases it.", "T5"],
+      fence: [`The ${noun(row)} has been undecided for too long, so ${from} finishes it. It asks for the votes of the other shards first, and then for that of its own. A shard without a vote votes NO now, so that no late message can turn it into a YES.`, "T4"],
       read: [row.kind === "balance"
         ? `${to} leads the shard that keeps this account, so it knows the newest balance.`
         : `The bank may get more accounts at any time. ${to} leads the shard to which account ${lastOf(row)} would belong, so it knows whether there is one.`, "P5"],
@@ -434,25 +515,27 @@ function explain(tx, item) {
     case "Refused": return [`${from} has proposed nothing of this request, so the coordinator can safely send it again.`, "T8"];
     case "Unsure": return [`${from} lost the leadership while the request was under way. The entry may or may not survive, so the coordinator has to find out.`, "T8"];
     case "Accept": {
-      const added = [...new Set(item.members.map((m) => m.act))].map((a) => `${tx.leader(a.shard)} adds entry ${a.slot} to the log of ${tx.shardName(a.shard)}`);
-      return [`A shard’s log is a numbered list of entries that all its servers agree on. ${list(added)}: ${entry}. A leader sends the copies first and writes to its own disk meanwhile, so nobody waits for two disks in a row.`, "P2"];
+      const added = [...new Set(item.members.map((m) => m.act))].map((a) => `${tx.name(a.leader)} proposes an entry for slot ${a.slot} of ${tx.shardName(a.shard)}`);
+      return [`A shard’s log is a list of numbered slots, and Paxos chooses one entry for each. ${list(added)}: ${entry}. A leader sends the copies first and writes to its own disk meanwhile, so nobody waits for two disks in a row.`, "P2"];
     }
-    case "AcceptDecided": return [`A majority had the entry already, so nobody waited for ${to}. It receives the entry a little later, together with the news that it is final.`, "P2"];
-    case "Accepted": return [`${from} ${verb(froms(tx, item), "has", "have")} the entry on disk. It is final as soon as ${majority} servers have it, the leader included. One slow or broken server does not matter.`, "P1"];
+    case "AcceptDecided": return [`A majority had the entry already, so nobody waited for ${to}. It receives the entry a little later, together with the news that it is chosen.`, "P2"];
+    case "Accepted": return [`${from} ${verb(froms(tx, item), "has", "have")} the entry on disk. It is chosen as soon as ${majority} servers have it, the leader included. One slow or broken server does not matter.`, "P1"];
     case "Disk": return [`${from} ${verb(froms(tx, item), "writes", "write")} the entry to disk before anybody counts on it. Waiting for disks is usually the longest part of a transaction.`, "P1"];
-    case "Decided": return [`A majority has the entry, so it is final. ${to} may carry it out now.`, "P2"];
+    case "Decided": return [`A majority has the entry, so it is chosen. ${to} may carry it out now.`, "P2"];
     case "Applied": return appliedText(tx, item);
-    case "Heartbeat": return [`Another server might have taken over without ${from} noticing. So ${from} asks the others before it answers the read.`, "P5"];
+    case "Heartbeat": if (!act) return [`${from} needs answers from ${majority} servers, itself included, and gets too few.`, "P5"];
+      return [`Another server might have taken over without ${from} noticing. So ${from} asks the others before it answers the read.`, "P5"];
     case "HeartbeatReply": return [`With ${majority} servers on its side, ${to} knows that nobody else leads, and that its answer is the newest one.`, "P5"];
     case "Recovering": return [`${from} has waited too long for the outcome of this ${noun(row)}. Its coordinator may be dead, so ${from} finishes the ${noun(row)} itself.`, "T4"];
     case "PreVote": return [`${from} has not heard from a leader for a while. Before it disturbs anybody, it asks whether the others miss the leader, too.`, null];
     case "PreVoteReply": return ["The answer changes nothing yet.", null];
     case "Prepare": return [`${from} wants to lead. It asks the others to promise that they will no longer listen to older leaders, and to report what they have stored.`, "P1"];
     case "Promise": return [`${from} ${verb(froms(tx, item), "writes its promise", "write their promises")} to disk and ${verb(froms(tx, item), "reports", "report")} every entry that ${verb(froms(tx, item), "it has", "they have")} stored. So the new leader learns everything that was decided before.`, "P1"];
-    case "Refuse": return [`${from} has promised to follow a newer leader.`, "P1"];
+    case "Refuse": return [`${from} has promised a higher ballot, so it ignores this one.`, "P1"];
     case "Resign": return [`${from} steps down in favour of ${to}, which can take over without waiting.`, null];
     case "Leads": return [`A majority has promised to follow ${from}. It first completes what earlier leaders left unfinished.`, "P2"];
-    case "Down": return [`${from} reaches nobody any more. Its shard works as long as ${majority} servers are up.`, null];
+    case "Down": if (item.members[0].from < 0) return ["The coordinator stops for good. A shard that voted YES and lacks the outcome may neither commit nor abort on its own, so it keeps its locks until it learns the other votes.", "T4"];
+      return [`${from} reaches nobody any more. Its shard works as long as ${majority} servers are up.`, null];
     case "Up": return [`${from} is connected again, and fetches what it has missed.`, null];
     default: return ["", null];
   }
@@ -490,6 +573,7 @@ function appliedText(tx, item) {
 function whatIf(tx, index) {
   const { row } = tx;
   const seen = tx.items.slice(0, index + 1);
+  if (seen.some((item) => item.role === "Recovering" || item.members.includes(tx.death))) return "";
   const did = (role, ...purposes) => seen.some((item) => item.role === role && purposes.includes(item.purpose));
   const told = seen.some((item) => item.role === "Reply");
   const client = told ? "The client had its answer already." : `The client would have heard nothing, and would have to ask later what became of its ${noun(row)}.`;
@@ -527,7 +611,7 @@ function whatIf(tx, index) {
 
 /** The same for the most interesting moment: all votes are stored, and nobody knows them yet. */
 function middleText(tx) {
-  if (!tx.isCross || tx.shards.length === 0) return "";
+  if (!tx.isCross || tx.shards.length === 0 || tx.death || tx.recoverers.length) return "";
   const firsts = tx.shards.map((shard) => tx.items.findIndex((item) => item.role === "Applied" && item.members.some((m) => m.act === tx.votes[shard])));
   return firsts.includes(-1) ? "" : `Suppose it had died when ${every(tx)} votes were stored, and before it had told anybody. ${whatIf(tx, Math.max(...firsts))}`;
 }

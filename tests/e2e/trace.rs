@@ -17,7 +17,7 @@ fn in_browser(dir: &std::path::Path, page: &str, width: u32, script: &str) -> Va
     );
     put(dir, "inner.html", &page.replace("</body>", &script));
     let outer =
-        format!("<body><iframe src='inner.html' style='width:{width}px;height:800px'></iframe></body>");
+        format!("<body><iframe src='inner.html' style='width:{width}px;height:768px'></iframe></body>");
     let url = format!("file://{}", put(dir, "outer.html", &outer));
     let profile = format!("--user-data-dir={}", dir.join("browser").display());
     let flags = ["--headless", "--no-sandbox", "--disable-gpu", "--allow-file-access-from-files"];
@@ -32,15 +32,15 @@ fn in_browser(dir: &std::path::Path, page: &str, width: u32, script: &str) -> Va
 /// What the list of the page shows for a row of the output.
 fn shown(row: &Value) -> Value {
     let text = |key: &str| row[key].as_str().unwrap_or_default().to_string();
+    let units = |count: &Value| if count == 1 { "1 unit".to_string() } else { format!("{count} units") };
     let what = match row["kind"].as_str() {
-        Some("transfer") => format!("{} → {} {}", row["from"], row["to"], row["amount"]),
+        Some("transfer") => format!("{} → {}: {}", row["from"], row["to"], units(&row["amount"])),
         Some("balance") => format!("Balance of {}", row["account"]),
         Some("fail") => format!("{} fails", text("server")),
         _ => format!("{} returns", text("server")),
     };
     let outcome = match row["outcome"].as_str() {
-        Some("ok") if row["balance"] == 1 => "1 unit".to_string(),
-        Some("ok") => format!("{} units", row["balance"]),
+        Some("ok") => units(&row["balance"]),
         Some("aborted") => format!("aborted: {}", text("reason")),
         Some(outcome) => outcome.into(),
         None => "done".into(),
@@ -71,7 +71,7 @@ fn the_page_of_a_traced_run_says_what_the_output_says_and_explains_it() {
     // through it. On a telephone, the list leads to the same page.
     let click = "document.querySelector('.row[data-key=\"1.5\"]').click(); open('1.5');\
                  const steps = [...document.querySelectorAll('.step')].map((step) => { step.click(); return [\
-                 step.dataset.role, step.querySelector('.caption').textContent, $('dock').textContent]; });\
+                 step.dataset.role, step.textContent, $('dock').textContent]; });\
                  return { title: document.querySelector('#story h2').textContent, steps,\
                  story: $('story').textContent, fits: document.documentElement.scrollWidth <= innerWidth };";
     for width in [1400, 400] {
@@ -101,21 +101,120 @@ fn the_page_of_a_traced_run_says_what_the_output_says_and_explains_it() {
         );
         let moved: String = steps.iter().map(|step| text(step, 1)).collect();
         let balances = &sets[0]["modified"]["501"]["S1"];
-        assert!(moved.contains(&format!("501 18 → {balances}")), "{moved}");
+        assert!(moved.contains(&format!("501: 18 → {balances}")), "{moved}");
+    }
+}
+
+/// The page of a set with these rows.
+fn page_of(dir: &std::path::Path, rows: &[&str]) -> String {
+    let place = dir.join("trace");
+    let rows: Vec<String> = rows.iter().map(|row| format!(",\"{row}\"\n")).collect();
+    let file = put(dir, "rows.csv", &format!("1{}", rows.concat()));
+    run(&["run", &file, "--json", "--trace", &place.display().to_string()]).with_code(0);
+    std::fs::read_to_string(place.join("index.html")).expect("the page")
+}
+
+/// Defines `look`, which describes the row that is open as somebody sees it. `astray` counts the
+/// lost messages that end on a line, and `clashes` the labels that cover each other.
+const LOOK: &str = "const all = (query) => [...document.querySelectorAll(query)];\
+    const box = (node) => node.getBoundingClientRect();\
+    const covers = (a, b) => a.left < b.right && b.left < a.right && a.top < b.bottom && b.top < a.bottom;\
+    const look = () => { const labels = all('.label > span'), crosses = all('.lost .cross').map(box); return {\
+      address: location.hash, title: $('story').querySelector('h2').textContent, top: box($('items')).top,\
+      labels: labels.map((label) => label.textContent),\
+      seen: labels.filter((label) => box(label).bottom <= innerHeight).map((label) => label.textContent),\
+      text: $('story').textContent, lost: crosses.length,\
+      astray: crosses.filter((cross) => all('.life').some((line) => covers(cross, box(line)))).length,\
+      clashes: labels.filter((a) => labels.some((b) => a !== b && covers(box(a), box(b)))).length,\
+      fits: $('main').scrollWidth <= $('main').clientWidth }; };";
+
+/// Looks at every row of a page by its address, on a laptop and on a telephone. Checks that all
+/// of them are readable, and returns them as the laptop shows them.
+fn looks(dir: &std::path::Path, page: &str) -> Vec<Value> {
+    let script = format!(
+        "{LOOK} return ROWS.map(({{ key }}) => {{ location.hash = key; follow(); return look(); }});"
+    );
+    let [_, laptop] = [400, 1366].map(|width| {
+        let Value::Array(rows) = in_browser(dir, page, width, &script) else { panic!("no rows") };
+        for row in &rows {
+            assert_eq!(
+                [&row["astray"], &row["clashes"], &row["fits"]],
+                [&json!(0), &json!(0), &json!(true)],
+                "{row}"
+            );
+            let text = row["text"].as_str().expect("text");
+            assert!(!["undefined", "NaN", "null"].iter().any(|part| text.contains(part)), "{text}");
+        }
+        rows
+    });
+    laptop
+}
+
+/// Checks that labels which begin with these words appear in this order, and returns them.
+fn assert_arrows(labels: &Value, names: &[&str]) -> Vec<String> {
+    let mut rest = labels.as_array().expect("labels").iter().filter_map(Value::as_str);
+    let mut next = |name| rest.find(|label| label.starts_with(name)).map(String::from);
+    names.iter().map(|name| next(*name).unwrap_or_else(|| panic!("{name} of {names:?}: {labels}"))).collect()
+}
+
+fn assert_says(row: &Value, parts: &[&str]) {
+    let text = row["text"].as_str().expect("text");
+    parts.iter().for_each(|part| assert!(text.contains(part), "{part}: {text}"));
+}
+
+#[test]
+fn the_page_opens_on_a_transfer_across_shards_whose_arrows_have_the_names_of_a_lecture() {
+    let dir = temp();
+    let page = page_of(dir.path(), &["(1, 2, 1)", "(3, 1003, 99)", "(100, 1501, 8)"]);
+    let first = in_browser(dir.path(), &page, 1366, &format!("{LOOK} return look();"));
+    assert_eq!(first["address"], "#1.3", "the first one that committed");
+    assert!(first["top"].as_f64().expect("pixels") < 150.0, "{first}");
+    let voting = ["Request", "2PC PREPARE", "Accept (", "Accepted (", "2PC VOTE YES", "Reply", "2PC COMMIT"];
+    assert_arrows(&first["seen"], &voting);
+    let labels =
+        assert_arrows(&first["labels"], &["2PC COMMIT", "Accept (ballot ", "2PC ACK", "Learn (ballot "]);
+    assert!(labels[1].contains(".S") && labels[1].contains(", slot "), "{labels:?}");
+    assert_says(
+        &first,
+        &["Paxos, phase 2a", "It has nothing to do with the Prepare of Paxos", "100: 10 → 2"],
+    );
+
+    let rows = looks(dir.path(), &page);
+    assert_eq!(rows[0]["title"], "1 unit from account 1 to account 2");
+    assert!(!rows[0]["labels"].to_string().contains("2PC"), "one shard needs no votes");
+    assert_arrows(&rows[1]["labels"], &["2PC PREPARE", "2PC VOTE NO", "2PC ABORT"]);
+
+    let linked = "return ['1.1/2', '7.7'].map((place) => { location.hash = place; follow();\
+                  return [location.hash, $('dock').hidden]; });";
+    assert_eq!(in_browser(dir.path(), &page, 1366, linked), json!([["#1.1/2", false], ["#1.3", true]]));
+}
+
+#[test]
+fn an_election_and_an_abort_for_lack_of_a_quorum_have_diagrams() {
+    let dir = temp();
+    let rows = ["(1, 2, 1)", "LF", "(1, 1001, 1)", "F(S5)", "F(S6)", "(2, 1002, 1)", "(1002)"];
+    let rows = looks(dir.path(), &page_of(dir.path(), &rows));
+    assert_arrows(&rows[1]["labels"], &["Prepare (ballot ", "Promise (ballot "]);
+    assert_says(&rows[1], &["Paxos, phase 1: an election", "was elected leader of D1"]);
+    assert!(rows[1]["lost"].as_u64() > Some(0), "nothing reaches the old leader");
+    assert_says(&rows[4], &["Shard D2 needs 2 of its 3 servers"]);
+    for row in &rows[5..] {
+        assert_arrows(&row["labels"], &["Who leads?", "Reply"]);
+        assert_says(row, &["aborted: no-quorum", "S5 down", "S5 and S6 were down"]);
     }
 }
 
 /// Each kind of row, and what the page has to say about it.
 const KINDS: [(&str, &[&str]); 9] = [
-    ("HOLD (200, 501, 5) KEY t TTL 60", &["Reserve 5 units", "Account 200 had 10 units", "200 10 → 5"]),
+    ("HOLD (200, 501, 5) KEY t TTL 60", &["Reserve 5 units", "Account 200 had 10 units", "200: 10 → 5"]),
     ("(200, 502, 7)", &["account 200 has only 5 units, too few for 7"]),
     (
         "POST (200, 501, 4) KEY t",
-        &["Spend reserved money: 4 units", "was reserved under this key", "200 5 → 6"],
+        &["Spend reserved money: 4 units", "was reserved under this key", "200: 5 → 6"],
     ),
     ("POST (200, 501, 4) KEY t", &["The same was done before under this key"]),
     ("HOLD (200, 1501, 2) KEY u TTL 60", &["inside one shard", "This concerns only account 200"]),
-    ("VOID (200) KEY u", &["Release the reserved money of account 200", "is available again", "200 4 → 6"]),
+    ("VOID (200) KEY u", &["Release the reserved money of account 200", "is available again", "200: 4 → 6"]),
     ("(310, 311, 1) (311, 312, 12)", &["account 311 has only 10 units, too few for 11"]),
     (
         "(300, 1300, 1) (301, 2300, 2)",
@@ -131,11 +230,7 @@ const KINDS: [(&str, &[&str]); 9] = [
 #[test]
 fn every_kind_of_row_has_texts_that_fit() {
     let dir = temp();
-    let place = dir.path().join("trace");
-    let rows: Vec<String> = KINDS.iter().map(|(row, _)| format!(",\"{row}\"\n")).collect();
-    let file = put(dir.path(), "kinds.csv", &format!("1{}", rows.concat()));
-    run(&["run", &file, "--json", "--trace", &place.display().to_string()]).with_code(0);
-    let page = std::fs::read_to_string(place.join("index.html")).expect("the page");
+    let page = page_of(dir.path(), &KINDS.map(|(row, _)| row));
 
     let accounts: Vec<u64> = (1..20_000).step_by(333).collect();
     let read = format!(
