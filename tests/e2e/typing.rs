@@ -1,6 +1,8 @@
 //! The prompt on a terminal of 80 columns: what a new user types, and a user who types faster than
 //! the bank answers.
 
+mod answers;
+
 use std::fs::{File, metadata, read_to_string};
 use std::io::{Read, Write};
 use std::os::fd::{FromRawFd, OwnedFd};
@@ -13,7 +15,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use anstream::adapter::strip_str;
 
 use crate::browser::Browser;
-use crate::common::{LIMIT, bank, put, run, temp};
+use crate::common::{LIMIT, bank, put, run, temp, typed};
 use crate::local::Local;
 use crate::process::{Guest, Processes};
 
@@ -161,11 +163,11 @@ fn the_demo_leads_to_a_failure_and_its_reason() {
     assert!(said.starts_with("set 1: 5 committed, 1 aborted (insufficient-balance 1)"), "{said}");
     assert!(said.contains("Three transfers wait for each other"), "the next comment:\n{said}");
     assert!(screen.ask("transfer 1 2 5000").contains("account 1 has 10, 5000 are needed"));
-    assert_eq!(screen.ask("fail S1"), "S1 has failed; it is disconnected");
+    assert!(screen.ask("fail S1").starts_with("S1 has failed; it is disconnected"));
     assert!(screen.ask("fail S2").contains("C1 has no majority: S1 and S2 are down"));
     assert!(screen.ask("transfer 1 2 3").starts_with("C1 has no majority: S1 and S2 are down"));
     let said = screen.ask("status");
-    assert!(said.contains("`recover S1`") && said.contains("1001 to 2000"), "{said}");
+    assert!(said.contains("`recover all`") && said.contains("1001 to 2000"), "{said}");
     assert!(screen.ask("stats").contains("did you mean `status`?"));
     screen.press("q\r");
     let (code, text) = screen.end();
@@ -177,6 +179,24 @@ fn the_demo_leads_to_a_failure_and_its_reason() {
     let text = strip_str(&text).to_string();
     let tables = text.lines().map(str::trim_end).filter(|line| line.starts_with(['│', '┌']));
     assert!(tables.max_by_key(widest).is_some_and(|line| widest(&line) <= 80), "{text}");
+}
+
+#[test]
+fn enter_runs_the_next_set_and_clear_clears() {
+    let dir = temp();
+    let file = put(dir.path(), "sets.csv", "1,\"(1, 2, 3)\",[S1]\n");
+    let one_server = ["run", &file, "--clusters", "1", "--servers", "1", "--accounts", "10"];
+    let mut screen = Screen::start(bank(&one_server), dir.path());
+    screen.wait_for("(next: set 1)> ");
+    assert!(screen.ask("").starts_with("set 1: 1 committed"));
+    assert_eq!(screen.ask(""), "", "no set is left");
+    screen.press("clear\r");
+    screen.wait_for("\u{1b}[H\u{1b}[2J");
+    screen.wait_for("(no sets left)> ");
+    screen.press("q\r");
+    assert_eq!(screen.end().0, Some(0));
+    let script = typed(&one_server, "\nclear\n");
+    assert!(!script.contains("committed") && !script.contains('\u{1b}'), "{script:?}");
 }
 
 /// The console of a demo shows a crash, even of the server whose thread served the first status.
@@ -238,7 +258,7 @@ fn lines_can_be_cleared_and_come_back() {
     screen.wait_for("nsfer A B X");
     screen.press("\u{3}");
     assert!(screen.ask("history 7").contains("no transfers"), "{}", screen.text);
-    assert!(screen.ask("balance 7").contains("│       7 ┆"), "{}", screen.text);
+    assert!(screen.ask("balance 7").contains("      7  10  10  10"), "{}", screen.text);
     screen.press("\u{3}");
     assert_eq!(screen.end().0, Some(0));
 

@@ -1,7 +1,10 @@
 //! The output of a run: percentiles, the JSON with its schema, tables, and the language of the
 //! prompt.
 
+mod logs;
+mod performance;
 mod prompt;
+mod total;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -47,6 +50,7 @@ fn row(n: usize, command: Command, outcome: RowOutcome, latency_us: u64) -> RowR
 fn server(number: u16, up: ServerState) -> ServerRow {
     ServerRow {
         server: NodeId(number),
+        shard: ShardId(number.div_ceil(3)),
         up,
         role: if number == 1 { Role::Leader } else { Role::Follower },
         ballot: Ballot::new(3, NodeId(1)),
@@ -81,15 +85,7 @@ fn performance(results: &[RowReport]) -> Performance {
     let mut performance = Performance::default();
     results.iter().for_each(|row| performance.count(row));
     // The coordinator records the latencies as it gets the replies.
-    for row in results {
-        let Some(latency) = row.latency else { continue };
-        performance.latency.record(latency);
-        match row.scope {
-            Some(Scope::IntraShard) => performance.intra.latency.record(latency),
-            Some(Scope::CrossShard) => performance.cross.latency.record(latency),
-            None => {}
-        }
-    }
+    results.iter().filter_map(|row| row.latency).for_each(|latency| performance.latency.record(latency));
     performance.set_span(Duration::from_millis(12));
     performance.syncs = 40;
     performance.peak_in_flight = 5;
@@ -99,13 +95,14 @@ fn performance(results: &[RowReport]) -> Performance {
         server(2, ServerState::Failed),
         server(3, ServerState::Crashed),
         server(4, ServerState::Live),
+        server(5, ServerState::Live),
+        server(6, ServerState::Live),
     ];
     performance.servers[0].metrics = ServerMetrics {
         messages_in: 120,
         bytes_out: 12_345,
         syncs: 9,
         led_transactions: 50,
-        led_span: Duration::from_millis(100),
         ..ServerMetrics::default()
     };
     performance.servers[0].metrics.led_latency.record(us(333));
@@ -196,14 +193,6 @@ fn latencies_saturate_at_both_ends() {
     assert_eq!(latencies.summary(), Summary { count: 3, p50: hour, p95: hour, p99: hour, max: hour });
 }
 
-#[test]
-fn rates_need_a_span() {
-    let mut metrics = ServerMetrics { led_transactions: 50, ..ServerMetrics::default() };
-    assert_eq!(metrics.led_throughput_tps(), 0.0);
-    metrics.led_span = Duration::from_millis(500);
-    assert_eq!(metrics.led_throughput_tps(), 100.0);
-}
-
 // ---- Counting ----------------------------------------------------------------------------------
 
 #[test]
@@ -213,6 +202,7 @@ fn transfers_are_counted_by_outcome_and_scope() {
     assert_eq!((performance.intra.committed, performance.intra.aborted), (1, 0));
     assert_eq!((performance.cross.aborted, performance.cross.unknown), (1, 1));
     assert_eq!(performance.latency.summary().count, 4);
+    assert_eq!(performance.intra.latency.summary().count, 1, "a read is no transfer");
     assert_eq!(performance.throughput_tps, 1.0 / 0.012, "aborts are no throughput");
 
     let mut run = performance.clone();
@@ -220,6 +210,10 @@ fn transfers_are_counted_by_outcome_and_scope() {
     assert_eq!((run.committed, run.aborted_total(), run.unknown, run.syncs), (2, 4, 2, 80));
     assert_eq!((run.latency.summary().count, run.cross.aborted, run.peak_in_flight), (8, 2, 5));
     assert_eq!(run.throughput_tps, performance.throughput_tps);
+
+    run.resolve(&Resolved { scope: Some(Scope::CrossShard), ..report().resolved.remove(0) });
+    assert_eq!((run.committed, run.unknown, run.cross.committed, run.cross.unknown), (3, 1, 1, 1));
+    assert_eq!(run.throughput_tps, 3.0 / 0.024);
 }
 
 // ---- JSON --------------------------------------------------------------------------------------
@@ -315,6 +309,12 @@ fn plain(text: &str) -> String {
     strip_str(text).to_string()
 }
 
+/// Asserts that a text has at most so many lines, of at most 80 columns.
+fn assert_fits(text: &str, lines: usize) {
+    let text = plain(text);
+    assert!(text.lines().count() <= lines && text.lines().all(|line| line.chars().count() <= 80), "\n{text}");
+}
+
 fn assert_text(found: &str, expected: &str) {
     let found = plain(found);
     assert_eq!(found, expected.trim_matches('\n'), "\n{found}\n");
@@ -368,17 +368,10 @@ fn modified_accounts_stand_beside_the_servers_of_their_cluster() {
     assert_text(
         &tables::modified(&report(), Rows::All),
         "
-┌─────────┬────┬─────┬────┐
-│ account ┆ S1 ┆  S2 ┆ S3 │
-╞═════════╪════╪═════╪════╡
-│     100 ┆  2 ┆ 10* ┆  — │
-│     501 ┆ 18 ┆ 11* ┆  — │
-└─────────┴────┴─────┴────┘
-┌─────────┬────┬────┬────┐
-│ account ┆ S4 ┆ S5 ┆ S6 │
-╞═════════╪════╪════╪════╡
-│    1501 ┆ 10 ┆ 10 ┆ 10 │
-└─────────┴────┴────┴────┘
+Cluster C1 (shard D1) │ Cluster C2 (shard D2)
+account  S1   S2  S3  │ account  S4  S5  S6
+    100   2  10*   —  │    1501  10  10  10
+    501  18  11*   —  │
 * failed: what the server last had; — crashed
 ",
     );
@@ -386,51 +379,36 @@ fn modified_accounts_stand_beside_the_servers_of_their_cluster() {
 }
 
 #[test]
-fn a_balance_shows_how_each_server_stands() {
-    let servers = [
-        (NodeId(1), ServerState::Live, Some(2)),
-        (NodeId(2), ServerState::Failed, Some(10)),
-        (NodeId(3), ServerState::Crashed, None),
-    ];
+fn balances_of_live_servers_need_no_legend() {
+    let mut report = report();
+    report.modified.retain(|account, _| account.0 == 1501);
     assert_text(
-        &tables::balance(AccountId(100), ShardId(1), &servers),
-        "
-┌─────────┬───────┬────┬─────┬────┐
-│ account ┆ shard ┆ S1 ┆  S2 ┆ S3 │
-╞═════════╪═══════╪════╪═════╪════╡
-│     100 ┆    D1 ┆  2 ┆ 10* ┆  — │
-└─────────┴───────┴────┴─────┴────┘
-* failed: what the server last had; — crashed
-",
+        &tables::balances(&report.modified, &report.performance.servers, Rows::All),
+        "Cluster C2 (shard D2)\naccount  S4  S5  S6\n   1501  10  10  10",
     );
-    let text = tables::balance(AccountId(100), ShardId(1), &servers[..1]);
-    assert_eq!(text.lines().count(), 5, "nothing to explain:\n{text}");
 }
 
 #[test]
-fn logs_and_views_are_listed() {
-    let id = TxnId { session: Session::new(ShardId(1), 2), seq: 7 };
-    let line = LogLine { slot: Slot(12), id, transfer: transfer(100, 501, 8), scope: Scope::IntraShard };
-    assert_text(
-        &tables::log(
-            NodeId(1),
-            &Log { lines: vec![line], gaps: vec![(Slot(1), Slot(8))], keys: BTreeMap::new() },
-        ),
-        "
-S1: 1 committed transaction in log order
-slots 1 to 8 are not in its log any more
-┌──────┬────────┬───────────────┬─────────────┐
-│ slot ┆ id     ┆ transaction   ┆ scope       │
-╞══════╪════════╪═══════════════╪═════════════╡
-│   12 ┆ D1-2:7 ┆ (100, 501, 8) ┆ intra-shard │
-└──────┴────────┴───────────────┴─────────────┘
-",
-    );
-    assert_eq!(
-        tables::log(NodeId(1), &Log { lines: vec![], gaps: vec![], keys: BTreeMap::new() }),
-        "S1: 0 committed transactions in log order"
-    );
+fn failovers_and_dead_coordinators_are_named_with_their_times() {
+    let mut report = report();
+    let failover = |from, ms: u64| Failover { shard: ShardId(1), from, to: NodeId(2), took: us(ms * 1000) };
+    report.performance.failovers = vec![failover(Some(NodeId(1)), 312), failover(None, 100)];
+    report.performance.coordinator_failures = vec![CoordinatorFailure { n: 4, locked: us(1_420_000) }];
+    assert!(tables::summary(&report).ends_with(", 12.0 ms, plus 412 ms for 2 failovers"));
+    let text = plain(&tables::results(&report, Rows::All));
+    for part in [
+        "┘\nFailover in C1: the leader S1 failed, and S2 was elected 312 ms later.\n",
+        "Failover in C1: it got its majority back, and S2 was elected 100 ms later.\n",
+        "4 ┆ CF (2, 2500, -5)",
+        "The coordinator of row 4 died",
+        "1.42 s",
+    ] {
+        assert!(text.contains(part), "{part} is missing:\n{text}");
+    }
+}
 
+#[test]
+fn views_name_cluster_and_shard() {
     let election = Election {
         shard: ShardId(2),
         server: NodeId(4),
@@ -441,98 +419,20 @@ slots 1 to 8 are not in its log any more
     assert_text(
         &tables::views(&[election]),
         "
-┌─────────┬───────┬────────┬────────┬──────────────────┐
-│      at ┆ shard ┆ leader ┆ ballot ┆ open slots found │
-╞═════════╪═══════╪════════╪════════╪══════════════════╡
-│ 1.503 s ┆ D2    ┆ S4     ┆ 2.S4   ┆                3 │
-└─────────┴───────┴────────┴────────┴──────────────────┘
+┌─────────┬─────────┬───────┬────────┬────────┬──────────────────┐
+│      at ┆ cluster ┆ shard ┆ leader ┆ ballot ┆ open slots found │
+╞═════════╪═════════╪═══════╪════════╪════════╪══════════════════╡
+│ 1.503 s ┆ C2      ┆ D2    ┆ S4     ┆ 2.S4   ┆                3 │
+└─────────┴─────────┴───────┴────────┴────────┴──────────────────┘
 ",
     );
     assert_eq!(tables::views(&[]), "No elections so far.");
 }
 
 #[test]
-fn performance_shows_totals_and_servers() {
-    let set = report().performance;
-    assert_text(
-        &tables::performance(&set, Some(&set)),
-        "
-┌───────────────────────────────────────────┬───────────┬───────────┐
-│                                           ┆  this set ┆ whole run │
-╞═══════════════════════════════════════════╪═══════════╪═══════════╡
-│ committed                                 ┆         1 ┆         1 │
-│ aborted                                   ┆         2 ┆         2 │
-│   unknown-account                         ┆         1 ┆         1 │
-│   insufficient-balance                    ┆         1 ┆         1 │
-│ unknown                                   ┆         1 ┆         1 │
-│ intra-shard committed / aborted / unknown ┆ 1 / 0 / 0 ┆ 1 / 0 / 0 │
-│ cross-shard committed / aborted / unknown ┆ 0 / 1 / 1 ┆ 0 / 1 / 1 │
-│ throughput                                ┆   83 tx/s ┆   83 tx/s │
-│ time                                      ┆   12.0 ms ┆   12.0 ms │
-│ peak in flight                            ┆         5 ┆         5 │
-│ syncs                                     ┆        40 ┆        40 │
-└───────────────────────────────────────────┴───────────┴───────────┘
-┌─────────────┬───────────┬───────┬─────────┬─────────┬─────────┬─────────┐
-│ latency     ┆ of        ┆ count ┆     p50 ┆     p95 ┆     p99 ┆     max │
-╞═════════════╪═══════════╪═══════╪═════════╪═════════╪═════════╪═════════╡
-│ all rows    ┆ this set  ┆     4 ┆  300 µs ┆ 1.50 ms ┆ 1.50 ms ┆ 1.50 ms │
-│ all rows    ┆ whole run ┆     4 ┆  300 µs ┆ 1.50 ms ┆ 1.50 ms ┆ 1.50 ms │
-│ intra-shard ┆ this set  ┆     1 ┆  412 µs ┆  412 µs ┆  412 µs ┆  412 µs │
-│ intra-shard ┆ whole run ┆     1 ┆  412 µs ┆  412 µs ┆  412 µs ┆  412 µs │
-│ cross-shard ┆ this set  ┆     1 ┆ 1.50 ms ┆ 1.50 ms ┆ 1.50 ms ┆ 1.50 ms │
-│ cross-shard ┆ whole run ┆     1 ┆ 1.50 ms ┆ 1.50 ms ┆ 1.50 ms ┆ 1.50 ms │
-│ held back   ┆ this set  ┆     1 ┆   77 µs ┆   77 µs ┆   77 µs ┆   77 µs │
-│ held back   ┆ whole run ┆     1 ┆   77 µs ┆   77 µs ┆   77 µs ┆   77 µs │
-└─────────────┴───────────┴───────┴─────────┴─────────┴─────────┴─────────┘
-Servers, with their logs since each one started:
-┌────────┬─────────┬──────────┬────────┬─────────┬─────────┬─────┐
-│ server ┆ state   ┆ role     ┆ ballot ┆ decided ┆ applied ┆ WAL │
-╞════════╪═════════╪══════════╪════════╪═════════╪═════════╪═════╡
-│ S1     ┆ live    ┆ leader   ┆   3.S1 ┆      17 ┆      16 ┆ 0 B │
-│ S2     ┆ failed  ┆ —        ┆   3.S1 ┆      17 ┆      16 ┆ 0 B │
-│ S3     ┆ crashed ┆ —        ┆   3.S1 ┆      17 ┆      16 ┆ 0 B │
-│ S4     ┆ live    ┆ follower ┆   3.S1 ┆      17 ┆      16 ┆ 0 B │
-└────────┴─────────┴──────────┴────────┴─────────┴─────────┴─────┘
-Requests led, aborted and repeated ones included, and syncs:
-┌────────┬─────┬──────────┬─────────┬─────────┬───────┬──────────┬──────────┐
-│ server ┆ led ┆ led rate ┆ led p50 ┆ led p99 ┆ syncs ┆ sync p50 ┆ sync p99 │
-╞════════╪═════╪══════════╪═════════╪═════════╪═══════╪══════════╪══════════╡
-│ S1     ┆  50 ┆    500/s ┆  333 µs ┆  333 µs ┆     9 ┆        — ┆        — │
-│ S2     ┆   0 ┆        — ┆       — ┆       — ┆     0 ┆        — ┆        — │
-│ S3     ┆   0 ┆        — ┆       — ┆       — ┆     0 ┆        — ┆        — │
-│ S4     ┆   0 ┆        — ┆       — ┆       — ┆     0 ┆        — ┆        — │
-└────────┴─────┴──────────┴─────────┴─────────┴───────┴──────────┴──────────┘
-Network:
-┌────────┬─────────┬──────────┬─────────┬─────┬─────────┐
-│ server ┆ msgs in ┆ msgs out ┆ dropped ┆  in ┆     out │
-╞════════╪═════════╪══════════╪═════════╪═════╪═════════╡
-│ S1     ┆     120 ┆        0 ┆       0 ┆ 0 B ┆ 12.3 kB │
-│ S2     ┆       0 ┆        0 ┆       0 ┆ 0 B ┆     0 B │
-│ S3     ┆       0 ┆        0 ┆       0 ┆ 0 B ┆     0 B │
-│ S4     ┆       0 ┆        0 ┆       0 ┆ 0 B ┆     0 B │
-└────────┴─────────┴──────────┴─────────┴─────┴─────────┘
-",
-    );
-}
-
-#[test]
-fn performance_names_damage() {
-    let mut damaged = report().performance;
-    let metrics = &mut damaged.servers[3].metrics;
-    (1..=20)
-        .for_each(|n| metrics.record_damage(&format!("snapshot-{n}: damaged (S2): bad checksum of piece 0")));
-    let text = tables::performance(&damaged, None);
-    let (_, told) = text.split_once("Damage found on disks since each server started:\n").expect(&text);
-    assert_eq!(told.lines().next(), Some("S4: snapshot-1: damaged (S2): bad checksum of piece 0"));
-    assert_eq!(told.lines().count(), 16, "{told}");
-    let alone = tables::performance(&Performance::default(), None);
-    assert!(!alone.contains("whole run") && !alone.contains("server"), "{alone}");
-}
-
-#[test]
 fn everything_holds_every_part() {
     let text = tables::everything(&SetReport { results: long_report(100).results, ..report() });
-    for part in ["set 3:", "(50, 1, 1)", "Unknown before", "account", "throughput", "led rate", "sync p99"] {
+    for part in ["set 3:", "(50, 1, 1)", "Unknown before", "account", "throughput", "Paxos p50", "sync p99"] {
         assert!(text.contains(part), "{part} is missing:\n{text}");
     }
     assert!(!text.contains('\x1b'), "no colours");
@@ -552,7 +452,7 @@ fn colours_tell_outcomes_and_servers_apart() {
     let balances = tables::modified(&report(), Rows::All);
     let header = balances.lines().nth(1).expect("a header");
     assert!(
-        header.contains("\x1b[1m S1 ") && header.contains("\x1b[2m "),
+        header.contains("\x1b[1mS1") && header.contains("\x1b[2mS2"),
         "a bold leader, and dim others: {header:?}"
     );
 }
@@ -570,7 +470,9 @@ fn wide_tables_fit_an_ordinary_terminal() {
     report.resolved[0].transfers = Arc::from([extreme]);
     report.results[0].together = Some(vec![extreme; 40].into());
     let servers = (1..=21).map(|n| (NodeId(n), Some(u64::MAX >> n)));
-    report.modified.insert(AccountId(3), servers.collect());
+    report.modified = BTreeMap::from([(AccountId(3), servers.collect())]);
+    let in_one_cluster = |n| ServerRow { shard: ShardId(1), ..server(n, ServerState::Live) };
+    report.performance.servers = (1..=21).map(in_one_cluster).collect();
     for server in &mut report.performance.servers {
         let metrics = &mut server.metrics;
         (metrics.messages_in, metrics.bytes_in, metrics.wal_bytes) = (u64::MAX, u64::MAX, u64::MAX);
@@ -580,7 +482,7 @@ fn wide_tables_fit_an_ordinary_terminal() {
     let lines = text.lines().filter(|line| !line.starts_with("set "));
     let widest = lines.max_by_key(|line| line.chars().count()).expect("lines");
     assert!(widest.chars().count() <= 80, "{widest}\n{text}");
-    for part in [" S21 ", "│ account ┆", "(18446744073709551615,"] {
+    for part in [" S21\n", "\naccount ", "(18446744073709551615,"] {
         assert!(text.contains(part), "{part} is missing:\n{text}");
     }
 }

@@ -140,7 +140,7 @@ impl Session<'_> {
                 None => none(),
             },
             PromptCommand::Performance => {
-                queries::overview(runner, self.last.as_ref().map(|set| &set.performance))
+                queries::overview(runner, self.last.as_ref().map(|set| &set.performance))?
             }
             PromptCommand::AllPerformance => {
                 let mut set = self.last.as_ref().map(|set| set.performance.clone()).unwrap_or_default();

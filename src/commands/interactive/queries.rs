@@ -77,12 +77,12 @@ pub fn logs_of(runner: &mut Runner, wanted: &[NodeId], rows: Rows) -> Result<Str
 
 /// The overview of the whole run's throughput and latency.
 pub fn performance(runner: &mut Runner) -> Result<String, CommandError> {
-    runner.catch_up()?;
-    Ok(overview(runner, None))
+    overview(runner, None)
 }
 
 /// The overview of the whole run, which also names the throughput of the last set.
-pub fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> String {
+pub fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> Result<String, CommandError> {
+    runner.catch_up()?;
     let commits = |rows: &[ServerRow]| rows.iter().map(|row| row.metrics.counts.committed).sum::<u64>();
     let mut servers = runner.servers.server_rows();
     let mut others = None;
@@ -96,7 +96,8 @@ pub fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> String {
         servers = std::mem::take(&mut watched.servers);
         others = watched.work.values().any(|work| work.commits > 0).then_some(watched);
     }
-    Overview { whole_run: runner.whole_run(), last_set, servers: &servers, others: others.as_ref() }.text()
+    Ok(Overview { whole_run: runner.whole_run(), last_set, servers: &servers, others: others.as_ref() }
+        .text())
 }
 
 /// All money, on every server. While transfers run, this counts again and again, until no shard

@@ -21,6 +21,8 @@ pub const WIDTH: usize = 80;
 
 /// Marks an empty cell.
 pub const NONE: &str = "—";
+/// Stands between clusters that are side by side.
+pub const RULE: &str = " │ ";
 
 /// What a text says, which determines its colour.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -153,17 +155,16 @@ impl Grid {
 
     /// A part of the columns as lines without borders.
     fn bare_table(&self, columns: &[usize], widths: &[usize]) -> String {
-        let line = |row: &[Entry], tone: Option<Tone>| {
+        let line = |row: &Vec<Entry>| {
             let cells = columns.iter().filter_map(|column| {
                 let (entry, width) = (row.get(*column)?, widths[*column]);
-                let text = tone.unwrap_or(entry.tone).paint(&entry.text);
+                let text = entry.tone.paint(&entry.text);
                 let fill = " ".repeat(width.saturating_sub(width_of(&text)));
                 Some(if self.right.contains(column) { fill + &text } else { text + &fill })
             });
             cells.collect::<Vec<_>>().join(GAP).trim_end().to_string()
         };
-        let rows = self.rows.iter().map(|row| line(row, None));
-        [line(&self.header, Some(Tone::Title))].into_iter().chain(rows).collect::<Vec<_>>().join("\n")
+        [&self.header].into_iter().chain(&self.rows).map(line).collect::<Vec<_>>().join("\n")
     }
 
     /// The columns of each part, given the width of each column's content.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::layout::{Grid, Tone, cluster_title, count, fold, key_text, side_by_side, stack};
+use super::layout::{Grid, RULE, Tone, cluster_title, count, fold, key_text, side_by_side, stack};
 use super::tables::{Rows, Shown, abridge};
 use super::{Log, LogLine, Scope, ServerState};
 use crate::server::health::list;
@@ -133,7 +133,7 @@ pub fn many(clusters: &[ClusterLog], rows: Rows) -> String {
     if shown.any(|part| matches!(part, Shown::LeftOut(_))) {
         notes.push("`log --all` lists every transfer.".into());
     }
-    stack([side_by_side(&columns, " │ "), fold(&notes.join("\n"))])
+    stack([side_by_side(&columns, RULE), fold(&notes.join("\n"))])
 }
 
 /// A server's committed transactions in log order.

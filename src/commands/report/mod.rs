@@ -301,10 +301,13 @@ impl SetReport {
 }
 
 impl Performance {
-    /// Counts one finished row, without its latency, which the coordinator has already recorded.
+    /// Counts one finished row if it is a transfer, and records its latency for its scope.
     pub fn count(&mut self, row: &RowReport) {
         if let Command::Transfer(_) = row.command {
             self.count_outcome(row.scope, row.outcome);
+            if let (Some(tally), Some(latency)) = (self.tally(row.scope), row.latency) {
+                tally.latency.record(latency);
+            }
         }
     }
 

@@ -48,15 +48,19 @@ impl Overview<'_> {
     }
 
     fn has_run(&self) -> bool {
-        !self.whole_run.span.is_zero()
+        let whole = self.whole_run;
+        whole.committed + whole.aborted_total() + whole.unknown > 0
     }
 
     fn throughput(&self) -> String {
         let Performance { committed, span, .. } = *self.whole_run;
+        if span.is_zero() {
+            return Tone::Title.paint("No server has answered a transfer yet.");
+        }
         let headline = Tone::Title.paint(format_args!("{} commits a second", rate(committed, span)));
         let last = self.last_set.filter(|last| last.span != span && !last.span.is_zero());
-        let last = last.map(|last| format!("; last set: {}", rate(last.committed, last.span)));
-        fold(&format!("{headline}: {committed} in {} of work{}", duration(span), last.unwrap_or_default()))
+        let last = last.map(|last| format!("; {} in the last set", rate(last.committed, last.span)));
+        fold(&format!("{headline} ({committed} in {} of work){}", duration(span), last.unwrap_or_default()))
     }
 
     /// The line above the servers. It is empty unless there is something to know about them.
@@ -77,7 +81,7 @@ impl Overview<'_> {
 
     fn servers(&self) -> String {
         let header = ["server", "role", "commits", "commits/s", "Paxos p50", "p99", "syncs", "sync p99"];
-        let mut table = Grid::new(header).right(2..8).bare();
+        let mut table = Grid::new(header.map(title)).right(2..8).bare();
         let period = self.others.or(self.has_run().then_some(self.whole_run));
         for row in self.servers {
             let (work, span) = match period {
@@ -106,11 +110,15 @@ impl Overview<'_> {
     }
 }
 
+fn title(text: &str) -> Entry {
+    Entry::new(text, Tone::Title)
+}
+
 /// Outcomes and latencies inside a shard and across shards.
 fn scopes(run: &Performance) -> String {
     let columns = if run.unknown > 0 { 7 } else { 6 };
     let header = ["transfers", "commits/s", "latency p50", "p99", "commits", "aborts", "unknown"];
-    let mut table = Grid::new(header.into_iter().take(columns)).right(1..7).bare();
+    let mut table = Grid::new(header.map(title).into_iter().take(columns)).right(1..7).bare();
     for (bar, (name, tally)) in
         BARS.iter().zip([("inside a shard", &run.intra), ("across shards", &run.cross)])
     {
@@ -143,7 +151,7 @@ fn histogram(run: &Performance) -> String {
             .find(|(us, _)| bound >= *us)
             .map_or((bound, "µs"), |(us, unit)| (bound / us, unit));
         let bars = format!("{}{} {}", bar(0), bar(1), counts[0] + counts[1]);
-        format!("  up to {number:>3} {unit:2}  {}", bars.trim_start())
+        format!("latency ≤ {number:>3} {unit:2}  {}", bars.trim_start())
     }))
 }
 
@@ -187,7 +195,7 @@ pub fn details(set: &Performance, whole_run: Option<&Performance>) -> String {
 }
 
 /// All figures of each server since it started.
-pub fn servers(servers: &[ServerRow]) -> String {
+fn servers(servers: &[ServerRow]) -> String {
     let damage = servers.iter().flat_map(|row| row.metrics.damage.iter().map(|what| (row.server, what)));
     let damage: String = damage.map(|(server, what)| format!("\n{server}: {what}")).collect();
     let title = if damage.is_empty() { "" } else { "\nDamage found on disks since each server started:" };
@@ -221,7 +229,7 @@ fn totals(columns: &[(&str, &Performance)]) -> String {
     let outcomes = |t: &ScopeTally| format!("{} / {} / {}", t.committed, t.aborted, t.unknown);
     line("intra-shard committed / aborted / unknown", &|p| outcomes(&p.intra));
     line("cross-shard committed / aborted / unknown", &|p| outcomes(&p.cross));
-    line("throughput", &|p| format!("{} commits/s", rate(p.committed, p.span)));
+    line("throughput, commits a second", &|p| rate(p.committed, p.span));
     line("time", &|p| duration(p.span));
     line("most rows in progress at once", &|p| p.peak_in_flight.to_string());
     line("syncs", &|p| p.syncs.to_string());

@@ -3,7 +3,8 @@
 //! The text is the same on a terminal, in a pipe and in a file, apart from its colours.
 
 use super::layout::{
-    Entry, Grid, NONE, Tone, cluster, cluster_title, count, duration, fold, key_text, side_by_side, stack,
+    Entry, Grid, NONE, RULE, Tone, cluster, cluster_title, count, duration, fold, key_text, side_by_side,
+    stack,
 };
 use super::{
     Balances, CoordinatorFailure, Election, Failover, Performance, Role, RowOutcome, RowReport, Scope,
@@ -167,7 +168,8 @@ pub fn balances(balances: &Balances, servers: &[ServerRow], rows: Rows) -> Strin
             continue;
         }
         let names = cluster.iter().map(|row| Entry::new(row.server, row.tone()));
-        let mut table = Grid::new([Entry::from("account")].into_iter().chain(names)).right(0..=cluster.len());
+        let mut table =
+            Grid::new([Entry::from("account")].into_iter().chain(names)).right(0..=cluster.len()).bare();
         for part in abridge(&accounts, rows) {
             match part {
                 Shown::Item((account, on)) => {
@@ -180,7 +182,7 @@ pub fn balances(balances: &Balances, servers: &[ServerRow], rows: Rows) -> Strin
         tables.push(format!("{}\n{table}", cluster_title(cluster[0].shard)));
         states.extend(cluster.iter().map(|row| row.up));
     }
-    stack([side_by_side(&tables, " "), legend(&states)])
+    stack([side_by_side(&tables, RULE), legend(&states)])
 }
 
 /// A table of the last transfers of an account.

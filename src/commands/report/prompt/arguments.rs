@@ -25,17 +25,17 @@ pub fn is_separator(c: char) -> bool {
     c.is_whitespace() || ",;()[]{}'\"".contains(c)
 }
 
-/// The items of a list in lower case, with each range as one item such as `1-5`. Each of `prefixes`
+/// The items of a list, with each range as one item such as `1-5`. Each of `prefixes`
 /// belongs to the number behind it, as in `S 3`.
 fn items(argument: &str, prefixes: &[&str]) -> Vec<String> {
-    let text = argument.to_lowercase().replace("...", "-").replace("..", "-").replace(['…', '–'], "-");
+    let text = argument.replace("...", "-").replace("..", "-").replace(['…', '–'], "-");
+    let is_prefix = |item: &str| prefixes.iter().any(|prefix| prefix.eq_ignore_ascii_case(item));
     let mut items: Vec<String> = Vec::new();
-    for word in text.split(is_separator).filter(|word| !matches!(*word, "" | "and")) {
-        let word = if word == "to" { "-" } else { word };
+    for word in text.split(is_separator).filter(|word| !word.is_empty() && !word.eq_ignore_ascii_case("and"))
+    {
+        let word = if word.eq_ignore_ascii_case("to") { "-" } else { word };
         match items.last_mut() {
-            Some(last) if word == "-" || last.ends_with('-') || prefixes.contains(&last.as_str()) => {
-                *last += word
-            }
+            Some(last) if word == "-" || last.ends_with('-') || is_prefix(last) => *last += word,
             _ => items.push(word.into()),
         }
     }
@@ -111,7 +111,7 @@ pub fn servers(spec: &Spec, argument: &str, topology: &Topology) -> Result<Vec<N
         )
     };
     let items = items(argument, &["s", "n", "c", "d"]);
-    let read = |item: &String| range(item, one).ok_or_else(|| wrong(&item.to_uppercase()));
+    let read = |item: &String| range(&item.to_lowercase(), one).ok_or_else(|| wrong(item));
     let ranges: Vec<(u64, u64)> =
         items.iter().filter(|item| !spec.is_called(item)).map(read).collect::<Result<_, _>>()?;
     if ranges.is_empty() {

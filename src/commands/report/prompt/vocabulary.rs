@@ -196,7 +196,7 @@ static FAULTS: &[Spec] = &[
     spec(
         "crash",
         Takes::Servers(Change::Crash),
-        "wipe servers' memory",
+        "kill servers",
         "Ends the threads of servers, and drops their memory. Only their disks stay.",
     )
     .like(&["crash S1", "crash all"])
@@ -266,7 +266,7 @@ static LOOK: &[Spec] = &[
     spec(
         "status",
         Takes::Nothing(PromptCommand::Status),
-        "leaders, and faults",
+        "leaders and faults",
         "Says what is wrong, and shows the shard, the accounts and the leader of each cluster. The lag is the \
          number of decided slots that its slowest server has not applied. A transaction is in doubt between the \
          two phases of its commit.",
