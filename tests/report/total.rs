@@ -117,11 +117,11 @@ fn money_counts_as_lost_only_if_nothing_else_explains_it() {
     leaderless.shards[1].has_leader = false;
     let mut silent = leaderless.clone();
     silent.shards[1].servers[0].money = Err("gone".into());
-    for (total, why) in
-        [(busy, "different moments"), (leaderless, "servers of C2 may lack"), (silent, "no server of C2")]
-    {
-        let verdict = verdict(&total);
-        assert!(verdict.starts_with("The total is not known now") && verdict.contains(why), "{verdict}");
-        assert!(!total.is_alarming());
+    for (total, start) in [
+        (busy, "Roughly 193 units: transfers ran all the time"),
+        (leaderless, "The total is not known now: without a leader, the servers of C2"),
+        (silent, "The total is not known now: no server of C2"),
+    ] {
+        assert!(verdict(&total).starts_with(start) && !total.is_alarming(), "{}", verdict(&total));
     }
 }

@@ -90,9 +90,9 @@ pub fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> Result<S
     if commits(&servers) != commits(&runner.whole_run().servers) {
         let (begun, before) = (Instant::now(), runner.servers.count_before_set());
         let _ = crossbeam::channel::after(WATCHED).recv();
-        let mut watched = Performance::default();
+        // Each server is asked equally late in both rounds, so the span ends before the second.
+        let mut watched = Performance { span: begun.elapsed(), ..Performance::default() };
         runner.servers.measure(&before, &mut watched);
-        watched.set_span(begun.elapsed());
         servers = std::mem::take(&mut watched.servers);
         others = watched.work.values().any(|work| work.commits > 0).then_some(watched);
     }
@@ -131,7 +131,7 @@ fn count_money(servers: &mut Servers, statuses: &[(NodeId, Option<Status>)], abo
     for (server, status) in statuses {
         let money = match status {
             Some(status) if status.is_of_older_release => {
-                Err(format!("{server} runs an older release, which does not add up its money"))
+                Err("an older release, which does not add up its money".into())
             }
             _ => money(servers, *server, about),
         };

@@ -9,7 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::layout::{cluster, count, fold};
+use super::layout::{WIDTH, cluster, count, fold, stack};
 use super::{RowOutcome, RowReport, SetReport};
 use crate::config::Topology;
 use crate::testset::{Action, Command, Keyed};
@@ -76,7 +76,10 @@ impl Plan {
                 percent(self.cross_before)
             ));
         }
-        let moves = self.moves.iter().map(|m| format!("({}, {}, {})", m.account, m.from, m.to));
+        let moves: Vec<String> =
+            self.moves.iter().map(|m| format!("({}, {}, {})", m.account, m.from, m.to)).collect();
+        let widest = moves.iter().map(String::len).max().unwrap_or(0);
+        let lines = moves.chunks((WIDTH + 1) / (widest + 1)).map(|line| line.join(" "));
         let summary = format!(
             "After {}, {} of the committed transfers cross shards, not {}:",
             count(self.moves.len() as u64, "move"),
@@ -90,7 +93,7 @@ impl Plan {
             cluster(from),
             cluster(to)
         );
-        fold(&[summary, moves.collect::<Vec<_>>().join(" "), legend].join("\n"))
+        fold(&[summary, stack(lines), legend].join("\n"))
     }
 }
 
@@ -269,6 +272,14 @@ mod tests {
              (2001, D3, D1) would move account 2001 from shard D3, on cluster C3, to shard\n\
              D1, on cluster C1. This is a proposal: no account has moved."
         );
+    }
+
+    #[test]
+    fn no_line_ends_inside_a_move() {
+        let pairs: Vec<(u64, u64)> = (1..=40).map(|n| (n * 7, 1000 + n)).collect();
+        let text = plan(&bank(3, 3000), &pairs).text();
+        let moves: Vec<&str> = text.lines().skip(1).take_while(|line| !line.contains("would")).collect();
+        assert!(moves.len() > 5 && moves.iter().all(|line| line.ends_with(')')), "{text}");
     }
 
     #[test]

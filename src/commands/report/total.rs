@@ -4,11 +4,12 @@
 //! shard has committed it and another has it in doubt, so the plain sum of the shards is wrong by
 //! its amount. The sum here counts such a transfer as done in both.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::ServerState;
 use super::layout::{Entry, Grid, NONE, Tone, cluster, count, fold, stack};
 use crate::protocol::bank::money::{MAX_LISTED, Money};
+use crate::server::health::list;
 use crate::types::{NodeId, ShardId, TxnId};
 
 const SERVERS_IN_A_LINE: usize = 3;
@@ -132,7 +133,11 @@ impl Total {
         } else if let Some(silent) = self.clusters(|shard| shard.newest().is_none()) {
             unsure(format!("no server of {silent} tells its money"))
         } else if !self.is_simultaneous {
-            unsure("transfers ran all the time, so the clusters were counted at different moments".into())
+            let text = format!(
+                "Roughly {sum} units: transfers ran all the time, so the clusters were counted at different \
+                 moments. The bank began with {expected}."
+            );
+            (Tone::Unsure, text)
         } else if self.is_alarming() {
             (Tone::Bad, format!("Total: {sum} units, but the bank began with {expected}."))
         } else if let Some(stale) = self.clusters(|shard| !shard.has_leader).filter(|_| sum != expected) {
@@ -185,7 +190,12 @@ impl Total {
         let (crashed, up): (Vec<_>, Vec<_>) =
             holdings.partition(|holding| holding.state == ServerState::Crashed);
         notes.extend((!crashed.is_empty()).then(|| format!("{NONE} crashed")));
-        notes.extend(up.iter().filter_map(|holding| holding.money.clone().err()));
+        let mut reasons: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
+        for Holding { server, money, .. } in up {
+            let Err(why) = money else { continue };
+            reasons.entry(why.strip_prefix(&format!("{server}: ")).unwrap_or(why)).or_default().push(*server);
+        }
+        notes.extend(reasons.into_iter().map(|(why, servers)| format!("{}: {why}", list(&servers))));
         notes
     }
 }

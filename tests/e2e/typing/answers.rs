@@ -107,7 +107,7 @@ fn the_prompt_of_a_busy_bank_shows_its_rates_and_no_wrong_total() {
         eventually("a rate", || Some(screen.ask("performance")).filter(is_busy));
         for _ in 0..5 {
             let said = screen.ask("total");
-            assert!(said.starts_with(right) || said.contains("at different moments"), "{said}");
+            assert!(said.starts_with(right) || said.starts_with("Roughly "), "{said}");
         }
     });
     all.kill(6);
