@@ -115,13 +115,13 @@ impl Cluster {
         if !self.has_majority {
             return Some(format!("{name} has no majority: {}", are(&absent, "down")));
         }
-        let troubles: Vec<String> =
-            self.troubles.iter().map(|(server, why)| format!("{server}: {why}")).collect();
-        if self.leader.is_none() {
-            return Some(format!("{name} has no leader ({})", troubles.join("; ")));
-        }
+        let troubles = self.troubles.iter().map(|(server, why)| format!("{server}: {why}"));
         let absent = (!absent.is_empty()).then(|| are(&absent, "down"));
         let all: Vec<String> = absent.into_iter().chain(troubles).collect();
+        if self.leader.is_none() {
+            let why = if all.is_empty() { String::new() } else { format!(" ({})", all.join("; ")) };
+            return Some(format!("{name} has no leader{why}"));
+        }
         (!all.is_empty()).then(|| format!("{name} works, but {}", all.join("; ")))
     }
 
