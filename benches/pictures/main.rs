@@ -25,9 +25,7 @@ use drawing::{Scene, Server, Shard};
 
 /// The transfer of the README.
 const TRANSFER: Transfer = Transfer { from: AccountId(100), to: AccountId(1501), amount: 8 };
-/// The part of the tour's trace page that shows a transfer across shards.
-const TRACE_FRAGMENT: &str = "1.5";
-const TRACE_WINDOW: (u32, u32) = (1366, 768);
+const TRACE_WINDOW: (u32, u32) = (1366, 730);
 const CONSOLE_WINDOW: (u32, u32) = (1366, 700);
 /// The transfers that each client of the load has in progress.
 const PIPELINE: usize = 16;
@@ -77,15 +75,15 @@ fn bank() -> Vec<u8> {
         .into_bytes()
 }
 
-/// Photographs the trace page of the tour.
+/// Photographs the trace page of the tour, which opens on a transfer across shards.
 fn trace() -> Vec<u8> {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut tour = Command::new(env!("CARGO_BIN_EXE_bank"));
     tour.args(["demo", "--no-interactive", "--trace"]).arg(dir.path()).stdout(Stdio::null());
     assert!(tour.status().expect("bank starts").success(), "the tour fails");
     let page = dir.path().join("index.html");
-    let mut browser = open(&format!("file://{}#{TRACE_FRAGMENT}", page.display()), TRACE_WINDOW);
-    browser.until("document.querySelector('svg') !== null");
+    let mut browser = open(&format!("file://{}", page.display()), TRACE_WINDOW);
+    browser.until("document.querySelector('.step') !== null");
     photograph(&mut browser)
 }
 

@@ -39,8 +39,9 @@ pub struct Sample {
 /// The counters of one server that only the console shows.
 #[derive(Clone, Copy, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Tally {
-    /// Committed transactions of this shard, without those that another participant counts.
-    pub committed: u64,
+    /// This shard's part in the committed transactions. Over all shards, these add up to two for
+    /// each transaction.
+    pub half_commits: u64,
     /// The failures of this server's gateway, and those that programs reported to it.
     pub failures: Failures,
     /// Times to make one turn's records durable.

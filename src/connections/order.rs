@@ -42,8 +42,8 @@ pub enum Order {
     /// Like [`Order::Log`], with the keys of transactions. As many servers know this order as the
     /// previous one.
     KeyedLog,
-    /// The money of the server's shard, and which of these transactions it has committed. Servers of
-    /// an [older release](Status::is_of_older_release) do not know this order.
+    /// The money of the server's shard, and which of these transactions it has committed. Servers
+    /// of an [older release](Status::is_of_older_release) do not know this order.
     Money {
         about: Vec<TxnId>,
     },
@@ -75,8 +75,8 @@ pub enum Report {
     KeyedLog(Listing, BTreeMap<TxnId, Vec<u8>>),
     /// How a [`Report::Status`] travels to programs that speak [`FINDINGS_VERSION`].
     StatusWithFindings(Box<Status>, Vec<Finding>),
-    /// How a [`Report::Activity`] travels to programs that speak [`TALLIES_VERSION`], with the tally
-    /// of each sample.
+    /// How a [`Report::Activity`] travels to programs that speak [`TALLIES_VERSION`], with the
+    /// tally of each sample.
     ActivityWithTallies(Activity, Vec<Option<Tally>>),
     Money(Money),
 }
@@ -173,7 +173,7 @@ pub(crate) mod tests {
             codec::encode(report, &mut bytes);
             bytes
         };
-        let full = activity(Some(Tally { committed: 7, ..Tally::default() }));
+        let full = activity(Some(Tally { half_commits: 7, ..Tally::default() }));
         let packed = |version| sent(&Report::Activity(full.clone()).packed(version));
         assert_eq!(packed(codec::OLDEST_VERSION), sent(&Report::Activity(activity(None))));
         let received = codec::decode(&packed(codec::VERSION)).map(Report::unpacked);

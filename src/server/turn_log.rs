@@ -42,8 +42,7 @@ pub struct TurnLog {
     pub wal_bytes: u64,
     pub won: Vec<Won>,
     counts: Counts,
-    /// Committed transactions that no other shard counts.
-    committed_once: u64,
+    half_commits: u64,
 }
 
 impl TurnLog {
@@ -58,9 +57,9 @@ impl TurnLog {
 
     pub fn count_shard(&mut self, event: &shard::Event) {
         match event {
-            shard::Event::Applied { committed, counted_elsewhere, aborted } => {
+            shard::Event::Applied { committed, half_commits, aborted } => {
                 self.counts.committed += committed;
-                self.committed_once += committed - counted_elsewhere;
+                self.half_commits += half_commits;
                 aborted.iter().for_each(|why| self.counts.abort(*why));
             }
             shard::Event::SnapshotInstalled { .. } => self.counts.snapshots_installed += 1,
@@ -131,7 +130,7 @@ pub struct StatusPublisher {
     /// Every fault of the disk that was reported since the start.
     damage: BTreeSet<String>,
     samples: Samples,
-    committed_once: u64,
+    half_commits: u64,
     failures: Failures,
     doubts: Doubts,
 }
@@ -144,7 +143,7 @@ impl StatusPublisher {
             known_decided: Slot::ZERO,
             damage: BTreeSet::new(),
             samples: Samples::default(),
-            committed_once: 0,
+            half_commits: 0,
             failures: Failures::default(),
             doubts: Doubts::default(),
         }
@@ -168,7 +167,7 @@ impl StatusPublisher {
     /// The samples of the status that were taken after this uptime, and one of the present.
     pub fn samples(&self, after: Option<Duration>) -> Vec<Sample> {
         let mut samples = self.samples.after(after);
-        samples.push(sample(&self.status.lock(), self.committed_once, self.failures));
+        samples.push(sample(&self.status.lock(), self.half_commits, self.failures));
         samples
     }
 
@@ -236,10 +235,10 @@ impl StatusPublisher {
         metrics.dropped_messages = state.dropped;
         metrics.served = state.served;
         metrics.syncs = syncs;
-        self.committed_once += turn.committed_once;
+        self.half_commits += turn.half_commits;
         self.failures = state.failures;
         turn.add_to(metrics, now);
-        self.samples.observe(state.uptime, || sample(&status, self.committed_once, self.failures));
+        self.samples.observe(state.uptime, || sample(&status, self.half_commits, self.failures));
     }
 
     /// Ends the log of this turn, and logs the damage that was not reported before.
@@ -253,8 +252,8 @@ impl StatusPublisher {
     }
 }
 
-fn sample(status: &Status, committed: u64, failures: Failures) -> Sample {
-    Sample::of(status, Some(Tally { committed, failures, syncs: status.metrics.sync_durations }))
+fn sample(status: &Status, half_commits: u64, failures: Failures) -> Sample {
+    Sample::of(status, Some(Tally { half_commits, failures, syncs: status.metrics.sync_durations }))
 }
 
 fn role(standing: Standing, votes: bool) -> Role {

@@ -158,13 +158,13 @@ pub fn decode(first: Slot, values: &[Value], bytes: &[u8]) -> Result<Vec<Committ
     if rest.0.is_empty() { Ok(committed) } else { Err("the history of a slot is too long".into()) }
 }
 
-/// Counts the single transfers across shards that committed in one slot, and whose payer is
-/// `wanted`. Unlike [`decode`], this skips the transfers inside the shard, and copies nothing.
+/// Counts the single transfers across shards that committed in one slot. Unlike [`decode`], this
+/// reads no transfer.
 ///
 /// # Errors
 ///
 /// The history does not belong to this value.
-pub fn count_across(value: &Value, bytes: &[u8], wanted: impl Fn(AccountId) -> bool) -> Result<u64, String> {
+pub fn count_across(value: &Value, bytes: &[u8]) -> Result<u64, String> {
     let (mut rest, mut count) = (Rest(bytes), 0);
     for block in command::blocks(&value.0) {
         match block? {
@@ -173,13 +173,11 @@ pub fn count_across(value: &Value, bytes: &[u8], wanted: impl Fn(AccountId) -> b
             Command::Outcome { range, .. } => {
                 let bits = rest.take((range.count as usize).div_ceil(8))?;
                 let (widths, bundles) = rest.columns()?;
-                let [payer, payee, amount] = widths.map(usize::from);
-                for i in (0..range.count).filter(|i| bit(bits, *i as usize)) {
-                    let transfers = bundles.get(&i).map(|transfers| usize::from(*transfers));
-                    let rows = rest.take((payer + payee + amount) * transfers.unwrap_or(1))?;
-                    let account = rows[..payer].iter().rfold(0, |high, byte| high << 8 | u64::from(*byte));
-                    count += u64::from(transfers.is_none() && wanted(AccountId(account)));
-                }
+                let commits: usize = bits.iter().map(|byte| byte.count_ones() as usize).sum();
+                let singles = commits.checked_sub(bundles.len()).ok_or("more transactions than bits")?;
+                let rows = singles + bundles.into_values().map(usize::from).sum::<usize>();
+                rest.take(rows * widths.into_iter().map(usize::from).sum::<usize>())?;
+                count += singles as u64;
             }
             _ => {}
         }
@@ -260,9 +258,7 @@ mod tests {
             commits.begin(committed.len());
             committed.iter().enumerate().for_each(|(i, committed)| commits.add_cross_shard(i, committed.transfer));
             commits.put(&mut bytes, &command);
-            let is_wanted = |payer: AccountId| payer.0 % 3 == 1;
-            let wanted = committed.iter().filter(|committed| is_wanted(committed.transfer.from)).count();
-            prop_assert_eq!(count_across(&value, &bytes, is_wanted), Ok(wanted as u64));
+            prop_assert_eq!(count_across(&value, &bytes), Ok(committed.len() as u64));
             prop_assert_eq!(decode(Slot(9), std::slice::from_ref(&value), &bytes), Ok(committed));
             prop_assert!(decode(Slot(9), std::slice::from_ref(&value), &bytes[..bytes.len() - 1]).is_err());
             bytes.push(0);

@@ -108,8 +108,9 @@ pub enum Event {
     /// out.
     Applied {
         committed: u64,
-        /// The committed transactions that a total of the whole bank takes from another participant.
-        counted_elsewhere: u64,
+        /// Over all shards, these add up to two for each committed transaction. Both shards of a
+        /// single transfer count one, and the first participant of any other kind counts two.
+        half_commits: u64,
         aborted: Vec<Option<Reason>>,
     },
     /// This leader has proposed other rules for its shard.

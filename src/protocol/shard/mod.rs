@@ -43,7 +43,7 @@ use crate::protocol::bank::{Bank, Effects, command};
 use crate::protocol::paxos::{Message, Replica, Standing};
 use crate::protocol::txn::message::{Refusal, Request, Response};
 use crate::protocol::txn::{self, Coordinator};
-use crate::types::{AccountId, Ballot, ClientId, NodeId, Reason, ShardId, Slot, SnapshotInfo, Time, Value};
+use crate::types::{Ballot, ClientId, NodeId, Reason, ShardId, Slot, SnapshotInfo, Time, Value};
 
 pub use digests::Divergence;
 pub use history::{History, Run};
@@ -472,7 +472,7 @@ impl Shard {
             return;
         }
         let mut effects = std::mem::take(&mut self.scratch.0);
-        let (mut committed, mut counted_elsewhere) = (0, 0);
+        let (mut committed, mut half_commits) = (0, 0);
         let mut aborted = Vec::new();
         while self.bank.applied() < self.replica.decided() {
             let slot = self.bank.applied().next();
@@ -490,7 +490,7 @@ impl Shard {
             self.snapshot_schedule.applied(&self.bank, &value);
             self.history.applied(slot, &effects.history);
             committed += effects.commits;
-            counted_elsewhere += self.counted_elsewhere(&value, &effects);
+            half_commits += self.half_commits(&value, &effects);
             aborted.append(&mut effects.aborted);
             // There is none for a slot that this leader found in its election.
             let batch = self.requests.take_batch(slot);
@@ -503,27 +503,20 @@ impl Shard {
         }
         self.scratch.0 = effects;
         if committed > 0 || !aborted.is_empty() {
-            out.events.push(Event::Applied { committed, counted_elsewhere, aborted });
+            out.events.push(Event::Applied { committed, half_commits, aborted });
         }
         self.replica.trim();
     }
 
-    /// The commits of a slot that another shard counts, so that each counts once in the whole bank.
-    /// The payer's shard counts a single transfer, and the first participant any other transaction.
-    fn counted_elsewhere(&self, value: &Value, effects: &Effects) -> u64 {
+    /// This shard's part in the commits of a slot, in halves; see [`Event::Applied`].
+    fn half_commits(&self, value: &Value, effects: &Effects) -> u64 {
         if effects.settled.is_empty() {
-            return 0;
+            return 2 * effects.commits;
         }
-        let topology = self.topology();
-        let shard = topology.shard_of_server(self.id());
-        let first_accounts = topology.accounts_of(shard);
-        let is_foreign = |payer: AccountId| match payer.0 <= topology.accounts {
-            true => !first_accounts.contains(&payer.0),
-            false => topology.home_of(payer) != Some(shard),
-        };
-        let transfers = count_across(value, &effects.history, is_foreign);
-        let bundles = effects.bundles.iter().filter(|(_, participants)| participants[0] != shard);
-        transfers.expect("a history fits the value that it was written for") + bundles.count() as u64
+        let across = count_across(value, &effects.history).expect("a history fits its value");
+        let shard = self.topology().shard_of_server(self.id());
+        let of_others = effects.bundles.iter().filter(|(_, participants)| participants[0] != shard).count();
+        2 * (effects.commits - of_others as u64) - across
     }
 
     /// Updates a leader's view of transactions in doubt and of idle sessions. `is_own` says whether

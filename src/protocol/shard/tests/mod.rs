@@ -245,11 +245,30 @@ fn what_was_applied_is_said_once_and_for_all_slots_together() {
     };
     let out = turn(&mut shard, now, transfer(3, 2, 1, 1));
     let aborted = vec![Some(Reason::InsufficientBalance)];
-    assert_eq!(applied(&out), [Event::Applied { committed: 2, counted_elsewhere: 0, aborted }]);
+    assert_eq!(applied(&out), [Event::Applied { committed: 2, half_commits: 4, aborted }]);
     assert_eq!(shard.queue(), (0, 0));
     // The client repeats its request.
     let out = turn(&mut shard, now, transfer(3, 2, 1, 1));
     assert!(matches!(&out.replies[..], [(_, Response::Done { .. })]) && applied(&out).is_empty());
+}
+
+#[test]
+fn a_transfer_across_shards_counts_half_in_each() {
+    let (mut shard, now) = alone();
+    let range = |first, count| Range { session: Session::new(ShardId(2), 1), first, count };
+    let transfer = |from, to| Transfer { from: AccountId(from), to: AccountId(to), amount: 1 };
+    let mut blocks = Vec::new();
+    command::put_transfers(&mut blocks, range(1, 1), &[transfer(1, 2)]);
+    command::put_prepare(
+        &mut blocks,
+        range(2, 2),
+        [ShardId(1), ShardId(2)],
+        &[transfer(1, 3), transfer(4, 2)],
+    );
+    command::put_outcome(&mut blocks, range(2, 2), &[0b10]);
+    let request = Request::Submit { request: 1, blocks: Value::from_slice(&blocks) };
+    let out = turn(&mut shard, now, Input::Request { client: ClientId(1), request });
+    assert!(out.events.contains(&Event::Applied { committed: 2, half_commits: 3, aborted: vec![None] }));
 }
 
 /// S1 holds a transaction in doubt and has started to recover it when S2 takes over. From then on,

@@ -13,7 +13,8 @@ use crate::metrics::Durations;
 /// The most steps of a curve.
 const STEPS: f64 = 60.0;
 /// The lengths of a step. Curves use the shortest one with which they cover all samples.
-const STEP_LENGTHS: [Seconds; 3] = [1.0, 2.0, WINDOW.as_secs() as f64 / STEPS];
+const STEP_LENGTHS: [Seconds; 3] = [1.0, 2.0, LONGEST_STEP];
+const LONGEST_STEP: Seconds = WINDOW.as_secs() as f64 / STEPS;
 /// Ranges of durations, including the one without an upper bound.
 const RANGES: usize = Durations::BOUNDS_US.len() + 1;
 
@@ -22,8 +23,7 @@ pub(super) type Seconds = f64;
 
 /// Returns the length of a step, and the edges of the steps that fit between two times.
 pub(super) fn steps(first: Seconds, last: Seconds) -> (Seconds, Vec<Seconds>) {
-    let [.., longest] = STEP_LENGTHS;
-    let step = STEP_LENGTHS.into_iter().find(|step| last - first <= step * STEPS).unwrap_or(longest);
+    let step = STEP_LENGTHS.into_iter().find(|step| last - first <= step * STEPS).unwrap_or(LONGEST_STEP);
     let end = (last / step).floor() * step;
     let count = ((end - first) / step).clamp(1.0, STEPS) as u32;
     (step, (0..=count).rev().map(|back| end - f64::from(back) * step).collect())
@@ -43,10 +43,10 @@ struct Point {
     sample: Sample,
 }
 
-/// What happened in one step.
+/// The change of the counters in one step.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Change {
-    /// See [`committed_once`].
+    /// This shard's part in the committed transactions of the whole bank.
     pub committed: f64,
     /// Numbers of transfers of RESP clients in each range of durations.
     pub transfers: [f64; RANGES],
@@ -57,26 +57,25 @@ pub(super) struct Change {
 /// The transactions that ended between the first and the last sample.
 #[derive(Default, PartialEq, Debug)]
 pub(super) struct Totals {
-    /// See [`committed_once`].
-    pub committed: u64,
+    pub half_commits: u64,
     pub failures: Failures,
 }
 
-/// The committed transactions that this shard adds to a total of the whole bank. Release 0.2.0
-/// cannot tell them from those that another shard counts as well.
-fn committed_once(sample: &Sample) -> u64 {
-    sample.tally.map_or(sample.counts.committed, |tally| tally.committed)
+/// This shard's part in the committed transactions, in halves. Release 0.2.0 counts a transaction
+/// across shards as a whole one in each of them.
+fn half_commits(sample: &Sample) -> u64 {
+    sample.tally.map_or(2 * sample.counts.committed, |tally| tally.half_commits)
 }
 
-/// What happened between two samples, or `None` if the server has restarted between them. Servers
-/// that are threads of one process keep its uptime, so only their counters show a restart.
+/// Returns the totals between two samples, or `None` if the server has restarted between them.
+/// Threads of one process keep its uptime, so only their counters show a restart.
 fn growth(earlier: &Sample, later: &Sample) -> Option<Totals> {
     later.uptime.checked_sub(earlier.uptime)?;
     later.counts.committed.checked_sub(earlier.counts.committed)?;
     let (before, after) = (earlier.tally.unwrap_or_default(), later.tally.unwrap_or_default());
     after.syncs.count().checked_sub(before.syncs.count())?;
     Some(Totals {
-        committed: committed_once(later).checked_sub(committed_once(earlier))?,
+        half_commits: half_commits(later).checked_sub(half_commits(earlier))?,
         failures: after.failures.since(&before.failures)?,
     })
 }
@@ -97,14 +96,19 @@ impl Course {
 
     /// Drops the samples that the first step of a curve no longer needs.
     pub fn forget(&mut self, now: Seconds) {
-        let [.., longest] = STEP_LENGTHS;
-        let old = self.points.partition_point(|point| point.at < now - (STEPS + 1.0) * longest);
+        let old = self.points.partition_point(|point| point.at < now - (STEPS + 1.0) * LONGEST_STEP);
         self.points.drain(..old.saturating_sub(1));
     }
 
     /// The time of the first sample.
     pub fn begin(&self) -> Option<Seconds> {
         Some(self.points.first()?.at)
+    }
+
+    /// Whether all samples come from one process, and begin at about this time or earlier.
+    pub fn is_unbroken_since(&self, begin: Seconds) -> bool {
+        let ends = self.points.first().zip(self.points.last());
+        ends.is_some_and(|(first, last)| first.process == last.process && first.at <= begin + LONGEST_STEP)
     }
 
     /// The uptime of the last sample, after which the server has to be asked for more.
@@ -117,7 +121,7 @@ impl Course {
         self.points.last().is_some_and(|point| point.sample.tally.is_some())
     }
 
-    /// What happened between two times, or `None` if the server did not run all the time.
+    /// Returns the change between two times, or `None` if the server did not run all the time.
     pub fn between(&self, from: Seconds, to: Seconds) -> Option<Change> {
         let ((before, first), (after, last)) = (self.at(from)?, self.at(to)?);
         let ranges = |first: [f64; RANGES], last: [f64; RANGES]| std::array::from_fn(|i| last[i] - first[i]);
@@ -143,7 +147,7 @@ impl Course {
         };
         let (first, last) = (&before.sample, &after.sample);
         let change = Change {
-            committed: mix(committed_once(first), committed_once(last)),
+            committed: mix(half_commits(first), half_commits(last)) / 2.0,
             transfers: ranges(&first.transfers, &last.transfers),
             decisions: ranges(&first.decisions, &last.decisions),
         };
@@ -155,7 +159,7 @@ impl Course {
         let mut totals = Totals::default();
         for run in self.points.chunk_by(|one, next| one.process == next.process) {
             let grown = growth(&run[0].sample, &run[run.len() - 1].sample).unwrap_or_default();
-            totals.committed += grown.committed;
+            totals.half_commits += grown.half_commits;
             totals.failures.add(&grown.failures);
         }
         totals

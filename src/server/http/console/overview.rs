@@ -80,7 +80,9 @@ fn verdict(clusters: &[Cluster], servers: &Servers) -> Value {
         Some((Severity::Note, _)) | None if is_well => "good",
         _ => "unsure",
     };
-    let mut lines: Vec<String> = clusters.iter().filter_map(Cluster::complaint).collect();
+    // The first line is the headline, so outages come first.
+    let (working, out): (Vec<&Cluster>, Vec<&Cluster>) = clusters.iter().partition(|cluster| cluster.works());
+    let mut lines: Vec<String> = out.into_iter().chain(working).filter_map(Cluster::complaint).collect();
     lines.extend(is_well.then(|| health::all_work(clusters.len())));
     lines.extend(findings.into_iter().map(|(_, line)| line));
     json!({"state": state, "lines": lines})
@@ -195,9 +197,15 @@ fn latencies(servers: &Servers, steps: &[Seconds]) -> Value {
 /// The transactions of the last `seconds`: the commits in the logs, and the failures that clients
 /// saw.
 fn outcomes(context: &Context, clusters: &[Cluster], servers: &Servers, seconds: Seconds) -> Value {
-    // A server misses the commits before its start, and those in a snapshot.
+    // A server that restarts may miss commits, or apply them again if it has lost its disk.
     let of_cluster = |cluster| {
-        best(context, cluster, servers).into_iter().map(|known| known.course.totals().committed).max()
+        let members = best(context, cluster, servers);
+        let begin = members.iter().filter_map(|known| known.course.begin()).reduce(f64::min)?;
+        let saw_all = |known: &&&Known| {
+            known.status().is_some_and(|status| !status.failed) && known.course.is_unbroken_since(begin)
+        };
+        let count = |known: &&Known| known.course.totals().half_commits;
+        members.iter().find(saw_all).map(count).or_else(|| members.iter().map(count).max())
     };
     let mut failures = Failures::default();
     servers.values().for_each(|known| failures.add(&known.course.totals().failures));
@@ -206,7 +214,7 @@ fn outcomes(context: &Context, clusters: &[Cluster], servers: &Servers, seconds:
     let older = servers.iter().filter(|(_, known)| known.status().is_some() && !known.course.has_tallies());
     json!({
         "seconds": seconds.min(WINDOW.as_secs_f64()),
-        "committed": clusters.iter().filter_map(of_cluster).sum::<u64>(),
+        "committed": clusters.iter().filter_map(of_cluster).sum::<u64>().div_ceil(2),
         "aborted": aborted,
         "unknown": failures.unknown,
         "older_servers": older.map(|(server, _)| server.to_string()).collect::<Vec<_>>(),
@@ -287,7 +295,7 @@ fn staleness((status, balance): (&Status, u64), current: Option<(&Status, u64)>)
         _ if status.failed || status.role == Role::NoQuorum => Some(role(status).into()),
         None => Some("no leader confirms it".into()),
         Some(_) if readiness(status, status.uptime).is_err() => Some("not ready".into()),
-        // Servers answer at different times, so a follower may also be ahead of its leader's answer.
+        // Servers answer at different times, so a follower may also be ahead of its leader.
         Some((leader, current)) => {
             (balance != current && status.applied < leader.applied).then(|| "behind its leader".into())
         }

@@ -62,6 +62,11 @@ fn verdict(page: &Value) -> Option<String> {
     Some(page["bank"]["verdict"]["lines"][0].as_str()?.to_string())
 }
 
+/// Visits the console until its verdict begins like this.
+fn page_with(gatherer: &Gatherer, beginning: &str) -> Value {
+    until(gatherer, Search::default(), |page| verdict(page)?.starts_with(beginning).then(|| page.clone()))
+}
+
 /// The servers of C2 do not answer until the test ends their silence.
 #[test]
 fn silent_servers_delay_nobody_and_are_named() {
@@ -178,17 +183,30 @@ fn doubts_of_a_server_that_is_behind_do_not_count() {
         Ok(answers)
     });
     let gatherer = Gatherer::start_with(NodeId(1), context(1), ask).expect("a thread");
-    let is_whole = |page: &Value| verdict(page).is_some_and(|line| line.starts_with("C1 works"));
-    let page = until(&gatherer, Search::default(), |page| is_whole(page).then(|| page.clone()));
+    let page = page_with(&gatherer, "C1 works");
     assert_eq!(page["bank"]["in_doubt"]["count"], 1);
+}
+
+/// The followers of C2 have yet to notice that their leader is gone.
+#[test]
+fn an_outage_is_the_first_line_of_the_verdict() {
+    let ask: Arc<Ask> = Arc::new(|_, server, accounts, _| match server.0 {
+        2 | 4 => Err(AskError::Unreachable(format!("{server} is gone"))),
+        _ => Ok(answers(server, accounts)),
+    });
+    let gatherer = Gatherer::start_with(NodeId(1), context(2), ask).expect("a thread");
+    let page = page_with(&gatherer, "C");
+    let lines = ["C2 has no leader (S4 is down)", "C1 works, but S2 is down"];
+    assert_eq!(page["bank"]["verdict"], json!({"state": "bad", "lines": lines}));
 }
 
 // ---- curves ----
 
-/// A server that applies twenty transactions a second, after this uptime. Another shard counts half
-/// of them. Each second it has one sync of 2 ms, and a client of it sees one abort.
+/// A server that applies twenty transactions a second, after this uptime. All of them cross
+/// shards. Each second it has one sync of 2 ms, and a client of it sees one abort.
 fn busy(seconds: u64) -> Sample {
-    let (mut status, mut tally) = (status(NodeId(1)), Tally { committed: 10 * seconds, ..Tally::default() });
+    let (mut status, mut tally) =
+        (status(NodeId(1)), Tally { half_commits: 20 * seconds, ..Tally::default() });
     status.uptime = Duration::from_secs(seconds);
     status.metrics.counts.committed = 20 * seconds;
     let transfer = Op::Transfer(Transfer { from: AccountId(1), to: AccountId(2), amount: 3 });
@@ -211,12 +229,25 @@ fn totals_take_commits_from_one_server_of_a_cluster_and_aborts_from_all() {
         Ok(answers)
     });
     let gatherer = Gatherer::start_with(NodeId(1), context(3), ask).expect("a thread");
-    let is_whole = |page: &Value| verdict(page).is_some_and(|line| line.starts_with("All 3"));
-    let page = until(&gatherer, Search::default(), |page| is_whole(page).then(|| page.clone()));
+    let page = page_with(&gatherer, "All 3");
     let outcomes = &page["bank"]["outcomes"];
     assert_eq!(outcomes["committed"], 100 + 100 + 200);
     assert_eq!(outcomes["aborted"], json!([["no-quorum", 40]]));
     assert_eq!(outcomes["older_servers"], json!(["S1", "S4", "S7", "S8", "S9"]));
+}
+
+/// S1 has restarted on an empty disk, and applied the whole log a second time.
+#[test]
+fn commits_that_a_server_applies_again_count_once() {
+    let ask: Arc<Ask> = Arc::new(|_, server, accounts, after| {
+        let mut answers = answers(server, accounts);
+        let processes = if server == NodeId(1) { 2 } else { 1 };
+        answers.activity.samples = [busy(0), busy(10)].repeat(if after.is_none() { processes } else { 0 });
+        Ok(answers)
+    });
+    let gatherer = Gatherer::start_with(NodeId(1), context(1), ask).expect("a thread");
+    let page = page_with(&gatherer, "The cluster works");
+    assert_eq!(page["bank"]["outcomes"]["committed"], 100);
 }
 
 #[test]
@@ -240,7 +271,7 @@ fn rates_follow_from_samples_at_any_time() {
     course.add(25.0, &[0, 3].map(as_thread));
     assert_eq!(committed(&course, 19.0, 24.0), None);
     let totals = course.totals();
-    assert_eq!((totals.committed, totals.failures.aborted().next()), (230, Some(("no-quorum", 23))));
+    assert_eq!((totals.half_commits, totals.failures.aborted().next()), (460, Some(("no-quorum", 23))));
 }
 
 #[test]
