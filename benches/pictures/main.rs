@@ -32,15 +32,16 @@ const PIPELINE: usize = 16;
 
 fn main() {
     let wanted: Vec<String> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
-    let pictures: [(&str, fn() -> Vec<u8>); 3] =
-        [("bank.svg", bank), ("trace.png", trace), ("console.png", console)];
-    for (name, make) in pictures {
+    let write = |name: &str, make: fn() -> Vec<u8>| {
         if wanted.is_empty() || wanted.iter().any(|word| name.starts_with(word)) {
             let (path, bytes) = (Path::new("docs/pictures").join(name), make());
             std::fs::write(&path, &bytes).expect("the checkout can be written");
             println!("{}: {} kB", path.display(), bytes.len().div_ceil(1000));
         }
-    }
+    };
+    write("bank.svg", bank);
+    write("trace.png", trace);
+    write("console.png", console);
 }
 
 /// Draws the clusters after one transfer across two of them.
@@ -89,7 +90,7 @@ fn trace() -> Vec<u8> {
 
 /// Photographs the console of a bank under load, some seconds after C2 has lost its leader.
 fn console() -> Vec<u8> {
-    let mut bank = start(Topology { initial_balance: 100, ..Topology::default() });
+    let mut bank = start(Topology { initial_balance: 200, ..Topology::default() });
     let address = bank.console().expect("a port");
     let mut browser = open(&format!("{address}#{}", TRANSFER.to), CONSOLE_WINDOW);
     let (is_over, accounts) = (AtomicBool::new(false), bank.context().topology.accounts);
@@ -134,9 +135,9 @@ fn leader(bank: &mut Cluster, shard: ShardId) -> Status {
 
 fn open(url: &str, (width, height): (u32, u32)) -> Browser {
     let mut browser = Browser::open(url);
+    browser.until("(document.documentElement.style.scrollbarWidth = 'none')");
     let window = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
     browser.call("Emulation.setDeviceMetricsOverride", window);
-    browser.call("Emulation.setScrollbarsHidden", json!({"hidden": true}));
     browser
         .until("new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(() => done(true))))");
     browser
