@@ -135,7 +135,7 @@ fn leader(bank: &mut Cluster, shard: ShardId) -> Status {
 
 fn open(url: &str, (width, height): (u32, u32)) -> Browser {
     let mut browser = Browser::open(url);
-    browser.until("(document.documentElement.style.scrollbarWidth = 'none')");
+    browser.until("[...document.querySelectorAll('*')].every((node) => node.style.scrollbarWidth = 'none')");
     let window = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
     browser.call("Emulation.setDeviceMetricsOverride", window);
     browser
