@@ -93,9 +93,10 @@ impl Session<'_> {
         let examples = [
             ("next, or Enter", first.as_str()),
             ("transfer 1 2 5000", "move money, or learn why not"),
-            ("fail S1", "disconnect a server"),
-            ("status", "see who leads, and what is wrong"),
-            ("console", "watch the bank in a browser"),
+            ("balance 1 2", "show balances, on each server"),
+            ("log", "show the committed transactions of every server"),
+            ("performance", "show throughput and latency"),
+            ("fail S1", "disconnect a server; `status` then says what is wrong"),
             ("help", "list all commands"),
         ];
         let offered = examples.iter().skip(usize::from(sets == 0));
