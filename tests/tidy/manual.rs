@@ -1,5 +1,5 @@
 //! The manual, `README.md` and the pages under `docs/`: its links lead somewhere, its Rust
-//! programs are compiled, and its reference of `cluster.toml` agrees with the parser.
+//! programs are compiled, and its names agree with the code.
 
 #[path = "configuration.rs"]
 mod configuration;
@@ -104,6 +104,19 @@ fn rust_programs_are_compiled() {
 fn the_command_is_bank() {
     let stale = pages().into_iter().filter(|(_, text)| text.contains("target/release/bank"));
     assert_clean(stale.map(|(page, _)| format!("{page}: after installing, the command is `bank`")).collect());
+}
+
+#[test]
+fn every_arrow_of_a_trace_is_matched_with_the_textbook() {
+    let script = fs::read_to_string(root().join("src/trace/diagram.js")).expect("the script");
+    let (_, table) = script.split_once("const ARROWS = {\n").expect("the names of the arrows");
+    let rows = table.lines().take_while(|line| *line != "};");
+    let names: Vec<&str> =
+        rows.filter_map(|row| Some(row.split_once(": [")?.0.trim_matches([' ', '"']))).collect();
+    assert!(names.contains(&"Accept"), "{names:?}");
+    let page = &pages()["docs/textbook.md"];
+    let missing = names.into_iter().filter(|name| !page.contains(&format!("`{name}`")));
+    assert_clean(missing.map(|name| format!("docs/textbook.md lacks the arrow {name}")).collect());
 }
 
 #[test]
