@@ -329,6 +329,7 @@ impl Run {
         let usual = Topology::default();
         RunArgs {
             file: self.file,
+            load: false,
             topology: Topology {
                 clusters: self.clusters.unwrap_or(usual.clusters),
                 servers_per_cluster: self.servers.unwrap_or(usual.servers_per_cluster),
@@ -514,9 +515,9 @@ fn main() -> ExitCode {
     let default = if matches!(cli.command, Command::Node(_)) { "info" } else { "error" };
     shardpaxosbank::commands::logs::begin(default);
     let exit = match cli.command {
-        Command::Demo(Demo { load: _, mode }) => {
+        Command::Demo(Demo { load, mode }) => {
             let args = RunArgs::demo(mode.is_interactive(), mode.json);
-            run::run(RunArgs { trace: mode.trace, ..args })
+            run::run(RunArgs { trace: mode.trace, load, ..args })
         }
         Command::Run(run) => run::run(run.into_args()),
         Command::Node(node) => node::node(NodeArgs {

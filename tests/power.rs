@@ -169,8 +169,7 @@ impl Ledger {
             let transfer = Transfer { from, to, amount: 1 + rng.below(9) as i64 };
             *tag += 1;
             self.open.insert(*tag, transfer);
-            let cross = (from.0 <= 20) != (to.0 <= 20);
-            Row { tag: *tag, accounts: vec![from, to], op: Op::Transfer(transfer), cross }
+            Row { tag: *tag, accounts: vec![from, to], op: Op::Transfer(transfer) }
         };
         (0..400).map(draw_row).collect()
     }
@@ -227,7 +226,6 @@ fn read_balances(client: &Client, tag: u64) -> BTreeMap<u64, i64> {
         tag: tag + account.0,
         accounts: vec![account],
         op: Op::Read(account),
-        cross: false,
     });
     client.send(Command::Rows { rows: reads.collect(), in_flight: 40, race: false });
     let mut balances = BTreeMap::new();

@@ -30,7 +30,11 @@ const MAX_UNANSWERED: usize = 256;
 /// # Errors
 ///
 /// The system has no threads or file descriptors left.
-pub(super) fn open(runner: &mut Runner, file: &SetFile, has_load: bool) -> Result<Option<Load>, CommandError> {
+pub(super) fn open(
+    runner: &mut Runner,
+    file: &SetFile,
+    has_load: bool,
+) -> Result<Option<Load>, CommandError> {
     print::note(format_args!("console:        {}", runner.servers.console()?));
     let context = runner.servers.context();
     if let Some(first) = context.addresses.values().next() {
@@ -53,7 +57,8 @@ fn ring(topology: &Topology, file: &SetFile) -> Vec<Transfer> {
     let rows = file.sets.iter().flat_map(|set| &set.rows);
     let named: BTreeSet<AccountId> = rows.flat_map(|row| file.accounts(row)).collect();
     let last = topology.shards().flat_map(|shard| topology.accounts_of(shard).rev().take(ACCOUNTS_PER_SHARD));
-    let mut accounts: Vec<AccountId> = last.map(AccountId).filter(|account| !named.contains(account)).collect();
+    let mut accounts: Vec<AccountId> =
+        last.map(AccountId).filter(|account| !named.contains(account)).collect();
     accounts.shuffle(&mut rand::rng());
     let receivers = accounts.iter().cycle().skip(1);
     accounts.iter().zip(receivers).map(|(from, to)| Transfer { from: *from, to: *to, amount: 1 }).collect()

@@ -11,7 +11,7 @@
 //! | `bank backup`, `bank restore` | [`backup`] |
 //!
 //! [`exit`] has the exit codes, and [`report`] the output of a run as tables, as JSON and at the
-//! prompt.
+//! prompt. `tour` guides through a run, and `demo` has the addresses and the load of `bank demo`.
 
 pub mod access;
 pub mod allocator;
@@ -21,6 +21,7 @@ pub mod client;
 pub mod cluster;
 pub mod configuration;
 pub mod cores;
+mod demo;
 pub mod exit;
 pub mod grow;
 pub mod inspect;
@@ -34,4 +35,5 @@ pub mod runner;
 pub mod side_by_side;
 pub mod signals;
 pub mod status;
+mod tour;
 pub mod tracing;

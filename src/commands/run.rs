@@ -11,20 +11,16 @@ use crate::commands::configuration::{self, advise_start};
 use crate::commands::exit::CommandError;
 use crate::commands::interactive::interact;
 use crate::commands::report::json::Json;
-use crate::commands::report::reshard::Plan;
-use crate::commands::report::{ServerState, SetReport, layout, tables};
-
+use crate::commands::report::{Balances, RowOutcome, RowReport, ServerState, SetReport, layout, tables};
 use crate::commands::runner::{Factory, Options, Runner};
-use crate::commands::{inspect, signals, tracing};
+use crate::commands::tour::{self, PageDir};
+use crate::commands::{demo, inspect, signals, tracing};
 use crate::config::{Keep, Locks, Settings, Topology};
 use crate::print;
 use crate::storage::{FileDisk, read_identity};
-use crate::testset::{self, Set, SetFile, parse, shape};
+use crate::testset::{self, Note, Set, SetFile, parse, shape};
 
 pub use crate::commands::exit::{Exit, deliver};
-
-/// The set file of `bank demo`.
-const DEMO: &[u8] = include_bytes!("../../data/demo.csv");
 
 /// How many transactions are in progress at the same time by default.
 pub const IN_FLIGHT: u32 = 8192;
@@ -48,6 +44,8 @@ pub struct RunArgs {
     pub json: bool,
     /// The directory for a page that shows how the transactions travelled.
     pub trace: Option<PathBuf>,
+    /// Keep transfers flowing beside the tour.
+    pub load: bool,
 }
 
 impl RunArgs {
@@ -67,6 +65,7 @@ impl RunArgs {
             interactive,
             json,
             trace: None,
+            load: false,
         }
     }
 }
@@ -77,21 +76,30 @@ pub fn run(args: RunArgs) -> Exit {
         Ok(interrupt) => interrupt,
         Err(e) => return e.report(),
     };
-    let (mut runner, file) = match prepare_run(&args, interrupt) {
+    let (mut runner, file, _page_dir) = match prepare_run(&args, interrupt) {
         Ok(prepared) => prepared,
         Err(e) => return e.report(),
     };
-    let result =
-        if args.interactive { interact(&mut runner, &file) } else { run_all(&mut runner, &file, args.json) };
+    let has_addresses = args.file.is_none() && args.config.is_none() && (args.interactive || args.load);
+    let _load = match has_addresses.then(|| demo::open(&mut runner, &file, args.load)).transpose() {
+        Ok(load) => load,
+        Err(e) => return e.report(),
+    };
     if args.interactive {
+        let result = interact(&mut runner, &file);
         return conclude(&runner, result);
     }
-    runner.servers.farewell().into_iter().for_each(print::note);
+    let result = run_all(&mut runner, &file, args.json);
     // After a failure, the page shows the sets before it.
-    let written = runner.write_trace().map(|page| {
-        page.into_iter().for_each(|page| print::note(format_args!("trace: {}", page.display())));
+    let written = runner.write_trace().map_err(Ended::Failed).and_then(|page| match page {
+        Some(page) if result.is_ok() && !args.json => Ok(print::line(tour::ending(page, false))?),
+        page => {
+            page.into_iter().for_each(|page| print::note(format_args!("trace: {}", page.display())));
+            Ok(())
+        }
     });
-    conclude(&runner, result.and(written.map_err(Ended::Failed)))
+    runner.servers.farewell().into_iter().for_each(print::note);
+    conclude(&runner, result.and(written))
 }
 
 /// Runs a prompt for servers that run elsewhere, and leaves them as they are.
@@ -151,12 +159,20 @@ impl From<io::Error> for Ended {
     }
 }
 
-/// Checks all arguments and the set file before anything is started or changed.
-fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<(Runner, SetFile), CommandError> {
+/// Checks all arguments and the set file before anything is started or changed. The tour is
+/// recorded even without `--trace`, and then has a directory of its own.
+fn prepare_run(
+    args: &RunArgs,
+    interrupt: Receiver<()>,
+) -> Result<(Runner, SetFile, Option<PageDir>), CommandError> {
     let usage = |what: String| CommandError::usage(what);
     let name = args.file.as_ref().map_or("demo".into(), |path| path.display().to_string());
     let config = args.config.as_deref().map(configuration::load).transpose()?;
-    let (topology, file) = read_file(args, &name, config.as_ref().map(|config| config.context.topology))?;
+    let unread = |e| CommandError::usage(format!("{name}: cannot be read: {e}"));
+    let bytes = args.file.as_deref().map_or(Ok(tour::FILE.to_vec()), testset::read).map_err(unread)?;
+    let needs_page_dir = bytes == tour::FILE && args.trace.is_none() && config.is_none();
+    let (topology, file) =
+        parse_file(args, &name, bytes, config.as_ref().map(|config| config.context.topology))?;
     if args.options.reset_each_set && (args.data_dir.is_some() || args.config.is_some()) {
         return Err(usage(
             "--reset-each-set: goes with servers in temporary directories only, neither with \
@@ -197,23 +213,23 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<(Runner, SetFi
     };
     let mut runner = begin(factory, args.options, interrupt)?;
     warn_of_unknown(&name, &file, &mut runner);
-    if let Some(dir) = &args.trace {
+    let page_dir = needs_page_dir.then(PageDir::create).transpose()?;
+    if let Some(dir) = args.trace.as_deref().or(page_dir.as_ref().map(PageDir::path)) {
         runner.trace(dir, &name, &file)?;
     }
-    Ok((runner, file))
+    Ok((runner, file, page_dir))
 }
 
-/// Reads the set file, and returns the bank on which it runs: that of the configuration, of the
+/// Parses the set file, and returns the bank on which it runs: that of the configuration, of the
 /// flags, of the data directory, or the one that the file suggests.
-fn read_file(
+fn parse_file(
     args: &RunArgs,
     name: &str,
+    bytes: Vec<u8>,
     configured: Option<Topology>,
 ) -> Result<(Topology, SetFile), CommandError> {
     let mut topology = configured.unwrap_or(args.topology);
     topology.validate().map_err(CommandError::usage)?;
-    let unread = |e| CommandError::usage(format!("{name}: cannot be read: {e}"));
-    let bytes = args.file.as_deref().map_or(Ok(DEMO.to_vec()), testset::read).map_err(unread)?;
     let mut reason = None;
     if args.is_shape_open && configured.is_none() {
         let kept = args.data_dir.as_deref().filter(|_| !args.fresh).and_then(kept_topology);
@@ -306,21 +322,30 @@ fn is_tmpfs(path: &Path) -> bool {
 }
 
 fn run_all(runner: &mut Runner, file: &SetFile, as_json: bool) -> Result<(), Ended> {
-    for set in &file.sets {
+    for (done, set) in file.sets.iter().enumerate() {
+        if !as_json && done > 0 {
+            print::line("")?;
+        }
         if !as_json && !file.comment(set).is_empty() {
-            print::line(comment(file, set))?;
+            print::line(format_args!("{}\n", comment(file, set)))?;
         }
         let mut report = runner.run_set_of(file, set)?;
-        if file.reshard.contains(&set.line) {
-            report.reshard = Some(runner.plan(&report));
-        }
         if as_json {
+            report.reshard = file.notes(set).any(|note| note == Note::Reshard).then(|| runner.plan(&report));
             let mut out = print::buffered();
             print::json_line(&mut out, &Json(&report))?;
             out.flush()?;
-        } else {
-            print::line(after_set(runner, &report))?;
+            continue;
         }
+        let has_db = file.notes(set).any(|note| note == Note::Db);
+        print::line(after_set(&report, !has_db))?;
+        let is_last = done + 1 == file.sets.len();
+        for note in file.notes(set).filter(|note| !(is_last && *note == Note::Performance)) {
+            print::line(tour::answer(runner, note, &report)?)?;
+        }
+    }
+    if !as_json {
+        print::line(tour::figures(runner)?)?;
     }
     Ok(())
 }
@@ -332,16 +357,24 @@ pub(super) fn comment(file: &SetFile, set: &Set) -> String {
 }
 
 /// The output after each set of a run without a prompt.
-fn after_set(runner: &Runner, report: &SetReport) -> String {
-    let parts = [
-        tables::summary(report),
+fn after_set(report: &SetReport, with_balances: bool) -> String {
+    let mut parts = vec![
+        layout::fold(&tables::summary(report)),
         tables::results(report, tables::Rows::Abridged),
         tables::resolved(report),
-        tables::modified(report, tables::Rows::Abridged),
-        tables::performance(&report.performance, Some(runner.whole_run())),
-        report.reshard.as_ref().map_or(String::new(), Plan::text),
     ];
-    parts.into_iter().filter(|p| !p.is_empty()).collect::<Vec<_>>().join("\n\n") + "\n"
+    let may_change = |row: &&RowReport| matches!(row.outcome, RowOutcome::Committed | RowOutcome::Unknown);
+    let mut changed = Balances::new();
+    for transfers in report.results.iter().filter(may_change).filter_map(RowReport::transfers) {
+        let accounts = transfers.iter().flat_map(|transfer| [transfer.from, transfer.to]);
+        changed
+            .extend(accounts.filter_map(|account| Some((account, report.modified.get(&account)?.clone()))));
+    }
+    if with_balances && !changed.is_empty() {
+        let table = tables::balances(&changed, &report.performance.servers, tables::Rows::Abridged);
+        parts.push(format!("\n{}\n{table}", layout::Tone::Title.paint("Changed balances:")));
+    }
+    layout::stack(parts)
 }
 
 /// Whether standard input and standard output are a terminal.

@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 
 use super::text::plain;
-use super::{Command, Keyed, keyed, together};
+use super::{Command, Keyed, coordinator, keyed, together};
 use crate::config::Topology;
 use crate::types::{AccountId, NodeId, Transfer};
 
-pub(super) const COMMANDS: &str = "accepted: \"(from, to, amount)\", (account), F(server), R(server), LF, and \
-                                   transfers with KEY, HOLD, POST or VOID";
+pub(super) const COMMANDS: &str = "accepted: \"(from, to, amount)\", (account), F(server), R(server), LF, \
+                                   \"CF (from, to, amount)\", and transfers with KEY, HOLD, POST or VOID";
 const LIST: &str = "accepted: a list such as \"[S1, S2, n3]\"";
 
 /// Levels of consistency for a read or a transfer, from files for banks that offer a choice. Every
@@ -26,6 +26,8 @@ pub(super) enum Said {
     Keyed(Vec<Transfer>, Keyed),
     /// `LF`: fail the leader.
     LeaderFails,
+    /// `CF (100, 1501, 8)`: transfers whose coordinator dies between the phases.
+    CoordinatorFails(Vec<Transfer>),
     /// `-100`, the form in which a spreadsheet saves `(100)`.
     Negated(AccountId),
     /// `(1,234,567)`, which may be meant as one number.
@@ -34,6 +36,23 @@ pub(super) enum Said {
 
 /// Parses a transaction as written in a set file.
 pub(super) fn transaction(text: &str, topology: &Topology) -> Result<Said, String> {
+    let cleaned = plain(text);
+    let cleaned = cleaned.trim_matches(['\'', '"']);
+    let Some(rest) = coordinator::strip_word(cleaned) else { return ordinary(text, topology) };
+    if !rest.starts_with('(') {
+        return Err(coordinator::misplaced(cleaned));
+    }
+    match ordinary(rest, topology)? {
+        Said::Command(Command::Transfer(one)) | Said::Grouped(Command::Transfer(one)) => {
+            Ok(Said::CoordinatorFails(vec![one]))
+        }
+        Said::Together(transfers) => Ok(Said::CoordinatorFails(transfers)),
+        _ => Err(coordinator::misplaced(cleaned)),
+    }
+}
+
+/// Parses a transaction without `CF`.
+fn ordinary(text: &str, topology: &Topology) -> Result<Said, String> {
     if let Some(parsed) = keyed::parse(text) {
         return parsed.map(|(transfers, keyed)| Said::Keyed(transfers, keyed));
     }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::cell::{begins_with_server, excerpt};
 use super::keyed::open_parentheses;
-use super::parse::is_note;
+use super::notes::is_note;
 use super::{Kind, Warnings};
 
 /// The usual places of the live servers and of the contact servers.

@@ -6,8 +6,8 @@
 //! * [`parse`] turns bytes into a [`SetFile`], or into a one-line error with a position. It accepts
 //!   the variants that spreadsheets, editors and other banks produce: `text` handles encodings,
 //!   `rows` fields, `layout` headers and comments, `columns` what a header names, `semicolons`
-//!   cells with several rows, `cell` transactions and servers, and `leaders` rows that fail a
-//!   leader.
+//!   cells with several rows, `cell` transactions and servers, `leaders` rows that fail a
+//!   leader, `coordinator` rows whose coordinator dies, and `notes` requests for reports.
 //! * [`shape`] guesses the bank for which a file was written.
 //! * [`model`] runs the file row by row on a map of balances. End-to-end tests compare the real
 //!   servers with it.
@@ -19,11 +19,14 @@
 
 pub(crate) mod cell;
 mod columns;
+mod coordinator;
 pub(crate) mod keyed;
 mod keys;
 mod layout;
 mod leaders;
+mod locks;
 pub mod model;
+mod notes;
 pub mod parse;
 mod rows;
 pub mod schedule;
@@ -35,8 +38,10 @@ mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use coordinator::CoordinatorFailures;
 pub use keyed::{Action, Keyed, KeyedRows};
 pub use leaders::{LeaderFailures, cluster_of};
+pub use notes::Note;
 pub use parse::{ParseError, parse};
 pub use schedule::Scheduler;
 pub use text::read;
@@ -53,6 +58,8 @@ pub struct SetFile {
     pub sets: Vec<Set>,
     /// Rows that fail the leader of a cluster. Their commands name the expected leaders.
     pub leader_failures: LeaderFailures,
+    /// Rows whose coordinator dies between the phases.
+    pub coordinator_failures: CoordinatorFailures,
     /// Rows with several transfers.
     pub together: Together,
     /// Rows with keys, among them all pending transfers.
@@ -61,9 +68,8 @@ pub struct SetFile {
     pub warnings: Vec<Warning>,
     /// The comments above the sets, by the line of each set's first row.
     pub comments: BTreeMap<usize, String>,
-    /// The sets after which the file asks for a proposal of accounts to move, by the line of each
-    /// set's first row.
-    pub reshard: BTreeSet<usize>,
+    /// The reports that the file asks for after each set, by the line of the set's first row.
+    pub notes: BTreeMap<usize, BTreeSet<Note>>,
 }
 
 /// Adjacent rows with one set number. They finish before the next set begins.
@@ -153,6 +159,11 @@ impl SetFile {
     /// Returns the comment above a set, or an empty text.
     pub fn comment(&self, set: &Set) -> &str {
         self.comments.get(&set.line).map_or("", String::as_str)
+    }
+
+    /// Returns the reports that the file asks for after a set.
+    pub fn notes(&self, set: &Set) -> impl Iterator<Item = Note> {
+        self.notes.get(&set.line).into_iter().flatten().copied()
     }
 
     /// Returns the accounts in the file that the bank does not have, ascending and unique. They

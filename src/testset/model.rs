@@ -5,16 +5,17 @@
 //! it knows which servers are up: a cluster can decide exactly if more than half of its servers
 //! are.
 //!
-//! The model has no lock contention and no unknown outcomes. It therefore does not cover runs with
-//! conflicting rows (`--race`) or with servers that fail under load. For a row that fails a leader
-//! it uses the expected leader, which gives the same outcomes unless later rows name servers, too.
+//! The only locks in the model are the shared ones of a dead coordinator. It therefore does not
+//! cover runs with conflicting rows (`--race`) or with servers that fail under load. For a row that
+//! fails a leader it uses the expected leader, which gives the same outcomes unless later rows name
+//! servers, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
 use super::keys::Keys;
-use super::{Action, Command, Row, Set, SetFile};
+use super::{Action, Command, Set, SetFile};
 use crate::config::Topology;
 use crate::types::{AccountId, NodeId, Reason, ShardId, Transfer};
 
@@ -49,7 +50,7 @@ pub struct SetOutcome {
 /// The whole bank as a single machine.
 #[derive(Clone, Debug)]
 pub struct Model {
-    topology: Topology,
+    pub(super) topology: Topology,
     up: BTreeSet<NodeId>,
     /// Balances of the accounts that differ from the initial balance.
     changed: BTreeMap<AccountId, u64>,
@@ -83,13 +84,21 @@ impl Model {
     /// Runs a set of a file, some of whose rows may have several transfers.
     pub fn run_set_of(&mut self, file: &SetFile, set: &Set) -> SetOutcome {
         self.up = set.live.iter().copied().collect();
-        let run = |row: &Row| match (file.keyed.get(&row.line), file.together.get(&row.line), row.command) {
-            (Some(keyed), Some(transfers), _) => self.run_keyed(keyed, transfers),
-            (Some(keyed), None, Command::Transfer(transfer)) => self.run_keyed(keyed, &[transfer]),
-            (_, Some(transfers), _) => self.run_transfers(transfers),
-            _ => self.run_command(&row.command),
-        };
-        let rows = set.rows.iter().map(run).collect();
+        let mut rows = Vec::new();
+        while let Some((row, below)) = set.rows[rows.len()..].split_first() {
+            let Command::Transfer(first) = &row.command else {
+                rows.push(self.run_command(&row.command));
+                continue;
+            };
+            let transfers = file.together.get(&row.line).map_or(std::slice::from_ref(first), |all| all);
+            match file.keyed.get(&row.line) {
+                Some(keyed) => rows.push(self.run_keyed(keyed, transfers)),
+                None if file.coordinator_failures.contains(&row.line) => {
+                    rows.extend(self.run_in_doubt(transfers, &below[..file.rows_meeting_locks(below)]));
+                }
+                None => rows.push(self.run_transfers(transfers)),
+            }
+        }
         let accounts = file.transfer_accounts(set, &self.topology);
         let balances = accounts.into_iter().map(|a| (a, self.balance(a))).collect();
         SetOutcome { number: set.number, rows, balances }
@@ -129,7 +138,7 @@ impl Model {
         up >= self.topology.majority()
     }
 
-    fn run_transfers(&mut self, transfers: &[Transfer]) -> Outcome {
+    pub(super) fn run_transfers(&mut self, transfers: &[Transfer]) -> Outcome {
         match self.transfer(transfers) {
             Ok(()) => Outcome::Committed,
             Err(reason) => Outcome::Aborted(reason),
@@ -172,11 +181,7 @@ impl Model {
         if !self.reaches(&self.check(transfers)?) {
             return Err(Reason::NoQuorum);
         }
-        let mut changes: BTreeMap<AccountId, i128> = BTreeMap::new();
-        for Transfer { from, to, amount } in transfers {
-            *changes.entry(*from).or_default() -= i128::from(*amount);
-            *changes.entry(*to).or_default() += i128::from(*amount);
-        }
+        let changes = net_changes(transfers);
         let after = |(account, change): (&AccountId, &i128)| {
             let balance = u64::try_from(i128::from(self.balance(*account)) + change);
             balance.map(|balance| (*account, balance)).map_err(|_| Reason::InsufficientBalance)
@@ -185,6 +190,16 @@ impl Model {
         self.changed.extend(after);
         Ok(())
     }
+}
+
+/// The amount by which some transfers change each of their accounts.
+pub(super) fn net_changes(transfers: &[Transfer]) -> BTreeMap<AccountId, i128> {
+    let mut changes = BTreeMap::new();
+    for Transfer { from, to, amount } in transfers {
+        *changes.entry(*from).or_default() -= i128::from(*amount);
+        *changes.entry(*to).or_default() += i128::from(*amount);
+    }
+    changes
 }
 
 /// Returns the outcomes in the form of the `.expected.json` files: for each set its number, the

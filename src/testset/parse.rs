@@ -14,16 +14,12 @@ use std::fmt;
 use super::cell::{self, Said, excerpt};
 use super::layout::{DataRow, Layout};
 use super::leaders::{self, LeaderFailures};
+use super::notes::{VIEW, is_note};
 use super::rows::Fault;
-use super::{Command, KeyedRows, Kind, Row, Set, SetFile, Together, Warnings};
-use super::{semicolons, text};
+use super::{Command, CoordinatorFailures, KeyedRows, Kind, Note, Row, Set, SetFile, Together, Warnings};
+use super::{coordinator, semicolons, text};
 use crate::config::Topology;
-use crate::types::NodeId;
-
-/// Requests for reports after a set, which files of course exercises have in columns of their own.
-const NOTES: [&str; 2] = ["view", RESHARD];
-/// The one that this bank obeys.
-const RESHARD: &str = "reshard";
+use crate::types::{NodeId, Transfer};
 
 /// An error in a file. Its text is one line: `FILE:LINE: what is wrong; what is accepted`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -81,12 +77,12 @@ struct Sets<'a> {
     without_list: BTreeSet<usize>,
     /// Lines of the rows that fail a leader.
     leaders: BTreeSet<usize>,
+    coordinator_failures: CoordinatorFailures,
     together: Together,
     keyed: KeyedRows,
     warnings: Warnings,
     comments: BTreeMap<usize, String>,
-    /// First lines of the sets with the note [`RESHARD`].
-    reshard: BTreeSet<usize>,
+    notes: BTreeMap<usize, BTreeSet<Note>>,
     /// [`Row::line`] of the last row.
     last_line: usize,
 }
@@ -98,11 +94,12 @@ impl<'a> Sets<'a> {
             done: Vec::new(),
             without_list: BTreeSet::new(),
             leaders: BTreeSet::new(),
+            coordinator_failures: CoordinatorFailures::new(),
             together: Together::new(),
             keyed: KeyedRows::new(),
             warnings: Warnings::default(),
             comments: BTreeMap::new(),
-            reshard: BTreeSet::new(),
+            notes: BTreeMap::new(),
             last_line: 0,
         }
     }
@@ -126,7 +123,7 @@ impl<'a> Sets<'a> {
         let number = self.number(row)?;
         // If the file lists no contact servers, a note may stand in their column.
         let has_list = row.field(3).starts_with(['[', '［']);
-        let asks_to_reshard = self.read_notes(row, if has_list { 4 } else { 3 })?;
+        let notes = self.read_notes(row, if has_list { 4 } else { 3 })?;
         if row.field(1).is_empty() {
             return Err(format!("the row has no transaction; {}", cell::COMMANDS));
         }
@@ -154,7 +151,9 @@ impl<'a> Sets<'a> {
         }
         let set = self.done.last_mut().expect("a set is open");
         set.rows.extend(rows);
-        self.reshard.extend(asks_to_reshard.then_some(set.line));
+        for note in notes {
+            self.notes.entry(set.line).or_default().insert(note);
+        }
         Ok(())
     }
 
@@ -198,20 +197,20 @@ impl<'a> Sets<'a> {
         Ok(())
     }
 
-    /// Returns whether one of the notes is [`RESHARD`].
-    fn read_notes(&mut self, row: &DataRow<'_>, from: usize) -> Result<bool, String> {
-        let mut asks_to_reshard = false;
+    /// Returns the notes from a column on that have an effect.
+    fn read_notes(&mut self, row: &DataRow<'_>, from: usize) -> Result<Vec<Note>, String> {
+        let mut notes = Vec::new();
         for note in row.fields_from(from) {
             if !is_note(note) {
                 return Err(format!(
-                    "unexpected field {}; accepted: set number, transaction, live servers, contact servers, and the notes {}; a \
+                    "unexpected field {}; accepted: set number, transaction, live servers, contact servers, and the notes {} and {VIEW}; a \
                      remark stands on a line of its own that starts with #, or in a column that the header names",
                     excerpt(note),
-                    NOTES.join(" and ")
+                    Note::ALL.map(Note::word).join(", ")
                 ));
             }
-            if note.eq_ignore_ascii_case(RESHARD) {
-                asks_to_reshard = true;
+            if let Some(known) = Note::parse(note) {
+                notes.push(known);
                 continue;
             }
             self.warnings.add(Kind::Note, row.line, || {
@@ -221,7 +220,7 @@ impl<'a> Sets<'a> {
                 )
             });
         }
-        Ok(asks_to_reshard)
+        Ok(notes)
     }
 
     fn number(&mut self, row: &DataRow<'_>) -> Result<Option<u64>, String> {
@@ -257,18 +256,15 @@ impl<'a> Sets<'a> {
     fn command(&mut self, text: &str, row: &DataRow<'_>) -> Result<Command, String> {
         Ok(match cell::transaction(text, self.topology)? {
             Said::Command(command) => command,
-            Said::Together(transfers) => {
-                let first = transfers[0];
-                self.together.insert(self.last_line, transfers.into());
-                Command::Transfer(first)
-            }
+            Said::Together(transfers) => self.transfers(transfers),
             Said::Keyed(transfers, keyed) => {
-                let first = transfers[0];
                 self.keyed.insert(self.last_line, keyed);
-                if transfers.len() > 1 {
-                    self.together.insert(self.last_line, transfers.into());
-                }
-                Command::Transfer(first)
+                self.transfers(transfers)
+            }
+            Said::CoordinatorFails(transfers) => {
+                coordinator::check(&transfers, self.topology)?;
+                self.coordinator_failures.insert(self.last_line);
+                self.transfers(transfers)
             }
             Said::LeaderFails => {
                 self.leaders.insert(self.last_line);
@@ -292,6 +288,15 @@ impl<'a> Sets<'a> {
                 command
             }
         })
+    }
+
+    /// Returns the command of the last row, which has these transfers.
+    fn transfers(&mut self, transfers: Vec<Transfer>) -> Command {
+        let first = transfers[0];
+        if transfers.len() > 1 {
+            self.together.insert(self.last_line, transfers.into());
+        }
+        Command::Transfer(first)
     }
 
     fn check_contacts(&self, contacts: &[NodeId]) -> Result<(), String> {
@@ -333,11 +338,16 @@ impl<'a> Sets<'a> {
             }
         }
         let warnings = self.warnings.finish();
-        let Sets { together, keyed, comments, reshard, .. } = self;
-        Ok(SetFile { sets: self.done, leader_failures, together, keyed, warnings, comments, reshard })
+        let Sets { done: sets, coordinator_failures, together, keyed, comments, notes, .. } = self;
+        Ok(SetFile {
+            sets,
+            leader_failures,
+            coordinator_failures,
+            together,
+            keyed,
+            warnings,
+            comments,
+            notes,
+        })
     }
-}
-
-pub(super) fn is_note(text: &str) -> bool {
-    NOTES.iter().any(|note| note.eq_ignore_ascii_case(text))
 }

@@ -7,8 +7,8 @@ use std::borrow::Cow;
 use std::fmt;
 
 use super::cell::excerpt;
-use super::keyed;
 use super::semicolons::begins_row;
+use super::{coordinator, keyed};
 
 /// Maximum size of a row or of an unfinished quote. A list of 9,000 servers takes a tenth of it.
 pub(super) const ROW_BYTES: usize = 1 << 20;
@@ -153,13 +153,13 @@ fn field(text: &str, separator: char) -> Result<Field<'_>, Unclosed<'_>> {
     if let Some((open, close)) = QUOTES.iter().find(|(open, _)| start.starts_with(*open)) {
         return quoted(&start[open.len_utf8()..], close, separator);
     }
+    let behind_word =
+        keyed::split_verb(start).map(|(_, rest)| rest).or_else(|| coordinator::strip_word(start));
     // Separators inside a transaction or list belong to it. Without a closing bracket, it takes the
     // rest of the line.
     let mut from = match start.as_bytes().first() {
         Some(b'(') => end_of_transfers(start),
-        _ if keyed::split_verb(start).is_some_and(|(_, rest)| rest.starts_with('(')) => {
-            end_of_transfers(start)
-        }
+        _ if behind_word.is_some_and(|rest| rest.starts_with('(')) => end_of_transfers(start),
         Some(b'[') => start.find([']', '\n']).unwrap_or(start.len()),
         _ => 0,
     };

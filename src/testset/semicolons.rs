@@ -1,5 +1,6 @@
 //! Cells in which semicolons separate several rows: `(1, 2, 4); LF; (5, 6, 2)`.
 
+use super::coordinator;
 use super::keyed::{self, QUOTES};
 use super::text::plain;
 
@@ -13,6 +14,7 @@ pub(super) fn begins_row(text: &str) -> bool {
     match name.trim_end() {
         "" | "F" | "f" | "R" | "r" => has_parenthesis,
         name if name.eq_ignore_ascii_case("LF") => !has_parenthesis,
+        name if coordinator::strip_word(name) == Some("") => true,
         _ => keyed::split_verb(&start).is_some_and(|(_, rest)| rest.starts_with('(')),
     }
 }

@@ -203,7 +203,7 @@ impl Bank {
             Op::Read(account) => vec![*account],
             _ => vec![],
         };
-        let rows = (first..).zip(ops).map(|(tag, op)| Row { tag, accounts: accounts(&op), op, cross: false });
+        let rows = (first..).zip(ops).map(|(tag, op)| Row { tag, accounts: accounts(&op), op });
         self.client.send(Command::Rows { rows: rows.collect(), in_flight: 8192, race: false });
         let mut outcomes = vec![Outcome::Unknown; count];
         loop {

@@ -225,12 +225,14 @@ fn nine_processes_run_set_files() {
     let topology = all.topology();
     let mut together = shardpaxosbank::testset::SetFile::default();
     let mut sets = Vec::new();
-    // Runs both files on the same bank, with failures and recoveries.
-    for name in ["failures.csv", "demo.csv"] {
-        sets.extend(all.run(&data(name).display().to_string()).with_code(0).sets());
-        together.sets.extend(load(&data(name), &topology).sets);
+    let dir = temp();
+    let dies = put(dir.path(), "dies.csv", "CF (700, 2700, 8); (2700); CF (700, 1700, 3); (1700)");
+    // Runs all files on the same bank, with failures and recoveries.
+    for path in [data("failures.csv"), data("cross.csv"), dies.into()] {
+        sets.extend(all.run(&path.display().to_string()).with_code(0).sets());
+        together.sets.extend(load(&path, &topology).sets);
     }
-    assert_as_model("failures.csv, demo.csv", &sets, &model_of(&together, &topology, false), &topology);
+    assert_as_model("three files", &sets, &model_of(&together, &topology, false), &topology);
 }
 
 /// Kills a leader twice while rows run, and restarts the same server from its disk each time. All

@@ -1,6 +1,9 @@
 //! `bank run --json` on set files: every outcome and every balance is the same as if the rows ran
 //! one by one.
 
+mod failures;
+mod tour;
+
 use serde_json::json;
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
@@ -13,14 +16,16 @@ use crate::common::{
 
 fn as_the_file_beside_it_says(name: &str) {
     let path = data(name);
-    let ran = run(&["run", &path.display().to_string(), "--json"]).with_code(0);
+    let (mut command, temporary) = (bank(&["run", &path.display().to_string(), "--json"]), temp());
+    command.env("TMPDIR", temporary.path());
+    let ran = Running::start(command).finish().with_code(0);
     let expected = std::fs::read_to_string(path.with_extension("expected.json")).expect(name);
     let expected = serde_json::from_str(&expected).expect(name);
     assert_as_model(name, &ran.sets(), &expected, &Topology::default());
     let warned = usize::from(["abort-reasons.csv", "payroll.csv"].contains(&name));
     assert_eq!(ran.err.lines().filter(|l| l.starts_with("warning: ")).count(), warned, "{}", ran.err);
     let rest: Vec<&str> = ran.err.lines().filter(|l| !l.starts_with("warning: ")).collect();
-    assert_eq!(rest.len(), 1, "only the directory is told: {}", ran.err);
+    assert_eq!(rest.len(), 1 + usize::from(name == "demo.csv"), "the directory, and a page: {}", ran.err);
     let dir = rest[0].strip_prefix("data directory: ").and_then(|l| l.split(" (").next()).expect("its place");
     assert!(!std::path::Path::new(dir).exists(), "{dir} is still there");
 }
@@ -206,22 +211,6 @@ fn a_large_race_meets_locks() {
     let file = put(dir.path(), "audit", &audit_set(1, &topology));
     let ran = run(&[&["run", &file], &flags[..]].concat()).with_code(0);
     audit(&ran.sets()[0], &topology);
-}
-
-/// Without a terminal, all sets run, and the comment and the tables of each follow on standard
-/// output.
-#[test]
-fn tables_without_a_terminal() {
-    let demo = data("demo.csv").display().to_string();
-    for arguments in [&["run", &demo][..], &["run"], &["demo"]] {
-        let ran = run(arguments).with_code(0);
-        let words = ["committed", "insufficient-balance", "no-quorum", "p99", "S9", "S5 and S6 are down"];
-        for word in words {
-            assert!(ran.out.contains(word), "{arguments:?}: no {word:?} in\n{}", ran.out);
-        }
-        assert!(!ran.out.contains('\x1b'), "{arguments:?}: no colours");
-        assert!(ran.out.lines().all(|line| line.chars().count() <= 80), "{arguments:?}:\n{}", ran.out);
-    }
 }
 
 /// A lone transfer waits for nobody, however long the bank takes for its first one.

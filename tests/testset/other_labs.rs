@@ -47,7 +47,7 @@ fn each_row_of_a_cell_keeps_what_is_its_own() {
     assert_eq!((keys, file.together.len(), file.leader_failures.len()), (vec!["a;(b)", "c;d"], 1, 1));
     let outcomes = model::run(&Topology::default(), &file, false);
     assert_eq!(outcomes[1].rows, [model::Outcome::Balance(13)]);
-    assert_eq!((file.comment(&file.sets[1]), Vec::from_iter(file.reshard.clone())), ("two", vec![4]));
+    assert_eq!((file.comment(&file.sets[1]), Vec::from_iter(file.notes.keys().copied())), ("two", vec![4]));
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn columns_of_others_are_passed_over() {
         assert!(only_warning(&file).starts_with("2: the column "), "{header}");
     }
     let file = parse_text("Set,Transaction,Remark\n1,(1),all are up\n,(2),reshard").expect("no lists");
-    assert_eq!((file.sets[0].live.len(), file.reshard.len()), (9, 1));
+    assert_eq!((file.sets[0].live.len(), file.notes.len()), (9, 1));
     let file = parse_text("Set,Transfer (from, to),Live,Contact\n1,(1),[S1, S2],[S2]").expect("no quotes");
     assert_eq!((&file.sets[0].live, file.warnings.len()), (&servers(&[1, 2]), 0));
     // What the header does not name, and what may be meant as a list, is not dropped.

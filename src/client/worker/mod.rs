@@ -40,8 +40,6 @@ pub struct Row {
     pub tag: u64,
     pub accounts: Vec<AccountId>,
     pub op: Op,
-    /// Whether the transfer crosses shards. This selects the latency statistics.
-    pub cross: bool,
 }
 
 /// Commands to the coordinator thread.
@@ -52,6 +50,9 @@ pub enum Command {
         in_flight: usize,
         race: bool,
     },
+    /// End the thread between the phases of the row with this tag: when its votes are known, and
+    /// before any shard hears the outcome. The row is answered first (T3).
+    DieAfter(u64),
     /// Execute a `Confirm` or `Settle`, answered with [`News::Op`].
     Op(Op),
     /// Execute operations for a caller. Each is answered on the channel `to`, under the number
@@ -108,13 +109,13 @@ fn is_unreached(outcome: &Outcome) -> bool {
 #[derive(Clone, Default)]
 pub struct Segment {
     pub latency: Latencies,
-    pub intra: Latencies,
-    pub cross: Latencies,
     /// How long rows waited for earlier rows.
     pub held_back: Latencies,
     pub peak_in_flight: usize,
     /// From the first request to the last reply.
     pub span: Duration,
+    /// Whether the thread has ended with these rows; see [`Command::DieAfter`].
+    pub has_died: bool,
 }
 
 /// A handle for a running coordinator thread. Dropping it stops the thread.
@@ -140,31 +141,33 @@ impl Client {
     /// Starts a coordinator. In a secured bank, it needs the rights of an operator.
     pub fn start(context: Context, timeouts: Timeouts) -> io::Result<Client> {
         let coordinator = |now| Coordinator::new(context.topology, timeouts, now);
-        Client::start_with(context.clone(), coordinator, None)
+        Client::start_with(context.clone(), coordinator, None, FIRST)
     }
 
     /// Like [`Client::start`], for servers that run only for this client. The recorder sees what
-    /// the coordinator sends and receives.
+    /// the coordinator sends and receives, and knows it by `number`.
     pub fn start_alone(
         context: Context,
         timeouts: Timeouts,
         recorder: Option<Recorder>,
+        number: u32,
     ) -> io::Result<Client> {
         let coordinator = |now| Coordinator::new(context.topology, timeouts, now).alone();
-        Client::start_with(context.clone(), coordinator, recorder)
+        Client::start_with(context.clone(), coordinator, recorder, Place::Coordinator(number))
     }
 
     fn start_with(
         context: Context,
         coordinator: impl FnOnce(Time) -> Coordinator,
         recorder: Option<Recorder>,
+        me: Place,
     ) -> io::Result<Client> {
         let (reports, news) = unbounded();
         let clock = Clock::start();
         let coordinator = coordinator(clock.now()).claiming();
         Client::spawn("coordinator", context, news, move |poll, conns, orders| {
             let worker = Worker::new(CoordinatorIo { conns, coordinator }, clock, orders, reports);
-            Worker { recorder, ..worker }.run(poll);
+            Worker { recorder, me, ..worker }.run(poll);
         })
     }
 
@@ -247,10 +250,14 @@ struct Worker {
     refusals: BTreeMap<NodeId, Arc<str>>,
     recorder: Option<Recorder>,
     reporter: Reporter,
+    /// This coordinator, for the recorder.
+    me: Place,
+    /// See [`Command::DieAfter`].
+    dies_after: Option<u64>,
 }
 
-/// The coordinator of a client's thread, for the recorder.
-const ME: Place = Place::Coordinator(1);
+/// The first coordinator of a program, for the recorder.
+const FIRST: Place = Place::Coordinator(1);
 
 impl Worker {
     fn new(io: CoordinatorIo, clock: Clock, orders: Receiver<Command>, reports: Sender<News>) -> Worker {
@@ -265,6 +272,8 @@ impl Worker {
             asked: HashMap::new(),
             refusals: BTreeMap::new(),
             recorder: None,
+            me: FIRST,
+            dies_after: None,
             reporter: Reporter::default(),
         }
     }
@@ -273,7 +282,7 @@ impl Worker {
     #[inline]
     fn record(&self, what: impl FnOnce() -> What) {
         if let Some(recorder) = recording(&self.recorder) {
-            recorder.add_one(recorder.now(), ME, what());
+            recorder.add_one(recorder.now(), self.me, what());
         }
     }
 
@@ -318,6 +327,11 @@ impl Worker {
                 self.tell(News::TurnedAway(why));
             }
         }
+        // Only the end of a turn sends requests, so no outcome has left yet.
+        if self.dies_after.is_some_and(|tag| out.answers.iter().any(|answer| answer.tag == tag)) {
+            self.die(now, out);
+            return false;
+        }
         if !self.obey(now, &mut out) {
             return false;
         }
@@ -325,6 +339,16 @@ impl Worker {
         self.reporter.report(now, &mut self.io.conns);
         self.io.conns.flush(received);
         true
+    }
+
+    /// Gives the last answers, and drops the requests that would have followed them.
+    fn die(&mut self, now: Time, out: Output) {
+        for answer in out.answers {
+            self.answer(now, answer.tag, answer.outcome, answer.first_sent);
+        }
+        self.record(|| What::Down);
+        self.run.iter_mut().for_each(|run| run.segment.has_died = true);
+        self.finish_run();
     }
 
     fn timeout(&self) -> Duration {
@@ -350,6 +374,7 @@ impl Worker {
                     self.run =
                         Some(Run { rows, scheduler, given: now, left, first_sent, last_done, segment });
                 }
+                Ok(Command::DieAfter(tag)) => self.dies_after = Some(tag),
                 Ok(Command::Op(op)) => {
                     // Servers may be disconnected after this barrier.
                     self.reporter.hurry();
@@ -383,7 +408,7 @@ impl Worker {
                 while let Some(index) = run.scheduler.next() {
                     let (tag, op) = (run.rows[index].tag, run.rows[index].op.clone());
                     if let Some(recorder) = recording(&self.recorder) {
-                        recorder.add_one(recorder.now(), ME, What::Submitted { tag, op: op.clone() });
+                        recorder.add_one(recorder.now(), self.me, What::Submitted { tag, op: op.clone() });
                     }
                     run.segment.held_back.record(now.since(run.given));
                     self.io.coordinator.step(now, Input::Submit { tag, op }, &mut out);
@@ -394,7 +419,7 @@ impl Worker {
             let answers = match recorder {
                 None => self.io.end_turn(now, &mut out),
                 Some(recorder) => self.io.end_turn_seen(now, &mut out, |coordinator, sends| {
-                    recorder.add(coordinator_sends(recorder.now(), ME, coordinator, sends));
+                    recorder.add(coordinator_sends(recorder.now(), self.me, coordinator, sends));
                 }),
             };
             // A failed send may also have produced answers.
@@ -427,18 +452,13 @@ impl Worker {
         run.left -= 1;
         self.reporter.unsent.count(&run.rows[index].op, &outcome);
         if let Some(recorder) = recording(&self.recorder) {
-            recorder.add_one(recorder.now(), ME, What::Answered { tag, outcome: outcome.clone() });
+            recorder.add_one(recorder.now(), self.me, What::Answered { tag, outcome: outcome.clone() });
         }
         let latency = first_sent.map(|sent| now.since(sent));
         if let (Some(latency), Some(sent)) = (latency, first_sent) {
             run.first_sent = Some(run.first_sent.map_or(sent, |first| first.min(sent)));
             run.last_done = now;
             run.segment.latency.record(latency);
-            if run.rows[index].cross {
-                run.segment.cross.record(latency);
-            } else {
-                run.segment.intra.record(latency);
-            }
         }
         self.tell(News::Row { tag, outcome, latency });
     }

@@ -197,7 +197,7 @@ impl Relay {
                     }
                 }
                 // Rows of a set file, and hints for them, need a coordinator.
-                Ok(Command::Rows { .. } | Command::Op(_) | Command::Hints(_)) => {}
+                Ok(Command::Rows { .. } | Command::DieAfter(_) | Command::Op(_) | Command::Hints(_)) => {}
                 Err(TryRecvError::Empty) => return true,
                 Ok(Command::Stop) | Err(TryRecvError::Disconnected) => return false,
             }

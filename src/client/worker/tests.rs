@@ -66,7 +66,7 @@ fn an_answer_that_arrives_with_the_end_of_its_connection_counts() {
 
     let accounts = vec![AccountId(1), AccountId(2)];
     let op = Op::Transfer(Transfer { from: accounts[0], to: accounts[1], amount: 1 });
-    let rows = vec![Row { tag: 1, accounts, op, cross: false }];
+    let rows = vec![Row { tag: 1, accounts, op }];
     commands.send(Command::Rows { rows, in_flight: 1, race: false }).expect("the loop is there");
     // Each poll waits for the next deadline at most, and there is one while an operation is in
     // progress.

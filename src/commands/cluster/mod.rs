@@ -75,6 +75,10 @@ pub trait Fleet {
     fn fail(&mut self, server: NodeId) -> Result<(), CommandError>;
     fn recover(&mut self, server: NodeId) -> Result<(), CommandError>;
 
+    /// Pauses or resumes the recovery of transactions in doubt (T4). Servers in other processes
+    /// never pause.
+    fn pause_recovery(&mut self, _is_paused: bool) {}
+
     /// Returns the address of the console, a page that shows the bank live.
     fn console(&mut self) -> Result<String, CommandError> {
         Err(CommandError::failure("these servers have no console"))
@@ -433,6 +437,14 @@ impl Fleet for Cluster {
 
     fn are_threads(&self) -> bool {
         true
+    }
+
+    fn pause_recovery(&mut self, is_paused: bool) {
+        for running in self.servers.values().filter_map(|server| server.running.as_ref()) {
+            // This fails only if the server has stopped, which the next order reports.
+            let _ = running.control.send(Control::PauseRecovery(is_paused));
+            let _ = running.waker.wake();
+        }
     }
 
     fn console(&mut self) -> Result<String, CommandError> {

@@ -3,6 +3,9 @@
 //! comes from the servers, through the coordinator. [`Servers`] has the state and figures of the
 //! servers.
 
+mod coordinator_failure;
+mod failover;
+mod rows;
 mod servers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,24 +17,24 @@ use crossbeam::channel::{Receiver, after, never};
 use crossbeam::select;
 
 use crate::client::keyed::UNSUPPORTED;
-use crate::client::worker::{Client, Command as Ask, News, Row, Segment};
+use crate::client::worker::{Client, Command as Ask, News};
 use crate::commands::cluster::Fleet;
 use crate::commands::exit::{CommandError, Exit};
 use crate::commands::report::reshard::Plan;
 use crate::commands::report::{
-    Performance, Refusal, Resolved, RowOutcome, RowReport, Scope, ServerState, SetReport, progress, tables,
-    written,
+    Performance, Resolved, RowOutcome, RowReport, Scope, ServerState, SetReport, progress, tables, written,
 };
 use crate::commands::tracing::Tracing;
 use crate::config::Topology;
 use crate::connections::order::{Order, Report};
-use crate::protocol::bank::pending::Intent;
 use crate::protocol::txn::{Op, Outcome, Reach};
-use crate::testset::{Action, Command, Keyed, Set, SetFile, cluster_of};
+use crate::testset::{Command, Keyed, Row, Set, SetFile, cluster_of};
 use crate::trace::Recorder;
 use crate::trace::story::Subject;
 use crate::types::{AccountId, NodeId, ShardId, Time, Transfer};
 
+use failover::Stopwatch;
+use rows::{add, for_coordinator, outcome_of};
 pub use servers::Servers;
 
 /// Longer than any barrier takes unless something is broken.
@@ -63,11 +66,39 @@ struct Open {
     keyed: Option<Keyed>,
 }
 
+/// A set in progress.
+struct SetRun<'a> {
+    file: &'a SetFile,
+    set: &'a Set,
+    /// One for each row that has begun.
+    results: Vec<RowReport>,
+    performance: Performance,
+    bar: indicatif::ProgressBar,
+}
+
+impl<'a> SetRun<'a> {
+    /// The rows that have not begun.
+    fn rest(&self) -> &'a [Row] {
+        &self.set.rows[self.results.len()..]
+    }
+
+    /// Counts the next rows that may run side by side, because nothing fails or recovers in them.
+    fn count_concurrent(&self) -> usize {
+        let is_concurrent = |row: &&Row| {
+            matches!(row.command, Command::Transfer(_) | Command::Balance(_))
+                && !self.file.coordinator_failures.contains(&row.line)
+        };
+        self.rest().iter().take_while(is_concurrent).count()
+    }
+}
+
 /// Runs sets; see the [module documentation](self).
 pub struct Runner {
     pub servers: Servers,
     factory: Factory,
     client: Client,
+    /// The number of the present coordinator, from 1.
+    coordinator: u32,
     options: Options,
     interrupt: Receiver<()>,
     next_tag: u64,
@@ -89,11 +120,12 @@ impl Runner {
         interrupt: Option<Receiver<()>>,
     ) -> Result<Runner, CommandError> {
         let fleet = factory()?;
-        let client = start_client(fleet.as_ref())?;
+        let client = start_client(fleet.as_ref(), 1)?;
         Ok(Runner {
             servers: Servers::new(fleet),
             factory,
             client,
+            coordinator: 1,
             options,
             interrupt: interrupt.unwrap_or_else(never),
             next_tag: 0,
@@ -165,54 +197,34 @@ impl Runner {
     }
 
     fn run_to_end(&mut self, file: &SetFile, set: &Set) -> Result<SetReport, CommandError> {
-        let changed = self.servers.bring_up(&set.live)?;
+        let earlier_failovers = self.whole.failovers.len();
+        let stopwatch = Stopwatch::start(&self.servers.changes(&set.live), &mut self.servers)?;
+        self.fresh |= self.servers.bring_up(&set.live)?;
         self.client.send(Ask::Hints(self.servers.first_choices(set)));
-        self.fresh |= changed;
         self.catch_up()?;
+        self.whole.failovers.extend(stopwatch.stop(&mut self.servers)?);
         let before = self.servers.count_before_set();
-        let mut results: Vec<RowReport> = Vec::with_capacity(set.rows.len());
-        let mut performance = Performance::default();
-        let mut span = Duration::ZERO;
         let bar =
             progress(if self.options.progress { set.rows.len() } else { 0 }, &format!("set {}", set.number));
-        let mut rest = &set.rows[..];
-        while let Some(first) = rest.first() {
-            let begun = self.time();
-            // The bank may have accounts of which the file knew nothing when it was read.
-            let leads = file.leader_failures.contains_key(&first.line);
-            let leads =
-                leads.then(|| cluster_of(set, results.len(), |account| self.servers.shard_of(account)));
-            if let Some(changed) = self.change_servers(first, leads)? {
-                self.subjects.push(Subject::Between(begun, self.time()));
-                let mut done = self.pending_row(results.len() + 1, changed, None, None);
-                done.outcome = RowOutcome::Done;
-                results.push(done);
-                bar.inc(1);
-                rest = &rest[1..];
-                continue;
+        let results = Vec::with_capacity(set.rows.len());
+        let mut run = SetRun { file, set, results, performance: Performance::default(), bar };
+        while let Some(row) = run.rest().first() {
+            match row.command {
+                Command::Fail(_) | Command::Recover(_) => self.change_servers(&mut run)?,
+                _ if file.coordinator_failures.contains(&row.line) => self.fail_coordinator(&mut run)?,
+                _ => _ = self.run_rows(run.count_concurrent(), &mut run)?,
             }
-            let together =
-                |r: &&crate::testset::Row| matches!(r.command, Command::Transfer(_) | Command::Balance(_));
-            let (rows, others) = rest.split_at(rest.iter().take_while(together).count());
-            let from = results.len();
-            let pending = |(row, n): (&crate::testset::Row, usize)| {
-                let (together, keyed) = (file.together.get(&row.line), file.keyed.get(&row.line));
-                self.pending_row(n, row.command, together.cloned(), keyed.cloned())
-            };
-            results.extend(rows.iter().zip(from + 1..).map(pending));
-            let segment = self.run_rows(set.number, &mut results[from..], &bar)?;
-            span += segment.span;
-            add(&mut performance, &segment);
-            rest = others;
         }
+        let SetRun { results, mut performance, bar, .. } = run;
         bar.finish_and_clear();
         self.barrier(false)?;
 
         results.iter().for_each(|row| performance.count(row));
-        performance.set_span(span);
-        performance.syncs = self.servers.syncs_since(&before);
-        performance.servers = self.servers.server_rows();
+        performance.set_span(performance.span);
+        self.servers.measure(&before, &mut performance);
+        performance.failovers = self.whole.failovers.split_off(earlier_failovers);
         self.whole.merge(&performance);
+        self.resolved.iter().for_each(|late| self.whole.resolve(late));
         Ok(SetReport {
             reshard: None,
             set: set.number,
@@ -230,32 +242,27 @@ impl Runner {
         Plan::of(report, self.topology(), accounts)
     }
 
-    /// Executes a row that fails or recovers a server, and returns the command with the affected
-    /// server. If it fails the leader of a cluster, this is that cluster. Returns `None` for other
-    /// rows.
-    fn change_servers(
-        &mut self,
-        row: &crate::testset::Row,
-        leader_of: Option<ShardId>,
-    ) -> Result<Option<Command>, CommandError> {
-        match row.command {
-            Command::Transfer(_) | Command::Balance(_) => Ok(None),
-            Command::Fail(server) => {
-                self.barrier(false)?;
-                if let Some(cluster) = leader_of {
-                    return self.fail_leader(cluster).map(|leader| Some(Command::Fail(leader)));
-                }
-                self.fail(server)?;
-                Ok(Some(row.command))
+    /// Executes the next row, which fails or recovers a server.
+    fn change_servers(&mut self, run: &mut SetRun<'_>) -> Result<(), CommandError> {
+        let (row, begun) = (run.rest()[0], self.time());
+        self.barrier(false)?;
+        let mut command = row.command;
+        match command {
+            _ if run.file.leader_failures.contains_key(&row.line) => {
+                // The bank may have accounts of which the file knew nothing when it was read.
+                let cluster =
+                    cluster_of(run.set, run.results.len(), |account| self.servers.shard_of(account));
+                command = Command::Fail(self.fail_leader(cluster)?);
             }
-            Command::Recover(server) => {
-                self.barrier(false)?;
-                if !self.servers.fleet.is_excluded(server) {
-                    self.recover(server)?;
-                }
-                Ok(Some(row.command))
-            }
+            Command::Fail(server) => self.fail(server)?,
+            Command::Recover(server) if !self.servers.fleet.is_excluded(server) => self.recover(server)?,
+            _ => {}
         }
+        self.subjects.push(Subject::Between(begun, self.time()));
+        let pending = self.pending_row(run.results.len() + 1, command, None, None);
+        run.results.push(RowReport { outcome: RowOutcome::Done, ..pending });
+        run.bar.inc(1);
+        Ok(())
     }
 
     /// The time of the recorder.
@@ -284,31 +291,21 @@ impl Runner {
         Some(if shards.len() == 1 { Scope::IntraShard } else { Scope::CrossShard })
     }
 
-    /// Passes rows to the coordinator, and waits until all have an outcome.
-    fn run_rows(
-        &mut self,
-        set: u64,
-        rows: &mut [RowReport],
-        bar: &indicatif::ProgressBar,
-    ) -> Result<Segment, CommandError> {
+    /// Passes the next `count` rows to the coordinator, and waits until all have an outcome.
+    /// Returns whether the coordinator has died with them.
+    fn run_rows(&mut self, count: usize, run: &mut SetRun<'_>) -> Result<bool, CommandError> {
+        let (set, from) = (run.set.number, run.results.len());
+        for (row, n) in run.rest()[..count].iter().zip(from + 1..) {
+            let (together, keyed) = (run.file.together.get(&row.line), run.file.keyed.get(&row.line));
+            run.results.push(self.pending_row(n, row.command, together.cloned(), keyed.cloned()));
+        }
+        let rows = &mut run.results[from..];
         let first_tag = self.next_tag;
         self.next_tag += rows.len() as u64;
         if self.tracing.is_some() {
             self.subjects.extend((first_tag..self.next_tag).map(|tag| Subject::Operation { tag }));
         }
-        let given = rows
-            .iter()
-            .zip(first_tag..)
-            .map(|(row, tag)| Row {
-                tag,
-                accounts: match &row.together {
-                    Some(transfers) => transfers.iter().flat_map(|t| [t.from, t.to]).collect(),
-                    None => row.command.accounts().collect(),
-                },
-                op: op_of(row),
-                cross: row.scope == Some(Scope::CrossShard),
-            })
-            .collect();
+        let given = rows.iter().zip(first_tag..).map(|(row, tag)| for_coordinator(row, tag)).collect();
         let Options { in_flight, race, .. } = self.options;
         self.client.send(Ask::Rows { rows: given, in_flight, race });
         loop {
@@ -316,15 +313,7 @@ impl Runner {
                 News::Row { tag, outcome, latency } => {
                     let row = &mut rows[(tag - first_tag) as usize];
                     row.latency = latency;
-                    row.outcome = match outcome {
-                        Outcome::Committed => RowOutcome::Committed,
-                        Outcome::Aborted(reason) => RowOutcome::Aborted(reason),
-                        Outcome::Balance(balance) => RowOutcome::Balance(balance),
-                        Outcome::NotReserved => RowOutcome::Refused(Refusal::NotReserved),
-                        Outcome::KeysFull => RowOutcome::Refused(Refusal::KeysFull),
-                        Outcome::Unsupported => RowOutcome::Refused(Refusal::OlderRules),
-                        _ => RowOutcome::Unknown,
-                    };
+                    row.outcome = outcome_of(&outcome);
                     match (row.outcome, row.transfers()) {
                         (RowOutcome::Unknown, Some(transfers)) => {
                             let keyed = row.keyed.clone();
@@ -336,9 +325,12 @@ impl Runner {
                         }
                         _ => {}
                     }
-                    bar.inc(1);
+                    run.bar.inc(1);
                 }
-                News::RowsDone(segment) => return Ok(*segment),
+                News::RowsDone(segment) => {
+                    add(&mut run.performance, &segment);
+                    return Ok(segment.has_died);
+                }
                 News::Op(_) | News::TurnedAway(_) => {}
                 News::Resolved { tag, outcome } => self.resolve(tag, outcome),
             }
@@ -449,7 +441,7 @@ impl Runner {
         // Unknown outcomes stay unknown, because the servers that could tell are gone.
         self.open.values_mut().for_each(|open| open.keyed = None);
         let fleet = (self.factory)()?;
-        let client = start_client(fleet.as_ref())?;
+        let client = start_client(fleet.as_ref(), self.coordinator)?;
         self.servers.fleet = fleet;
         self.client = client;
         self.fresh = true;
@@ -470,67 +462,48 @@ impl Runner {
     }
 
     pub fn fail(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.servers.fleet.fail(server)?;
-        self.barrier(true)
+        self.change(server, false, |fleet| fleet.fail(server))
     }
 
     pub fn recover(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.servers.fleet.recover(server)?;
-        self.barrier(true)
+        self.change(server, true, |fleet| fleet.recover(server))
     }
 
     pub fn crash(&mut self, server: NodeId) -> Result<(), CommandError> {
         self.servers.collect_elections();
-        self.servers.fleet.crash(server)?;
-        self.barrier(true)
+        self.change(server, false, |fleet| fleet.crash(server))
     }
 
     pub fn restart(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.servers.fleet.restart(server)?;
-        self.barrier(true)
+        self.change(server, true, |fleet| fleet.restart(server))
     }
 
     /// Starts a crashed server on an empty directory. Returns the new path of the old directory if
     /// it held a log.
     pub fn rejoin(&mut self, server: NodeId) -> Result<Option<PathBuf>, CommandError> {
-        let aside = self.servers.fleet.rejoin(server)?;
+        self.change(server, true, |fleet| fleet.rejoin(server))
+    }
+
+    /// Brings a server up or down, waits for its cluster, and notes the failover if there is one.
+    fn change<T>(
+        &mut self,
+        server: NodeId,
+        is_up: bool,
+        change: impl FnOnce(&mut dyn Fleet) -> Result<T, CommandError>,
+    ) -> Result<T, CommandError> {
+        let stopwatch = Stopwatch::start(&[(server, is_up)], &mut self.servers)?;
+        let changed = change(self.servers.fleet.as_mut())?;
         self.barrier(true)?;
-        Ok(aside)
+        self.whole.failovers.extend(stopwatch.stop(&mut self.servers)?);
+        Ok(changed)
     }
 }
 
-/// The operation that a row asks for.
-fn op_of(row: &RowReport) -> Op {
-    if let (Some(Keyed { key, action }), Some(transfers)) = (&row.keyed, row.transfers()) {
-        let intent = match action {
-            Action::Pay => Intent::Pay,
-            Action::Hold { seconds } => Intent::Hold { ms: seconds * 1000 },
-            Action::Post => Intent::Post,
-            Action::Void => Intent::Void,
-        };
-        return Op::Keyed { key: key.as_bytes().into(), transfers, intent };
-    }
-    match (&row.together, row.command) {
-        (Some(transfers), _) => Op::Bundle { id: None, transfers: transfers.clone() },
-        (None, Command::Balance(account)) => Op::Read(account),
-        (None, Command::Transfer(transfer)) => Op::Transfer(transfer),
-        (None, Command::Fail(_) | Command::Recover(_)) => unreachable!("the runner changes servers itself"),
-    }
-}
-
-fn start_client(fleet: &dyn Fleet) -> Result<Client, CommandError> {
+fn start_client(fleet: &dyn Fleet, number: u32) -> Result<Client, CommandError> {
     let (context, timeouts) = (fleet.context().clone(), fleet.timeouts());
     let client = match fleet.are_threads() {
-        true => Client::start_alone(context, timeouts, fleet.recorder().cloned()),
+        true => Client::start_alone(context, timeouts, fleet.recorder().cloned(), number),
         false => Client::start(context, timeouts),
     };
     client.map_err(|e| CommandError::failure(format!("the coordinator cannot start: {e}")))
-}
-
-fn add(performance: &mut Performance, segment: &Segment) {
-    performance.latency.merge(&segment.latency);
-    performance.intra.latency.merge(&segment.intra);
-    performance.cross.latency.merge(&segment.cross);
-    performance.held_back.merge(&segment.held_back);
-    performance.peak_in_flight = performance.peak_in_flight.max(segment.peak_in_flight);
 }

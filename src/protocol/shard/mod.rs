@@ -108,6 +108,8 @@ pub struct Shard {
     guard: Option<Guard>,
     /// Whether this server is about to stop.
     leaving: bool,
+    /// See [`Shard::pause_recovery`].
+    is_recovery_paused: bool,
 
     /// The ballot in which this server leads. The fields below are the state of that leader, and
     /// end with the ballot.
@@ -156,6 +158,7 @@ impl Shard {
             levels: Levels::default(),
             guard: None,
             leaving: false,
+            is_recovery_paused: false,
             leading: None,
             requests: ProposalQueue::default(),
             reads: Vec::new(),

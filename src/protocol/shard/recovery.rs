@@ -33,8 +33,18 @@ impl Shard {
         (self.random >> 40) as f64 / (1u64 << 24) as f64
     }
 
+    /// While recovery is paused, a time-out only starts again. Set files use this, so that the rows
+    /// behind a dead coordinator meet its locks however slow the machine is.
+    pub fn pause_recovery(&mut self, is_paused: bool) {
+        self.is_recovery_paused = is_paused;
+    }
+
     pub(super) fn recover_in_doubt(&mut self, now: Time, out: &mut Output) {
         for range in self.in_doubt.due(now) {
+            if self.is_recovery_paused {
+                self.watch(now, range);
+                continue;
+            }
             let one = |seq| Range { first: seq, count: 1, ..range };
             if range.count > 1 {
                 let held = |seq: &u64| self.bank.holds().get(&range.id(*seq)).is_some();

@@ -64,6 +64,9 @@ const RETIRE_EVERY: Duration = Duration::from_secs(3600);
 /// A message on the control channel of a server's thread.
 pub enum Control {
     Order(Order, Sender<Report>),
+    /// Pause or resume the recovery of transactions in doubt (T4). This is no [`Order`], because a
+    /// program that ended during the pause would leave accounts locked in servers that outlive it.
+    PauseRecovery(bool),
     /// Stop in good order; see [`leaving`].
     Leave,
     /// Leave the loop at once, as if the process were killed: nothing is flushed or announced.

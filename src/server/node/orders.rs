@@ -64,6 +64,7 @@ impl<D: SharedDisk> Node<D> {
         loop {
             match self.control.try_recv() {
                 Ok(Control::Order(order, reply)) => self.order(now, order, ReplyTo::Channel(reply), inputs),
+                Ok(Control::PauseRecovery(is_paused)) => self.shard.pause_recovery(is_paused),
                 Ok(Control::Leave) => self.begin_to_leave(now, inputs),
                 Err(TryRecvError::Empty) => return true,
                 // A closed channel means that the owner of this server is gone.

@@ -1,0 +1,66 @@
+//! Lets the coordinator die between the phases of a transfer, and leaves the rest to the shards
+//! (T4).
+
+use std::time::Instant;
+
+use super::{Ask, PATIENCE, Runner, SetRun, start_client};
+use crate::commands::exit::CommandError;
+use crate::commands::report::{CoordinatorFailure, Scope};
+use crate::protocol::txn::{Op, Outcome};
+use crate::types::{AccountId, Reason};
+
+impl Runner {
+    /// Runs the next row, whose coordinator dies, and the rows that meet its locks. Returns when
+    /// the shards have released these.
+    pub(super) fn fail_coordinator(&mut self, run: &mut SetRun<'_>) -> Result<(), CommandError> {
+        let (accounts, n) = (run.file.accounts(&run.rest()[0]), run.results.len() + 1);
+        // Earlier transfers must not lose their coordinator, too.
+        self.barrier(false)?;
+        self.servers.fleet.pause_recovery(true);
+        let death = self.run_without_recovery(run);
+        self.servers.fleet.pause_recovery(false);
+        if let Some(death) = death? {
+            accounts.into_iter().try_for_each(|account| self.await_release(account))?;
+            run.performance.coordinator_failures.push(CoordinatorFailure { n, locked: death.elapsed() });
+        }
+        Ok(())
+    }
+
+    /// Returns when the coordinator died. It survives if it has refused the row without a vote.
+    fn run_without_recovery(&mut self, run: &mut SetRun<'_>) -> Result<Option<Instant>, CommandError> {
+        let row = run.rest()[0];
+        let together = run.file.together.get(&row.line).cloned();
+        // Only the servers know the accounts that a bank got later, so the parser let them pass.
+        if self.pending_row(0, row.command, together, None).scope == Some(Scope::CrossShard) {
+            self.client.send(Ask::DieAfter(self.next_tag));
+        }
+        if !self.run_rows(1, run)? {
+            return Ok(None);
+        }
+        let death = Instant::now();
+        self.coordinator += 1;
+        self.client = start_client(self.servers.fleet.as_ref(), self.coordinator)?;
+        self.client.send(Ask::Hints(self.servers.first_choices(run.set)));
+        // It has to learn which clusters lack a majority, or their transfers would end as unknown.
+        self.barrier(true)?;
+        let meeting = run.file.rows_meeting_locks(run.rest());
+        if meeting > 0 {
+            self.run_rows(meeting, run)?;
+        }
+        Ok(Some(death))
+    }
+
+    /// Reads an account, because a read waits until its locks have ended (T6).
+    fn await_release(&mut self, account: AccountId) -> Result<(), CommandError> {
+        let begun = Instant::now();
+        while self.op(Op::Read(account))? == Outcome::Aborted(Reason::LockContention) {
+            if begun.elapsed() > PATIENCE {
+                let seconds = PATIENCE.as_secs();
+                return Err(CommandError::failure(format!(
+                    "account {account} is still locked {seconds} s after its coordinator died; giving up"
+                )));
+            }
+        }
+        Ok(())
+    }
+}

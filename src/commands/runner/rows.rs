@@ -1,0 +1,55 @@
+//! Translates between the rows of a report and those of the coordinator thread.
+
+use crate::client::worker::{Row, Segment};
+use crate::commands::report::{Performance, Refusal, RowOutcome, RowReport};
+use crate::protocol::bank::pending::Intent;
+use crate::protocol::txn::{Op, Outcome};
+use crate::testset::{Action, Command, Keyed};
+
+/// A transfer or a read, as the coordinator thread takes it.
+pub(super) fn for_coordinator(row: &RowReport, tag: u64) -> Row {
+    let accounts = match &row.together {
+        Some(transfers) => transfers.iter().flat_map(|t| [t.from, t.to]).collect(),
+        None => row.command.accounts().collect(),
+    };
+    Row { tag, accounts, op: op_of(row) }
+}
+
+/// The operation that a row asks for.
+fn op_of(row: &RowReport) -> Op {
+    if let (Some(Keyed { key, action }), Some(transfers)) = (&row.keyed, row.transfers()) {
+        let intent = match action {
+            Action::Pay => Intent::Pay,
+            Action::Hold { seconds } => Intent::Hold { ms: seconds * 1000 },
+            Action::Post => Intent::Post,
+            Action::Void => Intent::Void,
+        };
+        return Op::Keyed { key: key.as_bytes().into(), transfers, intent };
+    }
+    match (&row.together, row.command) {
+        (Some(transfers), _) => Op::Bundle { id: None, transfers: transfers.clone() },
+        (None, Command::Balance(account)) => Op::Read(account),
+        (None, Command::Transfer(transfer)) => Op::Transfer(transfer),
+        (None, Command::Fail(_) | Command::Recover(_)) => unreachable!("the runner changes servers itself"),
+    }
+}
+
+pub(super) fn outcome_of(outcome: &Outcome) -> RowOutcome {
+    match *outcome {
+        Outcome::Committed => RowOutcome::Committed,
+        Outcome::Aborted(reason) => RowOutcome::Aborted(reason),
+        Outcome::Balance(balance) => RowOutcome::Balance(balance),
+        Outcome::NotReserved => RowOutcome::Refused(Refusal::NotReserved),
+        Outcome::KeysFull => RowOutcome::Refused(Refusal::KeysFull),
+        Outcome::Unsupported => RowOutcome::Refused(Refusal::OlderRules),
+        _ => RowOutcome::Unknown,
+    }
+}
+
+/// Adds the measurements of some rows to those of their set.
+pub(super) fn add(performance: &mut Performance, segment: &Segment) {
+    performance.span += segment.span;
+    performance.latency.merge(&segment.latency);
+    performance.held_back.merge(&segment.held_back);
+    performance.peak_in_flight = performance.peak_in_flight.max(segment.peak_in_flight);
+}

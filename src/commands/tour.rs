@@ -1,0 +1,112 @@
+//! The guidance of a run: the built-in tour, the reports that a set file asks for, and the last
+//! words of a recorded run.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use crate::commands::exit::CommandError;
+use crate::commands::interactive::{logs, performance, total};
+use crate::commands::report::layout::{Tone, stack};
+use crate::commands::report::{SetReport, tables};
+use crate::commands::runner::Runner;
+use crate::print;
+use crate::testset::{Note, Set, SetFile};
+
+/// The set file of `bank demo`.
+pub(super) const FILE: &[u8] = include_bytes!("../../data/demo.csv");
+
+const FIGURES: &str = "Throughput and latency";
+
+/// A new directory for the tour's trace page. It outlives the run unless it stays empty.
+pub(super) struct PageDir(PathBuf);
+
+impl PageDir {
+    /// Other users of a shared temporary directory can neither guess its name nor enter it.
+    pub fn create() -> Result<PageDir, CommandError> {
+        let private = Permissions::from_mode(0o700);
+        let dir = tempfile::Builder::new().prefix("bank-trace-").permissions(private).tempdir();
+        dir.map(|dir| PageDir(dir.keep())).map_err(|e| {
+            let place = std::env::temp_dir();
+            CommandError::usage(format!(
+                "cannot create a directory for the trace page in {}: {e}; --trace DIR chooses another place",
+                place.display()
+            ))
+        })
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for PageDir {
+    fn drop(&mut self) {
+        // This fails if a page was written.
+        let _ = std::fs::remove_dir(&self.0);
+    }
+}
+
+/// The reports that the file asks for after a set. Each begins with an empty line.
+pub(super) fn reports(
+    runner: &mut Runner,
+    file: &SetFile,
+    set: &Set,
+    report: &SetReport,
+) -> Result<Vec<String>, CommandError> {
+    file.notes(set).map(|note| answer(runner, note, report)).collect()
+}
+
+/// One report, under a title that names the prompt's command for it.
+pub(super) fn answer(runner: &mut Runner, note: Note, report: &SetReport) -> Result<String, CommandError> {
+    let (title, text) = match note {
+        Note::Db => ("The balances on every server", tables::modified(report, tables::Rows::Abridged)),
+        Note::Log => ("The committed transactions of every server", logs(runner)?),
+        Note::Performance => (FIGURES, performance(runner)?),
+        Note::Reshard => ("The placement of accounts", runner.plan(report).text()),
+    };
+    Ok(titled(title, note, text))
+}
+
+/// The throughput and latency of all sets so far, and the total of all money.
+pub(super) fn figures(runner: &mut Runner) -> Result<String, CommandError> {
+    let text = stack([performance(runner)?, total(runner)?]);
+    Ok(titled(FIGURES, Note::Performance, text))
+}
+
+fn titled(title: &str, note: Note, text: String) -> String {
+    format!("\n{}\n{text}", Tone::Title.paint(format_args!("{title} (`{}` at the prompt):", note.word())))
+}
+
+/// Says where the trace page is, and what to try next.
+pub(super) fn ending(page: &Path, has_prompt: bool) -> String {
+    const AT_PROMPT: [(&str, &str); 4] = [
+        ("transfer 1 2 5", "move money; the trace page shows that, too"),
+        ("crash S1", "kill a server; `restart S1` starts it from its disk"),
+        ("total", "check on every server that no money was made or lost"),
+        ("quit", "leave; `bank` alone then lists the other commands"),
+    ];
+    const IN_SHELL: [(&str, &str); 4] = [
+        ("bank demo", "take the tour at a prompt, and fail servers yourself"),
+        ("bank bench", "measure the bank under load"),
+        ("bank init mybank", "create a bank of your own, and then"),
+        ("bank up mybank", "start its nine servers as processes"),
+    ];
+    let mut lines = vec![
+        format!(
+            "\n{}",
+            Tone::Title.paint("Open this page in a browser. It draws the messages of each transfer:")
+        ),
+        format!("trace: {}", std::path::absolute(page).as_deref().unwrap_or(page).display()),
+        format!("\n{}", Tone::Title.paint("Try next:")),
+    ];
+    for (typed, what) in if has_prompt { AT_PROMPT } else { IN_SHELL } {
+        lines.push(format!("  {}{what}", Tone::Leader.paint(format_args!("{typed:20}"))));
+    }
+    // After `make run`, the program is not installed.
+    let program = std::env::args_os().next().map(|name| name.to_string_lossy().into_owned());
+    if let Some(program) = program.filter(|program| program != "bank") {
+        lines.push(format!("Here, `bank` is {}", print::escape_hidden(&program)));
+    }
+    lines.join("\n")
+}

@@ -1,0 +1,58 @@
+//! Rows whose coordinator dies between the phases of two-phase commit: `CF (100, 1501, 8)`.
+
+use std::collections::BTreeSet;
+
+use super::cell::excerpt;
+use super::{Command, Row, SetFile, accounts_of};
+use crate::config::Topology;
+use crate::types::{ShardId, Transfer};
+
+/// The lines of the rows whose coordinator dies. Their commands are transfers, which have the same
+/// outcomes in programs that do not know such rows.
+pub type CoordinatorFailures = BTreeSet<usize>;
+
+const ACCEPTED: &str =
+    "accepted: CF before transfers across shards that have no key, such as \"CF (1, 3000, 8)\"";
+
+/// Returns the text behind the word `CF`, if the text begins with it.
+pub(super) fn strip_word(text: &str) -> Option<&str> {
+    let (word, rest) = text.split_at_checked(2)?;
+    let is_word = word.eq_ignore_ascii_case("CF") && !rest.starts_with(char::is_alphanumeric);
+    is_word.then(|| rest.trim_start())
+}
+
+/// The error for a cell in which `CF` stands before anything but transfers.
+pub(super) fn misplaced(text: &str) -> String {
+    format!("the coordinator cannot die between two phases in {}; {ACCEPTED}", excerpt(text))
+}
+
+/// Refuses transfers within one shard. Accounts that the bank lacks are accepted, as in other rows.
+pub(super) fn check(transfers: &[Transfer], topology: &Topology) -> Result<(), String> {
+    let shards: Option<BTreeSet<ShardId>> = accounts_of(transfers).map(|a| topology.shard_of(a)).collect();
+    let Some(shard) = shards.filter(|shards| shards.len() == 1).and_then(|mut shards| shards.pop_first())
+    else {
+        return Ok(());
+    };
+    let remedy = match topology.clusters {
+        1 => "a bank of several clusters".to_string(),
+        _ => format!("accounts of different shards, such as 1 and {}", topology.accounts),
+    };
+    Err(format!(
+        "all accounts behind CF are in shard {shard}, so there is no two-phase commit in which the coordinator \
+         could die; accepted: {remedy}, or the row without CF"
+    ))
+}
+
+impl SetFile {
+    /// Counts the rows that run while the locks of a dead coordinator are held, given the rows
+    /// below its own. They are the single transfers without a key, up to the first other row.
+    pub fn rows_meeting_locks(&self, below: &[Row]) -> usize {
+        let is_plain = |row: &&Row| {
+            matches!(row.command, Command::Transfer(_))
+                && !self.together.contains_key(&row.line)
+                && !self.keyed.contains_key(&row.line)
+                && !self.coordinator_failures.contains(&row.line)
+        };
+        below.iter().take_while(is_plain).count()
+    }
+}

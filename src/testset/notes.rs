@@ -1,0 +1,38 @@
+//! Notes in the last columns of a set, which ask for reports after it.
+
+/// Files for other banks have this note. It has no effect here.
+pub(super) const VIEW: &str = "view";
+
+pub(super) fn is_note(text: &str) -> bool {
+    Note::parse(text).is_some() || text.eq_ignore_ascii_case(VIEW)
+}
+
+/// A report that a set file asks for. Each note is a word of the prompt.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Note {
+    /// The balances of the set's accounts, on every server.
+    Db,
+    /// The committed transactions of every server.
+    Log,
+    /// Throughput and latency.
+    Performance,
+    /// The accounts that would be better placed in other shards.
+    Reshard,
+}
+
+impl Note {
+    pub(super) const ALL: [Note; 4] = [Note::Db, Note::Log, Note::Performance, Note::Reshard];
+
+    pub fn word(self) -> &'static str {
+        match self {
+            Note::Db => "db",
+            Note::Log => "log",
+            Note::Performance => "performance",
+            Note::Reshard => "reshard",
+        }
+    }
+
+    pub(super) fn parse(text: &str) -> Option<Note> {
+        Note::ALL.into_iter().find(|note| note.word().eq_ignore_ascii_case(text))
+    }
+}

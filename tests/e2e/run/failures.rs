@@ -1,0 +1,79 @@
+//! Coordinators that die between the phases, and the time of failovers.
+
+use shardpaxosbank::commands::cluster::{Cluster, DataDir, Fleet};
+use shardpaxosbank::commands::report::{RowOutcome, SetReport};
+use shardpaxosbank::commands::runner::{Factory, Options, Runner};
+use shardpaxosbank::config::{Settings, Timeouts, Topology};
+use shardpaxosbank::testset::parse;
+use shardpaxosbank::types::{AccountId, NodeId, Reason, ShardId};
+
+use crate::common::{assert_as_model, model_of, put, run, temp};
+
+/// Runs all sets of a text on the usual bank.
+fn run_with(timeouts: Timeouts, text: &str) -> (Runner, Vec<SetReport>) {
+    let settings = Settings { timeouts, ..Settings::default() };
+    let factory: Factory = Box::new(move || {
+        Ok(Box::new(Cluster::start(Topology::default(), settings, DataDir::temporary()?)?) as Box<dyn Fleet>)
+    });
+    let options = Options { in_flight: 64, race: false, reset_each_set: false, progress: false };
+    let mut runner = Runner::new(factory, options, None).expect("a bank");
+    let file = parse("sets", text.as_bytes(), &Topology::default()).expect("a good file");
+    let reports = file.sets.iter().map(|set| runner.run_set_of(&file, set).expect("it runs")).collect();
+    (runner, reports)
+}
+
+/// The time-out is far shorter than the 100 ms for which the second transfer is repeated, so that
+/// transfer finds the lock only if the servers wait for it.
+#[test]
+fn locks_outlast_their_coordinator_however_slow_the_rows_below_are() {
+    let timeouts = Timeouts { in_doubt_timeout_ms: 1, ..Timeouts::default() };
+    let (mut runner, sets) = run_with(timeouts, "CF (700, 2700, 8); (700, 701, 5)");
+    let outcomes: Vec<RowOutcome> = sets[0].results.iter().map(|row| row.outcome).collect();
+    assert_eq!(outcomes, [RowOutcome::Committed, RowOutcome::Aborted(Reason::LockContention)]);
+    assert_eq!(sets[0].performance.coordinator_failures.iter().map(|died| died.n).collect::<Vec<_>>(), [1]);
+    for (account, balance) in [(700, 2), (2700, 18)] {
+        let held: Vec<_> = sets[0].modified[&AccountId(account)].values().copied().collect();
+        assert_eq!(held, [Some(balance); 3], "account {account}");
+    }
+    let statuses = runner.servers.statuses();
+    assert!(statuses.iter().all(|(_, status)| status.as_ref().is_some_and(|status| status.in_doubt == 0)));
+}
+
+/// The sets have a commit, an abort by a NO, three shards of which one votes NO, a cluster without
+/// a majority beside the locks, and rows that the coordinator refuses itself.
+#[test]
+fn dying_coordinators_leave_the_outcomes_of_the_model() {
+    let (all, some) = ("[S1, S2, S3, S4, S5, S6, S7, S8, S9]", "[S1, S2, S3, S4, S7, S8]");
+    let text = format!(
+        "1,CF (1, 2700, 8); (1, 2, 3); (1, 1002, 2); (1, 2, 9); (2700, 2, 18); (2700); (2700, 2, 18),{all}\n\
+         2,CF (10, 2710, 11); (2710, 11, 12); (10, 11, 10); CF (2710, 10, 10),{all}\n\
+         3,CF (20, 21, 4) (1020, 2020, 11); (20, 22, 7); (21, 22, 11); (1020, 1021, 10); (2020, 22, 11),{all}\n\
+         4,CF (30, 2730, 8); (31, 1031, 1); (30, 31, 3); CF (32, 1032, 1); CF (32, 2732, 0); (32, 33, 10),{some}\n"
+    );
+    let dir = temp();
+    let ran = run(&["run", &put(dir.path(), "dies.csv", &text), "--json"]).with_code(0);
+    let topology = Topology::default();
+    let parsed = parse("dies.csv", text.as_bytes(), &topology).expect("a good file");
+    assert_as_model("dies.csv", &ran.sets(), &model_of(&parsed, &topology, false), &topology);
+}
+
+/// Followers wait for an election time-out after the last heartbeat, so no failover is much faster.
+#[test]
+fn each_failover_is_timed() {
+    let timeouts = Timeouts::default();
+    let text = "1,(1001); LF; (1001),[S1, S2, S3, S4, S5, S6, S7, S8, S9]\n\
+                2,(1); R(S2),[S3, S4, S5, S6, S7, S8, S9]\n";
+    let (mut runner, sets) = run_with(timeouts, text);
+    let [lost] = sets[0].performance.failovers[..] else { panic!("{:?}", sets[0].performance.failovers) };
+    assert!(lost.shard == ShardId(2) && lost.from.is_some_and(|from| from != lost.to), "{lost:?}");
+    assert!(lost.took >= timeouts.heartbeat(), "{lost:?}");
+    let [back] = sets[1].performance.failovers[..] else { panic!("{:?}", sets[1].performance.failovers) };
+    assert!(
+        (back.shard, back.from) == (ShardId(1), None) && [2, 3].map(NodeId).contains(&back.to),
+        "{back:?}"
+    );
+
+    let leader = runner.fail_leader(ShardId(3)).expect("C3 has a leader");
+    let whole = &runner.whole_run().failovers;
+    assert_eq!((&whole[..2], whole[2].from, whole.len()), (&[lost, back][..], Some(leader), 3));
+}

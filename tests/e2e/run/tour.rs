@@ -1,0 +1,87 @@
+//! The tour, and the text of runs without a terminal.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use crate::common::{Running, bank, data, put, run, temp, typed};
+
+/// The page that the output names last.
+fn page(text: &str) -> &Path {
+    Path::new(text.lines().rev().find_map(|line| line.strip_prefix("trace: ")).expect(text))
+}
+
+fn assert_in_order(text: &str, parts: &[&str]) {
+    parts
+        .iter()
+        .fold(text, |rest, part| rest.split_once(part).unwrap_or_else(|| panic!("no {part:?} in\n{text}")).1);
+}
+
+const SIGHTS: [&str; 15] = [
+    "(100, 501, 8) moves 8 units",
+    "Accepted",
+    "insufficient-balance",
+    "The balances on every server",
+    "Two-phase commit",
+    "The committed transactions of every server",
+    "Promise",
+    "Failover in C1",
+    "lock-contention",
+    "died between the phases",
+    "no-quorum",
+    "commits a second",
+    "p99",
+    "\ntrace: ",
+    "Try next:",
+];
+
+#[test]
+fn the_tour_shows_everything_and_leaves_a_private_page() {
+    let demo = data("demo.csv").display().to_string();
+    for arguments in [&["run", &demo][..], &["run"], &["demo"]] {
+        let dir = temp();
+        let mut command = bank(arguments);
+        command.env("TMPDIR", dir.path());
+        let out = Running::start(command).finish().with_code(0).out;
+        assert_in_order(&out, &SIGHTS);
+        assert_eq!(out.matches("commits a second").count(), 1, "{out}");
+        let fits = |line: &str| line.chars().count() <= 80 || line.contains(" /");
+        assert!(!out.contains('\x1b') && out.lines().all(fits), "{arguments:?}:\n{out}");
+        let place = page(&out).parent().expect("a directory");
+        assert!(page(&out).is_file() && place.parent() == Some(dir.path()), "{out}");
+        assert_eq!(place.metadata().expect("it stays").permissions().mode() & 0o077, 0);
+    }
+}
+
+#[test]
+fn the_prompt_shows_the_same() {
+    let dir = temp();
+    let said = typed(&["demo", "--trace", &dir.path().display().to_string()], &"next\n".repeat(6));
+    assert_in_order(&said, &SIGHTS);
+    assert_eq!(page(&said), dir.path().join("index.html"));
+}
+
+#[test]
+fn a_tour_that_never_began_leaves_nothing() {
+    let dir = temp();
+    let mut command = bank(&["demo", "--interactive"]);
+    command.env("TMPDIR", dir.path());
+    Running::start(command).finish().with_code(0);
+    assert_eq!(std::fs::read_dir(dir.path()).expect("a directory").count(), 0);
+}
+
+/// This is how `make run` runs a file.
+#[test]
+fn sets_print_changed_balances_and_the_figures_come_last() {
+    let dir = temp();
+    let file = put(dir.path(), "two.csv", "1,(111, 2222, 3); (333, 444, 11)\n2,(555, 666, 11)\n");
+    let out = run(&["run", &file, "--trace", &dir.path().display().to_string()]).with_code(0).out;
+    assert_in_order(
+        &out,
+        &["set 1: ", "Changed balances", "set 2: ", "p99", "Total: 30000", "\ntrace: ", "Try next:"],
+    );
+    let (_, rest) = out.split_once("Changed balances").expect("it was found");
+    let (balances, rest) = rest.split_once("set 2: ").expect("it was found");
+    assert!(balances.contains("2222") && !balances.contains("333") && !balances.contains("p99"), "{out}");
+    assert!(!rest.contains("Changed balances"), "{out}");
+    assert!(!run(&["run", &file]).with_code(0).out.contains("trace"), "other files are not recorded unasked");
+}
