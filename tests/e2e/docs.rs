@@ -48,6 +48,8 @@ fn run_page(page: &str) -> String {
             .args(["-eu", "-c", &code])
             .current_dir(dir.path())
             .env("PATH", &search_path)
+            // The tour leaves its trace there.
+            .env("TMPDIR", installed.path())
             .env_remove("BANK_CONFIG")
             .stdin(Stdio::null())
             .output();

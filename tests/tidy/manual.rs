@@ -119,6 +119,18 @@ fn every_arrow_of_a_trace_is_matched_with_the_textbook() {
     assert_clean(missing.map(|name| format!("docs/textbook.md lacks the arrow {name}")).collect());
 }
 
+/// Threads whose names are computed are checked on a running server, in `tests/e2e/docs.rs`.
+#[test]
+fn threads_with_a_fixed_name_are_listed() {
+    let product = SOURCES.iter().filter(|source| source.path.starts_with("src/"));
+    let calls = product.flat_map(|source| source.text.split(".name(\"").skip(1));
+    let names: Vec<&str> = calls.filter_map(|call| call.split('"').next()).collect();
+    assert!(names.contains(&"signals"), "{names:?}");
+    let page = &pages()["docs/architecture.md"];
+    let missing = names.into_iter().filter(|name| !page.contains(&format!("| `{name}` |")));
+    assert_clean(missing.map(|name| format!("docs/architecture.md lacks the thread {name}")).collect());
+}
+
 #[test]
 fn broken_links_are_found() {
     let page = |name: &str, text: &str| (name.to_string(), text.to_string());
