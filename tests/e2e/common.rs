@@ -128,12 +128,13 @@ impl Running {
         }
     }
 
-    /// Waits for a line on standard error that contains `part`.
-    pub fn complains_of(&mut self, part: &str) {
+    /// Waits for a line on standard error that contains `part`, and returns it.
+    pub fn complains_of(&mut self, part: &str) -> String {
         loop {
             let line = self.err.recv_timeout(LIMIT);
-            if line.unwrap_or_else(|e| panic!("no word of {part:?} on standard error: {e}")).contains(part) {
-                return;
+            let line = line.unwrap_or_else(|e| panic!("no word of {part:?} on standard error: {e}"));
+            if line.contains(part) {
+                return line;
             }
         }
     }

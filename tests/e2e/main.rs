@@ -13,6 +13,7 @@ mod common;
 mod console;
 mod continued;
 mod crowd;
+mod demo;
 mod docs;
 mod examples;
 mod failing_disk;
