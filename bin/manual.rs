@@ -8,7 +8,7 @@ use clap_mangen::Man;
 use shardpaxosbank::commands::exit::{CommandError, Exit, deliver};
 use shardpaxosbank::print;
 
-/// The commands by purpose. The help has one line for each, and fits 24 rows with the shell's prompt.
+/// The commands by purpose. The help has one line for each, so that it fits 24 rows.
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Try", &["demo", "run"]),
     ("Use", &["init", "up", "down", "client", "status"]),

@@ -60,7 +60,8 @@ fn the_load_changes_no_outcome_of_the_tour() {
     let outcomes = |flags: &[&str]| {
         let sets = run(&[&["demo", "--json"], flags].concat()).with_code(0).sets();
         let rows = sets.iter().flat_map(|set| set["results"].as_array().expect("rows"));
-        rows.map(|row| ["outcome", "reason", "balance"].map(|key| row[key].clone())).collect::<Vec<[Value; 3]>>()
+        rows.map(|row| ["outcome", "reason", "balance"].map(|key| row[key].clone()))
+            .collect::<Vec<[Value; 3]>>()
     };
     let alone = outcomes(&[]);
     assert!(alone.iter().any(|[outcome, ..]| outcome == "committed"), "{alone:?}");
