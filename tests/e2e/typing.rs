@@ -43,11 +43,12 @@ struct Screen {
 }
 
 impl Screen {
-    /// Starts a program whose history is in `state`.
+    /// Starts a program whose history and temporary files are in `state`.
     fn start(mut command: Command, state: &Path) -> Screen {
         let (keys, its) = terminal();
         let end = || its.try_clone().expect("a descriptor");
         command.env("TERM", "xterm").env("XDG_STATE_HOME", state).env_remove("NO_COLOR");
+        command.envs(state.is_dir().then_some(("TMPDIR", state)));
         let child = command.stdin(end()).stdout(end()).stderr(end()).spawn().expect("bank starts");
         drop((command, its));
         let mut terminal = keys.try_clone().expect("a descriptor");
@@ -156,12 +157,20 @@ fn the_demo_leads_to_a_failure_and_its_reason() {
     let dir = temp();
     let mut screen = Screen::start(bank(&["demo"]), dir.path());
     let greeting = screen.wait_for("(next: set 1)> ");
-    for part in ["transfer 1 2 5000", "fail S1", "status", "account 100 has 2 units left"] {
+    for part in [
+        "transfer 1 2 5000",
+        "balance 1",
+        "log",
+        "performance",
+        "fail S1",
+        "status",
+        "account 100 has only 2 units left",
+    ] {
         assert!(greeting.contains(part), "no {part:?} in\n{greeting}");
     }
     let said = screen.ask("next");
-    assert!(said.starts_with("set 1: 5 committed, 1 aborted (insufficient-balance 1)"), "{said}");
-    assert!(said.contains("Three transfers wait for each other"), "the next comment:\n{said}");
+    assert!(said.starts_with("set 1: 3 committed, 1 aborted (insufficient-balance 1)"), "{said}");
+    assert!(said.contains("Two-phase commit."), "the next comment:\n{said}");
     assert!(screen.ask("transfer 1 2 5000").contains("account 1 has 10, 5000 are needed"));
     assert!(screen.ask("fail S1").starts_with("S1 has failed; it is disconnected"));
     assert!(screen.ask("fail S2").contains("C1 has no majority: S1 and S2 are down"));

@@ -15,6 +15,7 @@ use crate::commands::report::prompt::{Language, PromptCommand};
 use crate::commands::report::{RowOutcome, ServerState, SetReport, tables};
 use crate::commands::run::{Ended, at_terminal, comment};
 use crate::commands::runner::Runner;
+use crate::commands::tour;
 use crate::print;
 use crate::testset::{Command, Keyed, Row, Set, SetFile};
 use crate::types::{AccountId, NodeId, Reason, ShardId, Transfer};
@@ -117,11 +118,13 @@ impl Session<'_> {
         let none = || "no set has run yet; `transfer A B X` is one of its own".to_string();
         let runner = &mut *self.runner;
         Ok(match command {
-            PromptCommand::Next => self.run_next()? + &self.traced(),
+            PromptCommand::Next => self.run_next()?,
             PromptCommand::Skip => self.skip(),
-            PromptCommand::Transfer(transfer) => self.transfer(transfer)? + &self.traced(),
-            PromptCommand::Together(transfers) => self.together(transfers, None)? + &self.traced(),
-            PromptCommand::Keyed(transfers, keyed) => self.together(transfers, Some(keyed))? + &self.traced(),
+            PromptCommand::Transfer(transfer) => self.transfer(transfer)? + &self.traced(false),
+            PromptCommand::Together(transfers) => self.together(transfers, None)? + &self.traced(false),
+            PromptCommand::Keyed(transfers, keyed) => {
+                self.together(transfers, Some(keyed))? + &self.traced(false)
+            }
             PromptCommand::Balance(accounts) => queries::balances(runner, &accounts)?,
             PromptCommand::History(accounts) => queries::histories(runner, &accounts)?,
             PromptCommand::Log(servers, rows) => queries::logs_of(runner, &servers, rows)?,
@@ -192,14 +195,18 @@ impl Session<'_> {
         if report.performance.aborted.contains_key(&Reason::NoQuorum) {
             shown.extend(self.runner.servers.health().outages());
         }
+        let asked = tour::reports(self.runner, self.file, set, &report);
         self.last = Some(report);
-        Ok(stack(shown))
+        shown.extend(asked?);
+        Ok(stack(shown) + &self.traced(self.next_set().is_none()))
     }
 
-    /// Writes the page of a traced run, and says where it is.
-    fn traced(&self) -> String {
+    /// Writes the page of a traced run, and says where it is. After the last set, it also says what
+    /// to try next.
+    fn traced(&self, is_last: bool) -> String {
         match self.runner.write_trace() {
             Ok(None) => String::new(),
+            Ok(Some(page)) if is_last => format!("\n{}", tour::ending(page, true)),
             Ok(Some(page)) => format!("\ntrace: {}", page.display()),
             Err(e) => format!("\nerror: {e}"),
         }
@@ -209,7 +216,7 @@ impl Session<'_> {
         let Some(set) = self.next_set() else { return self.no_set_left() };
         let said = format!("set {} is left out", set.number);
         self.next += 1;
-        said
+        if self.next_set().is_none() && self.last.is_some() { said + &self.traced(true) } else { said }
     }
 
     fn no_set_left(&self) -> String {

@@ -13,8 +13,6 @@ use super::{
 use crate::protocol::bank::statement::{End, Statement};
 use crate::testset::Command;
 
-pub use super::performance::details as performance;
-
 /// How many rows of a long set to show.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rows {

@@ -190,12 +190,6 @@ impl Servers {
         performance.syncs = performance.work.values().map(|work| work.syncs).sum();
     }
 
-    pub(super) fn syncs_since(&mut self, before: &BTreeMap<NodeId, Work>) -> u64 {
-        let mut performance = Performance::default();
-        self.measure(before, &mut performance);
-        performance.syncs
-    }
-
     pub fn server_rows(&mut self) -> Vec<ServerRow> {
         let states = self.states();
         let statuses = self.statuses();
