@@ -97,7 +97,13 @@ function partsOf(set, path, acts, hidden = []) {
       known.alsoLearn = true;
     } else known.slots.push(act?.slot);
   }
-  return [...parts.values()];
+  const all = [...parts.values()];
+  // A server reports that it takes over after it has sent its first queries.
+  for (const part of all.filter(({ role }) => role === "Recovering")) {
+    const query = all.find(({ role, from, at }) => role === "Request" && from === part.from && part.at - PAUSE < at && at <= part.at);
+    Object.assign(part, { at: query?.at ?? part.at, order: 3 });
+  }
+  return all;
 }
 
 /** The steps between the client and its coordinator. */
@@ -142,8 +148,8 @@ function group(tx, parts) {
     into.members.push(part);
     into.end = Math.max(into.end, part.at + Math.max(0, part.lasted));
   }
-  // The times of the items never go back.
-  for (let i = 1; i < items.length; i++) items[i].at = Math.max(items[i].at, items[i - 1].at);
+  // An item has the time of its first step that does not precede the item above.
+  for (let i = 1; i < items.length; i++) items[i].at = items[i].members.find(({ at }) => at >= items[i - 1].at)?.at ?? items[i - 1].at;
   return items;
 }
 
@@ -298,7 +304,7 @@ function labelOf(part) {
   const label = element("span", {}, element("b", {}, nameOf(part)));
   if (part.ballot) {
     const slots = [...new Set(part.slots.filter(Boolean))].sort((a, b) => a - b);
-    const slot = slots.length ? [", ", word(slots.length > 1 ? "slots" : "slot"), slots.length > 1 ? `${slots[0]}–${slots.at(-1)}` : slots[0]] : [];
+    const slot = slots.length ? [", ", word(slots.length > 1 ? "slots" : "slot"), (slots.length > 2 ? [slots[0], "…", slots.at(-1)] : slots).join(", ")] : [];
     label.append(" (", word("ballot"), part.ballot, ...slot, ")");
   }
   if (learns(part)) label.append(" + ", element("b", {}, "Learn"));

@@ -145,7 +145,7 @@ function summary() {
     const parties = ABOUT.partiesOf(row);
     const keeps = parties.map((shard) => {
       const [accounts, servers] = [accountsIn(tx, shard), ABOUT.serversOf(shard).map(tx.name)];
-      return `${upper(named(accounts))} ${verb(accounts, "is", "are")} kept by ${list(servers)}, which ${verb(servers, "forms", "form")} shard ${tx.shardName(shard)}.`;
+      return `${upper(named(accounts))} ${verb(accounts, "belongs", "belong")} to shard ${tx.shardName(shard)}, which cluster C${shard} keeps on ${list(servers)}.`;
     });
     const all = parties.length === 2
       ? "Neither shard sees the other’s accounts, and any server may fail at any moment. Still, the money must move in both places or in neither."
@@ -210,7 +210,7 @@ function steps() {
   return element("section", { class: "steps", style: `--lanes:${tx.lanes.length}` },
     element("div", { class: "heads" }, legend(), laneHeads()), element("div", { id: "items" }, ...nodes),
     element("p", { class: "hint" }, "Choose a step to read what it is for.",
-      EXPANDED ? "" : ` Steps of one kind share a line, with the time of the first.${attempts} “Every message” shows the exact order.`),
+      EXPANDED ? "" : ` Steps of one kind share a line, with the time of one of them.${attempts} “Every message” shows the exact order.`),
     element("p", { class: "hint keys" }, "Keys: ↑ ↓ steps, ← → rows, + − zoom, m every message, / search"));
 }
 

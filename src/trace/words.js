@@ -282,7 +282,7 @@ function changeText(tx) {
 function recoveryText(tx) {
   const begun = tx.parts.find((part) => part.role === "Recovering");
   if (!begun) return tx.death && tx.locks.some((lock) => lock.until === Infinity) ? ["The coordinator died, and the recording ended before the shards had finished."] : [];
-  const outcome = tx.acts.findLast(isOutcome)?.purpose;
+  const outcome = tx.parts.findLast(({ role, from, act }) => role === "Request" && from > 0 && isOutcome(act))?.act.purpose;
   const locked = [...new Set(tx.locks.flatMap((lock) => accountsIn(tx, tx.about.shardOfServer(lock.server))))];
   return [
     `${tx.death ? "The coordinator died before every shard had the outcome" : "The outcome did not reach every shard"}${locked.length ? `, so ${named(locked)} stayed locked` : ""}. In textbook two-phase commit, a shard that voted YES is now blocked until the coordinator returns.`,
@@ -344,8 +344,10 @@ function caption(tx, item) {
 function phaseOf(tx, item) {
   const { role, purpose, members: [{ act, from }] } = item;
   if (role === "Request" && isAttempt(act)) {
-    const attempt = tx.attempts.length > 1 ? `Attempt ${tx.attempts.indexOf(act.id) + 1} of ${tx.attempts.length}. ` : "";
-    return purpose === "prepare" ? [`${attempt}Two-phase commit, phase 1: the shards vote`, "twopc"] : [`${attempt}One shard, so one round of Paxos (phase 2)`, "paxos"];
+    const [title, short, protocol] = purpose === "prepare"
+      ? ["Two-phase commit, phase 1: the shards vote", "the shards vote", "twopc"]
+      : ["One shard, so one round of Paxos (phase 2)", "one round of Paxos", "paxos"];
+    return [tx.attempts.length > 1 ? `Attempt ${tx.attempts.indexOf(act.id) + 1} of ${tx.attempts.length}: ${short}` : title, protocol];
   }
   if (role === "Decision" && tx.death) return ["Between the phases", "twopc"];
   if (role === "Decision" || (role === "Request" && isOutcome(act))) return [`Two-phase commit, phase 2: ${from > 0 ? "without the coordinator" : "the outcome"}`, "twopc"];

@@ -132,6 +132,9 @@ impl World {
     pub fn kill_client(&mut self, id: u32) {
         self.note(|| format!("K{id} dies"));
         self.hash.add(&("dies", self.now, id));
+        if let Some(recorder) = &self.recorder {
+            recorder.add_one(self.now, trace::Place::Coordinator(id), trace::What::Down);
+        }
         if let Some(client) = self.clients.remove(&id) {
             self.coverage.see_if(client.coordinator.session().is_none(), Seen::DiedUnopened);
             for asked in client.asked.values().filter(|a| !a.is_answered()) {
