@@ -98,10 +98,12 @@ function partsOf(set, path, acts, hidden = []) {
     } else known.slots.push(act?.slot);
   }
   const all = [...parts.values()];
-  // A server reports that it takes over after it has sent its first queries.
-  for (const part of all.filter(({ role }) => role === "Recovering")) {
-    const query = all.find(({ role, from, at }) => role === "Request" && from === part.from && part.at - PAUSE < at && at <= part.at);
-    Object.assign(part, { at: query?.at ?? part.at, order: 3 });
+  // In one turn, a server records its queries before it takes over, and its own Accept before it tells the outcome.
+  for (const part of all.filter(({ role, from, act }) => role === "Recovering" || (role === "Request" && from > 0 && isOutcome(act)))) {
+    const role = part.role === "Recovering" ? "Request" : "Accept";
+    const first = all.find((other) => other.role === role && other.from === part.from && other.act.purpose === part.act.purpose
+      && part.at - PAUSE < other.at && other.at <= part.at);
+    Object.assign(part, { at: first?.at ?? part.at, order: 3 });
   }
   return all;
 }
@@ -166,7 +168,9 @@ function dependsOn(tx, part, earlier, item) {
   if (["Down", "Up", "Leads"].includes(earlier.role)) return [part.from, part.to].map(shard).includes(shard(earlier.from));
   // Nobody waits for a follower to apply a slot.
   if (earlier.role === "Applied" && !item.byLeader) return part.role === "Applied" && part.from === earlier.from;
-  if (part.act && earlier.act) {
+  // A server that finishes a transfer turns to its own shard only when the others have answered (T7).
+  const isAnswered = part.role === "Accept" && earlier.role === "Answer" && earlier.to === part.from;
+  if (part.act && earlier.act && !isAnswered) {
     const isSame = (...fields) => fields.every((field) => part.act[field] === earlier.act[field]);
     // A coordinator talks to all shards at once, and Paxos runs for each slot by itself.
     if (part.from < 0 && !isSame("shard")) return false;
@@ -293,8 +297,7 @@ function nameOf({ role, act }) {
 
 const protocolOf = (name) => ARROWS[name]?.[0] ?? "plain";
 
-/** A server that finishes a transfer also sends messages to itself. */
-const isMessage = (part) => part.from !== part.to || ["Request", "Answer", "NotLeader", "NoQuorum", "Refused", "Unsure"].includes(part.role);
+const isMessage = (part) => part.from !== part.to;
 const messagesOf = (tx) => tx.items.flatMap((item) => item.members).filter(isMessage);
 const learns = (part) => part.alsoLearn || part.role === "AcceptDecided";
 
@@ -371,7 +374,7 @@ function bundlesOf(tx, item) {
     const bundle = bundles.get(key);
     const isLost = part.lasted < 0;
     bundle.arrows.set([from, to, isLost].join(), { from, to, low, high, isLost });
-    bundle.columns.push(...(shard && low < high ? tx.about.serversOf(shard).map((server) => columnOf(tx, server)) : [low, high]));
+    bundle.columns.push(...(shard ? tx.about.serversOf(shard).map((server) => columnOf(tx, server)) : [low, high]));
   }
   return [...bundles.values()].map(({ columns, ...bundle }) => {
     const arrows = [...bundle.arrows.values()].sort((a, b) => b.high - b.low - a.high + a.low);
@@ -412,13 +415,12 @@ function draw(tx, item, gap) {
 function arrow(tx, { from, to, isLost }, protocol, y) {
   const direction = Math.sign(to - from);
   // A lost message ends between two lines, just before its receiver.
-  const [start, end] = [from, isLost ? to - 0.35 * (direction || -1) : to].map((column) => percent(tx, column + 0.5));
+  const [start, end] = [from, isLost ? to - 0.35 * direction : to].map((column) => percent(tx, column + 0.5));
   // A nested drawing moves a shape to a position in percent.
   const at = (x, name, attributes) => svg("svg", { x, y }, svg(name, attributes));
   const node = svg("g", { class: `arrow ${protocol}${isLost ? " lost" : ""}` }, svg("line", { x1: start, x2: end, y1: y, y2: y }));
-  if (isLost) node.append(at(start, "circle", { r: 2 }), at(end, "path", { class: "cross", d: "M-3.5-3.5l7 7m-7 0 7-7" }));
-  else if (direction) node.append(at(start, "circle", { r: 2 }), at(end, "path", { d: `M0 0l${-8 * direction}-3.5v7z` }));
-  else node.append(at(start, "path", { class: "loop", d: "M0-2h20a3.5 3.5 0 0 1 0 7h-16" }), at(end, "path", { d: "M0 5l8-3.5v7z" }));
+  const head = isLost ? { class: "cross", d: "M-3.5-3.5l7 7m-7 0 7-7" } : { d: `M0 0l${-8 * direction}-3.5v7z` };
+  node.append(at(start, "circle", { r: 2 }), at(end, "path", head));
   return node;
 }
 

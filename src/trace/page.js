@@ -55,7 +55,7 @@ function showRows() {
   let set = null;
   for (const entry of found.slice(0, limit)) {
     if (entry.set !== set && DATA.sets.length > 1) nodes.push(element("h2", { class: "set" }, setTitle(entry.set)));
-    if (entry.set !== set && entry.set.comment) nodes.push(element("p", { class: "comment" }, entry.set.comment));
+    if (entry.set !== set && entry.set.comment) nodes.push(commentNode(entry.set.comment));
     set = entry.set;
     nodes.push(rowNode(entry));
   }
@@ -65,6 +65,12 @@ function showRows() {
   }
   if (!found.length) nodes.push(element("p", { class: "none" }, "No row has all of these words."));
   $("rows").replaceChildren(...nodes);
+}
+
+/** The first sentence of a comment, which unfolds the rest. */
+function commentNode(comment) {
+  const [, first, rest] = comment.match(/^(.*?[.!?])\s+(\S.*)$/s) ?? [];
+  return rest ? element("details", { class: "comment" }, element("summary", {}, first), rest) : element("p", { class: "comment" }, comment);
 }
 
 const setTitle = (set) => (ABOUT.simulated ? set.name : set.name === "0" ? "Typed at the prompt" : `Set ${set.name}`);
@@ -219,7 +225,8 @@ function legend() {
   const messages = messagesOf(tx);
   const uses = (protocol) => messages.some((part) => protocolOf(nameOf(part)) === protocol);
   const keys = [["twopc", "Two-phase commit", uses("twopc")], ["paxos", "Paxos", uses("paxos")],
-    ["locked", "lock", tx.locks.length || tx.blockers.length], ["lost", "lost", messages.some((part) => part.lasted < 0)]];
+    ["locked", "lock", tx.locks.length], ["blocked", "lock of another row", tx.blockers.length],
+    ["lost", "lost", messages.some((part) => part.lasted < 0)]];
   const election = ROWS.find(({ event }) => event === "election");
   return element("div", { class: "legend" },
     element("p", {}, ...keys.map(([kind, text, isUsed]) => (isUsed ? element("span", { class: `key ${kind}` }, text) : ""))),

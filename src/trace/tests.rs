@@ -12,7 +12,7 @@ use super::story::{self, RowStory, Story, Subject};
 use super::{LIMIT, Place, Record, Recorder, What, operations};
 use crate::config::{Limits, Locks, Timeouts, Topology};
 use crate::lab::sim::releases::Releases;
-use crate::lab::sim::{Options, Trace, Weather, World};
+use crate::lab::sim::{self, Options, Trace, Weather, World};
 use crate::protocol::bank::Status;
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::bank::pending::Intent;
@@ -283,6 +283,29 @@ fn an_abort_for_lack_of_a_quorum_shows_the_search_that_failed() {
     let lost = steps().filter(|step| step.until.is_none() && step.from == Place::Server(NodeId(4)));
     assert_eq!(lost.map(|step| step.to).collect::<Vec<_>>(), servers([5, 6]));
     assert!(steps().all(|step| !servers(1..=3).contains(&step.to)), "D1 has a leader");
+}
+
+#[test]
+fn the_shards_finish_the_transfer_of_a_dead_coordinator_while_a_read_waits() {
+    let (mut world, dying) = world(TOPOLOGY);
+    let recorder = record(&mut world);
+    // The votes never arrive, so the coordinator sends no outcome.
+    TOPOLOGY.servers().for_each(|server| world.hold(sim::Place::Server(server), sim::Place::Client(dying)));
+    let mut tags = vec![world.submit(dying, transfer(1, 5, 3))];
+    world.run_until(world.now + Duration::from_millis(20));
+    world.kill_client(dying);
+    let reader = world.add_client();
+    tags.extend(run(&mut world, reader, &[Op::Read(AccountId(5)), Op::Read(AccountId(6))]));
+    world.run_until(world.now + Duration::from_secs(5));
+    let subjects: Vec<Subject> = tags.into_iter().map(|tag| Subject::Operation { tag }).collect();
+    let story = story::tell(&TOPOLOGY, &recorder.end(), &subjects, &[]);
+    let counts = |role| story.rows.iter().map(|row| places(&story, row, role).len()).collect::<Vec<_>>();
+    assert_eq!((counts(Role::Down), counts(Role::ReadWaits)), (vec![1, 0, 0], vec![0, 1, 0]));
+    let row = &story.rows[0];
+    assert_eq!(places(&story, row, Role::Down), [Place::Coordinator(dying)]);
+    assert_ne!(places(&story, row, Role::Recovering), []);
+    let committed = row.acts.iter().filter(|act| act.purpose == Commit).map(|act| act.shard.0);
+    assert_eq!(committed.collect::<BTreeSet<_>>(), [1, 2].into());
 }
 
 #[test]

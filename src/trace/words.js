@@ -350,7 +350,7 @@ function phaseOf(tx, item) {
     return [tx.attempts.length > 1 ? `Attempt ${tx.attempts.indexOf(act.id) + 1} of ${tx.attempts.length}: ${short}` : title, protocol];
   }
   if (role === "Decision" && tx.death) return ["Between the phases", "twopc"];
-  if (role === "Decision" || (role === "Request" && isOutcome(act))) return [`Two-phase commit, phase 2: ${from > 0 ? "without the coordinator" : "the outcome"}`, "twopc"];
+  if (role === "Decision" || (role === "Request" && isOutcome(act))) return [from > 0 ? "Phase 2, without the coordinator" : "Two-phase commit, phase 2: the outcome", "twopc"];
   if (role === "Recovering") return ["Termination: the shards ask each other", "twopc"];
   if (role === "Prepare") return ["Paxos, phase 1: an election", "paxos"];
   if (role === "Ask" && item !== tx.items[0]) return ["The request", "plain"];
@@ -367,6 +367,7 @@ function notesOf(tx, item, { role, act, ballot }) {
   if (role === "Decision") return [tx.row.outcome === "committed" && !tx.isRepeated ? "commit" : "abort"];
   if (!item.byLeader) return [];
   if (act.answer === "no lock-contention") return blocked;
+  if (act.purpose === "fence") return act.answer === "yes" ? ["voted YES"] : isNo(act) ? ["voted NO"] : [];
   const isLocking = act.purpose === "prepare" && act.answer === "yes";
   const notes = act.changes.flatMap(({ account, before, after }) => (before !== after ? [`${account}: ${before} → ${after}`] : isLocking ? [`${account} locked`] : []));
   return notes.length > 4 ? [...notes.slice(0, 3), `and ${notes.length - 3} more`] : notes;
@@ -399,7 +400,7 @@ function captionText(tx, item) {
     case "Ask": return askText(row);
     case "Decision": return decisionText(tx);
     case "GivesUp": return "The coordinator finds no majority";
-    case "Reply": return `The client hears: ${outcomeOf(row)}`;
+    case "Reply": return `The client hears “${outcomeOf(row)}”`;
     case "Request": return {
       prepare: `${from} ask${s} ${shards} to vote`,
       execute: `${from} send${s} the ${noun(row)} to ${to}`,
@@ -558,6 +559,9 @@ function appliedText(tx, item) {
       rule = { committed: "P2", "no done-before": "B3" }[act.answer] ?? "B1";
       if (act.answer === "no done-before") said.push("Nothing changes, because the same was done before under this key.");
       else said.push(act.answer === "committed" ? effectText(tx.row) : `The ${noun(tx.row)} is refused: ${voteReason(tx, act)}.`);
+    } else if (act.purpose === "fence") {
+      rule = "T4";
+      said.push(`${shard} looks up its vote. The query goes through the log, because a shard without a vote has to record a NO. A leader that takes over asks its own shard last, to be sure that the ${noun(tx.row)} is still undecided.`);
     } else if (act.purpose === "commit") {
       rule = "T5";
       said.push(`${shard} does its part and ends the lock.`);

@@ -69,7 +69,7 @@ fn the_page_of_a_traced_run_says_what_the_output_says_and_explains_it() {
 
     // Each step of the transfer from 501 to 1650, with its explanation, as somebody would click
     // through it. On a telephone, the list leads to the same page.
-    let click = "document.querySelector('.row[data-key=\"1.5\"]').click(); open('1.5');\
+    let click = "document.querySelector('.row[data-key=\"2.1\"]').click(); open('2.1');\
                  const steps = [...document.querySelectorAll('.step')].map((step) => { step.click(); return [\
                  step.dataset.role, step.textContent, $('dock').textContent]; });\
                  return { title: document.querySelector('#story h2').textContent, steps,\
@@ -100,7 +100,7 @@ fn the_page_of_a_traced_run_says_what_the_output_says_and_explains_it() {
             text(&steps[steps.len() - 1], 2).contains("Nothing: both shards had carried out the outcome")
         );
         let moved: String = steps.iter().map(|step| text(step, 1)).collect();
-        let balances = &sets[0]["modified"]["501"]["S1"];
+        let balances = &sets[1]["modified"]["501"]["S1"];
         assert!(moved.contains(&format!("501: 18 → {balances}")), "{moved}");
     }
 }
@@ -202,6 +202,28 @@ fn an_election_and_an_abort_for_lack_of_a_quorum_have_diagrams() {
         assert_arrows(&row["labels"], &["Who leads?", "Reply"]);
         assert_says(row, &["aborted: no-quorum", "S5 down", "S5 and S6 were down"]);
     }
+}
+
+#[test]
+fn the_shards_finish_the_transfer_of_a_dead_coordinator_whose_lock_is_in_the_way() {
+    let dir = temp();
+    let rows = looks(dir.path(), &page_of(dir.path(), &["CF (700, 2700, 8)", "(700, 701, 5)"]));
+    // The shard that takes over logs its own query after the answer of the other one (T7).
+    let query = ["2PC QUERY", "Accept (", "2PC VOTE YES", "Accept (", "2PC COMMIT", "2PC ACK"];
+    assert_arrows(&rows[0]["labels"], &[&["2PC PREPARE", "2PC VOTE YES", "Reply"], &query[..]].concat());
+    let end = ["The coordinator dies", "accounts 700 and 2700 stayed locked", "committed among themselves"];
+    assert_says(&rows[0], &end);
+    let text = |row: usize| rows[row]["text"].as_str().expect("text");
+    assert!(!text(0).contains("If the coordinator had died") && !text(0).contains("passed the result on"));
+    // On a slow machine, the shards may have finished before the second transfer arrives.
+    match text(1).contains("aborted: lock-contention") {
+        true => assert_says(
+            &rows[1],
+            &["700 locked by row 1", "account 700 was locked by row 1", "Row 1: 8 units"],
+        ),
+        false => assert_says(&rows[1], &["account 700 has only 2 units"]),
+    }
+    assert!(text(1).matches("Attempt ").count() <= 2, "{}", text(1));
 }
 
 /// Each kind of row, and what the page has to say about it.
