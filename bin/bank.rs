@@ -44,6 +44,7 @@ A set file has a row for each transaction, for example:
   1,\"(100, 501, 8)\"         set 1 begins: account 100 pays 8 units to account 501
   ,\"(501, 1650, 15)\"
   ,F(S3)                    server S3 fails; R(S3) brings it back
+  ,\"CF (700, 2700, 8)\"      the coordinator dies between the two phases
   2,(1650)                  set 2 begins: the balance of account 1650
 
 A third column may list the servers that are up in a set, such as

@@ -1,5 +1,6 @@
 //! `bank run`, and the start of the prompt of `bank client`.
 
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
@@ -11,7 +12,7 @@ use crate::commands::configuration::{self, advise_start};
 use crate::commands::exit::CommandError;
 use crate::commands::interactive::interact;
 use crate::commands::report::json::Json;
-use crate::commands::report::{Balances, RowOutcome, RowReport, ServerState, SetReport, layout, tables};
+use crate::commands::report::{RowOutcome, RowReport, ServerState, SetReport, layout, tables};
 use crate::commands::runner::{Factory, Options, Runner};
 use crate::commands::tour::{self, PageDir};
 use crate::commands::{demo, inspect, signals, tracing};
@@ -169,8 +170,8 @@ fn prepare_run(
     let name = args.file.as_ref().map_or("demo".into(), |path| path.display().to_string());
     let config = args.config.as_deref().map(configuration::load).transpose()?;
     let unread = |e| CommandError::usage(format!("{name}: cannot be read: {e}"));
-    let bytes = args.file.as_deref().map_or(Ok(tour::FILE.to_vec()), testset::read).map_err(unread)?;
-    let needs_page_dir = bytes == tour::FILE && args.trace.is_none() && config.is_none();
+    let bytes = args.file.as_deref().map_or(Ok(tour::FILE.into()), testset::read).map_err(unread)?;
+    let needs_page_dir = bytes == tour::FILE.as_bytes() && args.trace.is_none() && config.is_none();
     let (topology, file) =
         parse_file(args, &name, bytes, config.as_ref().map(|config| config.context.topology))?;
     if args.options.reset_each_set && (args.data_dir.is_some() || args.config.is_some()) {
@@ -243,7 +244,12 @@ fn parse_file(
             (reason, topology) = ((found != topology).then_some(why), found);
         }
     }
-    let file = parse(name, &bytes, &topology).map_err(|e| {
+    let parsed = if bytes == tour::FILE.as_bytes() {
+        tour::parse(name, &topology)
+    } else {
+        parse(name, &bytes, &topology)
+    };
+    let file = parsed.map_err(|e| {
         let is_too_small = configured.is_none() && e.message.starts_with("unknown server");
         let advice = if is_too_small { "; --clusters and --servers choose another bank" } else { "" };
         CommandError::usage(format!("{e}{advice}"))
@@ -364,12 +370,12 @@ fn after_set(report: &SetReport, with_balances: bool) -> String {
         tables::resolved(report),
     ];
     let may_change = |row: &&RowReport| matches!(row.outcome, RowOutcome::Committed | RowOutcome::Unknown);
-    let mut changed = Balances::new();
+    let mut accounts = BTreeSet::new();
     for transfers in report.results.iter().filter(may_change).filter_map(RowReport::transfers) {
-        let accounts = transfers.iter().flat_map(|transfer| [transfer.from, transfer.to]);
-        changed
-            .extend(accounts.filter_map(|account| Some((account, report.modified.get(&account)?.clone()))));
+        accounts.extend(transfers.iter().flat_map(|transfer| [transfer.from, transfer.to]));
     }
+    let mut changed = report.modified.clone();
+    changed.retain(|account, _| accounts.contains(account));
     if with_balances && !changed.is_empty() {
         let table = tables::balances(&changed, &report.performance.servers, tables::Rows::Abridged);
         parts.push(format!("\n{}\n{table}", layout::Tone::Title.paint("Changed balances:")));

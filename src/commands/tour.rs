@@ -10,13 +10,27 @@ use crate::commands::interactive::{logs, performance, total};
 use crate::commands::report::layout::{Tone, stack};
 use crate::commands::report::{SetReport, tables};
 use crate::commands::runner::Runner;
+use crate::config::Topology;
 use crate::print;
-use crate::testset::{Note, Set, SetFile};
+use crate::testset::{self, Note, ParseError, Set, SetFile};
 
 /// The set file of `bank demo`.
-pub(super) const FILE: &[u8] = include_bytes!("../../data/demo.csv");
+pub(super) const FILE: &str = include_str!("../../data/demo.csv");
 
 const FIGURES: &str = "Throughput and latency";
+
+/// Parses the tour. Flags may choose a bank that has its accounts in one shard, where `CF` is an
+/// error. Users cannot change the tour, so it then runs without that word.
+pub(super) fn parse(name: &str, topology: &Topology) -> Result<SetFile, ParseError> {
+    let parse = |text: &str| testset::parse(name, text.as_bytes(), topology);
+    let file = parse(FILE).or_else(|_| parse(&FILE.replace("\"CF ", "\"")))?;
+    if *topology != Topology::default() {
+        print::note(
+            "warning: the tour describes the usual bank, so outcomes on this one may differ from its text",
+        );
+    }
+    Ok(file)
+}
 
 /// A new directory for the tour's trace page. It outlives the run unless it stays empty.
 pub(super) struct PageDir(PathBuf);

@@ -1,10 +1,12 @@
 //! Notes in the last columns of a set, which ask for reports after it.
 
+use super::text::plain;
+
 /// Files for other banks have this note. It has no effect here.
 pub(super) const VIEW: &str = "view";
 
 pub(super) fn is_note(text: &str) -> bool {
-    Note::parse(text).is_some() || text.eq_ignore_ascii_case(VIEW)
+    Note::parse(text).is_some() || plain(text).eq_ignore_ascii_case(VIEW)
 }
 
 /// A report that a set file asks for. Each note is a word of the prompt.
@@ -33,6 +35,6 @@ impl Note {
     }
 
     pub(super) fn parse(text: &str) -> Option<Note> {
-        Note::ALL.into_iter().find(|note| note.word().eq_ignore_ascii_case(text))
+        Note::ALL.into_iter().find(|note| note.word().eq_ignore_ascii_case(&plain(text)))
     }
 }

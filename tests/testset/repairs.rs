@@ -169,6 +169,8 @@ fn levels_notes_and_other_spellings_of_course_files() {
     let rows = vec![transfer(2002, 1001, 1), read(1001), read(7), read(44), transfer(1, 10, 3), read(3)];
     let file = assert_read(&text, &[(1, rows)], &["2: the note \"view\" is passed over"]);
     assert_eq!((file.warnings[0].more, file.notes), (0, [(2, [Note::Reshard].into())].into()));
+    let file = parse_text(&format!("1,(1),{LIVE},,Performance,ｌｏｇ\n,(2),,DB\n")).expect("three notes");
+    assert_eq!(Vec::from_iter(file.notes(&file.sets[0])), [Note::Db, Note::Log, Note::Performance]);
     assert_refused(&format!("1,(1),{LIVE},,,print\n"), "1: unexpected field \"print\"", "reshard and view");
     for bad in ["(1, 2, eventual)", "(eventual)", "(1, strong)", "(K)", "(1, 2,)", "(1,,)", "(AB)"] {
         assert_refused(&format!("1,\"{bad}\",{LIVE}\n"), "1: malformed", "");

@@ -60,6 +60,15 @@ fn the_prompt_shows_the_same() {
     assert_eq!(page(&said), dir.path().join("index.html"));
 }
 
+/// With 9,000 accounts, all of the tour's are in one shard.
+#[test]
+fn the_tour_runs_on_other_banks() {
+    let dir = temp();
+    let place = dir.path().display().to_string();
+    let ran = run(&["run", "--accounts", "9000", "--json", "--trace", &place]).with_code(0);
+    assert!(ran.sets().len() == 6 && ran.err.contains("the tour describes the usual bank"), "{ran:?}");
+}
+
 #[test]
 fn a_tour_that_never_began_leaves_nothing() {
     let dir = temp();
