@@ -168,14 +168,16 @@ function dependsOn(tx, part, earlier, item) {
   if (["Down", "Up", "Leads"].includes(earlier.role)) return [part.from, part.to].map(shard).includes(shard(earlier.from));
   // Nobody waits for a follower to apply a slot.
   if (earlier.role === "Applied" && !item.byLeader) return part.role === "Applied" && part.from === earlier.from;
-  // A server that finishes a transfer turns to its own shard only when the others have answered (T7).
-  const isAnswered = part.role === "Accept" && earlier.role === "Answer" && earlier.to === part.from;
-  if (part.act && earlier.act && !isAnswered) {
+  // Two messages reach beyond their own slot: a server that finishes a transfer turns to its own shard when the others
+  // have answered (T7), and a follower applies a slot when the next Accept says that it is chosen.
+  const isCue = earlier.to === part.from && (part.role === "Accept" ? earlier.role === "Answer" : part.role === "Applied" && earlier.alsoLearn);
+  if (part.act && earlier.act && !isCue) {
     const isSame = (...fields) => fields.every((field) => part.act[field] === earlier.act[field]);
     // A coordinator talks to all shards at once, and Paxos runs for each slot by itself.
     if (part.from < 0 && !isSame("shard")) return false;
     if (part.role !== "Request" && !isSame("shard", "id", "purpose")) return false;
-    if (["Disk", "Accepted"].includes(part.role) && (earlier.role === "Decided" || !isSame("slot"))) return false;
+    if (["Disk", "Accepted"].includes(part.role) && !isSame("slot")) return false;
+    if (["Disk", "Accepted", "Answer"].includes(part.role) && earlier.role === "Decided") return false;
   }
   return earlier.from === part.from || (earlier.to === part.from && earlier.lasted >= 0 && earlier.at + earlier.lasted <= part.at);
 }

@@ -369,7 +369,7 @@ function notesOf(tx, item, { role, act, ballot }) {
   if (act.answer === "no lock-contention") return blocked;
   if (act.purpose === "fence") return act.answer === "yes" ? ["voted YES"] : isNo(act) ? ["voted NO"] : [];
   const isLocking = act.purpose === "prepare" && act.answer === "yes";
-  const notes = act.changes.flatMap(({ account, before, after }) => (before !== after ? [`${account}: ${before} → ${after}`] : isLocking ? [`${account} locked`] : []));
+  const notes = act.changes.flatMap(({ account, before, after }) => (before !== after ? [`${account}: ${before} → ${after}`] : isLocking ? [`lock on ${account}`] : []));
   return notes.length > 4 ? [...notes.slice(0, 3), `and ${notes.length - 3} more`] : notes;
 }
 

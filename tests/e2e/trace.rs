@@ -115,7 +115,8 @@ fn page_of(dir: &std::path::Path, rows: &[&str]) -> String {
 }
 
 /// Defines `look`, which describes the row that is open as somebody sees it. `astray` counts the
-/// lost messages that end on a line, and `clashes` the labels that cover each other.
+/// lost messages that end on a line, and `clashes` the labels that cover each other. `early` says
+/// that a follower applies a slot above the message from which it has learned of it.
 const LOOK: &str = "const all = (query) => [...document.querySelectorAll(query)];\
     const box = (node) => node.getBoundingClientRect();\
     const covers = (a, b) => a.left < b.right && b.left < a.right && a.top < b.bottom && b.top < a.bottom;\
@@ -126,6 +127,9 @@ const LOOK: &str = "const all = (query) => [...document.querySelectorAll(query)]
       text: $('story').textContent, lost: crosses.length,\
       astray: crosses.filter((cross) => all('.life').some((line) => covers(cross, box(line)))).length,\
       clashes: labels.filter((a) => labels.some((b) => a !== b && covers(box(a), box(b)))).length,\
+      early: tx.items.some((item, i) => item.role === 'Applied' && !item.byLeader && item.members.some((own) =>\
+        tx.items.slice(i).flatMap((below) => below.members).some((told) => told.to === own.from && told.alsoLearn\
+          && told.lasted >= 0 && told.at + told.lasted <= own.at))),\
       fits: $('main').scrollWidth <= $('main').clientWidth }; };";
 
 /// Looks at every row of a page by its address, on a laptop and on a telephone. Checks that all
@@ -142,6 +146,7 @@ fn looks(dir: &std::path::Path, page: &str) -> Vec<Value> {
                 [&json!(0), &json!(0), &json!(true)],
                 "{row}"
             );
+            assert_eq!(row["early"], false, "{row}");
             let text = row["text"].as_str().expect("text");
             assert!(!["undefined", "NaN", "null"].iter().any(|part| text.contains(part)), "{text}");
         }
