@@ -129,7 +129,7 @@ function clientParts(tx, parts) {
 
 /**
  * Steps of the same kind form one item, so that shards appear side by side even if one was faster. A step moves up to
- * an earlier item only past steps that it does not depend on.
+ * the earliest item that it can reach without passing a step that it depends on.
  */
 function group(tx, parts) {
   const items = [];
@@ -138,10 +138,10 @@ function group(tx, parts) {
     const byLeader = part.role === "Applied" && part.from === (part.act.leader ?? tx.leaderOf[part.act.shard]);
     const key = [part.role, purpose, part.act?.id, byLeader, part.from < 0].join();
     let into = null;
-    for (let i = items.length - 1; i >= 0 && !EXPANDED && !into; i--) {
+    for (let i = items.length - 1; i >= 0 && !EXPANDED; i--) {
       const item = items[i];
       if (item.key === key && part.at < item.end + PAUSE) into = item;
-      else if (item.members.some((earlier) => dependsOn(tx, part, earlier, item))) break;
+      if (item.members.some((earlier) => dependsOn(tx, part, earlier, item))) break;
     }
     if (!into) {
       into = { key, role: part.role, purpose, byLeader, at: part.at, end: part.at, members: [] };
@@ -178,6 +178,7 @@ function dependsOn(tx, part, earlier, item) {
     if (part.role !== "Request" && !isSame("shard", "id", "purpose")) return false;
     if (["Disk", "Accepted"].includes(part.role) && !isSame("slot")) return false;
     if (["Disk", "Accepted", "Answer"].includes(part.role) && earlier.role === "Decided") return false;
+    if (part.role === "Decided" && earlier.role === "Answer") return false;
   }
   return earlier.from === part.from || (earlier.to === part.from && earlier.lasted >= 0 && earlier.at + earlier.lasted <= part.at);
 }
@@ -261,7 +262,7 @@ function timeline(tx) {
   return spans.reverse();
 }
 
-// ---- The names on the arrows ------------------------------------------------------------------------
+// ---- Labels ----------------------------------------------------------------------------------------
 
 /** Each name with its protocol, and with its place in a lecture. */
 const ARROWS = {
@@ -314,6 +315,39 @@ function labelOf(part) {
   }
   if (learns(part)) label.append(" + ", element("b", {}, "Learn"));
   return label;
+}
+
+/** The heading above an item with which a phase begins, and its protocol. */
+function phaseOf(tx, item) {
+  const { role, purpose, members: [{ act, from }] } = item;
+  if (role === "Request" && isAttempt(act)) {
+    const [title, short, protocol] = purpose === "prepare"
+      ? ["Two-phase commit, phase 1: the shards vote", "the shards vote", "twopc"]
+      : ["One shard, so one round of Paxos (phase 2)", "one round of Paxos", "paxos"];
+    return [tx.attempts.length > 1 ? `Attempt ${tx.attempts.indexOf(act.id) + 1} of ${tx.attempts.length}: ${short}` : title, protocol];
+  }
+  if (role === "Decision" && tx.death) return ["Between the phases", "twopc"];
+  if (role === "Decision" || (role === "Request" && isOutcome(act))) return [from > 0 ? "Phase 2, without the coordinator" : "Two-phase commit, phase 2: the outcome", "twopc"];
+  if (role === "Recovering") return ["Termination: the shards ask each other", "twopc"];
+  if (role === "Prepare") return ["Paxos, phase 1: an election", "paxos"];
+  if (role === "Ask" && item !== tx.items[0]) return ["The request", "plain"];
+  const isSearch = tx.row.reason === "no-quorum" && !act && ["Probe", "PreVote", "Heartbeat"].includes(role);
+  return isSearch ? ["The search for a leader fails", "plain"] : null;
+}
+
+/** The notes beside a mark: balances, locks and ballots. */
+function notesOf(tx, item, { role, act, ballot }) {
+  const blocked = tx.blockers.slice(0, 1).map(({ account, row }) => `${account} locked by row ${row.n}`);
+  if (role === "Leads") return [`leader, ballot ${ballot}`];
+  if (role === "ReadWaits") return blocked;
+  if (role === "GivesUp") return ["abort"];
+  if (role === "Decision") return [tx.row.outcome === "committed" && !tx.isRepeated ? "commit" : "abort"];
+  if (!item.byLeader) return [];
+  if (act.answer === "no lock-contention") return blocked;
+  if (act.purpose === "fence") return act.answer === "yes" ? ["voted YES"] : isNo(act) ? ["voted NO"] : [];
+  const isLocking = act.purpose === "prepare" && act.answer === "yes";
+  const notes = act.changes.flatMap(({ account, before, after }) => (before !== after ? [`${account}: ${before} → ${after}`] : isLocking ? [`lock on ${account}`] : []));
+  return notes.length > 4 ? [...notes.slice(0, 3), `and ${notes.length - 3} more`] : notes;
 }
 
 // ---- Drawing --------------------------------------------------------------------------------------

@@ -55,7 +55,7 @@ function reasonOf(row, reason) {
 function time(us) {
   if (us < 1000) return `${us} µs`;
   if (us < 10000) return `${(us / 1e3).toFixed(2)} ms`;
-  if (us < 1e6) return `${(us / 1e3).toFixed(1)} ms`;
+  if (us < 1e6) return `${(us / 1e3).toFixed(us < 1e5 ? 1 : 0)} ms`;
   return `${(us / 1e6).toFixed(2)} s`;
 }
 
@@ -338,39 +338,6 @@ const shardsOf = (tx, item) => item.members.map((m) => (m.act ? tx.shardName(m.a
 /** One line that says what happens in a step. */
 function caption(tx, item) {
   return upper(captionText(tx, item));
-}
-
-/** The heading above an item with which a phase begins, and its protocol. */
-function phaseOf(tx, item) {
-  const { role, purpose, members: [{ act, from }] } = item;
-  if (role === "Request" && isAttempt(act)) {
-    const [title, short, protocol] = purpose === "prepare"
-      ? ["Two-phase commit, phase 1: the shards vote", "the shards vote", "twopc"]
-      : ["One shard, so one round of Paxos (phase 2)", "one round of Paxos", "paxos"];
-    return [tx.attempts.length > 1 ? `Attempt ${tx.attempts.indexOf(act.id) + 1} of ${tx.attempts.length}: ${short}` : title, protocol];
-  }
-  if (role === "Decision" && tx.death) return ["Between the phases", "twopc"];
-  if (role === "Decision" || (role === "Request" && isOutcome(act))) return [from > 0 ? "Phase 2, without the coordinator" : "Two-phase commit, phase 2: the outcome", "twopc"];
-  if (role === "Recovering") return ["Termination: the shards ask each other", "twopc"];
-  if (role === "Prepare") return ["Paxos, phase 1: an election", "paxos"];
-  if (role === "Ask" && item !== tx.items[0]) return ["The request", "plain"];
-  const isSearch = tx.row.reason === "no-quorum" && !act && ["Probe", "PreVote", "Heartbeat"].includes(role);
-  return isSearch ? ["The search for a leader fails", "plain"] : null;
-}
-
-/** The notes beside a mark: balances, locks and ballots. */
-function notesOf(tx, item, { role, act, ballot }) {
-  const blocked = tx.blockers.slice(0, 1).map(({ account, row }) => `${account} locked by row ${row.n}`);
-  if (role === "Leads") return [`leader, ballot ${ballot}`];
-  if (role === "ReadWaits") return blocked;
-  if (role === "GivesUp") return ["abort"];
-  if (role === "Decision") return [tx.row.outcome === "committed" && !tx.isRepeated ? "commit" : "abort"];
-  if (!item.byLeader) return [];
-  if (act.answer === "no lock-contention") return blocked;
-  if (act.purpose === "fence") return act.answer === "yes" ? ["voted YES"] : isNo(act) ? ["voted NO"] : [];
-  const isLocking = act.purpose === "prepare" && act.answer === "yes";
-  const notes = act.changes.flatMap(({ account, before, after }) => (before !== after ? [`${account}: ${before} → ${after}`] : isLocking ? [`lock on ${account}`] : []));
-  return notes.length > 4 ? [...notes.slice(0, 3), `and ${notes.length - 3} more`] : notes;
 }
 
 function askText(row) {

@@ -176,8 +176,8 @@ fn the_page_opens_on_a_transfer_across_shards_whose_arrows_have_the_names_of_a_l
     assert!(first["top"].as_f64().expect("pixels") < 150.0, "{first}");
     let voting = ["Request", "2PC PREPARE", "Accept (", "Accepted (", "2PC VOTE YES", "Reply", "2PC COMMIT"];
     assert_arrows(&first["seen"], &voting);
-    let labels =
-        assert_arrows(&first["labels"], &["2PC COMMIT", "Accept (ballot ", "2PC ACK", "Learn (ballot "]);
+    let labels = assert_arrows(&first["labels"], &["2PC COMMIT", "Accept (ballot ", "Learn (ballot "]);
+    assert_arrows(&first["labels"], &["2PC COMMIT", "Accepted (ballot ", "2PC ACK"]);
     assert!(labels[1].contains(".S") && labels[1].contains(", slot "), "{labels:?}");
     assert_says(
         &first,
