@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ErrorKind};
 use clap_complete::Shell;
 use clap_mangen::Man;
+use shardpaxosbank::commands::configuration;
 use shardpaxosbank::commands::exit::{CommandError, Exit, deliver};
 use shardpaxosbank::print;
 
@@ -42,6 +43,14 @@ pub fn bad_arguments(e: &clap::Error) -> Exit {
     }
     if e.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
         print::note(e.render().ansi().to_string().trim_end());
+        return Exit::Usage;
+    }
+    // Other commands take the bank's directory in this place.
+    if let Some(word) = e.get(ContextKind::InvalidSubcommand).map(ToString::to_string)
+        && Path::new(&word).join(configuration::DEFAULT).exists()
+    {
+        let bank = configuration::quoted(Path::new(&word));
+        print::note(format_args!("error: {bank} is a bank, and not a command; name it with --config {bank}"));
         return Exit::Usage;
     }
     let text = e.to_string();

@@ -37,8 +37,13 @@ pub(super) fn open(
 ) -> Result<Option<Load>, CommandError> {
     print::note(format_args!("console:        {}", runner.servers.console()?));
     let context = runner.servers.context();
-    if let Some(first) = context.addresses.values().next() {
-        print::note(format_args!("Redis clients:  {} BALANCE 100", first.redis_cli()));
+    // Any server may be told to fail, so there is one of each cluster.
+    let last_servers =
+        context.topology.shards().filter_map(|shard| context.topology.servers_of(shard).last());
+    for (index, server) in last_servers.enumerate() {
+        let label = if index == 0 { "Redis clients:" } else { "or:" };
+        let command = context.addresses[&server].redis_cli();
+        print::note(format_args!("{label:16}{command} BALANCE 100   # through {server}"));
     }
     if !has_load {
         return Ok(None);

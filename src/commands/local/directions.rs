@@ -15,16 +15,14 @@ pub(super) fn text(context: &Context, config: &Path, data_dir: Option<&Path>) ->
     let topology = &context.topology;
     let rows = context.addresses.iter().take(MAX_SHOWN).map(|(server, endpoints)| {
         let shard = topology.shard_of_server(*server);
-        let accounts = topology.accounts_of(shard);
         vec![
             server.to_string(),
             format!("C{}", shard.0),
-            format!("{} to {}", accounts.start(), accounts.end()),
             endpoints.client.to_string(),
             context.console(*server).unwrap_or_else(|| "—".into()),
         ]
     });
-    let header = ["server", "cluster", "first accounts", "Redis clients", "console"];
+    let header = ["server", "cluster", "Redis clients", "console"];
     let mut lines = vec![plain(&header, rows.collect(), 0..0)];
     if context.addresses.len() > MAX_SHOWN {
         lines.push(format!(

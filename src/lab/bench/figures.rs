@@ -190,20 +190,24 @@ impl Figures {
         rows.extend(self.floor.as_ref().map(|floor| row("batch on the floor", &floor.latency)));
         lines.push(plain(&["µs", "count", "p50", "p90", "p99", "p99.9", "max"], rows, 1..7));
 
+        // Only processes have a memory of their own.
+        let columns = 5 + usize::from(self.costs.values().any(|cost| cost.memory.is_some()));
         let row = |(name, cost): (&String, &Cost)| {
             let number = |total: u64| format!("{:.1}", self.per_transfer(total));
             let server = |text: String| if name == CLIENTS { "—".to_string() } else { text };
-            vec![
+            let mut row = vec![
                 name.clone(),
                 cost.processor_ns.map_or("—".into(), |ns| format!("{:.0}", self.per_transfer(ns))),
                 server(number(cost.wal_bytes)),
                 server(number(cost.net_bytes)),
                 server(grouped(cost.syncs)),
                 cost.memory.map_or("—".into(), |(now, _)| format!("{:.0}", now as f64 / 1e6)),
-            ]
+            ];
+            row.truncate(columns);
+            row
         };
-        let header = ["per transfer", "ns of processor", "bytes of log", "bytes sent", "syncs", "MB"];
-        lines.push(plain(&header, self.costs.iter().map(row).collect(), 1..6));
+        let header = ["per transfer", "processor ns", "log bytes", "sent bytes", "all syncs", "RAM, MB"];
+        lines.push(plain(&header[..columns], self.costs.iter().map(row).collect(), 1..columns));
         if let Some(floor) = &self.floor {
             lines.push(format!(
                 "floor: {} transfers/s; this is {:.1} % of it, and a batch takes {:.2} times as long (p50)",

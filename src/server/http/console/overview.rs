@@ -177,8 +177,14 @@ fn rates(context: &Context, clusters: &[Cluster], servers: &Servers, steps: &[Se
     steps.windows(2).map(rate).collect()
 }
 
-/// The latency in each step: that of Redis clients' transfers, or if there were none, that of
-/// decisions.
+/// Whether Redis clients were at work in at least half as many steps as the leaders. Otherwise
+/// their curve would leave most of the bank's work out.
+pub(super) fn is_mostly_redis(changes: &[Change]) -> bool {
+    let steps = |of: fn(&Change) -> _| changes.iter().filter_map(|change| quantile(&of(change), 0.5)).count();
+    2 * steps(|change| change.transfers) >= steps(|change| change.decisions).max(1)
+}
+
+/// The latency in each step: that of Redis clients' transfers, or else that of decisions.
 fn latencies(servers: &Servers, steps: &[Seconds]) -> Value {
     let in_step = |step: &[Seconds]| {
         let mut sum = Change::none();
@@ -186,7 +192,7 @@ fn latencies(servers: &Servers, steps: &[Seconds]) -> Value {
         sum
     };
     let changes: Vec<Change> = steps.windows(2).map(in_step).collect();
-    let has_clients = changes.iter().any(|change| quantile(&change.transfers, 0.5).is_some());
+    let has_clients = is_mostly_redis(&changes);
     let curve = |share: f64| -> Vec<Option<f64>> {
         let of = |change: &Change| if has_clients { change.transfers } else { change.decisions };
         changes.iter().map(|change| quantile(&of(change), share)).collect()

@@ -9,7 +9,7 @@ use crossbeam::channel::{Receiver, bounded};
 use serde_json::{Value, json};
 
 use super::ask::Answers;
-use super::course::{Course, quantile, steps};
+use super::course::{Change, Course, quantile, steps};
 use super::gatherer::{Ask, Gatherer, SERVERS};
 use super::*;
 use crate::config::{Timeouts, Topology};
@@ -293,6 +293,17 @@ fn curves_fit_the_time_that_has_passed() {
     };
     let shapes = [0.1, 12.0, 100.0, 200.0, 310.0].map(shape);
     assert_eq!(shapes, [(1.0, 1), (1.0, 11), (2.0, 49), (5.0, 39), (5.0, 60)]);
+}
+
+#[test]
+fn a_single_redis_transfer_does_not_hide_the_latency_of_other_clients() {
+    let mut others = Change::none();
+    others.decisions[3] = 200.0;
+    let mut redis = others;
+    redis.transfers[3] = 1.0;
+    assert!(!overview::is_mostly_redis(&[others, redis, others, others]));
+    assert!(overview::is_mostly_redis(&[Change::none(), redis, Change::none(), Change::none()]));
+    assert!(!overview::is_mostly_redis(&[Change::none()]));
 }
 
 #[test]
