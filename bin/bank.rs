@@ -161,8 +161,8 @@ enum Command {
     /// Put a bank under load, and measure it.
     Bench(Box<bench::Bench>),
     /// Print completions for a shell.
-    #[command(after_help = "For example: bank completions bash > ~/.local/share/bash- \
-        completion/completions/bank")]
+    #[command(after_help = "For example:\n\
+        bank completions bash > ~/.local/share/bash-completion/completions/bank")]
     Completions { shell: Shell },
     /// Print the man page.
     #[command(after_help = "For example: bank man | man -l -")]

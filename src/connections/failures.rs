@@ -18,6 +18,10 @@ use crate::types::{NodeId, Reason, Time};
 const OTHER_REASONS: [&str; 5] =
     ["not-reserved", "keys-full", "older-rules", "session-closed", "session-full"];
 
+/// The number of counters on the wire. A further reason needs a new version of the wire format.
+const REASONS: usize = 14;
+const _: () = assert!(REASONS == Reason::ALL.len() + OTHER_REASONS.len());
+
 /// The shortest time between two reports of a busy program.
 const REPORT_EVERY: Duration = Duration::from_millis(100);
 
@@ -25,7 +29,7 @@ const REPORT_EVERY: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Failures {
     /// In the order of [`Reason::ALL`] and [`OTHER_REASONS`].
-    aborted: [u64; Reason::ALL.len() + OTHER_REASONS.len()],
+    aborted: [u64; REASONS],
     pub unknown: u64,
 }
 

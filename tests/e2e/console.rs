@@ -48,7 +48,9 @@ fn is_red(browser: &mut Browser, selector: &str) -> bool {
 fn the_console_counts_as_the_prompt_does() {
     let (input, mut keys) = std::io::pipe().expect("a pipe");
     let mut command = bank(&["demo", "--interactive"]);
-    command.stdin(input);
+    // The tour leaves its trace in this directory.
+    let dir = temp();
+    command.stdin(input).env("TMPDIR", dir.path());
     let mut demo = Running::start(command);
     let mut said = std::iter::from_fn(|| demo.line());
     writeln!(keys, "console").expect("it reads");

@@ -3,8 +3,9 @@
 use std::io::{PipeWriter, Write};
 
 use serde_json::Value;
+use tempfile::TempDir;
 
-use crate::common::{Running, bank, eventually, run};
+use crate::common::{Running, bank, eventually, temp};
 use crate::resp::{talk, tool};
 
 /// A demo at its prompt, and the addresses that it has named.
@@ -13,18 +14,21 @@ struct Demo {
     keys: PipeWriter,
     console: String,
     redis: String,
+    _dir: TempDir,
 }
 
 impl Demo {
     fn start(flags: &[&str]) -> Demo {
         let (input, keys) = std::io::pipe().expect("a pipe");
         let mut command = bank(&[&["demo", "--interactive"], flags].concat());
-        command.stdin(input);
+        // The tour leaves its trace in this directory.
+        let dir = temp();
+        command.stdin(input).env("TMPDIR", dir.path());
         let mut process = Running::start(command);
         let console = process.complains_of("console:").split_whitespace().last().expect("a URL").to_string();
         let redis = process.complains_of("redis-cli -p");
         let port = redis.split_whitespace().skip_while(|word| *word != "-p").nth(1).expect("a port");
-        Demo { process, keys, console, redis: format!("127.0.0.1:{port}") }
+        Demo { process, keys, console, redis: format!("127.0.0.1:{port}"), _dir: dir }
     }
 
     fn quit(mut self) {
@@ -58,7 +62,9 @@ fn the_load_flows_while_the_prompt_waits() {
 #[test]
 fn the_load_changes_no_outcome_of_the_tour() {
     let outcomes = |flags: &[&str]| {
-        let sets = run(&[&["demo", "--json"], flags].concat()).with_code(0).sets();
+        let (mut command, dir) = (bank(&[&["demo", "--json"], flags].concat()), temp());
+        command.env("TMPDIR", dir.path());
+        let sets = Running::start(command).finish().with_code(0).sets();
         let rows = sets.iter().flat_map(|set| set["results"].as_array().expect("rows"));
         rows.map(|row| ["outcome", "reason", "balance"].map(|key| row[key].clone()))
             .collect::<Vec<[Value; 3]>>()

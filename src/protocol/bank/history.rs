@@ -76,6 +76,11 @@ impl BlockCommits {
         self.bits.iter().map(|byte| u64::from(byte.count_ones())).sum()
     }
 
+    /// The number of committed single transfers across shards.
+    pub fn singles_across(&self) -> u64 {
+        (self.across.len() - self.bundles.iter().map(|(_, count)| usize::from(*count)).sum::<usize>()) as u64
+    }
+
     /// Appends the history of this block.
     pub fn put(&self, out: &mut Vec<u8>, command: &Command<'_>) {
         match command {
@@ -158,33 +163,6 @@ pub fn decode(first: Slot, values: &[Value], bytes: &[u8]) -> Result<Vec<Committ
     if rest.0.is_empty() { Ok(committed) } else { Err("the history of a slot is too long".into()) }
 }
 
-/// Counts the single transfers across shards that committed in one slot. Unlike [`decode`], this
-/// reads no transfer.
-///
-/// # Errors
-///
-/// The history does not belong to this value.
-pub fn count_across(value: &Value, bytes: &[u8]) -> Result<u64, String> {
-    let (mut rest, mut count) = (Rest(bytes), 0);
-    for block in command::blocks(&value.0) {
-        match block? {
-            Command::Transfers { range, .. } => _ = rest.take((range.count as usize).div_ceil(8))?,
-            Command::Bundle { bundle, .. } if bundle.is_local() => _ = rest.take(1)?,
-            Command::Outcome { range, .. } => {
-                let bits = rest.take((range.count as usize).div_ceil(8))?;
-                let (widths, bundles) = rest.columns()?;
-                let commits: usize = bits.iter().map(|byte| byte.count_ones() as usize).sum();
-                let singles = commits.checked_sub(bundles.len()).ok_or("more transactions than bits")?;
-                let rows = singles + bundles.into_values().map(usize::from).sum::<usize>();
-                rest.take(rows * widths.into_iter().map(usize::from).sum::<usize>())?;
-                count += singles as u64;
-            }
-            _ => {}
-        }
-    }
-    Ok(count)
-}
-
 /// The part of a history that is still to be read.
 struct Rest<'a>(&'a [u8]);
 
@@ -258,7 +236,6 @@ mod tests {
             commits.begin(committed.len());
             committed.iter().enumerate().for_each(|(i, committed)| commits.add_cross_shard(i, committed.transfer));
             commits.put(&mut bytes, &command);
-            prop_assert_eq!(count_across(&value, &bytes), Ok(committed.len() as u64));
             prop_assert_eq!(decode(Slot(9), std::slice::from_ref(&value), &bytes), Ok(committed));
             prop_assert!(decode(Slot(9), std::slice::from_ref(&value), &bytes[..bytes.len() - 1]).is_err());
             bytes.push(0);

@@ -38,7 +38,6 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
 use crate::config::{Limits, Timeouts, Topology, limits};
-use crate::protocol::bank::history::count_across;
 use crate::protocol::bank::{Bank, Effects, command};
 use crate::protocol::paxos::{Message, Replica, Standing};
 use crate::protocol::txn::message::{Refusal, Request, Response};
@@ -493,7 +492,7 @@ impl Shard {
             self.snapshot_schedule.applied(&self.bank, &value);
             self.history.applied(slot, &effects.history);
             committed += effects.commits;
-            half_commits += self.half_commits(&value, &effects);
+            half_commits += self.half_commits(&effects);
             aborted.append(&mut effects.aborted);
             // There is none for a slot that this leader found in its election.
             let batch = self.requests.take_batch(slot);
@@ -512,14 +511,10 @@ impl Shard {
     }
 
     /// This shard's part in the commits of a slot, in halves; see [`Event::Applied`].
-    fn half_commits(&self, value: &Value, effects: &Effects) -> u64 {
-        if effects.settled.is_empty() {
-            return 2 * effects.commits;
-        }
-        let across = count_across(value, &effects.history).expect("a history fits its value");
+    fn half_commits(&self, effects: &Effects) -> u64 {
         let shard = self.topology().shard_of_server(self.id());
         let of_others = effects.bundles.iter().filter(|(_, participants)| participants[0] != shard).count();
-        2 * (effects.commits - of_others as u64) - across
+        2 * (effects.commits - of_others as u64) - effects.singles_across
     }
 
     /// Updates a leader's view of transactions in doubt and of idle sessions. `is_own` says whether

@@ -45,7 +45,9 @@ pub struct Effects {
     pub results: Vec<BlockResult>,
     /// The number of transactions that committed here.
     pub commits: u64,
-    /// The same transactions, encoded for the log: see [`crate::protocol::bank::history`].
+    /// How many of them are single transfers across shards.
+    pub singles_across: u64,
+    /// The committed transactions, encoded for the log: see [`crate::protocol::bank::history`].
     pub history: Vec<u8>,
     /// The committed transactions of several transfers that other shards took part in, too, each
     /// with all participants.
@@ -78,6 +80,7 @@ impl Effects {
     pub(super) fn clear(&mut self) {
         self.results.clear();
         self.commits = 0;
+        self.singles_across = 0;
         self.history.clear();
         self.bundles.clear();
         self.prepared.clear();

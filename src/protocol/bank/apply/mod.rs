@@ -159,6 +159,7 @@ impl Bank {
         effects.results.push(BlockResult::pack(expected, &statuses));
         effects.statuses = statuses;
         effects.commits += effects.block_commits.count();
+        effects.singles_across += effects.block_commits.singles_across();
         effects.block_commits.put(&mut effects.history, command);
     }
 
