@@ -347,7 +347,7 @@ fn run_all(runner: &mut Runner, file: &SetFile, as_json: bool) -> Result<(), End
         print::line(after_set(&report, !has_db))?;
         let is_last = done + 1 == file.sets.len();
         for note in file.notes(set).filter(|note| !(is_last && *note == Note::Performance)) {
-            print::line(tour::answer(runner, note, &report)?)?;
+            print::line(tour::answer(runner, file, note, &report)?)?;
         }
     }
     if !as_json {

@@ -68,14 +68,19 @@ pub(super) fn reports(
     set: &Set,
     report: &SetReport,
 ) -> Result<Vec<String>, CommandError> {
-    file.notes(set).map(|note| answer(runner, note, report)).collect()
+    file.notes(set).map(|note| answer(runner, file, note, report)).collect()
 }
 
 /// One report, under a title that names the prompt's command for it.
-pub(super) fn answer(runner: &mut Runner, note: Note, report: &SetReport) -> Result<String, CommandError> {
+pub(super) fn answer(
+    runner: &mut Runner,
+    file: &SetFile,
+    note: Note,
+    report: &SetReport,
+) -> Result<String, CommandError> {
     let (title, text) = match note {
         Note::Db => ("The balances on every server", tables::modified(report, tables::Rows::Abridged)),
-        Note::Log => ("The committed transactions of every server", logs(runner)?),
+        Note::Log => ("The committed transactions of every server", logs(runner, file)?),
         Note::Performance => (FIGURES, performance(runner)?),
         Note::Reshard => ("The placement of accounts", runner.plan(report).text()),
     };

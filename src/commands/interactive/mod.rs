@@ -1,10 +1,13 @@
 //! The prompt of `bank run` and `bank client`: carries out one command after the other.
 
 mod changes;
+mod pager;
 mod queries;
 
 use std::io::ErrorKind;
+use std::path::Path;
 
+use pager::Pager;
 pub(super) use queries::{logs, performance, total};
 
 use crate::commands::exit::{CommandError, Exit};
@@ -20,6 +23,9 @@ use crate::print;
 use crate::testset::{Command, Keyed, Row, Set, SetFile};
 use crate::types::{AccountId, NodeId, Reason, ShardId, Transfer};
 
+/// The directory of `trace` alone.
+const DEFAULT_TRACE: &str = "bank-trace";
+
 /// Offers the prompt until the user leaves it.
 pub(super) fn interact(runner: &mut Runner, file: &SetFile) -> Result<(), Ended> {
     let language = Language {
@@ -29,23 +35,16 @@ pub(super) fn interact(runner: &mut Runner, file: &SetFile) -> Result<(), Ended>
     };
     let has_user = at_terminal();
     let mut prompt = Prompt::new(language, has_user)?;
-    let mut session = Session { runner, file, next: 0, last: None };
-    print::line(session.greeting(has_user))?;
-    let mut introduced = None;
+    let mut session = Session { runner, file, has_user, next: 0, last: None, pager: Pager::default() };
+    print::line(stack([session.greeting(), session.introduction()]))?;
     loop {
-        if let Some(set) = session.next_set()
-            && introduced.replace(session.next) != Some(session.next)
-            && !file.comment(set).is_empty()
-        {
-            print::line(format_args!("\nNext, set {}:\n{}", set.number, comment(file, set)))?;
-        }
         let command = match prompt.read(&session.waiting(), session.runner.interrupt()) {
             Err(e) if e.kind() == ErrorKind::Interrupted => {
                 return Err(CommandError::new(Exit::Interrupted, "interrupted").into());
             }
             command => command?,
         };
-        let has_next = has_user && session.next_set().is_some();
+        let has_next = has_user && (session.next_set().is_some() || !session.pager.is_empty());
         match command.or(has_next.then_some(PromptCommand::Next)) {
             None => {}
             Some(PromptCommand::Quit) => break,
@@ -57,15 +56,24 @@ pub(super) fn interact(runner: &mut Runner, file: &SetFile) -> Result<(), Ended>
             },
         }
     }
+    // The path of the trace page may be among the parts that were never shown.
+    let unseen = if session.pager.is_empty() { String::new() } else { session.traced(false) };
+    if !unseen.is_empty() {
+        print::line(unseen)?;
+    }
     session.runner.servers.farewell().map_or(Ok(()), print::line).map_err(Ended::from)
 }
 
 struct Session<'a> {
     runner: &'a mut Runner,
     file: &'a SetFile,
+    /// Whether somebody types at a terminal.
+    has_user: bool,
     /// The index of the next set.
     next: usize,
     last: Option<SetReport>,
+    /// The rest of the last set's answer, which `next` shows before it runs another set.
+    pager: Pager,
 }
 
 impl Session<'_> {
@@ -74,10 +82,10 @@ impl Session<'_> {
     }
 
     /// Examples of first commands. A script gets one line.
-    fn greeting(&mut self, has_user: bool) -> String {
+    fn greeting(&mut self) -> String {
         let sets = self.file.sets.len();
         let all = count(sets as u64, "set");
-        if !has_user {
+        if !self.has_user {
             return match sets {
                 0 => "`transfer A B X` moves money, `help` lists all commands".into(),
                 _ => format!("{all}; `next` runs the first, `help` lists all commands"),
@@ -108,6 +116,7 @@ impl Session<'_> {
 
     fn waiting(&self) -> String {
         match self.next_set() {
+            _ if !self.pager.is_empty() => "bank (next: more)> ".into(),
             Some(set) => format!("bank (next: set {})> ", set.number),
             None if self.file.sets.is_empty() => "bank> ".into(),
             None => "bank (no sets left)> ".into(),
@@ -118,12 +127,15 @@ impl Session<'_> {
         let none = || "no set has run yet; `transfer A B X` is one of its own".to_string();
         let runner = &mut *self.runner;
         Ok(match command {
+            PromptCommand::Next if !self.pager.is_empty() => self.pager.screen(),
             PromptCommand::Next => self.run_next()?,
             PromptCommand::Skip => self.skip(),
-            PromptCommand::Transfer(transfer) => self.transfer(transfer)? + &self.traced(false),
-            PromptCommand::Together(transfers) => self.together(transfers, None)? + &self.traced(false),
+            PromptCommand::Transfer(transfer) => stack([self.transfer(transfer)?, self.traced(false)]),
+            PromptCommand::Together(transfers) => {
+                stack([self.together(transfers, None)?, self.traced(false)])
+            }
             PromptCommand::Keyed(transfers, keyed) => {
-                self.together(transfers, Some(keyed))? + &self.traced(false)
+                stack([self.together(transfers, Some(keyed))?, self.traced(false)])
             }
             PromptCommand::Balance(accounts) => queries::balances(runner, &accounts)?,
             PromptCommand::History(accounts) => queries::histories(runner, &accounts)?,
@@ -164,13 +176,7 @@ impl Session<'_> {
                 },
                 None => none(),
             },
-            PromptCommand::Trace(dir) => {
-                runner.trace(&dir, "The prompt", self.file)?;
-                format!(
-                    "recording; {} shows each set and transfer from now on",
-                    dir.join("index.html").display()
-                )
-            }
+            PromptCommand::Trace(dir) => self.trace(&dir)?,
             PromptCommand::FailLeader => {
                 changes::fail_leader(runner, last_cluster(runner, self.last.as_ref()))?
             }
@@ -197,8 +203,21 @@ impl Session<'_> {
         }
         let asked = tour::reports(self.runner, self.file, set, &report);
         self.last = Some(report);
-        shown.extend(asked?);
-        Ok(stack(shown) + &self.traced(self.next_set().is_none()))
+        let asked = asked?;
+        let ending = self.traced(self.next_set().is_none());
+        let is_guided = !asked.is_empty() || self.next_set().is_none() && !ending.is_empty();
+        let parts = [stack(shown)].into_iter().chain(asked).chain([ending, self.introduction()]);
+        if !(self.has_user && is_guided) {
+            return Ok(stack(parts));
+        }
+        self.pager = Pager::new(parts);
+        Ok(self.pager.screen())
+    }
+
+    /// The comment above the next set, if it has one.
+    fn introduction(&self) -> String {
+        let set = self.next_set().filter(|set| !self.file.comment(set).is_empty());
+        set.map_or(String::new(), |set| format!("\nNext, set {}:\n{}", set.number, comment(self.file, set)))
     }
 
     /// Writes the page of a traced run, and says where it is. After the last set, it also says what
@@ -206,17 +225,33 @@ impl Session<'_> {
     fn traced(&self, is_last: bool) -> String {
         match self.runner.write_trace() {
             Ok(None) => String::new(),
-            Ok(Some(page)) if is_last => format!("\n{}", tour::ending(page, true)),
-            Ok(Some(page)) => format!("\ntrace: {}", page.display()),
-            Err(e) => format!("\nerror: {e}"),
+            Ok(Some(page)) if is_last => tour::ending(page, true),
+            Ok(Some(page)) => format!("trace: {}", page.display()),
+            Err(e) => format!("error: {e}"),
         }
+    }
+
+    /// Begins a recording. Without a directory of the user's choice, one that is under way goes on.
+    fn trace(&mut self, dir: &Path) -> Result<String, CommandError> {
+        if dir == Path::new(DEFAULT_TRACE)
+            && let Some(page) = self.runner.write_trace()?
+        {
+            return Ok(format!(
+                "recording already; `trace DIR` begins another page\ntrace: {}",
+                page.display()
+            ));
+        }
+        self.runner.trace(dir, "The prompt", self.file)?;
+        Ok(format!("recording; {} shows each set and transfer from now on", dir.join("index.html").display()))
     }
 
     fn skip(&mut self) -> String {
         let Some(set) = self.next_set() else { return self.no_set_left() };
         let said = format!("set {} is left out", set.number);
         self.next += 1;
-        if self.next_set().is_none() && self.last.is_some() { said + &self.traced(true) } else { said }
+        self.pager = Pager::default();
+        let has_ended = self.next_set().is_none() && self.last.is_some();
+        stack([said, if has_ended { self.traced(true) } else { self.introduction() }])
     }
 
     fn no_set_left(&self) -> String {

@@ -1,5 +1,6 @@
 //! The commands of the prompt that ask the servers for balances, logs, money and figures.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::commands::exit::CommandError;
@@ -13,7 +14,8 @@ use crate::commands::runner::{Runner, Servers};
 use crate::connections::order::{Order, Report};
 use crate::connections::status::Status;
 use crate::protocol::bank::money::Money;
-use crate::types::{AccountId, NodeId, TxnId};
+use crate::testset::SetFile;
+use crate::types::{AccountId, NodeId, Transfer, TxnId};
 
 /// How long `total` looks for a moment in which no shard changes.
 const QUIET_PATIENCE: Duration = Duration::from_secs(2);
@@ -49,10 +51,21 @@ pub fn histories(runner: &mut Runner, accounts: &[AccountId]) -> Result<String, 
     Ok(stack(parts))
 }
 
-/// The logs of all servers.
-pub fn logs(runner: &mut Runner) -> Result<String, CommandError> {
+/// The logs of all servers, without the transfers of accounts that a set file does not use.
+pub fn logs(runner: &mut Runner, file: &SetFile) -> Result<String, CommandError> {
+    runner.catch_up()?;
+    let used: BTreeSet<AccountId> =
+        file.sets.iter().flat_map(|set| file.all_transfer_accounts(set)).collect();
     let servers: Vec<NodeId> = runner.topology().servers().collect();
-    logs_of(runner, &servers, Rows::Abridged)
+    let mut has_others = false;
+    let table = side_by_side(&mut runner.servers, &servers, Rows::Abridged, |transfer| {
+        let is_used = used.contains(&transfer.from) || used.contains(&transfer.to);
+        has_others |= !is_used;
+        is_used
+    });
+    let note =
+        has_others.then(|| "Transfers between other accounts than those of the sets are left out.".into());
+    Ok(stack([table, note.unwrap_or_default()]))
 }
 
 /// The whole log of one server, or those of several side by side.
@@ -62,9 +75,19 @@ pub fn logs_of(runner: &mut Runner, wanted: &[NodeId], rows: Rows) -> Result<Str
     if let [server] = *wanted {
         return Ok(logs::one(server, &servers.log(server)?));
     }
+    Ok(side_by_side(servers, wanted, rows, |_| true))
+}
+
+fn side_by_side(
+    servers: &mut Servers,
+    wanted: &[NodeId],
+    rows: Rows,
+    mut is_shown: impl FnMut(&Transfer) -> bool,
+) -> String {
     let topology = *servers.topology();
     let mut replica = |server: NodeId| {
-        let log = servers.log(server).map_err(|e| e.to_string());
+        let mut log = servers.log(server).map_err(|e| e.to_string());
+        log.iter_mut().for_each(|log| log.lines.retain(|line| is_shown(&line.transfer)));
         Replica { server, state: servers.state(server), log }
     };
     let cluster = |shard| {
@@ -72,7 +95,7 @@ pub fn logs_of(runner: &mut Runner, wanted: &[NodeId], rows: Rows) -> Result<Str
         let replicas: Vec<Replica> = wanted.map(&mut replica).collect();
         (!replicas.is_empty()).then(|| ClusterLog::new(shard, &replicas))
     };
-    Ok(logs::many(&topology.shards().filter_map(cluster).collect::<Vec<_>>(), rows))
+    logs::many(&topology.shards().filter_map(cluster).collect::<Vec<_>>(), rows)
 }
 
 /// The overview of the whole run's throughput and latency.

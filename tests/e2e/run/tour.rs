@@ -60,6 +60,16 @@ fn the_prompt_shows_the_same() {
     assert_eq!(page(&said), dir.path().join("index.html"));
 }
 
+#[test]
+fn the_log_of_the_tour_and_its_page_stay_its_own() {
+    let dir = temp();
+    let place = dir.path().display().to_string();
+    let said = typed(&["demo", "--trace", &place], "transfer 998 999 1\nnext\nnext\ntrace\n");
+    let (_, log) = said.split_once("The committed transactions").expect("set 2 shows the log");
+    assert_in_order(log, &["(1650, 2800, 27)", "are left out", "recording already"]);
+    assert!(!log.contains("(998, 999, 1)") && page(log) == dir.path().join("index.html"), "{log}");
+}
+
 /// With 9,000 accounts, all of the tour's are in one shard.
 #[test]
 fn the_tour_runs_on_other_banks() {

@@ -1,0 +1,43 @@
+//! Shows the parts of a long answer one screen at a time, so that none scrolls another away.
+
+use std::collections::VecDeque;
+
+/// The rows of a small terminal, without that of the prompt.
+const ROWS: usize = 23;
+
+/// The parts that the user has not seen yet.
+#[derive(Default)]
+pub struct Pager(VecDeque<String>);
+
+impl Pager {
+    pub fn new(parts: impl IntoIterator<Item = String>) -> Pager {
+        Pager(parts.into_iter().filter(|part| !part.is_empty()).collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Takes as many parts as fit a screen, but at least one.
+    pub fn screen(&mut self) -> String {
+        let mut screen = self.0.pop_front().unwrap_or_default().trim_start_matches('\n').to_string();
+        while let Some(part) =
+            self.0.pop_front_if(|part| screen.lines().count() + part.lines().count() <= ROWS)
+        {
+            screen = format!("{screen}\n{part}");
+        }
+        screen
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_stay_whole_and_in_order() {
+        let mut pager = Pager::new([10, 13, 1, 0, 30, 2].map(|lines| vec!["x"; lines].join("\n")));
+        let screens = std::iter::from_fn(|| (!pager.is_empty()).then(|| pager.screen().lines().count()));
+        assert_eq!(screens.collect::<Vec<_>>(), [23, 1, 30, 2]);
+    }
+}
