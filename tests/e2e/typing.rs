@@ -309,10 +309,10 @@ fn leaving_the_prompt_warns_of_disconnected_servers() {
     screen.press("quit\r");
     let (code, text) = screen.end();
     assert_eq!(code, Some(0), "{text}");
-    assert!(text.contains("S2 is still disconnected by `fail`; `recover S2` at the prompt"), "{text}");
+    assert!(text.contains("S2 is still disconnected; `recover S2` at the prompt"), "{text}");
 
     let status = bank.run("status", &[]).with_code(1).out;
-    assert!(status.starts_with("C1 works, but S2 is down\nS2 is still disconnected by `fail`"), "{status}");
+    assert!(status.starts_with("C1 works, but S2 is down\nS2 is still disconnected;"), "{status}");
     assert!(bank.page(2, "/readyz").starts_with("HTTP/1.1 503"));
 }
 

@@ -11,7 +11,13 @@ use shardpaxosbank::types::{NodeId, ShardId};
 use crate::{assert_fits, assert_text, plain, report, row, server, transfer, us};
 
 fn overview(run: &Performance) -> Overview<'_> {
-    Overview { whole_run: run, last_set: None, servers: &run.servers, others: None }
+    Overview {
+        whole_run: run,
+        last_set: None,
+        servers: &run.servers,
+        all_commits: run.committed,
+        others: None,
+    }
 }
 
 fn failover(ms: u64) -> Failover {
@@ -36,12 +42,15 @@ fn the_overview_has_rates_latencies_a_histogram_and_each_server() {
     run.merge(&Performance { servers: run.servers[..4].to_vec(), ..last.clone() });
     run.work = [(1, 7), (2, 2), (4, 3)].map(|(n, commits)| (NodeId(n), Work { commits, syncs: 9 })).into();
     run.servers[3].metrics.record_sync(us(150));
+    for (row, commits) in run.servers.iter_mut().zip([7, 3, 0, 1]) {
+        row.metrics.counts.committed = commits;
+    }
     run.failovers = vec![failover(312), failover(290)];
     assert_text(
         &Overview { last_set: Some(&last), ..overview(&run) }.text(),
         "
 366 commits a second (7 in 19.1 ms of work); 842 in the last set
-transfers         commits/s  latency p50      p99  commits  aborts  unknown
+your transfers    commits/s  latency p50      p99  commits  aborts  unknown
 █ inside a shard        209       450 µs   600 µs        4       0        0
 ░ across shards         157       900 µs  4.00 ms        3       1        1
 latency ≤ 500 µs  ████████████████████████████████████████████████ 3
@@ -49,31 +58,54 @@ latency ≤   1 ms  ████████████████░░░░
 latency ≤   2 ms  ░░░░░░░░░░░░░░░░ 1
 latency ≤   5 ms  ░░░░░░░░░░░░░░░░ 1
 Failover to a new leader: S1 in 312 ms, S1 in 290 ms
-
+Servers since their last start (* restarted). Paxos times only if one has led:
 server    role      commits  commits/s  Paxos p50     p99  syncs  sync p99
 S1 in C1  leader          7        366     333 µs  333 µs      9         —
-S2 in C1  failed          2        105          —       —      9         —
-S3 in C1  crashed         0          0          —       —      0         —
-S4 in C2  follower        3        157          —       —      9    150 µs
+S2 in C1  failed          3        105          —       —      0         —
+S3 in C1  crashed         —          —          —       —      —         —
+S4 in C2  follower       1*        157          —       —      0    150 µs
 p50, p99: half and 99 % took at most this long. Paxos: from a leader's proposal
 to its decision. syncs: writes forced to disk. `performance --all` has the rest.
 ",
     );
 }
 
+/// The first line, and the commits and the rate of S1.
+fn gist(overview: Overview<'_>) -> [String; 2] {
+    let text = plain(&overview.text());
+    let row = text.lines().find_map(|line| line.strip_prefix("S1 in C1")).expect("a row");
+    let figures: Vec<&str> = row.split_whitespace().skip(1).take(2).collect();
+    [text.lines().next().expect("a line").into(), figures.join(" ")]
+}
+
 #[test]
-fn servers_show_the_work_of_other_clients_or_their_counts_without_a_rate() {
-    let (idle, mut servers) = (Performance::default(), vec![server(1, ServerState::Live)]);
+fn commits_of_other_clients_are_named_and_never_divided_by_the_own_work() {
+    let mut servers = vec![server(1, ServerState::Live)];
     servers[0].metrics.counts.committed = 70;
-    let row = |others| {
-        let text = plain(&Overview { servers: &servers, others, ..overview(&idle) }.text());
-        let row = text.lines().find_map(|line| line.strip_prefix("S1 in C1")).expect("a row");
-        row.split_whitespace().take(3).collect::<Vec<_>>().join(" ")
-    };
-    assert_eq!(row(None), "leader 70 —");
-    let work = [(NodeId(1), Work { commits: 20, syncs: 1 })].into();
-    let others = Performance { work, span: Duration::from_millis(500), ..Performance::default() };
-    assert_eq!(row(Some(&others)), "leader 20 40");
+    let work = |commits| [(NodeId(1), Work { commits, syncs: 1 })].into();
+    let idle = Performance { servers: servers.clone(), ..Performance::default() };
+    let alone = Performance { servers, work: work(1), ..committed(&[5000]) };
+    let beside = Performance { work: work(6), ..alone.clone() };
+    let busy = Performance { committed: 30, work: work(20), span: us(500_000), ..Performance::default() };
+    for (run, others, expected) in [
+        (&idle, None, ["The bank is idle, after 70 commits since its servers started.", "70 —"]),
+        (&idle, Some(&busy), ["60 commits a second by all clients.", "70 40"]),
+        (
+            &alone,
+            None,
+            ["200 commits a second (your 1 in 5.00 ms of work); 70 commits by all clients", "70 200"],
+        ),
+        (
+            &alone,
+            Some(&busy),
+            ["60 commits a second by all clients. Latencies are of your own transfers.", "70 40"],
+        ),
+        (&beside, None, ["The bank commits nothing just now. Latencies are of your own transfers.", "70 —"]),
+    ] {
+        let overview = Overview { all_commits: 70, others, ..overview(run) };
+        assert_eq!(gist(overview), expected);
+        assert!(others.is_none() || !overview.text().contains("200"), "{}", overview.text());
+    }
 }
 
 #[test]
@@ -130,6 +162,7 @@ proptest! {
             let mut row = ServerRow { disk_full: n == 2, ..server(n, ServerState::Live) };
             row.metrics.record_led(1, us(9000), us(1230));
             row.metrics.record_sync(us(1230));
+            (row.metrics.counts.committed, row.metrics.syncs) = (commits, commits / 100);
             row
         };
         run.servers = (1..=9).map(busy).collect();

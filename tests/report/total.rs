@@ -118,7 +118,7 @@ fn money_counts_as_lost_only_if_nothing_else_explains_it() {
     let mut silent = leaderless.clone();
     silent.shards[1].servers[0].money = Err("gone".into());
     for (total, start) in [
-        (busy, "Roughly 193 units: transfers ran all the time"),
+        (busy, "The total is not known now: the clusters cannot be added up while transfers flow"),
         (leaderless, "The total is not known now: without a leader, the servers of C2"),
         (silent, "The total is not known now: no server of C2"),
     ] {

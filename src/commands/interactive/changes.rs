@@ -1,6 +1,9 @@
 //! The commands of the prompt that fail, recover, crash and restart servers.
 
-use crate::commands::exit::{CommandError, Exit};
+use std::path::PathBuf;
+
+use crate::commands::cluster::Fleet;
+use crate::commands::exit::CommandError;
 use crate::commands::report::layout::{fold, stack};
 use crate::commands::report::prompt::Change;
 use crate::commands::report::{ServerState, tables};
@@ -9,23 +12,36 @@ use crate::connections::order::{Order, Report};
 use crate::server::health::list;
 use crate::types::{NodeId, ShardId};
 
-/// Changes servers one after the other, and says what came of it. An error of one server does not
-/// keep the others from their change.
+/// Changes servers together, and says what came of it. An error of one server does not keep the
+/// others from their change.
 pub fn apply(runner: &mut Runner, change: Change, servers: &[NodeId]) -> Result<String, CommandError> {
     let failovers = runner.whole_run().failovers.len();
-    let (mut changed, mut unchanged, mut notes) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut wanted, mut unchanged) = (Vec::new(), Vec::new());
     for &server in servers {
-        if is_needless(runner, change, server)? {
-            unchanged.push(server);
-            continue;
-        }
-        match carry_out(runner, change, server) {
-            Ok(note) => {
-                changed.push(server);
-                notes.extend(note);
-            }
-            Err(e) if e.exit == Exit::Interrupted => return Err(e),
+        if is_needless(runner, change, server)? { unchanged.push(server) } else { wanted.push(server) }
+    }
+    let is_up = !matches!(change, Change::Fail | Change::Crash);
+    let results: Vec<_> = runner.change(&wanted, is_up, |fleet| {
+        Ok(wanted.iter().map(|server| carry_out(fleet, change, *server)).collect())
+    })?;
+    let (mut changed, mut notes) = (Vec::new(), Vec::new());
+    for (server, result) in wanted.into_iter().zip(results) {
+        match result {
             Err(e) => notes.push(format!("error: {e}")),
+            Ok(_) if change != Change::Crash && runner.servers.state(server) == ServerState::Crashed => {
+                let remedy = if runner.servers.are_threads() {
+                    "`restart` starts it"
+                } else {
+                    "start it where it runs"
+                };
+                notes.push(format!("error: {server} is not running; {remedy}"));
+            }
+            Ok(kept) => {
+                changed.push(server);
+                notes.extend(
+                    kept.map(|path| format!("the old directory of {server} is kept as {}", path.display())),
+                );
+            }
         }
     }
     let (done, needless) = wording(change);
@@ -73,22 +89,16 @@ fn is_needless(runner: &mut Runner, change: Change, server: NodeId) -> Result<bo
     }
 }
 
-/// Changes one server. Returns a note if there is more to say than that it worked.
-fn carry_out(runner: &mut Runner, change: Change, server: NodeId) -> Result<Option<String>, CommandError> {
-    let mut kept = None;
+/// Changes one server. Returns the new path of its old directory if that was set aside.
+fn carry_out(fleet: &mut dyn Fleet, change: Change, server: NodeId) -> Result<Option<PathBuf>, CommandError> {
     match change {
-        Change::Fail => runner.fail(server)?,
-        Change::Recover => runner.recover(server)?,
-        Change::Crash => runner.crash(server)?,
-        Change::Restart => runner.restart(server)?,
-        Change::Rejoin => kept = runner.rejoin(server)?,
+        Change::Fail => fleet.fail(server)?,
+        Change::Recover => fleet.recover(server)?,
+        Change::Crash => fleet.crash(server)?,
+        Change::Restart => fleet.restart(server)?,
+        Change::Rejoin => return fleet.rejoin(server),
     }
-    if change != Change::Crash && runner.servers.state(server) == ServerState::Crashed {
-        let remedy =
-            if runner.servers.are_threads() { "`restart` starts it" } else { "start it where it runs" };
-        return Err(CommandError::failure(format!("{server} is not running; {remedy}")));
-    }
-    Ok(kept.map(|path| format!("the old directory of {server} is kept as {}", path.display())))
+    Ok(None)
 }
 
 /// The words for one and for several servers: after the change, and if it was needless.

@@ -1,6 +1,6 @@
 //! The commands of the prompt that ask the servers for balances, logs, money and figures.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use crate::commands::exit::CommandError;
@@ -15,12 +15,18 @@ use crate::connections::order::{Order, Report};
 use crate::connections::status::Status;
 use crate::protocol::bank::money::Money;
 use crate::testset::SetFile;
-use crate::types::{AccountId, NodeId, Transfer, TxnId};
+use crate::types::{AccountId, NodeId, ShardId, Slot, Transfer, TxnId};
 
 /// How long `total` looks for a moment in which no shard changes.
 const QUIET_PATIENCE: Duration = Duration::from_secs(2);
+/// A count takes each server through all of its accounts, and delays its clients. So `total` pauses
+/// this many times as long as it has counted, which leaves a large bank with two tries.
+const QUIET_PAUSE: u32 = 10;
 /// How long `performance` watches the work of other clients.
 const WATCHED: Duration = Duration::from_millis(500);
+/// How long `log` waits for servers that are behind, and how often it looks.
+const LAG_PATIENCE: Duration = Duration::from_secs(1);
+const LAG_POLL: Duration = Duration::from_millis(10);
 
 /// The balances of accounts on each of their servers.
 pub fn balances(runner: &mut Runner, accounts: &[AccountId]) -> Result<String, CommandError> {
@@ -85,9 +91,12 @@ fn side_by_side(
     mut is_shown: impl FnMut(&Transfer) -> bool,
 ) -> String {
     let topology = *servers.topology();
+    let ends = present_slots(servers);
     let mut replica = |server: NodeId| {
         let mut log = servers.log(server).map_err(|e| e.to_string());
-        log.iter_mut().for_each(|log| log.lines.retain(|line| is_shown(&line.transfer)));
+        // The logs are read one after the other, and other clients extend them meanwhile.
+        let end = ends[&topology.shard_of_server(server)];
+        log.iter_mut().for_each(|log| log.lines.retain(|line| line.slot <= end && is_shown(&line.transfer)));
         Replica { server, state: servers.state(server), log }
     };
     let cluster = |shard| {
@@ -96,6 +105,28 @@ fn side_by_side(
         (!replicas.is_empty()).then(|| ClusterLog::new(shard, &replicas))
     };
     logs::many(&topology.shards().filter_map(cluster).collect::<Vec<_>>(), rows)
+}
+
+/// The last slot that each cluster has applied by now. Live servers get a moment to reach it.
+fn present_slots(servers: &mut Servers) -> BTreeMap<ShardId, Slot> {
+    let (begun, mut rows) = (Instant::now(), servers.server_rows());
+    let ends = highest(&rows, |row| row.applied);
+    let is_behind = |row: &ServerRow| row.up == ServerState::Live && row.applied < ends[&row.shard];
+    while rows.iter().any(is_behind) && begun.elapsed() < LAG_PATIENCE {
+        sleep(LAG_POLL);
+        rows = servers.server_rows();
+    }
+    ends
+}
+
+/// The highest value of a figure in each cluster.
+fn highest<T: Ord + Copy>(rows: &[ServerRow], figure: impl Fn(&ServerRow) -> T) -> BTreeMap<ShardId, T> {
+    let mut highest = BTreeMap::new();
+    for row in rows {
+        let value = figure(row);
+        highest.entry(row.shard).and_modify(|most| *most = value.max(*most)).or_insert(value);
+    }
+    highest
 }
 
 /// The overview of the whole run's throughput and latency.
@@ -108,42 +139,55 @@ pub fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> Result<S
     runner.catch_up()?;
     let commits = |rows: &[ServerRow]| rows.iter().map(|row| row.metrics.counts.committed).sum::<u64>();
     let mut servers = runner.servers.server_rows();
+    let mut halves = runner.servers.half_commits();
     let mut others = None;
     // Commits since the last set come from other clients, or from a server that has caught up.
     if commits(&servers) != commits(&runner.whole_run().servers) {
         let (begun, before) = (Instant::now(), runner.servers.count_before_set());
-        let _ = crossbeam::channel::after(WATCHED).recv();
+        let halves_before = runner.servers.half_commits();
+        sleep(WATCHED);
         // Each server is asked equally late in both rounds, so the span ends before the second.
         let mut watched = Performance { span: begun.elapsed(), ..Performance::default() };
         runner.servers.measure(&before, &mut watched);
+        halves = runner.servers.half_commits();
         servers = std::mem::take(&mut watched.servers);
-        others = watched.work.values().any(|work| work.commits > 0).then_some(watched);
+        // Only leaders count, because a follower may be catching up.
+        let leaders = servers.iter().filter(|row| row.up == ServerState::Live && row.role == Role::Leader);
+        let grown = leaders.map(|row| halves[&row.server].saturating_sub(halves_before[&row.server]));
+        watched.committed = grown.sum::<u64>().div_ceil(2);
+        others = (watched.committed > 0).then_some(watched);
     }
-    Ok(Overview { whole_run: runner.whole_run(), last_set, servers: &servers, others: others.as_ref() }
-        .text())
+    let all_commits = highest(&servers, |row| halves[&row.server]).values().sum::<u64>().div_ceil(2);
+    let whole_run = runner.whole_run();
+    Ok(Overview { whole_run, last_set, servers: &servers, all_commits, others: others.as_ref() }.text())
 }
 
-/// All money, on every server. While transfers run, this counts again and again, until no shard
-/// has changed between two counts.
+/// All money, on every server. The sum holds only if no shard has changed between two counts, so
+/// this may try several times.
 pub fn total(runner: &mut Runner) -> Result<String, CommandError> {
     runner.catch_up()?;
-    let (begun, statuses) = (Instant::now(), runner.servers.statuses());
-    let mut last = count_money(&mut runner.servers, &statuses, &[]);
+    let (end, statuses) = (Instant::now() + QUIET_PATIENCE, runner.servers.statuses());
     let mut alarm = None;
     loop {
-        let mut total = count_money(&mut runner.servers, &statuses, &last.in_doubt());
-        total.is_simultaneous = total.confirms(&last);
+        let begun = Instant::now();
+        let first = count_money(&mut runner.servers, &statuses, &[]);
+        let mut total = count_money(&mut runner.servers, &statuses, &first.in_doubt());
+        total.is_simultaneous = total.confirms(&first);
         if total.is_alarming() {
             // A new leader may be about to apply the last slots of one that has crashed.
             alarm = Some(total.text());
         } else if total.is_simultaneous {
             return Ok(total.text());
         }
-        if begun.elapsed() > QUIET_PATIENCE {
+        if begun >= end {
             return Ok(alarm.unwrap_or_else(|| total.text()));
         }
-        last = total;
+        sleep((begun.elapsed() * QUIET_PAUSE).min(QUIET_PATIENCE));
     }
+}
+
+fn sleep(time: Duration) {
+    let _ = crossbeam::channel::after(time).recv();
 }
 
 /// Asks each server for its money, and which of the transactions `about` it has committed.

@@ -94,9 +94,9 @@ impl Health {
     }
 }
 
-/// How to undo `fail`.
+/// How to reconnect servers, whether `fail` or a set has disconnected them.
 pub fn reconnect(disconnected: &[NodeId]) -> String {
-    let still = are(disconnected, "still disconnected by `fail`");
+    let still = are(disconnected, "still disconnected");
     match disconnected {
         [one] => format!("{still}; `recover {one}` at the prompt reconnects {one}"),
         _ => format!("{still}; `recover all` at the prompt reconnects them"),
@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(verdict(&gone), "C2 has no majority: S5 and S6 are down");
         assert_eq!((gone.is_well(), gone.outages().len()), (false, 1));
         let cut = health(|status| status.failed = true, &[2]);
-        let advice = "S2 is still disconnected by `fail`; `recover S2` at the prompt reconnects S2";
+        let advice = "S2 is still disconnected; `recover S2` at the prompt reconnects S2";
         assert_eq!(verdict(&cut), format!("C1 works, but S2 is down\n{advice}"));
         assert_eq!((cut.is_well(), cut.outages().len()), (false, 0));
         let stopped = health(|status| status.stopped = Some("no disk".into()), &[7, 8, 9]);

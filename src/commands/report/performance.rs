@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::layout::{Entry, Grid, NONE, Tone, bytes, cluster, duration, fold, micros, stack};
-use super::{Failover, Performance, Refusal, ScopeTally, ServerRow, ServerState, Work, tables};
+use super::layout::{Entry, Grid, NONE, Tone, bytes, cluster, count, duration, fold, micros, stack};
+use super::{Failover, Performance, Refusal, ScopeTally, ServerRow, ServerState, tables};
 use crate::metrics::{Latencies, per_second};
 use crate::types::Reason;
 
@@ -31,7 +31,9 @@ pub struct Overview<'a> {
     pub last_set: Option<&'a Performance>,
     /// The servers as they are now.
     pub servers: &'a [ServerRow],
-    /// The work of the servers in the last moment, if other clients keep them busy.
+    /// The commits of all clients since the servers started.
+    pub all_commits: u64,
+    /// The commits of the bank and its servers in the last moment, if other clients keep it busy.
     pub others: Option<&'a Performance>,
 }
 
@@ -40,11 +42,17 @@ impl Overview<'_> {
     pub fn text(&self) -> String {
         let whole = self.whole_run;
         let own = match self.has_run() {
-            true => stack([self.throughput(), scopes(whole), histogram(whole)]),
+            true => stack([scopes(whole, !self.is_shared()), histogram(whole)]),
             false => "No transfer has run at this prompt yet.".into(),
         };
-        let own = stack([own, failovers(&whole.failovers)]);
-        format!("{own}\n{}\n{}\n{LEGEND}", self.caption(), self.servers())
+        stack([
+            fold(&self.headline()),
+            own,
+            failovers(&whole.failovers),
+            self.caption(),
+            self.servers(),
+            LEGEND.into(),
+        ])
     }
 
     fn has_run(&self) -> bool {
@@ -52,61 +60,91 @@ impl Overview<'_> {
         whole.committed + whole.aborted_total() + whole.unknown > 0
     }
 
-    fn throughput(&self) -> String {
-        let Performance { committed, span, .. } = *self.whole_run;
-        if span.is_zero() {
-            return Tone::Title.paint("No server has answered a transfer yet.");
-        }
-        let headline = Tone::Title.paint(format_args!("{} commits a second", rate(committed, span)));
-        let last = self.last_set.filter(|last| last.span != span && !last.span.is_zero());
-        let last = last.map(|last| format!("; {} in the last set", rate(last.committed, last.span)));
-        fold(&format!("{headline} ({committed} in {} of work){}", duration(span), last.unwrap_or_default()))
+    /// The most commits that the transfers of this program explain.
+    fn own_commits(&self) -> u64 {
+        self.whole_run.committed + self.whole_run.unknown
     }
 
-    /// The line above the servers. It is empty unless there is something to know about them.
-    fn caption(&self) -> String {
-        let is_damaged = self.servers.iter().any(|row| !row.metrics.damage.is_empty());
+    /// Whether other clients are at work, or were during the sets. The time that the sets took is
+    /// then no measure of the bank's rate.
+    fn is_shared(&self) -> bool {
+        self.others.is_some() || self.whole_run.work.values().any(|work| work.commits > self.own_commits())
+    }
+
+    fn has_restarted(&self, row: &ServerRow) -> bool {
+        let in_sets = self.whole_run.work.get(&row.server).map_or(0, |work| work.commits);
+        row.up != ServerState::Crashed && row.metrics.counts.committed < in_sets
+    }
+
+    fn headline(&self) -> String {
+        let title =
+            |commits, span| Tone::Title.paint(format_args!("{} commits a second", rate(commits, span)));
+        let Performance { committed, span, .. } = *self.whole_run;
+        let whose = if self.has_run() { " Latencies are of your own transfers." } else { "" };
+        let all = count(self.all_commits, "commit");
         match self.others {
-            _ if is_damaged => {
-                Tone::Bad.paint("Servers found damage on their disks; `performance --all` names it.")
+            Some(others) => format!("{} by all clients.{whose}", title(others.committed, others.span)),
+            None if self.is_shared() => {
+                format!("{}{whose}", Tone::Title.paint("The bank commits nothing just now."))
             }
-            Some(others) => format!(
-                "Other clients are at work. The servers' commits in the last {}:",
-                duration(others.span)
-            ),
-            None if self.has_run() => String::new(),
-            None => "The servers are idle. Their figures since each one started:".into(),
+            None if !self.has_run() => format!("The bank is idle, after {all} since its servers started."),
+            None if span.is_zero() => Tone::Title.paint("No server has answered a transfer yet."),
+            None if self.all_commits > self.own_commits() => {
+                let work = duration(span);
+                format!(
+                    "{} (your {committed} in {work} of work); {all} by all clients",
+                    title(committed, span)
+                )
+            }
+            None => {
+                let last = self.last_set.filter(|last| last.span != span && !last.span.is_zero());
+                let last = last.map(|last| format!("; {} in the last set", rate(last.committed, last.span)));
+                let (work, last) = (duration(span), last.unwrap_or_default());
+                format!("{} ({committed} in {work} of work){last}", title(committed, span))
+            }
+        }
+    }
+
+    /// The line above the servers.
+    fn caption(&self) -> String {
+        if self.servers.iter().any(|row| !row.metrics.damage.is_empty()) {
+            Tone::Bad.paint("Servers found damage on their disks; `performance --all` names it.")
+        } else if self.servers.iter().any(|row| self.has_restarted(row)) {
+            "Servers since their last start (* restarted). Paxos times only if one has led:".into()
+        } else {
+            "Servers since their start. Only present and past leaders have Paxos times:".into()
         }
     }
 
     fn servers(&self) -> String {
         let header = ["server", "role", "commits", "commits/s", "Paxos p50", "p99", "syncs", "sync p99"];
         let mut table = Grid::new(header.map(title)).right(2..8).bare();
-        let period = self.others.or(self.has_run().then_some(self.whole_run));
         for row in self.servers {
-            let (work, span) = match period {
-                Some(period) => (period.work.get(&row.server).copied().unwrap_or_default(), period.span),
-                None => (Work::of(&row.metrics), Duration::ZERO),
+            let role = match row.up {
+                ServerState::Live if row.disk_full => "disk full".into(),
+                ServerState::Live => row.role.to_string(),
+                down => down.to_string(),
             };
-            let [paxos_p50, paxos_p99] = percentiles(&row.metrics.led_latency);
-            let [_, sync_p99] = percentiles(&row.metrics.sync_latency);
-            let cells = [
-                format!("{} in {}", row.server, cluster(row.shard)),
-                match row.up {
-                    ServerState::Live if row.disk_full => "disk full".into(),
-                    ServerState::Live => row.role.to_string(),
-                    down => down.to_string(),
-                },
-                work.commits.to_string(),
-                rate(work.commits, span),
-                paxos_p50,
-                paxos_p99,
-                work.syncs.to_string(),
-                sync_p99,
-            ];
-            table.add(cells.map(|text| Entry::new(text, row.tone())));
+            let cells = [format!("{} in {}", row.server, cluster(row.shard)), role];
+            table.add(cells.into_iter().chain(self.figures(row)).map(|text| Entry::new(text, row.tone())));
         }
         table.to_string()
+    }
+
+    fn figures(&self, row: &ServerRow) -> [String; 6] {
+        if row.up == ServerState::Crashed {
+            return [NONE; 6].map(String::from);
+        }
+        let metrics = &row.metrics;
+        let commits =
+            format!("{}{}", metrics.counts.committed, if self.has_restarted(row) { "*" } else { "" });
+        let period = if self.is_shared() { self.others } else { Some(self.whole_run) };
+        let rate = period.map_or(NONE.into(), |period| {
+            rate(period.work.get(&row.server).map_or(0, |work| work.commits), period.span)
+        });
+        let [paxos_p50, paxos_p99] = percentiles(&metrics.led_latency);
+        let [_, sync_p99] = percentiles(&metrics.sync_latency);
+        [commits, rate, paxos_p50, paxos_p99, metrics.syncs.to_string(), sync_p99]
     }
 }
 
@@ -114,18 +152,24 @@ fn title(text: &str) -> Entry {
     Entry::new(text, Tone::Title)
 }
 
-/// Outcomes and latencies inside a shard and across shards.
-fn scopes(run: &Performance) -> String {
-    let columns = if run.unknown > 0 { 7 } else { 6 };
-    let header = ["transfers", "commits/s", "latency p50", "p99", "commits", "aborts", "unknown"];
-    let mut table = Grid::new(header.map(title).into_iter().take(columns)).right(1..7).bare();
+/// Outcomes and latencies inside a shard and across shards, and their rates if wanted.
+fn scopes(run: &Performance, has_rates: bool) -> String {
+    let shown = |cells: [String; 7]| {
+        let is_shown = [true, has_rates, true, true, true, true, run.unknown > 0];
+        cells.into_iter().zip(is_shown).filter_map(|(cell, is_shown)| is_shown.then_some(cell))
+    };
+    let header = ["your transfers", "commits/s", "latency p50", "p99", "commits", "aborts", "unknown"];
+    let header: Vec<Entry> = shown(header.map(String::from)).map(|text| title(&text)).collect();
+    let columns = header.len();
+    let mut table = Grid::new(header).right(1..columns).bare();
     for (bar, (name, tally)) in
         BARS.iter().zip([("inside a shard", &run.intra), ("across shards", &run.cross)])
     {
         let [p50, p99] = percentiles(&tally.latency);
-        let counts = [tally.committed, tally.aborted, tally.unknown].map(|count| count.to_string());
-        let cells = [format!("{bar} {name}"), rate(tally.committed, run.span), p50, p99];
-        table.add(cells.into_iter().chain(counts).take(columns));
+        let [commits, aborts, unknown] =
+            [tally.committed, tally.aborted, tally.unknown].map(|n| n.to_string());
+        let rate = rate(tally.committed, run.span);
+        table.add(shown([format!("{bar} {name}"), rate, p50, p99, commits, aborts, unknown]));
     }
     table.to_string()
 }
@@ -135,13 +179,13 @@ fn histogram(run: &Performance) -> String {
     let mut all = run.intra.latency.clone();
     all.merge(&run.cross.latency);
     let mut below = [0, 0];
-    let count = |bound: u64| {
+    let in_range = |bound: u64| {
         let up_to = [&run.intra, &run.cross].map(|tally| tally.latency.count_up_to(bound));
         let counts = [up_to[0] - below[0], up_to[1] - below[1]];
         below = up_to;
         (bound, counts)
     };
-    let ranges: Vec<(u64, [u64; 2])> = bounds(&all).into_iter().map(count).collect();
+    let ranges: Vec<(u64, [u64; 2])> = bounds(&all).into_iter().map(in_range).collect();
     let most = ranges.iter().map(|(_, [inside, across])| inside + across).max().unwrap_or(0);
     stack(ranges.into_iter().map(|(bound, counts)| {
         // Rounding up keeps a single slow transfer visible.

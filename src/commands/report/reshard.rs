@@ -20,6 +20,8 @@ const ROUNDS: usize = 32;
 /// How many accounts of a shard are considered for a vacated place.
 const CANDIDATES: usize = 1000;
 
+const BASIS: &str = "This counts only the last set, or the transfer typed after it.";
+
 /// Accounts to move, and what that would change.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Plan {
@@ -72,7 +74,7 @@ impl Plan {
         let percent = |share: f64| format!("{:.0} %", share * 100.0);
         if self.moves.is_empty() {
             return fold(&format!(
-                "No move of accounts helps: {} of the committed transfers cross shards.",
+                "{BASIS}\nNo move of accounts helps: {} of the committed transfers cross shards.",
                 percent(self.cross_before)
             ));
         }
@@ -93,7 +95,7 @@ impl Plan {
             cluster(from),
             cluster(to)
         );
-        fold(&[summary, stack(lines), legend].join("\n"))
+        fold(&[BASIS.into(), summary, stack(lines), legend].join("\n"))
     }
 }
 
@@ -268,7 +270,8 @@ mod tests {
         assert_eq!((plan.cross_before, plan.cross_after), (0.4, 0.2));
         assert_eq!(
             plan.text(),
-            "After 1 move, 20 % of the committed transfers cross shards, not 40 %:\n(2001, D3, D1)\n\
+            "This counts only the last set, or the transfer typed after it.\n\
+             After 1 move, 20 % of the committed transfers cross shards, not 40 %:\n(2001, D3, D1)\n\
              (2001, D3, D1) would move account 2001 from shard D3, on cluster C3, to shard\n\
              D1, on cluster C1. This is a proposal: no account has moved."
         );
@@ -278,7 +281,7 @@ mod tests {
     fn no_line_ends_inside_a_move() {
         let pairs: Vec<(u64, u64)> = (1..=40).map(|n| (n * 7, 1000 + n)).collect();
         let text = plan(&bank(3, 3000), &pairs).text();
-        let moves: Vec<&str> = text.lines().skip(1).take_while(|line| !line.contains("would")).collect();
+        let moves: Vec<&str> = text.lines().skip(2).take_while(|line| !line.contains("would")).collect();
         assert!(moves.len() > 5 && moves.iter().all(|line| line.ends_with(')')), "{text}");
     }
 

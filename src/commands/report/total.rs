@@ -133,11 +133,7 @@ impl Total {
         } else if let Some(silent) = self.clusters(|shard| shard.newest().is_none()) {
             unsure(format!("no server of {silent} tells its money"))
         } else if !self.is_simultaneous {
-            let text = format!(
-                "Roughly {sum} units: transfers ran all the time, so the clusters were counted at different \
-                 moments. The bank began with {expected}."
-            );
-            (Tone::Unsure, text)
+            unsure("the clusters cannot be added up while transfers flow without a pause".into())
         } else if self.is_alarming() {
             (Tone::Bad, format!("Total: {sum} units, but the bank began with {expected}."))
         } else if let Some(stale) = self.clusters(|shard| !shard.has_leader).filter(|_| sum != expected) {

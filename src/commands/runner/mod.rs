@@ -462,36 +462,38 @@ impl Runner {
     }
 
     pub fn fail(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.change(server, false, |fleet| fleet.fail(server))
+        self.change(&[server], false, |fleet| fleet.fail(server))
     }
 
     pub fn recover(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.change(server, true, |fleet| fleet.recover(server))
+        self.change(&[server], true, |fleet| fleet.recover(server))
     }
 
     pub fn crash(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.servers.collect_elections();
-        self.change(server, false, |fleet| fleet.crash(server))
+        self.change(&[server], false, |fleet| fleet.crash(server))
     }
 
     pub fn restart(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.change(server, true, |fleet| fleet.restart(server))
+        self.change(&[server], true, |fleet| fleet.restart(server))
     }
 
     /// Starts a crashed server on an empty directory. Returns the new path of the old directory if
     /// it held a log.
     pub fn rejoin(&mut self, server: NodeId) -> Result<Option<PathBuf>, CommandError> {
-        self.change(server, true, |fleet| fleet.rejoin(server))
+        self.change(&[server], true, |fleet| fleet.rejoin(server))
     }
 
-    /// Brings a server up or down, waits for its cluster, and notes the failover if there is one.
-    fn change<T>(
+    /// Brings servers up or down together, waits for their clusters, and notes the failovers.
+    pub fn change<T>(
         &mut self,
-        server: NodeId,
+        servers: &[NodeId],
         is_up: bool,
         change: impl FnOnce(&mut dyn Fleet) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
-        let stopwatch = Stopwatch::start(&[(server, is_up)], &mut self.servers)?;
+        // A server that crashes forgets its elections.
+        self.servers.collect_elections();
+        let changes: Vec<(NodeId, bool)> = servers.iter().map(|server| (*server, is_up)).collect();
+        let stopwatch = Stopwatch::start(&changes, &mut self.servers)?;
         let changed = change(self.servers.fleet.as_mut())?;
         self.barrier(true)?;
         self.whole.failovers.extend(stopwatch.stop(&mut self.servers)?);

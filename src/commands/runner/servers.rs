@@ -190,6 +190,20 @@ impl Servers {
         performance.syncs = performance.work.values().map(|work| work.syncs).sum();
     }
 
+    /// Each server's part in the commits since its start. Over all shards, these add up to two for
+    /// each transaction. Release 0.2.0 counts one across shards as a whole one in each of them.
+    pub fn half_commits(&mut self) -> BTreeMap<NodeId, u64> {
+        let statuses = self.statuses();
+        let mut halves = |status: Status| {
+            let tally = match self.fleet.ask(status.server, Order::Activity { after: Some(status.uptime) }) {
+                Ok(Report::Activity(activity)) => activity.samples.last().and_then(|sample| sample.tally),
+                _ => None,
+            };
+            tally.map_or(2 * status.metrics.counts.committed, |tally| tally.half_commits)
+        };
+        statuses.into_iter().map(|(server, status)| (server, status.map_or(0, &mut halves))).collect()
+    }
+
     pub fn server_rows(&mut self) -> Vec<ServerRow> {
         let states = self.states();
         let statuses = self.statuses();

@@ -46,6 +46,8 @@ fn performance_fits_a_screen_and_counts_neither_aborts_nor_idle_time() {
     let rate = row(&said, "")[0];
     assert_eq!(row(&later, "")[0], rate);
     assert!((1..=3).any(|n| row(&later, &format!("S{n} in C1"))[1..3] == ["4", rate]), "{later}");
+    let caught_up = [1, 2, 3].map(|n| row(&later, &format!("S{n} in C1"))[1]);
+    assert_eq!(caught_up, ["4"; 3], "{later}");
     assert_has(&screen.ask("performance --all"), &["insufficient-balance", "p95", "msgs in"]);
 }
 
@@ -78,6 +80,22 @@ fn logs_and_money_are_right_while_servers_are_down_or_stale() {
     assert_has(&screen.ask("total"), &[right]);
 }
 
+#[test]
+fn under_load_logs_agree_and_servers_crash_together() {
+    let dir = temp();
+    let mut screen = Screen::start(bank(&["demo", "--load"]), dir.path());
+    screen.wait_for("(next: set 1)> ");
+    screen.ask("transfer 1 2 1");
+    let headline = "a second by all clients. Latencies are of your own transfers.";
+    eventually("a rate", || screen.ask("performance").contains(headline).then_some(()));
+    eventually("equal logs", || (screen.ask("log").matches(" has all ").count() == 9).then_some(()));
+    let said = screen.ask("crash all");
+    assert!(said.contains("C2 has no majority") && !said.contains("Failover"), "{said}");
+    let said = screen.ask("performance");
+    assert!(!said.contains("Failover"), "{said}");
+    assert_eq!(row(&said, "S4 in C2 ")[1..], ["—"; 6], "{said}");
+}
+
 /// Ends the load when it is dropped, so that a failed assertion ends the test.
 struct End<'a>(&'a AtomicBool);
 
@@ -103,11 +121,12 @@ fn the_prompt_of_a_busy_bank_shows_its_rates_and_no_wrong_total() {
                 other.transfer(AccountId(from), AccountId(to), 7).expect("it commits");
             }
         });
-        let is_busy = |said: &String| said.contains("Other clients") && row(said, "S4 in C2")[2] != "0";
+        let is_busy =
+            |said: &String| said.contains("a second by all clients") && row(said, "S4 in C2")[2] != "0";
         eventually("a rate", || Some(screen.ask("performance")).filter(is_busy));
         for _ in 0..5 {
             let said = screen.ask("total");
-            assert!(said.starts_with(right) || said.starts_with("Roughly "), "{said}");
+            assert!(said.starts_with(right) || said.starts_with("The total is not known now"), "{said}");
         }
     });
     all.kill(6);

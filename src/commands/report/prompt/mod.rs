@@ -173,14 +173,22 @@ impl Language {
         }
     }
 
+    /// Suggests the commands that begin with this name, or else one with a similar spelling.
     fn unknown(&self, name: &str) -> String {
         let lower = name.to_lowercase();
-        let distance = |known: &&str| strsim::damerau_levenshtein(&lower, &known.to_lowercase());
-        let names = self.commands().flat_map(Spec::names).filter(|known| known.len() > 2);
-        let nearest =
-            names.min_by_key(distance).filter(|known| distance(known) <= name.chars().count().div_ceil(3));
-        let advice = nearest.map(|known| format!("did you mean `{known}`?"));
-        let advice = advice.unwrap_or_else(|| "`help` lists all commands".into());
+        let begun = self.commands().map(|spec| spec.name).filter(|known| starts_with(known, name));
+        let mut meant: Vec<&str> = begun.collect();
+        if meant.is_empty() {
+            let distance = |known: &&str| strsim::damerau_levenshtein(&lower, &known.to_lowercase());
+            let names = self.commands().flat_map(Spec::names).filter(|known| known.len() > 2);
+            meant.extend(
+                names.min_by_key(distance).filter(|known| distance(known) <= name.chars().count() / 3),
+            );
+        }
+        let advice = match meant.is_empty() || name.is_empty() {
+            true => "`help` lists all commands".into(),
+            false => format!("did you mean `{}`?", meant.join("` or `")),
+        };
         format!("unknown command {}; {advice}", quoted(name))
     }
 

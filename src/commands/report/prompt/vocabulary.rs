@@ -172,7 +172,7 @@ static FAULTS: &[Spec] = &[
         "fail",
         Takes::Servers(Change::Fail),
         "disconnect servers",
-        "Disconnects servers, one after the other. Their memory and disks stay. A cluster works as long as a \
+        "Disconnects servers, all at once. Their memory and disks stay. A cluster works as long as a \
          majority of its servers is connected.",
     )
     .also(&["F"])
@@ -237,7 +237,8 @@ static LOOK: &[Spec] = &[
         Takes::Performance,
         "throughput and latency",
         "Shows commits a second and latency, inside a shard and across shards, a histogram of latencies, and a \
-         row for each server. Only the time in which transactions ran counts. A transfer across shards commits on \
+         row for each server. Only the time in which your transactions ran counts, unless other clients are at \
+         work: then the rates are those of the whole bank. A transfer across shards commits on \
          the servers of both clusters. With --all, it shows the reasons of aborts, more percentiles, and the \
          logs and network traffic of the servers.",
     )
@@ -290,7 +291,7 @@ static LOOK: &[Spec] = &[
         Takes::Directory("bank-trace", PromptCommand::Trace),
         "a page of all messages",
         "Records the messages of all further sets and transfers, and draws them on the page DIR/index.html. DIR \
-         is bank-trace unless it is given.",
+         is bank-trace unless it is given. If a recording is under way, `trace` alone names its page.",
     )
     .only(Where::Threads("`bank run FILE` and `bank demo` have servers that can be traced")),
     spec(
