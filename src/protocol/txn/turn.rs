@@ -40,6 +40,10 @@ impl Coordinator {
             && self.confirms.is_empty()
             && self.settles.is_empty()
             && self.links.iter().all(ShardLink::is_quiet);
+        if self.dormant {
+            // T8: the last waiter may have been answered after the probes, and no turn follows.
+            self.links.iter_mut().for_each(|link| link.was_idle = true);
+        }
     }
 
     fn probe(&mut self, now: Time, index: usize, out: &mut Output) {

@@ -108,6 +108,17 @@ fn a_recovery_that_lacks_a_vote_and_cannot_ask_for_it_ends() {
     assert_eq!(world.coordinator.groups.len(), RECOVERIES);
 }
 
+/// The recoverer rests from the turn that answers its question for the leaders.
+#[test]
+fn a_leader_that_was_lost_during_a_rest_is_looked_for_anew() {
+    let mut world = recoverer();
+    world.turn([Input::Submit { tag: 0, op: Op::Confirm { anew: true } }]);
+    world.turn([Input::Disconnected(S2)]);
+    let out = world.later(Duration::from_secs(1), [in_doubt(1, &[1, 2])]);
+    assert_eq!((out.events, out.connect), (vec![], vec![S2]), "T8: nobody has asked for S2 yet");
+    assert_eq!(receivers(&world.turn([Input::Connected(S2)])), [S2]);
+}
+
 /// S2 may always need longer for its answer than the search for the leader of the third shard.
 #[test]
 fn a_shard_that_loses_its_majority_ends_no_recovery_that_can_end_without_it() {
