@@ -65,6 +65,7 @@ function transaction(about, set, index) {
     if (act && ["Accept", "Answer"].includes(role)) tx.leaderOf[act.shard] = act.leader = from;
   }
   tx.parts = parts;
+  tx.waited = (parts.find((part) => part.role === "Request")?.at ?? submitted) - submitted;
   tx.death = parts.find((part) => part.role === "Down" && part.from < 0);
   tx.recoverers = [...new Set(parts.filter((part) => part.role === "Recovering").map((part) => tx.name(part.from)))];
   // Repeated attempts look alike, so the overview has the first and the last one.
@@ -277,10 +278,10 @@ const ARROWS = {
   PreVote: ["paxos", "No part of textbook Paxos: a server asks whether the others miss the leader too, before it starts a ballot."],
   PreVoteReply: ["paxos", "The answer to a PreVote. It promises nothing."],
   Prepare: ["paxos", "Paxos, phase 1a. Multi-Paxos sends it once for each election, for all later slots. Ballot 2.S3 is round 2 of server S3."],
-  Promise: ["paxos", "Paxos, phase 1b: the acceptor will refuse lower ballots, and reports the values that it has accepted."],
+  Promise: ["paxos", "Paxos, phase 1b: the acceptor will refuse lower ballots, and reports the accepted values that may still be undecided."],
   Nack: ["paxos", "The acceptor has promised this higher ballot."],
   Accept: ["paxos", "Paxos, phase 2a: the leader proposes a value for one slot of the log. Ballot 2.S3 is round 2 of server S3."],
-  Accepted: ["paxos", "Paxos, phase 2b: the acceptor has the value on disk. With a majority, the value is chosen."],
+  Accepted: ["paxos", "Paxos, phase 2b: the acceptor has the value on disk. Once a majority has accepted it in the same ballot, it is chosen."],
   Learn: ["paxos", "Also called Commit or Decide: the leader says that the slot is chosen. This rides on its next Accept or heartbeat."],
   "Catch-up": ["paxos", "A server learns the slots that were chosen without it."],
   Heartbeat: ["paxos", "The leader checks that a majority still follows its ballot."],

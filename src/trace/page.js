@@ -112,7 +112,8 @@ function open(place, focus = false) {
 /** Shows the row that has the most to show: a committed transfer across shards, if there is one. */
 function openBest() {
   const across = ROWS.filter(({ row }) => isAcross(row));
-  const best = across.find(({ row, event }) => row.outcome === "committed" && !event) ?? across[0] ?? ROWS[0];
+  const committed = across.filter(({ row }) => row.outcome === "committed");
+  const best = committed.find(({ event }) => !event) ?? committed[0] ?? across[0] ?? ROWS[0];
   if (best) open(best.key, true);
 }
 
@@ -121,12 +122,19 @@ function storyNodes({ set, row }) {
   const place = `${setTitle(set)} · row ${row.n}`;
   const facts = [
     element("span", { class: `outcome ${row.outcome ?? "done"}` }, outcomeOf(row)),
-    row.latency_us === undefined ? "" : element("span", { class: "latency", title: `${row.latency_us} µs` }, `answered after ${time(row.latency_us)}`),
+    row.latency_us === undefined ? "" : element("span", { class: "latency", title: `${row.latency_us} µs` }, latencyText(row)),
     row.scope ? element("span", {}, isAcross(row) ? `across ${shardsText(row)}` : "inside one shard") : "",
   ];
   const head = element("header", {}, back, element("h2", {}, headingOf(row)), element("p", { class: "facts" }, ...facts, element("span", {}, place)), tx.items.length ? tools() : "");
   const isMissing = tx.parts.length === 0 && (set.cut || tx.items.length === 0);
   return [head, isMissing ? notRecorded(set) : steps(), summary(), timeNodes()];
+}
+
+/** A latency counts from the first message, and the diagram from the request of the client. */
+function latencyText(row) {
+  const whole = tx.answered - tx.submitted;
+  const differs = tx.answered !== null && whole > 1.1 * row.latency_us;
+  return differs ? `answered after ${time(whole)}, ${time(row.latency_us)} after the first message` : `answered after ${time(row.latency_us)}`;
 }
 
 function notRecorded(set) {

@@ -2,7 +2,7 @@
 
 const RULES = {
   P1: ["Disk first", "A server writes to its disk before it answers. Otherwise a power failure could erase something that others already rely on."],
-  P2: ["One value per entry", "Once a majority of a shard’s servers has an entry on disk, no other entry can take its place, whoever leads later."],
+  P2: ["One value per entry", "Once a majority of a shard’s servers has accepted an entry in the same ballot, no other entry can take its place, whoever leads later."],
   P4: ["Same log, same result", "All servers of a shard carry out the same entries in the same order, so they reach the same votes and balances."],
   P5: ["No old balances", "A leader answers a read only after a majority has confirmed that it still leads. Otherwise a server that was cut off could return an old balance."],
   B1: ["No negative balance", "Money is set aside before it is promised, so the same unit is never spent twice."],
@@ -12,7 +12,7 @@ const RULES = {
   T3: ["An answer at once", "The client hears the outcome as soon as every vote is known. Its next request travels behind the outcome, so it never meets its own locks."],
   T4: ["Anyone may finish", "If a transfer stays undecided, the leader of any shard that takes part collects the votes and finishes it. No coordinator is needed for that."],
   T5: ["Locks end with the outcome", "Only the outcome ends a lock, never a time-out. Otherwise one server could free money that another one still counts on."],
-  T6: ["Reads wait for locks", "A balance is read only while no transfer holds the account, so nobody sees half a transfer."],
+  T6: ["Reads wait for locks", "A read waits for the outcome of every transfer that may have committed before it, so nobody sees half a transfer."],
   T7: ["Forget last", "A shard forgets a transfer only after every shard has carried out its outcome."],
   T8: ["Definite answers", "“Aborted” means that the transfer has not happened and never will. Whatever is not certain is reported as “unknown”."],
 };
@@ -283,10 +283,11 @@ function recoveryText(tx) {
   const begun = tx.parts.find((part) => part.role === "Recovering");
   if (!begun) return tx.death && tx.locks.some((lock) => lock.until === Infinity) ? ["The coordinator died, and the recording ended before the shards had finished."] : [];
   const outcome = tx.parts.findLast(({ role, from, act }) => role === "Request" && from > 0 && isOutcome(act))?.act.purpose;
+  const askers = tx.recoverers.filter((name) => tx.parts.some((part) => part.role === "Request" && tx.name(part.from) === name));
   const locked = [...new Set(tx.locks.flatMap((lock) => accountsIn(tx, tx.about.shardOfServer(lock.server))))];
   return [
-    `${tx.death ? "The coordinator died before every shard had the outcome" : "The outcome did not reach every shard"}${locked.length ? `, so ${named(locked)} stayed locked` : ""}. In textbook two-phase commit, a shard that voted YES is now blocked until the coordinator returns.`,
-    `Here the votes are the decision, and Paxos keeps each of them in the log of its shard. ${time(begun.at - tx.origin)} after the request, ${list(tx.recoverers)} began to ask for them (2PC QUERY).`,
+    `${tx.death ? "The coordinator died before every shard had the outcome" : "The outcome did not reach every shard"}${locked.length ? `, so ${named(locked)} stayed locked` : ""}. If all votes are YES, textbook two-phase commit now blocks until the coordinator returns.`,
+    `Here the votes are the decision, and Paxos keeps each of them in the log of its shard. ${time(begun.at - tx.origin)} after the request, ${list(askers.length ? askers : tx.recoverers)} began to ask for them (2PC QUERY).`,
     ...(outcome ? [outcome === "commit" ? "Every vote was YES, so the shards committed among themselves (2PC COMMIT)." : "Not every vote was YES, so the shards aborted among themselves (2PC ABORT)."] : []),
   ];
 }
@@ -339,6 +340,9 @@ const shardsOf = (tx, item) => item.members.map((m) => (m.act ? tx.shardName(m.a
 function caption(tx, item) {
   return upper(captionText(tx, item));
 }
+
+/** Whether servers that began to finish a transfer have asked nobody since. */
+const isOvertaken = (tx, item) => item.members.every(({ from, at }) => !tx.parts.some((part) => part.role === "Request" && part.from === from && part.at >= at));
 
 function askText(row) {
   return {
@@ -401,7 +405,7 @@ function captionText(tx, item) {
     case "Applied": return appliedCaption(tx, item);
     case "Heartbeat": return `${from} ask${s}: do I still lead?`;
     case "HeartbeatReply": return `${from} confirm${s} that ${to} leads`;
-    case "Recovering": return `${from} take${s} over from the coordinator`;
+    case "Recovering": return isOvertaken(tx, item) ? `${from} would take over, but sends no query` : `${from} take${s} over from the coordinator`;
     case "PreVote": return `${from} miss${s && "es"} a leader: would you follow me?`;
     case "PreVoteReply": return `${from} answer${s}`;
     case "Prepare": return `${from} start${s} a ballot and ask${s} for promises`;
@@ -450,7 +454,7 @@ function explain(tx, item) {
   const entry = act ? `“${entryText(tx, act.purpose)}”` : "";
   switch (item.role) {
     case "Ask": {
-      const waited = tx.start - tx.submitted;
+      const { waited } = tx;
       return [`The client hands its request to a coordinator, a part of the client’s own program that knows which servers keep which accounts.${waited > 300 ? ` It took ${time(waited)} until the first message left, because the coordinator first had to find a leader in every shard, or to register with one.` : ""}`, "B3"];
     }
     case "Decision": if (tx.isRepeated) return ["The shard that remembers the key votes NO, because the same was done before. So the client hears that it is committed, and this attempt is given up.", "B3"];
@@ -464,7 +468,8 @@ function explain(tx, item) {
     case "CatchUp": return [`${to} lacks slots that a majority has chosen. It stores and applies them in order, and so comes to the same balances.`, "P4"];
     case "Reply": return tx.isCross && row.outcome === "committed" && !tx.isRepeated
       ? ["The client need not wait until the money has moved, because nothing can change the outcome any more. Until it has moved, reads of the accounts wait.", "T3"]
-      : row.kind === "balance" ? ["The client has its balance.", "P5"] : ["The result is final, and the client hears it.", "T8"];
+      : row.outcome === "unknown" ? ["Nobody could tell in time how it ended, so the client has to ask again later.", "T8"]
+      : row.outcome === "ok" ? ["The client has its balance.", "P5"] : ["The result is final, and the client hears it.", "T8"];
     case "Request": return {
       prepare: [`The coordinator asks the leader of each shard: can you do your part of this ${noun(row)}? A shard that says YES promises to do its part later, whatever happens. No money moves yet.`, "T2"],
       execute: [`${belongText(row, accountsOf(row).length > 1 ? "the same shard" : "one shard")}, so no vote is necessary. ${to} leads this shard and decides what comes next in its log.`, "B3"],
@@ -489,18 +494,19 @@ function explain(tx, item) {
       return [`A shard’s log is a list of numbered slots, and Paxos chooses one entry for each. ${list(added)}: ${entry}. A leader sends the copies first and writes to its own disk meanwhile, so nobody waits for two disks in a row.`, "P2"];
     }
     case "AcceptDecided": return [`A majority had the entry already, so nobody waited for ${to}. It receives the entry a little later, together with the news that it is chosen.`, "P2"];
-    case "Accepted": return [`${from} ${verb(froms(tx, item), "has", "have")} the entry on disk. It is chosen as soon as ${majority} servers have it, the leader included. One slow or broken server does not matter.`, "P1"];
+    case "Accepted": return [`${from} ${verb(froms(tx, item), "has", "have")} the entry on disk. It is chosen as soon as ${majority} servers have accepted it in the same ballot, the leader included. One slow or broken server does not matter.`, "P1"];
     case "Disk": return [`${from} ${verb(froms(tx, item), "writes", "write")} the entry to disk before anybody counts on it. Waiting for disks is usually the longest part of a transaction.`, "P1"];
-    case "Decided": return [`A majority has the entry, so it is chosen. ${to} may carry it out now.`, "P2"];
+    case "Decided": return [`A majority has accepted the entry in the same ballot, so it is chosen. ${to} may carry it out now.`, "P2"];
     case "Applied": return appliedText(tx, item);
     case "Heartbeat": if (!act) return [`${from} needs answers from ${majority} servers, itself included, and gets too few.`, "P5"];
       return [`Another server might have taken over without ${from} noticing. So ${from} asks the others before it answers the read.`, "P5"];
     case "HeartbeatReply": return [`With ${majority} servers on its side, ${to} knows that nobody else leads, and that its answer is the newest one.`, "P5"];
-    case "Recovering": return [`${from} has waited too long for the outcome of this ${noun(row)}. Its coordinator may be dead, so ${from} finishes the ${noun(row)} itself.`, "T4"];
+    case "Recovering": if (isOvertaken(tx, item)) return [`${from} has waited too long for the outcome, but it first has to find the leaders of the other shards. Either another server finished the ${noun(row)} meanwhile, or ${from} found no leader and tries again later.`, "T4"];
+      return [`${from} has waited too long for the outcome of this ${noun(row)}. Its coordinator may be dead, so ${from} finishes the ${noun(row)} itself.`, "T4"];
     case "PreVote": return [`${from} has not heard from a leader for a while. Before it disturbs anybody, it asks whether the others miss the leader, too.`, null];
     case "PreVoteReply": return ["The answer changes nothing yet.", null];
     case "Prepare": return [`${from} wants to lead. It asks the others to promise that they will no longer listen to older leaders, and to report what they have stored.`, "P1"];
-    case "Promise": return [`${from} ${verb(froms(tx, item), "writes its promise", "write their promises")} to disk and ${verb(froms(tx, item), "reports", "report")} every entry that ${verb(froms(tx, item), "it has", "they have")} stored. So the new leader learns everything that was decided before.`, "P1"];
+    case "Promise": return [`${from} ${verb(froms(tx, item), "writes its promise", "write their promises")} to disk and ${verb(froms(tx, item), "reports", "report")} the accepted entries that may still be undecided. The candidate fetches the decided ones that it lacks, so it misses nothing that was chosen before.`, "P1"];
     case "Refuse": return [`${from} has promised a higher ballot, so it ignores this one.`, "P1"];
     case "Resign": return [`${from} steps down in favour of ${to}, which can take over without waiting.`, null];
     case "Leads": return [`A majority has promised to follow ${from}. It first completes what earlier leaders left unfinished.`, "P2"];

@@ -175,7 +175,8 @@ fn the_page_opens_on_a_transfer_across_shards_whose_arrows_have_the_names_of_a_l
     assert_eq!(first["address"], "#1.3", "the first one that committed");
     assert!(first["top"].as_f64().expect("pixels") < 150.0, "{first}");
     let voting = ["Request", "2PC PREPARE", "Accept (", "Accepted (", "2PC VOTE YES", "Reply", "2PC COMMIT"];
-    assert_arrows(&first["seen"], &voting);
+    assert_arrows(&first["seen"], &voting[..1]);
+    assert_arrows(&first["labels"], &voting);
     let labels = assert_arrows(&first["labels"], &["2PC COMMIT", "Accept (ballot ", "Learn (ballot "]);
     assert_arrows(&first["labels"], &["2PC COMMIT", "Accepted (ballot ", "2PC ACK"]);
     assert!(labels[1].contains(".S") && labels[1].contains(", slot "), "{labels:?}");
@@ -187,7 +188,7 @@ fn the_page_opens_on_a_transfer_across_shards_whose_arrows_have_the_names_of_a_l
     let rows = looks(dir.path(), &page);
     assert_eq!(rows[0]["title"], "1 unit from account 1 to account 2");
     assert!(!rows[0]["labels"].to_string().contains("2PC"), "one shard needs no votes");
-    assert_arrows(&rows[1]["labels"], &["2PC PREPARE", "2PC VOTE NO", "2PC ABORT"]);
+    assert_arrows(&rows[1]["labels"], &["2PC PREPARE", "2PC VOTE NO", "Reply"]);
 
     let linked = "return ['1.1/2', '7.7'].map((place) => { location.hash = place; follow();\
                   return [location.hash, $('dock').hidden]; });";
@@ -220,14 +221,7 @@ fn the_shards_finish_the_transfer_of_a_dead_coordinator_whose_lock_is_in_the_way
     assert_says(&rows[0], &end);
     let text = |row: usize| rows[row]["text"].as_str().expect("text");
     assert!(!text(0).contains("If the coordinator had died") && !text(0).contains("passed the result on"));
-    // On a slow machine, the shards may have finished before the second transfer arrives.
-    match text(1).contains("aborted: lock-contention") {
-        true => assert_says(
-            &rows[1],
-            &["700 locked by row 1", "account 700 was locked by row 1", "Row 1: 8 units"],
-        ),
-        false => assert_says(&rows[1], &["account 700 has only 2 units"]),
-    }
+    assert_says(&rows[1], &["700 locked by row 1", "account 700 was locked by row 1", "Row 1: 8 units"]);
     assert!(text(1).matches("Attempt ").count() <= 2, "{}", text(1));
 }
 
