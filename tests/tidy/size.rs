@@ -1,22 +1,14 @@
-//! The limits on the size of files, functions, comments and pictures.
+//! The limits on the size of functions, comments and pictures. Files have none, because they are
+//! split by idea.
 
 use super::source::{Source, functions};
 use super::{assert_sources_pass, complaints, files, root};
 
-const MAX_FILE_LINES: usize = 600;
 const MAX_FUNCTION_LINES: usize = 70;
 /// Narrower than the code, which `.rustfmt.toml` limits: prose is harder to read in long lines.
 const MAX_COMMENT_COLUMNS: usize = 100;
 /// Every version of a picture stays in the repository's history.
 const MAX_PICTURE_BYTES: u64 = 100_000;
-
-fn check_files(source: &Source) -> Vec<String> {
-    let lines = source.text.lines().count();
-    if lines <= MAX_FILE_LINES {
-        return Vec::new();
-    }
-    vec![format!("{}: {lines} lines; more than {MAX_FILE_LINES} are two ideas", source.path)]
-}
 
 fn check_functions(source: &Source) -> Vec<String> {
     let long = functions(&source.code).into_iter().filter(|function| function.lines > MAX_FUNCTION_LINES);
@@ -46,11 +38,6 @@ fn check_comments(source: &Source) -> Vec<String> {
 }
 
 #[test]
-fn no_source_is_too_long() {
-    assert_sources_pass(check_files);
-}
-
-#[test]
 fn no_function_is_too_long() {
     assert_sources_pass(check_functions);
 }
@@ -68,12 +55,6 @@ fn no_picture_is_too_large() {
         let bytes = picture.metadata().expect("a file").len();
         assert!(bytes <= MAX_PICTURE_BYTES, "{}: {bytes} bytes", picture.display());
     }
-}
-
-#[test]
-fn long_files_are_rejected() {
-    assert_eq!(complaints(check_files, "src/a.rs", &"\n".repeat(MAX_FILE_LINES)), 0);
-    assert_eq!(complaints(check_files, "tests/a.rs", &"\n".repeat(MAX_FILE_LINES + 1)), 1);
 }
 
 #[test]
