@@ -12,7 +12,7 @@ use crate::lab::sim::trace::Trace;
 use crate::lab::sim::world::{Options, World};
 use crate::protocol::txn::{Op, Outcome};
 use crate::trace::Recorder;
-use crate::types::{AccountId, NodeId, Reason, ShardId, Time, Transfer, TxnId};
+use crate::types::{AccountId, NodeId, Reason, ShardId, Time, Transfer, TxnId, Value};
 
 /// Virtual time within which everything must come to rest after the world has healed.
 const REST_LIMIT_US: u64 = 60_000_000;
@@ -71,6 +71,19 @@ pub fn run(seed: u64, trace: Trace) -> Summary {
 
 /// Like [`run`]. The recorder sees every message.
 pub fn run_recorded(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> Summary {
+    let (run, rest_us) = play(seed, trace, recorder);
+    let judged = run.world.judge();
+    run.summary(seed, rest_us, judged)
+}
+
+/// Runs a seed, and returns the decided values of each shard.
+pub fn decided_logs(seed: u64) -> Vec<(ShardId, Vec<Value>)> {
+    let (Run { world, plan, .. }, _) = play(seed, Trace::Off, None);
+    plan.topology.shards().map(|shard| (shard, world.checker.values(shard).to_vec())).collect()
+}
+
+/// Plays all phases of a run. Returns it together with the virtual time from healing to rest.
+fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
     let plan = Plan::draw(seed);
     let options = Options {
         topology: plan.topology,
@@ -112,8 +125,7 @@ pub fn run_recorded(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> Sum
     run.forget();
     run.world.check_listings();
     run.world.check_statements();
-    let judged = run.world.judge();
-    run.summary(seed, rest_us, judged)
+    (run, rest_us)
 }
 
 impl Run {

@@ -150,6 +150,11 @@ impl Checker {
         &self.logs[shard.index()].committed
     }
 
+    /// The decided values of a shard, from slot 1 on.
+    pub fn values(&self, shard: ShardId) -> &[Value] {
+        &self.logs[shard.index()].values
+    }
+
     /// The last slot of a shard that is known to be decided.
     pub fn decided(&self, shard: ShardId) -> Slot {
         Slot(self.logs[shard.index()].values.len() as u64)

@@ -1,0 +1,115 @@
+//! The situations that a log puts a bank in: which kinds of blocks get which results under which
+//! rules.
+
+use std::collections::BTreeSet;
+
+use shardpaxosbank::config::Rules;
+use shardpaxosbank::protocol::bank::command::{self, Command};
+use shardpaxosbank::protocol::bank::pending::Intent;
+use shardpaxosbank::protocol::bank::{Effects, Status};
+
+use crate::log::Log;
+
+/// Every name that [`kind`] returns.
+pub const KINDS: [&str; 31] = [
+    "open",
+    "open for ids",
+    "touch",
+    "mark",
+    "transfers",
+    "transfers with ids",
+    "prepare",
+    "prepare with ids",
+    "outcome",
+    "outcome with ids",
+    "fence",
+    "fence with ids",
+    "transaction",
+    "transaction with an id",
+    "transaction across shards",
+    "transaction across shards with an id",
+    "key",
+    "key across shards",
+    "reservation",
+    "post",
+    "post across shards",
+    "void",
+    "close",
+    "expiry",
+    "expiry with a span",
+    "rejoin",
+    "level",
+    "clock",
+    "clock that forgets keys",
+    "more sessions",
+    "growth",
+];
+
+pub fn kind(block: &Command<'_>) -> &'static str {
+    let by_id = |plain, with_id| if block.name(0).is_some() { with_id } else { plain };
+    match block {
+        Command::Open { named: false } => "open",
+        Command::Open { named: true } => "open for ids",
+        Command::Touch { .. } => "touch",
+        Command::Mark { .. } => "mark",
+        Command::Transfers { .. } => by_id("transfers", "transfers with ids"),
+        Command::Prepare { .. } => by_id("prepare", "prepare with ids"),
+        Command::Outcome { .. } => by_id("outcome", "outcome with ids"),
+        Command::Fence { .. } => by_id("fence", "fence with ids"),
+        Command::Bundle { bundle, .. } => match (bundle.key.map(|key| key.intent), bundle.is_local()) {
+            (None, true) => by_id("transaction", "transaction with an id"),
+            (None, false) => by_id("transaction across shards", "transaction across shards with an id"),
+            (Some(Intent::Pay), true) => "key",
+            (Some(Intent::Pay), false) => "key across shards",
+            (Some(Intent::Hold { .. }), _) => "reservation",
+            (Some(Intent::Post), true) => "post",
+            (Some(Intent::Post), false) => "post across shards",
+            (Some(Intent::Void), _) => "void",
+        },
+        Command::Close { .. } => "close",
+        Command::Expire { expired: None, .. } => "expiry",
+        Command::Expire { expired: Some(_), .. } => "expiry with a span",
+        Command::Rejoin { .. } => "rejoin",
+        Command::Level { .. } => "level",
+        Command::Clock { forgotten: 0, .. } => "clock",
+        Command::Clock { .. } => "clock that forgets keys",
+        Command::MoreSessions => "more sessions",
+        Command::Grow { .. } => "growth",
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Situation {
+    level: u32,
+    excludes: bool,
+    pub kind: &'static str,
+    /// The code of a [`Status`].
+    pub status: u8,
+}
+
+impl Situation {
+    /// Whether the block's slot began under these rules.
+    pub fn has_rules(&self, rules: Rules) -> bool {
+        (self.level, self.excludes) == (rules.level, rules.excludes())
+    }
+}
+
+pub fn situations(log: &Log) -> BTreeSet<Situation> {
+    let (mut bank, mut effects, mut all) = (log.empty_bank(), Effects::default(), BTreeSet::new());
+    for (slot, value, _) in log.slots() {
+        let (level, excludes) = (bank.rules().level, bank.rules().excludes());
+        bank.apply(slot, value, &mut effects);
+        for (block, result) in command::blocks(&value.0).zip(&effects.results) {
+            let kind = kind(&block.expect("a decided block"));
+            // The result of an open is a session, not a status.
+            let statuses = result.unpack().unwrap_or(vec![Status::Done]);
+            all.extend(statuses.iter().map(|status| Situation {
+                level,
+                excludes,
+                kind,
+                status: status.code(),
+            }));
+        }
+    }
+    all
+}
