@@ -91,10 +91,10 @@ soak:
 
 # 500 kills take about ten minutes.
 kills:
-	TORTURE_KILLS=$(KILLS) $(CARGO) test --release --test e2e torture -- --nocapture
+	TORTURE_KILLS=$(KILLS) $(CARGO) test --release --test e2e kills:: -- --nocapture
 
 power:
-	POWER_CUTS=$(CUTS) $(CARGO) test --release --test power -- --nocapture
+	POWER_CUTS=$(CUTS) $(CARGO) test --release --test e2e power:: -- --nocapture
 
 torture:
 	$(CARGO) bench --bench torture -- --minutes $(MINUTES)

@@ -1,21 +1,18 @@
 //! Runs nine real servers, each in its own network namespace, under load and under everything that
 //! networks, disks and operators do to servers: `make torture MINUTES=10`.
 //!
-//! Every client records its requests with their times and outcomes. At the end, this transcript
-//! must be strictly serializable, every account must have the balance that the committed transfers
-//! produce, on every server, all servers of a shard must be in the same state, and every lookup
-//! must confirm what the client was told.
+//! The [`load`] and its verdict are those of `make kills` and `make power`.
 //!
 //! Exit status: 0 if nothing is wrong, 1 if something is, 2 if the run failed or was too slow to
 //! prove anything.
 
 mod faults;
+#[path = "../../tests/e2e/load/mod.rs"]
 mod load;
 mod net;
 mod overload;
 mod proxy;
 mod servers;
-mod verdict;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -23,11 +20,14 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use hdrhistogram::Histogram;
 use rustix::process::Signal;
+use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::ShardId;
 
 use faults::Tally;
-use load::{CLIENTS, Load, Shared};
+use load::record::{Answer, Entry, Record};
+use load::state::State;
+use load::{CLIENTS, Load, pause, verdict};
 use servers::{CLUSTERS, PATIENCE, SERVERS, Servers};
 
 const ACCOUNTS: u64 = 3000;
@@ -40,6 +40,8 @@ const LEAST_LEFT: f64 = 80.0;
 /// median, and the 99th percentile. `LEADERS` deaths are needed for that.
 const LEADER_BAR: (u64, u64) = (500, 1500);
 const LEADERS: u64 = 20;
+/// A shard has recovered from a fault when it has committed so many further payments.
+const RECOVERED: u64 = 20;
 /// A run with fewer transfers per second proves nothing.
 const LEAST_RATE: f64 = 500.0;
 /// Requests per second of all clients together while faults are injected.
@@ -83,16 +85,6 @@ impl Blow {
         (Blow::ClusterRestarted, "a restart of a whole cluster after kill -9"),
         (Blow::AllRestarted, "a restart of all servers after kill -9"),
     ];
-}
-
-/// Waits for a time on which no result depends.
-pub fn pause(time: Duration) {
-    let _ = crossbeam::channel::after(time).recv();
-}
-
-/// The pause between two requests of one client.
-fn pace(rate: u32) -> Duration {
-    Duration::from_secs(1) * CLIENTS / rate
 }
 
 fn main() -> ExitCode {
@@ -140,33 +132,32 @@ fn in_place(
 
 fn attack(servers: &mut Servers, seed: u64, time: Duration) -> Result<ExitCode, String> {
     servers.heal()?;
-    let load = Load::start(servers.topology(), seed);
-    let shared = load.shared.clone();
+    let load = Load::start(servers.context(), seed, PATIENCE)?;
     let mut rng = SplitMix64::new(seed);
-    let mut missed = throttle(servers, &shared)?;
-    shared.pace(pace(USUAL_RATE));
+    let mut missed = throttle(servers, &load)?;
+    load.pace(USUAL_RATE);
     let (mut tally, mut blows) = (Tally::default(), Vec::new());
-    let (start, before) = (Instant::now(), shared.committed());
+    let (start, before) = (Instant::now(), load.committed());
     while start.elapsed() < time {
-        episode(servers, &shared, &mut rng, &mut tally, &mut blows)?;
+        episode(servers, &load, &mut rng, &mut tally, &mut blows)?;
         servers.heal()?;
     }
     let took = start.elapsed();
-    let rate = (shared.committed() - before) as f64 / took.as_secs_f64();
+    let rate = (load.committed() - before) as f64 / took.as_secs_f64();
     println!("{rate:.0} committed transfers/s over {:.0} s of harm", took.as_secs_f64());
-    let stories = load.end();
-    println!("{} requests were sent again", stories.iter().map(|story| story.repeated).sum::<u64>());
+    let records = load.end()?;
     servers.heal()?;
     tally.print();
-    let wrong = verdict::judge(servers, &stories)?;
+    let state = State::read(servers.context(), &records, PATIENCE)?;
+    let wrong = verdict::judge(&servers.topology(), &records, &state);
     for (blow, name) in Blow::ALL {
         let mut back: Histogram<u64> = Histogram::new(3).map_err(|e| e.to_string())?;
         let mut slowest = (0, 0, 0);
         for (_, shard, at) in blows.iter().filter(|(other, ..)| *other == blow) {
-            let until = verdict::back_after(&stories, &servers.topology(), *shard, *at);
-            let until = until.ok_or_else(|| format!("D{} never came back after {name}", shard + 1))?;
+            let until = back_after(&records, &servers.topology(), *shard, *at);
+            let until = until.ok_or_else(|| format!("{shard} never came back after {name}"))?;
             back.record(until).map_err(|e| e.to_string())?;
-            slowest = slowest.max((until, shard + 1, at / 1_000_000));
+            slowest = slowest.max((until, shard.0, at / 1_000_000));
         }
         if !back.is_empty() {
             let [p50, p90, p99] = [0.5, 0.9, 0.99].map(|q| back.value_at_quantile(q) / 1000);
@@ -217,14 +208,14 @@ fn told(missed: &[String]) -> ExitCode {
 /// Injects one fault and undoes it. Afterwards, only the servers' recovery remains.
 fn episode(
     servers: &mut Servers,
-    shared: &Shared,
+    load: &Load,
     rng: &mut SplitMix64,
     tally: &mut Tally,
-    blows: &mut Vec<(Blow, usize, u64)>,
+    blows: &mut Vec<(Blow, ShardId, u64)>,
 ) -> Result<(), String> {
     let shard = ShardId(1 + rng.below(u64::from(CLUSTERS)) as u16);
     let members = servers.members(shard);
-    let mut blow = |blow| blows.push((blow, shard.index(), shared.now()));
+    let mut blow = |blow| blows.push((blow, shard, load.now()));
     // Every run begins with the rarest fault, a full disk.
     match if tally.is_empty() { 53 } else { rng.below(100) } {
         0..25 => {
@@ -239,7 +230,7 @@ fn episode(
             let Some(leader) = servers.leader(shard) else { return Ok(()) };
             servers.kill(leader)?;
             blow(Blow::LeaderKilled);
-            await_commits(shared, shard)?;
+            load.await_commits(shard, RECOVERED)?;
             servers.start(leader)
         }
         25..35 => {
@@ -248,20 +239,20 @@ fn episode(
             pause(Duration::from_millis(500 + rng.below(3000)));
             cut.iter().try_for_each(|server| net::link(*server, true))?;
             blow(Blow::MajorityBack);
-            await_commits(shared, shard)
+            load.await_commits(shard, RECOVERED)
         }
         35..43 => {
             members.iter().try_for_each(|server| servers.kill(*server))?;
             pause(Duration::from_millis(rng.below(2000)));
             members.iter().try_for_each(|server| servers.start(*server))?;
             blow(Blow::ClusterRestarted);
-            await_commits(shared, shard)
+            load.await_commits(shard, RECOVERED)
         }
         43..47 => {
             (1..=SERVERS).try_for_each(|server| servers.kill(server))?;
             (1..=SERVERS).try_for_each(|server| servers.start(server))?;
             blow(Blow::AllRestarted);
-            await_commits(shared, shard)
+            load.await_commits(shard, RECOVERED)
         }
         47..53 => {
             for server in 1..=SERVERS {
@@ -273,37 +264,34 @@ fn episode(
         }
         53..57 => {
             // Only new requests can fill a log until the disk has no more space.
-            shared.pace(pace(FAST_RATE));
+            load.pace(FAST_RATE);
             let victim = members[rng.below(3) as usize];
             let done = faults::fill_disk(servers, victim, tally);
-            shared.pace(pace(USUAL_RATE));
+            load.pace(USUAL_RATE);
             done
         }
         _ => faults::some_harm(servers, rng, tally),
     }
 }
 
-/// Waits until new transfers within a shard are committed.
-fn await_commits(shared: &Shared, shard: ShardId) -> Result<(), String> {
-    let (since, before) = (Instant::now(), shared.committed_in(shard.index()));
-    while shared.committed_in(shard.index()) < before + 20 {
-        if since.elapsed() > PATIENCE {
-            return Err(format!(
-                "{shard} commits nothing for {} s, and nothing is done to it",
-                PATIENCE.as_secs()
-            ));
+/// Returns the microseconds from `at` until a payment within a shard was committed that had been
+/// sent since then.
+fn back_after(records: &[Record], topology: &Topology, shard: ShardId, at: u64) -> Option<u64> {
+    let back = |entry: &Entry| match entry.answer? {
+        (when, Answer::Done) if entry.invoked >= at && entry.request.only_shard(topology) == Some(shard) => {
+            Some(when - at)
         }
-        pause(Duration::from_millis(5));
-    }
-    Ok(())
+        _ => None,
+    };
+    records.iter().flat_map(|record| &record.entries).filter_map(back).min()
 }
 
 /// Measures the remaining throughput when one server runs for only a twentieth of the time: a
 /// follower first, then the leader. Compares it with the throughput just before and after. Returns
 /// the bars that were missed.
-fn throttle(servers: &mut Servers, shared: &Shared) -> Result<Vec<String>, String> {
+fn throttle(servers: &mut Servers, load: &Load) -> Result<Vec<String>, String> {
     let mut missed = Vec::new();
-    let mut before = rate(shared, || pause(MEASURE));
+    let mut before = rate(load, || pause(MEASURE));
     for leads in [false, true] {
         let mut shares = Vec::new();
         for shard in servers.topology().shards() {
@@ -320,9 +308,9 @@ fn throttle(servers: &mut Servers, shared: &Shared) -> Result<Vec<String>, Strin
                 }
             };
             throttled(BEFORE_MEASURE);
-            let left = rate(shared, || throttled(MEASURE));
+            let left = rate(load, || throttled(MEASURE));
             servers.heal()?;
-            let after = rate(shared, || pause(MEASURE));
+            let after = rate(load, || pause(MEASURE));
             shares.push(100.0 * left / ((before + after) / 2.0));
             println!(
                 "{before:.0} transfers/s; {left:.0} while S{victim} of {shard} runs a twentieth of the time; {after:.0}"
@@ -340,8 +328,8 @@ fn throttle(servers: &mut Servers, shared: &Shared) -> Result<Vec<String>, Strin
     Ok(missed)
 }
 
-fn rate(shared: &Shared, during: impl FnOnce()) -> f64 {
-    let (start, before) = (Instant::now(), shared.committed());
+fn rate(load: &Load, during: impl FnOnce()) -> f64 {
+    let (start, before) = (Instant::now(), load.committed());
     during();
-    (shared.committed() - before) as f64 / start.elapsed().as_secs_f64()
+    (load.committed() - before) as f64 / start.elapsed().as_secs_f64()
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::SplitMix64;
 
-use crate::load::of_same_shard;
+use crate::load::draw::of_same_shard;
 use crate::servers::{SERVERS, Servers};
 
 const THREADS: usize = 8;

@@ -10,6 +10,7 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 use shardpaxosbank::client::admin;
 use shardpaxosbank::client::config_file::{self, ClusterConfig};
 use shardpaxosbank::config::Topology;
+use shardpaxosbank::connections::Context;
 use shardpaxosbank::connections::order::{Order, Report};
 use shardpaxosbank::connections::status::Role;
 use shardpaxosbank::connections::status::Status;
@@ -87,6 +88,10 @@ impl Servers {
     /// The mount point of a server's disk.
     pub fn place(&self, server: u16) -> PathBuf {
         self.dir.join(format!("S{server}"))
+    }
+
+    pub fn context(&self) -> &Context {
+        &self.config.context
     }
 
     pub fn topology(&self) -> Topology {

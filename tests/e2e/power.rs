@@ -1,17 +1,16 @@
 //! The power fails while real servers run, with threads, sockets and clocks, and with disks that
 //! lose unsynced data. It affects several servers or all of them, at any point of their threads'
-//! work.
+//! work, under the shared [`load`](crate::load).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use crossbeam::channel::{Sender, unbounded};
 use mio::Waker;
 use parking_lot::Mutex;
-use shardpaxosbank::client::worker::{Client, Command, News, Row};
+use shardpaxosbank::config::rules::Locks;
 use shardpaxosbank::config::{Limits, Settings, Timeouts, Topology};
 use shardpaxosbank::connections::clock::Clock;
 use shardpaxosbank::connections::status::Status;
@@ -19,16 +18,21 @@ use shardpaxosbank::connections::{Audience, Context, Endpoints};
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::net::{Address, listen};
 use shardpaxosbank::protocol::drive::{self, ServerConfig};
-use shardpaxosbank::protocol::txn::{Op, Outcome};
 use shardpaxosbank::server::node::{self, Control, Setup, poll_and_waker};
 use shardpaxosbank::storage::{Expected, Identity, Kept, MemDisk, Retention, Wal};
-use shardpaxosbank::types::{AccountId, NodeId, Origin, Transfer};
+use shardpaxosbank::types::{NodeId, Origin};
+
+use crate::common::LIMIT;
+use crate::load::state::State;
+use crate::load::{Load, verdict};
+use crate::process::free_ports;
 
 const TOPOLOGY: Topology =
-    Topology { clusters: 2, servers_per_cluster: 3, accounts: 40, initial_balance: 100_000 };
+    Topology { clusters: 2, servers_per_cluster: 3, accounts: 600, initial_balance: 100 };
 const CLUSTER: u128 = 7;
-/// The limit for anything that must happen, on a busy machine.
-const LIMIT: Duration = Duration::from_secs(120);
+/// A new bank begins after this many power failures. Keys and ids make the state grow, and a server
+/// with a larger state takes fewer snapshots.
+const CUTS_PER_BANK: u64 = 12;
 
 type Running = (Sender<Control>, Arc<Waker>, JoinHandle<std::io::Result<()>>);
 
@@ -45,20 +49,20 @@ struct Bank {
     from_snapshot: u64,
 }
 
-/// Causes a snapshot every few hundred transfers, with a piece for every two accounts, so that the
-/// power sometimes fails while one is being written.
+/// Causes the first snapshot after a hundred transfers or so, with a piece for every eight accounts,
+/// so that the power sometimes fails while one is being written.
 fn limits() -> Limits {
-    Limits { snapshot_bytes: 8 << 10, piece_bytes: 16, digest_slots: 8, ..Limits::default() }
+    let locks = Locks::default().into();
+    Limits { snapshot_bytes: 8 << 10, piece_bytes: 64, digest_slots: 8, locks, ..Limits::default() }
 }
 
 impl Bank {
-    fn start() -> Bank {
-        let any = SocketAddr::from(([127, 0, 0, 1], 0));
+    fn start(ports: &[u16]) -> Bank {
         let mut addresses = BTreeMap::new();
         let mut listeners = BTreeMap::new();
         let mut servers = BTreeMap::new();
-        for server in TOPOLOGY.servers() {
-            let (listener, address) = listen(any).expect("a port");
+        for (server, port) in TOPOLOGY.servers().zip(ports) {
+            let (listener, address) = listen(SocketAddr::from(([127, 0, 0, 1], *port))).expect("a free port");
             addresses.insert(server, Endpoints::from(Address::from(address)));
             listeners.insert(server, listener);
             let disk = MemDisk::new();
@@ -110,7 +114,7 @@ impl Bank {
             settings: Settings::default(),
             control: orders,
             status,
-            admin: false,
+            admin: true,
         };
         let thread = std::thread::spawn(move || node::run(setup));
         server.running = Some((control, waker, thread));
@@ -151,65 +155,6 @@ impl Drop for Bank {
     }
 }
 
-/// The outcomes of the submitted rows.
-#[derive(Default)]
-struct Ledger {
-    open: BTreeMap<u64, Transfer>,
-    unknown: BTreeMap<u64, Transfer>,
-    committed: Vec<Transfer>,
-    unknown_once: usize,
-    batch_done: bool,
-}
-
-impl Ledger {
-    /// Random transfers, as rows with the tags that follow `tag`.
-    fn draw(&mut self, tag: &mut u64, rng: &mut SplitMix64) -> Vec<Row> {
-        let draw_row = |_| {
-            let (from, to) = (AccountId(1 + rng.below(40)), AccountId(1 + rng.below(40)));
-            let transfer = Transfer { from, to, amount: 1 + rng.below(9) as i64 };
-            *tag += 1;
-            self.open.insert(*tag, transfer);
-            Row { tag: *tag, accounts: vec![from, to], op: Op::Transfer(transfer) }
-        };
-        (0..400).map(draw_row).collect()
-    }
-
-    fn take(&mut self, news: News) {
-        match news {
-            News::Row { tag, outcome, .. } => {
-                let transfer = self.open.remove(&tag).expect("one answer for each row");
-                match outcome {
-                    Outcome::Committed => self.committed.push(transfer),
-                    Outcome::Unknown => {
-                        self.unknown.insert(tag, transfer);
-                        self.unknown_once += 1;
-                    }
-                    Outcome::Aborted(_) => {}
-                    other => panic!("{other:?} for a transfer"),
-                }
-            }
-            News::Resolved { tag, outcome } => {
-                let transfer = self.unknown.remove(&tag).expect("it was unknown");
-                if outcome == Outcome::Committed {
-                    self.committed.push(transfer);
-                }
-            }
-            News::RowsDone(_) => self.batch_done = true,
-            News::TurnedAway(why) => panic!("{why}"),
-            News::Op(_) => {}
-        }
-    }
-    /// The balances that result from the committed transfers.
-    fn balances(&self) -> BTreeMap<u64, i64> {
-        let mut balances: BTreeMap<u64, i64> = (1..=40).map(|account| (account, 100_000)).collect();
-        for Transfer { from, to, amount } in &self.committed {
-            *balances.get_mut(&from.0).expect("an account") -= amount;
-            *balances.get_mut(&to.0).expect("an account") += amount;
-        }
-        balances
-    }
-}
-
 /// Chooses the servers that lose their power: one, some, or all.
 fn victims(round: u64, rng: &mut SplitMix64) -> Vec<NodeId> {
     let all: Vec<NodeId> = TOPOLOGY.servers().collect();
@@ -220,55 +165,26 @@ fn victims(round: u64, rng: &mut SplitMix64) -> Vec<NodeId> {
     }
 }
 
-/// Reads all balances. The rows get the tags that follow `tag`.
-fn read_balances(client: &Client, tag: u64) -> BTreeMap<u64, i64> {
-    let reads = (1..=40).map(AccountId).map(|account| Row {
-        tag: tag + account.0,
-        accounts: vec![account],
-        op: Op::Read(account),
-    });
-    client.send(Command::Rows { rows: reads.collect(), in_flight: 40, race: false });
-    let mut balances = BTreeMap::new();
-    while balances.len() < 40 {
-        if let News::Row { tag: read, outcome, .. } = client.news.recv_timeout(LIMIT).expect("balances") {
-            let Outcome::Balance(balance) = outcome else { panic!("account {}: {outcome:?}", read - tag) };
-            balances.insert(read - tag, balance as i64);
-        }
-    }
-    balances
-}
-
 #[test]
-fn what_was_answered_survives_the_loss_of_power() {
-    let cuts: u64 = std::env::var("POWER_CUTS").ok().and_then(|n| n.parse().ok()).unwrap_or(12);
-    let mut bank = Bank::start();
-    let client = Client::start(bank.context.clone(), Timeouts::default()).expect("a thread");
-    let mut rng = SplitMix64::new(cuts);
-    let mut ledger = Ledger::default();
-    let mut tag = 0;
-    for round in 0..cuts {
-        let rows = ledger.draw(&mut tag, &mut rng);
-        ledger.batch_done = false;
-        client.send(Command::Rows { rows, in_flight: 256, race: true });
-        // The power fails somewhere in the middle of the batch.
-        let left = 50 + rng.below(350) as usize;
-        while ledger.open.len() > left {
-            ledger.take(client.news.recv_timeout(LIMIT).expect("outcomes"));
+fn what_was_answered_survives_the_loss_of_power() -> Result<(), String> {
+    let cuts: u64 = std::env::var("POWER_CUTS").ok().and_then(|n| n.parse().ok()).unwrap_or(CUTS_PER_BANK);
+    let (ports, mut rng) = (free_ports(TOPOLOGY.server_count()), SplitMix64::new(cuts));
+    let mut from_snapshot = 0;
+    for first in (0..cuts).step_by(CUTS_PER_BANK as usize) {
+        let mut bank = Bank::start(&ports);
+        let load = Load::start(&bank.context, rng.next_u64(), LIMIT)?;
+        for round in first..cuts.min(first + CUTS_PER_BANK) {
+            TOPOLOGY.shards().try_for_each(|shard| load.await_commits(shard, 20 + rng.below(100)))?;
+            let down = victims(round, &mut rng);
+            down.iter().for_each(|server| bank.cut(*server, &mut rng));
+            down.iter().for_each(|server| bank.restart(*server));
         }
-        let down = victims(round, &mut rng);
-        down.iter().for_each(|server| bank.cut(*server, &mut rng));
-        down.iter().for_each(|server| bank.restart(*server));
-        while !ledger.batch_done {
-            ledger.take(client.news.recv_timeout(LIMIT).expect("every row has its outcome"));
-        }
-        assert!(ledger.open.is_empty());
+        let records = load.end()?;
+        let faults = verdict::judge(&TOPOLOGY, &records, &State::read(&bank.context, &records, LIMIT)?);
+        assert!(faults.is_empty(), "{}", faults.join("\n"));
+        from_snapshot += bank.from_snapshot;
     }
-    while !ledger.unknown.is_empty() {
-        ledger.take(client.news.recv_timeout(LIMIT).expect("what is unknown is found out"));
-    }
-    let counts = format!("{} committed, {} unknown for a while", ledger.committed.len(), ledger.unknown_once);
-    assert!(ledger.committed.len() as u64 > cuts * 20, "{counts}");
-    assert_eq!(read_balances(&client, tag), ledger.balances(), "B2, B3: {counts}");
-    println!("{cuts} cuts: {counts}, {} starts from a snapshot", bank.from_snapshot);
-    assert!(bank.from_snapshot > 0, "no server started from a snapshot");
+    println!("{cuts} cuts, {from_snapshot} starts from a snapshot");
+    assert!(from_snapshot > 0, "no server started from a snapshot");
+    Ok(())
 }

@@ -1,0 +1,212 @@
+//! Kills any server at any moment, again and again, and damages the disks of some, under the shared
+//! [`load`](crate::load). Its verdict also gets the logs of all servers.
+//!
+//! `make kills KILLS=500` takes about ten minutes. Without `TORTURE_KILLS`, there are only a few
+//! kills.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde_json::Value;
+use shardpaxosbank::client::config_file;
+use shardpaxosbank::connections::status::Role;
+use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::types::{AccountId, NodeId, Transfer};
+
+use crate::common::{LIMIT, Ran, eventually, numbered, run};
+use crate::harm::{Harm, Tally};
+use crate::inspect::transfer;
+use crate::load::state::{Logs, State};
+use crate::load::{Load, pause, verdict};
+use crate::process::{Guest, Processes};
+
+/// The requests per second once every server has a snapshot.
+const RATE: u32 = 2000;
+/// A run with this many kills must cause every kind of damage.
+const LONG: u64 = 100;
+
+/// Whether a majority of the cluster has everything that is on this server's disk.
+fn can_be_spared(all: &Processes, server: usize) -> bool {
+    let topology = all.topology();
+    let shard = topology.shard_of_server(NodeId(server as u16));
+    let votes = |server: NodeId| {
+        all.status(usize::from(server.0))
+            .is_some_and(|status| status.role != Role::Learner && status.applied.0 > 0)
+    };
+    topology.servers_of(shard).all(votes)
+}
+
+/// Waits for a random time on which no result depends. It varies when servers die, how long they
+/// are down, and how far the others have come.
+fn moment(rng: &mut SplitMix64, most_ms: u64) {
+    pause(Duration::from_millis(rng.below(most_ms)));
+}
+
+/// Nine servers, and what has been done to them.
+struct Torture {
+    all: Processes,
+    rng: SplitMix64,
+    tally: Tally,
+    /// Servers with damaged disks, at most one in each cluster, so that the lists of the others are
+    /// complete. The simulator covers further damage.
+    damaged: BTreeSet<usize>,
+    /// The messages of each server about its disk.
+    said_before: BTreeMap<usize, BTreeSet<String>>,
+    /// All transactions in the logs that were read so far.
+    logs: Logs,
+    harmed: u64,
+    rejoined: u64,
+    replaced: u64,
+}
+
+impl Torture {
+    fn new(seed: u64) -> Torture {
+        let all = Processes::start(|text| {
+            let text = text.replace("accounts = 30\n", "accounts = 3000\n");
+            text.replace("[servers]", "[keep]\nsnapshot_mib = 1\n[servers]")
+        });
+        Torture {
+            all,
+            rng: SplitMix64::new(seed),
+            tally: Tally::default(),
+            damaged: BTreeSet::new(),
+            said_before: BTreeMap::new(),
+            logs: Logs::new(),
+            harmed: 0,
+            rejoined: 0,
+            replaced: 0,
+        }
+    }
+
+    /// Chooses any server, damaged ones more often. If the previous victim is still catching up, a
+    /// cluster may lack a majority for a while.
+    fn victim(&mut self) -> usize {
+        let bad: Vec<usize> = self.damaged.iter().copied().filter(|_| self.rng.one_in(3)).collect();
+        bad.first().copied().unwrap_or(1 + self.rng.below(9) as usize)
+    }
+
+    /// Whether the disk of this server may be damaged or replaced.
+    fn is_spare(&self, server: usize) -> bool {
+        let topology = self.all.topology();
+        let shard = topology.shard_of_server(NodeId(server as u16));
+        let mut others = topology.servers_of(shard).map(|s| usize::from(s.0)).filter(|s| *s != server);
+        others.all(|other| !self.damaged.contains(&other)) && can_be_spared(&self.all, server)
+    }
+
+    /// Kills a server, perhaps damages or replaces its disk, and starts it again.
+    fn kill_one(&mut self) {
+        let server = self.victim();
+        let is_spare = self.is_spare(server);
+        self.all.kill(server);
+        let mut harms = Vec::new();
+        let mut flag = "--format";
+        if is_spare && self.damaged.contains(&server) && self.rng.one_in(2) {
+            flag = "--rejoin";
+            self.remove_disk(server);
+            self.replaced += 1;
+        } else if is_spare && self.rng.one_in(2) {
+            // Its list is read before the damage, because soon nobody may have the oldest part any
+            // more.
+            if self.damaged.insert(server) {
+                self.read_log(server);
+            }
+            harms = self.tally.harm(&self.all.place(server), &mut self.rng);
+            self.harmed += 1;
+        }
+        moment(&mut self.rng, 400);
+        self.all.launch_with(server, flag);
+        self.hear(server, &harms);
+        moment(&mut self.rng, 800);
+    }
+
+    /// Waits until a server has started, and records what it says about its disk. If it refuses the
+    /// disk, it gets a new one.
+    fn hear(&mut self, server: usize, harms: &[Harm]) {
+        let before = self.said_before.entry(server).or_default();
+        if let Some(why) = self.all.refusal(server) {
+            assert!(self.damaged.contains(&server) && why.contains("damaged (S2)"), "{harms:?}: {why}");
+            self.tally.heard(harms, before, &[why]);
+            self.remove_disk(server);
+            self.all.launch_with(server, "--rejoin");
+            self.all.listens(server);
+            self.rejoined += 1;
+        } else if !harms.is_empty() {
+            let said = self.all.status(server).expect("it listens").metrics.damage;
+            self.tally.heard(harms, before, &said);
+            before.extend(said);
+        }
+    }
+
+    fn remove_disk(&mut self, server: usize) {
+        std::fs::remove_dir_all(self.all.place(server)).expect("its directory");
+        self.damaged.remove(&server);
+        self.said_before.remove(&server);
+    }
+
+    /// Adds the transactions that a stopped server lists. If an old part of its log is damaged that
+    /// no start needs, the list ends with a message about that.
+    fn read_log(&mut self, server: usize) {
+        let Ran { code, out, err } = run(&["log", &self.all.place(server).display().to_string(), "--json"]);
+        assert!(code == Some(0) || code == Some(1) && err.contains("damaged (S2)"), "{code:?} {err}");
+        let mut listed: BTreeMap<String, Vec<Transfer>> = BTreeMap::new();
+        let lines = out.lines().map(|line| serde_json::from_str::<Value>(line).expect("a line of JSON"));
+        for line in lines.filter(|line| line.get("missing_from").is_none()) {
+            let (from, to, amount) = transfer(&line);
+            let transfer = Transfer { from: AccountId(from as u64), to: AccountId(to as u64), amount };
+            listed.entry(line["id"].to_string()).or_default().push(transfer);
+        }
+        let shard = self.all.topology().shard_of_server(NodeId(server as u16));
+        for (id, transfers) in listed {
+            let (known, list) = (self.logs.entry(id).or_default(), (shard, transfers));
+            if !known.contains(&list) {
+                known.push(list);
+            }
+        }
+    }
+
+    /// Stops all servers, and returns the logs.
+    fn stop(&mut self) -> Logs {
+        // No disk may record that its last slot is decided, so each shard gets a further slot,
+        // which moves no money.
+        let topology = self.all.topology();
+        for shard in topology.shards() {
+            let void = format!("VOID {} KEY unused", topology.accounts_of(shard).start());
+            let is_decided = || Guest::of(&self.all, 1).ask(&void).starts_with("-NOHOLD").then_some(());
+            eventually("a further slot", is_decided);
+        }
+        self.all.agree();
+        (1..=9).for_each(|server| self.all.kill(server));
+        (1..=9).for_each(|server| self.read_log(server));
+        std::mem::take(&mut self.logs)
+    }
+}
+
+#[test]
+fn servers_that_are_killed_again_and_again_lose_and_repeat_nothing() -> Result<(), String> {
+    let kills: u64 = std::env::var("TORTURE_KILLS").ok().and_then(|n| n.parse().ok()).unwrap_or(8);
+    let mut torture = Torture::new(kills);
+    let context = config_file::load(torture.all.path.as_ref())?.context;
+    let load = Load::start(&context, kills, LIMIT)?;
+    for server in 1..=9 {
+        let has_one = || !numbered(&torture.all.place(server), "snapshot-", ".snap").is_empty();
+        eventually("a snapshot", || has_one().then_some(()));
+    }
+    load.pace(RATE);
+    (0..kills).for_each(|_| torture.kill_one());
+    context.topology.shards().try_for_each(|shard| load.await_commits(shard, 1))?;
+    let records = load.end()?;
+    let state = State::read(&context, &records, LIMIT)?;
+    let state = State { logs: Some(torture.stop()), ..state };
+    let faults = verdict::judge(&context.topology, &records, &state);
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    println!(
+        "{kills} kills, damage {} times, {} servers refused it and had to rejoin, {} disks replaced later\n{}",
+        torture.harmed,
+        torture.rejoined,
+        torture.replaced,
+        torture.tally.table()
+    );
+    let never = torture.tally.never_met();
+    assert!(kills < LONG || never.is_empty(), "no server met {never:?}");
+    Ok(())
+}

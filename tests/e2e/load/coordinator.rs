@@ -1,0 +1,74 @@
+//! The client that coordinates its own transfers, like `bank run`. It outlives every server, so it
+//! learns the outcomes of transfers that have neither a key nor an id.
+
+use std::time::Instant;
+
+use crossbeam::channel::RecvTimeoutError;
+use shardpaxosbank::client::worker::{Client, Command, News, Row};
+use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::protocol::txn::{Op, Outcome};
+
+use super::record::{Answer, Entry, Identity, Record, Request};
+use super::{POLL, Shared, draw};
+
+/// The largest number of rows in a batch. All of them are under way at once.
+const MAX_BATCH: u64 = 256;
+
+/// Sends one batch of rows after the other until the load ends.
+pub fn run(shared: &Shared, mut rng: SplitMix64) -> Record {
+    let client = Client::start(shared.context.clone(), shared.context.timeouts).expect("a thread");
+    let mut record = Record::default();
+    let (mut is_running, mut unresolved, mut next_at) = (false, 0, Instant::now());
+    while (is_running || unresolved > 0 || !shared.is_ending()) && !shared.is_past_deadline() {
+        if !is_running && !shared.is_ending() && next_at <= Instant::now() {
+            let count = 1 + if rng.one_in(8) { rng.below(MAX_BATCH) } else { rng.below(MAX_BATCH / 8) };
+            let rows = (0..count).map(|_| draw_row(shared, &mut rng, &mut record)).collect();
+            client.send(Command::Rows { rows, in_flight: count as usize, race: true });
+            (is_running, next_at) = (true, Instant::now() + shared.interval() * count as u32);
+        }
+        match client.news.recv_timeout(POLL) {
+            Ok(News::Row { tag, outcome: Outcome::Unknown, .. }) => {
+                record.entries[tag as usize].was_unknown = true;
+                unresolved += 1;
+            }
+            Ok(News::Row { tag, outcome, .. }) => take(shared, &mut record, tag, &outcome, false),
+            Ok(News::Resolved { tag, outcome }) => {
+                take(shared, &mut record, tag, &outcome, true);
+                unresolved -= 1;
+            }
+            Ok(News::RowsDone(_)) => is_running = false,
+            Ok(News::TurnedAway(why)) => record.complaints.push(why),
+            Ok(News::Op(_)) | Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => panic!("the coordinator's thread has ended"),
+        }
+    }
+    record
+}
+
+/// Adds a request to the record. The tag of its row is its index there.
+fn draw_row(shared: &Shared, rng: &mut SplitMix64, record: &mut Record) -> Row {
+    let request = draw::plain_request(shared.topology(), rng);
+    let (accounts, op) = match &request {
+        Request::Read(account) => (vec![*account], Op::Read(*account)),
+        Request::Pay(transfers) => (vec![transfers[0].from, transfers[0].to], Op::Transfer(transfers[0])),
+        other => unreachable!("{other:?} needs a key"),
+    };
+    record.entries.push(Entry::new(request, Identity::Anonymous, shared.now()));
+    Row { tag: record.entries.len() as u64 - 1, accounts, op }
+}
+
+/// Records the outcome of a row. Each row has one, which comes as a resolution exactly if it was
+/// unknown at first.
+fn take(shared: &Shared, record: &mut Record, tag: u64, outcome: &Outcome, is_resolution: bool) {
+    let entry = &mut record.entries[tag as usize];
+    let answer = match outcome {
+        Outcome::Committed => Some(Answer::Done),
+        Outcome::Aborted(reason) => Some(Answer::Refused(*reason)),
+        Outcome::Balance(balance) => Some(Answer::Balance(*balance)),
+        _ => None,
+    };
+    match answer.filter(|_| entry.answer.is_none() && entry.was_unknown == is_resolution) {
+        Some(answer) => shared.answer(entry, answer),
+        None => record.complaints.push(format!("{entry:?} was answered {outcome:?}")),
+    }
+}

@@ -1,0 +1,112 @@
+//! The record of a client: its requests, their answers, and the moments of both.
+
+use std::sync::Arc;
+
+use shardpaxosbank::config::Topology;
+use shardpaxosbank::types::{AccountId, Reason, ShardId, Transfer};
+
+#[derive(Clone, Default, Debug)]
+pub struct Record {
+    /// The requests, in the order in which they were first sent.
+    pub entries: Vec<Entry>,
+    /// Descriptions of answers that no correct bank gives.
+    pub complaints: Vec<String>,
+}
+
+/// One request, however often it had to be sent.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    pub request: Request,
+    pub identity: Identity,
+    /// The moment at which it was first sent, by a clock that all clients share.
+    pub invoked: u64,
+    /// The final answer and its moment.
+    pub answer: Option<(u64, Answer)>,
+    /// Whether an attempt ended without a definite answer.
+    pub was_unknown: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Request {
+    Read(AccountId),
+    /// One transfer, or several in one transaction.
+    Pay(Arc<[Transfer]>),
+    /// A reservation that `expires` has the shortest TTL. Any other outlasts the test.
+    Hold {
+        transfer: Transfer,
+        expires: bool,
+    },
+    Post(Transfer),
+    Void(AccountId),
+}
+
+/// The means by which the bank recognizes a repeated request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Identity {
+    Anonymous,
+    Id(String),
+    Key(String),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Answer {
+    Done,
+    Balance(u64),
+    Refused(Reason),
+    NotReserved,
+}
+
+/// The features of the bank that every run must use.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Feature {
+    Read,
+    Plain,
+    Id,
+    Key,
+    SeveralWithId,
+    SeveralWithKey,
+    Post,
+    Void,
+    Expiry,
+}
+
+impl Feature {
+    pub const ALL: [Feature; 9] = {
+        use Feature::*;
+        [Read, Plain, Id, Key, SeveralWithId, SeveralWithKey, Post, Void, Expiry]
+    };
+}
+
+impl Request {
+    /// The shard of a payment whose accounts are all in one.
+    pub fn only_shard(&self, topology: &Topology) -> Option<ShardId> {
+        let Request::Pay(transfers) = self else { return None };
+        let mut shards = transfers.iter().flat_map(|t| [t.from, t.to]).map(|a| topology.shard_of(a));
+        let first = shards.next()?;
+        first.filter(|_| shards.all(|shard| shard == first))
+    }
+}
+
+impl Entry {
+    pub fn new(request: Request, identity: Identity, invoked: u64) -> Entry {
+        Entry { request, identity, invoked, answer: None, was_unknown: false }
+    }
+
+    /// The feature that the answer shows at work.
+    pub fn feature(&self) -> Option<Feature> {
+        Some(match (&self.request, self.answer?.1) {
+            (Request::Read(_), Answer::Balance(_)) => Feature::Read,
+            (Request::Pay(transfers), Answer::Done) => match (&self.identity, transfers.len()) {
+                (Identity::Anonymous, _) => Feature::Plain,
+                (Identity::Id(_), 1) => Feature::Id,
+                (Identity::Id(_), _) => Feature::SeveralWithId,
+                (Identity::Key(_), 1) => Feature::Key,
+                (Identity::Key(_), _) => Feature::SeveralWithKey,
+            },
+            (Request::Post(_), Answer::Done) => Feature::Post,
+            (Request::Void(_), Answer::Done) => Feature::Void,
+            (Request::Hold { expires: true, .. }, Answer::Refused(Reason::IdReused)) => Feature::Expiry,
+            _ => return None,
+        })
+    }
+}

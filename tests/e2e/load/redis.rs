@@ -1,0 +1,355 @@
+//! Clients that speak RESP, identify their transfers by ids or keys, and repeat requests until they
+//! know the outcome. Those with keys also reserve money.
+//!
+//! The refusal of a request with a key says nothing about an earlier attempt whose reply was lost,
+//! which may still take effect. The client then *seals* the key: it spends it on a transaction that
+//! changes no balance. If that commits, the earlier attempt never will. If the key is taken, the
+//! earlier attempt has taken it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::time::{Duration, Instant};
+
+use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::types::{AccountId, MOST_HOLD_SECONDS, NodeId, Reason, Transfer};
+
+use super::connection::Connection;
+use super::record::{Answer, Entry, Identity, Record, Request};
+use super::{POLL, Shared, draw, pause};
+
+/// The requests that each client has under way.
+const WINDOW: usize = 24;
+/// The ids of one session.
+const SESSION_IDS: u64 = 4096;
+/// A client tries the next server after this time without a reply.
+const SILENCE: Duration = Duration::from_secs(2);
+/// A client waits this long before it repeats a request or tries the next server.
+const BACKOFF: Duration = Duration::from_millis(10);
+/// A client ends a reservation within so many milliseconds. This exceeds the shortest TTL, so some
+/// requests meet the expiry.
+const MAX_RESERVED_MS: u64 = 1500;
+/// The interval at which a client asks whether a reservation has expired.
+const EXPIRY_POLL: Duration = Duration::from_millis(100);
+
+/// Sends requests until the load ends, and moves on to the next server whenever one fails.
+pub fn run(shared: &Shared, rng: SplitMix64, number: u32) -> Record {
+    let mut client = Client {
+        number,
+        shared,
+        rng,
+        record: Record::default(),
+        session: None,
+        open: VecDeque::new(),
+        unsent: String::new(),
+        backs_off: false,
+        next_at: Instant::now(),
+        planned: BTreeMap::new(),
+        expiring: None,
+    };
+    let servers: Vec<NodeId> = shared.topology().servers().collect();
+    for server in servers.iter().cycle().skip(number as usize) {
+        if client.use_server(*server).is_ok() {
+            break;
+        }
+        pause(BACKOFF);
+    }
+    client.record
+}
+
+/// A request without a final answer.
+#[derive(Clone, Copy)]
+struct Open {
+    /// Its index in the record.
+    index: usize,
+    purpose: Purpose,
+}
+
+#[derive(Clone, Copy)]
+enum Purpose {
+    /// The first request under its id or key, or a read.
+    New,
+    /// It seals the key of the request with this index, which was refused for this reason.
+    Seal(usize, Reason),
+    /// It follows the reservation with this index.
+    Reservation(usize),
+    /// It follows the end of a reservation, and must change nothing.
+    Afterthought,
+}
+
+struct Client<'a> {
+    number: u32,
+    shared: &'a Shared,
+    rng: SplitMix64,
+    record: Record,
+    /// The session, and the number of its ids that are used.
+    session: Option<(String, u64)>,
+    /// The open requests, in the order in which this connection carries them.
+    open: VecDeque<Open>,
+    unsent: String,
+    /// Whether `unsent` has a repetition.
+    backs_off: bool,
+    /// The earliest moment for a new request.
+    next_at: Instant,
+    /// The next request for each reservation, by its moment and the index of the reservation.
+    planned: BTreeMap<(Instant, usize), Request>,
+    /// The key of the one reservation that may expire. Nobody knows when its money returns, and
+    /// many such transfers at once would make the verdict slow.
+    expiring: Option<Identity>,
+}
+
+impl Client<'_> {
+    /// Half of the clients use keys, which need no session.
+    fn uses_keys(&self) -> bool {
+        self.number % 2 == 1
+    }
+
+    fn needs_session(&self) -> bool {
+        !self.uses_keys() && self.session.as_ref().is_none_or(|(_, used)| *used == SESSION_IDS)
+    }
+
+    /// Reservations that do not expire may remain, and the verdict expects their money.
+    fn is_finished(&self) -> bool {
+        let is_settled = self.open.is_empty() && self.expiring.is_none();
+        is_settled && self.shared.is_ending() || self.shared.is_past_deadline()
+    }
+
+    /// Uses one connection until the client is finished or the connection fails.
+    fn use_server(&mut self, server: NodeId) -> io::Result<()> {
+        if self.is_finished() {
+            return Ok(());
+        }
+        let mut connection = Connection::open(&self.shared.context, server, SILENCE)?;
+        self.unsent.clear();
+        for open in std::mem::take(&mut self.open) {
+            self.record.entries[open.index].was_unknown = true;
+            self.send(open);
+        }
+        while !self.is_finished() {
+            self.send_planned();
+            if !self.shared.is_ending() {
+                if self.needs_session() && self.open.is_empty() {
+                    self.session = Some((open_session(&mut connection)?, 0));
+                }
+                self.send_new();
+            }
+            if std::mem::take(&mut self.backs_off) {
+                pause(BACKOFF);
+            }
+            connection.send(&std::mem::take(&mut self.unsent))?;
+            if self.open.is_empty() {
+                pause(POLL);
+                continue;
+            }
+            self.receive(&mut connection)?;
+            while connection.has_more() {
+                self.receive(&mut connection)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, open: Open) {
+        self.unsent += &text(&self.record.entries[open.index]);
+        self.open.push_back(open);
+    }
+
+    fn invoke(&mut self, request: Request, identity: Identity, purpose: Purpose) {
+        self.record.entries.push(Entry::new(request, identity, self.shared.now()));
+        self.send(Open { index: self.record.entries.len() - 1, purpose });
+    }
+
+    /// Invokes a request under the key of the entry with this index.
+    fn follow(&mut self, index: usize, request: Request, purpose: Purpose) {
+        self.invoke(request, self.record.entries[index].identity.clone(), purpose);
+    }
+
+    fn send_planned(&mut self) {
+        while self.open.len() < WINDOW
+            && let Some(due) = self.planned.first_entry().filter(|first| first.key().0 <= Instant::now())
+        {
+            let ((_, hold), request) = due.remove_entry();
+            self.follow(hold, request, Purpose::Reservation(hold));
+        }
+    }
+
+    fn send_new(&mut self) {
+        let (interval, now) = (self.shared.interval(), Instant::now());
+        // The client catches up on only a few missed requests.
+        self.next_at = self.next_at.max(now.checked_sub(interval * 8).unwrap_or(now));
+        while self.open.len() < WINDOW && self.next_at <= now && !self.needs_session() {
+            self.next_at += interval;
+            let topology = self.shared.topology();
+            let request = if self.uses_keys() && self.rng.one_in(6) {
+                let transfer = draw::transfer(topology, &mut self.rng);
+                Request::Hold { transfer, expires: self.expiring.is_none() }
+            } else {
+                draw::request(topology, &mut self.rng)
+            };
+            let identity = match (&request, &mut self.session) {
+                (Request::Read(_), _) => Identity::Anonymous,
+                (_, Some((session, used))) => {
+                    *used += 1;
+                    Identity::Id(format!("{session}:{used}"))
+                }
+                (_, None) => Identity::Key(format!("order-{}-{}", self.number, self.record.entries.len())),
+            };
+            if matches!(request, Request::Hold { expires: true, .. }) {
+                self.expiring = Some(identity.clone());
+            }
+            self.invoke(request, identity, Purpose::New);
+        }
+    }
+
+    /// Reads and handles the reply to the oldest request on this connection.
+    fn receive(&mut self, connection: &mut Connection) -> io::Result<()> {
+        let open = *self.open.front().expect("a server replies only to requests");
+        let entry = &mut self.record.entries[open.index];
+        // `MULTI` and each of its transfers have a reply before that of `EXEC`.
+        if let Request::Pay(transfers) = &entry.request
+            && transfers.len() > 1
+        {
+            (0..=transfers.len()).try_for_each(|_| connection.reply().map(drop))?;
+        }
+        let reply = connection.reply()?;
+        self.open.pop_front();
+        let code = reply.split(' ').next().unwrap_or_default();
+        let is_new = matches!(open.purpose, Purpose::New);
+        match answer(code) {
+            // A request that follows another one needs no money, so it gets through in the end.
+            Some(Answer::Refused(Reason::LockContention | Reason::NoQuorum | Reason::StorageFull))
+                if !is_new =>
+            {
+                self.repeat(open);
+            }
+            Some(answer) => self.take(open, answer),
+            None if matches!(code, "-UNKNOWN" | "-BUSY") => {
+                entry.was_unknown = true;
+                self.repeat(open);
+            }
+            None => self.record.complaints.push(format!("{entry:?} was answered {reply:?}")),
+        }
+        Ok(())
+    }
+
+    fn repeat(&mut self, open: Open) {
+        self.backs_off = true;
+        self.send(open);
+    }
+
+    /// Handles a definite answer.
+    fn take(&mut self, Open { index, purpose }: Open, answer: Answer) {
+        let entry = &self.record.entries[index];
+        let may_take_effect = entry.was_unknown && matches!(entry.identity, Identity::Key(_));
+        match (purpose, answer) {
+            (Purpose::New, Answer::Refused(reason)) if may_take_effect && reason != Reason::IdReused => {
+                self.follow(index, seal(&entry.request), Purpose::Seal(index, reason));
+            }
+            _ => self.conclude(index, purpose, answer),
+        }
+    }
+
+    /// Records the final answer to a request, and does what follows from it.
+    fn conclude(&mut self, index: usize, purpose: Purpose, answer: Answer) {
+        let entry = &mut self.record.entries[index];
+        self.shared.answer(entry, answer);
+        match (purpose, &entry.request, answer) {
+            (Purpose::Seal(sealed, reason), _, Answer::Done) => {
+                self.conclude(sealed, Purpose::New, Answer::Refused(reason));
+            }
+            (Purpose::Seal(sealed, _), _, Answer::Refused(Reason::IdReused)) => {
+                self.conclude(sealed, Purpose::New, Answer::Done);
+            }
+            (Purpose::New, &Request::Hold { transfer, expires }, Answer::Done) => {
+                if expires && self.rng.one_in(2) {
+                    self.await_expiry(index);
+                } else {
+                    let delay = Duration::from_millis(self.rng.below(MAX_RESERVED_MS));
+                    let ending = draw::ending(transfer, &mut self.rng);
+                    self.planned.insert((Instant::now() + delay, index), ending);
+                }
+            }
+            (Purpose::New, Request::Hold { .. }, _) => self.forget(index),
+            (Purpose::Reservation(hold), Request::Hold { .. }, Answer::Done) => self.await_expiry(hold),
+            (Purpose::Reservation(hold), ..) => {
+                self.forget(hold);
+                let request = self.record.entries[hold].request.clone();
+                let Request::Hold { transfer, .. } = request else { unreachable!("it made a reservation") };
+                match self.rng.below(6) {
+                    0 => self.follow(hold, request, Purpose::Afterthought),
+                    1 | 2 => {
+                        let ending = draw::ending(transfer, &mut self.rng);
+                        self.follow(hold, ending, Purpose::Afterthought);
+                    }
+                    _ => {}
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Plans to repeat a `HOLD`, which succeeds until its reservation has ended.
+    fn await_expiry(&mut self, hold: usize) {
+        self.planned.insert((Instant::now() + EXPIRY_POLL, hold), self.record.entries[hold].request.clone());
+    }
+
+    /// Notes that a `HOLD` reserves nothing any more.
+    fn forget(&mut self, hold: usize) {
+        self.expiring.take_if(|key| *key == self.record.entries[hold].identity);
+    }
+}
+
+fn open_session(connection: &mut Connection) -> io::Result<String> {
+    connection.send("SESSION\r\n")?;
+    let reply = connection.reply()?;
+    if reply.starts_with('-') { Err(io::Error::other(reply)) } else { Ok(reply) }
+}
+
+/// The transaction that seals the key of a request. A key belongs to the payer with the lowest
+/// number, so the money goes to the next account and back.
+fn seal(request: &Request) -> Request {
+    let from = match request {
+        Request::Pay(transfers) => transfers[0].from,
+        Request::Hold { transfer, .. } => transfer.from,
+        other => unreachable!("{other:?} takes no key"),
+    };
+    let to = AccountId(from.0 + 1);
+    Request::Pay([Transfer { from, to, amount: 1 }, Transfer { from: to, to: from, amount: 1 }].into())
+}
+
+/// The text of a request.
+fn text(entry: &Entry) -> String {
+    let identity = match &entry.identity {
+        Identity::Anonymous => String::new(),
+        Identity::Id(id) => format!("ID {id}"),
+        Identity::Key(key) => format!("KEY {key}"),
+    };
+    let words = |t: &Transfer| format!("{} {} {}", t.from.0, t.to.0, t.amount);
+    match &entry.request {
+        Request::Read(account) => format!("BALANCE {}\r\n", account.0),
+        Request::Pay(transfers) => {
+            let first = format!("TRANSFER {} {identity}\r\n", words(&transfers[0]));
+            let rest: String = transfers[1..].iter().map(|t| format!("TRANSFER {}\r\n", words(t))).collect();
+            if rest.is_empty() { first } else { format!("MULTI\r\n{first}{rest}EXEC\r\n") }
+        }
+        Request::Hold { transfer, expires } => {
+            let seconds = if *expires { 1 } else { MOST_HOLD_SECONDS };
+            format!("HOLD {} {identity} TTL {seconds}\r\n", words(transfer))
+        }
+        Request::Post(transfer) => format!("POST {} {identity}\r\n", words(transfer)),
+        Request::Void(account) => format!("VOID {} {identity}\r\n", account.0),
+    }
+}
+
+/// The definite answer that the first word of a reply stands for.
+fn answer(code: &str) -> Option<Answer> {
+    Some(match code {
+        "+OK" => Answer::Done,
+        "-NOHOLD" => Answer::NotReserved,
+        "-IDREUSED" => Answer::Refused(Reason::IdReused),
+        "-INSUFFICIENT" => Answer::Refused(Reason::InsufficientBalance),
+        "-LOCKED" => Answer::Refused(Reason::LockContention),
+        "-NOQUORUM" => Answer::Refused(Reason::NoQuorum),
+        "-STORAGEFULL" => Answer::Refused(Reason::StorageFull),
+        _ => Answer::Balance(code.strip_prefix(':')?.parse().ok()?),
+    })
+}

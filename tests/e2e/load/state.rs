@@ -1,0 +1,133 @@
+//! The state of a bank after the load, as its servers report it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use shardpaxosbank::client::admin;
+use shardpaxosbank::connections::Context;
+use shardpaxosbank::connections::order::{Order, Report};
+use shardpaxosbank::types::{NodeId, ShardId, Slot, Transfer};
+
+use super::connection::Connection;
+use super::record::{Identity, Record};
+use super::{retry, verdict};
+
+/// The number of each client's last ids that are looked up.
+const LOOKUPS: usize = 375;
+/// The number of requests that are sent before their replies are read.
+const PIPELINE: usize = 100;
+
+#[derive(Clone, Default, Debug)]
+pub struct State {
+    /// The money of each account, by a linearizable read.
+    pub funds: BTreeMap<u64, Funds>,
+    /// The available balance of each account on each server of its cluster.
+    pub local: BTreeMap<(u64, NodeId), i64>,
+    pub replicas: Vec<Replica>,
+    /// The replies to `TXN`, by id.
+    pub found: BTreeMap<String, String>,
+    /// The logs, if the servers keep all of them and somebody has read them.
+    pub logs: Option<Logs>,
+}
+
+/// The committed transactions by id. Each has the different lists of its transfers that were found,
+/// with the shard in whose log they were.
+pub type Logs = BTreeMap<String, Vec<(ShardId, Vec<Transfer>)>>;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Funds {
+    pub available: i64,
+    pub reserved: i64,
+}
+
+/// The parts of a server's status that the verdict needs.
+#[derive(Clone, Copy, Debug)]
+pub struct Replica {
+    pub server: NodeId,
+    pub level: u32,
+    pub applied: Slot,
+    pub digest: u64,
+    pub in_doubt: u64,
+}
+
+impl State {
+    /// Asks the servers, which have `patience` to answer and to agree.
+    pub fn read(context: &Context, records: &[Record], patience: Duration) -> Result<State, String> {
+        let topology = context.topology;
+        let ask =
+            |server, requests: Vec<String>| retry(patience, || ask(context, server, &requests, patience));
+        let mut state = State::default();
+        let accounts = 1..=topology.accounts;
+        let requests = accounts.clone().map(|account| format!("BALANCE {account} FULL")).collect();
+        for (account, reply) in accounts.zip(ask(NodeId(1), requests)?) {
+            let (available, reserved) = reply.split_once(' ').unwrap_or((&reply, ""));
+            state
+                .funds
+                .insert(account, Funds { available: integer(available)?, reserved: integer(reserved)? });
+        }
+        for shard in topology.shards() {
+            // The verdict reports servers that still differ at the end.
+            let mut replicas = Vec::new();
+            let _ = retry(patience, || {
+                replicas = topology.servers_of(shard).map(|server| replica(context, server)).collect();
+                verdict::check_agreement(&replicas.iter().cloned().collect::<Result<Vec<_>, _>>()?)
+            });
+            state.replicas.extend(replicas.into_iter().collect::<Result<Vec<_>, _>>()?);
+        }
+        for server in topology.servers() {
+            let accounts = topology.accounts_of(topology.shard_of_server(server));
+            let requests = accounts.clone().map(|account| format!("BALANCE {account} LOCAL")).collect();
+            for (account, reply) in accounts.zip(ask(server, requests)?) {
+                state.local.insert((account, server), integer(&reply)?);
+            }
+        }
+        let servers: Vec<NodeId> = topology.servers().collect();
+        for (record, server) in records.iter().zip(servers.iter().cycle()) {
+            let ids = record.entries.iter().rev().filter_map(|entry| match &entry.identity {
+                Identity::Id(id) => Some(id.clone()),
+                _ => None,
+            });
+            let ids: Vec<String> = ids.take(LOOKUPS).collect();
+            let replies = ask(*server, ids.iter().map(|id| format!("TXN {id}")).collect())?;
+            state.found.extend(ids.into_iter().zip(replies));
+        }
+        Ok(state)
+    }
+}
+
+pub fn replica(context: &Context, server: NodeId) -> Result<Replica, String> {
+    match admin::ask(context, server, &Order::Status)? {
+        Report::Status(s) => {
+            Ok(Replica { server, level: s.level, applied: s.applied, digest: s.digest, in_doubt: s.in_doubt })
+        }
+        other => Err(format!("{server} answers {other:?} instead of its status")),
+    }
+}
+
+fn integer(reply: &str) -> Result<i64, String> {
+    let number = reply.strip_prefix(':').and_then(|digits| digits.parse().ok());
+    number.ok_or_else(|| format!("{reply:?} is no balance"))
+}
+
+/// Sends requests to one server, and returns the replies. Fails if one of them is an error.
+fn ask(
+    context: &Context,
+    server: NodeId,
+    requests: &[String],
+    timeout: Duration,
+) -> Result<Vec<String>, String> {
+    let named = |e: std::io::Error| format!("{server}: {e}");
+    let mut connection = Connection::open(context, server, timeout).map_err(named)?;
+    let mut replies = Vec::new();
+    for some in requests.chunks(PIPELINE) {
+        connection.send(&(some.join("\r\n") + "\r\n")).map_err(named)?;
+        for request in some {
+            let reply = connection.reply().map_err(named)?;
+            if reply.starts_with('-') {
+                return Err(format!("{server} answers {request} with {reply}"));
+            }
+            replies.push(reply);
+        }
+    }
+    Ok(replies)
+}
