@@ -4,12 +4,12 @@
 //! A snapshot of ten million accounts increments some eighty thousand reference counts between two
 //! slots. Its memory cost is one copy of each chunk that changes before the snapshot is written.
 
-#[cfg(target_arch = "x86_64")]
-use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
+
+use crate::protocol::bank::cache::prefetch;
 
 /// The number of accounts in a chunk of 1 KiB, which is copied at most once for each snapshot.
 /// Larger chunks would slow down the slots after a snapshot, which touch many chunks. Smaller
@@ -111,16 +111,7 @@ impl Accounts {
     /// Requests an account for the cache without waiting for it.
     #[inline]
     pub fn prefetch(&self, index: usize) {
-        let account = &self.chunks[index / CHUNK][index % CHUNK];
-        // SAFETY: a prefetch has no effect that a program can observe, and every x86-64 processor
-        // supports it.
-        #[cfg(target_arch = "x86_64")]
-        unsafe {
-            _mm_prefetch::<_MM_HINT_T0>(std::ptr::from_ref(account).cast());
-        }
-        // Other processors read the account. Out-of-order execution hides most of that wait.
-        #[cfg(not(target_arch = "x86_64"))]
-        std::hint::black_box(*account);
+        prefetch(&self.chunks[index / CHUNK][index % CHUNK]);
     }
 
     /// Sets the available balance, and returns the one before.

@@ -16,7 +16,7 @@ use crate::types::{AccountId, Reason, ShardId, Transfer};
 ///
 /// The first reason, in order of precedence, that [`validate`] gives for any of the transfers.
 pub fn participants(topology: &Topology, transfers: &[Transfer]) -> Result<Vec<ShardId>, Reason> {
-    let mut shards = Vec::new();
+    let mut shards = Vec::with_capacity(2 * transfers.len());
     let mut refusal = None;
     for transfer in transfers {
         match validate(topology, transfer) {

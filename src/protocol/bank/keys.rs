@@ -9,7 +9,9 @@
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use zerocopy::IntoBytes;
 
+use crate::protocol::bank::command::TransferRecord;
 use crate::protocol::bank::table::{Entry, Table};
 use crate::types::{AccountId, Transfer};
 
@@ -74,21 +76,19 @@ impl KeyAnswer {
 
 /// A cryptographic hash, because a client that finds two keys or two transactions with one hash
 /// could make the bank take one of them for the other.
-fn hash(parts: &[&[u8]]) -> u128 {
-    let mut hash = Sha256::new();
-    parts.iter().for_each(|part| hash.update(part));
+fn finish(hash: Sha256) -> u128 {
     let bytes: [u8; 32] = hash.finalize().into();
     u128::from_le_bytes(*bytes.first_chunk().expect("a hash has 32 bytes"))
 }
 
 pub fn hash_key(account: AccountId, key: &[u8]) -> u128 {
-    hash(&[&account.0.to_le_bytes(), key])
+    finish(Sha256::new_with_prefix(account.0.to_le_bytes()).chain_update(key))
 }
 
 pub fn hash_contents(transfers: &[Transfer]) -> u128 {
-    let record =
-        |t: &Transfer| [t.from.0.to_le_bytes(), t.to.0.to_le_bytes(), t.amount.to_le_bytes()].concat();
-    hash(&[&transfers.iter().flat_map(record).collect::<Vec<u8>>()])
+    let mut hash = Sha256::new();
+    transfers.iter().for_each(|transfer| hash.update(TransferRecord::from(*transfer).as_bytes()));
+    finish(hash)
 }
 
 /// All keys of one shard.
@@ -170,14 +170,14 @@ mod tests {
                         model.retain(|_, entry| !entry.is_older(forgotten));
                         prop_assert_eq!(keys.table.len(), model.len());
                     }
-                    _ => snapshot = (keys.clone(), keys.table.chunks().map(|chunk| chunk.len()).sum()),
+                    _ => snapshot = (keys.clone(), keys.table.iter().count()),
                 }
                 prop_assert_eq!(keys.get(key), model.get(&key).filter(|entry| !entry.is_older(forgotten)));
-                prop_assert_eq!(keys.table.chunks().map(|chunk| chunk.len()).sum::<usize>(), keys.table.len());
+                prop_assert_eq!(keys.table.iter().count(), keys.table.len());
             }
-            prop_assert_eq!(snapshot.0.table.chunks().map(|chunk| chunk.len()).sum::<usize>(), snapshot.1);
+            prop_assert_eq!(snapshot.0.table.iter().count(), snapshot.1);
             let mut anew = Keys { clock: keys.clock(), ..Keys::default() };
-            keys.table.chunks().flat_map(|chunk| chunk.iter().rev()).for_each(|entry| _ = anew.table.insert(*entry));
+            model.values().rev().for_each(|entry| _ = anew.table.insert(*entry));
             prop_assert_eq!(anew, keys);
         }
     }

@@ -18,6 +18,7 @@
 mod accounts;
 mod apply;
 pub mod bundle;
+mod cache;
 pub mod command;
 mod expired;
 mod held;

@@ -9,29 +9,105 @@
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use crate::protocol::bank::cache::{CACHE_LINE, prefetch};
+
 /// The number of buckets. A snapshot increments one reference count for each.
 const BUCKETS: usize = 1 << 14;
-/// The most entries in a chunk.
-const CHUNK_ENTRIES: usize = 1024;
+const MAX_CHUNK_ENTRIES: usize = 1024;
 
 pub trait Entry: Copy {
     /// A hash that no other entry of the table has.
     fn key(&self) -> u128;
 }
 
-/// Entries of one bucket, in order of their keys.
-pub type Chunk<E> = Arc<Vec<E>>;
+/// Some entries of one bucket. They stay where they were appended, and a small index keeps their
+/// order. A search therefore reads few cache lines, and an insertion moves no entry.
+#[derive(Clone, Debug)]
+struct Chunk<E> {
+    entries: Vec<E>,
+    /// One place for each entry, in order of keys.
+    index: Vec<Place>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Place {
+    /// The highest bits of the key. They decide nearly all comparisons.
+    prefix: u16,
+    entry: u16,
+}
+
+fn prefix_of(key: u128) -> u16 {
+    (key >> (u128::BITS - u16::BITS)) as u16
+}
+
+impl<E: Entry> Chunk<E> {
+    /// The entries come in order of their keys.
+    fn new(entries: Vec<E>) -> Chunk<E> {
+        let index = (0..).zip(&entries).map(|(entry, e)| Place { prefix: prefix_of(e.key()), entry });
+        Chunk { index: index.collect(), entries }
+    }
+
+    fn len(&self) -> usize {
+        self.index.len()
+    }
+
+    /// The entry with this rank in the order of keys.
+    fn get(&self, rank: usize) -> &E {
+        &self.entries[usize::from(self.index[rank].entry)]
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &E> {
+        (0..self.len()).map(|rank| self.get(rank))
+    }
+
+    /// The rank that a key has or would get.
+    fn find(&self, key: u128) -> Result<usize, usize> {
+        let whole = |place: &Place| self.entries[usize::from(place.entry)].key().cmp(&key);
+        self.index.binary_search_by(|place| place.prefix.cmp(&prefix_of(key)).then_with(|| whole(place)))
+    }
+
+    fn replace(&mut self, rank: usize, entry: E) -> E {
+        std::mem::replace(&mut self.entries[usize::from(self.index[rank].entry)], entry)
+    }
+
+    fn insert(&mut self, rank: usize, entry: E) {
+        if self.len() == self.entries.capacity() {
+            // Doubling the memory would leave half of it unused.
+            self.entries.reserve_exact(4 + self.len() / 4);
+        }
+        self.index.insert(rank, Place { prefix: prefix_of(entry.key()), entry: self.len() as u16 });
+        self.entries.push(entry);
+    }
+
+    /// Removes an entry, and moves the last one into its gap.
+    fn remove(&mut self, rank: usize) -> E {
+        let gap = self.index[rank].entry;
+        let last = self.find(self.entries[self.len() - 1].key()).expect("every entry has a place");
+        self.index[last].entry = gap;
+        self.index.remove(rank);
+        self.entries.swap_remove(gap.into())
+    }
+}
 
 #[derive(Clone, Debug)]
 enum Bucket<E> {
     /// The chunk may be empty.
-    Small(Chunk<E>),
+    Small(Arc<Chunk<E>>),
     /// At least two chunks, in order. None of them is empty.
-    Large(Arc<Vec<Chunk<E>>>),
+    Large(Arc<[Arc<Chunk<E>>]>),
 }
 
 impl<E: Entry> Bucket<E> {
-    fn chunks(&self) -> &[Chunk<E>] {
+    /// The chunks come in order. Empty ones are dropped.
+    fn new(mut chunks: Vec<Arc<Chunk<E>>>) -> Bucket<E> {
+        chunks.retain(|chunk| chunk.len() > 0);
+        match chunks.len() {
+            0 | 1 => Bucket::Small(chunks.pop().unwrap_or_else(|| Arc::new(Chunk::new(Vec::new())))),
+            _ => Bucket::Large(chunks.into()),
+        }
+    }
+
+    fn chunks(&self) -> &[Arc<Chunk<E>>] {
         match self {
             Bucket::Small(chunk) => std::slice::from_ref(chunk),
             Bucket::Large(chunks) => chunks,
@@ -42,37 +118,27 @@ impl<E: Entry> Bucket<E> {
         self.chunks().iter().map(|chunk| chunk.len()).sum()
     }
 
-    /// The number of the chunk to which a key belongs, and the position in it that the key has or
-    /// would get.
+    /// The number of the chunk to which a key belongs, and the rank in it that the key has or would
+    /// get.
     fn find(&self, key: u128) -> (usize, Result<usize, usize>) {
         let chunks = self.chunks();
-        let n = chunks[1..].partition_point(|chunk| chunk[0].key() <= key);
-        (n, chunks[n].binary_search_by_key(&key, E::key))
+        let n = chunks[1..].partition_point(|chunk| chunk.get(0).key() <= key);
+        (n, chunks[n].find(key))
     }
 
-    /// The entries of a chunk, which no snapshot shares from now on.
-    fn entries_mut(&mut self, n: usize) -> &mut Vec<E> {
+    /// Returns a chunk that no snapshot shares from now on.
+    fn chunk_mut(&mut self, n: usize) -> &mut Chunk<E> {
         Arc::make_mut(match self {
             Bucket::Small(chunk) => chunk,
             Bucket::Large(chunks) => &mut Arc::make_mut(chunks)[n],
         })
     }
 
-    /// Changes the list of chunks, and drops empty ones.
-    fn rearrange(&mut self, change: impl FnOnce(&mut Vec<Chunk<E>>)) {
+    /// Replaces a chunk by one for each of these lists of entries that is not empty.
+    fn replace<const N: usize>(&mut self, n: usize, lists: [Vec<E>; N]) {
         let mut chunks = self.chunks().to_vec();
-        change(&mut chunks);
-        chunks.retain(|chunk| !chunk.is_empty());
-        *self = match chunks.len() {
-            0 | 1 => Bucket::Small(chunks.pop().unwrap_or_default()),
-            _ => Bucket::Large(Arc::new(chunks)),
-        };
-    }
-
-    fn drop_empty_chunks(&mut self) {
-        if matches!(self, Bucket::Large(_)) {
-            self.rearrange(|_| {});
-        }
+        chunks.splice(n..=n, lists.map(|entries| Arc::new(Chunk::new(entries))));
+        *self = Bucket::new(chunks);
     }
 }
 
@@ -92,7 +158,7 @@ impl<E> Default for Table<E> {
 /// Where chunks end depends on the order of changes, and does not count.
 impl<E: Entry + PartialEq> PartialEq for Table<E> {
     fn eq(&self, other: &Table<E>) -> bool {
-        self.entries().eq(other.entries())
+        self.iter().eq(other.iter())
     }
 }
 
@@ -101,7 +167,7 @@ impl<E: Entry + Eq> Eq for Table<E> {}
 impl<E: Entry + Hash> Hash for Table<E> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.len.hash(state);
-        self.entries().for_each(|entry| entry.hash(state));
+        self.iter().for_each(|entry| entry.hash(state));
     }
 }
 
@@ -120,42 +186,49 @@ impl<E: Entry> Table<E> {
 
     pub fn get(&self, key: u128) -> Option<&E> {
         let bucket = self.buckets.get(bucket_of(key))?;
-        let (n, at) = bucket.find(key);
-        Some(&bucket.chunks()[n][at.ok()?])
+        let (n, rank) = bucket.find(key);
+        Some(bucket.chunks()[n].get(rank.ok()?))
+    }
+
+    /// Requests the memory that looking these keys up will need, so that the cache misses of all
+    /// keys overlap.
+    pub fn prefetch(&self, keys: impl Iterator<Item = u128>) {
+        for bucket in keys.filter_map(|key| self.buckets.get(bucket_of(key))) {
+            let Bucket::Small(chunk) = bucket else { continue };
+            let lines = chunk.index.iter().step_by(CACHE_LINE / size_of::<Place>());
+            lines.chain(chunk.index.last()).for_each(prefetch);
+            chunk.entries.last().into_iter().for_each(prefetch);
+        }
     }
 
     /// Adds an entry, and returns the one that it replaces.
     pub fn insert(&mut self, entry: E) -> Option<E> {
         if self.buckets.is_empty() {
-            self.buckets = vec![Bucket::Small(Chunk::default()); BUCKETS];
+            self.buckets = vec![Bucket::new(Vec::new()); BUCKETS];
         }
         let bucket = &mut self.buckets[bucket_of(entry.key())];
-        let (n, at) = bucket.find(entry.key());
-        let entries = bucket.entries_mut(n);
-        let at = match at {
-            Ok(at) => return Some(std::mem::replace(&mut entries[at], entry)),
-            Err(at) => at,
-        };
-        if entries.len() == entries.capacity() {
-            // Doubling the memory would leave half of it unused.
-            entries.reserve_exact(4 + entries.len() / 8);
+        let (n, rank) = bucket.find(entry.key());
+        let chunk = bucket.chunk_mut(n);
+        match rank {
+            Ok(rank) => return Some(chunk.replace(rank, entry)),
+            Err(rank) => chunk.insert(rank, entry),
         }
-        entries.insert(at, entry);
         self.len += 1;
-        if entries.len() > CHUNK_ENTRIES {
-            let upper = entries.split_off(CHUNK_ENTRIES / 2);
-            entries.shrink_to_fit();
-            bucket.rearrange(|chunks| chunks.insert(n + 1, Arc::new(upper)));
+        if chunk.len() > MAX_CHUNK_ENTRIES {
+            let half = chunk.len() / 2;
+            let halves =
+                [0..half, half..chunk.len()].map(|ranks| ranks.map(|rank| *chunk.get(rank)).collect());
+            bucket.replace(n, halves);
         }
         None
     }
 
     pub fn remove(&mut self, key: u128) -> Option<E> {
         let bucket = self.buckets.get_mut(bucket_of(key))?;
-        let (n, Ok(at)) = bucket.find(key) else { return None };
-        let entry = bucket.entries_mut(n).remove(at);
-        if bucket.chunks()[n].is_empty() {
-            bucket.drop_empty_chunks();
+        let (n, Ok(rank)) = bucket.find(key) else { return None };
+        let entry = bucket.chunk_mut(n).remove(rank);
+        if bucket.chunks()[n].len() == 0 {
+            bucket.replace(n, []);
         }
         self.removed(1);
         Some(entry)
@@ -179,54 +252,49 @@ impl<E: Entry> Table<E> {
     ) {
         let mut count = 0;
         for bucket in self.buckets.iter_mut().skip(first).step_by(step) {
-            for n in 0..bucket.chunks().len() {
-                if bucket.chunks()[n].iter().any(&is_old) {
-                    let old = bucket.entries_mut(n).extract_if(.., |entry| is_old(entry));
-                    count += old.inspect(&mut removed).count();
+            // A chunk that becomes empty is dropped, which changes the numbers of later ones.
+            for n in (0..bucket.chunks().len()).rev() {
+                let chunk = &bucket.chunks()[n];
+                if chunk.entries.iter().any(&is_old) {
+                    let mut kept: Vec<E> = chunk.iter().copied().collect();
+                    count += kept.extract_if(.., |entry| is_old(entry)).inspect(&mut removed).count();
+                    bucket.replace(n, [kept]);
                 }
             }
-            bucket.drop_empty_chunks();
         }
         self.removed(count);
     }
 
-    /// All chunks with entries, in order of buckets.
-    pub fn chunks(&self) -> impl Iterator<Item = &Chunk<E>> {
-        self.buckets.iter().flat_map(Bucket::chunks).filter(|chunk| !chunk.is_empty())
-    }
-
-    fn entries(&self) -> impl Iterator<Item = &E> {
-        self.chunks().flat_map(|chunk| chunk.iter())
+    /// All entries, in order of buckets and then of keys.
+    pub fn iter(&self) -> impl Iterator<Item = &E> {
+        self.buckets.iter().flat_map(Bucket::chunks).flat_map(|chunk| chunk.iter())
     }
 
     /// How often [`Table::pop_part`] returns entries.
-    pub fn parts(&self, most: usize) -> usize {
-        self.buckets.iter().map(|bucket| bucket.len().div_ceil(most)).sum()
+    pub fn parts(&self, max: usize) -> usize {
+        self.buckets.iter().map(|bucket| bucket.len().div_ceil(max)).sum()
     }
 
-    /// Takes out the entries of the last bucket that has any, but only the first `most` of them.
+    /// Takes out the entries of the last bucket that has any, but only the first `max` of them.
     /// Afterwards the table serves only to take out more.
-    pub fn pop_part(&mut self, most: usize) -> Option<Chunk<E>> {
-        while self.buckets.last()?.chunks()[0].is_empty() {
+    pub fn pop_part(&mut self, max: usize) -> Option<Vec<E>> {
+        while self.buckets.last()?.len() == 0 {
             self.buckets.pop();
         }
-        let part = match self.buckets.pop()? {
-            Bucket::Small(chunk) if chunk.len() <= most => chunk,
-            mut bucket => {
-                let mut part = Vec::new();
-                bucket.rearrange(|chunks| {
-                    for chunk in chunks {
-                        let (taken, left) = chunk.split_at(chunk.len().min(most - part.len()));
-                        part.extend_from_slice(taken);
-                        if !taken.is_empty() {
-                            *chunk = Arc::new(left.to_vec());
-                        }
-                    }
-                });
-                self.buckets.push(bucket);
-                Arc::new(part)
+        let bucket = self.buckets.pop()?;
+        let (mut part, mut left) = (Vec::with_capacity(bucket.len().min(max)), Vec::new());
+        for chunk in bucket.chunks() {
+            let taken = chunk.len().min(max - part.len());
+            part.extend(chunk.iter().take(taken));
+            if taken == 0 {
+                left.push(chunk.clone());
+            } else if taken < chunk.len() {
+                left.push(Arc::new(Chunk::new(chunk.iter().skip(taken).copied().collect())));
             }
-        };
+        }
+        if !left.is_empty() {
+            self.buckets.push(Bucket::new(left));
+        }
         self.len -= part.len();
         Some(part)
     }
@@ -244,9 +312,10 @@ mod tests {
         }
     }
 
-    /// Distinct keys of the first bucket, in no order.
+    /// Distinct keys of the first bucket, in no order. Many of them have the same prefix.
     fn chosen_keys() -> impl DoubleEndedIterator<Item = u128> {
-        (0..10 * CHUNK_ENTRIES as u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15).into())
+        let key = |n: u64| u128::from(n % 7) << 120 | u128::from(n.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        (0..10 * MAX_CHUNK_ENTRIES as u64).map(key)
     }
 
     fn table_of(keys: impl Iterator<Item = u128>) -> Table<u128> {
@@ -260,8 +329,8 @@ mod tests {
         let mut table = table_of(chosen_keys());
         let snapshot = table.clone();
         table.insert(1);
-        let copied = table.chunks().filter(|chunk| Arc::strong_count(chunk) == 1);
-        assert!(copied.map(|chunk| chunk.len()).sum::<usize>() <= CHUNK_ENTRIES + 1);
+        let copied = table.buckets[0].chunks().iter().filter(|chunk| Arc::strong_count(chunk) == 1);
+        assert!(copied.map(|chunk| chunk.len()).sum::<usize>() <= MAX_CHUNK_ENTRIES + 1);
         assert_eq!((table.get(1), snapshot.get(1)), (Some(&1), None));
     }
 
@@ -270,17 +339,17 @@ mod tests {
         let (mut table, mut model) = (table_of(chosen_keys()), chosen_keys().collect::<BTreeSet<_>>());
         assert_eq!(table, table_of(chosen_keys().rev()));
         // Both ways of removing keys empty whole chunks.
-        for key in model.extract_if(..1 << 62, |_| true) {
+        for key in model.extract_if(..2 << 120, |_| true) {
             assert_eq!((table.insert(key), table.remove(key)), (Some(key), Some(key)));
         }
-        let is_old = |key: &u128| key >> 62 == 2 || key.is_multiple_of(3);
+        let is_old = |key: &u128| key >> 120 == 4 || key.is_multiple_of(3);
         table.sweep(0, 64, is_old, |key| assert!(model.remove(key)));
-        assert!(!model.iter().any(is_old) && table.entries().eq(&model));
+        assert!(!model.iter().any(is_old) && table.iter().eq(&model));
         assert!(chosen_keys().all(|key| table.get(key) == model.get(&key)));
         assert_eq!(table.len(), model.len());
 
         let count = table.parts(700);
-        let parts: Vec<Chunk<u128>> = std::iter::from_fn(|| table.pop_part(700)).collect();
+        let parts: Vec<Vec<u128>> = std::iter::from_fn(|| table.pop_part(700)).collect();
         assert!(parts.len() == count && parts.iter().all(|part| part.len() <= 700));
         assert!(parts.iter().flat_map(|part| part.iter()).eq(&model) && table.is_empty());
     }

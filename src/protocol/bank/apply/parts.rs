@@ -48,9 +48,9 @@ pub(in crate::protocol::bank) enum Part {
     BundleHold(TxnId, Arc<BundleHold>),
     Clock(Clock),
     /// The keys of one bucket, or as many of them as fit into a part.
-    Keys(Arc<Vec<KeyEntry>>),
+    Keys(Vec<KeyEntry>),
     /// The same for reservations. They precede all holds, which may spend them.
-    Reservations(Arc<Vec<Reservation>>),
+    Reservations(Vec<Reservation>),
     /// The number of accounts in the bank, if it has grown.
     TotalAccounts(u64),
     /// The balances of accounts with which the bank did not begin, and the number by which the
@@ -108,8 +108,8 @@ impl Bank {
         let singles = self.holds.singles().map(|(id, hold)| Part::Hold(id, hold.clone()));
         let bundles = self.holds.bundles().map(|(id, hold)| Part::BundleHold(id, Arc::new(hold.clone())));
         let holds = singles.chain(bundles);
-        let keys = self.keys.table.chunks().map(|chunk| Part::Keys(chunk.clone()));
-        let reserved = self.reservations.table().chunks().map(|all| Part::Reservations(all.clone()));
+        let keys = self.keys.table.iter().map(|entry| Part::Keys(vec![*entry]));
+        let reserved = self.reservations.table().iter().map(|one| Part::Reservations(vec![*one]));
         let expired = self.expired.iter().map(|(first, last)| Part::Expired(first, last));
         let state = reserved.chain(sessions);
         self.first_parts().chain(expired).chain(state).chain(holds).chain(keys).chain(self.last_parts())

@@ -38,7 +38,14 @@ fn put_block(
 ) {
     assert!(transfers.is_none_or(|transfers| transfers.len() == range.count as usize));
     let transfers = transfers.unwrap_or_default();
-    let bytes = HEADER + body.len() + transfers.len() * size_of::<TransferRecord>();
+    put_header(out, kind, participants, range, body.len() + transfers.len() * size_of::<TransferRecord>());
+    out.extend_from_slice(body);
+    put_records(out, transfers);
+}
+
+/// Begins a block, and reserves memory for the `body_bytes` that the caller appends.
+fn put_header(out: &mut Vec<u8>, kind: Kind, participants: [ShardId; 2], range: Range, body_bytes: usize) {
+    let bytes = HEADER + body_bytes;
     let header = Header {
         bytes: U32::new(bytes as u32),
         kind: kind.code,
@@ -51,7 +58,9 @@ fn put_block(
     };
     out.reserve(bytes);
     out.extend_from_slice(header.as_bytes());
-    out.extend_from_slice(body);
+}
+
+fn put_records(out: &mut Vec<u8>, transfers: &[Transfer]) {
     transfers.iter().for_each(|t| out.extend_from_slice(TransferRecord::from(*t).as_bytes()));
 }
 
@@ -95,10 +104,6 @@ pub fn put_bundle(
     name: Option<Transfer>,
     key: Option<Keyed<'_>>,
 ) {
-    let shards: Vec<U16> = participants.iter().map(|shard| U16::new(shard.0)).collect();
-    let records = |transfers: &[Transfer]| -> Vec<TransferRecord> {
-        transfers.iter().map(|t| TransferRecord::from(*t)).collect()
-    };
     let key_record = key.map(|key| KeyRecord {
         account: U64::new(key.account.0),
         until: U64::new(key.until),
@@ -108,10 +113,15 @@ pub fn put_bundle(
     let text = key.map_or(&[][..], |key| key.text);
     let kind = Kind { code: BUNDLE, named: name.is_some() };
     let range = Range { session: id.session, first: id.seq, count: transfers.len() as u32 };
-    let name = records(name.as_slice());
     let key = key_record.as_ref().map_or(&[][..], KeyRecord::as_bytes);
-    let body = [shards.as_bytes(), name.as_bytes(), key, text, records(transfers).as_bytes()].concat();
-    put_block(out, kind, [shards.len(), text.len()].map(|n| ShardId(n as u16)), range, &body, None);
+    let records = (name.iter().len() + transfers.len()) * size_of::<TransferRecord>();
+    let body_bytes = participants.len() * size_of::<U16>() + key.len() + text.len() + records;
+    put_header(out, kind, [participants.len(), text.len()].map(|n| ShardId(n as u16)), range, body_bytes);
+    participants.iter().for_each(|shard| out.extend_from_slice(&shard.0.to_le_bytes()));
+    put_records(out, name.as_slice());
+    out.extend_from_slice(key);
+    out.extend_from_slice(text);
+    put_records(out, transfers);
 }
 
 /// `participants` are in ascending order.

@@ -108,7 +108,7 @@ const PART_BYTES: usize = limits::PEER_FRAME_BYTES;
 
 /// The encoded size of a part for keys or reservations that has none.
 fn empty_bucket_bytes() -> u64 {
-    bytes_of(&Part::Keys(Arc::default()))
+    bytes_of(&Part::Keys(Vec::new()))
 }
 
 /// How many entries of a bucket fit into one part. Clients can choose keys that all fall into one

@@ -275,8 +275,8 @@ fn crowded_bank(keys: usize, reservations: usize) -> Bank {
     let reservation = |n| Reservation { key: (keys + n) as u128, transfer, until: 9, is_posting: false };
     let mut digest = bank.digest();
     for part in [
-        Part::Keys(Arc::new((0..keys).map(key).collect())),
-        Part::Reservations(Arc::new((0..reservations).map(reservation).collect())),
+        Part::Keys((0..keys).map(key).collect()),
+        Part::Reservations((0..reservations).map(reservation).collect()),
     ] {
         digest = digest.wrapping_add(part.share());
         bank.put(part).expect("new entries");
