@@ -6,6 +6,7 @@
 //! [`crate::protocol::bank::command`] and pass through as opaque bytes.
 
 use bincode::config::{Configuration, Fixint, Limit, LittleEndian};
+use bincode::enc::write::SizeWriter;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -189,6 +190,13 @@ fn format() -> Configuration<LittleEndian, Fixint, Limit<{ limits::PEER_FRAME_BY
 pub fn encode<T: Serialize>(message: &T, out: &mut Vec<u8>) {
     bincode::serde::encode_into_std_write(message, out, format())
         .expect("own messages are plain data, and a Vec takes any number of bytes");
+}
+
+/// The number of bytes that [`encode`] appends.
+pub fn encoded_len<T: Serialize>(message: &T) -> usize {
+    let mut size = SizeWriter::default();
+    bincode::serde::encode_into_writer(message, &mut size, format()).expect("own messages are plain data");
+    size.bytes_written
 }
 
 /// Decodes a message to which later releases may append fields. Returns the bytes behind it, too.

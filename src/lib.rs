@@ -53,8 +53,8 @@
 //! * **T3** The client is answered when every vote is decided; outcomes travel ahead of the next
 //!   request.
 //! * **T4** Anyone may finish a transaction, through a fence in every participant's log.
-//! * **T5** Holds end only with outcomes from the log; time-outs only start recovery.
-//! * **T6** A balance is read only while no undecided transaction holds its account.
+//! * **T5** Locks end only with outcomes from the log; time-outs only start recovery.
+//! * **T6** A balance is read only while no undecided transaction locks its account.
 //! * **T7** A register is forgotten only when every participant has applied the outcome.
 //! * **T8** An abort is definite; what is not known is *unknown*, and is fenced, never executed.
 //! * **S1** Only the group of records that a crash interrupted is cut from the log's end.

@@ -270,12 +270,12 @@ impl Counts {
 }
 
 impl ServerMetrics {
-    const DAMAGE_AT_MOST: usize = 16;
+    const MAX_DAMAGE_REPORTS: usize = 16;
 
     /// Records damage that was found on the disk (S2).
     pub fn record_damage(&mut self, what: &str) {
         self.damage_found += 1;
-        if self.damage.len() < Self::DAMAGE_AT_MOST {
+        if self.damage.len() < Self::MAX_DAMAGE_REPORTS {
             self.damage.push(what.to_string());
         }
     }

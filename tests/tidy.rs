@@ -171,7 +171,7 @@ const NOT_IN_PURE: &[&str] = &[
     "SystemTime",
 ];
 /// The only pure file with a hash table. Nothing depends on the order of its entries.
-const WITHOUT_ORDER: &str = "src/protocol/bank/held.rs";
+const WITHOUT_ORDER: &str = "src/protocol/bank/locked.rs";
 /// The simulator has one thread and its own time.
 const NOT_IN_SIM: &[&str] = &["mio", "std::thread", "std::net", "Instant", "SystemTime"];
 /// The executable parses arguments; what it starts lives in the library, where it can be tested.

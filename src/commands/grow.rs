@@ -28,7 +28,7 @@ const NEW_RULES: Duration = Duration::from_secs(10);
 
 /// The most accounts that one command adds. A mistyped number could otherwise take all memory of
 /// the servers, for good.
-const MOST_NEW: u64 = 100_000_000;
+const MAX_NEW_ACCOUNTS: u64 = 100_000_000;
 
 /// Adds accounts without money, until the bank has `accounts`.
 ///
@@ -44,7 +44,7 @@ pub fn grow(path: &Path, accounts: u64) -> Result<String, CommandError> {
         let what = format!("--accounts {accounts}: the bank has {before}, and accounts stay for good");
         return Err(CommandError::usage(what));
     }
-    let most = Topology::MAX_ACCOUNTS.min(before + MOST_NEW);
+    let most = Topology::MAX_ACCOUNTS.min(before + MAX_NEW_ACCOUNTS);
     if accounts > most {
         return Err(CommandError::usage(format!(
             "--accounts {accounts}: at most {most} now; each server of a cluster keeps 8 bytes for each of its \

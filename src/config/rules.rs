@@ -75,7 +75,7 @@ impl Rules {
     pub const FIRST: Rules = Rules { level: 0, locks: Locks::Exclusive };
 
     /// Whether a debit leaves the available balance when it is prepared, not when it commits.
-    pub fn reserves(self) -> bool {
+    pub fn debits_at_vote(self) -> bool {
         self.level >= 1
     }
 

@@ -11,7 +11,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 /// Certificates behind the first one. Some programs send that of the authority, too.
-const MOST_BEHIND: usize = 1;
+const MAX_INTERMEDIATES: usize = 1;
 
 /// Verifies only certificates that the authority may have signed itself.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(super) struct Direct<V: ?Sized>(pub Arc<V>);
 
 fn check(behind: &[CertificateDer<'_>]) -> Result<(), Error> {
     match behind.len() {
-        0..=MOST_BEHIND => Ok(()),
+        0..=MAX_INTERMEDIATES => Ok(()),
         _ => Err(CertificateError::UnknownIssuer.into()),
     }
 }

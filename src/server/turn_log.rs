@@ -13,7 +13,7 @@ use crate::connections::failures::Failures;
 use crate::connections::findings::Finding;
 use crate::connections::status::{Role, Status, Won, awaits};
 use crate::metrics::{Counts, Served, ServerMetrics};
-use crate::protocol::bank::Holds;
+use crate::protocol::bank::LockTable;
 use crate::protocol::drive;
 use crate::protocol::paxos::{self, Standing};
 use crate::protocol::shard::{self, Shard};
@@ -108,12 +108,12 @@ struct Doubts {
 
 impl Doubts {
     /// Returns a lower bound of the time for which the oldest transaction has been in doubt.
-    fn age(&mut self, now: Time, holds: &Holds) -> Duration {
+    fn age(&mut self, now: Time, locks: &LockTable) -> Duration {
         if now.since(self.looked) >= DOUBTS_EVERY {
             self.looked = now;
-            self.followed.retain(|id| holds.get(id).is_some());
+            self.followed.retain(|id| locks.get(id).is_some());
             if self.followed.is_empty() {
-                self.followed = holds.iter().map(|(id, _)| id).collect();
+                self.followed = locks.iter().map(|(id, _)| id).collect();
                 self.since = now;
             }
         }

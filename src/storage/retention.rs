@@ -52,7 +52,7 @@ impl KeptSnapshots {
     fn add(&mut self, snapshot: Snapshot) {
         self.kept.push(snapshot);
         let done = |s: &Snapshot| !self.sent.contains(&s.info.slot);
-        while self.kept.len() > 2 && (self.kept.len() > 2 + SENT_AT_MOST || done(&self.kept[0])) {
+        while self.kept.len() > 2 && (self.kept.len() > 2 + MAX_FETCHED_SNAPSHOTS || done(&self.kept[0])) {
             self.kept.remove(0);
         }
         self.sent.clear();
@@ -67,7 +67,7 @@ impl KeptSnapshots {
 /// hundreds.
 const REMOVED_AT_ONCE: usize = 4;
 /// Maximum number of old snapshots that are kept because servers still fetch them.
-const SENT_AT_MOST: usize = 4;
+const MAX_FETCHED_SNAPSHOTS: usize = 4;
 
 impl<D: Disk> Wal<D> {
     /// Starts to write a snapshot, which [`Wal::prepare_ahead`] continues. Every slot up to the

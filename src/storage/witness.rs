@@ -20,7 +20,7 @@ use crate::types::{Incarnation, Origin};
 pub const WITNESS: [&str; 2] = ["witness-0", "witness-1"];
 
 /// More than the memory of any server.
-const MOST_BYTES: u32 = 1 << 20;
+const MAX_MEMORY_BYTES: u32 = 1 << 20;
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
@@ -81,7 +81,8 @@ impl<D: Disk> Wal<D> {
         let file = self.disk.open(name).ok()?;
         let mut bytes = [0; size_of::<Header>()];
         file.read_at(&mut bytes, 0).ok()?;
-        let header = Header::read_from_bytes(&bytes).ok().filter(|header| header.len.get() <= MOST_BYTES)?;
+        let header =
+            Header::read_from_bytes(&bytes).ok().filter(|header| header.len.get() <= MAX_MEMORY_BYTES)?;
         let mut content = vec![0; header.len.get() as usize];
         file.read_at(&mut content, bytes.len() as u64).ok()?;
         let is_own = header.incarnation.get() == self.identity.incarnation;

@@ -7,7 +7,7 @@ use super::recorder::{Event, Packet, Place, What};
 use crate::config::Topology;
 use crate::protocol::bank::command::{self, Command, Range, TransferRecord};
 use crate::protocol::bank::keys::KeyAnswer;
-use crate::protocol::bank::{AnyHold, Bank, Effects, Status, bundle};
+use crate::protocol::bank::{Bank, Effects, Status, bundle};
 use crate::protocol::paxos::Message;
 use crate::types::{AccountId, Ballot, ShardId, Slot, Transfer, TxnId, Value};
 
@@ -32,7 +32,7 @@ pub struct Change {
     pub account: AccountId,
     pub before: u64,
     pub after: u64,
-    /// Whether a transaction in progress holds the account afterwards.
+    /// Whether a transaction in progress locks the account afterwards.
     pub is_held: bool,
 }
 
@@ -134,7 +134,7 @@ fn apply_all(
 }
 
 /// A shard's state with the balances of the accounts that were used. The bank itself would look at
-/// all holds for the balance of an account that is held.
+/// all locks for the balance of an account that is locked.
 struct Ledger {
     bank: Bank,
     balances: HashMap<AccountId, u64>,
@@ -162,14 +162,13 @@ impl Ledger {
             for (i, seq) in range.seqs().enumerate() {
                 let (id, purpose) = (range.id(seq), purpose(&command, i));
                 let mut transfers = transfers(&command, i);
-                let hold = self.bank.holds().get(&id);
-                let has_key = match (&command, hold) {
-                    (Command::Bundle { bundle, .. }, _) => bundle.key.is_some(),
-                    (_, Some(AnyHold::Bundle(hold))) => hold.key.is_some(),
-                    _ => false,
+                let lock = self.bank.holds().get(&id);
+                let has_key = match &command {
+                    Command::Bundle { bundle, .. } => bundle.key.is_some(),
+                    _ => lock.is_some_and(|lock| lock.key().is_some()),
                 };
                 if transfers.is_empty() {
-                    transfers = hold.map_or(Vec::new(), |hold| hold.transfers().to_vec());
+                    transfers = lock.map_or(Vec::new(), |lock| lock.transfers().to_vec());
                 }
                 let alone = match command {
                     Command::Bundle { .. } => block.to_vec(),

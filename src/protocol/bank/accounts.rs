@@ -16,7 +16,7 @@ use crate::protocol::bank::cache::prefetch;
 /// chunks would slow down the snapshot itself, which counts all of them.
 const CHUNK: usize = 128;
 
-/// The available balance of one account, and whether an undecided transaction holds it (T5), in one
+/// The available balance of one account, and whether an undecided transaction locks it (T5), in one
 /// word. Among millions of accounts nearly every access is a cache miss, and code that looks at one
 /// of them needs the other next.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -24,17 +24,17 @@ pub struct Account(u64);
 
 /// The sum of all balances stays below this bit
 /// ([`Topology::validate`](crate::config::Topology::validate)).
-const HELD: u64 = 1 << 63;
+const LOCKED: u64 = 1 << 63;
 
 impl Account {
     #[inline]
     pub fn available(self) -> u64 {
-        self.0 & !HELD
+        self.0 & !LOCKED
     }
 
     #[inline]
-    pub fn is_held(self) -> bool {
-        self.0 & HELD != 0
+    pub fn is_locked(self) -> bool {
+        self.0 & LOCKED != 0
     }
 }
 
@@ -73,7 +73,7 @@ impl Hash for Accounts {
 
 impl Accounts {
     pub fn new(len: usize, initial: u64) -> Accounts {
-        assert!(initial < HELD, "B2: all money together fits");
+        assert!(initial < LOCKED, "B2: all money together fits");
         let sizes = (0..len).step_by(CHUNK).map(|first| CHUNK.min(len - first));
         let chunks = sizes.map(|size| std::iter::repeat_n(Account(initial), size).collect());
         Accounts::of(chunks.collect(), len)
@@ -88,7 +88,7 @@ impl Accounts {
         self.len
     }
 
-    /// Adds accounts that nothing holds. Returns `false` if a balance exceeds the sum of all money.
+    /// Adds accounts without locks. Returns `false` if a balance exceeds the sum of all money.
     pub fn extend(&mut self, balances: impl Iterator<Item = u64>) -> bool {
         let mut builder = AccountsBuilder { chunks: std::mem::take(&mut self.chunks), open: Vec::new() };
         if !self.len.is_multiple_of(CHUNK) {
@@ -117,18 +117,18 @@ impl Accounts {
     /// Sets the available balance, and returns the one before.
     #[inline]
     pub fn set_balance(&mut self, index: usize, balance: u64) -> u64 {
-        assert!(balance < HELD, "B2: all money together fits");
+        assert!(balance < LOCKED, "B2: all money together fits");
         let account = self.get_mut(index);
         let before = *account;
-        *account = Account(balance | (before.0 & HELD));
+        *account = Account(balance | (before.0 & LOCKED));
         before.available()
     }
 
-    /// Sets whether an undecided transaction holds the account.
+    /// Sets whether an undecided transaction locks the account.
     #[inline]
-    pub fn set_held(&mut self, index: usize, held: bool) {
+    pub fn set_locked(&mut self, index: usize, locked: bool) {
         let account = self.get_mut(index);
-        account.0 = if held { account.0 | HELD } else { account.0 & !HELD };
+        account.0 = if locked { account.0 | LOCKED } else { account.0 & !LOCKED };
     }
 
     #[inline]
@@ -184,7 +184,7 @@ impl Accounts {
     }
 }
 
-/// Builds accounts that nothing holds from balances that arrive piece by piece.
+/// Builds accounts without locks from balances that arrive piece by piece.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub struct AccountsBuilder {
     chunks: Vec<Arc<[Account]>>,
@@ -196,7 +196,7 @@ impl AccountsBuilder {
     /// Returns `false` if a balance exceeds the sum of all money.
     pub fn push(&mut self, balances: impl Iterator<Item = u64>) -> bool {
         for balance in balances {
-            if balance >= HELD {
+            if balance >= LOCKED {
                 return false;
             }
             self.open.push(Account(balance));
@@ -235,9 +235,9 @@ mod tests {
                 for index in [0, len / 2, len - 1] {
                     let balance = 1000 * round + index as u64;
                     accounts.set_balance(index, balance);
-                    accounts.set_held(index, true);
-                    assert_eq!(accounts.get(index), Account(balance | HELD));
-                    accounts.set_held(index, false);
+                    accounts.set_locked(index, true);
+                    assert_eq!(accounts.get(index), Account(balance | LOCKED));
+                    accounts.set_locked(index, false);
                 }
                 assert!(cut.iter().eq(before), "round {round}");
             }
@@ -260,7 +260,7 @@ mod tests {
     fn more_accounts_leave_clones_alone() {
         for len in [1, CHUNK - 1, CHUNK, CHUNK + 1] {
             let mut accounts = Accounts::new(len, 10);
-            accounts.set_held(len - 1, true);
+            accounts.set_locked(len - 1, true);
             let before = accounts.clone();
             for more in [0, 1, CHUNK, 2 * CHUNK + 3] {
                 let known = accounts.len();
@@ -269,36 +269,36 @@ mod tests {
             }
             accounts.set_balance(len, 5);
             assert!(accounts.iter().take(len).eq(before.iter()) && accounts.get(len) == Account(5));
-            assert!(accounts.get(len - 1).is_held() && before.len() == len);
-            assert!(!accounts.extend([HELD].into_iter()), "nobody has so much");
+            assert!(accounts.get(len - 1).is_locked() && before.len() == len);
+            assert!(!accounts.extend([LOCKED].into_iter()), "nobody has so much");
         }
     }
 
     #[test]
-    fn an_account_is_held_whatever_its_balance() {
+    fn an_account_is_locked_whatever_its_balance() {
         let mut accounts = Accounts::new(130, 5);
         for index in [0, 63, 64, 129] {
-            assert!(!accounts.get(index).is_held());
-            accounts.set_held(index, true);
-            assert!(accounts.get(index).is_held());
-            assert_eq!(accounts.set_balance(index, HELD - 1), 5);
-            assert_eq!(accounts.get(index), Account(HELD | (HELD - 1)));
+            assert!(!accounts.get(index).is_locked());
+            accounts.set_locked(index, true);
+            assert!(accounts.get(index).is_locked());
+            assert_eq!(accounts.set_balance(index, LOCKED - 1), 5);
+            assert_eq!(accounts.get(index), Account(LOCKED | (LOCKED - 1)));
         }
-        assert_eq!(accounts.iter().filter(|account| account.is_held()).count(), 4);
+        assert_eq!(accounts.iter().filter(|account| account.is_locked()).count(), 4);
         for index in [129, 0, 64, 63] {
-            accounts.set_held(index, false);
-            assert!(!accounts.get(index).is_held());
-            assert_eq!(accounts.set_balance(index, 5), HELD - 1);
+            accounts.set_locked(index, false);
+            assert!(!accounts.get(index).is_locked());
+            assert_eq!(accounts.set_balance(index, 5), LOCKED - 1);
         }
         assert_eq!(accounts, Accounts::new(130, 5));
-        assert!(!AccountsBuilder::default().push([HELD].into_iter()), "nobody has so much");
+        assert!(!AccountsBuilder::default().push([LOCKED].into_iter()), "nobody has so much");
     }
 
     /// Such a balance would set the bit beside it.
     #[test]
     #[should_panic(expected = "B2")]
     fn no_account_has_more_than_all_money_together() {
-        Accounts::new(1, HELD - 1).set_balance(0, HELD);
+        Accounts::new(1, LOCKED - 1).set_balance(0, LOCKED);
     }
 
     #[test]

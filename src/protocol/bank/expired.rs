@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::protocol::bank::digest::Shares;
+use crate::protocol::bank::part::{Part, StateTable};
 use crate::types::{Session, ShardId};
 
 /// Consecutive numbers of sessions of one shard.
@@ -18,54 +20,75 @@ pub struct Span {
 /// By their first sessions, the last sessions of all spans. No two spans touch, so equal contents
 /// have equal representations.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub struct Expired(BTreeMap<Session, Session>);
+pub struct Expired {
+    spans: BTreeMap<Session, Session>,
+    shares: Shares,
+}
 
 impl Expired {
     /// The number of spans.
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.spans.len()
     }
 
     pub fn contains(&self, session: Session) -> bool {
-        self.0.range(..=session).next_back().is_some_and(|(_, last)| *last >= session)
+        self.spans.range(..=session).next_back().is_some_and(|(_, last)| *last >= session)
     }
 
+    #[cfg(test)]
     pub fn iter(&self) -> impl Iterator<Item = (Session, Session)> + '_ {
-        self.0.iter().map(|(first, last)| (*first, *last))
+        self.spans.iter().map(|(first, last)| (*first, *last))
     }
 
     /// The last span that one with these ends would join.
     pub fn touched(&self, first: Session, last: Session) -> Option<(Session, Session)> {
-        let before = self.0.range(..=Session(last.0 + 1)).next_back();
+        let before = self.spans.range(..=Session(last.0 + 1)).next_back();
         before.map(|(start, end)| (*start, *end)).filter(|(_, end)| end.0 + 1 >= first.0)
     }
 
     /// Adds the sessions from `first` to `last`, and joins them with the spans that they touch.
-    /// Passes each of those to `replaced`, and returns the span that takes their place.
-    pub fn insert(
-        &mut self,
-        mut first: Session,
-        mut last: Session,
-        mut replaced: impl FnMut(Session, Session),
-    ) -> (Session, Session) {
+    /// Returns whether they touch any.
+    pub fn insert(&mut self, mut first: Session, mut last: Session) -> bool {
+        let before = self.len();
         // No session has the number 0, so spans of different shards never touch.
         while let Some((start, end)) = self.touched(first, last) {
-            self.0.remove(&start);
-            replaced(start, end);
+            self.spans.remove(&start);
+            self.shares.remove(Part::Expired(start, end).share());
             (first, last) = (first.min(start), last.max(end));
         }
-        self.0.insert(first, last);
-        (first, last)
+        self.spans.insert(first, last);
+        self.shares.add(Part::Expired(first, last).share());
+        self.len() <= before
     }
 
     /// Removes all spans of one shard.
     pub fn remove_all(&mut self, issuer: ShardId) {
-        self.0.retain(|first, _| first.shard() != issuer);
+        for (first, last) in self.spans.extract_if(.., |first, _| first.shard() == issuer) {
+            self.shares.remove(Part::Expired(first, last).share());
+        }
     }
 
-    /// Takes out the first span.
-    pub fn pop_first(&mut self) -> Option<(Session, Session)> {
-        self.0.pop_first()
+    /// The encoded size of one span.
+    pub fn span_bytes() -> u64 {
+        Part::Expired(Session(0), Session(0)).bytes()
+    }
+}
+
+impl StateTable for Expired {
+    fn share(&self) -> u64 {
+        self.shares.sum()
+    }
+
+    fn image_bytes(&self, _: usize) -> u64 {
+        self.len() as u64 * Expired::span_bytes()
+    }
+
+    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
+        self.spans.pop_first().map(|(first, last)| write(Part::Expired(first, last)))
+    }
+
+    fn free_some(&mut self) -> Option<()> {
+        self.spans.pop_first().map(drop)
     }
 }
 
@@ -80,15 +103,14 @@ mod tests {
     proptest! {
         #[test]
         fn spans_are_a_set(steps in prop::collection::vec((1u16..3, 1u64..40, 0u64..6), 1..40)) {
-            let (mut expired, mut model, mut spans) = (Expired::default(), BTreeSet::new(), BTreeSet::new());
+            let (mut expired, mut model) = (Expired::default(), BTreeSet::new());
             for (shard, first, more) in steps {
                 let session = |number| Session::new(ShardId(shard), number);
+                let touches = (first - 1..=first + more + 1).any(|number| model.contains(&session(number)));
                 model.extend((first..=first + more).map(session));
-                let joined = expired.insert(session(first), session(first + more), |first, last| {
-                    assert!(spans.remove(&(first, last)), "{first} to {last}");
-                });
-                spans.insert(joined);
-                prop_assert!(expired.iter().eq(spans.iter().copied()));
+                prop_assert_eq!(expired.insert(session(first), session(first + more)), touches);
+                let shares = expired.iter().map(|(first, last)| Part::Expired(first, last).share());
+                prop_assert_eq!(expired.shares, shares.collect());
                 for number in 1..50 {
                     prop_assert_eq!(expired.contains(session(number)), model.contains(&session(number)));
                 }

@@ -12,6 +12,8 @@ use sha2::{Digest, Sha256};
 use zerocopy::IntoBytes;
 
 use crate::protocol::bank::command::TransferRecord;
+use crate::protocol::bank::digest::{CLOCK, KEY, halves, share_of, stem};
+use crate::protocol::bank::part::Part;
 use crate::protocol::bank::table::{Entry, Table};
 use crate::types::{AccountId, Transfer};
 
@@ -39,8 +41,20 @@ pub struct KeyEntry {
 }
 
 impl Entry for KeyEntry {
+    const SAMPLE: KeyEntry = KeyEntry { key: 0, contents: 0, is_done: false, since: 0 };
+
     fn key(&self) -> u128 {
         self.key
+    }
+
+    fn share(&self) -> u64 {
+        let KeyEntry { key, contents, is_done, since } = *self;
+        let ([key, rest], [a, b]) = (halves(key), halves(contents));
+        [rest, a, b, u64::from(is_done), since].into_iter().fold(stem(KEY, key), share_of)
+    }
+
+    fn part(entries: Vec<KeyEntry>) -> Part {
+        Part::Keys(entries)
     }
 }
 
@@ -109,6 +123,18 @@ pub struct Clock {
     pub ticks: u64,
 }
 
+impl Clock {
+    /// The clock's share of the digest. Banks that never had a key have none.
+    pub(super) fn share(self) -> u64 {
+        let Clock { now, forgotten, ticks } = self;
+        if self == Clock::default() {
+            0
+        } else {
+            [now, forgotten, ticks].into_iter().fold(stem(CLOCK, 0), share_of)
+        }
+    }
+}
+
 impl Keys {
     pub fn clock(&self) -> Clock {
         self.clock
@@ -123,14 +149,13 @@ impl Keys {
         self.table.get(key).filter(|entry| !entry.is_older(self.clock.forgotten))
     }
 
-    /// Advances the clock, and removes some of the forgotten keys. Passes each of them to
-    /// `removed`.
-    pub fn tick(&mut self, now: ShardTime, forgotten: ShardTime, removed: impl FnMut(&KeyEntry)) {
+    /// Advances the clock, and removes some of the forgotten keys.
+    pub fn tick(&mut self, now: ShardTime, forgotten: ShardTime) {
         let Clock { now: before, forgotten: limit, ticks } = self.clock;
         // A leader of an earlier ballot may have proposed this.
         let limit = limit.max(forgotten);
         self.clock = Clock { now: before.max(now), forgotten: limit, ticks: ticks + 1 };
-        self.table.sweep(ticks as usize % SWEEP, SWEEP, |entry| entry.is_older(limit), removed);
+        self.table.sweep(ticks as usize % SWEEP, SWEEP, |entry| entry.is_older(limit));
     }
 }
 
@@ -166,15 +191,15 @@ mod tests {
                     }
                     3 => {
                         forgotten = forgotten.max(time);
-                        (0..SWEEP).for_each(|_| keys.tick(time, time, |old| assert!(old.is_older(forgotten))));
+                        (0..SWEEP).for_each(|_| keys.tick(time, time));
                         model.retain(|_, entry| !entry.is_older(forgotten));
                         prop_assert_eq!(keys.table.len(), model.len());
                     }
-                    _ => snapshot = (keys.clone(), keys.table.iter().count()),
+                    _ => snapshot = (keys.clone(), keys.table.len()),
                 }
                 prop_assert_eq!(keys.get(key), model.get(&key).filter(|entry| !entry.is_older(forgotten)));
-                prop_assert_eq!(keys.table.iter().count(), keys.table.len());
             }
+            prop_assert_eq!(keys.table.iter().count(), keys.table.len());
             prop_assert_eq!(snapshot.0.table.iter().count(), snapshot.1);
             let mut anew = Keys { clock: keys.clock(), ..Keys::default() };
             model.values().rev().for_each(|entry| _ = anew.table.insert(*entry));

@@ -1,14 +1,14 @@
 //! The bank: the deterministic state machine that every server of a shard applies its log to.
 //!
 //! [`Bank::apply`] is the only function that changes the state. It runs when a slot is decided, so
-//! all servers check holds, balances and ids in the same order with the same result (P4). A
-//! prepared transaction holds its account until its outcome is applied. With exclusive locks, no
+//! all servers check locks, balances and ids in the same order with the same result (P4). A
+//! prepared transaction locks its account until its outcome is applied. With exclusive locks, no
 //! other transaction may use the account meanwhile. With shared locks, others may, as long as its
 //! available balance allows it. A transaction that may not use an account aborts at once, because
 //! nothing may wait inside the log.
 //!
 //! Invariants kept here: **B1** no negative available balance, **B2** conserved money, **B3**
-//! exactly once, **T1** write-once vote registers, **T5** only outcomes from the log end holds, and
+//! exactly once, **T1** write-once vote registers, **T5** only outcomes from the log end locks, and
 //! the part of **T7** that concerns one shard: no mark passes an undecided YES, no session expires
 //! with one, and an expired session never comes back.
 //!
@@ -20,14 +20,16 @@ mod apply;
 pub mod bundle;
 mod cache;
 pub mod command;
+mod digest;
 mod expired;
-mod held;
 pub mod history;
-mod holds;
 mod image;
 pub mod keys;
+mod locked;
+mod locks;
 pub mod money;
 mod names;
+mod part;
 pub mod pending;
 mod session;
 mod session_table;
@@ -37,7 +39,7 @@ mod table;
 
 pub use apply::{Bank, Committed, Effects, NewerRules, begin_anew, validate};
 pub use expired::Span;
-pub use holds::{AnyHold, BundleHold, Hold, Holds};
 pub use image::{Image, ImageError, Incoming, Verifier};
+pub use locks::{Lock, LockTable};
 pub use session::named_window;
 pub use status::{BlockResult, Status};

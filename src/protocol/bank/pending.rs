@@ -1,4 +1,4 @@
-//! Money that clients have reserved under keys (*pending transfers*).
+//! Money that clients have reserved under keys.
 //!
 //! A reservation is state of the payer's shard, like a balance, and no open transaction: it
 //! outlives sessions and restarts, and nobody waits for it. The money leaves the available balance.
@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::protocol::bank::digest::{RESERVATION, halves, share_of, stem};
 use crate::protocol::bank::keys::ShardTime;
+use crate::protocol::bank::part::Part;
 use crate::protocol::bank::table::{Entry, Table};
 use crate::types::{AccountId, Transfer};
 
@@ -58,7 +60,7 @@ impl Intent {
     }
 }
 
-/// The money of one pending transfer.
+/// The money of one `HOLD` request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Reservation {
     /// A hash of the account and the key.
@@ -71,14 +73,38 @@ pub struct Reservation {
 }
 
 impl Entry for Reservation {
+    const SAMPLE: Reservation = Reservation {
+        key: 0,
+        transfer: Transfer { from: AccountId(0), to: AccountId(0), amount: 0 },
+        until: 0,
+        is_posting: false,
+    };
+
     fn key(&self) -> u128 {
         self.key
+    }
+
+    fn share(&self) -> u64 {
+        let Reservation { key, transfer: Transfer { from, to, amount }, until, is_posting } = *self;
+        let [key, rest] = halves(key);
+        let fields = [rest, from.0, to.0, amount as u64, until, u64::from(is_posting)];
+        fields.into_iter().fold(stem(RESERVATION, key), share_of)
+    }
+
+    fn part(entries: Vec<Reservation>) -> Part {
+        Part::Reservations(entries)
     }
 }
 
 impl Reservation {
     pub fn amount(&self) -> u64 {
         self.transfer.amount.unsigned_abs()
+    }
+
+    /// Whether a transfer has the same accounts, and moves some or all of the reserved money.
+    pub fn covers(&self, transfer: &Transfer) -> bool {
+        let Transfer { from, to, amount } = self.transfer;
+        (from, to) == (transfer.from, transfer.to) && (1..=amount).contains(&transfer.amount)
     }
 }
 

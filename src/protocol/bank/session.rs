@@ -252,8 +252,8 @@ impl SessionState {
             // A slice is much faster to walk than the ring. The next round gets what wraps around.
             let (codes, _) = self.ring.as_slices();
             let codes = &codes[..(mark - self.mark).min(codes.len() as u64) as usize];
-            let held = codes.iter().position(|code| *code == Register::Yes.code());
-            let passed = held.unwrap_or(codes.len());
+            let undecided = codes.iter().position(|code| *code == Register::Yes.code());
+            let passed = undecided.unwrap_or(codes.len());
             for (seq, code) in (self.mark..).zip(&codes[..passed]) {
                 let name = if self.names.is_empty() { None } else { self.names.remove(seq) };
                 forget(seq, Register::from_code(*code), name);
@@ -261,7 +261,7 @@ impl SessionState {
             self.ring.drain(..passed);
             self.mark += passed as u64;
             self.refill();
-            if held.is_some() {
+            if undecided.is_some() {
                 return;
             }
         }
@@ -370,9 +370,9 @@ mod tests {
 
     impl Model {
         fn advance(&mut self, mark: u64) -> Vec<(u64, Register)> {
-            let held =
+            let undecided =
                 self.registers.iter().find(|(_, r)| **r == Register::Yes).map_or(mark, |(seq, _)| *seq);
-            self.mark = self.mark.max(mark.min(held));
+            self.mark = self.mark.max(mark.min(undecided));
             let kept = self.registers.split_off(&self.mark);
             std::mem::replace(&mut self.registers, kept).into_iter().collect()
         }

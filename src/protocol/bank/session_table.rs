@@ -7,8 +7,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::session::SessionState;
-use crate::types::{Session, ShardId};
+use super::digest::{
+    CLOSED, MARK, NAMING, Shares, name_share, register_share, register_stem, share, share_of,
+};
+use super::part::{Part, StateTable};
+use super::session::{Register, SessionState};
+use crate::types::{Session, ShardId, Transfer, TxnId};
 
 /// Sessions whose numbers differ in their last bits only are in one chunk.
 const CHUNK_BITS: u32 = 4;
@@ -16,7 +20,7 @@ const CHUNK_BITS: u32 = 4;
 /// At least one session, in order.
 type Chunk = Vec<(Session, Arc<SessionState>)>;
 
-/// What a shard knows of all sessions that one shard issued.
+/// The size of all known sessions that one shard issued.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
 pub struct Totals {
     pub sessions: usize,
@@ -30,6 +34,7 @@ pub struct SessionTable {
     chunks: BTreeMap<u64, Arc<Chunk>>,
     /// By issuer, for those of which a session is known.
     totals: BTreeMap<ShardId, Totals>,
+    shares: Shares,
 }
 
 fn chunk_of(session: Session) -> u64 {
@@ -45,17 +50,13 @@ impl SessionTable {
         self.totals.values().map(|totals| totals.sessions).sum()
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.chunks.is_empty()
-    }
-
     pub fn totals(&self, issuer: ShardId) -> Totals {
         self.totals.get(&issuer).copied().unwrap_or_default()
     }
 
-    /// The bytes that an image needs for all registers.
-    pub fn image_bytes(&self) -> usize {
-        self.totals.values().map(|totals| totals.bytes).sum()
+    /// The encoded size of a session without registers.
+    pub fn session_bytes() -> u64 {
+        Part::Session(Session(0), Arc::new(SessionState::new(0))).bytes()
     }
 
     #[inline]
@@ -90,11 +91,17 @@ impl SessionTable {
         let totals = self.totals.entry(session.shard()).or_default();
         totals.sessions += 1;
         totals.bytes += state.image_bytes();
+        self.shares.add(session_share(session, &state));
         chunk.insert(at, (session, state));
         true
     }
 
     pub fn remove(&mut self, session: Session) -> Option<Arc<SessionState>> {
+        self.detach(session).inspect(|state| self.shares.remove(session_share(session, state)))
+    }
+
+    /// Removes a session, but not its share.
+    fn detach(&mut self, session: Session) -> Option<Arc<SessionState>> {
         let chunk = self.chunks.get_mut(&chunk_of(session))?;
         let at = position(chunk, session).ok()?;
         let (_, state) = if chunk.len() == 1 {
@@ -112,33 +119,59 @@ impl SessionTable {
         Some(state)
     }
 
-    /// Takes out the first session.
-    pub fn pop_first(&mut self) -> Option<(Session, Arc<SessionState>)> {
+    fn pop_first(&mut self) -> Option<(Session, Arc<SessionState>)> {
         let first = self.chunks.first_key_value()?.1[0].0;
-        self.remove(first).map(|state| (first, state))
+        self.detach(first).map(|state| (first, state))
     }
 
-    /// Changes a known session.
-    pub fn edit<R>(&mut self, session: Session, change: impl FnOnce(&mut SessionState) -> R) -> Option<R> {
-        let state = self.state(session)?;
-        let before = state.image_bytes();
-        let result = change(state);
-        let after = state.image_bytes();
-        self.resize(session, before, after);
-        Some(result)
+    /// Changes a known session and its share.
+    fn edit(&mut self, session: Session, change: impl FnOnce(&mut ActiveSession)) {
+        let mut active = self.take(session);
+        change(&mut active);
+        self.put_back(active);
+    }
+
+    /// Sets the window of all sessions.
+    pub fn set_window(&mut self, window: u64) {
+        for session in self.iter().map(|(session, _)| session).collect::<Vec<_>>() {
+            self.edit(session, |active| active.state.set_window(window));
+        }
+    }
+
+    /// Closes a known session that is open.
+    pub fn close(&mut self, session: Session) {
+        self.edit(session, |active| active.state.close());
+        self.shares.add(share(CLOSED, session.0, 0));
+    }
+
+    /// Moves the mark of a known session: see [`SessionState::advance`].
+    pub fn advance(&mut self, session: Session, mark: u64) {
+        self.edit(session, |ActiveSession { state, stems, change, .. }| {
+            let before = state.mark();
+            state.advance(mark, |seq, register, name| {
+                if register != Register::Empty {
+                    let id = TxnId { session, seq };
+                    change.remove(stems.register_share(id, register));
+                    change.remove(name.map_or(0, |name| name_share(id, &name)));
+                }
+            });
+            change.replace(MARK, session.0, Some(before), state.mark());
+        });
     }
 
     /// Takes out the state of a known session, so that it can change without any search.
     /// [`SessionTable::put_back`] ends this.
-    pub fn take(&mut self, session: Session) -> Option<SessionState> {
-        self.state(session).map(|state| std::mem::replace(state, SessionState::new(0)))
+    pub fn take(&mut self, id: Session) -> ActiveSession {
+        let state = self.state(id).expect("B3: the session was admitted");
+        let state = std::mem::replace(state, SessionState::new(0));
+        let (stems, change) = (Stems::new(id), Shares::default());
+        ActiveSession { id, image_bytes: state.image_bytes(), state, stems, change }
     }
 
-    /// `before` are the bytes that an image needed for the registers when the state was taken out.
-    pub fn put_back(&mut self, session: Session, state: SessionState, before: usize) {
-        let after = state.image_bytes();
-        *self.state(session).expect("B3: the session was taken out before") = state;
-        self.resize(session, before, after);
+    pub fn put_back(&mut self, ActiveSession { id, state, image_bytes, change, .. }: ActiveSession) {
+        self.resize(id, image_bytes, state.image_bytes());
+        self.shares.add(change.sum());
+        *self.state(id).expect("B3: the session was taken out before") = state;
     }
 
     fn state(&mut self, session: Session) -> Option<&mut SessionState> {
@@ -156,12 +189,107 @@ impl SessionTable {
     }
 }
 
+impl StateTable for SessionTable {
+    fn share(&self) -> u64 {
+        self.shares.sum()
+    }
+
+    fn image_bytes(&self, _: usize) -> u64 {
+        let registers: usize = self.totals.values().map(|totals| totals.bytes).sum();
+        self.len() as u64 * SessionTable::session_bytes() + registers as u64
+    }
+
+    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
+        self.pop_first().map(|(session, state)| write(Part::Session(session, state)))
+    }
+
+    fn free_some(&mut self) -> Option<()> {
+        self.pop_first().map(drop)
+    }
+}
+
+/// The share of everything that a shard remembers of a session, except its locks.
+pub fn session_share(session: Session, state: &SessionState) -> u64 {
+    let (stems, id) = (Stems::new(session), |seq| TxnId { session, seq });
+    let flags = [(CLOSED, state.is_closed()), (NAMING, state.is_naming())];
+    let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(tag, _)| share(tag, session.0, 0));
+    let registers = state.registers().map(|(seq, register)| stems.register_share(id(seq), register));
+    let names = state.names().map(|(seq, name)| name_share(id(seq), &name));
+    flags
+        .chain([share(MARK, session.0, state.mark())])
+        .chain(registers)
+        .chain(names)
+        .collect::<Shares>()
+        .sum()
+}
+
+/// A session that is taken out of the table while its blocks are applied.
+pub struct ActiveSession {
+    id: Session,
+    state: SessionState,
+    /// The bytes that an image needed for its registers when it was taken out.
+    image_bytes: usize,
+    stems: Stems,
+    /// The change of its share since then.
+    change: Shares,
+}
+
+impl ActiveSession {
+    pub fn id(&self) -> Session {
+        self.id
+    }
+
+    #[inline]
+    pub fn state(&self) -> &SessionState {
+        &self.state
+    }
+
+    /// Sets an empty register, or turns an undecided YES into its outcome. Nothing else is ever
+    /// written (T1).
+    #[inline]
+    pub fn record(&mut self, id: TxnId, name: Option<Transfer>, register: Register) {
+        let before = self.state.set(id.seq, register);
+        match (before, register) {
+            (Register::Empty, _) => {
+                if let Some(name) = name {
+                    self.state.set_name(id.seq, name);
+                    self.change.add(name_share(id, &name));
+                }
+            }
+            (Register::Yes, Register::YesCommitted | Register::YesAborted) => {
+                self.change.remove(self.stems.register_share(id, before));
+            }
+            _ => panic!("T1: the register of {id} is {before:?} and would become {register:?}"),
+        }
+        self.change.add(self.stems.register_share(id, register));
+    }
+}
+
+/// The registers that nearly all transactions have.
+const FREQUENT: [Register; 3] = [Register::Committed, Register::Yes, Register::YesCommitted];
+
+/// The stems of the frequent registers of one session, computed once for many transactions.
+struct Stems([u64; FREQUENT.len()]);
+
+impl Stems {
+    fn new(session: Session) -> Stems {
+        Stems(FREQUENT.map(|register| register_stem(session, register)))
+    }
+
+    #[inline]
+    fn register_share(&self, id: TxnId, register: Register) -> u64 {
+        match FREQUENT.iter().position(|frequent| *frequent == register) {
+            Some(i) => share_of(self.0[i], id.seq),
+            None => register_share(id, register),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::protocol::bank::session::Register;
 
     proptest! {
         /// Opening a session, and taking a snapshot, must not look at every session. So the table
@@ -186,9 +314,8 @@ mod tests {
                         prop_assert_eq!(table.remove(session).map(Arc::unwrap_or_clone), model.remove(&session));
                         known = false;
                     }
-                    3 => {
-                        let changed = table.edit(session, |state| _ = state.set(seq, Register::Committed));
-                        prop_assert_eq!(changed.is_some(), known);
+                    3 if table.get(session).is_some_and(|state| state.get(seq) == Register::Empty) => {
+                        table.edit(session, |active| active.record(TxnId { session, seq }, None, Register::Committed));
                         model.entry(session).and_modify(|state| _ = state.set(seq, Register::Committed));
                     }
                     _ => snapshot = (table.clone(), model.clone()),
@@ -196,7 +323,8 @@ mod tests {
                 prop_assert_eq!(table.contains(session), known);
                 for (table, model) in [(&table, &model), (&snapshot.0, &snapshot.1)] {
                     prop_assert!(table.iter().map(|(s, state)| (s, &**state)).eq(model.iter().map(|(s, state)| (*s, state))));
-                    prop_assert_eq!((table.len(), table.is_empty()), (model.len(), model.is_empty()));
+                    prop_assert_eq!(table.len(), model.len());
+                    prop_assert_eq!(table.shares, model.iter().map(|(s, state)| session_share(*s, state)).collect());
                     for shard in [ShardId(1), ShardId(2)] {
                         let of = |(s, _): &(&Session, &SessionState)| s.shard() == shard;
                         let all: Vec<_> = model.iter().filter(of).collect();
@@ -212,7 +340,7 @@ mod tests {
             while let Some((session, _)) = table.pop_first() {
                 rest.push(session);
             }
-            prop_assert!(rest.iter().eq(model.keys()) && table == SessionTable::default());
+            prop_assert!(rest.iter().eq(model.keys()) && table.chunks.is_empty() && table.totals.is_empty());
         }
     }
 }

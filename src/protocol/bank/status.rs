@@ -21,7 +21,7 @@ pub enum Status {
     /// The transfer aborted inside the shard, or the vote on a transfer across shards is NO. Both
     /// are final.
     Aborted(Reason),
-    /// The same, because other transactions in progress hold money that this one needs. It may
+    /// The same, because other transactions in progress lock money that this one needs. It may
     /// succeed under another id once they end.
     Contended,
     /// An outcome or a mark took effect, now or earlier.

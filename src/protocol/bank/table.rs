@@ -10,14 +10,25 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use crate::protocol::bank::cache::{CACHE_LINE, prefetch};
+use crate::protocol::bank::digest::Shares;
+use crate::protocol::bank::part::{Part, StateTable};
 
 /// The number of buckets. A snapshot increments one reference count for each.
 const BUCKETS: usize = 1 << 14;
 const MAX_CHUNK_ENTRIES: usize = 1024;
 
 pub trait Entry: Copy {
+    /// Any entry. All entries have the same encoded size.
+    const SAMPLE: Self;
+
     /// A hash that no other entry of the table has.
     fn key(&self) -> u128;
+
+    /// The entry's share of the digest.
+    fn share(&self) -> u64;
+
+    /// The part of an image with these entries.
+    fn part(entries: Vec<Self>) -> Part;
 }
 
 /// Some entries of one bucket. They stay where they were appended, and a small index keeps their
@@ -147,11 +158,12 @@ pub struct Table<E> {
     /// Empty while there are no entries.
     buckets: Vec<Bucket<E>>,
     len: usize,
+    shares: Shares,
 }
 
 impl<E> Default for Table<E> {
     fn default() -> Table<E> {
-        Table { buckets: Vec::new(), len: 0 }
+        Table { buckets: Vec::new(), len: 0, shares: Shares::default() }
     }
 }
 
@@ -209,8 +221,11 @@ impl<E: Entry> Table<E> {
         let bucket = &mut self.buckets[bucket_of(entry.key())];
         let (n, rank) = bucket.find(entry.key());
         let chunk = bucket.chunk_mut(n);
+        self.shares.add(entry.share());
         match rank {
-            Ok(rank) => return Some(chunk.replace(rank, entry)),
+            Ok(rank) => {
+                return Some(chunk.replace(rank, entry)).inspect(|old| self.shares.remove(old.share()));
+            }
             Err(rank) => chunk.insert(rank, entry),
         }
         self.len += 1;
@@ -230,6 +245,7 @@ impl<E: Entry> Table<E> {
         if bucket.chunks()[n].len() == 0 {
             bucket.replace(n, []);
         }
+        self.shares.remove(entry.share());
         self.removed(1);
         Some(entry)
     }
@@ -242,14 +258,8 @@ impl<E: Entry> Table<E> {
     }
 
     /// Removes the entries for which `is_old` holds from every `step`-th bucket, beginning with
-    /// `first`. Passes each of them to `removed`.
-    pub fn sweep(
-        &mut self,
-        first: usize,
-        step: usize,
-        is_old: impl Fn(&E) -> bool,
-        mut removed: impl FnMut(&E),
-    ) {
+    /// `first`.
+    pub fn sweep(&mut self, first: usize, step: usize, is_old: impl Fn(&E) -> bool) {
         let mut count = 0;
         for bucket in self.buckets.iter_mut().skip(first).step_by(step) {
             // A chunk that becomes empty is dropped, which changes the numbers of later ones.
@@ -257,7 +267,8 @@ impl<E: Entry> Table<E> {
                 let chunk = &bucket.chunks()[n];
                 if chunk.entries.iter().any(&is_old) {
                     let mut kept: Vec<E> = chunk.iter().copied().collect();
-                    count += kept.extract_if(.., |entry| is_old(entry)).inspect(&mut removed).count();
+                    let old = kept.extract_if(.., |entry| is_old(entry));
+                    count += old.inspect(|entry| self.shares.remove(entry.share())).count();
                     bucket.replace(n, [kept]);
                 }
             }
@@ -270,14 +281,14 @@ impl<E: Entry> Table<E> {
         self.buckets.iter().flat_map(Bucket::chunks).flat_map(|chunk| chunk.iter())
     }
 
-    /// How often [`Table::pop_part`] returns entries.
-    pub fn parts(&self, max: usize) -> usize {
+    /// How often `pop_part` returns entries.
+    fn parts(&self, max: usize) -> usize {
         self.buckets.iter().map(|bucket| bucket.len().div_ceil(max)).sum()
     }
 
     /// Takes out the entries of the last bucket that has any, but only the first `max` of them.
     /// Afterwards the table serves only to take out more.
-    pub fn pop_part(&mut self, max: usize) -> Option<Vec<E>> {
+    fn pop_part(&mut self, max: usize) -> Option<Vec<E>> {
         while self.buckets.last()?.len() == 0 {
             self.buckets.pop();
         }
@@ -298,6 +309,44 @@ impl<E: Entry> Table<E> {
         self.len -= part.len();
         Some(part)
     }
+
+    /// The encoded size of one entry.
+    pub fn entry_bytes() -> u64 {
+        E::part(vec![E::SAMPLE]).bytes() - E::part(Vec::new()).bytes()
+    }
+
+    /// The number of entries that fit into one part. Clients can choose keys that all fall into one
+    /// bucket, which then takes several parts. A bucket that fits is never split, so every release
+    /// makes the same image of it.
+    fn part_capacity(max_part_bytes: usize) -> usize {
+        let room = (Part::LENGTH_BYTES + max_part_bytes) as u64 - E::part(Vec::new()).bytes();
+        (room / Self::entry_bytes()) as usize
+    }
+}
+
+impl<E: Entry> StateTable for Table<E> {
+    fn share(&self) -> u64 {
+        self.shares.sum()
+    }
+
+    fn image_bytes(&self, max_part_bytes: usize) -> u64 {
+        let parts = self.parts(Self::part_capacity(max_part_bytes)) as u64;
+        parts * E::part(Vec::new()).bytes() + self.len as u64 * Self::entry_bytes()
+    }
+
+    fn pop_parts(&mut self, max_part_bytes: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
+        if self.is_empty() {
+            return None;
+        }
+        self.pop_part(Self::part_capacity(max_part_bytes)).map(|entries| write(E::part(entries)))
+    }
+
+    fn free_some(&mut self) -> Option<()> {
+        if let Bucket::Large(chunks) = self.buckets.pop()? {
+            self.buckets.push(Bucket::new(chunks[1..].to_vec()));
+        }
+        Some(())
+    }
 }
 
 #[cfg(test)]
@@ -307,6 +356,16 @@ mod tests {
     use super::*;
 
     impl Entry for u128 {
+        const SAMPLE: u128 = 0;
+
+        fn share(&self) -> u64 {
+            *self as u64
+        }
+
+        fn part(_: Vec<u128>) -> Part {
+            unreachable!("these tests make no image")
+        }
+
         fn key(&self) -> u128 {
             *self
         }
@@ -343,8 +402,10 @@ mod tests {
             assert_eq!((table.insert(key), table.remove(key)), (Some(key), Some(key)));
         }
         let is_old = |key: &u128| key >> 120 == 4 || key.is_multiple_of(3);
-        table.sweep(0, 64, is_old, |key| assert!(model.remove(key)));
-        assert!(!model.iter().any(is_old) && table.iter().eq(&model));
+        table.sweep(0, 64, is_old);
+        model.retain(|key| !is_old(key));
+        assert!(table.iter().eq(&model));
+        assert_eq!(table.shares, model.iter().map(Entry::share).collect());
         assert!(chosen_keys().all(|key| table.get(key) == model.get(&key)));
         assert_eq!(table.len(), model.len());
 

@@ -61,7 +61,7 @@ pub(super) struct Repair {
 /// The pause between two reads of this server's own log.
 const SALVAGE_PAUSE: Duration = Duration::from_micros(100);
 /// The most slots for which one message lists lost values.
-const NAMED_AT_MOST: u64 = 1 << 16;
+const MAX_LISTED_SLOTS: u64 = 1 << 16;
 
 impl Repair {
     /// The value of a vote that the damage has spared, unless it is back in the log.
@@ -377,7 +377,7 @@ impl Replica {
             return out.events.push(Event::Lost { slots, decided: false });
         }
         let mut slots: Vec<(Slot, Slot)> = Vec::new();
-        let last = known.0.min(self.decided.0 + NAMED_AT_MOST);
+        let last = known.0.min(self.decided.0 + MAX_LISTED_SLOTS);
         let gone = |slot: &Slot| !promises.values().any(|promise| promise.has(*slot));
         for slot in (slot.0..=last).map(Slot).filter(gone) {
             match slots.last_mut().filter(|(_, last)| last.next() == slot) {

@@ -7,7 +7,7 @@
 //! executes them as usual, but nobody can commit one without this vote, so the balance need not
 //! include them. The votes leave when the *drain* ends.
 //!
-//! * If the account is held already, its drain begins before any input of the read's turn is
+//! * If the account is locked already, its drain begins before any input of the read's turn is
 //!   handled. The read then need not wait for transactions whose prepares are decided in that turn.
 //! * Accounts join when a drain begins, and each vote is kept back by one drain only. Reads
 //!   therefore cannot stop payments.
@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use crate::protocol::bank::command::Command;
 use crate::protocol::bank::{Bank, Effects};
-use crate::protocol::shard::later_holds::LaterHolds;
+use crate::protocol::shard::later_locks::LaterLocks;
 use crate::protocol::shard::{Event, Output, Requester, Shard};
 use crate::protocol::txn::message::Response;
 use crate::types::{AccountId, ClientId, Time, TxnId};
@@ -37,11 +37,11 @@ const SHORTEST: Duration = Duration::from_millis(2);
 /// The drain of a leader, if there is one, and what it remembers of earlier ones.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Drain {
-    /// The accounts for which reads wait. They need the outcomes of the transactions that held the
+    /// The accounts for which reads wait. They need the outcomes of the transactions that locked the
     /// account when its drain began. Empty between two drains.
     awaited: BTreeSet<AccountId>,
     /// Watches these accounts, and those whose drains some transactions have outlived.
-    later: LaterHolds,
+    later: LaterLocks,
     /// Responses with votes on later transactions.
     kept: Vec<(Requester, Response)>,
     /// How long the drain may last, and when that time is over.
@@ -69,7 +69,7 @@ impl Drain {
         self.is_active().then_some(self.ends)
     }
 
-    /// Whether nobody knows the vote of this shard on a transaction that holds a drained account.
+    /// Whether nobody knows the vote of this shard on a transaction that locks a drained account.
     pub fn conceals(&self, id: TxnId) -> bool {
         self.later.accounts_of(id).any(|account| self.awaited.contains(&account))
     }
@@ -117,7 +117,7 @@ impl Drain {
 
     #[cfg(test)]
     pub fn watches_nothing(&self) -> bool {
-        self.later == LaterHolds::default()
+        self.later == LaterLocks::default()
     }
 
     #[cfg(test)]

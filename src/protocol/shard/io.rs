@@ -122,7 +122,7 @@ pub enum Event {
         id: TxnId,
     },
     Recovery(txn::Event),
-    /// A read waits for the outcome of a transaction that holds its account (T6).
+    /// A read waits for the outcome of a transaction that locks its account (T6).
     ReadWaits {
         account: AccountId,
     },

@@ -76,8 +76,8 @@ impl Shard {
         self.recovery_step(now, txn::Input::Abandon, out);
         if leading.is_some() {
             self.idle_sessions = IdleSessions::begin(now, self.timeouts.session_idle(), &self.bank);
-            let holds: Vec<TxnId> = self.bank.holds().iter().map(|(id, _)| id).collect();
-            holds.into_iter().for_each(|id| self.watch(now, Range::one(id)));
+            let locks: Vec<TxnId> = self.bank.holds().iter().map(|(id, _)| id).collect();
+            locks.into_iter().for_each(|id| self.watch(now, Range::one(id)));
         }
     }
 }

@@ -18,7 +18,7 @@ mod idle;
 mod in_doubt;
 mod io;
 mod key_limit;
-mod later_holds;
+mod later_locks;
 mod leadership;
 mod learners;
 mod past;

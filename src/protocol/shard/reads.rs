@@ -121,7 +121,7 @@ impl Shard {
         if self.reads.is_empty() && !self.drain.is_active() {
             return;
         }
-        // Thousands of reads may wait for their round while nothing is held anywhere.
+        // Thousands of reads may wait for their round while nothing is locked anywhere.
         let may_drain = self.drain.is_active() || !self.bank.holds().is_empty();
         let (mut waiting, mut served) = (BTreeSet::new(), BTreeSet::new());
         let confirmed = self.replica.confirmed_round();
@@ -194,7 +194,7 @@ impl Shard {
             }),
             Question::Status { id, in_full } => {
                 let (status, name) = (self.bank.lookup(id).map(Status::code), self.bank.name(id));
-                let participants = self.bank.holds().get(&id).map(|hold| hold.participants());
+                let participants = self.bank.holds().get(&id).map(|lock| lock.participants());
                 Some(if in_full {
                     let participants = participants.map(<[ShardId]>::to_vec);
                     Response::Found { request, status, name, participants }

@@ -47,14 +47,14 @@ impl Shard {
             }
             let one = |seq| Range { first: seq, count: 1, ..range };
             if range.count > 1 {
-                let held = |seq: &u64| self.bank.holds().get(&range.id(*seq)).is_some();
-                let held: Vec<u64> = range.seqs().filter(held).collect();
-                held.into_iter().for_each(|seq| self.arm(now, now, one(seq)));
+                let is_locked = |seq: &u64| self.bank.holds().get(&range.id(*seq)).is_some();
+                let locked: Vec<u64> = range.seqs().filter(is_locked).collect();
+                locked.into_iter().for_each(|seq| self.arm(now, now, one(seq)));
                 continue;
             }
             let id = range.id(range.first);
-            let hold = self.bank.holds().get(&id).expect("T5: only undecided transactions are in doubt");
-            let (participants, name) = (hold.participants().to_vec(), hold.name());
+            let lock = self.bank.holds().get(&id).expect("T5: only undecided transactions are in doubt");
+            let (participants, name) = (lock.participants().to_vec(), lock.name());
             out.events.push(Event::Recovering { id });
             self.watch(now, range);
             let home = self.shard;

@@ -156,8 +156,8 @@ impl<D: SharedDisk> Node<D> {
     /// Some transfers that are in doubt, unless this server's state is disputed (P4).
     fn in_doubt(&self) -> Vec<(TxnId, Transfer)> {
         let limit = if self.shard.is_silent() { 0 } else { LISTED_IN_DOUBT };
-        let holds = self.shard.bank().holds().iter();
-        let transfers = holds.flat_map(|(id, hold)| hold.transfers().iter().map(move |t| (id, *t)));
+        let locks = self.shard.bank().holds().iter();
+        let transfers = locks.flat_map(|(id, lock)| lock.transfers().iter().map(move |t| (id, *t)));
         transfers.take(limit).collect()
     }
 

@@ -291,15 +291,15 @@ fn check_money(topology: &Topology, banks: &[Bank]) -> Result<(), CommandError> 
     let mut sum: i128 = banks.iter().map(|bank| bank.total() as i128).sum();
     for (shard, bank) in topology.shards().zip(banks) {
         let is_here = |account| topology.home_of(account) == Some(shard);
-        for (id, hold) in bank.holds().iter() {
-            let mut others = hold.participants().iter().map(|shard| &banks[shard.index()]);
+        for (id, lock) in bank.holds().iter() {
+            let mut others = lock.participants().iter().map(|shard| &banks[shard.index()]);
             // The other shard's register may belong to another transfer to which a client gave the
             // same id.
             let done = |other: &Bank| {
-                other.status(id) == Some(Status::YesCommitted) && other.name(id) == hold.name()
+                other.status(id) == Some(Status::YesCommitted) && other.name(id) == lock.name()
             };
             if others.any(done) {
-                for transfer in hold.transfers() {
+                for transfer in lock.transfers() {
                     let amount = i128::from(transfer.amount);
                     sum -= if is_here(transfer.from) { amount } else { 0 };
                     sum += if is_here(transfer.to) { amount } else { 0 };
@@ -335,8 +335,8 @@ fn contradiction(logs: &[ShardLog], states: &[State]) -> Option<(usize, Slot)> {
         // T4: if one shard still holds a transfer in doubt, it would read *finished* in another
         // shard as a NO.
         let mut passed: BTreeMap<usize, BTreeMap<Session, u64>> = BTreeMap::new();
-        for (id, hold) in bank.holds().iter() {
-            for other in hold.participants().iter().map(|shard| shard.index()) {
+        for (id, lock) in bank.holds().iter() {
+            for other in lock.participants().iter().map(|shard| shard.index()) {
                 let status = states[other].0.status(id);
                 if other != index && matches!(status, Some(Status::Finished | Status::Expired)) {
                     let lowest = passed.entry(other).or_default().entry(id.session).or_insert(id.seq);

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::bank::command::Range;
+use crate::protocol::bank::locks::Leg;
 use crate::protocol::bank::{BlockResult, Status, history};
 use crate::types::{Reason, Session, ShardId, Slot, Transfer, TxnId, Value};
 
@@ -67,6 +68,7 @@ pub struct Effects {
     pub newer_rules: Option<NewerRules>,
     /// Scratch space for the current block.
     pub(super) statuses: Vec<Status>,
+    pub(super) legs: Vec<Leg>,
     pub(super) block_commits: history::BlockCommits,
 }
 

@@ -5,10 +5,10 @@
 //! of all accounts of the bank, and knows of its own ones for certain.
 
 use super::Bank;
-use super::digest::{TOTAL, digest_balances};
 use crate::config::Topology;
 use crate::config::rules::GROWTH;
 use crate::protocol::bank::Status;
+use crate::protocol::bank::digest::{TOTAL, digest_balances};
 use crate::types::{AccountId, ShardId};
 
 impl Bank {
@@ -31,10 +31,10 @@ impl Bank {
         if total > self.total_accounts {
             let known = self.accounts.len();
             let more = self.expected_accounts(total) - known;
-            self.add_share(digest_balances(self.digest_key(known), std::iter::repeat_n(0, more)));
+            self.shares.add(digest_balances(self.digest_key(known), std::iter::repeat_n(0, more)));
             self.accounts.extend(std::iter::repeat_n(0, more));
             let before = (self.total_accounts > self.topology.accounts).then_some(self.total_accounts);
-            self.replace_share(TOTAL, 0, before, Some(total));
+            self.shares.replace(TOTAL, 0, before, total);
             self.total_accounts = total;
         }
         Status::Done
@@ -70,7 +70,7 @@ impl Bank {
         (home == self.shard && index < self.accounts.len()).then_some(index)
     }
 
-    /// Whether the other one of two participants holds an account with which the bank did not
+    /// Whether the other one of two participants has an account with which the bank did not
     /// begin, if it exists.
     #[cold]
     pub(super) fn is_later_account_of(&self, account: AccountId, participants: [ShardId; 2]) -> bool {

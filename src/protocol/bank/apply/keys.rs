@@ -1,17 +1,144 @@
-//! What keys do to transactions (see [`keys`](crate::protocol::bank::keys)).
+//! The rules for [keys](crate::protocol::bank::keys) and
+//! [reservations](crate::protocol::bank::pending) (B4).
 //!
 //! Every attempt with a key is a transaction of its own, with its own id. The first one that gets a
 //! YES takes the key. Others get a NO until it ends, and after a commit for as long as the key is
 //! remembered. An abort frees the key.
+//!
+//! A reservation takes the place of the key's entry. Once it is spent or given up, an ordinary
+//! entry follows, so that a late copy of any request finds it.
 
-use super::digest::{clock_share, key_share};
-use super::sessions::ActiveSession;
-use super::{Bank, TxnRef};
-use crate::config::rules::DECIDED_KEYS;
+use super::plan::Refusal;
+use super::{Bank, check_form};
+use crate::config::rules::{DECIDED_KEYS, GROWTH};
 use crate::protocol::bank::Status;
 use crate::protocol::bank::command::Keyed;
-use crate::protocol::bank::keys::{Clock, KeyAnswer, KeyEntry, Keys, ShardTime, hash_key};
-use crate::protocol::bank::session::Register;
+use crate::protocol::bank::keys::{KeyAnswer, KeyEntry, Keys, ShardTime, hash_contents};
+use crate::protocol::bank::pending::{Intent, Reservation, Reservations};
+use crate::types::Transfer;
+
+/// The contents of a key whose reservation was given up.
+const RELEASED: u128 = 0;
+/// The most reservations that end in one step. The leader goes on at once.
+const MAX_ENDED: usize = 4096;
+
+/// The effect of a transaction on its key.
+#[derive(Clone, Copy)]
+pub(super) enum KeyChange {
+    /// Takes the key, with this undecided entry.
+    Pay(KeyEntry),
+    Reserve(Reservation),
+    /// Spends the reservation with this transfer.
+    Post(Reservation, Transfer),
+    Void(Reservation),
+}
+
+impl KeyChange {
+    pub fn key(self) -> u128 {
+        match self {
+            KeyChange::Pay(entry) => entry.key,
+            KeyChange::Reserve(reservation)
+            | KeyChange::Post(reservation, _)
+            | KeyChange::Void(reservation) => reservation.key,
+        }
+    }
+}
+
+/// An attempt with a key, and everything that the shard knows of that key.
+pub(super) struct Attempt<'a> {
+    keyed: Keyed<'a>,
+    key: u128,
+    entry: Option<KeyEntry>,
+    reservation: Option<Reservation>,
+    now: ShardTime,
+    level: u32,
+}
+
+impl Attempt<'_> {
+    pub fn intent(&self) -> Intent {
+        self.keyed.intent
+    }
+
+    /// Makes the attempt wait for an undecided transaction with its key, whatever it asks for. Its
+    /// client may know the outcome of that transaction already (T3).
+    pub fn check_decided(&self) -> Result<(), KeyAnswer> {
+        let is_undecided = self.entry.is_some_and(|known| !known.is_done)
+            || self.reservation.is_some_and(|reservation| reservation.is_posting);
+        if is_undecided && self.level >= DECIDED_KEYS { Err(KeyAnswer::Pending) } else { Ok(()) }
+    }
+
+    /// Returns the entry with which the attempt takes its key.
+    pub fn pay(&self) -> Result<KeyEntry, KeyAnswer> {
+        if self.reservation.is_some() {
+            return Err(KeyAnswer::Taken);
+        }
+        let contents = self.keyed.contents;
+        match self.entry {
+            Some(known) if known.contents != contents => Err(KeyAnswer::Taken),
+            Some(known) if known.is_done => Err(KeyAnswer::Done),
+            Some(_) => Err(KeyAnswer::Pending),
+            // An earlier attempt may have committed, and its key may be forgotten.
+            None if self.is_late() => Err(KeyAnswer::Late),
+            None => Ok(KeyEntry { key: self.key, contents, is_done: false, since: self.now }),
+        }
+    }
+
+    /// Returns the reservation that the attempt makes.
+    pub fn reserve(&self, transfer: Transfer, until: ShardTime) -> Result<Reservation, KeyAnswer> {
+        if let Some(known) = self.reservation {
+            return Err(if known.transfer == transfer { KeyAnswer::Done } else { KeyAnswer::Taken });
+        }
+        match self.pay() {
+            // The money under a spent key cannot be reserved again, not even the same amount.
+            Err(KeyAnswer::Done) => Err(KeyAnswer::Taken),
+            Err(answer) => Err(answer),
+            Ok(_) if until <= self.now => Err(KeyAnswer::Late),
+            Ok(_) => Ok(Reservation { key: self.key, transfer, until, is_posting: false }),
+        }
+    }
+
+    /// Returns the reservation that this transfer spends.
+    pub fn post(&self, transfer: &Transfer) -> Result<Reservation, Refusal> {
+        let reservation = self.find_reservation(self.keyed.contents)?;
+        check_form(transfer)?;
+        if !reservation.covers(transfer) {
+            return Err(KeyAnswer::Taken.into());
+        }
+        Ok(self.may_end(reservation)?)
+    }
+
+    /// Returns the reservation that the attempt gives up.
+    pub fn void(&self) -> Result<Reservation, KeyAnswer> {
+        self.may_end(self.find_reservation(RELEASED)?)
+    }
+
+    /// Returns the reservation, or the answer to an attempt that needs one and would leave these
+    /// contents behind.
+    fn find_reservation(&self, contents: u128) -> Result<Reservation, KeyAnswer> {
+        self.reservation.ok_or(match self.entry {
+            Some(known) if !known.is_done => KeyAnswer::Pending,
+            Some(known) if known.contents == contents => KeyAnswer::Done,
+            Some(known) if known.contents == RELEASED => KeyAnswer::Gone,
+            Some(_) => KeyAnswer::Taken,
+            // Another attempt may have used the reservation so long ago that the key is forgotten.
+            None if self.is_late() && self.level >= GROWTH => KeyAnswer::Late,
+            None => KeyAnswer::Gone,
+        })
+    }
+
+    fn may_end(&self, reservation: Reservation) -> Result<Reservation, KeyAnswer> {
+        if self.is_late() {
+            // The attempt was meant for an earlier reservation, whose key is forgotten.
+            return Err(KeyAnswer::Late);
+        }
+        if reservation.is_posting { Err(KeyAnswer::Pending) } else { Ok(reservation) }
+    }
+
+    /// Whether the client gave up long ago.
+    fn is_late(&self) -> bool {
+        self.keyed.until <= self.now
+    }
+}
 
 impl Bank {
     /// The keys that this shard remembers.
@@ -19,71 +146,79 @@ impl Bank {
         &self.keys
     }
 
-    /// Whether an attempt has to wait for an undecided transaction with its key, whatever it asks
-    /// for. Its client may know the outcome of that transaction already (T3).
-    pub(super) fn awaits_key(&self, attempt: &Keyed<'_>) -> bool {
-        if self.rules.level < DECIDED_KEYS || self.holds.is_empty() {
-            return false;
-        }
-        let key = hash_key(attempt.account, attempt.text);
-        self.keys.get(key).is_some_and(|known| !known.is_done)
-            || self.reservations.get(key).is_some_and(|reservation| reservation.is_posting)
+    pub fn reservations(&self) -> &Reservations {
+        &self.reservations
     }
 
-    /// Votes NO on a transaction, and remembers what its key says.
-    pub(super) fn answer_by_key(
-        &mut self,
-        session: &mut ActiveSession,
-        txn: TxnRef,
-        answer: KeyAnswer,
-    ) -> Status {
-        self.record(session, txn, Register::Keyed(answer));
-        Status::Keyed(answer)
+    /// Looks the key of an attempt up by its hash.
+    pub(super) fn attempt<'a>(&self, keyed: Keyed<'a>, key: u128) -> Attempt<'a> {
+        let (entry, reservation) = (self.keys.get(key).copied(), self.reservations.get(key).copied());
+        Attempt { keyed, key, entry, reservation, now: self.keys.clock().now, level: self.rules.level }
     }
 
-    /// The entry for an attempt that may take its key, or the answer to any other one.
-    pub(super) fn judge_key(&self, attempt: &Keyed<'_>) -> Result<KeyEntry, KeyAnswer> {
-        let Clock { now, .. } = self.keys.clock();
-        let key = hash_key(attempt.account, attempt.text);
-        if self.reservations.get(key).is_some() {
-            return Err(KeyAnswer::Taken);
-        }
-        match self.keys.get(key) {
-            Some(known) if known.contents != attempt.contents => Err(KeyAnswer::Taken),
-            Some(known) if known.is_done => Err(KeyAnswer::Done),
-            Some(_) => Err(KeyAnswer::Pending),
-            // An earlier attempt may have committed, and its key may be forgotten.
-            None if self.is_late(attempt) => Err(KeyAnswer::Late),
-            None => Ok(KeyEntry { key, contents: attempt.contents, is_done: false, since: now }),
+    /// Changes a key for good.
+    pub(super) fn commit_key(&mut self, change: KeyChange) {
+        match change {
+            KeyChange::Pay(entry) => self.finish_key(entry.key, entry.contents),
+            KeyChange::Reserve(reservation) => _ = self.reservations.insert(reservation),
+            KeyChange::Post(reservation, transfer) => {
+                self.reservations.remove(reservation.key);
+                self.finish_key(reservation.key, hash_contents(&[transfer]));
+            }
+            KeyChange::Void(reservation) => self.release(reservation.key),
         }
     }
 
-    /// Whether the client of an attempt gave up long ago.
-    pub(super) fn is_late(&self, attempt: &Keyed<'_>) -> bool {
-        attempt.until <= self.keys.clock().now
-    }
-
-    pub(super) fn set_key(&mut self, entry: KeyEntry) {
-        self.add_share(key_share(&entry));
-        if let Some(before) = self.keys.table.insert(entry) {
-            self.remove_share(key_share(&before));
+    /// Keeps other attempts away from a key until [`Bank::settle_key`].
+    pub(super) fn lock_key(&mut self, change: KeyChange) {
+        match change {
+            KeyChange::Pay(entry) => _ = self.keys.table.insert(entry),
+            KeyChange::Post(reservation, _) => {
+                self.reservations.insert(Reservation { is_posting: true, ..reservation });
+            }
+            KeyChange::Reserve(_) | KeyChange::Void(_) => unreachable!("these concern one shard only"),
         }
     }
 
-    /// Ends an attempt that has taken its key.
-    pub(super) fn settle_key(&mut self, key: u128, commit: bool) {
-        let before = self.keys.table.remove(key).expect("B3: an undecided attempt keeps its key");
-        self.remove_share(key_share(&before));
-        if commit {
-            self.set_key(KeyEntry { is_done: true, since: self.keys.clock().now, ..before });
+    /// Applies the outcome of the transaction that has locked a key. `transfer` is its first one.
+    pub(super) fn settle_key(&mut self, key: u128, transfer: Transfer, commit: bool) {
+        match (self.reservations.get(key).copied(), commit) {
+            (None, true) => {
+                let entry = *self.keys.get(key).expect("B3: an undecided attempt keeps its key");
+                self.commit_key(KeyChange::Pay(entry));
+            }
+            (None, false) => _ = self.keys.table.remove(key),
+            (Some(reservation), true) => self.commit_key(KeyChange::Post(reservation, transfer)),
+            (Some(reservation), false) if reservation.until <= self.keys.clock().now => self.release(key),
+            (Some(reservation), false) => {
+                self.reservations.insert(Reservation { is_posting: false, ..reservation });
+            }
         }
     }
 
+    /// Remembers from now on that a key was used for these contents.
+    fn finish_key(&mut self, key: u128, contents: u128) {
+        self.keys.table.insert(KeyEntry { key, contents, is_done: true, since: self.keys.clock().now });
+    }
+
+    /// Gives the money of a reservation back.
+    fn release(&mut self, key: u128) {
+        let Reservation { transfer, .. } =
+            self.reservations.remove(key).expect("B2: reserved money leaves once");
+        let index = self.index(transfer.from).expect("T5: a reservation is of this shard");
+        self.change_balance(index, transfer.amount);
+        self.finish_key(key, RELEASED);
+    }
+
+    /// Advances the time, and gives reserved money back whose time is over.
     pub(super) fn advance_clock(&mut self, now: ShardTime, forgotten: ShardTime) -> Status {
-        let mut digest = self.digest.wrapping_sub(clock_share(&self.keys.clock()));
-        self.keys.tick(now, forgotten, |entry| digest = digest.wrapping_sub(key_share(entry)));
-        self.digest = digest.wrapping_add(clock_share(&self.keys.clock()));
-        self.end_reservations(self.keys.clock().now);
+        self.shares.remove(self.keys.clock().share());
+        self.keys.tick(now, forgotten);
+        self.shares.add(self.keys.clock().share());
+        for _ in 0..MAX_ENDED {
+            let Some(key) = self.reservations.ended(self.keys.clock().now) else { break };
+            self.release(key);
+        }
         Status::Done
     }
 }

@@ -1,120 +1,52 @@
-//! The state of a shard, except its balances, as a sequence of parts.
-//!
-//! The digest has one share for each part (P4), and an image has the parts one after the other.
+//! Lists the state of a bank as [`Part`]s and tables, and builds a bank from the parts of an image.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
 use super::Bank;
-use super::digest::{
-    EXPIRED, FLOOR, ISSUED, MORE_SESSIONS, TOTAL, TRAIL, bundle_share, clock_share, digest_balances,
-    hold_share, key_share, member_share, reservation_share, session_share, share,
-};
-use super::effects::NewerRules;
-use super::rules::rules_share;
-use crate::codec;
 use crate::config::limits::{MORE_SESSIONS as MORE_SESSIONS_MAX, SESSION_WINDOW, SESSIONS};
 use crate::config::rules::HIGHEST_LEVEL;
 use crate::config::{Rules, Topology};
 use crate::protocol::bank::accounts::Accounts;
+use crate::protocol::bank::digest::Shares;
 use crate::protocol::bank::expired::Expired;
-use crate::protocol::bank::held::{HeldAccounts, Holder};
-use crate::protocol::bank::holds::{BundleHold, Hold, Holds};
-use crate::protocol::bank::image::ImageError;
 use crate::protocol::bank::keys::{Clock, KeyEntry, Keys};
+use crate::protocol::bank::locked::LockedAccounts;
+use crate::protocol::bank::locks::{BundleRecord, Lock, LockTable, PlainRecord};
+use crate::protocol::bank::part::{Part, StateTable};
 use crate::protocol::bank::pending::{Reservation, Reservations};
 use crate::protocol::bank::session::SessionState;
 use crate::protocol::bank::session_table::SessionTable;
-use crate::types::{NodeId, Rejoined, Session, ShardId, Slot, Transfer, TxnId};
+use crate::protocol::bank::table::Table;
+use crate::types::{ShardId, Slot, TxnId};
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(in crate::protocol::bank) enum Part {
-    NextSession(u64),
-    Trail(u64),
-    Floor(ShardId, u64),
-    Session(Session, Arc<SessionState>),
-    /// Follows the session that it belongs to.
-    Hold(TxnId, Hold),
-    Member(NodeId, Rejoined),
-    /// Precedes all holds. A bank with the first rules has no such part.
-    Rules(Rules),
-    /// The first and the last session of a span of expired ones (T7).
-    Expired(Session, Session),
-    /// The shard issues more sessions than at first.
-    MoreSessions,
-    /// Follows the session that it belongs to.
-    BundleHold(TxnId, Arc<BundleHold>),
-    Clock(Clock),
-    /// The keys of one bucket, or as many of them as fit into a part.
-    Keys(Vec<KeyEntry>),
-    /// The same for reservations. They precede all holds, which may spend them.
-    Reservations(Vec<Reservation>),
-    /// The number of accounts in the bank, if it has grown.
-    TotalAccounts(u64),
-    /// The balances of accounts with which the bank did not begin, and the number by which the
-    /// digest knows the first of them. They precede everything that refers to accounts.
-    LaterAccounts(u64, Vec<u64>),
-}
+/// Clones of all tables of a bank, for an image.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Tables(Expired, Table<Reservation>, SessionTable, LockTable, Table<KeyEntry>);
 
-/// The number of [`Part::Rules`] in its encoding, which its level follows.
-const RULES_PART: u32 = 6;
-
-impl Part {
-    /// Decodes a part.
-    ///
-    /// # Errors
-    ///
-    /// No release writes such a part, or only later ones do.
-    pub fn decode(bytes: &[u8]) -> Result<Part, ImageError> {
-        // Later releases may give this part more fields, or put unknown parts behind it.
-        if let Some((kind, [a, b, c, d, ..])) = bytes.split_first_chunk()
-            && *kind == RULES_PART.to_le_bytes()
-            && let level = u32::from_le_bytes([*a, *b, *c, *d])
-            && level > HIGHEST_LEVEL
-        {
-            return Err(ImageError::NewerRules(NewerRules { level, release: None }));
-        }
-        Ok(codec::decode(bytes)?)
-    }
-
-    /// The part's share of the digest.
-    pub fn share(&self) -> u64 {
-        match self {
-            Part::NextSession(number) => share(ISSUED, 0, *number),
-            Part::Trail(trail) => share(TRAIL, 0, *trail),
-            Part::Floor(issuer, floor) => share(FLOOR, u64::from(issuer.0), *floor),
-            Part::Session(session, state) => session_share(*session, state),
-            Part::Hold(id, hold) => hold_share(*id, hold),
-            Part::Member(server, member) => member_share(*server, member),
-            Part::Rules(rules) => rules_share(*rules),
-            Part::Expired(first, last) => share(EXPIRED, first.0, last.0),
-            Part::MoreSessions => share(MORE_SESSIONS, 0, 0),
-            Part::BundleHold(id, hold) => bundle_share(*id, hold),
-            Part::Clock(clock) => clock_share(clock),
-            Part::Keys(entries) => entries.iter().map(key_share).fold(0, u64::wrapping_add),
-            Part::Reservations(all) => all.iter().map(reservation_share).fold(0, u64::wrapping_add),
-            Part::TotalAccounts(total) => share(TOTAL, 0, *total),
-            Part::LaterAccounts(first, balances) => digest_balances(*first, balances.iter().copied()),
-        }
+impl Tables {
+    /// The tables in the order of an image.
+    pub fn each_mut(&mut self) -> [&mut dyn StateTable; 5] {
+        [&mut self.0, &mut self.1, &mut self.2, &mut self.3, &mut self.4]
     }
 }
 
 impl Bank {
-    /// All parts except later accounts, ordered by kind.
-    pub(super) fn parts(&self) -> impl Iterator<Item = Part> + '_ {
-        let sessions = self.sessions.iter().map(|(session, state)| Part::Session(session, state.clone()));
-        let singles = self.holds.singles().map(|(id, hold)| Part::Hold(id, hold.clone()));
-        let bundles = self.holds.bundles().map(|(id, hold)| Part::BundleHold(id, Arc::new(hold.clone())));
-        let holds = singles.chain(bundles);
-        let keys = self.keys.table.iter().map(|entry| Part::Keys(vec![*entry]));
-        let reserved = self.reservations.table().iter().map(|one| Part::Reservations(vec![*one]));
-        let expired = self.expired.iter().map(|(first, last)| Part::Expired(first, last));
-        let state = reserved.chain(sessions);
-        self.first_parts().chain(expired).chain(state).chain(holds).chain(keys).chain(self.last_parts())
+    pub(in crate::protocol::bank) fn tables(&self) -> [&dyn StateTable; 5] {
+        [&self.expired, self.reservations.table(), &self.sessions, &self.locks, &self.keys.table]
     }
 
+    pub(in crate::protocol::bank) fn clone_tables(&self) -> Tables {
+        let (reservations, keys) = (self.reservations.table().clone(), self.keys.table.clone());
+        Tables(self.expired.clone(), reservations, self.sessions.clone(), self.locks.clone(), keys)
+    }
+
+    /// The sum of the shares of all tables.
+    pub(super) fn share_of_tables(&self) -> u64 {
+        self.tables().into_iter().map(StateTable::share).collect::<Shares>().sum()
+    }
+
+    /// The few parts that precede the tables.
     pub(in crate::protocol::bank) fn first_parts(&self) -> impl Iterator<Item = Part> + '_ {
         let floors = self.floors.iter().map(|(issuer, floor)| Part::Floor(*issuer, *floor));
         let rules = (self.rules != Rules::FIRST).then_some(Part::Rules(self.rules));
@@ -127,6 +59,7 @@ impl Bank {
         numbers.into_iter().chain(rules).chain(more_sessions).chain(clock).chain(floors).chain(total)
     }
 
+    /// The few parts that follow the tables.
     pub(in crate::protocol::bank) fn last_parts(&self) -> impl Iterator<Item = Part> + '_ {
         self.members.iter().map(|(server, member)| Part::Member(*server, *member))
     }
@@ -144,8 +77,8 @@ impl Bank {
             rules: Rules::FIRST,
             highest_level: HIGHEST_LEVEL,
             accounts: Accounts::new(0, 0),
-            holds: Holds::default(),
-            held: HeldAccounts::default(),
+            locks: LockTable::default(),
+            locked: LockedAccounts::default(),
             sessions: SessionTable::default(),
             session_window: SESSION_WINDOW,
             sessions_max: SESSIONS,
@@ -158,7 +91,7 @@ impl Bank {
             keys: Keys::default(),
             reservations: Reservations::default(),
             members: BTreeMap::new(),
-            digest: 0,
+            shares: Shares::default(),
             applied: Slot::ZERO,
         }
     }
@@ -176,8 +109,8 @@ impl Bank {
             Part::Trail(trail) => std::mem::replace(&mut self.trail, trail) != 0,
             Part::Floor(issuer, floor) => self.floors.insert(issuer, floor).is_some(),
             Part::Session(session, state) => !self.sessions.insert(session, state),
-            Part::Hold(id, hold) => return self.put_hold(id, hold),
-            Part::BundleHold(id, hold) => return self.put_bundle_hold(id, Arc::unwrap_or_clone(hold)),
+            Part::Lock(id, record) => return self.put_lock(id, self.plain_lock(record)),
+            Part::BundleLock(id, record) => return self.put_lock(id, self.bundle_lock(record)),
             Part::Rules(rules) => std::mem::replace(&mut self.rules, rules) != Rules::FIRST,
             Part::Member(server, member) => self.members.insert(server, member).is_some(),
             Part::MoreSessions => std::mem::replace(&mut self.more_sessions, true),
@@ -200,47 +133,45 @@ impl Bank {
                 }
                 all.iter().filter(|one| self.reservations.insert(**one).is_some()).count() > 0
             }
-            Part::Expired(first, last) => {
-                let mut known = false;
-                self.expired.insert(first, last, |_, _| known = true);
-                known
-            }
+            Part::Expired(first, last) => self.expired.insert(first, last),
         };
         if known { Err("a part of it comes twice".into()) } else { Ok(()) }
     }
 
-    fn put_hold(&mut self, id: TxnId, hold: Hold) -> Result<(), String> {
-        let (account, index) = self
-            .own_account(&hold.transfer)
-            .ok_or_else(|| format!("{id} holds no account of {}", self.shard))?;
-        self.check_vote(id, hold.name())?;
-        if !self.rules.reserves() && self.accounts.get(index).is_held() {
-            return Err(format!("two transactions lock account {account}"));
-        }
-        self.held.add(index, self.accounts.get(index).is_held(), self.change(&hold.transfer), Holder::Single);
-        self.accounts.set_held(index, true);
-        self.holds.insert(id, hold);
-        Ok(())
+    /// The lock that a record stands for. An image has no legs, so they are planned again.
+    fn plain_lock(&self, record: PlainRecord) -> Option<Lock> {
+        Some(Lock::plain(record, self.cross_shard_leg(&record.transfer).ok()?))
     }
 
-    fn put_bundle_hold(&mut self, id: TxnId, hold: BundleHold) -> Result<(), String> {
-        self.check_vote(id, hold.name)?;
-        if hold.transfers.iter().any(|transfer| self.own_account(transfer).is_none()) {
-            return Err(format!("{id} holds an account that is not in {}", self.shard));
+    fn bundle_lock(&self, record: Arc<BundleRecord>) -> Option<Lock> {
+        let mut legs = Vec::new();
+        match (record.key.and_then(|key| self.reservations.get(key)), &record.transfers[..]) {
+            (Some(reservation), [transfer]) if reservation.covers(transfer) => {
+                legs.extend(self.post_legs(reservation, transfer));
+            }
+            (Some(_), _) => return None,
+            (None, transfers) => self.net_legs(transfers.iter().copied(), |_| true, &mut legs).ok()?,
         }
-        for (index, change) in self.hold_changes(&hold) {
-            self.held.add(index, self.accounts.get(index).is_held(), change, Holder::Bundle);
-            self.accounts.set_held(index, true);
-        }
-        self.holds.insert_bundle(id, hold);
-        Ok(())
+        Some(Lock::bundle(record, &legs))
     }
 
-    /// Checks that a hold belongs to an undecided YES.
-    fn check_vote(&self, id: TxnId, name: Option<Transfer>) -> Result<(), String> {
-        let voted = |state: &SessionState| state.is_undecided(id.seq) && state.name(id.seq) == name;
-        let voted = self.sessions.get(id.session).is_some_and(voted);
-        voted.then_some(()).ok_or_else(|| format!("{id} has a hold and no vote of YES"))
+    fn put_lock(&mut self, id: TxnId, lock: Option<Lock>) -> Result<(), String> {
+        let lock = lock.ok_or_else(|| format!("{} cannot have voted YES on {id}", self.shard))?;
+        let voted = |state: &SessionState| state.is_undecided(id.seq) && state.name(id.seq) == lock.name();
+        if !self.sessions.get(id.session).is_some_and(voted) {
+            return Err(format!("{id} has a lock and no vote of YES"));
+        }
+        if self.locks.get(&id).is_some() {
+            return Err(format!("the lock of {id} comes twice"));
+        }
+        for leg in lock.legs() {
+            if !self.rules.debits_at_vote() && self.accounts.get(leg.index).is_locked() {
+                return Err(format!("{id} locks an account that another transaction has locked"));
+            }
+            self.mark_locked(*leg);
+        }
+        self.locks.insert(id, lock);
+        Ok(())
     }
 
     /// Ends the construction. The caller has checked that the shares of all parts add up to
@@ -252,7 +183,9 @@ impl Bank {
         if self.accounts.len() != self.expected_accounts(self.total_accounts) {
             return Err(format!("it has {} accounts", self.accounts.len()));
         }
-        (self.applied, self.digest) = (applied, digest);
+        self.locks.flush();
+        self.applied = applied;
+        self.shares = Shares::from_iter([digest.wrapping_sub(self.share_of_tables())]);
         Ok(())
     }
 }

@@ -1,12 +1,12 @@
-//! Brings accounts into the processor's cache before the rules need them.
+//! Brings accounts and keys into the processor's cache before the rules need them.
 //!
 //! Among millions of accounts nearly every access is a cache miss. Memory serves several misses at
 //! once, but a processor limits how many are outstanding, so accounts are requested in batches of
 //! [`BATCH`] transactions, [`DISTANCE`] transactions ahead.
 
 use super::Bank;
-use super::sessions::ActiveSession;
-use crate::protocol::bank::command::{Range, TransferRecord};
+use crate::protocol::bank::command::{self, Range, TransferRecord};
+use crate::protocol::bank::keys::hash_key;
 
 const DISTANCE: usize = 32;
 const BATCH: usize = 16;
@@ -41,12 +41,42 @@ impl Bank {
 
     /// Prefetches the locked accounts of later transactions of a block of outcomes.
     #[inline]
-    pub(super) fn prefetch_holds(&self, session: &mut ActiveSession, range: Range, index: usize) {
+    pub(super) fn prefetch_locks(&mut self, range: Range, index: usize) {
         for later in batch(index, range.count as usize) {
-            let hold = session.held.get(range.first + later as u64, &mut session.prefetch_cursor);
-            if let Some((_, index)) = hold.and_then(|hold| self.own_account(&hold.transfer)) {
-                self.accounts.prefetch(index);
+            if let Some(lock) = self.locks.peek(range.id(range.first + later as u64)) {
+                lock.legs().iter().for_each(|leg| self.accounts.prefetch(leg.index));
             }
         }
+    }
+}
+
+/// Hashes the keys of a slot, [`DISTANCE`] at a time, and prefetches their places in the tables. A
+/// slot without keys costs nothing.
+pub(super) struct KeyHashes<'a> {
+    /// The blocks whose keys are not hashed yet.
+    rest: command::Blocks<'a>,
+    hashes: [u128; DISTANCE],
+    unread: std::ops::Range<usize>,
+}
+
+impl<'a> KeyHashes<'a> {
+    pub fn new(value: &'a [u8]) -> KeyHashes<'a> {
+        KeyHashes { rest: command::blocks(value), hashes: [0; DISTANCE], unread: 0..0 }
+    }
+
+    /// The hash of the next key of the slot.
+    pub fn next(&mut self, bank: &Bank) -> u128 {
+        if self.unread.is_empty() {
+            self.unread = 0..0;
+            let attempts = self.rest.by_ref().filter_map(|block| block.ok()?.attempt());
+            for (hash, attempt) in self.hashes.iter_mut().zip(attempts) {
+                *hash = hash_key(attempt.account, attempt.text);
+                self.unread.end += 1;
+            }
+            let hashes = self.hashes[self.unread.clone()].iter().copied();
+            bank.keys.table.prefetch(hashes.clone());
+            bank.reservations.table().prefetch(hashes);
+        }
+        self.hashes[self.unread.next().expect("the caller has found a key in the same blocks")]
     }
 }

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use super::{Bank, Effects};
 use crate::protocol::bank::Status;
 use crate::protocol::bank::command::{self, Range};
-use crate::protocol::bank::holds::AnyHold;
+use crate::protocol::bank::locks::Lock;
 use crate::types::{Session, ShardId, Slot, Transfer, TxnId, Value};
 
 /// More sessions than any shard opens in a second. Session numbers follow the clock. They are
@@ -61,7 +61,7 @@ pub fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<(), String> {
             let closed = bank.close(session);
             assert_eq!(closed, Status::Done, "T7: nothing of {session} is in doubt");
         }
-        bank.digest = bank.compute_digest();
+        bank.shares = bank.compute_shares();
     }
     Ok(())
 }
@@ -72,8 +72,8 @@ fn finish_doubts(banks: &mut [Bank]) {
     // One id may stand for two transfers, each in doubt in another shard. A transfer that is in
     // doubt in both of its shards is finished twice, which changes nothing.
     type Doubt = (TxnId, Vec<ShardId>, Option<Transfer>);
-    let doubt = |(id, hold): (TxnId, AnyHold)| (id, hold.participants().to_vec(), hold.name());
-    let in_doubt: Vec<Doubt> = banks.iter().flat_map(|bank| bank.holds.iter().map(doubt)).collect();
+    let doubt = |(id, lock): (TxnId, &Lock)| (id, lock.participants().to_vec(), lock.name());
+    let in_doubt: Vec<Doubt> = banks.iter().flat_map(|bank| bank.locks.iter().map(doubt)).collect();
     for (id, participants, name) in in_doubt {
         let range = Range::one(id);
         let mut apply = |put: &dyn Fn(&mut Vec<u8>)| -> Vec<Status> {
@@ -227,7 +227,7 @@ mod tests {
             begin_anew(&mut bank, SECONDS).expect("numbers are left");
             let settled = if votes == [true; 2] { [Some(7), Some(13)] } else { [Some(10); 2] };
             for shard in 0..2 {
-                assert_eq!((balances(&bank), bank[shard].holds.len()), (settled, 0), "{votes:?}");
+                assert_eq!((balances(&bank), bank[shard].locks.len()), (settled, 0), "{votes:?}");
                 // The client asks for the missing vote, if there is one, and then sends the
                 // outcome.
                 let vote = prepare(&mut bank[shard], session, 1);
@@ -251,7 +251,7 @@ mod tests {
             assert_eq!(vote.unpack(), Some(vec![Status::Yes]));
         }
         begin_anew(&mut bank, SECONDS).expect("numbers are left");
-        assert_eq!((balances(&bank), bank.map(|bank| bank.holds.len())), ([Some(10); 2], [0; 2]));
+        assert_eq!((balances(&bank), bank.map(|bank| bank.locks.len())), ([Some(10); 2], [0; 2]));
     }
 
     /// The copied bank may have executed a transfer after the copy and told its client so.
@@ -334,7 +334,7 @@ mod tests {
         let mut bank = new_bank();
         assert_eq!(prepare(&mut bank[1], Session::new(BOTH[0], 9), 1), Status::Yes);
         begin_anew(&mut bank, SECONDS).expect("numbers are left");
-        assert_eq!((bank[1].known_sessions().count(), bank[1].holds.len()), (0, 0));
+        assert_eq!((bank[1].known_sessions().count(), bank[1].locks.len()), (0, 0));
         assert_eq!(balances(&bank), [Some(10); 2]);
     }
 }

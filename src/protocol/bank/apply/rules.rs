@@ -1,16 +1,11 @@
 //! Changes the rules by which a shard applies its log.
 
-use super::digest::{RULES, share};
 use super::{Bank, Effects};
 use crate::config::Rules;
 use crate::protocol::bank::Status;
 use crate::protocol::bank::apply::effects::NewerRules;
-
-/// The share of the rules in the digest. The first rules have none, so that states of old logs keep
-/// their digests.
-pub(super) fn rules_share(rules: Rules) -> u64 {
-    if rules == Rules::FIRST { 0 } else { share(RULES, u64::from(rules.level), rules.locks as u64) }
-}
+use crate::protocol::bank::locks::Leg;
+use crate::protocol::bank::part::Part;
 
 impl Bank {
     /// The rules for the next slot.
@@ -38,25 +33,18 @@ impl Bank {
         if rules.level < self.rules.level {
             return Status::Invalid;
         }
-        if rules.reserves() && !self.rules.reserves() {
-            self.reserve_debits();
+        if rules.debits_at_vote() && !self.rules.debits_at_vote() {
+            self.make_debits();
         }
-        self.remove_share(rules_share(self.rules));
-        self.add_share(rules_share(rules));
+        self.shares.remove(Part::Rules(self.rules).share());
+        self.shares.add(Part::Rules(rules).share());
         self.rules = rules;
         Status::Done
     }
 
-    /// Takes the money of all prepared debits out of the available balances. With the first rules,
-    /// there are only single transfers.
-    fn reserve_debits(&mut self) {
-        let debits = self.holds.singles().map(|(_, hold)| hold.transfer);
-        let debits: Vec<_> = debits.filter(|transfer| self.change(transfer).is_debit).collect();
-        for transfer in debits {
-            let (_, index) = self.own_account(&transfer).expect("T5: a debit names an account of this shard");
-            let available = self.accounts.get(index).available();
-            let left = available.checked_sub(transfer.amount.unsigned_abs());
-            self.set_balance(index, left.expect("B1: the lock kept the money"));
-        }
+    /// Takes the money of all prepared debits out of the available balances.
+    fn make_debits(&mut self) {
+        let debits: Vec<Leg> = self.locks.legs().filter(|leg| leg.is_debit()).collect();
+        debits.into_iter().for_each(|leg| self.change_balance(leg.index, leg.change));
     }
 }

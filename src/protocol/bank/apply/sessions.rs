@@ -32,37 +32,22 @@
 
 use std::sync::Arc;
 
-use super::digest::{CLOSED, FLOOR, ISSUED, MARK, NAMING, Stems, name_share, register_share};
-use super::{Bank, Part, TxnRef};
+use super::{Bank, TxnRef};
 use crate::config::Topology;
 use crate::config::limits::SESSION_PLACE_BYTES;
 use crate::protocol::bank::Status;
+use crate::protocol::bank::digest::{FLOOR, ISSUED};
 use crate::protocol::bank::expired::Span;
-use crate::protocol::bank::holds::SessionHolds;
-use crate::protocol::bank::session::{Register, SessionState};
-use crate::protocol::bank::session_table::Totals;
+use crate::protocol::bank::part::Part;
+use crate::protocol::bank::session::SessionState;
+use crate::protocol::bank::session_table::{ActiveSession, Totals};
 use crate::types::{Reason, Session, ShardId, Transfer, TxnId};
 
 /// The most spans of expired sessions that a shard remembers. There are fewer spans than sessions,
 /// because two of them remain apart only while a session between them is alive, or soon after it
 /// was forgotten.
-pub fn most_expired(topology: &Topology, sessions: usize) -> usize {
+pub fn max_expired_spans(topology: &Topology, sessions: usize) -> usize {
     usize::from(topology.clusters) * (2 * sessions + 64)
-}
-
-/// A session while a block that belongs to it is applied. The bank gets it back from
-/// [`Bank::return_session`].
-pub(super) struct ActiveSession {
-    id: Session,
-    pub state: SessionState,
-    /// The bytes that an image needed for its registers before the block.
-    image_bytes: usize,
-    pub held: SessionHolds,
-    /// Where [`SessionHolds`] found the last hold that was added or removed.
-    pub cursor: usize,
-    /// The same for holds that were only prefetched.
-    pub prefetch_cursor: usize,
-    pub stems: Stems,
 }
 
 /// Returns the answer to a transaction that a register, the mark or the state of its session
@@ -72,7 +57,7 @@ pub(super) struct ActiveSession {
 /// beyond the window.
 #[inline]
 pub(super) fn existing_answer(session: &ActiveSession, txn: TxnRef, within_window: bool) -> Option<Status> {
-    let (id, state) = (txn.id, &session.state);
+    let (id, state) = (txn.id, session.state());
     if id.seq < state.mark() {
         return Some(Status::Finished);
     }
@@ -202,7 +187,7 @@ impl Bank {
             return Status::Invalid;
         }
         if !std::mem::replace(&mut self.more_sessions, true) {
-            self.add_share(Part::MoreSessions.share());
+            self.shares.add(Part::MoreSessions.share());
         }
         Status::Done
     }
@@ -215,13 +200,9 @@ impl Bank {
             return None;
         }
         let session = Session::new(self.shard, self.next_session);
-        self.replace_share(ISSUED, 0, Some(self.next_session), Some(self.next_session + 1));
+        self.shares.replace(ISSUED, 0, Some(self.next_session), self.next_session + 1);
         self.next_session += 1;
-        self.create(session);
-        if naming {
-            self.sessions.edit(session, SessionState::set_naming);
-            self.replace_share(NAMING, session.0, None, Some(0));
-        }
+        self.create(session, naming);
         Some(session)
     }
 
@@ -237,9 +218,11 @@ impl Bank {
         if self.is_naming(session) { Status::Done } else { Status::Expired }
     }
 
-    fn create(&mut self, session: Session) {
-        let state = SessionState::new(self.session_window);
-        self.replace_share(MARK, session.0, None, Some(state.mark()));
+    fn create(&mut self, session: Session, naming: bool) {
+        let mut state = SessionState::new(self.session_window);
+        if naming {
+            state.set_naming();
+        }
         self.sessions.insert(session, Arc::new(state));
     }
 
@@ -254,11 +237,11 @@ impl Bank {
             return Err(Status::Expired);
         }
         // Only clients that invent session numbers reach this limit.
-        let most = if self.rules.level == 0 { self.sessions_max } else { self.more_sessions_max };
-        if self.sessions.totals(session.shard()).sessions >= most {
+        let max = if self.rules.level == 0 { self.sessions_max } else { self.more_sessions_max };
+        if self.sessions.totals(session.shard()).sessions >= max {
             return Err(Status::Busy);
         }
-        self.create(session);
+        self.create(session, false);
         Ok(())
     }
 
@@ -266,69 +249,24 @@ impl Bank {
         if let Err(status) = self.admit(session) {
             return status;
         }
-        let mut digest = self.digest;
-        let stems = Stems::new(session);
-        let advance = |state: &mut SessionState| {
-            let before = state.mark();
-            state.advance(mark, |seq, register, name| {
-                if register != Register::Empty {
-                    let id = TxnId { session, seq };
-                    digest = digest.wrapping_sub(stems.register_share(id, register));
-                    digest = name.iter().fold(digest, |d, name| d.wrapping_sub(name_share(id, name)));
-                }
-            });
-            (before, state.mark())
-        };
-        let (before, after) = self.sessions.edit(session, advance).expect("B3: the session was admitted");
-        self.digest = digest;
-        self.replace_share(MARK, session.0, Some(before), Some(after));
+        self.sessions.advance(session, mark);
         Status::Done
     }
 
-    /// Takes the state of a session out of the bank for the time of one block.
+    /// Takes the state of a session out of the bank while its blocks are applied.
     /// [`Bank::return_session`] puts it back.
     pub(super) fn take_session(&mut self, session: Session) -> Result<ActiveSession, Status> {
         self.admit(session)?;
-        let state = self.sessions.take(session).expect("B3: the session was admitted");
-        Ok(ActiveSession {
-            id: session,
-            image_bytes: state.image_bytes(),
-            state,
-            held: self.holds.take(session),
-            cursor: 0,
-            prefetch_cursor: 0,
-            stems: Stems::new(session),
-        })
+        Ok(self.sessions.take(session))
     }
 
     pub(super) fn return_session(&mut self, session: ActiveSession) {
-        self.sessions.put_back(session.id, session.state, session.image_bytes);
-        self.holds.put(session.id, session.held);
-    }
-
-    /// Sets an empty register, or turns an undecided YES into its outcome. Nothing else is ever
-    /// written (T1).
-    #[inline]
-    pub(super) fn record(&mut self, session: &mut ActiveSession, txn: TxnRef, register: Register) {
-        let id = txn.id;
-        let before = session.state.set(id.seq, register);
-        match (before, register) {
-            (Register::Empty, _) => {
-                if let Some(name) = txn.name {
-                    session.state.set_name(id.seq, name);
-                    self.digest = self.digest.wrapping_add(name_share(id, &name));
-                }
-            }
-            (Register::Yes, Register::YesCommitted | Register::YesAborted) => {
-                self.digest = self.digest.wrapping_sub(session.stems.register_share(id, before));
-            }
-            _ => panic!("T1: the register of {id} is {before:?} and would become {register:?}"),
-        }
-        self.digest = self.digest.wrapping_add(session.stems.register_share(id, register));
+        self.sessions.put_back(session);
+        self.locks.flush();
     }
 
     fn is_in_doubt(&self, session: Session) -> bool {
-        self.holds.has(session)
+        self.locks.has(session)
     }
 
     /// Closes a session. `Done` means that nothing of it is in doubt here, now or later; `Yes` that
@@ -338,8 +276,7 @@ impl Bank {
             return status;
         }
         if !self.is_closed(session) {
-            self.sessions.edit(session, SessionState::close);
-            self.replace_share(CLOSED, session.0, None, Some(0));
+            self.sessions.close(session);
         }
         if self.is_in_doubt(session) { Status::Yes } else { Status::Done }
     }
@@ -358,10 +295,10 @@ impl Bank {
             }
             let before = self.floors.get(&issuer).copied();
             let after = before.unwrap_or(0).max(session.number() + 1);
-            self.replace_share(FLOOR, u64::from(issuer.0), before, Some(after));
+            self.shares.replace(FLOOR, u64::from(issuer.0), before, after);
             self.floors.insert(issuer, after);
         }
-        self.forget(session);
+        self.sessions.remove(session);
         Status::Done
     }
 
@@ -378,17 +315,13 @@ impl Bank {
             let [first, last] = [span.first, span.last].map(|number| Session::new(issuer, number));
             // Only clients that invent expiries reach this limit. A span that joins others is
             // always welcome, because it makes room.
-            let is_full = self.expired.len() >= most_expired(&self.topology, self.more_sessions_max);
+            let is_full = self.expired.len() >= max_expired_spans(&self.topology, self.more_sessions_max);
             if is_full && self.expired.touched(first, last).is_none() {
                 return Status::Busy;
             }
-            let mut digest = self.digest;
-            let subtract = |first, last| digest = digest.wrapping_sub(Part::Expired(first, last).share());
-            let (first, last) = self.expired.insert(first, last, subtract);
-            self.digest = digest;
-            self.add_share(Part::Expired(first, last).share());
+            self.expired.insert(first, last);
         }
-        self.forget(session);
+        self.sessions.remove(session);
         Status::Done
     }
 
@@ -414,18 +347,5 @@ impl Bank {
             return Some(if closed { Status::Yes } else { Status::Invalid });
         }
         None
-    }
-
-    fn forget(&mut self, session: Session) {
-        let state = self.sessions.remove(session).expect("T7: a closed session is known");
-        self.replace_share(CLOSED, session.0, Some(0), None);
-        self.replace_share(NAMING, session.0, state.is_naming().then_some(0), None);
-        self.replace_share(MARK, session.0, Some(state.mark()), None);
-        for (seq, register) in state.registers() {
-            self.remove_share(register_share(TxnId { session, seq }, register));
-        }
-        for (seq, name) in state.names() {
-            self.remove_share(name_share(TxnId { session, seq }, &name));
-        }
     }
 }

@@ -344,18 +344,19 @@ pub fn bits(values: impl IntoIterator<Item = bool>) -> Vec<u8> {
 }
 
 /// Decodes the blocks of a value one by one, up to the first error.
-pub fn blocks(value: &[u8]) -> impl Iterator<Item = Result<Command<'_>, String>> {
-    let mut rest = value;
-    std::iter::from_fn(move || {
-        if rest.is_empty() {
-            return None;
-        }
-        let item = take(&mut rest);
-        if item.is_err() {
-            rest = &[];
-        }
-        Some(item)
-    })
+pub fn blocks(value: &[u8]) -> Blocks<'_> {
+    Blocks(value)
+}
+
+/// The blocks that are still to be decoded.
+pub struct Blocks<'a>(&'a [u8]);
+
+impl<'a> Iterator for Blocks<'a> {
+    type Item = Result<Command<'a>, String>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        (!self.0.is_empty()).then(|| take(&mut self.0).inspect_err(|_| self.0 = &[]))
+    }
 }
 
 /// The bytes of each block of a value, up to the first error.
@@ -520,7 +521,7 @@ impl Header {
         let records = <[TransferRecord]>::ref_from_bytes(rest).ok().filter(|records| records.len() == count);
         let records = records.ok_or_else(short)?;
         if count != 1 && key.is_some_and(|key| key.intent != Intent::Pay) {
-            return Err("a pending transfer comes alone".into());
+            return Err("a reservation has one transfer only".into());
         }
         let ascends = participants.iter().map(|shard| shard.get()).is_sorted_by(|one, next| one < next);
         if participants.first().is_none_or(|shard| shard.get() == 0) || !ascends {

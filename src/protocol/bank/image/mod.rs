@@ -23,18 +23,17 @@ use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::codec;
 use crate::config::{Limits, Topology, limits};
 use crate::protocol::bank::accounts::{Account, AccountsBuilder};
-use crate::protocol::bank::apply::{Bank, MOST_HELD_BYTES, NewerRules, Part, digest_balances, most_expired};
+use crate::protocol::bank::apply::{Bank, NewerRules, Tables, max_expired_spans};
+use crate::protocol::bank::digest::digest_balances;
 use crate::protocol::bank::expired::Expired;
-use crate::protocol::bank::holds::{Hold, Holds};
-use crate::protocol::bank::keys::Keys;
+use crate::protocol::bank::locks::{MAX_BUNDLE_LOCK_BYTES, PlainRecord};
+use crate::protocol::bank::part::Part;
 use crate::protocol::bank::pending::Reservation;
-use crate::protocol::bank::session::SessionState;
 use crate::protocol::bank::session_table::SessionTable;
 use crate::protocol::bank::table::Table;
-use crate::types::{AccountId, Session, ShardId, SnapshotInfo, Transfer, TxnId};
+use crate::types::{ShardId, SnapshotInfo, Transfer};
 
 /// The state of a shard at one slot, to be read once, piece by piece. It shares that state with the
 /// bank that it was taken from, and releases each part when the part is encoded.
@@ -43,19 +42,15 @@ pub struct Image {
     cut: SnapshotInfo,
     /// The number of pieces that were read.
     given: u64,
-    capacity: PartCapacity,
+    max_part_bytes: usize,
     balances: VecDeque<Arc<[Account]>>,
     /// The encoded parts before the later accounts.
     first: Vec<u8>,
     later: VecDeque<Arc<[Account]>>,
     /// The number by which the digest knows the next one of the later accounts.
     next_later: u64,
-    expired: Expired,
-    sessions: SessionTable,
-    holds: Holds,
-    keys: Keys,
-    reservations: Table<Reservation>,
-    /// The encoded parts after the holds.
+    tables: Tables,
+    /// The encoded parts after the tables.
     last: Vec<u8>,
     /// Bytes that are already encoded. The next piece begins at `ready_from`.
     ready: Vec<u8>,
@@ -65,67 +60,11 @@ pub struct Image {
 /// How much one call of [`Image::free_some`] frees. It takes some tens of microseconds, and more if
 /// the sessions are full.
 const FREED_CHUNKS: usize = 1024;
-const FREED_SESSIONS: usize = 32;
-const FREED_ENTRIES: usize = 1024;
-
-fn put(part: &Part, out: &mut Vec<u8>) {
-    let start = out.len();
-    out.extend_from_slice(&[0; 4]);
-    codec::encode(part, out);
-    let bytes = (out.len() - start - 4) as u32;
-    out[start..start + 4].copy_from_slice(&bytes.to_le_bytes());
-}
-
-fn bytes_of(part: &Part) -> u64 {
-    let mut bytes = Vec::new();
-    put(part, &mut bytes);
-    bytes.len() as u64
-}
-
-/// The encoded size of a session without registers.
-fn session_bytes() -> u64 {
-    bytes_of(&Part::Session(Session(0), Arc::new(SessionState::new(0))))
-}
-
-fn expired_bytes() -> u64 {
-    bytes_of(&Part::Expired(Session(0), Session(0)))
-}
-
-fn hold_bytes() -> u64 {
-    let transfer = Transfer { from: AccountId(0), to: AccountId(0), amount: 0 };
-    let hold = Hold { transfer, participants: [ShardId(0); 2], named: false };
-    bytes_of(&Part::Hold(TxnId { session: Session(0), seq: 0 }, hold))
-}
-
-/// The encoded size of a key.
-const KEY_BYTES: u64 = 41;
-/// The encoded size of a reservation.
-const RESERVATION_BYTES: u64 = 49;
+const FREED_PARTS: usize = 32;
 
 /// The size of the largest part, without its length. Readers refuse larger ones, which protects
 /// their memory.
-const PART_BYTES: usize = limits::PEER_FRAME_BYTES;
-
-/// The encoded size of a part for keys or reservations that has none.
-fn empty_bucket_bytes() -> u64 {
-    bytes_of(&Part::Keys(Vec::new()))
-}
-
-/// How many entries of a bucket fit into one part. Clients can choose keys that all fall into one
-/// bucket, which then takes several parts. A bucket that fits is never split, so every release
-/// makes the same image of it.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct PartCapacity {
-    keys: usize,
-    reservations: usize,
-}
-
-impl PartCapacity {
-    fn new(part_bytes: usize) -> PartCapacity {
-        let room = (size_of::<u32>() + part_bytes) as u64 - empty_bucket_bytes();
-        PartCapacity { keys: (room / KEY_BYTES) as usize, reservations: (room / RESERVATION_BYTES) as usize }
-    }
-}
+const MAX_PART_BYTES: usize = limits::PEER_FRAME_BYTES;
 
 impl Image {
     pub fn info(&self) -> SnapshotInfo {
@@ -150,17 +89,9 @@ impl Image {
         for chunks in [&mut self.balances, &mut self.later] {
             chunks.drain(..chunks.len().min(FREED_CHUNKS));
         }
-        let some = 0..FREED_SESSIONS;
-        some.for_each(|_| {
-            drop((self.sessions.pop_first(), self.holds.pop_first(), self.holds.pop_first_bundle()));
-            drop((self.keys.table.pop_part(FREED_ENTRIES), self.reservations.pop_part(FREED_ENTRIES)));
-        });
-        !(self.balances.is_empty()
-            && self.later.is_empty()
-            && self.sessions.is_empty()
-            && self.holds.is_empty()
-            && self.keys.table.is_empty()
-            && self.reservations.is_empty())
+        let is_left =
+            self.tables.each_mut().map(|table| (0..FREED_PARTS).all(|_| table.free_some().is_some()));
+        is_left.contains(&true) || !self.balances.is_empty() || !self.later.is_empty()
     }
 
     fn encode_more(&mut self) {
@@ -173,23 +104,14 @@ impl Image {
             let balances: Vec<u64> = chunk.iter().map(|account| account.available()).collect();
             let first = self.next_later;
             self.next_later += balances.len() as u64;
-            put(&Part::LaterAccounts(first, balances), out);
-        } else if let Some((first, last)) = self.expired.pop_first() {
-            put(&Part::Expired(first, last), out);
-        } else if let Some(all) = self.reservations.pop_part(self.capacity.reservations) {
-            put(&Part::Reservations(all), out);
-        } else if let Some((session, state)) = self.sessions.pop_first() {
-            put(&Part::Session(session, state), out);
-        } else if let Some((session, held)) = self.holds.pop_first() {
-            let parts = held.iter().map(|(seq, hold)| Part::Hold(TxnId { session, seq }, hold.clone()));
-            parts.for_each(|part| put(&part, out));
-        } else if let Some((id, hold)) = self.holds.pop_first_bundle() {
-            put(&Part::BundleHold(id, hold), out);
-        } else if let Some(entries) = self.keys.table.pop_part(self.capacity.keys) {
-            put(&Part::Keys(entries), out);
+            Part::LaterAccounts(first, balances).encode(out);
         } else {
-            assert!(!self.last.is_empty(), "P4: an image is as long as its cut says");
-            out.append(&mut self.last);
+            let mut write = |part: Part| part.encode(out);
+            let mut tables = self.tables.each_mut().into_iter();
+            if tables.all(|table| table.pop_parts(self.max_part_bytes, &mut write).is_none()) {
+                assert!(!self.last.is_empty(), "P4: an image is as long as its cut says");
+                out.append(&mut self.last);
+            }
         }
     }
 }
@@ -199,34 +121,28 @@ impl Bank {
     /// increments a reference count for every 128 accounts and for every few sessions, and
     /// copies nothing.
     pub fn image(&self, piece_bytes: u32) -> Image {
-        self.image_with(piece_bytes, PartCapacity::new(PART_BYTES))
+        self.image_with(piece_bytes, MAX_PART_BYTES)
     }
 
-    fn image_with(&self, piece_bytes: u32, capacity: PartCapacity) -> Image {
+    fn image_with(&self, piece_bytes: u32, max_part_bytes: usize) -> Image {
         assert!(piece_bytes > 0 && piece_bytes.is_multiple_of(8), "balances are not cut apart");
         let cut = SnapshotInfo {
             slot: self.applied(),
             digest: self.digest(),
-            bytes: self.image_bytes_with(capacity),
+            bytes: self.image_bytes_with(max_part_bytes),
             piece_bytes,
         };
         let [first, last] = self.ends();
         let [balances, later] = self.accounts.clone().into_chunks(self.first_count);
-        let (expired, sessions, holds) = (self.expired.clone(), self.sessions.clone(), self.holds.clone());
-        let (keys, reservations) = (self.keys.clone(), self.reservations.table().clone());
         Image {
             cut,
             given: 0,
-            capacity,
+            max_part_bytes,
             balances,
             first,
             later,
             next_later: self.digest_key(self.first_count),
-            expired,
-            sessions,
-            holds,
-            keys,
-            reservations,
+            tables: self.clone_tables(),
             last,
             ready: Vec::new(),
             ready_from: 0,
@@ -235,29 +151,23 @@ impl Bank {
 
     /// The size in bytes of an image of the present state.
     pub fn image_bytes(&self) -> u64 {
-        self.image_bytes_with(PartCapacity::new(PART_BYTES))
+        self.image_bytes_with(MAX_PART_BYTES)
     }
 
-    fn image_bytes_with(&self, capacity: PartCapacity) -> u64 {
+    fn image_bytes_with(&self, max_part_bytes: usize) -> u64 {
         let balances = self.accounts.len() as u64 * 8;
-        let later = self.accounts.chunks_from(self.first_count) as u64
-            * bytes_of(&Part::LaterAccounts(0, Vec::new()));
-        let ends: usize = self.ends().iter().map(Vec::len).sum();
-        let registers = self.sessions.image_bytes() as u64;
-        let sessions = self.sessions.len() as u64 * session_bytes() + registers;
-        let expired = self.expired.len() as u64 * expired_bytes();
-        let holds = self.holds.singles_len() as u64 * hold_bytes() + self.holds.bundle_bytes() as u64;
-        let (keys, reserved) = (&self.keys.table, self.reservations.table());
-        let parts = (keys.parts(capacity.keys) + reserved.parts(capacity.reservations)) as u64;
-        let entries = keys.len() as u64 * KEY_BYTES + reserved.len() as u64 * RESERVATION_BYTES;
-        balances + later + ends as u64 + expired + sessions + holds + parts * empty_bucket_bytes() + entries
+        let later =
+            self.accounts.chunks_from(self.first_count) as u64 * Part::LaterAccounts(0, Vec::new()).bytes();
+        let ends: u64 = self.first_parts().chain(self.last_parts()).map(|part| part.bytes()).sum();
+        let tables: u64 = self.tables().iter().map(|table| table.image_bytes(max_part_bytes)).sum();
+        balances + later + ends + tables
     }
 
-    /// The few parts before the expired sessions and after the holds, encoded.
+    /// The few parts before and after the tables, encoded.
     fn ends(&self) -> [Vec<u8>; 2] {
         let mut ends = [Vec::new(), Vec::new()];
-        self.first_parts().for_each(|part| put(&part, &mut ends[0]));
-        self.last_parts().for_each(|part| put(&part, &mut ends[1]));
+        self.first_parts().for_each(|part| part.encode(&mut ends[0]));
+        self.last_parts().for_each(|part| part.encode(&mut ends[1]));
         ends
     }
 }
@@ -313,7 +223,7 @@ impl Verifier {
     pub fn new(cut: SnapshotInfo, topology: &Topology, shard: ShardId) -> Verifier {
         let next_account = *topology.accounts_of(shard).start();
         let (dense, left) = (accounts(topology, shard) * 8, cut.bytes);
-        Verifier { cut, next_account, dense, left, digest: 0, part_bytes: PART_BYTES, open: Vec::new() }
+        Verifier { cut, next_account, dense, left, digest: 0, part_bytes: MAX_PART_BYTES, open: Vec::new() }
     }
 
     /// Processes the next piece.
@@ -363,7 +273,7 @@ pub struct Incoming {
     balances: AccountsBuilder,
     /// This bank has no accounts until all balances have arrived.
     bank: Bank,
-    /// The number of undecided YES votes so far. Each of them needs a hold.
+    /// The number of undecided YES votes so far. Each of them needs a lock.
     undecided: usize,
     /// Why this image is invalid, if that is known already.
     wrong: Option<ImageError>,
@@ -371,27 +281,29 @@ pub struct Incoming {
 
 /// An upper bound for the bytes of an image beside its balances, whatever clients do. It protects
 /// the memory of the receiver.
-fn most_beside(topology: &Topology, limits: &Limits) -> u64 {
+fn max_session_bytes(topology: &Topology, limits: &Limits) -> u64 {
     let sessions = u64::from(topology.clusters) * limits.sessions.max(limits.more_sessions) as u64;
     // There may be as many registers beyond the window as in it, and each may have a name. Those in
     // the window may be undecided.
     let names = 2 * size_of::<(u64, Transfer)>() as u64;
-    let registers = limits.session_window * (1 + 8 + 1 + names + hold_bytes());
+    let registers = limits.session_window * (1 + 8 + 1 + names + PlainRecord::image_bytes());
     let servers = u64::from(topology.clusters) * u64::from(topology.servers_per_cluster);
-    let expired = most_expired(topology, limits.more_sessions) as u64 * expired_bytes();
-    sessions * (session_bytes() + registers) + expired + (servers + 4) * hold_bytes()
+    let expired = max_expired_spans(topology, limits.more_sessions) as u64 * Expired::span_bytes();
+    sessions * (SessionTable::session_bytes() + registers)
+        + expired
+        + (servers + 4) * PlainRecord::image_bytes()
 }
 
 /// An upper bound for the bytes of the accounts that the bank got later: 8 for each, and a few for
 /// each part of the image.
-fn most_later(topology: &Topology) -> u64 {
+fn max_later_bytes(topology: &Topology) -> u64 {
     9 * (Topology::MAX_ACCOUNTS / u64::from(topology.clusters) + 1024)
 }
 
 /// The same for undecided transactions of several transfers, and for keys. There may be more keys
 /// than configured for a moment.
-fn most_bundles_and_keys() -> u64 {
-    MOST_HELD_BYTES as u64 + 2 * u64::from(limits::KEYS_MOST) * RESERVATION_BYTES
+fn max_bundle_and_key_bytes() -> u64 {
+    MAX_BUNDLE_LOCK_BYTES + 2 * u64::from(limits::KEYS_MOST) * Table::<Reservation>::entry_bytes()
 }
 
 impl Incoming {
@@ -400,11 +312,11 @@ impl Incoming {
     /// The size of the image is impossible for a shard with so many accounts.
     pub fn new(cut: SnapshotInfo, topology: &Topology, shard: ShardId) -> Result<Incoming, String> {
         let accounts = accounts(topology, shard) as u64;
-        let most = accounts * 8
-            + most_later(topology)
-            + most_beside(topology, &Limits::default())
-            + most_bundles_and_keys();
-        if !(accounts * 8..=most).contains(&cut.bytes) {
+        let max = accounts * 8
+            + max_later_bytes(topology)
+            + max_session_bytes(topology, &Limits::default())
+            + max_bundle_and_key_bytes();
+        if !(accounts * 8..=max).contains(&cut.bytes) {
             return Err(format!("an image of {} bytes for {accounts} accounts", cut.bytes));
         }
         if cut.piece_bytes == 0 || !cut.piece_bytes.is_multiple_of(8) {
@@ -472,8 +384,8 @@ impl Incoming {
         if let Some(why) = wrong {
             return Err(why);
         }
-        if undecided != bank.holds.len() {
-            return Err("votes of YES and what is held for them do not fit".into());
+        if undecided != bank.locks.len() {
+            return Err("votes of YES and their locks do not fit".into());
         }
         bank.complete(cut.slot, digest)?;
         Ok(bank)

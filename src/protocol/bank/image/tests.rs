@@ -5,8 +5,9 @@ use proptest::prelude::*;
 use super::*;
 use crate::config::{Locks, Rules};
 use crate::protocol::bank::keys::KeyEntry;
+use crate::protocol::bank::session::SessionState;
 use crate::protocol::bank::{Effects, Span, command};
-use crate::types::{AccountId, Slot, Transfer, Value};
+use crate::types::{AccountId, Session, Slot, Transfer, TxnId, Value};
 
 const D1: ShardId = ShardId(1);
 const PIECE: u32 = 256 * 1024;
@@ -98,9 +99,9 @@ proptest! {
         prop_assert_eq!(given.iter().map(Vec::len).sum::<usize>() as u64, image.info().bytes);
         let again = taken(image.info(), &given, topology);
         prop_assert_eq!(again.as_ref(), Ok(&before));
-        // The sums of held accounts are no part of the comparison, and were kept step by step in
+        // The sums of locked accounts are no part of the comparison, and were kept step by step in
         // one bank and rebuilt in the other.
-        let accounts = |bank: &Bank| (1..=8).map(AccountId).map(|a| (bank.balance(a), bank.holds_on(a))).collect::<Vec<_>>();
+        let accounts = |bank: &Bank| (1..=8).map(AccountId).map(|a| (bank.balance(a), bank.locks_on(a))).collect::<Vec<_>>();
         prop_assert_eq!(again.as_ref().map(accounts), Ok(accounts(&before)));
         prop_assert_eq!(again.map(|bank| bank.image(piece)), Ok(image));
     }
@@ -138,9 +139,9 @@ fn pieces_of_another_size_and_unlikely_images_are_refused() {
     assert_eq!(incoming.wanted(), Some(2));
     assert!(incoming.finish().is_err(), "it is not complete");
     let most = 75_000 * 8
-        + most_later(&topology)
-        + most_beside(&topology, &Limits::default())
-        + most_bundles_and_keys();
+        + max_later_bytes(&topology)
+        + max_session_bytes(&topology, &Limits::default())
+        + max_bundle_and_key_bytes();
     for bytes in [0, 75_000 * 8 - 1, most + 1] {
         assert!(Incoming::new(SnapshotInfo { bytes, ..cut }, &topology, D1).is_err(), "{bytes}");
     }
@@ -148,7 +149,7 @@ fn pieces_of_another_size_and_unlikely_images_are_refused() {
     assert!(taken(other, &pieces, topology).is_err_and(|e| e.to_string().starts_with("P4")));
 }
 
-/// A snapshot is compared with its digest while it is written. Any wrong balance, hold or register
+/// A snapshot is compared with its digest while it is written. Any wrong balance, lock or register
 /// is detected.
 #[test]
 fn a_verifier_finds_what_differs_from_the_digest() {
@@ -217,7 +218,7 @@ fn no_state_is_too_large_to_be_read_back() {
         apply(bytes);
     }
     assert_eq!((bank.sessions(), bank.holds().len()), (6, 6 * 64));
-    let (beside, most) = (bank.image_bytes() - 80, most_beside(&topology, &limits));
+    let (beside, most) = (bank.image_bytes() - 80, max_session_bytes(&topology, &limits));
     assert!(beside <= most && beside > most / 2, "{beside} of {most} bytes");
     let image = bank.image(64);
     assert_eq!(
@@ -235,7 +236,7 @@ fn no_part_comes_twice() {
     bank.apply(Slot(1), &Value(bytes.into()), &mut effects);
     let part = Part::Session(session, Arc::new(SessionState::new(9)));
     let mut again = Vec::new();
-    put(&part, &mut again);
+    part.encode(&mut again);
     let image = bank.image(1 << 20);
     let piece = [pieces(&image).concat(), again].concat();
     let cut = image.info();
@@ -251,7 +252,7 @@ fn an_image_of_a_later_release_is_not_called_damaged() {
     apply(&mut bank, 20, Session::new(D1, 1), (6, 0, 2));
     let part = Part::Rules(bank.rules());
     let mut rules = Vec::new();
-    put(&part, &mut rules);
+    part.encode(&mut rules);
     let image = bank.image(1 << 20);
     let bytes = pieces(&image).concat();
     let at = bytes.windows(rules.len()).position(|found| found == rules).expect("the bank has rules");
@@ -291,7 +292,7 @@ fn a_bucket_is_split_only_if_it_exceeds_the_largest_part() {
     let part_bytes = 12 + 41 * 49;
     for (keys, reservations, more_parts) in [(49, 41, 0), (50, 41, 1), (49, 42, 1), (2000, 2000, 40 + 48)] {
         let bank = crowded_bank(keys, reservations);
-        let (whole, split) = (bank.image(256), bank.image_with(256, PartCapacity::new(part_bytes)));
+        let (whole, split) = (bank.image(256), bank.image_with(256, part_bytes));
         let read = |image: &Image| {
             let mut incoming = Incoming::new(image.info(), &topology(20), D1).expect("a likely size");
             incoming.verifier.part_bytes = part_bytes;
@@ -299,7 +300,7 @@ fn a_bucket_is_split_only_if_it_exceeds_the_largest_part() {
             incoming.finish()
         };
         assert_eq!(read(&split).as_ref(), Ok(&bank), "{keys} keys, {reservations} reservations");
-        assert_eq!(split.info().bytes, whole.info().bytes + more_parts * empty_bucket_bytes());
+        assert_eq!(split.info().bytes, whole.info().bytes + more_parts * Part::Keys(Vec::new()).bytes());
         assert_eq!(pieces(&split) == pieces(&whole), more_parts == 0);
         assert_eq!(read(&whole).is_ok(), more_parts == 0);
     }
@@ -308,7 +309,7 @@ fn a_bucket_is_split_only_if_it_exceeds_the_largest_part() {
 /// The decoder has a limit of its own, which the largest part must not exceed either.
 #[test]
 fn chosen_keys_cannot_make_an_image_unreadable() {
-    let bank = crowded_bank(PART_BYTES / KEY_BYTES as usize + 1, 0);
+    let bank = crowded_bank(MAX_PART_BYTES / Table::<KeyEntry>::entry_bytes() as usize + 1, 0);
     let image = bank.image(PIECE);
     let taken = taken(image.info(), &pieces(&image), topology(20));
     assert_eq!(taken.map(|taken| taken == bank), Ok(true));

@@ -1,6 +1,7 @@
 //! Transactions of several transfers.
 
 use super::*;
+use crate::protocol::bank::locks::MAX_BUNDLE_LOCK_BYTES;
 
 const ALL: [ShardId; 3] = [ShardId(1), ShardId(2), ShardId(3)];
 const NO: Status = Status::Aborted(Reason::InsufficientBalance);
@@ -118,7 +119,7 @@ fn what_undecided_bundles_take_is_limited() {
     while log.bundle(s, prepared + 1, &ALL, &transfers) == Status::Yes {
         prepared += 1;
     }
-    assert_eq!(prepared, MOST_HELD_BYTES as u64 / (24_000 + 41 + 6));
+    assert_eq!(prepared, MAX_BUNDLE_LOCK_BYTES / (24_000 + 41 + 6));
     assert_eq!(log.bank.status(TxnId { session: s, seq: prepared + 1 }), None, "it may come again");
     log.outcome(s, 1, false);
     assert_eq!(log.bundle(s, prepared + 1, &ALL, &transfers), Status::Yes);

@@ -31,7 +31,7 @@ fn later_accounts_begin_without_money_and_stay() {
     assert_eq!(log.transfer(s, 2, t(1, 9, 4)), Status::Committed);
     assert_eq!((log.transfer(s, 3, t(9, 10, 3)), log.balance(9), log.balance(10)), (Status::Committed, 1, 3));
     assert_eq!(log.bank.balance(AccountId(FAR)), None, "it is in the other shard");
-    assert_eq!(log.bank.digest, log.bank.compute_digest());
+    assert_eq!(log.bank.digest(), log.bank.compute_digest());
 }
 
 /// A debit of an account that exists must not pay one that does not: the money would be gone.

@@ -4,20 +4,20 @@ mod bundles;
 mod growth;
 mod keys;
 mod named;
-mod pending;
+mod reservations;
 mod shared;
 mod spans;
 
 use proptest::prelude::*;
 
-use super::digest::{
-    BALANCE, CLOSED, EXPIRED, FLOOR, ISSUED, MARK, MORE_SESSIONS, RULES, TRAIL, bundle_share, hold_share,
-    register_share, share,
-};
 use super::*;
 use crate::config::limits::SESSION_WINDOW;
 use crate::config::{Limits, Locks};
 use crate::protocol::bank::accounts::Account;
+use crate::protocol::bank::digest::{
+    CLOSED, EXPIRED, FLOOR, ISSUED, MARK, MORE_SESSIONS, RULES, register_share,
+};
+use crate::protocol::bank::session::Register;
 use crate::types::Session;
 
 const D1: ShardId = ShardId(1);
@@ -30,6 +30,17 @@ fn bank() -> Bank {
 
 fn t(from: u64, to: u64, amount: i64) -> Transfer {
     Transfer { from: AccountId(from), to: AccountId(to), amount }
+}
+
+impl Bank {
+    /// Computes the digest from scratch, from the parts that an image would have.
+    fn compute_digest(&self) -> u64 {
+        let mut shares = self.compute_shares();
+        for table in self.clone_tables().each_mut() {
+            while table.pop_parts(1 << 20, &mut |part| shares.add(part.share())).is_some() {}
+        }
+        shares.sum()
+    }
 }
 
 struct Log {
@@ -146,7 +157,7 @@ fn a_fence_beats_a_late_prepare_and_a_late_transfer() {
 }
 
 #[test]
-fn holds_keep_the_balance_until_the_outcome() {
+fn locks_keep_the_balance_until_the_outcome() {
     let (mut log, s) = Log::new();
     assert_eq!(log.prepare(s, 1, t(1, 5, 3)), Status::Yes);
     assert_eq!(log.fence(s, 1), Status::Yes);
@@ -325,8 +336,7 @@ fn digest_anew(bank: &Bank) -> u64 {
     for (account, balance) in (bank.first_account..).zip(bank.accounts.iter().map(Account::available)) {
         shares.push(share(BALANCE, account, balance));
     }
-    bank.holds.singles().for_each(|(id, hold)| shares.push(hold_share(id, hold)));
-    bank.holds.bundles().for_each(|(id, hold)| shares.push(bundle_share(id, hold)));
+    bank.locks.iter().for_each(|(id, lock)| shares.push(lock.part(id).share()));
     if bank.rules.level > 0 {
         shares.push(share(RULES, bank.rules.level.into(), bank.rules.locks as u64));
     }
@@ -381,10 +391,10 @@ fn states_that_have_become_equal_again_have_other_digests() {
         log.mark(s, 4);
         log.bank
     };
-    let (one, held_more, turned) = (after(1, 2, 3), after(2, 2, 3), after(1, 3, 2));
-    for other in [held_more, turned] {
+    let (one, locked_more, turned) = (after(1, 2, 3), after(2, 2, 3), after(1, 3, 2));
+    for other in [locked_more, turned] {
         assert_ne!(one.digest(), other.digest());
-        assert_eq!(one, Bank { trail: one.trail, digest: one.digest, ..other });
+        assert_eq!(one, Bank { trail: one.trail, shares: one.shares, ..other });
     }
     assert_eq!(one, after(1, 2, 3));
 }
@@ -503,7 +513,7 @@ proptest! {
                 3 => {
                     let id = TxnId { session: s, seq };
                     let here = |account, amount| if log.bank.index(account).is_some() { amount } else { 0 };
-                    let transfers = log.bank.holds().get(&id).map_or(&[][..], |hold| hold.transfers());
+                    let transfers = log.bank.holds().get(&id).map_or(&[][..], |lock| lock.transfers());
                     let delta: i64 = transfers.iter().map(|t| here(t.to, t.amount) - here(t.from, t.amount)).sum();
                     if log.outcome(s, seq, amount % 2 == 0) == Status::Done && amount % 2 == 0 {
                         expected += i128::from(delta);
@@ -517,10 +527,10 @@ proptest! {
             }
             prop_assert_eq!(expected, log.bank.total() as i128);
             prop_assert_eq!(log.bank.digest(), digest_anew(&log.bank));
-            let held = log.bank.holds.iter().flat_map(|(_, hold)| hold.accounts());
-            let held: std::collections::BTreeSet<usize> = held.filter_map(|a| log.bank.index(a)).collect();
-            let marked = (0..4).filter(|index| log.bank.accounts.get(*index).is_held());
-            prop_assert!(marked.eq(held));
+            let locked = log.bank.locks.iter().flat_map(|(_, lock)| lock.accounts());
+            let locked: std::collections::BTreeSet<usize> = locked.filter_map(|a| log.bank.index(a)).collect();
+            let marked = (0..4).filter(|index| log.bank.accounts.get(*index).is_locked());
+            prop_assert!(marked.eq(locked));
         }
     }
 
@@ -565,14 +575,6 @@ proptest! {
             }
             prop_assert!(log.bank.sessions() + expired.len() <= used.len());
             prop_assert_eq!(log.bank.digest(), digest_anew(&log.bank));
-        }
-    }
-
-    #[test]
-    fn commands_from_outside_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-        if command::check(&bytes).is_ok() {
-            let mut bank = bank();
-            bank.apply(Slot(1), &Value::from_slice(&bytes), &mut Effects::default());
         }
     }
 

@@ -1,4 +1,4 @@
-//! Pending transfers.
+//! Reservations.
 
 use super::*;
 use crate::config::rules::{GROWTH, HIGHEST_LEVEL};
@@ -12,18 +12,18 @@ const GONE: Status = Status::Keyed(KeyAnswer::Gone);
 const HOLD: Intent = Intent::Hold { ms: 1000 };
 const BACK: Transfer = Transfer { from: AccountId(1), to: AccountId(1), amount: 0 };
 
-struct Pending {
+struct Reserver {
     log: Log,
     session: Session,
     seq: u64,
     until: u64,
 }
 
-impl Pending {
-    fn new() -> Pending {
+impl Reserver {
+    fn new() -> Reserver {
         let (mut log, session) = Log::new();
         log.put(|out| command::put_level(out, Rules { level: 2, locks: Locks::Shared }, ""));
-        Pending { log, session, seq: 0, until: u64::MAX }
+        Reserver { log, session, seq: 0, until: u64::MAX }
     }
 
     /// One more attempt under the only key.
@@ -53,7 +53,7 @@ impl Pending {
 
 #[test]
 fn reserved_money_goes_to_the_receiver_or_comes_back() {
-    let mut bank = Pending::new();
+    let mut bank = Reserver::new();
     assert_eq!(bank.attempt(HOLD, t(1, 2, 7)), DONE);
     assert_eq!((bank.attempt(HOLD, t(1, 2, 7)), bank.attempt(HOLD, t(1, 2, 6))), (DONE, TAKEN));
     assert_eq!(bank.money(), (3, 10, 7, 40));
@@ -69,7 +69,7 @@ fn reserved_money_goes_to_the_receiver_or_comes_back() {
     assert_eq!(bank.attempt(HOLD, t(1, 2, 5)), TAKEN, "nothing is reserved");
     assert_eq!(bank.money(), (5, 15, 0, 40));
 
-    let mut bank = Pending::new();
+    let mut bank = Reserver::new();
     assert_eq!((bank.attempt(Intent::Void, BACK), bank.attempt(Intent::Post, t(1, 2, 7))), (GONE, GONE));
     assert_eq!(bank.attempt(HOLD, t(1, 2, 11)), Status::Aborted(Reason::InsufficientBalance));
     assert_eq!((bank.attempt(HOLD, t(1, 2, 10)), bank.attempt(Intent::Void, BACK)), (DONE, DONE));
@@ -81,7 +81,7 @@ fn reserved_money_goes_to_the_receiver_or_comes_back() {
 /// A gateway was suspended with a request for an earlier reservation under the same key.
 #[test]
 fn late_requests_leave_a_new_reservation_alone() {
-    let mut bank = Pending::new();
+    let mut bank = Reserver::new();
     assert_eq!(bank.attempt(HOLD, t(1, 2, 7)), DONE);
     (bank.until, _) = (500, bank.clock(500));
     for (intent, transfer) in [(Intent::Void, BACK), (Intent::Post, t(1, 2, 7))] {
@@ -93,9 +93,9 @@ fn late_requests_leave_a_new_reservation_alone() {
 /// Another attempt may have moved the money, and the key may be forgotten since.
 #[test]
 fn late_requests_learn_nothing() {
-    let mut bank = Pending::new();
+    let mut bank = Reserver::new();
     (bank.until, _) = (500, bank.clock(500));
-    let newer = |bank: &mut Pending, level| {
+    let newer = |bank: &mut Reserver, level| {
         bank.log.put(|out| command::put_level(out, Rules { level, locks: Locks::Shared }, ""));
         [(Intent::Void, BACK), (Intent::Post, t(1, 2, 7))].map(|(intent, t)| bank.attempt(intent, t))
     };
@@ -106,7 +106,7 @@ fn late_requests_learn_nothing() {
 
 #[test]
 fn money_comes_back_when_its_time_is_over() {
-    let mut bank = Pending::new();
+    let mut bank = Reserver::new();
     assert_eq!(bank.attempt(HOLD, t(1, 2, 7)), DONE);
     bank.clock(999);
     assert_eq!(bank.money(), (3, 10, 7, 40));
@@ -118,7 +118,7 @@ fn money_comes_back_when_its_time_is_over() {
 #[test]
 fn an_undecided_transaction_keeps_what_it_spends() {
     for (commit, after) in [(true, (4, 10, 0, 34)), (false, (10, 10, 0, 40))] {
-        let mut bank = Pending::new();
+        let mut bank = Reserver::new();
         assert_eq!(
             (bank.attempt(HOLD, t(1, 5, 7)), bank.attempt(Intent::Post, t(1, 5, 6))),
             (DONE, Status::Yes)
@@ -134,7 +134,7 @@ fn an_undecided_transaction_keeps_what_it_spends() {
         assert_eq!((bank.money(), bank.log.bank.is_held(AccountId(1))), (after, false));
     }
     // An abort within the time leaves the money reserved.
-    let mut bank = Pending::new();
+    let mut bank = Reserver::new();
     assert_eq!((bank.attempt(HOLD, t(1, 5, 7)), bank.attempt(Intent::Post, t(1, 5, 6))), (DONE, Status::Yes));
     bank.outcome(false);
     assert_eq!((bank.money(), bank.attempt(Intent::Post, t(1, 5, 7))), ((3, 10, 7, 40), Status::Yes));
@@ -143,7 +143,7 @@ fn an_undecided_transaction_keeps_what_it_spends() {
 /// The client may know already that the money is spent. It must not hear that it is reserved.
 #[test]
 fn every_request_waits_while_a_transaction_spends_the_reservation() {
-    let mut bank = Pending::new();
+    let mut bank = Reserver::new();
     bank.log.put(|out| command::put_level(out, Rules { level: HIGHEST_LEVEL, locks: Locks::Shared }, ""));
     assert_eq!((bank.attempt(HOLD, t(1, 5, 7)), bank.attempt(Intent::Post, t(1, 5, 7))), (DONE, Status::Yes));
     for intent in [HOLD, Intent::Pay, Intent::Post] {

@@ -1,6 +1,6 @@
-//! Tells whether the transactions that held an account at some moment have all ended.
+//! Tells whether the transactions that locked an account at some moment have all ended.
 //!
-//! Listing these transactions would take a look at all holds of the shard. A leader instead notes
+//! Listing these transactions would take a look at all locks of the shard. A leader instead notes
 //! the ones that come later. The earlier ones have ended when the account has no others.
 
 use std::collections::BTreeMap;
@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use crate::protocol::bank::{Bank, Effects};
 use crate::types::{AccountId, Slot, TxnId};
 
-/// The undecided transactions that came to hold some accounts while these were watched.
+/// The undecided transactions that came to lock some accounts while these were watched.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(super) struct LaterHolds {
+pub(super) struct LaterLocks {
     accounts: BTreeMap<AccountId, Watched>,
     transactions: BTreeMap<TxnId, Prepared>,
 }
@@ -30,8 +30,8 @@ struct Prepared {
     accounts: Vec<AccountId>,
 }
 
-impl LaterHolds {
-    /// Begins to watch an account, or begins anew: all of its present holds are earlier ones.
+impl LaterLocks {
+    /// Begins to watch an account, or begins anew: all of its present locks are earlier ones.
     pub fn watch(&mut self, account: AccountId, bank: &Bank) {
         self.accounts.insert(account, Watched { since: bank.applied(), later: 0 });
     }
@@ -43,7 +43,7 @@ impl LaterHolds {
         }
     }
 
-    /// Stops watching accounts, up to the first one that an earlier transaction still holds.
+    /// Stops watching accounts, up to the first one that an earlier transaction still locks.
     pub fn unwatch_ended(&mut self, bank: &Bank) {
         while let Some(account) = self.accounts.keys().next().copied()
             && !self.has_earlier(account, bank)
@@ -52,9 +52,9 @@ impl LaterHolds {
         }
     }
 
-    /// Whether an account is watched, and held by a transaction from before that.
+    /// Whether an account is watched, and locked by a transaction from before that.
     pub fn has_earlier(&self, account: AccountId, bank: &Bank) -> bool {
-        self.accounts.get(&account).is_some_and(|watched| watched.later < bank.holds_on(account))
+        self.accounts.get(&account).is_some_and(|watched| watched.later < bank.locks_on(account))
     }
 
     /// The watched accounts for which an undecided transaction is a later one.
@@ -82,9 +82,9 @@ impl LaterHolds {
         }
         for id in effects.prepared.iter().flat_map(|range| range.seqs().map(|seq| range.id(seq))) {
             // The same slot may have ended it.
-            let Some(hold) = bank.holds().get(&id) else { continue };
-            let mut accounts: Vec<_> = hold.accounts().filter(|a| self.accounts.contains_key(a)).collect();
-            // A transaction holds an account once, however many of its transfers name it.
+            let Some(lock) = bank.holds().get(&id) else { continue };
+            let mut accounts: Vec<_> = lock.accounts().filter(|a| self.accounts.contains_key(a)).collect();
+            // A transaction locks an account once, however many of its transfers name it.
             accounts.sort_unstable();
             accounts.dedup();
             for account in &accounts {

@@ -1,0 +1,293 @@
+//! Carries transactions out: commits them inside this shard, or locks their accounts and votes YES,
+//! and settles each lock when its outcome arrives.
+
+use std::sync::Arc;
+
+use super::keys::KeyChange;
+use super::plan::{Partner, Refusal};
+use super::sessions::existing_answer;
+use super::{Bank, Effects, TxnRef, check_form};
+use crate::config::rules::BUNDLES;
+use crate::protocol::bank::Status;
+use crate::protocol::bank::command::{Bundle, Range};
+use crate::protocol::bank::keys::KeyAnswer;
+use crate::protocol::bank::locks::{BundleRecord, Leg, Lock, PlainRecord};
+use crate::protocol::bank::session::Register;
+use crate::protocol::bank::session_table::ActiveSession;
+use crate::types::{Reason, Transfer};
+
+impl Bank {
+    /// Executes a plain transfer between two accounts of this shard.
+    #[inline]
+    pub(super) fn transfer(
+        &mut self,
+        session: &mut ActiveSession,
+        txn: TxnRef,
+        transfer: Transfer,
+        effects: &mut Effects,
+    ) -> Status {
+        if let Some(status) = existing_answer(session, txn, true) {
+            return self.refusal(status);
+        }
+        match self.execute(&transfer) {
+            Ok(()) => committed(session, txn, effects),
+            Err(reason) => self.abort(session, txn, reason, effects),
+        }
+    }
+
+    /// Plans, checks and applies the two legs of a plain transfer in one step, which is what makes
+    /// batches fast. This shard knows its own accounts only, and leaders refuse transfers that were
+    /// sent to the wrong shard.
+    #[inline]
+    fn execute(&mut self, transfer: &Transfer) -> Result<(), Reason> {
+        check_form(transfer)?;
+        let from = self.index(transfer.from).ok_or(Reason::UnknownAccount)?;
+        let to = self.index(transfer.to).ok_or(Reason::UnknownAccount)?;
+        let (payer, payee) = (self.accounts.get(from), self.accounts.get(to));
+        if self.excludes_others(payer) || self.excludes_others(payee) {
+            return Err(Reason::LockContention);
+        }
+        let amount = transfer.amount.unsigned_abs();
+        let debited = payer.available().checked_sub(amount).ok_or_else(|| self.shortage(from, amount))?;
+        // All money together fits into 63 bits (B2), so this sum does not overflow.
+        let credited = payee.available() + amount;
+        self.set_balance(from, debited);
+        self.set_balance(to, credited);
+        Ok(())
+    }
+
+    /// Votes on a plain transfer across shards (T1).
+    #[inline]
+    pub(super) fn prepare(
+        &mut self,
+        session: &mut ActiveSession,
+        txn: TxnRef,
+        partner: &Partner,
+        transfer: Transfer,
+        effects: &mut Effects,
+    ) -> Status {
+        if let Some(status) = existing_answer(session, txn, true) {
+            return self.repeat_vote(txn, status, |lock| !lock.is_bundle() && lock.transfers() == [transfer]);
+        }
+        match self.plan_prepare(&transfer, partner).and_then(|leg| self.check(&[leg]).map(|()| leg)) {
+            Ok(leg) => {
+                let record =
+                    PlainRecord { transfer, participants: partner.participants, named: txn.name.is_some() };
+                self.vote_yes(session, txn, Lock::plain(record, leg), effects)
+            }
+            Err(reason) => self.abort(session, txn, reason, effects),
+        }
+    }
+
+    /// Executes any other transaction, or votes on it if other shards take part, too. `key` is the
+    /// hash of its key.
+    pub(super) fn bundle(
+        &mut self,
+        session: &mut ActiveSession,
+        txn: TxnRef,
+        bundle: &Bundle<'_>,
+        key: Option<u128>,
+        effects: &mut Effects,
+    ) -> Status {
+        if self.rules.level < BUNDLES {
+            return Status::Invalid;
+        }
+        if let Some(status) = existing_answer(session, txn, true) {
+            let is_same =
+                |lock: &Lock| lock.is_bundle() && lock.transfers().iter().copied().eq(bundle.transfers());
+            return self.repeat_vote(txn, status, is_same);
+        }
+        let attempt = bundle.key.zip(key).map(|(keyed, key)| self.attempt(keyed, key));
+        let mut legs = std::mem::take(&mut effects.legs);
+        legs.clear();
+        let planned = self.plan(bundle, attempt, &mut legs);
+        let status = match planned.and_then(|change| Ok(self.check(&legs).map(|()| change)?)) {
+            Ok(change) => self.commit_or_lock(session, txn, bundle, &legs, change, effects),
+            Err(Refusal::Key(answer)) => answer_by_key(session, txn, answer),
+            Err(Refusal::Reason(reason)) => self.abort(session, txn, reason, effects),
+        };
+        effects.legs = legs;
+        status
+    }
+
+    /// Applies legs that have passed the check, or locks them if other shards take part.
+    fn commit_or_lock(
+        &mut self,
+        session: &mut ActiveSession,
+        txn: TxnRef,
+        bundle: &Bundle<'_>,
+        legs: &[Leg],
+        change: Option<KeyChange>,
+        effects: &mut Effects,
+    ) -> Status {
+        // Making or voiding a reservation pays nobody, so it is no transaction of the history.
+        let pays = !matches!(change, Some(KeyChange::Reserve(_) | KeyChange::Void(_)));
+        if bundle.is_local() || !pays {
+            legs.iter().for_each(|leg| self.change_balance(leg.index, leg.change));
+            change.into_iter().for_each(|change| self.commit_key(change));
+            return if pays {
+                committed(session, txn, effects)
+            } else {
+                answer_by_key(session, txn, KeyAnswer::Done)
+            };
+        }
+        // The limit on reservations also limits the locks that spend them, and these have no name.
+        let is_post = matches!(change, Some(KeyChange::Post(..)));
+        let record = BundleRecord {
+            transfers: bundle.transfers().collect(),
+            participants: bundle.participants().collect(),
+            name: txn.name.filter(|_| !is_post),
+            key: change.map(KeyChange::key),
+        };
+        let lock = Lock::bundle(Arc::new(record), legs);
+        if !is_post && !self.locks.has_room(txn.id, &lock) {
+            return Status::Busy;
+        }
+        change.into_iter().for_each(|change| self.lock_key(change));
+        self.vote_yes(session, txn, lock, effects)
+    }
+
+    /// Locks the accounts of a transaction until its outcome is applied (T1, T5).
+    #[inline(always)]
+    fn vote_yes(
+        &mut self,
+        session: &mut ActiveSession,
+        txn: TxnRef,
+        lock: Lock,
+        effects: &mut Effects,
+    ) -> Status {
+        for &leg in lock.legs() {
+            self.mark_locked(leg);
+            if self.is_made_at_vote(leg) {
+                self.change_balance(leg.index, leg.change);
+            }
+        }
+        self.locks.insert(txn.id, lock);
+        session.record(txn.id, txn.name, Register::Yes);
+        Range::extend(&mut effects.prepared, txn.id);
+        Status::Yes
+    }
+
+    #[inline(always)]
+    pub(super) fn mark_locked(&mut self, leg: Leg) {
+        self.locked.add(leg, self.accounts.get(leg.index).is_locked());
+        self.accounts.set_locked(leg.index, true);
+    }
+
+    /// Whether a leg changes the available balance with the vote, not with the commit. A debit
+    /// does, so that nothing else can spend the money. The first rules rely on the lock alone.
+    #[inline]
+    pub(super) fn is_made_at_vote(&self, leg: Leg) -> bool {
+        leg.is_debit() && self.rules.debits_at_vote()
+    }
+
+    /// Applies the decision on a prepared transaction.
+    #[inline]
+    pub(super) fn outcome(
+        &mut self,
+        session: &mut ActiveSession,
+        txn: TxnRef,
+        commit: bool,
+        effects: &mut Effects,
+    ) -> Status {
+        match (existing_answer(session, txn, false), commit) {
+            (None, false) => {
+                session.record(txn.id, txn.name, Register::No(Reason::NoQuorum));
+                effects.aborted.push(None);
+                Status::Done
+            }
+            (Some(Status::Yes), _) => {
+                self.settle(session, txn, commit, effects);
+                if !commit {
+                    effects.aborted.push(None);
+                }
+                Status::Done
+            }
+            (Some(Status::YesCommitted), true)
+            | (Some(Status::YesAborted), false)
+            | (Some(Status::Aborted(_) | Status::Closed | Status::Keyed(_)), false) => Status::Done,
+            (Some(status @ (Status::Finished | Status::Expired | Status::Busy)), _) => status,
+            // T2: no commit without this shard's YES, and no second, different decision.
+            (None, true) | (Some(_), _) => Status::Invalid,
+        }
+    }
+
+    /// Ends the lock of an undecided YES. A commit makes the legs that the vote has not made, and
+    /// an abort undoes the others.
+    #[inline(always)]
+    fn settle(&mut self, session: &mut ActiveSession, txn: TxnRef, commit: bool, effects: &mut Effects) {
+        let lock = self.locks.remove(txn.id).expect("T5: an undecided YES has its lock");
+        for &leg in lock.legs() {
+            assert!(self.accounts.get(leg.index).is_locked(), "T5: an undecided YES locks its accounts");
+            if self.locked.remove(leg) {
+                self.accounts.set_locked(leg.index, false);
+            }
+            match (commit, self.is_made_at_vote(leg)) {
+                (true, false) => self.change_balance(leg.index, leg.change),
+                (false, true) => self.change_balance(leg.index, -leg.change),
+                (true, true) | (false, false) => {}
+            }
+        }
+        if let Some(key) = lock.key() {
+            self.settle_key(key, lock.transfers()[0], commit);
+        }
+        if commit && lock.is_bundle() {
+            effects.block_commits.add_bundle(txn.index, lock.transfers());
+            effects.bundles.push((txn.id, lock.participants().to_vec()));
+        } else if commit {
+            effects.block_commits.add_cross_shard(txn.index, lock.transfers()[0]);
+        }
+        session.record(txn.id, txn.name, if commit { Register::YesCommitted } else { Register::YesAborted });
+        Range::extend(&mut effects.settled, txn.id);
+    }
+
+    /// Returns the vote on a transaction, and votes NO if there is none yet (T4).
+    pub(super) fn fence(
+        &mut self,
+        session: &mut ActiveSession,
+        txn: TxnRef,
+        effects: &mut Effects,
+    ) -> Status {
+        existing_answer(session, txn, false)
+            .unwrap_or_else(|| self.abort(session, txn, Reason::NoQuorum, effects))
+    }
+
+    /// Answers a repeated request for a vote. An undecided YES counts only for the transaction that
+    /// got it, because two clients may have a session with the same number (T2).
+    fn repeat_vote(&self, txn: TxnRef, status: Status, is_same: impl Fn(&Lock) -> bool) -> Status {
+        let is_taken = status == Status::Yes && !self.locks.get(&txn.id).is_some_and(is_same);
+        if is_taken { Status::Aborted(Reason::IdReused) } else { self.refusal(status) }
+    }
+
+    /// Tells a client whether its transfer may succeed under another id.
+    fn refusal(&self, status: Status) -> Status {
+        let may_succeed = status == Status::Aborted(Reason::LockContention) && !self.rules.excludes();
+        if may_succeed { Status::Contended } else { status }
+    }
+
+    fn abort(
+        &self,
+        session: &mut ActiveSession,
+        txn: TxnRef,
+        reason: Reason,
+        effects: &mut Effects,
+    ) -> Status {
+        session.record(txn.id, txn.name, Register::No(reason));
+        effects.aborted.push(Some(reason));
+        self.refusal(Status::Aborted(reason))
+    }
+}
+
+/// Records that a transaction inside this shard has taken effect.
+#[inline]
+fn committed(session: &mut ActiveSession, txn: TxnRef, effects: &mut Effects) -> Status {
+    session.record(txn.id, txn.name, Register::Committed);
+    effects.block_commits.add_local(txn.index);
+    Status::Committed
+}
+
+/// Votes NO on a transaction, and remembers what its key says.
+fn answer_by_key(session: &mut ActiveSession, txn: TxnRef, answer: KeyAnswer) -> Status {
+    session.record(txn.id, txn.name, Register::Keyed(answer));
+    Status::Keyed(answer)
+}

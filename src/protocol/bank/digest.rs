@@ -1,0 +1,133 @@
+//! The digest of a bank (P4).
+//!
+//! The digest is the wrapping sum of one *share* for each element of the state: a balance, a
+//! register, a lock and so on. Replacing an element therefore costs one subtraction and one
+//! addition, and a snapshot can be digested from scratch (an additive multiset hash). A share is a
+//! hash of a tag, a key and a value. The part that depends only on tag and key is its *stem*;
+//! elements that differ only in their value share one.
+//!
+//! Each table keeps the sum of its own shares.
+
+use crate::protocol::bank::session::Register;
+use crate::types::{Incarnation, NodeId, Rejoined, Session, Transfer, TxnId};
+
+pub const BALANCE: u64 = 1;
+/// An undecided YES to a plain transfer.
+pub const LOCK: u64 = 2;
+pub const REGISTER: u64 = 3;
+pub const MARK: u64 = 4;
+pub const ISSUED: u64 = 5;
+pub const FLOOR: u64 = 6;
+pub const CLOSED: u64 = 7;
+pub const MEMBER: u64 = 8;
+pub const TRAIL: u64 = 9;
+pub const NAME: u64 = 10;
+/// A session for named transactions only.
+pub const NAMING: u64 = 11;
+pub const RULES: u64 = 12;
+/// A span of expired sessions of another shard.
+pub const EXPIRED: u64 = 13;
+pub const MORE_SESSIONS: u64 = 14;
+/// An undecided YES to several transfers.
+pub const BUNDLE: u64 = 15;
+pub const KEY: u64 = 16;
+pub const CLOCK: u64 = 17;
+pub const RESERVATION: u64 = 18;
+/// The number of accounts of a bank that has grown.
+pub const TOTAL: u64 = 19;
+
+#[inline]
+pub fn share(tag: u64, key: u64, value: u64) -> u64 {
+    share_of(stem(tag, key), value)
+}
+
+#[inline]
+pub fn stem(tag: u64, key: u64) -> u64 {
+    mix(mix(tag.wrapping_mul(0x9e37_79b9_7f4a_7c15)).wrapping_add(key))
+}
+
+#[inline]
+pub fn share_of(stem: u64, value: u64) -> u64 {
+    mix(stem.wrapping_add(value))
+}
+
+/// The finaliser of SplitMix64: every input bit affects every output bit.
+#[inline]
+fn mix(mut x: u64) -> u64 {
+    x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    x ^ (x >> 31)
+}
+
+/// Combines two numbers by XORing both halves of their product (the step of wyhash). The constants
+/// move small numbers away from 0 and 1, whose products carry no information. This is cheaper than
+/// [`mix`], and [`mix`] follows.
+#[inline]
+pub fn fold(a: u64, b: u64) -> u64 {
+    let product = u128::from(a ^ 0xa076_1d64_78bd_642f) * u128::from(b ^ 0xe703_7ed1_a0b4_28db);
+    product as u64 ^ (product >> 64) as u64
+}
+
+/// The shares of consecutive accounts, beginning with `first`.
+pub fn digest_balances(first: u64, balances: impl Iterator<Item = u64>) -> u64 {
+    let shares = (first..).zip(balances).map(|(account, balance)| share(BALANCE, account, balance));
+    shares.fold(0, u64::wrapping_add)
+}
+
+/// The two halves of a hash, for the fields of a share.
+pub fn halves(number: u128) -> [u64; 2] {
+    [number as u64, (number >> 64) as u64]
+}
+
+pub fn member_share(server: NodeId, member: &Rejoined) -> u64 {
+    let Rejoined { incarnation: Incarnation(i), ballot } = member;
+    let whose = share(MEMBER, u64::from(server.0), (i >> 64) as u64);
+    share(whose, *i as u64, share(MEMBER, ballot.round, u64::from(ballot.server)))
+}
+
+#[inline]
+pub fn register_share(id: TxnId, register: Register) -> u64 {
+    share_of(register_stem(id.session, register), id.seq)
+}
+
+pub fn register_stem(session: Session, register: Register) -> u64 {
+    stem(REGISTER | u64::from(register.code()) << 8, session.0)
+}
+
+pub fn name_share(id: TxnId, name: &Transfer) -> u64 {
+    let whose = share(NAME, id.session.0, id.seq);
+    share(whose, share(NAME, name.from.0, name.to.0), name.amount as u64)
+}
+
+/// The wrapping sum of some shares.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
+pub struct Shares(u64);
+
+impl Shares {
+    #[inline]
+    pub fn add(&mut self, share: u64) {
+        self.0 = self.0.wrapping_add(share);
+    }
+
+    #[inline]
+    pub fn remove(&mut self, share: u64) {
+        self.0 = self.0.wrapping_sub(share);
+    }
+
+    /// Accounts for an element that had one value and has another one now. `None` stands for no
+    /// element.
+    pub fn replace(&mut self, tag: u64, key: u64, before: Option<u64>, after: u64) {
+        self.remove(before.map_or(0, |before| share(tag, key, before)));
+        self.add(share(tag, key, after));
+    }
+
+    pub fn sum(self) -> u64 {
+        self.0
+    }
+}
+
+impl FromIterator<u64> for Shares {
+    fn from_iter<I: IntoIterator<Item = u64>>(shares: I) -> Shares {
+        Shares(shares.into_iter().fold(0, u64::wrapping_add))
+    }
+}

@@ -1,0 +1,132 @@
+//! The state of a shard, except its first balances, as a sequence of parts.
+//!
+//! The digest has one share for each part (P4), and an image has the parts one after the other.
+//! The large collections of the state are [`StateTable`]s, which account for their own parts.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::codec;
+use crate::config::Rules;
+use crate::config::rules::HIGHEST_LEVEL;
+use crate::protocol::bank::apply::NewerRules;
+use crate::protocol::bank::digest::{
+    EXPIRED, FLOOR, ISSUED, MORE_SESSIONS, RULES, Shares, TOTAL, TRAIL, digest_balances, member_share, share,
+};
+use crate::protocol::bank::image::ImageError;
+use crate::protocol::bank::keys::{Clock, KeyEntry};
+use crate::protocol::bank::locks::{BundleRecord, PlainRecord};
+use crate::protocol::bank::pending::Reservation;
+use crate::protocol::bank::session::SessionState;
+use crate::protocol::bank::session_table::session_share;
+use crate::protocol::bank::table::Entry;
+use crate::types::{NodeId, Rejoined, Session, ShardId, TxnId};
+
+/// A collection that is too large to digest, encode or free in one step. Its clones are cheap and
+/// share its memory, so an image takes a clone and empties it bit by bit.
+pub trait StateTable {
+    /// The sum of the shares of all its parts, which it updates with every change.
+    fn share(&self) -> u64;
+
+    /// The encoded size of all its parts, if none may exceed `max_part_bytes`.
+    fn image_bytes(&self, max_part_bytes: usize) -> u64;
+
+    /// Takes out the next few parts in the order of an image. Returns `None` once the table is
+    /// empty. Afterwards the table serves only to take out more.
+    fn pop_parts(&mut self, max_part_bytes: usize, write: &mut dyn FnMut(Part)) -> Option<()>;
+
+    /// Frees a few parts, in the same way.
+    fn free_some(&mut self) -> Option<()>;
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Part {
+    NextSession(u64),
+    Trail(u64),
+    Floor(ShardId, u64),
+    Session(Session, Arc<SessionState>),
+    /// Follows the session that it belongs to.
+    Lock(TxnId, PlainRecord),
+    Member(NodeId, Rejoined),
+    /// Precedes all locks. A bank with the first rules has no such part.
+    Rules(Rules),
+    /// The first and the last session of a span of expired ones (T7).
+    Expired(Session, Session),
+    /// The shard issues more sessions than at first.
+    MoreSessions,
+    /// Follows the session that it belongs to.
+    BundleLock(TxnId, Arc<BundleRecord>),
+    Clock(Clock),
+    /// The keys of one bucket, or as many of them as fit into a part.
+    Keys(Vec<KeyEntry>),
+    /// The same for reservations. They precede all locks, which may spend them.
+    Reservations(Vec<Reservation>),
+    /// The number of accounts in the bank, if it has grown.
+    TotalAccounts(u64),
+    /// The balances of accounts with which the bank did not begin, and the number by which the
+    /// digest knows the first of them. They precede everything that refers to accounts.
+    LaterAccounts(u64, Vec<u64>),
+}
+
+/// The number of [`Part::Rules`] in its encoding, which its level follows.
+const RULES_PART: u32 = 6;
+
+impl Part {
+    /// The size of the length that precedes a part in an image.
+    pub const LENGTH_BYTES: usize = size_of::<u32>();
+
+    /// Appends the part to an image, behind its length.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let start = out.len() + Part::LENGTH_BYTES;
+        out.resize(start, 0);
+        codec::encode(self, out);
+        let length = (out.len() - start) as u32;
+        out[start - Part::LENGTH_BYTES..start].copy_from_slice(&length.to_le_bytes());
+    }
+
+    /// The number of bytes that [`Part::encode`] appends.
+    pub fn bytes(&self) -> u64 {
+        (Part::LENGTH_BYTES + codec::encoded_len(self)) as u64
+    }
+
+    /// Decodes a part without its length.
+    ///
+    /// # Errors
+    ///
+    /// No release writes such a part, or only later ones do.
+    pub fn decode(bytes: &[u8]) -> Result<Part, ImageError> {
+        // Later releases may give this part more fields, or put unknown parts behind it.
+        if let Some((kind, [a, b, c, d, ..])) = bytes.split_first_chunk()
+            && *kind == RULES_PART.to_le_bytes()
+            && let level = u32::from_le_bytes([*a, *b, *c, *d])
+            && level > HIGHEST_LEVEL
+        {
+            return Err(ImageError::NewerRules(NewerRules { level, release: None }));
+        }
+        Ok(codec::decode(bytes)?)
+    }
+
+    /// The part's share of the digest.
+    pub fn share(&self) -> u64 {
+        match self {
+            Part::NextSession(number) => share(ISSUED, 0, *number),
+            Part::Trail(trail) => share(TRAIL, 0, *trail),
+            Part::Floor(issuer, floor) => share(FLOOR, u64::from(issuer.0), *floor),
+            Part::Session(session, state) => session_share(*session, state),
+            Part::Lock(id, record) => record.share(*id),
+            Part::Member(server, member) => member_share(*server, member),
+            // The first rules have no share, so that states of old logs keep their digests.
+            Part::Rules(Rules::FIRST) => 0,
+            Part::Rules(rules) => share(RULES, u64::from(rules.level), rules.locks as u64),
+            Part::Expired(first, last) => share(EXPIRED, first.0, last.0),
+            Part::MoreSessions => share(MORE_SESSIONS, 0, 0),
+            Part::BundleLock(id, record) => record.share(*id),
+            Part::Clock(clock) => clock.share(),
+            Part::Keys(entries) => entries.iter().map(Entry::share).collect::<Shares>().sum(),
+            Part::Reservations(all) => all.iter().map(Entry::share).collect::<Shares>().sum(),
+            Part::TotalAccounts(total) => share(TOTAL, 0, *total),
+            Part::LaterAccounts(first, balances) => digest_balances(*first, balances.iter().copied()),
+        }
+    }
+}
