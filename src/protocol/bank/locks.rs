@@ -405,7 +405,7 @@ impl SessionLocks {
     }
 
     /// The index of the chunk of a sequence number, or the position where it belongs.
-    #[inline]
+    #[inline(always)]
     fn find(&self, seq: u64, cursor: &mut usize) -> Result<usize, usize> {
         let wanted = seq / CHUNK;
         for at in [*cursor, *cursor + 1] {

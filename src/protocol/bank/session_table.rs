@@ -246,7 +246,7 @@ impl ActiveSession {
 
     /// Sets an empty register, or turns an undecided YES into its outcome. Nothing else is ever
     /// written (T1).
-    #[inline]
+    #[inline(always)]
     pub fn record(&mut self, id: TxnId, name: Option<Transfer>, register: Register) {
         let before = self.state.set(id.seq, register);
         match (before, register) {

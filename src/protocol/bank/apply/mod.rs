@@ -281,7 +281,7 @@ impl Bank {
         self.trail = trail;
     }
 
-    #[inline]
+    #[inline(always)]
     fn set_balance(&mut self, index: usize, balance: u64) {
         let stem = stem(BALANCE, self.digest_key(index));
         self.shares.remove(share_of(stem, self.accounts.set_balance(index, balance)));

@@ -55,7 +55,7 @@ pub fn max_expired_spans(topology: &Topology, sessions: usize) -> usize {
 ///
 /// `within_window` is set for transfers and prepares. Outcomes and fences may also set registers
 /// beyond the window.
-#[inline]
+#[inline(always)]
 pub(super) fn existing_answer(session: &ActiveSession, txn: TxnRef, within_window: bool) -> Option<Status> {
     let (id, state) = (txn.id, session.state());
     if id.seq < state.mark() {
