@@ -37,8 +37,8 @@ const SHORTEST: Duration = Duration::from_millis(2);
 /// The drain of a leader, if there is one, and what it remembers of earlier ones.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Drain {
-    /// The accounts for which reads wait. They need the outcomes of the transactions that locked the
-    /// account when its drain began. Empty between two drains.
+    /// The accounts for which reads wait. They need the outcomes of the transactions that locked
+    /// the account when its drain began. Empty between two drains.
     awaited: BTreeSet<AccountId>,
     /// Watches these accounts, and those whose drains some transactions have outlived.
     later: LaterLocks,
