@@ -28,7 +28,7 @@ pub type ShardTime = u64;
 /// it may. It finds out whether an earlier attempt took effect.
 pub const ONLY_KNOWN: ShardTime = 0;
 
-/// What a shard knows of one key.
+/// A shard's record of one key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct KeyEntry {
     /// A hash of the account and the key.

@@ -15,7 +15,7 @@ use crate::protocol::bank::part::Part;
 use crate::protocol::bank::table::{Entry, Table};
 use crate::types::{AccountId, Transfer};
 
-/// What an attempt with a key is for.
+/// The purpose of an attempt with a key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Intent {
     /// Make the transfers.

@@ -1,4 +1,4 @@
-//! What a slot brings about, beside the new state.
+//! The effects of a slot beside the new state.
 
 use std::error::Error;
 use std::fmt;

@@ -123,7 +123,7 @@ impl Bank {
         session.shard() == self.shard && session.number() < first
     }
 
-    /// What this shard remembers of a transaction, `None` if nothing. Unlike a block, this question
+    /// The status of a transaction, if this shard remembers one. Unlike a block, this question
     /// never makes a session known.
     pub fn status(&self, id: TxnId) -> Option<Status> {
         let Some(state) = self.sessions.get(id.session) else {

@@ -79,7 +79,7 @@ fn exclusive_locks_keep_everybody_else_away() {
 
 /// A transaction may begin under other rules than those under which it ends.
 #[test]
-fn holds_outlive_a_change_of_the_rules() {
+fn locks_outlive_a_change_of_the_rules() {
     for commit in [true, false] {
         let (mut log, s) = Log::new();
         assert_eq!(log.prepare(s, 1, t(1, 5, 3)), Status::Yes);
