@@ -1,105 +1,135 @@
-//! Gathers single transfers into groups and assigns their sequence numbers.
+//! Gathers transactions with the same participants into groups, and assigns their sequence numbers.
+
+use std::collections::BTreeMap;
 
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::group::Group;
-use crate::protocol::txn::io::{Outcome, Output};
-use crate::protocol::txn::link::TaskKind;
+use crate::protocol::txn::io::Output;
+use crate::protocol::txn::transaction::{Contents, Participants, Txn};
 use crate::types::{Reason, Session, ShardId, Time, Transfer};
 
-/// The shards that take part in a transfer, in ascending order.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(super) struct Participants([ShardId; 2]);
-
-impl Participants {
-    pub fn new(from: ShardId, to: ShardId) -> Participants {
-        Participants([from.min(to), from.max(to)])
-    }
-
-    pub fn of(group: &Group) -> Participants {
-        let ends = group.participants.first().zip(group.participants.last());
-        let (from, to) = ends.expect("T1: a group has one or two participants");
-        Participants([*from, *to])
-    }
-
-    /// One shard, or two.
-    pub fn shards(&self) -> &[ShardId] {
-        if self.0[0] == self.0[1] { &self.0[..1] } else { &self.0 }
-    }
-}
-
-/// Transfers with the same participants that have no sequence numbers yet, in the order of their
-/// submission.
-#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
-pub(super) struct TransferQueue {
+/// Transactions and their tags, in the order of their submission.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct Queue<T> {
     tags: Vec<u64>,
-    transfers: Vec<Transfer>,
+    items: Vec<T>,
 }
 
-impl TransferQueue {
-    pub fn push(&mut self, tag: u64, transfer: Transfer) {
+impl<T> Default for Queue<T> {
+    fn default() -> Queue<T> {
+        Queue { tags: Vec::new(), items: Vec::new() }
+    }
+}
+
+impl<T> Queue<T> {
+    fn push(&mut self, tag: u64, item: T) {
         self.tags.push(tag);
-        self.transfers.push(transfer);
+        self.items.push(item);
     }
 
-    /// Takes out the first `count` transfers, and their tags.
-    fn take(&mut self, count: usize) -> (Vec<Transfer>, Vec<u64>) {
-        let (tags, transfers) = (self.tags.split_off(count), self.transfers.split_off(count));
-        let rest = TransferQueue { tags, transfers };
-        let TransferQueue { tags, transfers } = std::mem::replace(self, rest);
-        (transfers, tags)
+    /// Takes out the first transactions, at most `most`. `None` if that would be none.
+    fn take(&mut self, most: usize, contents: fn(Vec<T>) -> Contents) -> Option<(Contents, Vec<u64>)> {
+        let count = Some(most.min(self.tags.len())).filter(|count| *count > 0)?;
+        let rest = Queue { tags: self.tags.split_off(count), items: self.items.split_off(count) };
+        let Queue { tags, items } = std::mem::replace(self, rest);
+        Some((contents(items), tags))
+    }
+}
+
+/// Transactions with the same participants that have no sequence numbers yet.
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
+struct Batch {
+    plain: Queue<Transfer>,
+    others: Queue<Txn>,
+}
+
+impl Batch {
+    fn is_empty(&self) -> bool {
+        self.plain.tags.is_empty() && self.others.tags.is_empty()
+    }
+
+    /// Takes out the transactions of one group, at most `most`, and their tags. A shard gets all
+    /// blocks of a group in one request, so they have to fit into a frame.
+    fn take(&mut self, most: usize, frame_bytes: usize) -> Option<(Contents, Vec<u64>)> {
+        let fitting = most.min(Contents::fitting(&self.others.items, frame_bytes));
+        self.others.take(fitting, Contents::Txns).or_else(|| self.plain.take(most, Contents::Plain))
+    }
+}
+
+/// The transactions that need only a sequence number, by their participants.
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
+pub(super) struct Batches(BTreeMap<Participants, Batch>);
+
+impl Batches {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn push(&mut self, tag: u64, txn: Txn) {
+        let participants = txn.participants().clone();
+        match txn.as_plain() {
+            Some(transfer) => self.push_plain(tag, transfer, participants),
+            None => self.0.entry(participants).or_default().others.push(tag, txn),
+        }
+    }
+
+    pub fn push_plain(&mut self, tag: u64, transfer: Transfer, participants: Participants) {
+        self.0.entry(participants).or_default().plain.push(tag, transfer);
     }
 }
 
 impl Coordinator {
-    /// Turns the waiting transfers into groups, with one task for each participant.
+    /// Turns the batches into groups, with one task for each participant.
     pub(super) fn form_groups(&mut self, now: Time, out: &mut Output) {
-        let mut waiting = std::mem::take(&mut self.waiting);
-        let no_session = self.sessions.is_hopeless(now, self.timeouts.read()).then_some(Reason::NoSession);
-        waiting.retain(|participants, queue| {
-            // T8: nothing of these transfers was ever sent, so an abort is certain.
-            let why = self.obstacle(now, participants.shards()).or(no_session);
-            let Some(why) = why else { return true };
-            queue.tags.iter().for_each(|tag| self.answer(*tag, Outcome::Aborted(why), None, out));
-            false
-        });
-        if let Some(why) = no_session {
-            self.refuse_bundles(why, out);
-        }
-        self.waiting = waiting;
         let own = self.sessions.own();
-        self.form_bundles(now, own, out);
-        if !self.wants_session() {
+        let mut batches = std::mem::take(&mut self.admission.batches);
+        batches.0.retain(|participants, batch| {
+            if let Some(why) = self.obstacle(now, participants).or(self.no_session(now)) {
+                self.refuse_batch(participants, batch, why, out);
+            } else if let Some(session) = own {
+                self.number_batch(session, participants, batch);
+            }
+            !batch.is_empty()
+        });
+        self.admission.batches = batches;
+        let wants_session = self.admission.wants_session();
+        if !wants_session {
             self.sessions.not_wanted();
         }
-        let Some(session) = own else {
-            if self.wants_session() {
-                self.open_session(now);
+        match own {
+            None if wants_session => self.open_session(now),
+            Some(session) if self.admission.has_waiting() && self.is_window_stuck(session) => {
+                self.renew_session(now, out);
             }
-            return;
-        };
-        let mut waiting = std::mem::take(&mut self.waiting);
-        waiting.retain(|participants, queue| {
-            loop {
-                // The rest waits until the mark moves, or until `renew_session` replaces the
-                // session.
-                let fitting = self.limits.group_max.min(self.window_left(session, participants.shards()));
-                let count = queue.tags.len().min(fitting);
-                if count == 0 {
-                    return !queue.tags.is_empty();
-                }
-                let range = self.sessions.take_range(session, count);
-                let (transfers, tags) = queue.take(count);
-                let group_id =
-                    self.add_group(Group::new(range, participants.shards().to_vec(), transfers, tags));
-                for shard in participants.shards() {
-                    self.links[shard.index()].unfinished.insert((session, range.first), group_id);
-                    self.add_task(*shard, TaskKind::Execute { group: group_id });
-                }
+            _ => {}
+        }
+    }
+
+    /// The reason to refuse transactions that need the coordinator's own session, if no shard has
+    /// had room for one for too long.
+    pub(super) fn no_session(&self, now: Time) -> Option<Reason> {
+        self.sessions.is_hopeless(now, self.timeouts.read()).then_some(Reason::NoSession)
+    }
+
+    fn refuse_batch(&mut self, participants: &[ShardId], batch: &mut Batch, why: Reason, out: &mut Output) {
+        while let Some((contents, tags)) = batch.take(usize::MAX, usize::MAX) {
+            for (i, tag) in tags.into_iter().enumerate() {
+                self.answer(tag, contents.txn(i, participants).unsent(why), None, out);
             }
-        });
-        self.waiting = waiting;
-        if self.has_waiting() && self.is_window_stuck(session) {
-            self.renew_session(now, out);
+        }
+    }
+
+    /// Forms groups while the window of the session has room. The rest of the batch waits until the
+    /// mark moves, or until `renew_session` replaces the session.
+    fn number_batch(&mut self, session: Session, participants: &[ShardId], batch: &mut Batch) {
+        loop {
+            let most = self.limits.group_max.min(self.window_left(session, participants));
+            let Some((contents, tags)) = batch.take(most, self.limits.frame_bytes) else { return };
+            let range = self.sessions.take_range(session, tags.len());
+            let group_id = self.begin_group(Group::new(range, participants.to_vec(), contents, tags));
+            for shard in participants {
+                self.links[shard.index()].unfinished.insert((session, range.first), group_id);
+            }
         }
     }
 
@@ -110,7 +140,7 @@ impl Coordinator {
     }
 
     /// How many sequence numbers all of these shards still accept (B3).
-    pub(super) fn window_left(&self, session: Session, participants: &[ShardId]) -> usize {
+    fn window_left(&self, session: Session, participants: &[ShardId]) -> usize {
         let end = |p: &ShardId| self.mark(p.index(), session) + self.limits.session_window;
         let end = participants.iter().map(end).min().unwrap_or(0);
         end.saturating_sub(self.sessions.next_seq()) as usize

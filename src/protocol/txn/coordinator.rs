@@ -1,23 +1,21 @@
 //! The coordinator's state, and its single entry point.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use crate::config::{Limits, Timeouts, Topology};
 use crate::protocol::bank::command::Range;
 use crate::protocol::bank::validate;
-use crate::protocol::txn::batch::{Participants, TransferQueue};
-use crate::protocol::txn::bundles::WaitingBundle;
+use crate::protocol::txn::accounts::KnownAccounts;
+use crate::protocol::txn::admission::{Admission, Work};
 use crate::protocol::txn::group::Group;
 use crate::protocol::txn::io::{Answer, Input, Op, Outcome, Output};
 use crate::protocol::txn::link::{Question, ShardLink, TaskId, TaskKind};
 use crate::protocol::txn::named::Lookup;
-use crate::protocol::txn::newcomers::KnownAccounts;
-use crate::protocol::txn::newer_reads::NewerRead;
 use crate::protocol::txn::repetition::Repetitions;
 use crate::protocol::txn::retire::Retirement;
 use crate::protocol::txn::servers::Reach;
 use crate::protocol::txn::sessions::SessionPool;
+use crate::protocol::txn::transaction::{Participants, Txn};
 use crate::types::{AccountId, NodeId, Reason, Session, ShardId, Time, TxnId};
 
 /// Drives transactions across shards. [`crate::protocol::txn`] describes the path of a transfer
@@ -37,11 +35,7 @@ pub struct Coordinator {
     /// By index of the shard.
     pub(super) links: Vec<ShardLink>,
     pub(super) groups: BTreeMap<u64, Group>,
-    /// Valid transfers that have no sequence number yet.
-    pub(super) waiting: BTreeMap<Participants, TransferQueue>,
-    /// The same for transactions of several transfers.
-    pub(super) bundles: Vec<WaitingBundle>,
-    pub(super) newer_reads: Vec<NewerRead>,
+    pub(super) admission: Admission,
     pub(super) accounts: KnownAccounts,
     pub(super) repetitions: Repetitions,
     /// The tags of unanswered [`Op::Confirm`] and [`Op::Settle`].
@@ -73,10 +67,8 @@ impl Coordinator {
             dormant: false,
             links,
             groups: BTreeMap::new(),
-            waiting: BTreeMap::new(),
-            bundles: Vec::new(),
-            newer_reads: Vec::new(),
-            accounts: KnownAccounts::new(),
+            admission: Admission::default(),
+            accounts: KnownAccounts::default(),
             repetitions: Repetitions::default(),
             confirms: Vec::new(),
             settles: Vec::new(),
@@ -110,9 +102,8 @@ impl Coordinator {
 
     /// Nobody lets this bank grow while the coordinator runs, so an account that it does not know
     /// is unknown to a shard without a majority, too.
-    pub fn alone(mut self) -> Coordinator {
-        self.accounts.may_grow = false;
-        self
+    pub fn alone(self) -> Coordinator {
+        Coordinator { accounts: KnownAccounts::fixed(), ..self }
     }
 
     /// Replaces the default limits.
@@ -125,11 +116,14 @@ impl Coordinator {
         self.sessions.own()
     }
 
-    /// The tags of the operations that have the ids of a group in progress, in order.
+    /// The tags of the operations that have these ids in a group in progress, in order.
     pub fn tags_of(&self, range: Range) -> Option<&[u64]> {
-        let first = (range.session, range.first);
-        let group = self.links.iter().find_map(|link| link.unfinished.get(&first))?;
-        self.groups.get(group).map(|group| &group.tags[..])
+        self.links.iter().find_map(|link| {
+            let mut groups = link.unfinished.range((range.session, 0)..=(range.session, range.first));
+            let group = self.groups.get(groups.next_back()?.1)?;
+            let start = (range.first - group.range.first) as usize;
+            group.tags.get(start..start + range.count as usize)
+        })
     }
 
     /// The tag of the operation for which this request to a server reads a balance.
@@ -153,21 +147,14 @@ impl Coordinator {
             return None;
         }
         let links = self.links.iter().filter_map(|link| link.next_deadline(self.is_idle(link)));
-        let session =
-            self.wants_session().then(|| self.sessions.next_deadline(self.timeouts.read())).flatten();
-        let others = [
-            session,
-            self.repetitions.next_deadline(),
-            self.next_bundle_deadline(),
-            self.next_newer_read(),
-            self.next_newcomer(),
-        ];
-        links.chain(others.into_iter().flatten()).min()
+        let wants_session = self.admission.wants_session();
+        let session = wants_session.then(|| self.sessions.next_deadline(self.timeouts.read())).flatten();
+        links.chain(session).chain(self.next_admission()).min()
     }
 
     /// Whether no client waits for anything that this shard could answer.
     pub(super) fn is_idle(&self, link: &ShardLink) -> bool {
-        self.lazy && link.tasks.is_empty() && !self.has_waiting() && self.confirms.is_empty()
+        self.lazy && link.tasks.is_empty() && !self.admission.has_waiting() && self.confirms.is_empty()
     }
 
     /// The single entry point.
@@ -191,81 +178,57 @@ impl Coordinator {
         self.repetitions.answered(&mut out.answers);
     }
 
-    pub(super) fn submit_read(
-        &mut self,
-        now: Time,
-        tag: u64,
-        account: AccountId,
-        question: Question,
-        out: &mut Output,
-    ) {
-        let Some(shard) = self.topology.home_of(account) else {
-            return self.answer(tag, Outcome::Aborted(Reason::UnknownAccount), None, out);
-        };
-        if self.lazy && self.links[shard.index()].tasks.is_empty() {
-            self.search_if_idle(now, shard);
-        } else if self.links[shard.index()].servers.reach == Reach::NoQuorum {
-            return self.answer(tag, Outcome::Aborted(Reason::NoQuorum), None, out);
-        }
-        self.add_task(shard, TaskKind::Read { tag, question });
-    }
-
     /// Accepts an operation, or answers it at once if no shard is needed.
-    pub(super) fn submit(&mut self, now: Time, tag: u64, op: Op, out: &mut Output) {
-        if let Some(account) = self.newcomer(&op) {
-            return self.ask_about(now, tag, op, account);
+    fn submit(&mut self, now: Time, tag: u64, op: Op, out: &mut Output) {
+        // The usual case needs nothing but a sequence number: a plain transfer between accounts
+        // with which the bank began.
+        if let Op::Transfer(transfer) = op
+            && transfer.from.max(transfer.to).0 <= self.topology.accounts
+            && let Ok(participants) = validate(&self.topology, &transfer).map(Participants::pair)
+        {
+            self.look_for(now, &participants);
+            return self.admission.batches.push_plain(tag, transfer, participants);
         }
-        self.accept(now, tag, op, out);
+        let topology = &self.topology;
+        let read = |account: AccountId, question| {
+            let shard = topology.home_of(account).ok_or(Reason::UnknownAccount)?;
+            Ok(Work::Read { account, shard, question })
+        };
+        let work = match op {
+            Op::Transfer(transfer) => Txn::transfer(topology, None, transfer).map(Work::Txn),
+            Op::Named { id, transfer } => Txn::transfer(topology, Some(id), transfer).map(Work::Txn),
+            Op::Bundle { id, transfers } => Txn::transfers(topology, id, transfers).map(Work::Txn),
+            Op::Keyed { key, transfers, intent } => {
+                Txn::keyed(topology, key, transfers, intent).map(Work::Txn)
+            }
+            Op::Read(account) => read(account, Question::Balance(account)),
+            Op::ReadFull(account) => read(account, Question::FullBalance(account)),
+            Op::Statement(account, count) => read(account, Question::Statement(account, count)),
+            Op::Open => return self.open_for(now, tag, out),
+            Op::Lookup(id) => return self.submit_lookup(now, tag, id, out),
+            Op::Confirm { anew } => return self.confirm(now, tag, anew),
+            Op::Settle => return self.settles.push(tag),
+        };
+        match work {
+            Ok(work) => self.check_accounts_exist(now, tag, work, out),
+            Err(reason) => self.answer(tag, Outcome::Aborted(reason), None, out),
+        }
     }
 
-    /// Executes an operation without asking whether its accounts exist.
-    pub(super) fn accept(&mut self, now: Time, tag: u64, op: Op, out: &mut Output) {
-        match op {
-            Op::Transfer(transfer) => match validate(&self.topology, &transfer) {
-                Err(reason) => self.answer(tag, Outcome::Aborted(reason), None, out),
-                Ok((from, to)) => {
-                    let participants = Participants::new(from, to);
-                    self.look_for(now, participants.shards());
-                    self.waiting.entry(participants).or_default().push(tag, transfer);
-                }
-            },
-            Op::Read(account) => self.submit_read(now, tag, account, Question::Balance(account), out),
-            Op::ReadFull(account) => {
-                self.submit_newer_read(now, tag, account, Question::FullBalance(account), out);
+    fn confirm(&mut self, now: Time, tag: u64, anew: bool) {
+        for link in &mut self.links {
+            if anew || link.servers.reach != Reach::NoQuorum {
+                link.search(now, self.next_request);
             }
-            Op::Statement(account, count) => {
-                self.submit_newer_read(now, tag, account, Question::Statement(account, count), out);
-            }
-            Op::Open => self.open_for(now, tag, out),
-            Op::Named { id, transfer } => match validate(&self.topology, &transfer) {
-                Err(reason) => self.answer(tag, Outcome::Aborted(reason), None, out),
-                Ok((from, to)) => {
-                    let participants = Participants::new(from, to).shards().to_vec();
-                    self.submit_named(now, tag, id, Arc::from([transfer]), participants, out);
-                }
-            },
-            Op::Bundle { id, transfers } => self.submit_bundle(now, tag, id, transfers, out),
-            Op::Keyed { key, transfers, intent } => {
-                self.submit_keyed(now, tag, key, transfers, intent, out);
-            }
-            Op::Lookup(id) => self.submit_lookup(now, tag, id, out),
-            Op::Confirm { anew } => {
-                for link in &mut self.links {
-                    if anew || link.servers.reach != Reach::NoQuorum {
-                        link.search(now, self.next_request);
-                    }
-                }
-                self.confirms.push(tag);
-            }
-            Op::Settle => self.settles.push(tag),
         }
+        self.confirms.push(tag);
     }
 
     /// Looks for the leaders that a transaction of this coordinator needs.
     pub(super) fn look_for(&mut self, now: Time, participants: &[ShardId]) {
         if self.lazy {
             // The first shard that answers opens the session.
-            let opens = self.session().is_none() && !self.has_waiting();
+            let opens = self.session().is_none() && !self.admission.has_waiting();
             let all = self.topology.shards().filter(|shard| opens || participants.contains(shard));
             all.for_each(|shard| self.search_if_idle(now, shard));
         }
@@ -286,6 +249,14 @@ impl Coordinator {
         self.next_group += 1;
         self.groups.insert(group_id, group);
         group_id
+    }
+
+    /// Adds a group, and a task for each participant that asks it to execute or to vote.
+    pub(super) fn begin_group(&mut self, group: Group) -> u64 {
+        for shard in &group.participants {
+            self.add_task(*shard, TaskKind::Execute { group: self.next_group });
+        }
+        self.add_group(group)
     }
 
     pub(super) fn add_task(&mut self, shard: ShardId, kind: TaskKind) -> TaskId {

@@ -1,13 +1,13 @@
 //! A group: consecutive transactions with the same participants. Each participant votes on all of
-//! them in one block. They also share retries and fences: if one of them is unknown, the others
-//! usually are, too.
+//! them in one request, and each transaction has its own verdict. They share retries and fences: if
+//! one of them is unknown, the others usually are, too.
 
 use crate::config::Topology;
 use crate::protocol::bank::Status;
 use crate::protocol::bank::command::{self, Range};
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::txn::io::{Answer, Outcome, Output};
-use crate::protocol::txn::keyed::Key;
+use crate::protocol::txn::transaction::{Contents, Txn};
 use crate::types::{Reason, ShardId, Time, Transfer};
 
 /// The decision on one transaction of a group.
@@ -30,19 +30,14 @@ pub enum Told {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Group {
+pub(super) struct Group {
     pub range: Range,
     /// In ascending order. Only a transaction of several transfers may have more than two.
     pub participants: Vec<ShardId>,
-    /// One for each transaction. Empty if this group recovers a transaction, because fences and
-    /// outcomes do not need the transfers.
-    pub transfers: Vec<Transfer>,
-    /// Whether this is one transaction, which consists of all `transfers`.
-    pub is_bundle: bool,
+    /// Empty if this group recovers a transaction, because fences and outcomes do not need it.
+    pub contents: Contents,
     /// What the id stands for, if a client chose it. The group then has one transaction.
     pub name: Option<Transfer>,
-    /// The key of a single transaction, if its client gave it one.
-    pub key: Option<Key>,
     pub tags: Vec<u64>,
     pub told: Vec<Told>,
     /// The votes, by participant.
@@ -61,15 +56,13 @@ pub struct Group {
 }
 
 impl Group {
-    pub fn new(range: Range, participants: Vec<ShardId>, transfers: Vec<Transfer>, tags: Vec<u64>) -> Group {
+    pub fn new(range: Range, participants: Vec<ShardId>, contents: Contents, tags: Vec<u64>) -> Group {
         let parts = participants.len();
         Group {
             range,
             told: vec![Told::Nothing; tags.len()],
-            transfers,
-            is_bundle: false,
+            contents,
             name: None,
-            key: None,
             tags,
             votes: vec![None; parts],
             commits: None,
@@ -80,6 +73,10 @@ impl Group {
             full: false,
             home: None,
         }
+    }
+
+    pub fn txn(&self, i: usize) -> Txn {
+        self.contents.txn(i, &self.participants)
     }
 
     pub fn index(&self, shard: ShardId) -> usize {
@@ -152,15 +149,15 @@ impl Group {
             Verdict::Abort(reason) => Outcome::Aborted(reason),
             Verdict::Forgotten if self.name.is_some() => Outcome::Forgotten,
             Verdict::Forgotten => Outcome::Unknown,
-            Verdict::Keyed(answer) => self.keyed_outcome(answer),
+            Verdict::Keyed(answer) => self.keyed_outcome(i, answer),
         }
     }
 
     /// Whether the shard of the key has looked at it for transaction `i`, which was refused for
     /// this reason. A fence does not look at keys.
     fn has_judged_key(&self, i: usize, refusal: Reason) -> bool {
-        let Some(key) = &self.key else { return true };
-        match self.votes[self.index(key.home)].as_ref().map(|votes| votes[i]) {
+        let Some(key) = self.contents.key(i) else { return true };
+        match self.votes[self.index(key.home())].as_ref().map(|votes| votes[i]) {
             None | Some(Status::Closed | Status::Finished | Status::Expired) => false,
             Some(Status::Aborted(Reason::NoQuorum)) => false,
             // An id that another client has used, too, says nothing about the key either.
@@ -236,23 +233,10 @@ impl Group {
         self.votes.iter().all(Option::is_some)
     }
 
-    /// Appends the block that asks a participant to execute the transfers, or to vote on them.
-    pub fn put_execute(&self, topology: &Topology, shard: ShardId, out: &mut Vec<u8>) {
-        if self.is_bundle {
-            let concerns = |transfer: &&Transfer| {
-                [transfer.from, transfer.to].into_iter().any(|a| topology.home_of(a) == Some(shard))
-            };
-            let transfers: Vec<Transfer> = self.transfers.iter().filter(concerns).copied().collect();
-            let id = self.range.id(self.range.first);
-            let key = self.key.as_ref().filter(|key| key.home == shard).map(Key::encoded);
-            return command::put_bundle(out, id, &self.participants, &transfers, self.name, key);
-        }
-        match (self.name.is_some(), &self.participants[..]) {
-            (false, &[a, b]) => command::put_prepare(out, self.range, [a, b], &self.transfers),
-            (false, _) => command::put_transfers(out, self.range, &self.transfers),
-            (true, &[a, b]) => command::named::put_prepare(out, self.range, [a, b], &self.transfers),
-            (true, _) => command::named::put_transfers(out, self.range, &self.transfers),
-        }
+    /// Appends the blocks that ask a participant to execute the transactions, or to vote on them.
+    /// Returns their number.
+    pub fn put_execute(&self, topology: &Topology, shard: ShardId, out: &mut Vec<u8>) -> usize {
+        self.contents.put(topology, self.range, &self.participants, shard, out)
     }
 
     pub fn put_fence(&self, out: &mut Vec<u8>) {
@@ -272,14 +256,11 @@ impl Group {
         }
     }
 
-    /// An upper bound for the size of any block of this group.
+    /// An upper bound for the size of the blocks of any task of this group.
     pub fn block_bytes(&self) -> usize {
         let count = self.range.count as usize;
         let outcome = command::transfers_bytes(count) + count.div_ceil(8);
-        match self.is_bundle {
-            true => command::bundle_bytes(self.participants.len(), self.transfers.len()),
-            false => outcome,
-        }
+        outcome.max(self.contents.bytes())
     }
 }
 
@@ -290,7 +271,7 @@ mod tests {
 
     fn verdict(votes: [Option<Status>; 2]) -> Option<Verdict> {
         let range = Range { session: Session::new(ShardId(1), 1), first: 1, count: 1 };
-        let mut group = Group::new(range, vec![ShardId(1), ShardId(2)], vec![], vec![]);
+        let mut group = Group::new(range, vec![ShardId(1), ShardId(2)], Contents::Plain(vec![]), vec![]);
         group.votes = votes.map(|vote| vote.map(|status| vec![status])).to_vec();
         assert_eq!(group.all_voted(), votes.iter().all(Option::is_some));
         let (one, other) = (group.verdict(0), {

@@ -15,95 +15,129 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::config::{Limits, Topology};
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, ONLY_KNOWN, ShardTime, hash_contents};
 use crate::protocol::bank::pending::Intent;
 use crate::protocol::bank::{Status, bundle};
-use crate::protocol::txn::bundles::WaitingBundle;
+use crate::protocol::txn::admission::{Stop, Unsent, Work};
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::group::Group;
 use crate::protocol::txn::io::{Outcome, Output};
-use crate::protocol::txn::link::KnownClock;
+use crate::protocol::txn::link::{KnownClock, ShardLink};
 use crate::protocol::txn::message::Request;
+use crate::protocol::txn::transaction::Body;
 use crate::types::{AccountId, Reason, ShardId, Time, Transfer};
 
-/// The age up to which the time of a shard serves as the base of a limit, as a share of that limit.
-const USABLE: u32 = 4;
-/// The age from which a coordinator asks for the time again.
-const REFRESHED: u32 = 100;
-/// The age up to which a reservation is counted from it.
-const EXACT: u32 = 600;
-
-/// Whether an attempt has what it needs from the shard of its key.
-pub(super) enum Readiness {
-    Ready,
-    Waits,
-    /// The client asked so long ago that a new limit would prove nothing.
-    TooLate,
-    /// The shard has no room for the key.
-    Full,
+/// How old a coordinator's knowledge of a shard's time may be. The ages are shares of the time for
+/// which an attempt counts, which is ten minutes by default.
+pub(super) struct ClockAges {
+    /// Up to this age, a time serves as the base of an attempt's limit, and a request may get such
+    /// a limit. A quarter leaves the attempt most of its time, and keeps the limit well within the
+    /// extra time for which shards remember keys (B4).
+    pub usable: Duration,
+    /// From this age on, the coordinator asks again, so that steady work never waits for the time.
+    refreshed: Duration,
+    /// Up to this age, a reservation is counted from the time. It is one second by default, which
+    /// is the unit in which clients give the duration of a reservation.
+    exact: Duration,
 }
 
-/// A key, and what it stands for.
+impl ClockAges {
+    pub fn new(limits: &Limits) -> ClockAges {
+        let attempt = Duration::from_millis(limits.attempt_ms);
+        ClockAges { usable: attempt / 4, refreshed: attempt / 100, exact: attempt / 600 }
+    }
+}
+
+/// The parts of a request that depend on the time of its key's shard. All attempts have the same.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct Terms {
+    /// The shard's time after which an attempt is refused.
+    until: ShardTime,
+    /// In the form of the log, where a reservation has a deadline instead of a duration.
+    intent: Intent,
+}
+
+/// A key, and the state of the attempts with it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Key {
     account: AccountId,
-    /// The shard of the account.
-    pub home: ShardId,
+    home: ShardId,
     text: Arc<[u8]>,
     contents: u128,
-    intent: Intent,
-    /// The shard's time after which an attempt is refused. `None` until the time is known.
-    pub until: Option<ShardTime>,
-    /// [`ShardLink::losses`](super::link::ShardLink::losses) when the client asked.
+    /// `None` until the time of the shard is known.
+    terms: Option<Terms>,
+    /// [`ShardLink::losses`] when the coordinator accepted the request.
     losses: u64,
     /// The shard called the last attempt late, and the reason is not known yet.
     was_late: bool,
 }
 
 impl Key {
-    /// The form in which the key reaches the shard that remembers it.
-    pub fn encoded(&self) -> Keyed<'_> {
-        let until = self.until.expect("B3: no attempt leaves without its limit");
-        Keyed { account: self.account, text: &self.text, contents: self.contents, until, intent: self.intent }
+    /// The key of these valid transfers.
+    pub fn new(topology: &Topology, text: Arc<[u8]>, transfers: &[Transfer]) -> Key {
+        let (account, contents) = (bundle::payer(transfers), hash_contents(transfers));
+        let home = topology.home_of(account).expect("the transfers are valid");
+        Key { account, home, text, contents, terms: None, losses: 0, was_late: false }
     }
 
-    /// The key for the next attempt.
-    pub fn after_attempt(self, was_late: bool) -> Key {
-        Key { was_late, ..self }
+    /// The shard that remembers the key.
+    pub fn home(&self) -> ShardId {
+        self.home
+    }
+
+    /// The form in which the key reaches that shard.
+    pub fn encoded(&self) -> Keyed<'_> {
+        let Terms { until, intent } = self.terms.expect("B3: no attempt leaves without its limit");
+        Keyed { account: self.account, text: &self.text, contents: self.contents, until, intent }
+    }
+
+    /// Notes that the coordinator has accepted the request. A connection to the key's shard that
+    /// ends from now on may mean that this machine has slept.
+    pub fn accepted(&mut self, links: &[ShardLink]) {
+        self.losses = links[self.home.index()].losses;
+    }
+
+    /// Notes that an attempt was refused, and that another one follows.
+    pub fn refused(&mut self, was_late: bool) {
+        self.was_late = was_late;
     }
 
     fn needs_clock(&self) -> bool {
-        self.until.is_none() || self.was_late
+        self.terms.is_none() || self.was_late
     }
 
     /// Makes the next attempt ready with this time of the shard, unless it shows that none helps.
-    fn learn(&mut self, now: Time, clock: KnownClock, attempt_ms: u64) -> Readiness {
-        let Some(until) = self.until else {
-            let has_room = !clock.is_full || !self.intent.takes_key();
-            self.until = Some(if has_room { clock.now + attempt_ms } else { ONLY_KNOWN });
-            if let Intent::Hold { ms } = &mut self.intent {
-                *ms += clock.now + now.since(clock.at).as_millis() as ShardTime;
-            }
-            return Readiness::Ready;
+    fn learn(&mut self, now: Time, body: &Body, clock: KnownClock, attempt_ms: u64) -> Result<(), Stop> {
+        let Some(Terms { until, intent }) = self.terms else {
+            let intent = body.intent(clock.now + now.since(clock.at).as_millis() as ShardTime);
+            let has_room = !clock.is_full || !intent.takes_key();
+            self.terms =
+                Some(Terms { until: if has_room { clock.now + attempt_ms } else { ONLY_KNOWN }, intent });
+            return Ok(());
         };
         self.was_late = false;
-        let has_ended = matches!(self.intent, Intent::Hold { ms: end } if end <= clock.now);
+        let has_ended = matches!(intent, Intent::Hold { ms: end } if end <= clock.now);
         if until <= clock.now || has_ended {
-            Readiness::TooLate
+            Err(TOO_LATE)
         } else if clock.is_full {
-            Readiness::Full
+            Err(Stop::Answer(Outcome::KeysFull))
         } else {
             // The room was promised to other attempts, which did not need it.
-            Readiness::Ready
+            Ok(())
         }
     }
 }
 
+/// The client asked so long ago that a new limit would prove nothing. This attempt is not sent, but
+/// an earlier one may still take effect.
+const TOO_LATE: Stop = Stop::Answer(Outcome::Unknown);
+
 impl Group {
-    /// The answer to the client of a transaction with a key that was refused because of it.
-    pub fn keyed_outcome(&self, answer: KeyAnswer) -> Outcome {
-        let only_known = self.key.as_ref().is_some_and(|key| key.until == Some(ONLY_KNOWN));
+    /// The answer to the client of transaction `i`, which was refused because of its key.
+    pub fn keyed_outcome(&self, i: usize, answer: KeyAnswer) -> Outcome {
+        let only_known = self.contents.key(i).is_some_and(|key| key.encoded().until == ONLY_KNOWN);
         match answer {
             KeyAnswer::Done => Outcome::Committed,
             KeyAnswer::Gone => Outcome::NotReserved,
@@ -116,7 +150,7 @@ impl Group {
     /// Whether the leader may have refused transaction `i` for lack of room for its key.
     pub fn may_lack_room(&self, i: usize) -> bool {
         self.key_answer(i) == Some(KeyAnswer::Late)
-            && self.key.as_ref().is_some_and(|key| key.encoded().may_take_key())
+            && self.contents.key(i).is_some_and(|key| key.encoded().may_take_key())
     }
 
     /// What the key says about transaction `i`, if it is a NO because of that.
@@ -129,72 +163,31 @@ impl Group {
 }
 
 impl Coordinator {
-    pub(super) fn submit_keyed(
-        &mut self,
-        now: Time,
-        tag: u64,
-        text: Arc<[u8]>,
-        transfers: Arc<[Transfer]>,
-        intent: Intent,
-        out: &mut Output,
-    ) {
-        let payer = self.topology.home_of(bundle::payer(&transfers));
-        let participants = match (intent, bundle::participants(&self.topology, &transfers)) {
-            // This names an account only.
-            (Intent::Void, _) => payer.map(|home| vec![home]).ok_or(Reason::UnknownAccount),
-            (Intent::Hold { .. }, Ok(_)) => Ok(payer.into_iter().collect()),
-            (_, participants) => participants,
-        };
-        let participants = match participants {
-            Ok(participants) => participants,
-            Err(reason) => return self.answer(tag, Outcome::Aborted(reason), None, out),
-        };
-        let account = bundle::payer(&transfers);
-        let home = self.topology.home_of(account).expect("the transfers are valid");
-        let losses = self.links[home.index()].losses;
-        let key = Some(Key {
-            account,
-            home,
-            text,
-            contents: hash_contents(&transfers),
-            intent,
-            until: None,
-            losses,
-            was_late: false,
-        });
-        self.look_for(now, &participants);
-        let waiting = WaitingBundle::new(now, tag, transfers, participants);
-        self.await_support(WaitingBundle { key, ..waiting });
-    }
-
     /// Sets the limit of an attempt, and asks for the shard's time if it is not known well enough.
-    pub(super) fn prepare_key(
+    pub(super) fn await_clock(
         &mut self,
         now: Time,
-        waiting: &mut WaitingBundle,
+        unsent: &mut Unsent,
         out: &mut Output,
-    ) -> Readiness {
-        let attempt = Duration::from_millis(self.limits.attempt_ms);
-        let Some(key) = waiting.key.as_mut().filter(|key| key.needs_clock()) else {
-            return Readiness::Ready;
-        };
-        let home = key.home.index();
+    ) -> Result<(), Stop> {
+        let Work::Txn(txn) = &mut unsent.work else { return Ok(()) };
+        let Some((key, body)) = txn.key_mut().filter(|(key, _)| key.needs_clock()) else { return Ok(()) };
+        let (ages, since, home) = (ClockAges::new(&self.limits), unsent.since, key.home.index());
         let link = &mut self.links[home];
-        let age = link.clock.map_or(attempt, |clock| now.since(clock.at));
+        let age = link.clock.map_or(Duration::MAX, |clock| now.since(clock.at));
         // A virtual machine that was suspended does not know it, but its connections end.
         let may_have_slept = key.losses != link.losses;
-        let is_old = may_have_slept || now.since(waiting.since) >= attempt / USABLE;
-        let is_true = |clock: &KnownClock| !is_old || clock.at <= waiting.since;
+        let is_old = may_have_slept || now.since(since) >= ages.usable;
+        let is_true = |clock: &KnownClock| !is_old || clock.at <= since;
         // The time of a reservation begins now. The time of a shard stands still while it
         // remembers no keys, and a new leader may be behind the old one.
-        let is_hold = matches!(key.intent, Intent::Hold { .. });
-        let is_new = |clock: &KnownClock| clock.at >= waiting.since;
-        let is_exact = |clock: &KnownClock| {
-            link.leader() == Some(clock.from) && (is_new(clock) || age < attempt / EXACT)
-        };
+        let is_hold = matches!(body, Body::Hold { .. });
+        let is_new = |clock: &KnownClock| clock.at >= since;
+        let is_exact =
+            |clock: &KnownClock| link.leader() == Some(clock.from) && (is_new(clock) || age < ages.exact);
         let known = link.clock.filter(|clock| match key.was_late {
             true => is_new(clock),
-            false => age < attempt / USABLE && is_true(clock) && (!is_hold || is_exact(clock)),
+            false => age < ages.usable && is_true(clock) && (!is_hold || is_exact(clock)),
         });
         let asked = link.clock_asked.values().next().copied();
         let patience = self.timeouts.unreachable();
@@ -208,13 +201,12 @@ impl Coordinator {
             link.search(now, self.next_request);
         }
         let readiness = match known {
-            Some(clock) => key.learn(now, clock, self.limits.attempt_ms),
-            None if is_old => Readiness::TooLate,
-            None if now.since(waiting.since) < self.timeouts.read() => Readiness::Waits,
-            None => Readiness::TooLate,
+            Some(clock) => key.learn(now, body, clock, self.limits.attempt_ms),
+            None if is_old || now.since(since) >= self.timeouts.read() => Err(TOO_LATE),
+            None => Err(Stop::NotYet),
         };
         if let Some(leader) =
-            link.leader().filter(|_| (known.is_none() || age >= attempt / REFRESHED) && link.clock_due <= now)
+            link.leader().filter(|_| (known.is_none() || age >= ages.refreshed) && link.clock_due <= now)
         {
             link.clock_due = now + self.timeouts.heartbeat();
             let request = self.request_number();
@@ -225,8 +217,8 @@ impl Coordinator {
     }
 
     /// When to ask for the time of a shard again.
-    pub(super) fn next_clock_request(&self, waiting: &WaitingBundle) -> Option<Time> {
-        let key = waiting.key.as_ref().filter(|key| key.needs_clock())?;
+    pub(super) fn next_clock_request(&self, unsent: &Unsent) -> Option<Time> {
+        let key = unsent.routed_txn()?.key().filter(|key| key.needs_clock())?;
         let link = &self.links[key.home.index()];
         link.leader().map(|_| link.clock_due)
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::protocol::bank::keys::ShardTime;
+use crate::protocol::bank::{BlockResult, Status};
 use crate::protocol::txn::servers::Servers;
 use crate::types::{AccountId, NodeId, Session, ShardId, Time, TxnId};
 
@@ -95,6 +96,37 @@ pub struct SentRequest {
     pub tasks: Vec<TaskId>,
     /// How many blocks with marks precede those of the tasks.
     pub marks: usize,
+    /// The number of blocks of each task. The task itself may be gone when the response arrives.
+    pub blocks: Vec<usize>,
+}
+
+impl SentRequest {
+    /// The number of results that the response must have.
+    pub fn block_count(&self) -> usize {
+        self.marks + self.blocks.iter().sum::<usize>()
+    }
+
+    /// Pairs each task with its result. A task with one block for each of its transactions gets the
+    /// result that a single block for all of them would have.
+    pub fn results_by_task(&self, results: Vec<BlockResult>) -> impl Iterator<Item = (TaskId, BlockResult)> {
+        let mut results = results.into_iter().skip(self.marks);
+        self.tasks.iter().zip(&self.blocks).map_while(move |(id, blocks)| {
+            if *blocks == 1 {
+                return Some((*id, results.next()?));
+            }
+            let statuses: Vec<Status> = results.by_ref().take(*blocks).map(|r| only_status(&r)).collect();
+            Some((*id, BlockResult::pack(*statuses.first()?, &statuses)))
+        })
+    }
+}
+
+/// The status in the result of a block with one transaction. Any other result is invalid.
+fn only_status(result: &BlockResult) -> Status {
+    let BlockResult::Statuses { count: 1, common, bits, rest } = result else { return Status::Invalid };
+    match (&bits[..], common, &rest[..]) {
+        ([1], code, []) | ([0], _, [code]) => Status::from_code(*code).unwrap_or(Status::Invalid),
+        _ => Status::Invalid,
+    }
 }
 
 /// The time of a shard, as a coordinator knows it.

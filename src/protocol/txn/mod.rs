@@ -5,25 +5,28 @@
 //! decides the vote of each participant, so no crash blocks the others. Here, a vote is a
 //! write-once register in the participant's log.
 //!
-//! # The path of a transfer
+//! # The path of a transaction
 //!
-//! 1. `Coordinator::submit` (`coordinator.rs`) checks a transfer and queues it with others that
-//!    have the same participants.
-//! 2. At the end of the turn, `form_groups` (`batch.rs`) turns each queue into a *group*:
-//!    consecutive transactions with the same participants. The group gets one *task* for each
-//!    participant, which asks that shard to execute or to vote.
-//! 3. `flush` (`send.rs`) sends the tasks of each shard to its leader, as blocks of one request.
-//! 4. `on_response` (`responses.rs`) finds the tasks that a response belongs to. `on_result` stores
+//! 1. `Coordinator::submit` (`coordinator.rs`) turns an operation into a valid `Txn`
+//!    (`transaction.rs`): a body, which says what happens to the accounts, and an identity, which
+//!    is an id, a key or nothing.
+//! 2. The transaction waits in the admission queue until it has all that it needs. `admission.rs`
+//!    lists these needs. A plain transfer needs only a sequence number.
+//! 3. At the end of the turn, `form_groups` (`batch.rs`) forms *groups*: consecutive transactions
+//!    with the same participants. A group gets one *task* for each participant, which asks that
+//!    shard to execute or to vote.
+//! 4. `flush` (`send.rs`) sends the tasks of each shard to its leader, as blocks of one request.
+//!    The plain transfers of a group share a block, and any other transaction has one of its own.
+//! 5. `on_response` (`responses.rs`) finds the tasks that a response belongs to. `on_result` stores
 //!    the votes in the group.
-//! 5. `evaluate` (`decide.rs`) acts on the votes. Once all are known, `decide` answers the client
+//! 6. `evaluate` (`decide.rs`) acts on the votes. Once all are known, `decide` answers the clients
 //!    and adds a task for each participant with the outcome (T2, T3).
-//! 6. When every participant has confirmed the outcome, `finish` forgets the group, and the marks
+//! 7. When every participant has confirmed the outcome, `finish` forgets the group, and the marks
 //!    may pass its transactions (T7).
 //!
-//! A transfer inside one shard takes the same path and ends at step 5. Several transfers that take
-//! effect together form a group of one transaction (`bundles.rs`). Clients may give it a key
-//! (`keyed.rs`). Accounts that the bank may have got meanwhile are looked for first
-//! (`newcomers.rs`).
+//! A transaction inside one shard takes the same path and ends at step 6. For the coordinator, a new
+//! kind of transaction is a new `Body` in `transaction.rs`, and an operation that `submit` turns
+//! into it.
 //!
 //! If a shard has no majority or no space, `unavailable.rs` decides what the client hears.
 //! `repetition.rs` repeats transfers that failed through no fault of their own.
@@ -52,18 +55,18 @@
 //! clocks, and a list of servers that an operator believes to be up. The servers themselves are the
 //! only source for that.
 
+mod accounts;
+mod admission;
 mod batch;
-mod bundles;
 mod coordinator;
 mod decide;
 mod group;
 mod io;
 mod keyed;
+mod levels;
 mod link;
 pub mod message;
 mod named;
-mod newcomers;
-mod newer_reads;
 mod recovery;
 mod repetition;
 mod responses;
@@ -71,6 +74,7 @@ mod retire;
 mod send;
 mod servers;
 mod sessions;
+mod transaction;
 mod turn;
 mod unavailable;
 

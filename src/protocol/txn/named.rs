@@ -8,16 +8,16 @@
 //! transaction. Shards remember it as long as its session.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use crate::protocol::bank::command::Range;
 use crate::protocol::bank::{BlockResult, Status, named_window};
-use crate::protocol::txn::bundles::WaitingBundle;
+use crate::protocol::txn::admission::{Unsent, Wait, Work};
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::group::Group;
 use crate::protocol::txn::io::{Found, Outcome, Output};
 use crate::protocol::txn::link::{Question, SentRequest, ShardLink, TaskKind};
 use crate::protocol::txn::servers::Reach;
+use crate::protocol::txn::transaction::{Contents, Txn};
 use crate::types::{Reason, Session, ShardId, Time, Transfer, TxnId};
 
 /// How many times the issuer of a session hears that it is in use, within the time after which an
@@ -30,15 +30,6 @@ pub const SIGNS_OF_LIFE: u32 = 16;
 pub(super) struct Lookup {
     waits_for: usize,
     answers: BTreeMap<ShardId, Remembered>,
-}
-
-/// A client's request to execute a transfer under an id, or several of them together.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct ClientRequest {
-    tag: u64,
-    id: TxnId,
-    transfers: Arc<[Transfer]>,
-    participants: Vec<ShardId>,
 }
 
 /// The answer of one shard to a question about an id.
@@ -120,7 +111,6 @@ impl Coordinator {
             // If a client used this number before it was issued, the issuer may have answered that
             // there is no such session. It has to be asked again.
             self.links[session.shard().index()].remove_all(TaskKind::Touch { session });
-            self.sessions.waiting_for(session);
             self.touch(now, session, out);
         }
         self.answer(tag, Outcome::Opened(session), None, out);
@@ -138,6 +128,7 @@ impl Coordinator {
     /// Tells the issuer of a session that it is in use, and asks whether it exists.
     fn touch(&mut self, now: Time, session: Session, out: &mut Output) {
         let shard = session.shard();
+        self.sessions.begin_touch(session);
         self.search_if_idle(now, shard);
         if self.links[shard.index()].servers.reach == Reach::NoQuorum {
             return self.drop_touch(session, out);
@@ -146,50 +137,47 @@ impl Coordinator {
     }
 
     pub(super) fn on_touched(&mut self, now: Time, session: Session, result: &BlockResult, out: &mut Output) {
-        let waiting = self.sessions.end_touch(session);
+        let waiting = self.end_touch(session);
         let status = result.unpack().and_then(|statuses| statuses.first().copied());
         if status == Some(Status::Done) {
             self.sessions.remember(now, session);
-            waiting.into_iter().for_each(|request| self.execute_named(now, request, out));
+            waiting.into_iter().for_each(|unsent| self.execute_named(now, unsent, out));
             return;
         }
         self.sessions.forget(session);
         let outcome = if status == Some(Status::Expired) { Outcome::Forgotten } else { Outcome::Unknown };
-        waiting.into_iter().for_each(|request| self.answer(request.tag, outcome.clone(), None, out));
+        waiting.into_iter().for_each(|unsent| self.answer(unsent.tag, outcome.clone(), None, out));
     }
 
     /// The issuer of a session has no majority or no disk space, so nobody can tell whether the
     /// session exists.
     fn drop_touch(&mut self, session: Session, out: &mut Output) {
-        let waiting = self.sessions.end_touch(session);
-        waiting.into_iter().for_each(|request| self.answer(request.tag, Outcome::Unknown, None, out));
+        let waiting = self.end_touch(session);
+        waiting.into_iter().for_each(|unsent| self.answer(unsent.tag, Outcome::Unknown, None, out));
     }
 
-    // ---- transfers with an id ----
+    /// The issuer has answered, or cannot. Returns the transactions that waited for it.
+    fn end_touch(&mut self, session: Session) -> Vec<Unsent> {
+        self.sessions.end_touch(session);
+        self.admission.release(Wait::Issuer(session))
+    }
 
-    pub(super) fn submit_named(
-        &mut self,
-        now: Time,
-        tag: u64,
-        id: TxnId,
-        transfers: Arc<[Transfer]>,
-        participants: Vec<ShardId>,
-        out: &mut Output,
-    ) {
+    // ---- transactions with an id ----
+
+    pub(super) fn accept_named(&mut self, now: Time, id: TxnId, unsent: Unsent, out: &mut Output) {
+        let tag = unsent.tag;
         if id.seq == 0 || id.seq > self.named_max() {
             return self.answer(tag, Outcome::SessionFull, None, out);
         }
         if !self.issues(id.session) {
             return self.answer(tag, Outcome::Forgotten, None, out);
         }
-        let request = ClientRequest { tag, id, transfers, participants };
         let session = id.session;
         let Some(touched) = self.sessions.last_touched(session) else {
             // A shard makes room for any session of another shard at its first use. If this one was
             // never opened, nobody would ever close it, so its issuer is asked first.
-            let first = !self.sessions.is_touching(session);
-            self.sessions.waiting_for(session).push(request);
-            if first {
+            self.admission.park(Wait::Issuer(session), unsent);
+            if !self.sessions.is_touching(session) {
                 self.touch(now, session, out);
             }
             return;
@@ -199,34 +187,36 @@ impl Coordinator {
         let interval = self.timeouts.session_idle().map(|idle| idle / SIGNS_OF_LIFE);
         let is_due = interval.is_some_and(|interval| now.since(touched) >= interval);
         if is_due && !self.sessions.is_touching(session) {
-            self.sessions.waiting_for(session);
             self.touch(now, session, out);
         }
-        self.execute_named(now, request, out);
+        self.execute_named(now, unsent, out);
     }
 
     fn issues(&self, session: Session) -> bool {
         (1..=self.topology.clusters).contains(&session.shard().0) && session.number() > 0
     }
 
-    fn execute_named(&mut self, now: Time, request: ClientRequest, out: &mut Output) {
-        let ClientRequest { tag, id, transfers, participants } = request;
-        let [transfer] = transfers[..] else {
-            participants.iter().for_each(|shard| self.search_if_idle(now, *shard));
-            let waiting = WaitingBundle::new(now, tag, transfers, participants);
-            return self.await_support(WaitingBundle { id: Some(id), ..waiting });
-        };
-        let range = Range { session: id.session, first: id.seq, count: 1 };
-        let mut group = Group::new(range, participants.clone(), vec![transfer], vec![tag]);
-        group.name = Some(transfer);
-        let group_id = self.add_group(group);
-        for shard in participants {
-            self.search_if_idle(now, shard);
-            self.add_task(shard, TaskKind::Execute { group: group_id });
+    /// Goes on with a transaction whose session is known to exist.
+    fn execute_named(&mut self, now: Time, unsent: Unsent, out: &mut Output) {
+        let Unsent { tag, work: Work::Txn(txn), .. } = unsent else { unreachable!("reads have no ids") };
+        txn.participants().iter().for_each(|shard| self.search_if_idle(now, *shard));
+        match txn.id() {
+            // Every shard supports a single transfer, so it needs nothing else.
+            Some(id) if txn.level() == 0 => {
+                let group_id = self.begin_named(tag, id, txn);
+                if self.obstacle_of(now, &self.groups[&group_id]).is_some() {
+                    self.evaluate(now, group_id, out);
+                }
+            }
+            _ => self.admission.push(self.begin_wait(now, tag, Work::Txn(txn))),
         }
-        if self.obstacle_of(now, &self.groups[&group_id]).is_some() {
-            self.evaluate(now, group_id, out);
-        }
+    }
+
+    /// Begins a transaction under the id that its client chose. It forms a group of its own.
+    pub(super) fn begin_named(&mut self, tag: u64, id: TxnId, txn: Txn) -> u64 {
+        let (name, participants) = (txn.name(), txn.participants().to_vec());
+        let group = Group::new(Range::one(id), participants, Contents::Txns(vec![txn]), vec![tag]);
+        self.begin_group(Group { name, ..group })
     }
 
     // ---- questions ----

@@ -16,6 +16,7 @@ use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::group::Group;
 use crate::protocol::txn::io::{Event, Output};
 use crate::protocol::txn::link::TaskKind;
+use crate::protocol::txn::transaction::Contents;
 use crate::types::{ShardId, Time, Transfer, TxnId};
 
 impl Group {
@@ -63,7 +64,7 @@ impl Coordinator {
             return;
         }
         let group_id = begun.unwrap_or_else(|| {
-            let group = Group::new(Range::one(id), participants, Vec::new(), Vec::new());
+            let group = Group::new(Range::one(id), participants, Contents::Plain(Vec::new()), Vec::new());
             self.add_group(Group { name, home: Some(home), fencing: true, ..group })
         });
         self.recovering.insert(id, group_id);

@@ -5,16 +5,14 @@
 //! transfer whose id a client chose is never repeated: its register says NO.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::protocol::bank::keys::KeyAnswer;
-use crate::protocol::txn::batch::Participants;
-use crate::protocol::txn::bundles::WaitingBundle;
+use crate::protocol::txn::admission::{Unsent, Wait, Work};
 use crate::protocol::txn::coordinator::Coordinator;
-use crate::protocol::txn::group::{Group, Told};
+use crate::protocol::txn::group::Told;
 use crate::protocol::txn::io::{Answer, Event, Outcome, Output};
-use crate::types::{Time, Transfer};
+use crate::types::Time;
 
 /// For how long a transfer is repeated. Transactions in progress usually end much sooner.
 const PATIENCE: Duration = Duration::from_millis(100);
@@ -33,61 +31,36 @@ struct Attempt {
     has_key: bool,
 }
 
-/// What has to be queued again.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-enum Repeated {
-    Transfer(Participants, Transfer),
-    Bundle(WaitingBundle),
-}
-
-impl Repeated {
-    /// Transaction `i` of a group.
-    fn new(now: Time, group: &Group, i: usize) -> Repeated {
-        if !group.is_bundle {
-            return Repeated::Transfer(Participants::of(group), group.transfers[i]);
-        }
-        let (transfers, participants) = (Arc::from(&group.transfers[..]), group.participants.clone());
-        let tag = group.tags[i];
-        let key = group.key.clone().map(|key| key.after_attempt(group.may_lack_room(i)));
-        Repeated::Bundle(WaitingBundle { key, ..WaitingBundle::new(now, tag, transfers, participants) })
-    }
-}
-
 /// The transfers that a coordinator repeats after a pause, because of others in progress.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Repetitions {
     /// Unanswered transfers that were aborted before, by tag.
     attempts: BTreeMap<u64, Attempt>,
-    /// The transfers that pause, by the time of their next attempt.
-    pausing: BTreeMap<(Time, u64), Repeated>,
     /// How many repetitions there were.
     count: u64,
 }
 
 impl Repetitions {
-    pub fn next_deadline(&self) -> Option<Time> {
-        self.pausing.first_key_value().map(|((at, _), _)| *at)
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.pausing.is_empty()
-    }
-
-    /// Lets a transfer pause before its next attempt. Returns `false` if `patience` is over.
-    fn add(&mut self, now: Time, tag: u64, first_sent: Time, patience: Duration, what: Repeated) -> bool {
-        let has_key = matches!(&what, Repeated::Bundle(waiting) if waiting.key.is_some());
+    /// Counts a repetition, and returns the end of the pause before it. `None` if `patience` is over.
+    fn add(
+        &mut self,
+        now: Time,
+        tag: u64,
+        first_sent: Time,
+        patience: Duration,
+        has_key: bool,
+    ) -> Option<Time> {
         let first = Attempt { first_sent, since: now, pause: FIRST_PAUSE, has_key };
         let attempt = self.attempts.entry(tag).or_insert(first);
         // Coordinators that compete for the same money should not try again at the same time.
         let jitter = Duration::from_micros(now.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54);
         let at = now + attempt.pause + jitter;
         if at.since(attempt.since) > patience {
-            return false;
+            return None;
         }
         attempt.pause = (attempt.pause * 2).min(PATIENCE);
-        self.pausing.insert((at, tag), what);
         self.count += 1;
-        true
+        Some(at)
     }
 
     /// Completes the answers to transfers that were repeated.
@@ -128,8 +101,9 @@ impl Coordinator {
                 self.repeat(now, group_id, i);
             } else if waits || group.is_contended(i) {
                 let (tag, first_sent) = (group.tags[i], group.first_sent.unwrap_or(now));
-                let what = Repeated::new(now, group, i);
-                if self.repetitions.add(now, tag, first_sent, patience, what) {
+                let has_key = group.contents.key(i).is_some();
+                if let Some(end) = self.repetitions.add(now, tag, first_sent, patience, has_key) {
+                    self.admission.park(Wait::Pause(end), self.next_attempt(now, group_id, i));
                     self.groups.entry(group_id).and_modify(|group| group.told[i] = Told::Final);
                     transfers += 1;
                 }
@@ -144,24 +118,16 @@ impl Coordinator {
     pub(super) fn repeat(&mut self, now: Time, group_id: u64, i: usize) {
         let Some(group) = self.groups.get_mut(&group_id) else { return };
         group.told[i] = Told::Final;
-        let (tag, what) = (group.tags[i], Repeated::new(now, group, i));
-        self.queue_again(tag, what);
+        self.admission.push(self.next_attempt(now, group_id, i));
     }
 
-    fn queue_again(&mut self, tag: u64, what: Repeated) {
-        match what {
-            Repeated::Transfer(participants, transfer) => {
-                self.waiting.entry(participants).or_default().push(tag, transfer);
-            }
-            Repeated::Bundle(waiting) => self.bundles.push(waiting),
+    /// The repetition of transaction `i` of a group.
+    fn next_attempt(&self, now: Time, group_id: u64, i: usize) -> Unsent {
+        let group = &self.groups[&group_id];
+        let mut txn = group.txn(i);
+        if let Some((key, _)) = txn.key_mut() {
+            key.refused(group.may_lack_room(i));
         }
-    }
-
-    /// Queues the transfers whose pause is over.
-    pub(super) fn queue_repetitions(&mut self, now: Time) {
-        while let Some(entry) = self.repetitions.pausing.first_entry().filter(|entry| entry.key().0 <= now) {
-            let ((_, tag), what) = entry.remove_entry();
-            self.queue_again(tag, what);
-        }
+        self.begin_wait(now, group.tags[i], Work::Txn(txn))
     }
 }

@@ -89,15 +89,15 @@ impl Coordinator {
         results: Vec<BlockResult>,
         out: &mut Output,
     ) {
-        if results.len() != sent.marks + sent.tasks.len() {
-            let what = format!("{} results for {} blocks", results.len(), sent.marks + sent.tasks.len());
+        if results.len() != sent.block_count() {
+            let what = format!("{} results for {} blocks", results.len(), sent.block_count());
             out.events.push(Event::Protocol { from: sent.to, what });
             self.give_up(now, index, sent, false, out);
             self.links[index].pause = now + BUSY_PAUSE;
             return;
         }
-        for (id, result) in sent.tasks.iter().zip(results.into_iter().skip(sent.marks)) {
-            if let Some(task) = self.links[index].remove(*id) {
+        for (id, result) in sent.results_by_task(results) {
+            if let Some(task) = self.links[index].remove(id) {
                 self.on_result(now, index, sent.to, task, result, out);
             }
         }
@@ -257,12 +257,12 @@ impl Coordinator {
                 self.on_status(index, late, Remembered::new(status, name, participants), out);
             }
             Response::Statement { statement, .. } => self.on_statement(index, late, statement, out),
-            Response::Done { results, .. } if results.len() == late.marks + late.tasks.len() => {
-                for (id, result) in late.tasks.iter().zip(results.into_iter().skip(late.marks)) {
-                    let kind = self.links[index].tasks.get(id).map(|task| task.kind);
+            Response::Done { results, .. } if results.len() == late.block_count() => {
+                for (id, result) in late.results_by_task(results) {
+                    let kind = self.links[index].tasks.get(&id).map(|task| task.kind);
                     // If the result does not complete the task, the answer to the later copy will.
                     if kind.is_some_and(|kind| self.ends(kind, &result))
-                        && let Some(task) = self.links[index].remove(*id)
+                        && let Some(task) = self.links[index].remove(id)
                     {
                         self.on_result(now, index, late.to, task, result, out);
                     }

@@ -48,7 +48,7 @@ impl Coordinator {
             if alone || frame.blocks.len() + bytes > self.limits.frame_bytes {
                 self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
             }
-            self.put_block(index, kind, &mut frame.blocks);
+            frame.counts.push(self.put_blocks(index, kind, &mut frame.blocks));
             frame.tasks.push(id);
             if alone {
                 self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
@@ -75,7 +75,8 @@ impl Coordinator {
         }
     }
 
-    fn put_block(&self, index: usize, kind: TaskKind, out: &mut Vec<u8>) {
+    /// Appends the blocks of a task, and returns their number.
+    fn put_blocks(&self, index: usize, kind: TaskKind, out: &mut Vec<u8>) -> usize {
         match kind {
             TaskKind::Open => command::put_open(out),
             TaskKind::OpenFor { .. } => command::named::put_open(out),
@@ -85,10 +86,11 @@ impl Coordinator {
             TaskKind::Close { session } => command::put_close(out, session),
             TaskKind::Expire { session } => self.retiring[&session].put_expire(session, out),
             TaskKind::Execute { group } => {
-                self.groups[&group].put_execute(&self.topology, self.links[index].shard, out);
+                return self.groups[&group].put_execute(&self.topology, self.links[index].shard, out);
             }
             TaskKind::Read { .. } => unreachable!("reads are not blocks"),
         }
+        1
     }
 
     fn send_read(
@@ -115,7 +117,7 @@ impl Coordinator {
             Question::Status(id) => Request::Status { request, id },
         };
         out.send.push((leader, message));
-        self.note_sent(now, index, leader, request, vec![id], 0);
+        self.note_sent(now, index, leader, request, Frame { tasks: vec![id], ..Frame::default() });
         let link = &mut self.links[index];
         if let Some(mut sent) = link.sent.remove(&request) {
             sent.until = now + self.timeouts.read() + self.timeouts.unreachable();
@@ -177,18 +179,11 @@ impl Coordinator {
         }
         let request = self.request_number();
         out.send.push((to, Request::Submit { request, blocks: Value::from_slice(&frame.blocks) }));
-        self.note_sent(now, index, to, request, frame.tasks, frame.marks);
+        self.note_sent(now, index, to, request, frame);
     }
 
-    fn note_sent(
-        &mut self,
-        now: Time,
-        index: usize,
-        to: NodeId,
-        request: u64,
-        tasks: Vec<TaskId>,
-        marks: usize,
-    ) {
+    fn note_sent(&mut self, now: Time, index: usize, to: NodeId, request: u64, frame: Frame) {
+        let Frame { tasks, counts, marks, .. } = frame;
         let link = &mut self.links[index];
         for id in &tasks {
             let task = link.tasks.get_mut(id).expect("T8: only waiting tasks are sent");
@@ -207,7 +202,7 @@ impl Coordinator {
             }
         }
         let until = now + self.timeouts.unreachable();
-        link.sent.insert(request, SentRequest { to, until, check: None, tasks, marks });
+        link.sent.insert(request, SentRequest { to, until, check: None, tasks, marks, blocks: counts });
     }
 
     pub(super) fn request_number(&mut self) -> u64 {
@@ -221,5 +216,7 @@ impl Coordinator {
 struct Frame {
     blocks: Vec<u8>,
     tasks: Vec<TaskId>,
+    /// The number of blocks of each task.
+    counts: Vec<usize>,
     marks: usize,
 }

@@ -13,7 +13,6 @@ use crate::protocol::bank::command::Range;
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::io::{Event, Output};
 use crate::protocol::txn::link::{ShardLink, TaskKind};
-use crate::protocol::txn::named::ClientRequest;
 use crate::protocol::txn::servers::Reach;
 use crate::types::{Session, ShardId, Time};
 
@@ -47,8 +46,8 @@ pub(super) struct SessionPool {
     /// Existing sessions of clients, and when this coordinator last told the issuer that they are
     /// in use.
     known: BTreeMap<Session, Time>,
-    /// Sessions whose issuers are being told, and the requests that wait for the answer.
-    touching: BTreeMap<Session, Vec<ClientRequest>>,
+    /// Sessions whose issuers are being told.
+    touching: BTreeSet<Session>,
 }
 
 impl SessionPool {
@@ -62,7 +61,7 @@ impl SessionPool {
             claims: false,
             opening: BTreeMap::new(),
             known: BTreeMap::new(),
-            touching: BTreeMap::new(),
+            touching: BTreeSet::new(),
         }
     }
 
@@ -166,17 +165,15 @@ impl SessionPool {
     }
 
     pub fn is_touching(&self, session: Session) -> bool {
-        self.touching.contains_key(&session)
+        self.touching.contains(&session)
     }
 
-    /// The requests that wait for the issuer of a session to answer.
-    pub fn waiting_for(&mut self, session: Session) -> &mut Vec<ClientRequest> {
-        self.touching.entry(session).or_default()
+    pub fn begin_touch(&mut self, session: Session) {
+        self.touching.insert(session);
     }
 
-    /// The issuer has answered, or cannot. Returns the requests that waited for it.
-    pub fn end_touch(&mut self, session: Session) -> Vec<ClientRequest> {
-        self.touching.remove(&session).unwrap_or_default()
+    pub fn end_touch(&mut self, session: Session) {
+        self.touching.remove(&session);
     }
 }
 

@@ -25,18 +25,15 @@ impl Coordinator {
                 self.enter_no_quorum(now, index, out);
             }
         }
-        self.queue_repetitions(now);
-        self.welcome_newcomers(now, out);
+        self.admit(now, out);
         self.form_groups(now, out);
-        self.send_newer_reads(now, out);
         for index in 0..self.links.len() {
             self.flush(now, index, out);
             self.probe(now, index, out);
         }
         self.answer_waiters(out);
         self.dormant = self.lazy
-            && !self.has_waiting()
-            && self.repetitions.is_empty()
+            && self.admission.is_at_rest()
             && self.confirms.is_empty()
             && self.settles.is_empty()
             && self.links.iter().all(ShardLink::is_quiet);
@@ -70,8 +67,7 @@ impl Coordinator {
             }
         }
         let settled = |l: &ShardLink| l.tasks.is_empty() || l.servers.reach == Reach::NoQuorum;
-        let none_waits = !self.has_waiting() && self.repetitions.is_empty();
-        if !self.settles.is_empty() && none_waits && self.links.iter().all(settled) {
+        if !self.settles.is_empty() && self.admission.is_at_rest() && self.links.iter().all(settled) {
             for tag in std::mem::take(&mut self.settles) {
                 self.answer(tag, Outcome::Settled, None, out);
             }

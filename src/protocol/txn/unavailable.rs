@@ -66,12 +66,8 @@ impl Coordinator {
             for (shard, id) in silent {
                 self.links[shard.index()].remove(id);
             }
-            // Other coordinators may have copies of a named transfer, or attempts with the same
-            // key.
-            let alone = group.name.is_none() && group.key.is_none();
-            let outcome = if alone { Outcome::Aborted(why) } else { Outcome::Unknown };
             for i in 0..self.groups[&group_id].tags.len() {
-                self.tell(group_id, i, outcome.clone(), out);
+                self.tell(group_id, i, self.groups[&group_id].txn(i).unsent(why), out);
             }
             self.finish(group_id);
             return;

@@ -71,6 +71,96 @@ fn all_attempts_have_the_limit_of_the_first() {
     assert_eq!(out.answers.iter().map(|a| (a.tag, &a.outcome)).collect::<Vec<_>>(), [(7, &Outcome::Unknown)]);
 }
 
+/// A transfer under a key of its own.
+fn order(tag: u64, to: u64) -> Input {
+    let transfers = [Transfer { from: AccountId(1), to: AccountId(to), amount: 1 }].into();
+    let key = format!("order-{tag}").into_bytes().into();
+    Input::Submit { tag, op: Op::Keyed { key, transfers, intent: Intent::Pay } }
+}
+
+/// A server answers the transactions in its only frame with these statuses, in order.
+fn answer_each(out: &Output, server: NodeId, statuses: &[Status]) -> Input {
+    let mut statuses = statuses.iter();
+    let results = kinds(&out.send, server).into_iter().map(|kind| match kind {
+        "bundle" => BlockResult::pack(Status::Yes, &[*statuses.next().expect("a status for each")]),
+        _ => one(Status::Done),
+    });
+    done(&out.send, server, results.collect())
+}
+
+fn outcomes(out: &Output) -> Vec<(u64, Outcome)> {
+    out.answers.iter().map(|answer| (answer.tag, answer.outcome.clone())).collect()
+}
+
+#[test]
+fn transactions_of_one_group_have_their_own_verdicts() {
+    let mut world = client();
+    let out = world.turn((1..=4).map(|tag| order(tag, 3)));
+    let out = world.turn([clock(&out, 5_000, false)]);
+    assert_eq!(world.coordinator.groups.len(), 1);
+    let session = world.coordinator.session().expect("a session");
+    assert_eq!(world.coordinator.tags_of(Range { session, first: 4, count: 1 }), Some(&[3][..]));
+    let poor = Reason::InsufficientBalance;
+    let [done, pending] = [KeyAnswer::Done, KeyAnswer::Pending].map(Status::Keyed);
+    let at_home = answer_each(&out, S1, &[Status::Yes, done, pending, Status::Aborted(poor)]);
+    let out = world.turn([at_home, answer_each(&out, S2, &[Status::Yes; 4])]);
+    assert_eq!(
+        outcomes(&out),
+        [(1, Outcome::Committed), (2, Outcome::Committed), (4, Outcome::Aborted(poor))]
+    );
+    // Only the first one moves money now, and only the third one is repeated.
+    let out = world.later(Duration::from_millis(5), []);
+    let blocks: Vec<_> = command::blocks(&frame(&out.send, S1).1.0).flatten().collect();
+    let [Command::Outcome { range, commits, .. }, repeated] = blocks[..] else { panic!("{out:?}") };
+    assert_eq!((range.count, commits), (4, &[0b0001][..]));
+    assert_eq!(repeated.attempt().map(|key| key.text), Some(&b"order-3"[..]));
+}
+
+/// The first transaction has committed, and its register answers the repetition (B3).
+#[test]
+fn a_group_that_is_turned_away_in_part_is_sent_again_as_it_was() {
+    let mut world = client();
+    let out = world.turn([order(1, 2), order(2, 2)]);
+    let first = world.turn([clock(&out, 5_000, false)]);
+    assert_eq!(world.turn([answer_each(&first, S1, &[Status::Committed, Status::Busy])]).answers, []);
+    let again = world.later(Duration::from_millis(5), []);
+    assert_eq!(kinds(&again.send, S1), ["bundle"; 2]);
+    assert!(frame(&first.send, S1).1.0.ends_with(&frame(&again.send, S1).1.0));
+    let out = world.turn([answer_each(&again, S1, &[Status::Committed; 2])]);
+    assert_eq!(outcomes(&out), [(1, Outcome::Committed), (2, Outcome::Committed)]);
+}
+
+/// A leader refuses a larger request however often it is sent.
+#[test]
+fn a_group_fits_into_one_frame() {
+    let mut world = client();
+    let out = world.turn((0..3_000).map(|tag| order(tag, 2)));
+    let out = world.turn([clock(&out, 5_000, false)]);
+    let mut attempts = 0;
+    for (_, request) in &out.send {
+        let Request::Submit { blocks, .. } = request else { continue };
+        assert!(blocks.len() <= crate::config::limits::VALUE_BYTES, "{} bytes", blocks.len());
+        attempts += command::check(&blocks.0).expect("valid blocks").new_keys;
+    }
+    assert_eq!((attempts, world.coordinator.groups.len()), (3_000, 3));
+}
+
+/// Another coordinator may have carried out the one with the key (T8).
+#[test]
+fn a_group_that_was_never_proposed_is_aborted_only_where_it_has_no_keys() {
+    let mut world = client();
+    let transfers = [Transfer { from: AccountId(1), to: AccountId(3), amount: 1 }; 2].into();
+    let out = world.turn([order(0, 2)]);
+    world.turn([clock(&out, 5_000, false)]);
+    let out = world.turn([Input::Submit { tag: 1, op: Op::Bundle { id: None, transfers } }, order(2, 3)]);
+    let full = |from| {
+        let response = Response::Refused { request: frame(&out.send, from).0, why: Refusal::StorageFull };
+        Input::Response { from, response }
+    };
+    let out = world.turn([busy(&out.send, S1), full(S2)]);
+    assert_eq!(outcomes(&out), [(1, Outcome::Aborted(Reason::StorageFull)), (2, Outcome::Unknown)]);
+}
+
 /// The shard had room when it told its time. Its leader has since promised that room to others.
 #[test]
 fn an_attempt_that_finds_no_room_is_repeated_until_the_shard_is_full() {

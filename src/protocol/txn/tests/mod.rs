@@ -1,12 +1,12 @@
 //! Schedules that test the coordinator, message by message. Most of them describe a failure that
 //! once happened.
 
+mod accounts;
 mod answers;
 mod contention;
 mod copies;
 mod keys;
 mod named;
-mod newcomers;
 mod recovery;
 mod servers;
 mod sessions;

@@ -127,7 +127,7 @@ fn a_search_ends_when_no_server_has_anything_to_hope_for() {
 fn a_link_wakes_for_whatever_comes_first() {
     let mut link = three();
     assert!(leads(&mut link, 10, S1, 1));
-    let sent = |until, check| SentRequest { to: S1, until, check, tasks: vec![], marks: 0 };
+    let sent = |until, check| SentRequest { to: S1, until, check, tasks: vec![], marks: 0, blocks: vec![] };
     let due = |link: &ShardLink| link.next_deadline(false);
     link.sent.insert(10, sent(after(70), None));
     link.sent.insert(11, sent(after(80), None));

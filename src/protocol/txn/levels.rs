@@ -1,0 +1,88 @@
+//! The wait for shards whose rules do not support an operation yet.
+//!
+//! A leader reports the level of its shard's rules, but the level may rise later: servers are
+//! upgraded, and a new bank leaves its first rules within moments. A coordinator therefore believes
+//! a low level only if a leader has reported it since the operation arrived, and keeps asking while
+//! the operation waits.
+
+use std::slice;
+
+use crate::config::rules::{BUNDLES, GROWTH};
+use crate::protocol::txn::admission::{Stop, Unsent, Work};
+use crate::protocol::txn::coordinator::Coordinator;
+use crate::protocol::txn::io::{Outcome, Output};
+use crate::protocol::txn::link::{Question, ShardLink};
+use crate::protocol::txn::message::Request;
+use crate::protocol::txn::servers::Reach;
+use crate::types::{Reason, ShardId, Time};
+
+/// The level that the next step of an operation needs.
+struct Requirement<'a> {
+    shards: &'a [ShardId],
+    level: u32,
+    /// Whether the operation goes on once it is certain that the level is lower.
+    is_optional: bool,
+}
+
+impl Requirement<'_> {
+    fn of(unsent: &Unsent) -> Requirement<'_> {
+        let (shards, level, is_optional) = match (&unsent.check, &unsent.work) {
+            // A shard with older rules has no new accounts.
+            (Some(check), _) => (slice::from_ref(&check.shard), GROWTH, true),
+            (None, Work::Txn(txn)) => (&txn.participants()[..], txn.level(), false),
+            (None, Work::Read { shard, question: Question::Statement(..), .. }) => {
+                (slice::from_ref(shard), GROWTH, false)
+            }
+            // Where nothing can be reserved, an ordinary read tells the full balance.
+            (None, Work::Read { shard, .. }) => (slice::from_ref(shard), BUNDLES, true),
+        };
+        Requirement { shards, level, is_optional }
+    }
+}
+
+impl Coordinator {
+    /// The links to those shards that are not known to have the level that an operation needs.
+    pub(super) fn links_below_level(&self, unsent: &Unsent) -> impl Iterator<Item = &ShardLink> + Clone {
+        let Requirement { shards, level, .. } = Requirement::of(unsent);
+        shards.iter().map(|shard| &self.links[shard.index()]).filter(move |link| link.level < level)
+    }
+
+    /// Lets an operation go on if its shards have the level that it needs, or if it can do without.
+    /// Otherwise asks their leaders again.
+    pub(super) fn await_level(&mut self, now: Time, unsent: &Unsent, out: &mut Output) -> Result<(), Stop> {
+        let Requirement { shards, level, is_optional } = Requirement::of(unsent);
+        let below = || self.links_below_level(unsent);
+        let is_current = below().all(|link| link.last_probe >= unsent.first_probe);
+        if below().next().is_none() || is_current && is_optional {
+            return Ok(());
+        }
+        let is_overdue = now.since(unsent.since) >= self.timeouts.read();
+        if is_current && is_overdue {
+            return Err(Stop::Answer(Outcome::Unsupported));
+        }
+        let lacks_quorum = below().any(|link| link.servers.reach == Reach::NoQuorum);
+        if lacks_quorum || is_overdue && unsent.routed_txn().is_some() {
+            return Err(Stop::Answer(unsent.work.unsent(Reason::NoQuorum)));
+        }
+        shards.iter().for_each(|shard| self.ask_for_level(now, *shard, level, out));
+        Err(Stop::NotYet)
+    }
+
+    /// Asks the leader of a shard whose rules were below this level when it last reported them.
+    fn ask_for_level(&mut self, now: Time, shard: ShardId, level: u32, out: &mut Output) {
+        let link = &mut self.links[shard.index()];
+        let is_due = link.level < level && link.level_due <= now;
+        let Some(leader) = link.leader().filter(|_| is_due) else { return };
+        // Another server may lead by now if this one hangs.
+        if *link.level_asked.get_or_insert(now) + self.timeouts.unreachable() <= now {
+            return link.search(now, self.next_request);
+        }
+        link.level_due = now + self.timeouts.heartbeat();
+        out.send.push((leader, Request::Probe { request: self.request_number(), campaign: false }));
+    }
+
+    /// When to ask again for the levels that an operation waits for.
+    pub(super) fn next_level_request(&self, unsent: &Unsent) -> Option<Time> {
+        self.links_below_level(unsent).filter(|link| link.leader().is_some()).map(|link| link.level_due).min()
+    }
+}

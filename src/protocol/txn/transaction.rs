@@ -1,0 +1,304 @@
+//! A transaction as a coordinator carries it out: its effect on the accounts, and its identity.
+//!
+//! Clients submit four kinds of [`Op`](super::Op) that move money. All of them become a [`Txn`] at
+//! the coordinator's entry, and a `Txn` exists only if it is valid and its participants are known.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use crate::config::Topology;
+use crate::config::rules::BUNDLES;
+use crate::protocol::bank::command::{self, Range};
+use crate::protocol::bank::keys::ShardTime;
+use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::{bundle, validate};
+use crate::protocol::txn::io::Outcome;
+use crate::protocol::txn::keyed::Key;
+use crate::types::{AccountId, Reason, ShardId, Transfer, TxnId};
+
+/// The shards that take part in a transaction, in ascending order.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(super) enum Participants {
+    /// Two shards, or the same one twice. This form needs no allocation.
+    Pair([ShardId; 2]),
+    More(Arc<[ShardId]>),
+}
+
+impl Participants {
+    pub fn pair((from, to): (ShardId, ShardId)) -> Participants {
+        Participants::Pair([from.min(to), from.max(to)])
+    }
+
+    fn of(shards: &[ShardId]) -> Participants {
+        match *shards {
+            [shard] => Participants::Pair([shard; 2]),
+            [first, second] => Participants::Pair([first, second]),
+            _ => Participants::More(shards.into()),
+        }
+    }
+}
+
+impl Deref for Participants {
+    type Target = [ShardId];
+
+    fn deref(&self) -> &[ShardId] {
+        match self {
+            Participants::Pair(pair) if pair[0] == pair[1] => &pair[..1],
+            Participants::Pair(pair) => pair,
+            Participants::More(shards) => shards,
+        }
+    }
+}
+
+/// The effect of a transaction on the accounts.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) enum Body {
+    Transfer(Transfer),
+    /// Two or more transfers that take effect together or not at all.
+    Transfers(Arc<[Transfer]>),
+    /// Reserves the money of a transfer for a limited time.
+    Hold {
+        transfer: Transfer,
+        ttl_ms: u64,
+    },
+    /// Makes a transfer with reserved money, and releases the rest.
+    Post(Transfer),
+    /// Releases reserved money. The log has a whole transfer, of which only the payer matters.
+    Void(Transfer),
+}
+
+impl Body {
+    fn new(transfers: Arc<[Transfer]>, intent: Intent) -> Body {
+        match (intent, &transfers[..]) {
+            (Intent::Pay, &[transfer]) => Body::Transfer(transfer),
+            (Intent::Pay, all) if (2..=Transfer::MOST_TOGETHER).contains(&all.len()) => {
+                Body::Transfers(transfers)
+            }
+            (Intent::Hold { ms }, &[transfer]) => Body::Hold { transfer, ttl_ms: ms },
+            (Intent::Post, &[transfer]) => Body::Post(transfer),
+            (Intent::Void, &[transfer]) => Body::Void(transfer),
+            (_, all) => panic!("callers limit the number of transfers, but {intent:?} has {}", all.len()),
+        }
+    }
+
+    fn transfers(&self) -> &[Transfer] {
+        match self {
+            Body::Transfer(one) | Body::Hold { transfer: one, .. } | Body::Post(one) | Body::Void(one) => {
+                std::slice::from_ref(one)
+            }
+            Body::Transfers(all) => all,
+        }
+    }
+
+    /// The form in the log, for a transaction that begins at this time of the payer's shard.
+    pub fn intent(&self, now: ShardTime) -> Intent {
+        match self {
+            Body::Transfer(_) | Body::Transfers(_) => Intent::Pay,
+            Body::Hold { ttl_ms, .. } => Intent::Hold { ms: now + ttl_ms },
+            Body::Post(_) => Intent::Post,
+            Body::Void(_) => Intent::Void,
+        }
+    }
+
+    /// Checks the body without looking at any state, and returns the shards that take part.
+    fn route(&self, topology: &Topology) -> Result<Participants, Reason> {
+        let alone = |shard| Participants::of(&[shard]);
+        match self {
+            Body::Transfer(one) | Body::Post(one) => validate(topology, one).map(Participants::pair),
+            Body::Transfers(all) => Ok(Participants::of(&bundle::participants(topology, all)?)),
+            Body::Hold { transfer, .. } => validate(topology, transfer).map(|(payer, _)| alone(payer)),
+            Body::Void(transfer) => topology.home_of(transfer.from).map(alone).ok_or(Reason::UnknownAccount),
+        }
+    }
+}
+
+/// The means by which the bank recognises a transaction that a client submits again.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+enum Identity {
+    /// Every submission is a new transaction.
+    Anonymous,
+    /// The client chose the id (`named.rs`).
+    Id(TxnId),
+    /// The client chose a key, and each attempt gets an id of its own (`keyed.rs`).
+    Key(Key),
+}
+
+/// A valid transaction.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Txn {
+    body: Body,
+    identity: Identity,
+    participants: Participants,
+}
+
+impl Txn {
+    /// A single transfer, under the id that its client chose, if there is one.
+    pub fn transfer(topology: &Topology, id: Option<TxnId>, transfer: Transfer) -> Result<Txn, Reason> {
+        Txn::without_key(topology, id, Body::Transfer(transfer))
+    }
+
+    /// The same for any number of transfers that take effect together.
+    pub fn transfers(topology: &Topology, id: Option<TxnId>, all: Arc<[Transfer]>) -> Result<Txn, Reason> {
+        Txn::without_key(topology, id, Body::new(all, Intent::Pay))
+    }
+
+    fn without_key(topology: &Topology, id: Option<TxnId>, body: Body) -> Result<Txn, Reason> {
+        let participants = body.route(topology)?;
+        Ok(Txn { body, identity: id.map_or(Identity::Anonymous, Identity::Id), participants })
+    }
+
+    /// A transaction with a key. Only these may concern a reservation.
+    pub fn keyed(
+        topology: &Topology,
+        key: Arc<[u8]>,
+        transfers: Arc<[Transfer]>,
+        intent: Intent,
+    ) -> Result<Txn, Reason> {
+        let body = Body::new(transfers, intent);
+        let participants = body.route(topology)?;
+        let key = Key::new(topology, key, body.transfers());
+        Ok(Txn { body, identity: Identity::Key(key), participants })
+    }
+
+    pub fn participants(&self) -> &Participants {
+        &self.participants
+    }
+
+    /// The accounts that have to exist.
+    pub fn accounts(&self) -> impl Iterator<Item = AccountId> + '_ {
+        let is_void = matches!(self.body, Body::Void(_));
+        self.body.transfers().iter().flat_map(move |t| [t.from, if is_void { t.from } else { t.to }])
+    }
+
+    /// The id, if the client chose it.
+    pub fn id(&self) -> Option<TxnId> {
+        if let Identity::Id(id) = self.identity { Some(id) } else { None }
+    }
+
+    /// The name for which the id stands, if the client chose it (T1).
+    pub fn name(&self) -> Option<Transfer> {
+        self.id().map(|_| bundle::name(self.body.transfers()))
+    }
+
+    pub fn key(&self) -> Option<&Key> {
+        if let Identity::Key(key) = &self.identity { Some(key) } else { None }
+    }
+
+    /// The key, whose state changes from attempt to attempt, and the body for which it stands.
+    pub fn key_mut(&mut self) -> Option<(&mut Key, &Body)> {
+        if let Identity::Key(key) = &mut self.identity { Some((key, &self.body)) } else { None }
+    }
+
+    /// The transfer, if this is a *plain* one: a single transfer without an id or a key.
+    pub fn as_plain(&self) -> Option<Transfer> {
+        match (&self.body, &self.identity) {
+            (Body::Transfer(transfer), Identity::Anonymous) => Some(*transfer),
+            _ => None,
+        }
+    }
+
+    /// The level of rules that all participants need.
+    pub fn level(&self) -> u32 {
+        if matches!(self.body, Body::Transfer(_)) && self.key().is_none() { 0 } else { BUNDLES }
+    }
+
+    /// The answer if this coordinator gives up before any shard has proposed its copy (T8). An
+    /// abort is definite only if no other copy can exist. A client with an id or a key may have
+    /// submitted the transaction before, here or elsewhere.
+    pub fn unsent(&self, why: Reason) -> Outcome {
+        match self.identity {
+            Identity::Anonymous => Outcome::Aborted(why),
+            Identity::Id(_) | Identity::Key(_) => Outcome::Unknown,
+        }
+    }
+
+    /// An upper bound for the size of its block.
+    fn block_bytes(&self) -> usize {
+        command::bundle_bytes(self.participants.len(), self.body.transfers().len())
+    }
+
+    /// Appends the block that asks a participant to execute the transaction, or to vote on it.
+    fn put(&self, topology: &Topology, id: TxnId, shard: ShardId, out: &mut Vec<u8>) {
+        let (shards, name) = (&self.participants[..], self.name());
+        let key = self.key().filter(|key| key.home() == shard).map(Key::encoded);
+        match (&self.body, name, shards) {
+            (Body::Transfer(one), Some(_), &[a, b]) => {
+                command::named::put_prepare(out, Range::one(id), [a, b], &[*one]);
+            }
+            (Body::Transfer(one), Some(_), _) => command::named::put_transfers(out, Range::one(id), &[*one]),
+            (Body::Transfers(all), ..) => {
+                let is_own = |account| topology.home_of(account) == Some(shard);
+                let own: Vec<_> = all.iter().copied().filter(|t| is_own(t.from) || is_own(t.to)).collect();
+                command::put_bundle(out, id, shards, &own, name, key);
+            }
+            (single, ..) => command::put_bundle(out, id, shards, single.transfers(), name, key),
+        }
+    }
+}
+
+/// The transactions of a group, in the order of their sequence numbers.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) enum Contents {
+    /// Plain transfers, which share one block.
+    Plain(Vec<Transfer>),
+    /// Other transactions, which have a block each.
+    Txns(Vec<Txn>),
+}
+
+impl Contents {
+    /// How many of the first transactions fit into a request of this size. The first one always
+    /// does.
+    pub fn fitting(txns: &[Txn], frame_bytes: usize) -> usize {
+        let mut bytes = 0;
+        let overflows = |txn: &Txn| {
+            bytes += txn.block_bytes();
+            bytes > frame_bytes
+        };
+        txns.iter().position(overflows).map_or(txns.len(), |count| count.max(1))
+    }
+
+    /// Transaction `i` of a group with these participants.
+    pub fn txn(&self, i: usize, participants: &[ShardId]) -> Txn {
+        match self {
+            Contents::Plain(transfers) => Txn {
+                body: Body::Transfer(transfers[i]),
+                identity: Identity::Anonymous,
+                participants: Participants::of(participants),
+            },
+            Contents::Txns(txns) => txns[i].clone(),
+        }
+    }
+
+    pub fn key(&self, i: usize) -> Option<&Key> {
+        if let Contents::Txns(txns) = self { txns[i].key() } else { None }
+    }
+
+    /// An upper bound for the size of all blocks that [`Contents::put`] appends.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Contents::Plain(transfers) => command::transfers_bytes(transfers.len()),
+            Contents::Txns(txns) => txns.iter().map(Txn::block_bytes).sum(),
+        }
+    }
+
+    /// Appends the blocks that ask `shard` to execute the transactions, or to vote on them. Returns
+    /// the number of blocks.
+    pub fn put(
+        &self,
+        topology: &Topology,
+        range: Range,
+        participants: &[ShardId],
+        shard: ShardId,
+        out: &mut Vec<u8>,
+    ) -> usize {
+        match (self, participants) {
+            (Contents::Plain(transfers), &[a, b]) => command::put_prepare(out, range, [a, b], transfers),
+            (Contents::Plain(transfers), _) => command::put_transfers(out, range, transfers),
+            (Contents::Txns(txns), _) => {
+                range.seqs().zip(txns).for_each(|(seq, txn)| txn.put(topology, range.id(seq), shard, out));
+                return txns.len();
+            }
+        }
+        1
+    }
+}
