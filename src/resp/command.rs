@@ -5,6 +5,7 @@
 //! (`D1-2`) or as a plain number.
 
 use std::fmt;
+use std::sync::Arc;
 
 use crate::resp::catalog::{self, Query, REQUESTS};
 use crate::resp::codec::{MAX_ARG_BYTES, Protocol, Reply, is_word, number};
@@ -26,23 +27,23 @@ pub enum Command {
         /// The transaction's id, if the client has a session.
         id: Option<TxnId>,
         /// The client's own key, not empty.
-        key: Option<Vec<u8>>,
+        key: Option<Arc<[u8]>>,
     },
     /// Reserve money for a transfer.
     Hold {
         transfer: Transfer,
-        key: Vec<u8>,
+        key: Arc<[u8]>,
         seconds: u64,
     },
     /// Make a transfer with reserved money.
     Post {
         transfer: Transfer,
-        key: Vec<u8>,
+        key: Arc<[u8]>,
     },
     /// Give reserved money back.
     Void {
         account: AccountId,
-        key: Vec<u8>,
+        key: Arc<[u8]>,
     },
     /// Return the balance and what is reserved beside it.
     FullBalance(AccountId),
@@ -218,7 +219,7 @@ fn transfer(
     to: &[u8],
     amount: &[u8],
     id: Option<&[u8]>,
-    key: Option<Vec<u8>>,
+    key: Option<Arc<[u8]>>,
 ) -> Result<Command, Reply> {
     let transfer = parse_transfer(from, to, amount)?;
     Ok(Command::Transfer { transfer, id: id.map(parse_id).transpose()?, key })
@@ -308,9 +309,9 @@ fn parse_id(word: &[u8]) -> Result<TxnId, Reply> {
     id.ok_or_else(|| error(&format!("{shape}, not '{}'", show(word))))
 }
 
-fn parse_key(word: &[u8]) -> Result<Vec<u8>, Reply> {
+fn parse_key(word: &[u8]) -> Result<Arc<[u8]>, Reply> {
     match word.len() {
-        1..=MOST_KEY_BYTES => Ok(word.to_vec()),
+        1..=MOST_KEY_BYTES => Ok(word.into()),
         length => Err(error(&format!("a KEY has 1 to {MOST_KEY_BYTES} bytes, not {length}"))),
     }
 }

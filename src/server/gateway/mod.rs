@@ -20,8 +20,8 @@ use crate::connections::failures::Failures;
 use crate::connections::login::Visitor;
 use crate::connections::{Conns, Item, Role};
 use crate::metrics::{Durations, Served};
-use crate::protocol::bank::bundle;
 use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::validate;
 use crate::protocol::shard::Shard;
 use crate::protocol::txn::{Coordinator, Input, Op, Output};
 use crate::resp::codec::Args;
@@ -52,8 +52,8 @@ const MOST: usize = 2 * IN_FLIGHT;
 /// Requests for statements in progress, over all connections. Servers read one after the other.
 const STATEMENTS: usize = 1024;
 
-fn keyed(key: Vec<u8>, transfer: Transfer, intent: Intent) -> Op {
-    Op::Keyed { key: key.into(), transfers: Arc::from([transfer]), intent }
+fn keyed(key: Arc<[u8]>, transfer: Transfer, intent: Intent) -> Op {
+    Op::Keyed { key, transfers: Arc::from([transfer]), intent }
 }
 
 /// The id that a client gave to its transfer, if it gave one.
@@ -190,10 +190,11 @@ impl Gateway {
                 }
             }
             Op::Bundle { transfers, .. } | Op::Keyed { transfers, .. } => {
-                match bundle::participants(&self.topology, transfers).ok()?.len() {
-                    1 => Some(&mut self.served.within),
-                    _ => Some(&mut self.served.across),
+                let (home, mut is_within) = (self.topology.home_of(transfers.first()?.from)?, true);
+                for transfer in transfers.iter() {
+                    is_within &= validate(&self.topology, transfer).ok()? == (home, home);
                 }
+                Some(if is_within { &mut self.served.within } else { &mut self.served.across })
             }
             Op::Read(_) | Op::ReadFull(_) | Op::Statement(..) => Some(&mut self.served.reads),
             Op::Open | Op::Lookup(_) | Op::Confirm { .. } | Op::Settle => None,
@@ -315,7 +316,7 @@ impl Gateway {
             (Step::Together { id, key, transfers }, _) => {
                 let transfers = transfers.into();
                 let op = match key {
-                    Some(key) => Op::Keyed { key: key.into(), transfers, intent: Intent::Pay },
+                    Some(key) => Op::Keyed { key, transfers, intent: Intent::Pay },
                     None => Op::Bundle { id, transfers },
                 };
                 self.submit(now, from, op, Form::Each)
