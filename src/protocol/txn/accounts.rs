@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 
 use crate::config::Topology;
 use crate::protocol::txn::admission::{Stop, Unsent, Wait, Work};
+use crate::protocol::txn::clock::ClockAges;
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::io::{Outcome, Output};
-use crate::protocol::txn::keyed::ClockAges;
 use crate::protocol::txn::link::{Question, TaskKind};
 use crate::protocol::txn::servers::Reach;
 use crate::types::{AccountId, Reason, ShardId, Time};

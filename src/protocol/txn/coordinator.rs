@@ -10,7 +10,7 @@ use crate::protocol::txn::admission::{Admission, Work};
 use crate::protocol::txn::group::Group;
 use crate::protocol::txn::io::{Answer, Input, Op, Outcome, Output};
 use crate::protocol::txn::link::{Question, ShardLink, TaskId, TaskKind};
-use crate::protocol::txn::named::Lookup;
+use crate::protocol::txn::lookup::Lookup;
 use crate::protocol::txn::repetition::Repetitions;
 use crate::protocol::txn::retire::Retirement;
 use crate::protocol::txn::servers::Reach;
@@ -138,7 +138,7 @@ impl Coordinator {
 
     /// Whether all shards but one are known to have rules of this level or a higher one.
     pub fn others_have_level(&self, except: ShardId, level: u32) -> bool {
-        self.links.iter().all(|link| link.shard == except || link.level >= level)
+        self.links.iter().all(|link| link.shard == except || link.level.reaches(level))
     }
 
     /// When this coordinator needs a turn even if nothing arrives.
@@ -268,6 +268,12 @@ impl Coordinator {
 
     pub(super) fn answer(&mut self, tag: u64, outcome: Outcome, first_sent: Option<Time>, out: &mut Output) {
         out.answers.push(Answer { tag, outcome, first_sent });
+    }
+
+    /// Answers a read, and tells when it was first sent.
+    pub(super) fn answer_read(&mut self, tag: u64, outcome: Outcome, out: &mut Output) {
+        let first_sent = self.first_sent.remove(&tag);
+        self.answer(tag, outcome, first_sent, out);
     }
 
     fn link_of(&mut self, server: NodeId) -> &mut ShardLink {

@@ -15,40 +15,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::{Limits, Topology};
+use crate::config::Topology;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, ONLY_KNOWN, ShardTime, hash_contents};
 use crate::protocol::bank::pending::Intent;
 use crate::protocol::bank::{Status, bundle};
 use crate::protocol::txn::admission::{Stop, Unsent, Work};
+use crate::protocol::txn::clock::{ClockAges, KnownClock};
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::group::Group;
 use crate::protocol::txn::io::{Outcome, Output};
-use crate::protocol::txn::link::{KnownClock, ShardLink};
+use crate::protocol::txn::link::ShardLink;
 use crate::protocol::txn::message::Request;
 use crate::protocol::txn::transaction::Body;
 use crate::types::{AccountId, Reason, ShardId, Time, Transfer};
-
-/// How old a coordinator's knowledge of a shard's time may be. The ages are shares of the time for
-/// which an attempt counts, which is ten minutes by default.
-pub(super) struct ClockAges {
-    /// Up to this age, a time serves as the base of an attempt's limit, and a request may get such
-    /// a limit. A quarter leaves the attempt most of its time, and keeps the limit well within the
-    /// extra time for which shards remember keys (B4).
-    pub usable: Duration,
-    /// From this age on, the coordinator asks again, so that steady work never waits for the time.
-    refreshed: Duration,
-    /// Up to this age, a reservation is counted from the time. It is one second by default, which
-    /// is the unit in which clients give the duration of a reservation.
-    exact: Duration,
-}
-
-impl ClockAges {
-    pub fn new(limits: &Limits) -> ClockAges {
-        let attempt = Duration::from_millis(limits.attempt_ms);
-        ClockAges { usable: attempt / 4, refreshed: attempt / 100, exact: attempt / 600 }
-    }
-}
 
 /// The parts of a request that depend on the time of its key's shard. All attempts have the same.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -174,7 +154,7 @@ impl Coordinator {
         let Some((key, body)) = txn.key_mut().filter(|(key, _)| key.needs_clock()) else { return Ok(()) };
         let (ages, since, home) = (ClockAges::new(&self.limits), unsent.since, key.home.index());
         let link = &mut self.links[home];
-        let age = link.clock.map_or(Duration::MAX, |clock| now.since(clock.at));
+        let age = link.clock.known().map_or(Duration::MAX, |clock| now.since(clock.at));
         // A virtual machine that was suspended does not know it, but its connections end.
         let may_have_slept = key.losses != link.losses;
         let is_old = may_have_slept || now.since(since) >= ages.usable;
@@ -185,19 +165,18 @@ impl Coordinator {
         let is_new = |clock: &KnownClock| clock.at >= since;
         let is_exact =
             |clock: &KnownClock| link.leader() == Some(clock.from) && (is_new(clock) || age < ages.exact);
-        let known = link.clock.filter(|clock| match key.was_late {
+        let known = link.clock.known().filter(|clock| match key.was_late {
             true => is_new(clock),
             false => age < ages.usable && is_true(clock) && (!is_hold || is_exact(clock)),
         });
-        let asked = link.clock_asked.values().next().copied();
         let patience = self.timeouts.unreachable();
         if known.is_none()
-            && asked.is_some_and(|at| at + patience <= now)
+            && link.clock.waiting_since().is_some_and(|at| at + patience <= now)
             && link.servers.search_since + patience <= now
         {
             // Another server may lead by now if this one hangs. If it is only slow, its answer
             // still counts.
-            link.clock_asked.retain(|_, at| *at + self.timeouts.read() > now);
+            link.clock.forget(|_, at| at + self.timeouts.read() <= now);
             link.search(now, self.next_request);
         }
         let readiness = match known {
@@ -205,12 +184,10 @@ impl Coordinator {
             None if is_old || now.since(since) >= self.timeouts.read() => Err(TOO_LATE),
             None => Err(Stop::NotYet),
         };
-        if let Some(leader) =
-            link.leader().filter(|_| (known.is_none() || age >= ages.refreshed) && link.clock_due <= now)
-        {
-            link.clock_due = now + self.timeouts.heartbeat();
+        let is_due = (known.is_none() || age >= ages.refreshed) && link.clock.next_question() <= now;
+        if let Some(leader) = link.leader().filter(|_| is_due) {
             let request = self.request_number();
-            self.links[home].clock_asked.insert(request, now);
+            self.links[home].clock.asked(now, request, self.timeouts.heartbeat());
             out.send.push((leader, Request::Clock { request }));
         }
         readiness
@@ -220,6 +197,6 @@ impl Coordinator {
     pub(super) fn next_clock_request(&self, unsent: &Unsent) -> Option<Time> {
         let key = unsent.routed_txn()?.key().filter(|key| key.needs_clock())?;
         let link = &self.links[key.home.index()];
-        link.leader().map(|_| link.clock_due)
+        link.leader().map(|_| link.clock.next_question())
     }
 }

@@ -16,6 +16,35 @@ use crate::protocol::txn::message::Request;
 use crate::protocol::txn::servers::Reach;
 use crate::types::{Reason, ShardId, Time};
 
+/// The level of one shard's rules, as far as its leaders have reported it.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct KnownLevel {
+    highest: u32,
+    /// The last probe to which a leader reported its level.
+    last_probe: u64,
+    /// When the leader was asked first, if it has not answered since.
+    waiting_since: Option<Time>,
+    /// The earliest time at which the leader may be asked again.
+    next_question: Time,
+}
+
+impl KnownLevel {
+    pub fn reaches(&self, level: u32) -> bool {
+        self.highest >= level
+    }
+
+    /// A leader has answered the probe with this number.
+    pub fn reported(&mut self, probe: u64, level: u32) {
+        self.highest = self.highest.max(level);
+        self.last_probe = self.last_probe.max(probe);
+        self.forget_question();
+    }
+
+    pub fn forget_question(&mut self) {
+        self.waiting_since = None;
+    }
+}
+
 /// The level that the next step of an operation needs.
 struct Requirement<'a> {
     shards: &'a [ShardId],
@@ -44,7 +73,7 @@ impl Coordinator {
     /// The links to those shards that are not known to have the level that an operation needs.
     pub(super) fn links_below_level(&self, unsent: &Unsent) -> impl Iterator<Item = &ShardLink> + Clone {
         let Requirement { shards, level, .. } = Requirement::of(unsent);
-        shards.iter().map(|shard| &self.links[shard.index()]).filter(move |link| link.level < level)
+        shards.iter().map(|shard| &self.links[shard.index()]).filter(move |link| !link.level.reaches(level))
     }
 
     /// Lets an operation go on if its shards have the level that it needs, or if it can do without.
@@ -52,7 +81,7 @@ impl Coordinator {
     pub(super) fn await_level(&mut self, now: Time, unsent: &Unsent, out: &mut Output) -> Result<(), Stop> {
         let Requirement { shards, level, is_optional } = Requirement::of(unsent);
         let below = || self.links_below_level(unsent);
-        let is_current = below().all(|link| link.last_probe >= unsent.first_probe);
+        let is_current = below().all(|link| link.level.last_probe >= unsent.first_probe);
         if below().next().is_none() || is_current && is_optional {
             return Ok(());
         }
@@ -71,18 +100,21 @@ impl Coordinator {
     /// Asks the leader of a shard whose rules were below this level when it last reported them.
     fn ask_for_level(&mut self, now: Time, shard: ShardId, level: u32, out: &mut Output) {
         let link = &mut self.links[shard.index()];
-        let is_due = link.level < level && link.level_due <= now;
+        let is_due = !link.level.reaches(level) && link.level.next_question <= now;
         let Some(leader) = link.leader().filter(|_| is_due) else { return };
         // Another server may lead by now if this one hangs.
-        if *link.level_asked.get_or_insert(now) + self.timeouts.unreachable() <= now {
+        if *link.level.waiting_since.get_or_insert(now) + self.timeouts.unreachable() <= now {
             return link.search(now, self.next_request);
         }
-        link.level_due = now + self.timeouts.heartbeat();
+        link.level.next_question = now + self.timeouts.heartbeat();
         out.send.push((leader, Request::Probe { request: self.request_number(), campaign: false }));
     }
 
     /// When to ask again for the levels that an operation waits for.
     pub(super) fn next_level_request(&self, unsent: &Unsent) -> Option<Time> {
-        self.links_below_level(unsent).filter(|link| link.leader().is_some()).map(|link| link.level_due).min()
+        self.links_below_level(unsent)
+            .filter(|link| link.leader().is_some())
+            .map(|link| link.level.next_question)
+            .min()
     }
 }

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::protocol::bank::keys::ShardTime;
 use crate::protocol::bank::{BlockResult, Status};
+use crate::protocol::txn::clock::ShardClock;
+use crate::protocol::txn::levels::KnownLevel;
 use crate::protocol::txn::servers::Servers;
 use crate::types::{AccountId, NodeId, Session, ShardId, Time, TxnId};
 
@@ -129,38 +130,14 @@ fn only_status(result: &BlockResult) -> Status {
     }
 }
 
-/// The time of a shard, as a coordinator knows it.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct KnownClock {
-    pub now: ShardTime,
-    /// Whether the shard remembers as many keys as it may.
-    pub is_full: bool,
-    /// When the coordinator asked, by its own clock.
-    pub at: Time,
-    /// The leader that answered.
-    pub from: NodeId,
-}
-
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct ShardLink {
+pub(super) struct ShardLink {
     pub shard: ShardId,
     pub servers: Servers,
-    /// The highest level of rules that a leader of this shard has reported.
-    pub level: u32,
-    /// The last probe to which a leader reported its level.
-    pub last_probe: u64,
-    /// When to ask for the level again, if a transaction waits for a higher one.
-    pub level_due: Time,
-    /// When the leader was asked for the level first, if it has not answered since.
-    pub level_asked: Option<Time>,
-    /// What the shard said about its time when it was last asked.
-    pub clock: Option<KnownClock>,
+    pub level: KnownLevel,
+    pub clock: ShardClock,
     /// How many connections to servers of this shard have ended.
     pub losses: u64,
-    /// When to ask for its time again, if a transaction with a key waits for that.
-    pub clock_due: Time,
-    /// When the time was asked for, by the number of the request.
-    pub clock_asked: BTreeMap<u64, Time>,
     pub tasks: BTreeMap<TaskId, Task>,
     /// Tasks that wait to be sent, ordered by kind and then by age.
     pub ready: BTreeSet<(TaskKind, TaskId)>,
@@ -195,14 +172,9 @@ impl ShardLink {
         ShardLink {
             shard,
             servers: Servers::new(servers, now),
-            level: 0,
-            last_probe: 0,
-            level_due: Time::default(),
-            level_asked: None,
-            clock: None,
+            level: KnownLevel::default(),
+            clock: ShardClock::default(),
             losses: 0,
-            clock_due: Time::default(),
-            clock_asked: BTreeMap::new(),
             tasks: BTreeMap::new(),
             ready: BTreeSet::new(),
             by_group: BTreeSet::new(),
@@ -338,7 +310,7 @@ impl ShardLink {
     /// Starts to look for the leader. `next_request` is the number of the next request.
     pub fn search(&mut self, now: Time, next_request: u64) {
         self.sent_marks.clear();
-        self.level_asked = None;
+        self.level.forget_question();
         self.servers.search(now, next_request);
     }
 
@@ -346,7 +318,7 @@ impl ShardLink {
     pub fn connected(&mut self, server: NodeId, connected: bool) {
         if !connected {
             self.late.retain(|_, sent| sent.to != server);
-            self.clock_asked.clear();
+            self.clock.forget(|_, _| true);
             // A failed attempt to connect says nothing.
             self.losses += u64::from(self.servers.is_connected(server));
         }

@@ -30,8 +30,8 @@
 //!
 //! If a shard has no majority or no space, `unavailable.rs` decides what the client hears.
 //! `repetition.rs` repeats transfers that failed through no fault of their own.
-//! `recovery.rs` finishes the transactions of dead coordinators, `named.rs` handles transfers whose
-//! ids clients chose, `sessions.rs` the sessions, and `retire.rs` their end. `link.rs` keeps the
+//! `recovery.rs` finishes the transactions of dead coordinators, `lookup.rs` answers questions
+//! about ids, `sessions.rs` keeps the sessions, and `retire.rs` ends them. `link.rs` keeps the
 //! tasks of one shard and the requests on their way, and `servers.rs` looks for the shard's leader.
 //!
 //! # Invariants
@@ -58,6 +58,7 @@
 mod accounts;
 mod admission;
 mod batch;
+mod clock;
 mod coordinator;
 mod decide;
 mod group;
@@ -65,6 +66,7 @@ mod io;
 mod keyed;
 mod levels;
 mod link;
+mod lookup;
 pub mod message;
 mod named;
 mod recovery;

@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
-use crate::protocol::bank::statement::Statement;
 use crate::protocol::bank::{BlockResult, Status};
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::group::Group;
 use crate::protocol::txn::io::{Event, Outcome, Output};
-use crate::protocol::txn::link::{KnownClock, Question, SentRequest, Task, TaskId, TaskKind};
+use crate::protocol::txn::link::{Question, SentRequest, Task, TaskId, TaskKind};
+use crate::protocol::txn::lookup::Remembered;
 use crate::protocol::txn::message::{Refusal, Response};
-use crate::protocol::txn::named::Remembered;
 use crate::types::{NodeId, Reason, Time};
 
 /// How long a coordinator sends nothing to a shard whose leader was busy.
@@ -28,9 +27,7 @@ impl Coordinator {
         }
         match (response, sent) {
             (Response::Leading { request, ballot, decided, level }, _) => {
-                self.links[index].level = self.links[index].level.max(level);
-                self.links[index].last_probe = self.links[index].last_probe.max(request);
-                self.links[index].level_asked = None;
+                self.links[index].level.reported(request, level);
                 if self.links[index].servers.found(request, from, ballot, decided) {
                     let shard = self.links[index].shard;
                     out.events.push(Event::LeaderFound { shard, leader: from, ballot });
@@ -38,18 +35,13 @@ impl Coordinator {
                 }
             }
             (Response::Clock { request, now: shard_time, is_full }, _) => {
-                let link = &mut self.links[index];
-                // A leader that was suspended answers late, and with an old time.
-                if let Some(at) = link.clock_asked.remove(&request) {
-                    link.clock_asked.retain(|other, _| *other > request);
-                    link.clock = Some(KnownClock { now: shard_time, is_full, at, from });
-                }
+                self.links[index].clock.answered(request, from, shard_time, is_full);
             }
             (Response::Refused { why, .. }, None) => {
                 let link = &mut self.links[index];
                 link.servers.probe_refused(now, from, &why);
                 // The answer to a question about the rules or the time of the shard.
-                link.clock_asked.remove(&number);
+                link.clock.forget(|request, _| request == number);
                 let leads_not = matches!(why, Refusal::NotLeader(_) | Refusal::NoQuorum);
                 if leads_not && link.leader() == Some(from) {
                     link.search(now, self.next_request);
@@ -58,25 +50,12 @@ impl Coordinator {
             // Nobody waits for this answer any more.
             (_, None) => {}
             (Response::Done { results, .. }, Some(sent)) => self.on_done(now, index, sent, results, out),
-            (Response::Balance { balance, .. }, Some(sent)) => self.on_balance(index, sent, balance, 0, out),
-            (Response::FullBalance { balance, reserved, .. }, Some(sent)) => {
-                self.on_balance(index, sent, Ok(balance), reserved, out);
-            }
-            (Response::Status { status, name, participants, .. }, Some(sent)) => {
-                let participants = participants.map(Vec::from);
-                self.on_status(index, sent, Remembered::new(status, name, participants), out);
-            }
-            (Response::Found { status, name, participants, .. }, Some(sent)) => {
-                self.on_status(index, sent, Remembered::new(status, name, participants), out);
-            }
-            (Response::Statement { statement, .. }, Some(sent)) => {
-                self.on_statement(index, sent, statement, out)
-            }
             (Response::Refused { why, .. }, Some(sent)) => self.on_refused(now, index, sent, why, out),
             (Response::Unsure { .. }, Some(sent)) => {
                 self.give_up(now, index, sent, false, out);
                 self.links[index].search(now, self.next_request);
             }
+            (response, Some(sent)) => self.on_read(index, sent, response, out),
         }
     }
 
@@ -202,42 +181,51 @@ impl Coordinator {
         }
     }
 
+    /// Handles the answer to a read, and ignores any other response. Each read has a request of its
+    /// own.
+    fn on_read(&mut self, index: usize, sent: SentRequest, response: Response, out: &mut Output) {
+        let Some(id) = sent.tasks.first().copied() else { return };
+        let kind = self.links[index].tasks.get(&id).map(|task| task.kind);
+        let Some(TaskKind::Read { tag, question }) = kind else { return };
+        let shard = self.links[index].shard;
+        match response {
+            Response::Balance { balance, .. } => self.on_balance(tag, question, balance, 0, out),
+            Response::FullBalance { balance, reserved, .. } => {
+                self.on_balance(tag, question, Ok(balance), reserved, out);
+            }
+            Response::Status { status, name, participants, .. } => {
+                self.on_status(tag, shard, Remembered::new(status, name, participants.map(Vec::from)), out);
+            }
+            Response::Found { status, name, participants, .. } => {
+                self.on_status(tag, shard, Remembered::new(status, name, participants), out);
+            }
+            Response::Statement { statement, .. } => {
+                self.answer_read(tag, Outcome::Statement(statement), out)
+            }
+            _ => return,
+        }
+        self.links[index].remove(id);
+    }
+
     fn on_balance(
         &mut self,
-        index: usize,
-        sent: SentRequest,
+        tag: u64,
+        question: Question,
         balance: Result<u64, Reason>,
         reserved: u64,
         out: &mut Output,
     ) {
-        for id in sent.tasks {
-            let task = self.links[index].remove(id);
-            if let Some(TaskKind::Read { tag, question }) = task.map(|task| task.kind) {
-                if let Question::Exists { account, local } = question {
-                    // Only an account that exists can be busy.
-                    let exists = balance != Err(Reason::UnknownAccount);
-                    self.on_existence(tag, account, local, Some(exists), out);
-                    continue;
-                }
-                let outcome = match balance {
-                    Ok(balance) if matches!(question, Question::FullBalance(_)) => {
-                        Outcome::FullBalance { balance, reserved }
-                    }
-                    Ok(balance) => Outcome::Balance(balance),
-                    Err(reason) => Outcome::Aborted(reason),
-                };
-                let first_sent = self.first_sent.remove(&tag);
-                self.answer(tag, outcome, first_sent, out);
+        let outcome = match (question, balance) {
+            (Question::Exists { account, local }, _) => {
+                // Only an account that exists can be busy.
+                let exists = balance != Err(Reason::UnknownAccount);
+                return self.on_existence(tag, account, local, Some(exists), out);
             }
-        }
-    }
-
-    fn on_statement(&mut self, index: usize, sent: SentRequest, statement: Statement, out: &mut Output) {
-        let task = sent.tasks.first().and_then(|id| self.links[index].remove(*id));
-        if let Some(TaskKind::Read { tag, .. }) = task.map(|task| task.kind) {
-            let first_sent = self.first_sent.remove(&tag);
-            self.answer(tag, Outcome::Statement(statement), first_sent, out);
-        }
+            (Question::FullBalance(_), Ok(balance)) => Outcome::FullBalance { balance, reserved },
+            (_, Ok(balance)) => Outcome::Balance(balance),
+            (_, Err(reason)) => Outcome::Aborted(reason),
+        };
+        self.answer_read(tag, outcome, out);
     }
 
     /// Handles the answer to a request that counts as lost and whose tasks were sent again. The
@@ -245,18 +233,6 @@ impl Coordinator {
     /// time-out would never finish anything.
     fn on_late(&mut self, now: Time, index: usize, late: SentRequest, response: Response, out: &mut Output) {
         match response {
-            Response::Balance { balance, .. } => self.on_balance(index, late, balance, 0, out),
-            Response::FullBalance { balance, reserved, .. } => {
-                self.on_balance(index, late, Ok(balance), reserved, out);
-            }
-            Response::Status { status, name, participants, .. } => {
-                let participants = participants.map(Vec::from);
-                self.on_status(index, late, Remembered::new(status, name, participants), out);
-            }
-            Response::Found { status, name, participants, .. } => {
-                self.on_status(index, late, Remembered::new(status, name, participants), out);
-            }
-            Response::Statement { statement, .. } => self.on_statement(index, late, statement, out),
             Response::Done { results, .. } if results.len() == late.block_count() => {
                 for (id, result) in late.results_by_task(results) {
                     let kind = self.links[index].tasks.get(&id).map(|task| task.kind);
@@ -268,7 +244,7 @@ impl Coordinator {
                     }
                 }
             }
-            _ => {}
+            response => self.on_read(index, late, response, out),
         }
     }
 

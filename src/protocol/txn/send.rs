@@ -104,7 +104,7 @@ impl Coordinator {
     ) {
         let request = self.request_number();
         let message = match question {
-            Question::FullBalance(account) if self.links[index].level >= BUNDLES => {
+            Question::FullBalance(account) if self.links[index].level.reaches(BUNDLES) => {
                 Request::ReadFull { request, account }
             }
             Question::Exists { account, local } => Request::Read { request, account, local },
@@ -113,7 +113,9 @@ impl Coordinator {
             }
             Question::Statement(account, count) => Request::Statement { request, account, count },
             // Leaders with older rules do not know this request.
-            Question::Status(id) if self.links[index].level >= BUNDLES => Request::Inquire { request, id },
+            Question::Status(id) if self.links[index].level.reaches(BUNDLES) => {
+                Request::Inquire { request, id }
+            }
             Question::Status(id) => Request::Status { request, id },
         };
         out.send.push((leader, message));

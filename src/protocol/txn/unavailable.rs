@@ -175,8 +175,7 @@ impl Coordinator {
                 }
                 TaskKind::Read { tag, .. } => {
                     self.links[index].remove(id);
-                    let first_sent = self.first_sent.remove(&tag);
-                    self.answer(tag, Outcome::Aborted(Reason::NoQuorum), first_sent, out);
+                    self.answer_read(tag, Outcome::Aborted(Reason::NoQuorum), out);
                 }
                 TaskKind::Outcome { group } | TaskKind::Fence { group } | TaskKind::Execute { group } => {
                     match self.groups.get(&group) {

@@ -8,7 +8,7 @@ const NEW: AccountId = AccountId(5);
 /// All leaders report rules with which the bank may grow.
 fn client() -> World {
     let mut world = World::client();
-    world.coordinator.links.iter_mut().for_each(|link| link.level = 3);
+    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, 3));
     world
 }
 

@@ -65,7 +65,7 @@ impl Banks {
 
 fn world(level: u32) -> World {
     let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
-    world.coordinator.links.iter_mut().for_each(|link| link.level = level);
+    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, level));
     world
 }
 
@@ -165,7 +165,7 @@ fn a_copy_does_not_hear_that_the_money_is_missing_which_it_moved() {
 #[test]
 fn a_question_about_the_time_finds_the_next_leader() {
     let mut world = World::client();
-    world.coordinator.links.iter_mut().for_each(|link| link.level = 3);
+    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, 3));
     world.leading.clear();
     let mut answers = Vec::new();
     for tag in 0..20 {

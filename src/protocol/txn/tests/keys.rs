@@ -3,7 +3,6 @@
 use super::*;
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::bank::pending::Intent;
-use crate::protocol::txn::link::KnownClock;
 
 fn keyed(tag: u64) -> Input {
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
@@ -16,7 +15,7 @@ fn keyed(tag: u64) -> Input {
 /// The leaders report rules with keys, and S1 its time.
 fn client() -> World {
     let mut world = World::client();
-    world.coordinator.links.iter_mut().for_each(|link| link.level = 2);
+    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, 2));
     world
 }
 
@@ -218,8 +217,9 @@ fn the_time_of_a_reservation_begins_with_the_question() {
 #[test]
 fn a_reservation_is_counted_from_the_time_of_the_present_leader() {
     let mut world = client();
-    let earlier = KnownClock { now: 50_000, is_full: false, at: world.now, from: NodeId(9) };
-    world.coordinator.links[0].clock = Some(earlier);
+    let earlier = &mut world.coordinator.links[0].clock;
+    earlier.asked(world.now, 0, Duration::ZERO);
+    earlier.answered(0, NodeId(9), 50_000, false);
     let out = world.turn([hold(7, 2_000)]);
     let out = world.turn([clock(&out, 5_000, false)]);
     assert_eq!(intent(&out), Some(Intent::Hold { ms: 7_000 }));
@@ -258,7 +258,7 @@ fn a_read_of_reserved_money_waits_for_the_present_rules() {
     let first = world.turn([Input::Submit { tag: 7, op: Op::ReadFull(AccountId(1)) }]);
     let later = world.later(Duration::from_secs(1), []);
     assert_eq!([first.send, later.send], [vec![], vec![]]);
-    world.coordinator.links[0].level = 2;
+    world.coordinator.links[0].level.reported(0, 2);
     let out = world.turn([]);
     let reads = out.send.iter().filter(|(_, request)| !matches!(request, Request::Submit { .. }));
     let reads: Vec<_> = reads.collect();
