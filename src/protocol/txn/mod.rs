@@ -24,9 +24,9 @@
 //! 7. When every participant has confirmed the outcome, `finish` forgets the group, and the marks
 //!    may pass its transactions (T7).
 //!
-//! A transaction inside one shard takes the same path and ends at step 6. For the coordinator, a new
-//! kind of transaction is a new `Body` in `transaction.rs`, and an operation that `submit` turns
-//! into it.
+//! A transaction inside one shard takes the same path and ends at step 6. For the coordinator, a
+//! new kind of transaction is a new `Body` in `transaction.rs`, and an operation that `submit`
+//! turns into it.
 //!
 //! If a shard has no majority or no space, `unavailable.rs` decides what the client hears.
 //! `repetition.rs` repeats transfers that failed through no fault of their own.

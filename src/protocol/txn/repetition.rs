@@ -41,7 +41,7 @@ pub(super) struct Repetitions {
 }
 
 impl Repetitions {
-    /// Counts a repetition, and returns the end of the pause before it. `None` if `patience` is over.
+    /// Counts a repetition, and returns the end of its pause. `None` if `patience` is over.
     fn add(
         &mut self,
         now: Time,
