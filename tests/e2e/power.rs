@@ -28,7 +28,7 @@ use crate::load::{Load, verdict};
 use crate::process::free_ports;
 
 const TOPOLOGY: Topology =
-    Topology { clusters: 2, servers_per_cluster: 3, accounts: 600, initial_balance: 100 };
+    Topology { clusters: 2, servers_per_cluster: 3, accounts: 2000, initial_balance: 100 };
 const CLUSTER: u128 = 7;
 /// A new bank begins after this many power failures. Keys and ids make the state grow, and a server
 /// with a larger state takes fewer snapshots.
@@ -49,8 +49,8 @@ struct Bank {
     from_snapshot: u64,
 }
 
-/// Causes the first snapshot after a hundred transfers or so, with a piece for every eight accounts,
-/// so that the power sometimes fails while one is being written.
+/// Causes the first snapshot after a few hundred transfers. Its pieces are tiny, so that the power
+/// sometimes fails while one is being written.
 fn limits() -> Limits {
     let locks = Locks::default().into();
     Limits { snapshot_bytes: 8 << 10, piece_bytes: 64, digest_slots: 8, locks, ..Limits::default() }

@@ -28,8 +28,9 @@ pub fn transfer(topology: &Topology, rng: &mut SplitMix64) -> Transfer {
     Transfer { from: AccountId(from), to: AccountId(to), amount: amount(rng) }
 }
 
+/// Draws an amount. A few are so large that most accounts lack the money.
 fn amount(rng: &mut SplitMix64) -> i64 {
-    1 + rng.below(9) as i64
+    1 + if rng.one_in(100) { rng.below(500) } else { rng.below(9) } as i64
 }
 
 /// Draws a read, a transfer, or several transfers from one account.

@@ -72,8 +72,8 @@ enum Purpose {
     Seal(usize, Reason),
     /// It follows the reservation with this index.
     Reservation(usize),
-    /// It follows the end of a reservation, and must change nothing.
-    Afterthought,
+    /// It comes under a key that is spent, and must change nothing.
+    Probe,
 }
 
 struct Client<'a> {
@@ -239,9 +239,10 @@ impl Client<'_> {
     /// Handles a definite answer.
     fn take(&mut self, Open { index, purpose }: Open, answer: Answer) {
         let entry = &self.record.entries[index];
-        let may_take_effect = entry.was_unknown && matches!(entry.identity, Identity::Key(_));
+        // Refusals after a lost reply are rare, so the client also seals some other keys.
+        let seals = matches!(entry.identity, Identity::Key(_)) && (entry.was_unknown || self.rng.one_in(2));
         match (purpose, answer) {
-            (Purpose::New, Answer::Refused(reason)) if may_take_effect && reason != Reason::IdReused => {
+            (Purpose::New, Answer::Refused(reason)) if seals && reason != Reason::IdReused => {
                 self.follow(index, seal(&entry.request), Purpose::Seal(index, reason));
             }
             _ => self.conclude(index, purpose, answer),
@@ -252,12 +253,17 @@ impl Client<'_> {
     fn conclude(&mut self, index: usize, purpose: Purpose, answer: Answer) {
         let entry = &mut self.record.entries[index];
         self.shared.answer(entry, answer);
+        let has_key = matches!(entry.identity, Identity::Key(_));
         match (purpose, &entry.request, answer) {
             (Purpose::Seal(sealed, reason), _, Answer::Done) => {
                 self.conclude(sealed, Purpose::New, Answer::Refused(reason));
             }
             (Purpose::Seal(sealed, _), _, Answer::Refused(Reason::IdReused)) => {
                 self.conclude(sealed, Purpose::New, Answer::Done);
+            }
+            (Purpose::New, paid @ Request::Pay(_), Answer::Done) if has_key && self.rng.one_in(50) => {
+                let other = seal(paid);
+                self.follow(index, other, Purpose::Probe);
             }
             (Purpose::New, &Request::Hold { transfer, expires }, Answer::Done) => {
                 if expires && self.rng.one_in(2) {
@@ -275,10 +281,10 @@ impl Client<'_> {
                 let request = self.record.entries[hold].request.clone();
                 let Request::Hold { transfer, .. } = request else { unreachable!("it made a reservation") };
                 match self.rng.below(6) {
-                    0 => self.follow(hold, request, Purpose::Afterthought),
+                    0 => self.follow(hold, request, Purpose::Probe),
                     1 | 2 => {
                         let ending = draw::ending(transfer, &mut self.rng);
-                        self.follow(hold, ending, Purpose::Afterthought);
+                        self.follow(hold, ending, Purpose::Probe);
                     }
                     _ => {}
                 }
