@@ -24,12 +24,17 @@ MUTATION_DIR := target/mutants-out
 SHARD        ?=
 SIM_SEEDS    ?= 150
 
-.PHONY: help run test check sim soak kills power model torture overload fuzz mutants mutation mutation-report bench bench-peers deploy pictures perf clean-perf
+# The test programs. The long ones wait for nothing, and keep all processors busy for minutes.
+ALL_TESTS  := $(patsubst tests/%.rs,%,$(wildcard tests/*.rs)) $(patsubst tests/%/main.rs,%,$(wildcard tests/*/main.rs))
+LONG_TESTS := cluster model sim
+
+.PHONY: help run test test-long check sim soak kills power model torture overload fuzz mutants mutation mutation-report bench bench-peers deploy pictures perf clean-perf
 .DEFAULT_GOAL := help
 
 help:
 	@echo 'make run              run a set file on nine servers     TESTSET=$(TESTSET)  ARGS="--json"'
-	@echo 'make test             run all tests'
+	@echo 'make test             run all tests but the long ones'
+	@echo 'make test-long        run the long tests: the simulator, the model checker, and clusters in virtual time'
 	@echo 'make check            check the formatting, and run clippy with warnings as errors'
 	@echo 'make sim              run the simulator with a range of seeds     SEEDS=$(SEEDS)'
 	@echo 'make soak             run the simulator with new seeds, from the end of the last soak on     MINUTES=$(MINUTES)'
@@ -56,8 +61,15 @@ run:
 
 # A test that lacks a program names it, and the others run all the same.
 # Many tests wait for servers and time-outs, so more of them run at once than there are processors.
+# Only a build of all tests includes the examples, which some of them run.
 test:
-	RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$((2 * $$(nproc)))} $(CARGO) test --no-fail-fast
+	$(CARGO) test --no-run
+	RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$((2 * $$(nproc)))} $(CARGO) test --no-fail-fast --lib --bins \
+		$(addprefix --test ,$(filter-out $(LONG_TESTS),$(ALL_TESTS)))
+	$(CARGO) test --doc
+
+test-long:
+	$(CARGO) test --no-fail-fast $(addprefix --test ,$(LONG_TESTS))
 
 # The tests use small bounds. This target uses the full ones, for one configuration at a time with two threads each.
 model:
@@ -102,7 +114,7 @@ torture:
 overload:
 	$(CARGO) bench --bench torture -- --overload
 
-# The minutes are processor time for each of the four decoders.
+# The minutes are processor time for each decoder.
 fuzz:
 	$(CARGO) bench --bench fuzz -- --minutes $(MINUTES)
 

@@ -9,9 +9,9 @@
 //! A patch begins with `Rules: ` and the numbers of the rules, followed by an empty line, a
 //! description of the bug, and the schedule in which it does harm. It changes only the product,
 //! because a broken simulator detects nothing. `Model: yes` in the second line says that the
-//! schedule lies within the bounds that `make test` explores with `tests/model`, so the model alone
-//! must detect the bug. `Tests: yes` says that a unit test must: random faults hardly ever cause
-//! the schedule, or its harm looks like that of a fault.
+//! schedule lies within the bounds that `make test-long` explores, so the model alone must detect
+//! the bug. `Tests: yes` says that a unit test must: random faults hardly ever cause the schedule,
+//! or its harm looks like that of a fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
