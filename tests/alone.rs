@@ -1,6 +1,7 @@
 //! One server, alone in its cluster, with the production turn and log, on a full disk.
 
 use shardpaxosbank::config::Topology;
+use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::protocol::audit::{Listing, Replay};
 use shardpaxosbank::protocol::bank::command::{self, Range};
 use shardpaxosbank::protocol::drive::{self, Ports, ServerConfig};
@@ -14,6 +15,8 @@ use shardpaxosbank::types::{
 
 const ME: NodeId = NodeId(1);
 const TOPOLOGY: Topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 4, initial_balance: 10 };
+/// The first leader proposes the newest rules, and then more sessions.
+const OWN_SLOTS: u64 = 2;
 const SEGMENT: u64 = 1 << 20;
 
 struct Nobody;
@@ -99,7 +102,7 @@ fn votes_without_room_to_be_proposed_again_wait_for_space() {
     disk.set_capacity(None);
     server.turns(50);
     assert!(server.shard.replica().is_leader());
-    assert_eq!(server.shard.bank().applied(), Slot(votes));
+    assert_eq!(server.shard.bank().applied(), Slot(votes + OWN_SLOTS));
 }
 
 /// A list ends at the slot at which it was requested. Otherwise, slots that are decided while the
@@ -110,6 +113,7 @@ fn a_list_ends_where_it_was_asked_for() {
     drop(format(&disk));
     let mut server = Server::open(&disk);
     server.turns(10);
+    assert_eq!(server.shard.bank().rules().level, HIGHEST_LEVEL);
     server.submit(command::put_open);
     let session = Session::new(ShardId(1), 1);
     let mut seq = 0;
@@ -133,6 +137,6 @@ fn a_list_ends_where_it_was_asked_for() {
             transfer(&mut server);
         }
         let slots: Vec<u64> = listing.committed.iter().map(|committed| committed.slot.0).collect();
-        assert_eq!((slots, listing.gaps), ((2..=to.0).collect(), vec![]));
+        assert_eq!((slots, listing.gaps), ((OWN_SLOTS + 2..=to.0).collect(), vec![]));
     }
 }

@@ -12,8 +12,15 @@
 //! | `world` | creates the world, with `clusters=`, `servers=`, `accounts=`, `balance=`, `seed=` |
 //! | | `idle=` sets the idle timeout of sessions in ms, `reserve=` the reserve in bytes |
 //! | | with `provisional=1`, each server formats its own disk when it starts |
+//! | | servers have the newest rules, with shared locks unless it says `locks=exclusive` |
 //! | `client` | adds a coordinator |
 //! | `transfer K A B X`, `read K A` | submit an operation |
+//! | `transfer K A B X key=KEY` | submits a transfer with a key |
+//! | `transfer K A B X id=ID` | submits a transfer with an id that the client has chosen |
+//! | `open K`, `lookup K ID` | open a session for such ids, and ask how a transaction ended |
+//! | `reserve K A B X KEY TIME` | reserves the money of a transfer for this time |
+//! | `post K A B X KEY`, `void K A KEY` | spend a reservation, or give it back |
+//! | `reserved K A` | reads a balance together with the reserved money |
 //! | `run TIME`, `until TEXT` | let time pass; `until` waits for a line of the log, at most 10 s |
 //! | `crash S`, `restart S` | stop a process, and start it from its disk |
 //! | `fail S`, `recover S` | unplug a server's cable, and plug it in |
@@ -33,12 +40,14 @@ use std::path::Path;
 use std::str::FromStr;
 
 use goldenscript::{ArgumentConsumer, Command, Context};
-use shardpaxosbank::config::{Limits, Timeouts, Topology};
+use shardpaxosbank::config::rules::HIGHEST_LEVEL;
+use shardpaxosbank::config::{Limits, Locks, Timeouts, Topology};
 use shardpaxosbank::lab::sim::releases::Releases;
 use shardpaxosbank::lab::sim::{Harm, Options, Place, Trace, Weather, World};
+use shardpaxosbank::protocol::bank::pending::Intent;
 use shardpaxosbank::protocol::txn::Op;
 use shardpaxosbank::storage::Retention;
-use shardpaxosbank::types::{AccountId, NodeId, Time, Transfer};
+use shardpaxosbank::types::{AccountId, NodeId, Time, Transfer, TxnId};
 
 #[derive(Default)]
 struct Runner {
@@ -55,6 +64,10 @@ fn client(name: &str) -> Result<u32, Box<dyn Error>> {
     Ok(name.strip_prefix('K').ok_or(format!("{name}: not a coordinator"))?.parse()?)
 }
 
+fn txn(name: &str) -> Result<TxnId, Box<dyn Error>> {
+    Ok(name.parse().map_err(|()| format!("{name}: not the id of a transaction"))?)
+}
+
 /// The positional arguments of a command, taken one after the other.
 struct Arguments<'a>(ArgumentConsumer<'a>);
 
@@ -69,6 +82,10 @@ impl<'a> Arguments<'a> {
 
     fn account(&mut self) -> Result<AccountId, Box<dyn Error>> {
         Ok(AccountId(self.number()?))
+    }
+
+    fn transfer(&mut self) -> Result<Transfer, Box<dyn Error>> {
+        Ok(Transfer { from: self.account()?, to: self.account()?, amount: self.number()? })
     }
 
     fn server(&mut self) -> Result<NodeId, Box<dyn Error>> {
@@ -119,6 +136,7 @@ impl Runner {
         let usual = Timeouts::default();
         let session_idle_timeout_ms = number("idle", usual.session_idle_timeout_ms)?;
         let limits = Limits { reserve_bytes: number("reserve", 8192)?, ..Limits::default() };
+        let locks = args.take_key("locks").map_or(Ok(Locks::default()), str::parse)?;
         args.reject_next()?;
         self.world = Some(World::new(Options {
             topology,
@@ -132,7 +150,7 @@ impl Runner {
             lines: false,
             odd_clocks: false,
             provisional: topology.servers().filter(|_| is_provisional).collect(),
-            releases: Releases::default(),
+            releases: Releases::newest(locks),
             trace: Trace::Keep,
         }));
         Ok(())
@@ -212,17 +230,43 @@ fn run_until(world: &mut World, wanted: &str) -> Result<(), Box<dyn Error>> {
     }
 }
 
+fn operation(name: &str, args: &mut Arguments) -> Result<Op, Box<dyn Error>> {
+    let keyed = |transfer, key: &str, intent| Op::Keyed {
+        key: key.as_bytes().into(),
+        transfers: [transfer].into(),
+        intent,
+    };
+    Ok(match name {
+        "transfer" => {
+            let transfer = args.transfer()?;
+            if let Some(key) = args.0.take_key("key") {
+                keyed(transfer, key, Intent::Pay)
+            } else if let Some(id) = args.0.take_key("id") {
+                Op::Named { id: txn(id)?, transfer }
+            } else {
+                Op::Transfer(transfer)
+            }
+        }
+        "reserve" => keyed(args.transfer()?, args.word()?, Intent::Hold { ms: args.micros()? / 1000 }),
+        "post" => keyed(args.transfer()?, args.word()?, Intent::Post),
+        "void" => {
+            let payer = args.account()?;
+            keyed(Transfer { from: payer, to: payer, amount: 0 }, args.word()?, Intent::Void)
+        }
+        "read" => Op::Read(args.account()?),
+        "reserved" => Op::ReadFull(args.account()?),
+        "open" => Op::Open,
+        "lookup" => Op::Lookup(txn(args.word()?)?),
+        other => return Err(format!("{other}: no such operation").into()),
+    })
+}
+
 fn execute(world: &mut World, name: &str, args: &mut Arguments) -> Result<(), Box<dyn Error>> {
     match name {
         "client" => _ = world.add_client(),
-        "transfer" => {
-            let id = args.client()?;
-            let transfer = Transfer { from: args.account()?, to: args.account()?, amount: args.number()? };
-            world.submit(id, Op::Transfer(transfer));
-        }
-        "read" => {
-            let id = args.client()?;
-            world.submit(id, Op::Read(args.account()?));
+        "transfer" | "reserve" | "post" | "void" | "read" | "reserved" | "open" | "lookup" => {
+            let client = args.client()?;
+            world.submit(client, operation(name, args)?);
         }
         "kill" => world.kill_client(args.client()?),
         "pause" => world.pause_client(args.client()?, true),
@@ -279,6 +323,17 @@ impl goldenscript::Runner for Runner {
     }
 }
 
+/// A cluster stays at level 0 until its leader has heard from all of its servers. A script in which
+/// that never happens would show rules that no new bank has.
+fn assert_newest_rules(world: &World) {
+    let topology = world.options.topology;
+    for shard in topology.shards() {
+        let running = topology.servers_of(shard).filter_map(|id| world.servers[&id].running.as_ref());
+        let level = running.map(|server| server.shard.bank().rules().level).max();
+        assert_eq!(level, Some(HIGHEST_LEVEL), "the level of {shard} at the end of the script");
+    }
+}
+
 fn run_all(folder: &str) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(folder);
     let mut scripts: Vec<_> = std::fs::read_dir(folder)
@@ -289,7 +344,9 @@ fn run_all(folder: &str) {
     assert!(!scripts.is_empty());
     for script in scripts {
         println!("{}", script.display());
-        goldenscript::run(&mut Runner::default(), &script).expect("a readable script");
+        let mut runner = Runner::default();
+        goldenscript::run(&mut runner, &script).expect("a readable script");
+        assert_newest_rules(runner.world().expect("a script has a world"));
     }
 }
 
@@ -306,4 +363,14 @@ fn two_phase_commit() {
 #[test]
 fn recovery() {
     run_all("recovery");
+}
+
+#[test]
+fn keys_and_ids() {
+    run_all("once");
+}
+
+#[test]
+fn reservations() {
+    run_all("reservations");
 }

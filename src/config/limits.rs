@@ -120,8 +120,8 @@ pub struct Limits {
     /// The highest level of rules that this server supports.
     pub highest_level: u32,
     /// The locks that a leader proposes, together with the highest level that all servers of its
-    /// cluster support. `None` leaves the rules of the shard as they are.
-    pub locks: Option<Locks>,
+    /// cluster support. Level 0 has exclusive locks only.
+    pub locks: Locks,
 }
 
 impl Default for Limits {
@@ -147,7 +147,7 @@ impl Default for Limits {
             key_ms: Keep::default().key_ms(),
             attempt_ms: ATTEMPT_MS,
             highest_level: HIGHEST_LEVEL,
-            locks: None,
+            locks: Locks::default(),
         }
     }
 }

@@ -23,8 +23,10 @@
 //! test` explores small bounds, and `make model` the full ones. A change to the core's state
 //! changes the numbers; a run prints the new ones.
 //!
-//! [`holds`] and [`same_session`] are models of their own, for rules that need two transactions.
-//! They use the same servers.
+//! Every log begins with a decided slot that brings the newest rules and shared locks.
+//!
+//! [`holds`], [`once`] and [`same_session`] are models of their own, for rules that need two
+//! transactions. They use the same servers.
 //!
 //! # Not covered
 //!
@@ -34,6 +36,7 @@
 //!   that begins a campaign. Pre-votes and timeouts concern liveness.
 //! * Damage of the disk, torn writes, and the bytes of the log. `tests/wal` and the simulator cover
 //!   them.
+//! * Earlier levels of rules, exclusive locks, and changes of the rules. The simulator covers them.
 //! * Witnesses (S4), whose messages would multiply the states. The simulator covers them.
 //! * Reading entries back from disk for a server that lags far behind, full windows, renewed
 //!   sessions, moving marks, and expiring sessions (T7).
@@ -53,6 +56,8 @@ mod check;
 mod disk;
 mod holds;
 mod node;
+mod once;
+mod pair;
 mod rules;
 mod same_session;
 mod state;
@@ -61,10 +66,11 @@ mod world;
 use shardpaxosbank::config::{Timeouts, Topology};
 use shardpaxosbank::protocol::paxos::Message;
 use shardpaxosbank::protocol::paxos::message::{Accept, Prepare};
-use shardpaxosbank::types::{Ballot, NodeId, Slot};
+use shardpaxosbank::types::{Ballot, NodeId};
 
 use check::{explore, is_full};
 use disk::Fault;
+use node::RULES_SLOT;
 use rules::Seen;
 use state::{Bounds, Budget};
 
@@ -82,7 +88,7 @@ fn timeouts() -> Timeouts {
     Timeouts { session_idle_timeout_ms: 0, ..Timeouts::default() }
 }
 
-/// One cluster of three servers that know nothing yet.
+/// One cluster of three servers that know only their rules.
 fn cluster(name: &'static str, campaigners: &[&[NodeId]], budget: Budget) -> Bounds {
     Bounds {
         name,
@@ -261,7 +267,7 @@ fn a_coordinator_that_dies() {
 /// Three shards, and a bundle of transfers that concerns all of them.
 #[test]
 fn a_coordinator_that_dies_with_a_bundle() {
-    let (duplicates, states) = if is_full() { (1, 67_231) } else { (0, 21_900) };
+    let (duplicates, states) = if is_full() { (1, 183_638) } else { (0, 57_879) };
     let budget = Budget { deaths: 1, pauses: 1, duplicates, ..Budget::default() };
     let mut bounds = shards("A coordinator that dies with a bundle over three shards", budget);
     bounds.topology = Topology { clusters: 3, accounts: 3, ..bounds.topology };
@@ -323,7 +329,7 @@ fn replicated(name: &'static str, lost: fn(NodeId, &Message) -> bool) -> Bounds 
 #[test]
 fn replicated_shards() {
     let lost = |to, message: &Message| match message {
-        Message::Heartbeat(m) => to == S2 || to == S5 || m.round <= 2 && m.decided > Slot::ZERO,
+        Message::Heartbeat(m) => to == S2 || to == S5 || m.round <= 2 && m.decided > RULES_SLOT,
         _ => false,
     };
     let mut bounds = replicated("Two clusters of three servers", lost);

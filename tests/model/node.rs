@@ -7,8 +7,10 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shardpaxosbank::config::{Limits, Locks, Timeouts, Topology};
+use shardpaxosbank::config::rules::HIGHEST_LEVEL;
+use shardpaxosbank::config::{Locks, Rules, Timeouts, Topology};
 use shardpaxosbank::lab::sim::{Outbox, Outgoing, Sent};
+use shardpaxosbank::protocol::bank::command;
 use shardpaxosbank::protocol::drive::{self, ServerConfig};
 use shardpaxosbank::protocol::paxos::Message;
 use shardpaxosbank::protocol::shard::{Input, Shard};
@@ -95,18 +97,28 @@ pub struct Turned {
     pub died: bool,
 }
 
+/// The slot that every log begins with.
+pub const RULES_SLOT: Slot = Slot(1);
+
+/// The value of [`RULES_SLOT`]: everything that the first leader of a new bank proposes by itself.
+pub fn newest_rules() -> Value {
+    let mut blocks = Vec::new();
+    command::put_level(&mut blocks, Rules { level: HIGHEST_LEVEL, locks: Locks::default() }, "");
+    command::put_more_sessions(&mut blocks);
+    Value(blocks.into())
+}
+
 impl Node {
+    /// Starts a server whose log has the newest rules and nothing else.
     pub fn start(config: ServerConfig) -> Node {
-        Node::restore(config, ModelLog::default(), Time::default(), 0)
+        Node::restore(config, ModelLog::with_decided(newest_rules()), Time::default(), 0)
     }
 
-    /// Starts a server that is its whole cluster, and waits until it leads by the newest rules,
-    /// with shared locks.
+    /// Starts a server that is its whole cluster, and waits until it leads.
     pub fn leader(id: NodeId, topology: Topology) -> Node {
-        let limits = Limits { locks: Some(Locks::Shared), ..Limits::default() };
-        let config = ServerConfig { timeouts: super::timeouts(), limits, ..ServerConfig::new(id, topology) };
+        let config = ServerConfig { timeouts: super::timeouts(), ..ServerConfig::new(id, topology) };
         let mut node = Node::start(config);
-        while node.shard.bank().rules().level == 0 {
+        while !node.shard.replica().is_leader() {
             node.clock = node.shard.next_deadline().max(node.clock);
             node.turn(vec![Input::Timer { random: 1 }], None);
         }
@@ -125,6 +137,7 @@ impl Node {
         let (id, topology) = (config.server, config.topology);
         let shard = drive::restore(config, clock, 0, &mut log, recovered)
             .expect("a disk of the model can always be read");
+        assert_eq!(shard.bank().rules().level, HIGHEST_LEVEL, "the model checks the rules that ship");
         let mut node = Node { shard, log, clock, life };
         // Connections to other clusters open at once and never fail.
         let own = topology.shard_of_server(id);

@@ -9,7 +9,7 @@ use shardpaxosbank::protocol::txn::{self, Outcome};
 use shardpaxosbank::types::{AccountId, NodeId, Reason, ShardId, Slot, Transfer, TxnId, Value};
 use shardpaxosbank::{paxos, shard};
 
-use super::node::{Node, Shared};
+use super::node::{Node, RULES_SLOT, Shared, newest_rules};
 use super::state::{Budget, State, number_of};
 use super::world::World;
 
@@ -128,8 +128,10 @@ pub struct Truth {
 
 impl Truth {
     pub fn new(topology: Topology, shard: ShardId) -> Truth {
-        let bank = Bank::new(topology, shard);
-        Truth { values: Vec::new(), banks: vec![bank], register: None }
+        let (empty, value) = (Bank::new(topology, shard), newest_rules());
+        let mut bank = empty.clone();
+        bank.apply(RULES_SLOT, &value, &mut Effects::default());
+        Truth { values: vec![value], banks: vec![empty, bank], register: None }
     }
 
     pub fn bank(&self) -> &Bank {
@@ -199,7 +201,7 @@ fn learn(world: &World, state: &mut State, index: usize, slot: Slot, value: &Val
     if state.amount != 0 {
         truth.register = register(&bank, id);
         note_register(world, state, before, truth.register, value);
-    } else if truth.values.len() == 2 && truth.values.iter().all(|v| !v.is_empty()) {
+    } else if slot == RULES_SLOT.next().next() && truth.values.iter().all(|v| !v.is_empty()) {
         world.saw(Seen::BothSlots);
     }
     truth.banks.push(bank);

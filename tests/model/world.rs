@@ -49,7 +49,7 @@ impl World {
 
     // ---- the beginning -------------------------------------------------------------------------
 
-    /// The initial states. Without a client, the servers know nothing. With one, every cluster has
+    /// The initial states. Without a client, the servers know only their rules. With one, every cluster has
     /// a leader, and the client's prepares are under way.
     pub fn initial(&self) -> Vec<State> {
         if self.bounds.amounts.is_empty() {
@@ -70,11 +70,7 @@ impl World {
 
     fn empty(&self, amount: i64) -> State {
         let Bounds { topology, timeouts, .. } = self.bounds;
-        let start = |server| match topology.clusters {
-            // Bundles need the newest rules.
-            3 => Node::leader(server, topology),
-            _ => Node::start(ServerConfig { timeouts, ..ServerConfig::new(server, topology) }),
-        };
+        let start = |server| Node::start(ServerConfig { timeouts, ..ServerConfig::new(server, topology) });
         State {
             nodes: topology.servers().map(|s| Shared::new(start(s))).collect(),
             net: Vec::new(),

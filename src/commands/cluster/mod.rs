@@ -376,8 +376,7 @@ pub fn prepare<D: SharedDisk>(
     let Settings { timeouts, keep, locks, highest_level, .. } = settings;
     let snapshot_bytes = keep.snapshot_bytes();
     let (keys, key_ms) = (keep.keys as usize, keep.key_ms());
-    let limits =
-        Limits { snapshot_bytes, keys, key_ms, highest_level, locks: Some(locks), ..Limits::default() };
+    let limits = Limits { snapshot_bytes, keys, key_ms, highest_level, locks, ..Limits::default() };
     let config = ServerConfig { server, topology: context.topology, timeouts, limits };
     let shard = drive::restore(config, now, rand::random(), &mut wal, recovered).map_err(named)?;
     let retention = Retention { audit_bytes: keep.audit_bytes(), audit_age: keep.audit_age() };

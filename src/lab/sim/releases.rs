@@ -8,7 +8,8 @@ use crate::config::{Limits, Locks};
 use crate::lab::workload::SplitMix64;
 use crate::types::{NodeId, Time};
 
-/// A rolling upgrade, and configurations that differ between servers.
+/// A rolling upgrade, and configurations that differ between servers. By default, every server
+/// runs the newest release as it ships.
 #[derive(Clone, Default, Debug)]
 pub struct Releases {
     /// The servers that begin with an older release.
@@ -17,8 +18,10 @@ pub struct Releases {
     old_level: u32,
     /// From this time on, servers start with the newest release.
     upgrade_at: Time,
-    /// The kind of locks in the configuration. `None` leaves the rules alone.
-    locks: Option<Locks>,
+    /// Whether all servers are configured to stay at level 0.
+    keeps_first_rules: bool,
+    /// The kind of locks in the configuration.
+    locks: Locks,
     /// The servers that have the other kind in theirs.
     differing: BTreeSet<NodeId>,
     /// Whether servers of the newest release are witnesses (S4). Those of release 0.2.0 are not.
@@ -28,7 +31,7 @@ pub struct Releases {
 impl Releases {
     /// Every server has the newest release and this kind of locks.
     pub fn newest(locks: Locks) -> Releases {
-        Releases { locks: Some(locks), ..Releases::default() }
+        Releases { locks, ..Releases::default() }
     }
 
     pub fn draw(rng: &mut SplitMix64, servers: &BTreeSet<NodeId>) -> Releases {
@@ -39,7 +42,8 @@ impl Releases {
         let mut some = |all: bool| servers.iter().copied().filter(|_| all && rng.one_in(2)).collect();
         let (old, differing) = (some(upgrades), some(differs));
         let old_level = rng.below(u64::from(HIGHEST_LEVEL)) as u32;
-        Releases { old, old_level, upgrade_at, locks, differing, witnesses: false }
+        let (keeps_first_rules, locks) = (locks.is_none(), locks.unwrap_or_default());
+        Releases { old, old_level, upgrade_at, keeps_first_rules, locks, differing, witnesses: false }
     }
 
     /// Lets the newest release have witnesses.
@@ -57,10 +61,14 @@ impl Releases {
 
     /// The limits with which a server starts.
     pub fn limits(&self, server: NodeId, now: Time, limits: Limits) -> Limits {
-        let highest_level = if self.is_old(server, now) { self.old_level } else { HIGHEST_LEVEL };
+        let highest_level = match self.is_old(server, now) {
+            _ if self.keeps_first_rules => 0,
+            true => self.old_level,
+            false => HIGHEST_LEVEL,
+        };
         let locks = match self.locks {
-            Some(Locks::Shared) if self.differing.contains(&server) => Some(Locks::Exclusive),
-            Some(Locks::Exclusive) if self.differing.contains(&server) => Some(Locks::Shared),
+            Locks::Shared if self.differing.contains(&server) => Locks::Exclusive,
+            Locks::Exclusive if self.differing.contains(&server) => Locks::Shared,
             usual => usual,
         };
         Limits { highest_level, locks, ..limits }

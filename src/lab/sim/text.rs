@@ -35,7 +35,7 @@ fn block(command: Command<'_>) -> String {
         Command::Bundle { id, bundle, .. } => {
             let all: Vec<String> = bundle.transfers().map(|transfer| transfer.to_string()).collect();
             let key = bundle.key.map_or(String::new(), |key| {
-                format!(" key {} until {}", String::from_utf8_lossy(key.text), key.until)
+                format!(" {:?} key {} until {}", key.intent, String::from_utf8_lossy(key.text), key.until)
             });
             let participants: Vec<ShardId> = bundle.participants().collect();
             format!("transaction {id}{key} {} for {participants:?}", all.join(" "))

@@ -38,7 +38,7 @@ impl Shard {
     /// The rules that this server would propose as a leader. `None` if they are in force already,
     /// or if some server has not reported its level yet.
     fn wanted_rules(&self) -> Option<Rules> {
-        let (locks, present) = (self.limits.locks?, self.bank.rules());
+        let (locks, present) = (self.limits.locks, self.bank.rules());
         let others = self.topology.servers_of(self.shard).filter(|server| *server != self.me);
         let supported: Option<Vec<u32>> = others.map(|s| self.levels.supported.get(&s).copied()).collect();
         // The kind of locks may change although a server is away or outdated.

@@ -44,8 +44,7 @@ fn answers(out: &Output) -> Vec<(u64, Result<u64, Status>)> {
 
 /// A shard of one server with shared locks.
 fn shared() -> (Shard, Time) {
-    let (shard, now) = alone();
-    let mut shard = shard.with_limits(Limits { locks: Some(Locks::Shared), ..Limits::default() });
+    let (mut shard, now) = alone();
     turn(&mut shard, now, Input::Timer { random: 1 });
     assert_eq!(shard.bank().rules().locks, Locks::Shared);
     (shard, now)

@@ -1,7 +1,6 @@
 //! The time of a shard, the end of its reservations, and the limit of its keys.
 
 use super::*;
-use crate::config::Locks;
 use crate::protocol::bank::Status;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, ShardTime, hash_contents};
@@ -27,7 +26,7 @@ impl Leader {
         let timeouts = Timeouts::default();
         let replica = Replica::new(S1, vec![S1], timeouts, Time(0), 1, DurableState::default());
         let shard = Shard::new(S1, topology, timeouts, Time(0), replica, Bank::new(topology, ShardId(1)));
-        let shard = shard.with_limits(Limits { locks: Some(Locks::Shared), keys, ..Limits::default() });
+        let shard = shard.with_limits(Limits { keys, ..Limits::default() });
         let mut leader = Leader { shard, now: Time(0), latency: Duration::ZERO, next_seq: 1 };
         leader.wait(1_000);
         assert!(leader.shard.replica().is_leader());

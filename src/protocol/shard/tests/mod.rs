@@ -367,11 +367,12 @@ fn a_request_names_no_more_sequences_than_a_window_and_its_outcomes_have() {
     let out = turn(&mut shard, now, fences(17));
     assert!(matches!(&out.replies[..], [(_, Response::Refused { why: Refusal::Malformed(_), .. })]));
     // Two requests that are allowed by themselves go into separate slots.
+    let before = shard.bank().applied();
     let mut out = Output::default();
     shard.step(now, fences(16), &mut out);
     let out = turn(&mut shard, now, fences(1));
     assert_eq!(out.replies.len(), 2);
-    assert_eq!(shard.bank().applied(), Slot(2));
+    assert_eq!(shard.bank().applied(), Slot(before.0 + 2));
 }
 
 /// Only a leader decides which disk of a server counts. A client that could do so would make votes

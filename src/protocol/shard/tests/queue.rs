@@ -1,7 +1,6 @@
 //! What waits for a slot of a leader, and what finds no place.
 
 use super::*;
-use crate::config::Locks;
 use crate::protocol::paxos::message::Learner;
 
 fn transfers(request: u64, count: u32) -> Input {
@@ -18,8 +17,7 @@ fn transfers(request: u64, count: u32) -> Input {
 /// fill the queue, and clients hear *busy*.
 #[test]
 fn blocks_of_the_leader_wait_only_once() {
-    let (shard, mut now) = leader_of_three();
-    let mut shard = shard.with_limits(Limits { locks: Some(Locks::default()), ..Limits::default() });
+    let (mut shard, mut now) = leader_of_three();
     let level = Limits::default().highest_level;
     turn(&mut shard, now, transfers(1, 1));
     for server in [S2, NodeId(3)] {

@@ -9,8 +9,7 @@ const SHARED: Rules = Rules { level: 1, locks: Locks::Shared };
 
 #[test]
 fn a_leader_proposes_rules_once_every_server_supports_them() {
-    let (shard, now) = leader_of_three();
-    let mut shard = shard.with_limits(Limits { locks: Some(Locks::Shared), ..Limits::default() });
+    let (mut shard, now) = leader_of_three();
     let mut proposes = |server, level| {
         let out = turn(&mut shard, now, Input::Supports { server: NodeId(server), level });
         out.events.contains(&Event::RulesProposed(SHARED))
@@ -46,8 +45,6 @@ fn a_snapshot_under_newer_rules_stops_the_server() {
 #[test]
 fn a_shard_issues_more_sessions_once_all_shards_have_the_rules_for_it() {
     let (mut shard, start) = alone();
-    let limits = Limits { locks: Some(Locks::Shared), ..Limits::default() };
-    shard = shard.with_limits(limits);
     turn(&mut shard, start, Input::Timer { random: 1 });
     let newest = Rules { level: HIGHEST_LEVEL, ..SHARED };
     assert_eq!((shard.bank().rules(), shard.bank().has_more_sessions()), (newest, false));
@@ -75,7 +72,7 @@ fn an_outdated_server_prevents_no_change_of_the_locks() {
     let mut bytes = Vec::new();
     command::put_level(&mut bytes, SHARED, "0.2.0");
     let (shard, now) = leader_with(vec![(Ballot::new(0, S2), Value(bytes.into()))]);
-    let mut shard = shard.with_limits(Limits { locks: Some(Locks::Exclusive), ..Limits::default() });
+    let mut shard = shard.with_limits(Limits { locks: Locks::Exclusive, ..Limits::default() });
     turn(&mut shard, now, Input::Supports { server: S2, level: 1 });
     turn(&mut shard, now, Input::Supports { server: NodeId(3), level: 0 });
     let exclusive = Rules { locks: Locks::Exclusive, ..SHARED };
