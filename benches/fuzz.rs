@@ -7,7 +7,14 @@
 //!
 //! Exit status: 0 if everything held, 101 with the seed of the input if not.
 
+#[path = "../tests/digests/damage.rs"]
+mod damage;
+#[path = "../tests/digests/log.rs"]
+#[expect(dead_code, reason = "the fuzzer records no logs")]
+mod log;
+
 use std::process::ExitCode;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
@@ -25,6 +32,9 @@ use shardpaxosbank::resp;
 use shardpaxosbank::server::http::request;
 use shardpaxosbank::types::{AccountId, NodeId, Transfer, Value};
 
+use crate::damage::{apply_damaged, below, damage};
+use crate::log::Log;
+
 #[derive(Clone, Copy, ValueEnum, Debug)]
 enum Decoder {
     /// The division of a stream into frames.
@@ -35,6 +45,8 @@ enum Decoder {
     Http,
     /// The contents of the first frames: hellos, capabilities, requests and calls.
     Hello,
+    /// The blocks of clients, and the bank that applies them.
+    Blocks,
 }
 
 #[derive(Parser)]
@@ -55,7 +67,7 @@ struct Args {
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    let all = [Decoder::Frames, Decoder::Resp, Decoder::Http, Decoder::Hello];
+    let all = [Decoder::Frames, Decoder::Resp, Decoder::Http, Decoder::Hello, Decoder::Blocks];
     for decoder in args.decoder.map_or(all.to_vec(), |one| vec![one]) {
         let (begun, span) = (processor_time(), Duration::from_secs_f64(args.minutes * 60.0));
         let (mut seed, mut accepted) = (args.seed, 0_u64);
@@ -89,49 +101,7 @@ fn feed(decoder: Decoder, seed: u64) -> bool {
         Decoder::Resp => redis(&mut random),
         Decoder::Http => http(&mut random),
         Decoder::Hello => hello(&mut random),
-    }
-}
-
-// ---- the generator ----
-
-fn below(random: &mut SplitMix64, limit: usize) -> usize {
-    (random.next_u64() % limit.max(1) as u64) as usize
-}
-
-/// Numbers at which decoders go wrong.
-const NUMBERS: [u64; 12] = [0, 1, 2, 127, 255, 256, 4095, 65_535, 65_536, 0x7fff_ffff, 0xffff_ffff, u64::MAX];
-
-/// Damages an input in a few places, or in none.
-fn damage(random: &mut SplitMix64, bytes: &mut Vec<u8>, other: &[u8]) {
-    for _ in 0..below(random, 5) {
-        let at = below(random, bytes.len() + 1);
-        let end = (at + 1 + below(random, 40)).min(bytes.len());
-        match below(random, 8) {
-            0 if at < bytes.len() => bytes[at] ^= 1 << below(random, 8),
-            1 if at < bytes.len() => bytes[at] = random.next_u64() as u8,
-            2 => _ = bytes.drain(at.min(end)..end),
-            3 => {
-                let again = bytes[at.min(end)..end].to_vec();
-                bytes.splice(at..at, again);
-            }
-            4 => bytes.truncate(at),
-            5 => {
-                let from = below(random, other.len() + 1);
-                bytes.splice(at..at, other[from..].iter().copied());
-            }
-            6 => {
-                let number = NUMBERS[below(random, NUMBERS.len())].to_le_bytes();
-                let width = [1, 2, 4, 8][below(random, 4)];
-                let end = (at + width).min(bytes.len());
-                bytes.splice(at..end, number[..width].iter().copied());
-            }
-            _ => {
-                // In place of a number in decimal digits.
-                let digits = bytes.iter().skip(at).take_while(|byte| byte.is_ascii_digit()).count();
-                let number = NUMBERS[below(random, NUMBERS.len())].to_string();
-                bytes.splice(at..at + digits, number.into_bytes());
-            }
-        }
+        Decoder::Blocks => blocks(&mut random),
     }
 }
 
@@ -322,4 +292,12 @@ fn hello(random: &mut SplitMix64) -> bool {
         codec::decode::<Order>(&bytes).is_ok(),
     ];
     hello.is_ok() || others.contains(&true)
+}
+
+fn blocks(random: &mut SplitMix64) -> bool {
+    static LOGS: LazyLock<Vec<Log>> = LazyLock::new(Log::stored);
+    let log = &LOGS[below(random, LOGS.len())];
+    let mut applied = 0;
+    apply_damaged(log, random, |_| applied += 1);
+    applied > 0
 }

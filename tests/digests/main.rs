@@ -12,21 +12,26 @@
 //!
 //! This runs the seeds, and stores the smallest of their logs that have situations which no stored
 //! log has.
+//!
+//! The logs are also a source of valid blocks, which one test damages before a bank applies them.
 
+mod damage;
 mod log;
 mod situations;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Locks, Rules};
+use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::protocol::bank::keys::KeyAnswer;
 use shardpaxosbank::protocol::bank::{Effects, Status};
 use shardpaxosbank::types::Reason;
 
+use crate::damage::apply_damaged;
 use crate::log::{Log, Marks};
-use crate::situations::{KINDS, Situation, situations};
+use crate::situations::{KINDS, Situation, kind, situations};
 
 /// The stored logs, including those that `RECORD_SEEDS` adds.
 static LOGS: LazyLock<Vec<Log>> = LazyLock::new(|| {
@@ -110,4 +115,14 @@ fn stored_logs_have_every_kind_of_block_at_every_level() {
     for status in reasons.map(Status::Aborted).into_iter().chain(answers.map(Status::Keyed)).chain(others) {
         assert!(all.iter().any(|met| met.status == status.code()), "no log has the result {status:?}");
     }
+}
+
+#[test]
+fn commands_from_outside_never_panic() {
+    let (mut random, mut applied) = (SplitMix64::new(1), BTreeMap::<&str, usize>::new());
+    for log in LOGS.iter().cycle().take(3 * LOGS.len()) {
+        apply_damaged(log, &mut random, |block| *applied.entry(kind(block)).or_default() += 1);
+    }
+    assert!(applied.values().sum::<usize>() > 4000, "few damaged blocks reach the bank: {applied:?}");
+    assert!(applied.len() >= 20, "few kinds of damaged blocks reach the bank: {applied:?}");
 }
