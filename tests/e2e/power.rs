@@ -10,7 +10,6 @@ use std::thread::JoinHandle;
 use crossbeam::channel::{Sender, unbounded};
 use mio::Waker;
 use parking_lot::Mutex;
-use shardpaxosbank::config::rules::Locks;
 use shardpaxosbank::config::{Limits, Settings, Timeouts, Topology};
 use shardpaxosbank::connections::clock::Clock;
 use shardpaxosbank::connections::status::Status;
@@ -52,8 +51,7 @@ struct Bank {
 /// Causes the first snapshot after a few hundred transfers. Its pieces are tiny, so that the power
 /// sometimes fails while one is being written.
 fn limits() -> Limits {
-    let locks = Locks::default().into();
-    Limits { snapshot_bytes: 8 << 10, piece_bytes: 64, digest_slots: 8, locks, ..Limits::default() }
+    Limits { snapshot_bytes: 8 << 10, piece_bytes: 64, digest_slots: 8, ..Limits::default() }
 }
 
 impl Bank {
