@@ -56,7 +56,7 @@ const DAMAGED_BLOCKS: u64 = 4;
 const ATTEMPTS: usize = 8;
 
 /// Applies a log in which some blocks of clients are damaged, but still pass the decoder, and shows
-/// each of these to `applied`. Panics if the bank does, or if its image cannot be loaded in the end.
+/// each of these to `applied`. Panics if the bank does, or if its last image cannot be loaded.
 pub fn apply_damaged(log: &Log, random: &mut SplitMix64, mut applied: impl FnMut(&Command<'_>)) {
     let all: Vec<&[u8]> = log.slots().flat_map(|(_, value, _)| command::encoded_blocks(&value.0)).collect();
     let (mut bank, mut effects) = (log.empty_bank(), Effects::default());

@@ -49,8 +49,8 @@ impl World {
 
     // ---- the beginning -------------------------------------------------------------------------
 
-    /// The initial states. Without a client, the servers know only their rules. With one, every cluster has
-    /// a leader, and the client's prepares are under way.
+    /// The initial states. Without a client, the servers know only their rules. With one, every
+    /// cluster has a leader, and the client's prepares are under way.
     pub fn initial(&self) -> Vec<State> {
         if self.bounds.amounts.is_empty() {
             return vec![self.empty(0)];
