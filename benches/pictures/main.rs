@@ -13,6 +13,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::json;
 use shardpaxosbank::commands::cluster::{Cluster, DataDir, Fleet};
 use shardpaxosbank::config::{Settings, Topology};
@@ -146,7 +147,7 @@ fn open(url: &str, (width, height): (u32, u32)) -> Browser {
 fn photograph(browser: &mut Browser) -> Vec<u8> {
     let picture = browser.call("Page.captureScreenshot", json!({"format": "png"}));
     let text = picture["data"].as_str().expect("a picture");
-    palette::shrink(&data_encoding::BASE64.decode(text.as_bytes()).expect("Base64"))
+    palette::shrink(&BASE64_STANDARD.decode(text).expect("Base64"))
 }
 
 /// A Redis client.

@@ -1,5 +1,8 @@
 //! Parses requests. This is the first code that sees the bytes of strangers.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+
 use crate::resp::command::Credentials;
 use crate::server::http::pages::Answer;
 
@@ -50,31 +53,10 @@ fn basic(value: &[u8]) -> Option<Credentials> {
     if !scheme.eq_ignore_ascii_case("basic") {
         return None;
     }
-    let decoded = decode_base64(encoded.trim())?;
+    let decoded = STANDARD_NO_PAD.decode(encoded.trim().trim_end_matches('=')).ok()?;
     let colon = decoded.iter().position(|byte| *byte == b':')?;
     let user = String::from_utf8(decoded[..colon].to_vec()).ok()?;
     Some(Credentials { user, password: decoded[colon + 1..].to_vec() })
-}
-
-fn decode_base64(text: &str) -> Option<Vec<u8>> {
-    let mut decoded = Vec::new();
-    let (mut bits, mut count) = (0_u32, 0);
-    for byte in text.trim_end_matches('=').bytes() {
-        let digit = match byte {
-            b'A'..=b'Z' => byte - b'A',
-            b'a'..=b'z' => byte - b'a' + 26,
-            b'0'..=b'9' => byte - b'0' + 52,
-            b'+' => 62,
-            b'/' => 63,
-            _ => return None,
-        };
-        (bits, count) = ((bits << 6) | u32::from(digit), count + 6);
-        if count >= 8 {
-            count -= 8;
-            decoded.push((bits >> count) as u8);
-        }
-    }
-    Some(decoded)
 }
 
 #[cfg(test)]
