@@ -37,44 +37,52 @@ impl<T> Queue<T> {
 }
 
 /// Transactions with the same participants that have no sequence numbers yet.
-#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
-struct Batch {
-    plain: Queue<Transfer>,
-    others: Queue<Txn>,
-}
-
-impl Batch {
-    fn is_empty(&self) -> bool {
-        self.plain.tags.is_empty() && self.others.tags.is_empty()
-    }
-
+trait Batch {
     /// Takes out the transactions of one group, at most `most`, and their tags. A shard gets all
     /// blocks of a group in one request, so they have to fit into a frame.
-    fn take(&mut self, most: usize, frame_bytes: usize) -> Option<(Contents, Vec<u64>)> {
-        let fitting = most.min(Contents::fitting(&self.others.items, frame_bytes));
-        self.others.take(fitting, Contents::Txns).or_else(|| self.plain.take(most, Contents::Plain))
+    fn take_group(&mut self, most: usize, frame_bytes: usize) -> Option<(Contents, Vec<u64>)>;
+}
+
+impl Batch for Queue<Transfer> {
+    fn take_group(&mut self, most: usize, _: usize) -> Option<(Contents, Vec<u64>)> {
+        self.take(most, Contents::Plain)
+    }
+}
+
+impl Batch for Queue<Txn> {
+    fn take_group(&mut self, most: usize, frame_bytes: usize) -> Option<(Contents, Vec<u64>)> {
+        self.take(most.min(Contents::fitting(&self.items, frame_bytes)), Contents::Txns)
     }
 }
 
 /// The transactions that need only a sequence number, by their participants.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
-pub(super) struct Batches(BTreeMap<Participants, Batch>);
+pub(super) struct Batches {
+    plain: BTreeMap<Participants, Queue<Transfer>>,
+    /// Each shard gets these in the order of their submission, so that a `POST` does not overtake
+    /// the `HOLD` before it in a pipeline.
+    others: Vec<(Participants, Queue<Txn>)>,
+}
 
 impl Batches {
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.plain.is_empty() && self.others.is_empty()
     }
 
     pub fn push(&mut self, tag: u64, txn: Txn) {
         let participants = txn.participants().clone();
-        match txn.as_plain() {
-            Some(transfer) => self.push_plain(tag, transfer, participants),
-            None => self.0.entry(participants).or_default().others.push(tag, txn),
+        if let Some(transfer) = txn.as_plain() {
+            return self.push_plain(tag, transfer, participants);
+        }
+        let shares_a_shard = |others: &[ShardId]| others.iter().any(|shard| participants.contains(shard));
+        match self.others.iter_mut().rfind(|(others, _)| shares_a_shard(others)) {
+            Some((others, queue)) if *others == participants => queue.push(tag, txn),
+            _ => self.others.push((participants, Queue { tags: vec![tag], items: vec![txn] })),
         }
     }
 
     pub fn push_plain(&mut self, tag: u64, transfer: Transfer, participants: Participants) {
-        self.0.entry(participants).or_default().plain.push(tag, transfer);
+        self.plain.entry(participants).or_default().push(tag, transfer);
     }
 }
 
@@ -83,13 +91,20 @@ impl Coordinator {
     pub(super) fn form_groups(&mut self, now: Time, out: &mut Output) {
         let own = self.sessions.own();
         let mut batches = std::mem::take(&mut self.admission.batches);
-        batches.0.retain(|participants, batch| {
+        let mut form = |participants: &[ShardId], batch: &mut dyn Batch| {
             if let Some(why) = self.obstacle(now, participants).or(self.no_session(now)) {
                 self.refuse_batch(participants, batch, why, out);
             } else if let Some(session) = own {
                 self.number_batch(session, participants, batch);
             }
-            !batch.is_empty()
+        };
+        batches.others.retain_mut(|(participants, queue)| {
+            form(participants, queue);
+            !queue.tags.is_empty()
+        });
+        batches.plain.retain(|participants, queue| {
+            form(participants, queue);
+            !queue.tags.is_empty()
         });
         self.admission.batches = batches;
         let wants_session = self.admission.wants_session();
@@ -111,8 +126,14 @@ impl Coordinator {
         self.sessions.is_hopeless(now, self.timeouts.read()).then_some(Reason::NoSession)
     }
 
-    fn refuse_batch(&mut self, participants: &[ShardId], batch: &mut Batch, why: Reason, out: &mut Output) {
-        while let Some((contents, tags)) = batch.take(usize::MAX, usize::MAX) {
+    fn refuse_batch(
+        &mut self,
+        participants: &[ShardId],
+        batch: &mut dyn Batch,
+        why: Reason,
+        out: &mut Output,
+    ) {
+        while let Some((contents, tags)) = batch.take_group(usize::MAX, usize::MAX) {
             for (i, tag) in tags.into_iter().enumerate() {
                 self.answer(tag, contents.txn(i, participants).unsent(why), None, out);
             }
@@ -121,10 +142,10 @@ impl Coordinator {
 
     /// Forms groups while the window of the session has room. The rest of the batch waits until the
     /// mark moves, or until `renew_session` replaces the session.
-    fn number_batch(&mut self, session: Session, participants: &[ShardId], batch: &mut Batch) {
+    fn number_batch(&mut self, session: Session, participants: &[ShardId], batch: &mut dyn Batch) {
         loop {
             let most = self.limits.group_max.min(self.window_left(session, participants));
-            let Some((contents, tags)) = batch.take(most, self.limits.frame_bytes) else { return };
+            let Some((contents, tags)) = batch.take_group(most, self.limits.frame_bytes) else { return };
             let range = self.sessions.take_range(session, tags.len());
             let group_id = self.begin_group(Group::new(range, participants.to_vec(), contents, tags));
             for shard in participants {

@@ -281,3 +281,19 @@ fn a_question_about_the_rules_finds_the_next_leader() {
         assert_eq!(world.coordinator.links[0].leader(), None);
     }
 }
+
+/// A pipeline may have a `HOLD`, which stays in one shard, and then its `POST` to another shard.
+#[test]
+fn a_shard_gets_transactions_in_the_order_of_their_submission() {
+    let together = |tag, to| {
+        let transfer = Transfer { from: AccountId(3), to: AccountId(to), amount: 1 };
+        Input::Submit { tag, op: Op::Bundle { id: None, transfers: [transfer; 2].into() } }
+    };
+    let out = client().turn([together(1, 4), together(2, 1), together(3, 4)]);
+    let (_, blocks) = frame(&out.send, S2);
+    let are_local = command::blocks(&blocks.0).filter_map(|block| match block {
+        Ok(Command::Bundle { bundle, .. }) => Some(bundle.is_local()),
+        _ => None,
+    });
+    assert_eq!(are_local.collect::<Vec<_>>(), [true, false, true]);
+}
