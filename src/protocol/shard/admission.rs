@@ -42,6 +42,10 @@ impl Shard {
                     }
                     (records, true)
                 }
+                // The lock of a `POST` keeps no name, so no image could be read while it exists.
+                Command::Bundle { bundle, name: Some(_), .. } if bundle.key.is_some() => {
+                    return Err("a transaction has an id of its client or a key, but not both".into());
+                }
                 Command::Bundle { bundle, .. } => {
                     self.check_bundle(&bundle)?;
                     continue;

@@ -260,3 +260,19 @@ fn a_dispute_about_digests_does_not_speed_up_the_time() {
     leader.wait(2_000);
     assert!((1_500..=2_000).contains(&leader.logged()), "{} ms", leader.logged());
 }
+
+#[test]
+fn a_transaction_with_both_a_name_and_a_key_is_refused() {
+    let transfers = [Transfer { from: AccountId(1), to: AccountId(3), amount: 1 }];
+    let contents = hash_contents(&transfers);
+    let key = Keyed { account: AccountId(1), text: b"a", contents, until: 60_000, intent: Intent::Post };
+    let (id, shards) = (TxnId { session: SESSION, seq: 1 }, [ShardId(1), ShardId(2)]);
+    for name in [None, Some(transfers[0])] {
+        let mut blocks = Vec::new();
+        command::put_bundle(&mut blocks, id, &shards, &transfers, name, Some(key));
+        let request = Request::Submit { request: 1, blocks: Value::from_slice(&blocks) };
+        let replies = Leader::new(10).turn(vec![Input::Request { client: ClientId(1), request }]);
+        let is_refused = matches!(replies[..], [Response::Refused { why: Refusal::Malformed(_), .. }]);
+        assert_eq!(is_refused, name.is_some(), "{replies:?}");
+    }
+}
