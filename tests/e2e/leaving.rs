@@ -29,11 +29,13 @@ fn a_rolling_restart_fails_no_request() {
                 let (addresses, over, down) = (&addresses, &over, &down);
                 scope.spawn(move || {
                     let (mut failed, mut done, mut at, mut guest) = (Vec::new(), 0, 0, None);
+                    let mut last_down = 0;
                     while !over.load(Ordering::Relaxed) {
                         // Locked during a request, so that no server is stopped while its client
                         // waits for an answer.
                         let down = down.lock().expect("nobody panics");
-                        if at == 0 || at == *down {
+                        // A slow client may have missed the whole restart of its server.
+                        if std::mem::replace(&mut last_down, *down) != *down || at == 0 {
                             at = (1..=9)
                                 .cycle()
                                 .skip(2 * client as usize)
