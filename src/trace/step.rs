@@ -28,7 +28,7 @@ pub fn ballot_of(message: &Message) -> Option<Ballot> {
     }
 }
 
-/// What a step means for a row. The page has a text for each.
+/// The meaning of a step for a row. The page has a text for each.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Role {
     Request,

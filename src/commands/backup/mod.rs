@@ -45,7 +45,7 @@ struct Content {
     cluster_id: String,
     topology: Topology,
     shards: Vec<ShardFile>,
-    /// What a salvaged copy lacks. Releases that do not know this field find the checksum wrong.
+    /// The gaps in a salvaged copy. Releases that do not know this field find the checksum wrong.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     left_out: Vec<String>,
 }
@@ -72,10 +72,10 @@ impl Content {
     }
 }
 
-/// What a command did.
+/// The result of a command.
 struct Done {
     text: String,
-    /// What the copy lacks.
+    /// The gaps in the copy.
     left_out: Vec<String>,
 }
 

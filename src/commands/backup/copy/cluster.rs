@@ -32,7 +32,7 @@ pub(super) struct Cluster<'a, D: Disk> {
     topology: Topology,
     shard: ShardId,
     disks: Vec<ServerLog<'a, D>>,
-    /// What is wrong with single disks, including those that cannot be opened.
+    /// The faults of single disks, including those that cannot be opened.
     pub faults: Vec<String>,
 }
 
@@ -46,7 +46,7 @@ struct ServerLog<'a, D: Disk> {
     wal: Wal<D>,
 }
 
-/// What the disks know as decided.
+/// The decided state and values that the disks hold.
 pub(super) struct Decided {
     /// The newest state that a disk can start from.
     base: Bank,

@@ -48,7 +48,7 @@ pub struct Backup {
     /// Names the slots that the state lacks although clients may have been told of them. The copy
     /// is complete only if this is empty.
     pub left_out: Vec<String>,
-    /// What is wrong with single disks.
+    /// The faults of single disks.
     pub faults: Vec<String>,
 }
 

@@ -74,7 +74,7 @@ pub enum Change {
     Rejoin,
 }
 
-/// What the commands of a prompt refer to.
+/// The bank and the sets to which the commands of a prompt refer.
 #[derive(Clone, Copy, Debug)]
 pub struct Language {
     pub topology: Topology,
