@@ -105,11 +105,10 @@ impl Fleet for Processes {
     fn console(&mut self) -> Result<String, CommandError> {
         let servers = self.config.context.topology.servers();
         let mut live = servers.filter(|server| self.states[server] != ServerState::Crashed);
-        let page = live.find_map(|server| self.config.context.addresses[&server].admin.as_ref());
+        let page = live.find_map(|server| self.config.context.console(server));
         let none =
             || CommandError::failure("no server that is up has an `admin` address in the configuration");
-        let scheme = if self.config.context.security().is_some() { "https" } else { "http" };
-        page.map(|address| format!("{scheme}://{address}/")).ok_or_else(none)
+        page.ok_or_else(none)
     }
 
     fn crash(&mut self, server: NodeId) -> Result<(), CommandError> {
