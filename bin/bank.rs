@@ -186,7 +186,7 @@ struct Config {
 struct Named {
     #[arg(help = CONFIG_HELP, value_parser = config_file())]
     bank: Option<PathBuf>,
-    /// The same as BANK. Without either, $BANK_CONFIG names the bank, or else it is ./cluster.toml.
+    /// Another way to name the bank. The default is $BANK_CONFIG, or ./cluster.toml if it is unset.
     #[arg(long, value_name = "BANK", value_parser = config_file(), conflicts_with = "bank")]
     config: Option<PathBuf>,
 }

@@ -60,7 +60,8 @@ pub enum Part {
     Clock(Clock),
     /// The keys of one bucket, or as many of them as fit into a part.
     Keys(Vec<KeyEntry>),
-    /// The same for reservations. They precede all locks, which may spend them.
+    /// The reservations of one bucket, or as many of them as fit into a part. They precede all
+    /// locks, because a lock may spend one.
     Reservations(Vec<Reservation>),
     /// The number of accounts in the bank, if it has grown.
     TotalAccounts(u64),

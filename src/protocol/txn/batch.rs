@@ -59,8 +59,8 @@ impl Batch for Queue<Txn> {
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(super) struct Batches {
     plain: BTreeMap<Participants, Queue<Transfer>>,
-    /// Each shard gets these in the order of their submission, so that a `POST` does not overtake
-    /// the `HOLD` before it in a pipeline.
+    /// Each shard gets these in the order in which they became ready, so grouping reorders nothing.
+    /// A transaction that still waits for its shard's time may be overtaken all the same.
     others: Vec<(Participants, Queue<Txn>)>,
 }
 

@@ -137,7 +137,7 @@ impl Txn {
         Txn::without_key(topology, id, Body::Transfer(transfer))
     }
 
-    /// The same for any number of transfers that take effect together.
+    /// One or more transfers that take effect together, under their client's id, if there is one.
     pub fn transfers(topology: &Topology, id: Option<TxnId>, all: Arc<[Transfer]>) -> Result<Txn, Reason> {
         Txn::without_key(topology, id, Body::new(all, Intent::Pay))
     }
