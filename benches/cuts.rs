@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use shardpaxosbank::commands::allocator;
 use shardpaxosbank::config::{Locks, Rules, Topology, limits};
 use shardpaxosbank::protocol::bank::command::{self, Keyed, Range};
-use shardpaxosbank::protocol::bank::pending::Intent;
+use shardpaxosbank::protocol::bank::reservations::Intent;
 use shardpaxosbank::protocol::bank::{Bank, Effects, Image, Incoming, Verifier, named_window};
 use shardpaxosbank::types::{AccountId, Session, ShardId, Transfer, TxnId, Value};
 

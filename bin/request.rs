@@ -1,10 +1,12 @@
 //! The requests of `bank client`, as people type them.
 
 use clap::Subcommand;
-use shardpaxosbank::bank::pending::Intent;
+use shardpaxosbank::bank::reservations::Intent;
 use shardpaxosbank::commands::client::ClientRequest;
 use shardpaxosbank::testset;
-use shardpaxosbank::types::{AccountId, MOST_HISTORY, MOST_HOLD_SECONDS, MOST_KEY_BYTES, Transfer, TxnId};
+use shardpaxosbank::types::{
+    AccountId, MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer, TxnId,
+};
 
 const KEY_HELP: &str = "A text of your own, such as the number of an order. Under the same key money moves at most once, \
     however often this is repeated within 24 hours";
@@ -46,7 +48,7 @@ pub enum Request {
         #[arg(long, help = KEY_HELP, value_parser = key)]
         key: String,
         /// Seconds until the money comes back, from 1 to 31,536,000 (a year).
-        #[arg(long, value_parser = clap::value_parser!(u64).range(1..=MOST_HOLD_SECONDS))]
+        #[arg(long, value_parser = clap::value_parser!(u64).range(1..=MAX_RESERVATION_SECONDS))]
         ttl: u64,
     },
     /// Make a transfer with money that was reserved. A lower amount releases the rest.
@@ -70,7 +72,7 @@ pub enum Request {
     History {
         account: u64,
         /// How many transfers to list.
-        #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=i64::from(MOST_HISTORY)))]
+        #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_HISTORY)))]
         count: u32,
     },
     /// Open a session, whose ids can name transfers, and print its name.
@@ -88,7 +90,7 @@ pub enum Request {
         /// Read the newest balance, or show what each server has applied.
         #[arg(long, value_enum, default_value_t = Consistency::Linearizable)]
         consistency: Consistency,
-        /// Also print the money that is reserved for pending transfers.
+        /// Also print the money that is reserved.
         #[arg(long, conflicts_with = "consistency")]
         reserved: bool,
     },
@@ -102,8 +104,8 @@ pub enum Consistency {
 
 fn key(text: &str) -> Result<String, String> {
     match text.len() {
-        1..=MOST_KEY_BYTES => Ok(text.into()),
-        length => Err(format!("a key has 1 to {MOST_KEY_BYTES} bytes, not {length}")),
+        1..=MAX_KEY_BYTES => Ok(text.into()),
+        length => Err(format!("a key has 1 to {MAX_KEY_BYTES} bytes, not {length}")),
     }
 }
 

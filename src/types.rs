@@ -401,15 +401,15 @@ pub struct Transfer {
 }
 
 /// Size of the longest key that a client may give to a transaction.
-pub const MOST_KEY_BYTES: usize = 128;
+pub const MAX_KEY_BYTES: usize = 128;
 /// The most transfers that a client can list for one account.
-pub const MOST_HISTORY: u32 = 1000;
+pub const MAX_HISTORY: u32 = 1000;
 /// The longest time for which a client reserves money: a year.
-pub const MOST_HOLD_SECONDS: u64 = 366 * 24 * 3600;
+pub const MAX_RESERVATION_SECONDS: u64 = 366 * 24 * 3600;
 
 impl Transfer {
     /// The most transfers that one transaction may have.
-    pub const MOST_TOGETHER: usize = 1000;
+    pub const MAX_PER_TRANSACTION: usize = 1000;
 }
 
 macro_rules! show {

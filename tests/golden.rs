@@ -44,7 +44,7 @@ use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Limits, Locks, Timeouts, Topology};
 use shardpaxosbank::lab::sim::releases::Releases;
 use shardpaxosbank::lab::sim::{Harm, Options, Place, Trace, Weather, World};
-use shardpaxosbank::protocol::bank::pending::Intent;
+use shardpaxosbank::protocol::bank::reservations::Intent;
 use shardpaxosbank::protocol::txn::Op;
 use shardpaxosbank::storage::Retention;
 use shardpaxosbank::types::{AccountId, NodeId, Time, Transfer, TxnId};
@@ -173,7 +173,7 @@ impl Runner {
                 replica.promised(),
                 replica.decided(),
                 replica.position(),
-                bank.holds().len()
+                bank.locks().len()
             );
         }
         Ok(text)

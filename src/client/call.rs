@@ -34,7 +34,7 @@ impl Order {
     ///
     /// [`Error::TransactionSize`].
     pub fn transaction(id: TxnId, transfers: &[Transfer]) -> Result<Order, Error> {
-        if !(1..=Transfer::MOST_TOGETHER).contains(&transfers.len()) {
+        if !(1..=Transfer::MAX_PER_TRANSACTION).contains(&transfers.len()) {
             return Err(Error::TransactionSize { transfers: transfers.len() });
         }
         Ok(Order { id, op: Op::Bundle { id: Some(id), transfers: transfers.into() } })

@@ -257,7 +257,7 @@ fn parse(text: &str) -> Result<(ClusterConfig, Secrets), (Option<usize>, String)
     let keep = file.keep.with_defaults();
     keep.validate().map_err(|e| whole(format!("[keep] {e}")))?;
     let connections = file.limits.connections.unwrap_or(limits::CONNECTIONS);
-    let (least, most) = (limits::CONNECTIONS_LEAST, limits::CONNECTIONS_MOST);
+    let (least, most) = (limits::CONNECTIONS_LEAST, limits::MAX_CONNECTIONS);
     if !(least..=most).contains(&connections) {
         return Err(whole(format!("[limits] connections {connections}: must be {least} to {most}")));
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::client::keyed::NOT_RESERVED;
-use crate::types::{MOST_KEY_BYTES, Reason, Transfer, TxnId};
+use crate::types::{MAX_KEY_BYTES, Reason, Transfer, TxnId};
 
 /// Why a call has no result. [`Error::is_definite`] tells whether the program may send a transfer
 /// again under another id.
@@ -110,7 +110,7 @@ impl fmt::Display for Error {
             ),
             Error::NoSuchId { id } => write!(f, "{id} aborted: no session has an id with this number"),
             Error::TransactionSize { transfers } => {
-                write!(f, "{transfers} transfers; a transaction has 1 to {}", Transfer::MOST_TOGETHER)
+                write!(f, "{transfers} transfers; a transaction has 1 to {}", Transfer::MAX_PER_TRANSACTION)
             }
             Error::Unsupported { id } => write!(f, "{id} was not sent: {}", super::keyed::UNSUPPORTED),
             Error::UnknownKey { key, refusal } => {
@@ -118,7 +118,7 @@ impl fmt::Display for Error {
                 refusal.as_ref().map_or(Ok(()), |why| write!(f, " ({why})"))
             }
             Error::KeyLength { bytes } => {
-                write!(f, "a key of {bytes} bytes; it has 1 to {MOST_KEY_BYTES}")
+                write!(f, "a key of {bytes} bytes; it has 1 to {MAX_KEY_BYTES}")
             }
             Error::NotReserved => f.write_str(NOT_RESERVED),
             Error::Unavailable { reason: Some(reason) } => {

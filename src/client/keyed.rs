@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::client::{Bank, Error};
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::{Op, Outcome};
-use crate::types::{AccountId, MOST_HOLD_SECONDS, MOST_KEY_BYTES, Transfer};
+use crate::types::{AccountId, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 
 /// How far the clock of a machine may be set forward while a transfer is under way. A longer time
 /// counts as sleep.
@@ -40,7 +40,7 @@ impl Bank {
     /// bank remembers a key; [`Error::TransactionSize`]; [`Error::KeyLength`];
     /// [`Error::KeyRefused`]; [`Error::Broken`].
     pub fn transact(&self, key: impl AsRef<[u8]>, transfers: &[Transfer]) -> Result<(), Error> {
-        if !(1..=Transfer::MOST_TOGETHER).contains(&transfers.len()) {
+        if !(1..=Transfer::MAX_PER_TRANSACTION).contains(&transfers.len()) {
             return Err(Error::TransactionSize { transfers: transfers.len() });
         }
         self.ask_with_key(key.as_ref(), transfers, Intent::Pay)
@@ -54,7 +54,7 @@ impl Bank {
     ///
     /// Those of [`Bank::transact`].
     pub fn hold(&self, key: impl AsRef<[u8]>, transfer: Transfer, time: Duration) -> Result<(), Error> {
-        let most = Duration::from_secs(MOST_HOLD_SECONDS);
+        let most = Duration::from_secs(MAX_RESERVATION_SECONDS);
         let ms = time.min(most).as_millis().max(1) as u64;
         self.ask_with_key(key.as_ref(), &[transfer], Intent::Hold { ms })
     }
@@ -79,7 +79,7 @@ impl Bank {
     }
 
     fn ask_with_key(&self, key: &[u8], transfers: &[Transfer], intent: Intent) -> Result<(), Error> {
-        if !(1..=MOST_KEY_BYTES).contains(&key.len()) {
+        if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
             return Err(Error::KeyLength { bytes: key.len() });
         }
         self.check()?;

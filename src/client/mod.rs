@@ -105,7 +105,7 @@ use crossbeam::channel::never;
 use crate::client::call::Order;
 use crate::client::worker::Client;
 use crate::protocol::txn::{Op, Outcome, Reach};
-use crate::types::MOST_HISTORY;
+use crate::types::MAX_HISTORY;
 
 pub use crate::client::config_file::ClusterConfig;
 #[doc(hidden)]
@@ -137,7 +137,7 @@ pub struct Receipt {
 pub struct FullBalance {
     /// What the account can spend.
     pub balance: u64,
-    /// What is reserved for pending transfers.
+    /// The money that is reserved.
     pub reserved: u64,
 }
 
@@ -251,7 +251,7 @@ impl Bank {
     ///
     /// Those of [`Bank::balance`], and [`Error::Refused`] if a server runs an older release.
     pub fn history(&self, account: AccountId, count: u32) -> Result<Statement, Error> {
-        match self.ask(Op::Statement(account, count.min(MOST_HISTORY)), self.deadline())? {
+        match self.ask(Op::Statement(account, count.min(MAX_HISTORY)), self.deadline())? {
             Outcome::Statement(statement) => Ok(statement),
             Outcome::Unsupported => Err(Error::Refused(keyed::UNSUPPORTED.into())),
             other => unreachable!("the coordinator answers a question with {other:?}"),

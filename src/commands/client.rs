@@ -18,7 +18,7 @@ use crate::connections::Context;
 use crate::connections::admin;
 use crate::connections::order::{Order, Report};
 use crate::print;
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::{AccountId, NodeId, Reason, ShardId, Transfer, TxnId};
 
@@ -85,9 +85,9 @@ pub fn client(path: &Path, request: &ClientRequest) -> Exit {
 
 fn execute(path: &Path, request: &ClientRequest) -> Result<String, CommandError> {
     let config = configuration::load(path)?;
-    if request.transfers() > Transfer::MOST_TOGETHER {
+    if request.transfers() > Transfer::MAX_PER_TRANSACTION {
         let what = format!("{} transfers; a transaction has at most", request.transfers());
-        return Err(CommandError::usage(format!("error: {what} {}", Transfer::MOST_TOGETHER)));
+        return Err(CommandError::usage(format!("error: {what} {}", Transfer::MAX_PER_TRANSACTION)));
     }
     let op = match *request {
         ClientRequest::Transfer(transfer, None) => Op::Transfer(transfer),

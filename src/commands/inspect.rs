@@ -16,7 +16,7 @@ use crate::print;
 use crate::protocol::audit::{self, Listing, Replay};
 use crate::protocol::bank::Committed;
 use crate::protocol::bank::command::{self, Command};
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::drive::{self, ServerConfig};
 use crate::storage::{
     Audit, Expected, FileDisk, Identity, Overlay, Seen, StorageError, Survey, Wal, holds_log, survey,

@@ -39,7 +39,7 @@ pub const MORE_SESSIONS: usize = 65_536;
 /// Sessions with full windows, or with all ids used up, are then about as many as at level 0.
 pub const SESSION_PLACE_BYTES: usize = 2048;
 /// The largest configurable number of keys that a shard remembers.
-pub const KEYS_MOST: u32 = 100_000_000;
+pub const MAX_KEYS: u32 = 100_000_000;
 /// Milliseconds after which an attempt with a key is refused, because its client gave up long ago.
 /// Keys are remembered this much longer than configured.
 pub const ATTEMPT_MS: u64 = 600_000;
@@ -55,7 +55,7 @@ pub const CONNECTIONS: u32 = 4096;
 /// Smallest configurable number of connections.
 pub const CONNECTIONS_LEAST: u32 = 16;
 /// Largest configurable number of connections.
-pub const CONNECTIONS_MOST: u32 = 1_000_000;
+pub const MAX_CONNECTIONS: u32 = 1_000_000;
 /// Number of slots between two comparisons of digests. It equals the window of a leader, so
 /// comparisons cost next to nothing under load.
 pub const DIGEST_SLOTS: u64 = 64;

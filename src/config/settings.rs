@@ -36,7 +36,7 @@ impl Keep {
             ("snapshot_mib", self.snapshot_mib, 1..=1_000_000),
             ("audit_mib", self.audit_mib, 0..=1_000_000_000),
             ("audit_days", self.audit_days, 0..=36_500),
-            ("keys", self.keys, 0..=limits::KEYS_MOST),
+            ("keys", self.keys, 0..=limits::MAX_KEYS),
             ("key_hours", self.key_hours, 1..=87_600),
         ] {
             if !range.contains(&number) {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::resp::catalog::{self, Query, REQUESTS};
 use crate::resp::codec::{MAX_ARG_BYTES, Protocol, Reply, is_word, number};
-use crate::types::{AccountId, MOST_HISTORY, MOST_HOLD_SECONDS, MOST_KEY_BYTES, Transfer, TxnId};
+use crate::types::{AccountId, MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer, TxnId};
 
 /// The transfers that `HISTORY` lists without `COUNT`.
 const HISTORY_COUNT: u32 = 10;
@@ -183,7 +183,7 @@ fn parse_history(rest: &[&[u8]]) -> Result<Command, Reply> {
         [account] => (account, HISTORY_COUNT),
         [account, keyword, count] => {
             expect_word("history", keyword, "COUNT")?;
-            let most = u64::from(MOST_HISTORY);
+            let most = u64::from(MAX_HISTORY);
             let wanted = number(count).filter(|count| (1..=most).contains(count));
             let wrong = || error(&format!("COUNT is 1 to {most}, not '{}'", show(count)));
             (account, wanted.ok_or_else(wrong)? as u32)
@@ -193,7 +193,7 @@ fn parse_history(rest: &[&[u8]]) -> Result<Command, Reply> {
     Ok(Command::History { account: parse_account(account, "account")?, count })
 }
 
-/// Parses a request for a pending transfer.
+/// Parses a request for a reservation.
 fn parse_pending(name: &str, rest: &[&[u8]]) -> Result<Command, Reply> {
     match (name, rest) {
         ("hold", [from, to, amount, keyword, key, ttl, seconds]) => {
@@ -234,8 +234,10 @@ fn parse_transfer(from: &[u8], to: &[u8], amount: &[u8]) -> Result<Transfer, Rep
 }
 
 fn parse_seconds(word: &[u8]) -> Result<u64, Reply> {
-    let seconds = number(word).filter(|seconds| (1..=MOST_HOLD_SECONDS).contains(seconds));
-    seconds.ok_or_else(|| error(&format!("a TTL is 1 to {MOST_HOLD_SECONDS} seconds, not '{}'", show(word))))
+    let seconds = number(word).filter(|seconds| (1..=MAX_RESERVATION_SECONDS).contains(seconds));
+    seconds.ok_or_else(|| {
+        error(&format!("a TTL is 1 to {MAX_RESERVATION_SECONDS} seconds, not '{}'", show(word)))
+    })
 }
 
 fn hello(version: &[u8], options: &[&[u8]]) -> Result<Command, Reply> {
@@ -311,8 +313,8 @@ fn parse_id(word: &[u8]) -> Result<TxnId, Reply> {
 
 fn parse_key(word: &[u8]) -> Result<Arc<[u8]>, Reply> {
     match word.len() {
-        1..=MOST_KEY_BYTES => Ok(word.into()),
-        length => Err(error(&format!("a KEY has 1 to {MOST_KEY_BYTES} bytes, not {length}"))),
+        1..=MAX_KEY_BYTES => Ok(word.into()),
+        length => Err(error(&format!("a KEY has 1 to {MAX_KEY_BYTES} bytes, not {length}"))),
     }
 }
 

@@ -139,7 +139,7 @@ pub fn keys_full() -> Reply {
     Reply::Error(text.into())
 }
 
-/// A request for a pending transfer does not fit what its key stands for.
+/// A request for a reservation does not fit what its key stands for.
 pub fn key_spent() -> Reply {
     let text = "IDREUSED this KEY does not stand for that: less is reserved, for another account, or it was spent or \
                 given back, or its time is over; nothing was done";

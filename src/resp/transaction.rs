@@ -101,10 +101,10 @@ impl Queue {
                     .into(),
             ));
         }
-        if self.transfers.len() == Transfer::MOST_TOGETHER {
+        if self.transfers.len() == Transfer::MAX_PER_TRANSACTION {
             return self.spoil(Reply::Error(format!(
                 "ERR a transaction has at most {} transfers",
-                Transfer::MOST_TOGETHER
+                Transfer::MAX_PER_TRANSACTION
             )));
         }
         if self.transfers.is_empty() {

@@ -198,7 +198,7 @@ impl StatusPublisher {
         let known_decided = self.known_decided.max(replica.known());
         let (queued, queued_bytes) = shard.queue();
         let (log_bytes, syncs) = (wal.segments_bytes(), wal.disk().syncs());
-        let in_doubt_for = self.doubts.age(now, bank.holds());
+        let in_doubt_for = self.doubts.age(now, bank.locks());
 
         let mut status = self.status.lock();
         status.uptime = state.uptime;
@@ -221,7 +221,7 @@ impl StatusPublisher {
         status.level = bank.rules().level;
         status.room = replica.free_space();
         status.log_bytes = log_bytes;
-        status.in_doubt = bank.holds().len() as u64;
+        status.in_doubt = bank.locks().len() as u64;
         status.in_doubt_for = in_doubt_for;
         (status.keys, status.key_limit) = (shard.keys_in_use() as u64, shard.key_limit() as u64);
         status.error_replies = state.error_replies;

@@ -22,7 +22,7 @@ pub(super) enum Said {
     Command(Command),
     /// `(100, 501, 8) (100, 1501, 3)`: transfers that take effect together.
     Together(Vec<Transfer>),
-    /// `(100, 501, 8) KEY rent`, or a pending transfer.
+    /// `(100, 501, 8) KEY rent`, or a reservation.
     Keyed(Vec<Transfer>, Keyed),
     /// `LF`: fail the leader.
     LeaderFails,

@@ -1,4 +1,4 @@
-//! Transactions with a key, and pending transfers: `(100, 501, 8) KEY rent`, `HOLD (100, 501, 8)
+//! Transactions with a key, and reservations: `(100, 501, 8) KEY rent`, `HOLD (100, 501, 8)
 //! KEY table-4 TTL 60`, `POST (100, 501, 5) KEY table-4` and `VOID (100) KEY table-4`.
 
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::fmt;
 use super::cell::{self, excerpt};
 use super::text::{is_visible, plain};
 use super::{Command, together};
-use crate::types::{AccountId, MOST_HOLD_SECONDS, MOST_KEY_BYTES, Transfer};
+use crate::types::{AccountId, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 
 /// What a row does under its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,7 +54,7 @@ pub(super) fn open_parentheses(text: &str) -> isize {
     text.chars().map(one).sum()
 }
 
-/// Splits off the word with which a pending transfer begins.
+/// Splits off the word with which a reservation begins.
 pub(super) fn split_verb(text: &str) -> Option<(&str, &str)> {
     let end = text.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(text.len());
     let (verb, rest) = text.split_at(end);
@@ -132,17 +132,18 @@ fn with_key(
         [ttl, seconds] if ttl.eq_ignore_ascii_case("ttl") => Some(seconds),
         _ => return Err(malformed("more than a TTL behind the key, which needs quotes if it has spaces,")),
     };
-    if key.len() > MOST_KEY_BYTES {
-        return Err(format!("a key of {} bytes; accepted: at most {MOST_KEY_BYTES}", key.len()));
+    if key.len() > MAX_KEY_BYTES {
+        return Err(format!("a key of {} bytes; accepted: at most {MAX_KEY_BYTES}", key.len()));
     }
     let action = match (verb.map(str::to_ascii_lowercase).as_deref(), seconds) {
         (None, None) => Action::Pay,
         (Some("post"), None) => Action::Post,
         (Some("void"), None) => Action::Void,
         (Some("hold"), Some(seconds)) => {
-            let known = seconds.parse().ok().filter(|seconds| (1..=MOST_HOLD_SECONDS).contains(seconds));
+            let known =
+                seconds.parse().ok().filter(|seconds| (1..=MAX_RESERVATION_SECONDS).contains(seconds));
             let wrong =
-                || format!("a TTL of {}; accepted: 1 to {MOST_HOLD_SECONDS} seconds", excerpt(seconds));
+                || format!("a TTL of {}; accepted: 1 to {MAX_RESERVATION_SECONDS} seconds", excerpt(seconds));
             Action::Hold { seconds: known.ok_or_else(wrong)? }
         }
         (Some("hold"), None) => return Err(malformed("no TTL behind the key")),

@@ -62,7 +62,7 @@ pub struct SetFile {
     pub coordinator_failures: CoordinatorFailures,
     /// Rows with several transfers.
     pub together: Together,
-    /// Rows with keys, among them all pending transfers.
+    /// Rows with keys, among them all reservations.
     pub keyed: KeyedRows,
     /// What the parser repaired, skipped or assumed, for the author of the file.
     pub warnings: Vec<Warning>,

@@ -50,7 +50,7 @@ pub(crate) fn parse(text: &str) -> Option<Result<Vec<Transfer>, String>> {
         let refused = format!("{} has more than transfers; {ACCEPTED}", excerpt(text));
         return inside.contains(')').then_some(Err(refused));
     };
-    let most = Transfer::MOST_TOGETHER;
+    let most = Transfer::MAX_PER_TRANSACTION;
     if groups.len() > most {
         return Some(Err(format!("{} transfers in one cell; accepted: at most {most}", groups.len())));
     }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::recorder::{Record, What};
 use super::story::Subject;
 use crate::config::{Scope, Topology};
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::{ShardId, Time, Transfer};
 

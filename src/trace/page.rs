@@ -169,7 +169,7 @@ fn act_data(act: &Act) -> Value {
         Some(Effect { status, is_repetition, changes }) => {
             let changes: Vec<Value> = changes
                 .iter()
-                .map(|c| json!([c.account.0, c.before, c.after, u8::from(c.is_held)]))
+                .map(|c| json!([c.account.0, c.before, c.after, u8::from(c.is_locked)]))
                 .collect();
             json!([act.shard.0, slot, purpose, id, answer(*status), changes, u8::from(*is_repetition)])
         }

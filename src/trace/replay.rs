@@ -33,7 +33,7 @@ pub struct Change {
     pub before: u64,
     pub after: u64,
     /// Whether a transaction in progress locks the account afterwards.
-    pub is_held: bool,
+    pub is_locked: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -162,7 +162,7 @@ impl Ledger {
             for (i, seq) in range.seqs().enumerate() {
                 let (id, purpose) = (range.id(seq), purpose(&command, i));
                 let mut transfers = transfers(&command, i);
-                let lock = self.bank.holds().get(&id);
+                let lock = self.bank.locks().get(&id);
                 let has_key = match &command {
                     Command::Bundle { bundle, .. } => bundle.key.is_some(),
                     _ => lock.is_some_and(|lock| lock.key().is_some()),
@@ -223,7 +223,7 @@ impl Ledger {
                 before
             };
             self.balances.insert(account, after);
-            changes.push(Change { account, before, after, is_held: self.bank.is_held(account) });
+            changes.push(Change { account, before, after, is_locked: self.bank.is_locked(account) });
         }
         // A shard gives the same answer when it reserves or releases money and when it has done so
         // before.

@@ -15,7 +15,7 @@ use crate::lab::sim::releases::Releases;
 use crate::lab::sim::{self, Options, Trace, Weather, World};
 use crate::protocol::bank::Status;
 use crate::protocol::bank::keys::KeyAnswer;
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::{Op, Outcome};
 use crate::storage::Retention;
 use crate::types::{AccountId, NodeId, Reason, ShardId, Time, Transfer};
@@ -98,7 +98,7 @@ fn a_transfer_across_shards_shows_votes_balances_and_every_server() {
     assert_eq!(acts, [(1, Prepare), (1, Commit), (2, Prepare), (2, Commit)]);
     let changed = |i: usize| {
         let effect = row.acts[i].effect.as_ref().expect("the slot was applied");
-        let changes = effect.changes.iter().map(|c| (c.account.0, c.before, c.after, c.is_held));
+        let changes = effect.changes.iter().map(|c| (c.account.0, c.before, c.after, c.is_locked));
         (effect.status, changes.collect::<Vec<_>>())
     };
     assert_eq!(changed(0), (Status::Yes, vec![(1, 10, 10, true)]));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use shardpaxosbank::config::Rules;
 use shardpaxosbank::protocol::bank::command::{self, Command};
-use shardpaxosbank::protocol::bank::pending::Intent;
+use shardpaxosbank::protocol::bank::reservations::Intent;
 use shardpaxosbank::protocol::bank::{Effects, Status};
 
 use crate::log::Log;

@@ -84,20 +84,20 @@ fn a_statement_leads_back_to_the_first_balance() {
 /// than it can keep.
 #[test]
 fn long_statements_wait_for_their_reader() {
-    const MOST: usize = 1000;
+    const MAX_LINES: usize = 1000;
     let all = Processes::start_clusters(1, |text| text);
     let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
     let to_and_fro =
         [(1, 2), (2, 1)].map(|(from, to)| Transfer { from: AccountId(from), to: AccountId(to), amount: 1 });
-    bank.transact("k".repeat(128), &to_and_fro.repeat(MOST / 2)).expect("money");
+    bank.transact("k".repeat(128), &to_and_fro.repeat(MAX_LINES / 2)).expect("money");
     let (mut late, mut other) = (Guest::of(&all, 1), Guest::of(&all, 1));
-    let statements = 65_536 / MOST;
+    let statements = 65_536 / MAX_LINES;
     (0..=statements).for_each(|_| late.send("HISTORY 1 COUNT 1000"));
     // The requests before this one have left by the time it is answered.
     assert_eq!(other.ask("HISTORY 1 COUNT 1"), "*1");
     for _ in 0..statements {
-        assert_eq!(late.line(), format!("*{MOST}"));
-        (0..6 * MOST).for_each(|_| _ = late.line());
+        assert_eq!(late.line(), format!("*{MAX_LINES}"));
+        (0..6 * MAX_LINES).for_each(|_| _ = late.line());
     }
     assert!(late.line().starts_with("-BUSY"));
 }

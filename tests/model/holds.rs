@@ -217,7 +217,7 @@ impl Model for Holds {
                 !over || [balance(0), balance(1)] == [Some(11), Some(9)]
             }),
             Property::sometimes("both transactions hold one account", |_, state: &State| {
-                state.nodes.iter().any(|node| node.shard.bank().holds().len() == 2)
+                state.nodes.iter().any(|node| node.shard.bank().locks().len() == 2)
             }),
             Property::sometimes("a vote is kept back", |_, state: &State| {
                 (0..2).any(|shard| state.prepared[shard] != state.voted[shard])

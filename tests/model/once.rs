@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use shardpaxosbank::protocol::bank::pending::Intent;
+use shardpaxosbank::protocol::bank::reservations::Intent;
 use shardpaxosbank::protocol::txn::Outcome::{Aborted, Committed, NotReserved};
 use shardpaxosbank::protocol::txn::{Op, Outcome};
 use shardpaxosbank::types::Reason::IdReused;

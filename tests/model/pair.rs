@@ -109,6 +109,6 @@ impl Pair {
     }
 
     pub fn has_locks(&self) -> bool {
-        self.nodes.iter().any(|node| !node.shard.bank().holds().is_empty())
+        self.nodes.iter().any(|node| !node.shard.bank().locks().is_empty())
     }
 }

@@ -145,7 +145,7 @@ fn register(bank: &Bank, id: TxnId) -> Option<Status> {
     command::put_fence(&mut blocks, Range { session: id.session, first: id.seq, count: 1 });
     let mut copy = bank.clone();
     let mut effects = Effects::default();
-    if bank.holds().get(&id).is_some() {
+    if bank.locks().get(&id).is_some() {
         return Some(Status::Yes);
     }
     copy.apply(bank.applied().next(), &Value::from_slice(&blocks), &mut effects);
@@ -185,7 +185,8 @@ pub fn note_decided(world: &World, state: &mut State, node: &Node) {
     }
     let shard = world.bounds.topology.shard_of_server(node.shard.id());
     let mut accounts = world.bounds.topology.accounts_of(shard).map(AccountId);
-    let same_locks = accounts.all(|a| bank.is_held(a) == truth.is_held(a)) && bank.holds() == truth.holds();
+    let same_locks =
+        accounts.all(|a| bank.is_locked(a) == truth.is_locked(a)) && bank.locks() == truth.locks();
     let rule = if same_locks { Rule::P4 } else { Rule::T5 };
     state.breaks(rule, format!("{} is not what its log makes it after slot {applied}", node.shard.id()));
 }
@@ -295,7 +296,7 @@ fn check_money(world: &World, state: &mut State) {
     }
     let banks = state.truth.iter().map(|t| t.bank());
     let held = |bank: &'_ Bank| {
-        let transfers = bank.holds().iter().flat_map(|(_, hold)| hold.transfers().to_vec());
+        let transfers = bank.locks().iter().flat_map(|(_, lock)| lock.transfers().to_vec());
         transfers.filter(|t| bank.balance(t.from).is_some_and(|b| b < t.amount as u64)).collect::<Vec<_>>()
     };
     let short = banks.flat_map(held).next();
@@ -422,6 +423,6 @@ impl World {
     fn is_resolved(&self, state: &State) -> bool {
         let answered =
             state.client.is_none() || state.told.as_ref().is_some_and(|told| *told != Outcome::Unknown);
-        state.net.is_empty() && answered && state.truth.iter().all(|t| t.bank().holds().is_empty())
+        state.net.is_empty() && answered && state.truth.iter().all(|t| t.bank().locks().is_empty())
     }
 }

@@ -70,7 +70,7 @@ impl Model for SameSession {
             }),
             Property::sometimes("each shard votes for another client", |_, state: &Pair| {
                 let amounts = state.nodes.each_ref().map(|node| {
-                    node.shard.bank().holds().iter().next().map(|(_, hold)| hold.transfers()[0].amount)
+                    node.shard.bank().locks().iter().next().map(|(_, lock)| lock.transfers()[0].amount)
                 });
                 matches!(amounts, [Some(one), Some(other)] if one != other)
             }),

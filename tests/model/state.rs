@@ -201,7 +201,7 @@ impl State {
 }
 
 /// The largest number of a value.
-const MOST_PROPOSALS: u64 = 3;
+const MAX_PROPOSALS: u64 = 3;
 
 /// A unique value: it opens a session and contains a transfer. Any change in the order of values
 /// changes the state.
@@ -216,5 +216,5 @@ pub fn value(number: u64) -> Value {
 
 /// The number of a value that was proposed directly.
 pub fn number_of(decided: &Value) -> Option<u64> {
-    (1..=MOST_PROPOSALS).find(|number| value(*number) == *decided)
+    (1..=MAX_PROPOSALS).find(|number| value(*number) == *decided)
 }

@@ -171,7 +171,7 @@ impl World {
             if left.proposals > 0 && leads {
                 with_faults(&|fault| Action::Propose { server, fault });
             }
-            if left.pauses > 0 && !node.shard.bank().holds().is_empty() && leads {
+            if left.pauses > 0 && !node.shard.bank().locks().is_empty() && leads {
                 with_faults(&|fault| Action::Pause { server, fault });
             }
             if left.probes > 0 && leads {

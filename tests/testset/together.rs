@@ -43,7 +43,7 @@ fn nothing_but_transfers_stands_beside_a_transfer() {
         let error = parse_text(&format!("1,\"{cell}\",[S1]\n")).expect_err(cell).to_string();
         assert!(error.contains(part) && error.contains("accepted: "), "{cell}: {error}");
     }
-    let many = "(1, 2, 3) ".repeat(Transfer::MOST_TOGETHER + 1);
+    let many = "(1, 2, 3) ".repeat(Transfer::MAX_PER_TRANSACTION + 1);
     let error = parse_text(&format!("1,\"{many}\",[S1]\n")).expect_err("too many").to_string();
     assert!(error.ends_with("1001 transfers in one cell; accepted: at most 1000"), "{error}");
 }

@@ -126,7 +126,7 @@ fn put_transfers(
     put_outcome(object, outcome);
 }
 
-/// The key of a row. Pending transfers have kinds of their own.
+/// The key of a row. Reservations have kinds of their own.
 fn put_key(object: &mut Map<String, Value>, keyed: &Keyed) {
     let kind = match keyed.action {
         Action::Pay => None,

@@ -2,7 +2,7 @@
 
 use crate::client::worker::{Row, Segment};
 use crate::commands::report::{Performance, Refusal, RowOutcome, RowReport};
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::{Op, Outcome};
 use crate::testset::{Action, Command, Keyed};
 

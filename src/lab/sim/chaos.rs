@@ -394,9 +394,9 @@ impl Run {
         }
     }
 
-    fn steady_network(&mut self, most_us: u64) {
+    fn steady_network(&mut self, max_us: u64) {
         self.world.network.weather =
-            Weather { min_delay_us: most_us / 6, max_delay_us: most_us, ..Weather::CALM };
+            Weather { min_delay_us: max_us / 6, max_delay_us: max_us, ..Weather::CALM };
     }
 
     /// Lets time pass in the healed world, and restarts a server that dies of a fault armed
@@ -421,7 +421,7 @@ impl Run {
                 continue;
             }
             // Pieces have a few bytes here, and each one takes a round trip.
-            let limit_us = REST_LIMIT_US + self.world.most_pieces * 2 * self.plan.steady_us;
+            let limit_us = REST_LIMIT_US + self.world.max_pieces * 2 * self.plan.steady_us;
             match self.world.at_rest() {
                 Ok(()) => {
                     self.steady_network(FAST_US);

@@ -9,7 +9,7 @@ use crate::lab::sim::network::{Packet, Place};
 use crate::lab::sim::text;
 use crate::lab::sim::world::{Options, SPIN_LIMIT, World};
 use crate::protocol::bank::bundle;
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::message::Request;
 use crate::protocol::txn::{self, Coordinator, Found, Op, Outcome};
 use crate::trace;

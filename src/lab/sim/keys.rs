@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::lab::sim::chaos::Run;
 use crate::protocol::bank::keys::ShardTime;
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::Op;
 use crate::types::Transfer;
 

@@ -87,7 +87,7 @@ impl World {
     /// Examines a message that reaches a server.
     pub(super) fn see_message(&mut self, to: NodeId, message: &Message) {
         if let Message::Snapshot(info) = message {
-            self.most_pieces = self.most_pieces.max(info.pieces());
+            self.max_pieces = self.max_pieces.max(info.pieces());
         }
         let Some(running) = &self.servers[&to].running else { return };
         let replica = running.shard.replica();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::config::Topology;
 use crate::lab::history::{self, Call, Failure, Operation, Reply};
 use crate::lab::sim::clients::Asked;
-use crate::lab::sim::pending::Reservations;
+use crate::lab::sim::reservations::Reservations;
 use crate::lab::sim::world::World;
 use crate::protocol::bank::bundle;
 use crate::protocol::txn::{Op, Outcome};

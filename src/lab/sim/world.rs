@@ -81,7 +81,7 @@ pub struct World {
     /// Servers that are recovering a transaction at the moment.
     pub(super) recoverers: BTreeMap<TxnId, BTreeSet<NodeId>>,
     /// The number of pieces of the largest snapshot that a server was offered.
-    pub(super) most_pieces: u64,
+    pub(super) max_pieces: u64,
     pub(super) next_client: u32,
     pub(super) next_tag: u64,
     pub(super) recorder: Option<Recorder>,
@@ -109,7 +109,7 @@ impl World {
             connections: Connections::default(),
             moment: 0,
             recoverers: BTreeMap::new(),
-            most_pieces: 0,
+            max_pieces: 0,
             next_client: 1,
             next_tag: 1,
             recorder: None,

@@ -30,7 +30,7 @@ mod locks;
 pub mod money;
 mod names;
 mod part;
-pub mod pending;
+pub mod reservations;
 mod session;
 mod session_table;
 pub mod statement;

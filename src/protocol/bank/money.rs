@@ -32,7 +32,7 @@ impl Money {
     pub fn count(bank: &Bank, topology: &Topology, shard: ShardId, mut about: Vec<TxnId>) -> Money {
         let is_here = |account: AccountId| i128::from(topology.home_of(account) == Some(shard));
         let change = |t: &Transfer| i128::from(t.amount) * (is_here(t.to) - is_here(t.from));
-        let locks = bank.holds().iter().take(MAX_LISTED);
+        let locks = bank.locks().iter().take(MAX_LISTED);
         let in_doubt = locks.map(|(id, lock)| (id, lock.transfers().iter().map(change).sum())).collect();
         about.retain(|id| bank.status(*id) == Some(Status::YesCommitted));
         Money {
@@ -40,7 +40,7 @@ impl Money {
             total: bank.total(),
             reserved: bank.reservations().total(),
             in_doubt,
-            unlisted: bank.holds().len().saturating_sub(MAX_LISTED) as u64,
+            unlisted: bank.locks().len().saturating_sub(MAX_LISTED) as u64,
             committed: about,
         }
     }

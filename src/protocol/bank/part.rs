@@ -17,7 +17,7 @@ use crate::protocol::bank::digest::{
 use crate::protocol::bank::image::ImageError;
 use crate::protocol::bank::keys::{Clock, KeyEntry};
 use crate::protocol::bank::locks::{BundleRecord, PlainRecord};
-use crate::protocol::bank::pending::Reservation;
+use crate::protocol::bank::reservations::Reservation;
 use crate::protocol::bank::session::SessionState;
 use crate::protocol::bank::session_table::session_share;
 use crate::protocol::bank::table::Entry;

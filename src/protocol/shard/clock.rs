@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use crate::protocol::bank::command;
 use crate::protocol::bank::keys::{ShardTime, hash_key};
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::shard::Shard;
 use crate::protocol::txn::message::Response;
 use crate::types::{Time, Value};

@@ -174,7 +174,7 @@ impl Shard {
 
     /// Begins a drain of the accounts for which reads wait.
     fn begin_drain(&mut self, now: Time, drain: &mut Drain, waiting: &BTreeSet<AccountId>, out: &mut Output) {
-        for account in waiting.iter().filter(|account| self.bank.is_held(**account)) {
+        for account in waiting.iter().filter(|account| self.bank.is_locked(**account)) {
             // A transaction that has outlived the last drain would outlive this one, too.
             if !drain.later.has_earlier(*account, &self.bank) {
                 drain.awaited.insert(*account);

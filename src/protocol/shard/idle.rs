@@ -107,13 +107,13 @@ struct Check {
 impl Check {
     /// Whether a session that was last used at this time should expire: after `most` in any case,
     /// and after `least` if its place is needed.
-    fn goes(&mut self, used: Time, least: Duration, most: Duration) -> bool {
+    fn should_expire(&mut self, used: Time, least: Duration, most: Duration) -> bool {
         let idle = self.now.since(used);
-        let goes = idle >= most || self.wanted > 0 && idle >= least;
-        if !goes && self.wanted > 0 {
+        let expires = idle >= most || self.wanted > 0 && idle >= least;
+        if !expires && self.wanted > 0 {
             self.next = self.next.min(used + least);
         }
-        goes
+        expires
     }
 }
 
@@ -142,7 +142,7 @@ impl IdleSessions {
 
     /// If the next check comes so late that this machine must have slept, counts all sessions as
     /// used now, because clients could not use them meanwhile.
-    pub fn excuse_sleep(&mut self, now: Time, after: Option<Duration>) -> bool {
+    pub fn discount_pause(&mut self, now: Time, after: Option<Duration>) -> bool {
         let Some((at, after)) = self.check_at.zip(after) else { return false };
         let has_slept = now.since(at) >= after / USED;
         if has_slept {
@@ -265,7 +265,7 @@ impl IdleSessions {
                 continue;
             }
             let used = self.used.get(session).copied().unwrap_or(check.now);
-            if !check.goes(used, check.after / UNUSED, check.after) {
+            if !check.should_expire(used, check.after / UNUSED, check.after) {
                 break;
             }
             if forget.len() == FORGOTTEN {
@@ -297,7 +297,7 @@ impl IdleSessions {
         let most = check.after + check.after / SIGNS_OF_LIFE;
         let mut looked_up = 0;
         while let Some((noted, session)) = self.queue.first().copied()
-            && check.goes(noted, check.after / USED, most)
+            && check.should_expire(noted, check.after / USED, most)
         {
             if self.retiring.len() >= RETIRED || looked_up == LOOKED_UP {
                 check.more = true;
@@ -391,7 +391,7 @@ mod tests {
     fn sleep_is_no_idleness() {
         let (mut idle, bank) = crowd(|_| 0);
         let check = idle.next_check().expect("a check").since(Time(0)).as_secs();
-        let mut has_slept = |seconds| idle.excuse_sleep(at(seconds), Some(AFTER));
+        let mut has_slept = |seconds| idle.discount_pause(at(seconds), Some(AFTER));
         assert_eq!([check, check + 60, check + 3600].map(&mut has_slept), [false, false, true]);
         let nothing = idle.due(at(check + 3670), Some(AFTER), &bank, |_| BTreeSet::new());
         assert_eq!(nothing, Expiring::default());

@@ -82,7 +82,7 @@ impl LaterLocks {
         }
         for id in effects.prepared.iter().flat_map(|range| range.seqs().map(|seq| range.id(seq))) {
             // The same slot may have ended it.
-            let Some(lock) = bank.holds().get(&id) else { continue };
+            let Some(lock) = bank.locks().get(&id) else { continue };
             let mut accounts: Vec<_> = lock.accounts().filter(|a| self.accounts.contains_key(a)).collect();
             // A transaction locks an account once, however many of its transfers name it.
             accounts.sort_unstable();

@@ -59,11 +59,12 @@ impl Shard {
     /// Begins the drain for the reads among these inputs, before any of them is handled. Another
     /// input may decide a slot, and the reads would have to wait for each vote that leaves then.
     pub(super) fn expect_reads(&mut self, now: Time, inputs: &[Input], out: &mut Output) {
-        if self.drain.is_active() || self.bank.holds().is_empty() {
+        if self.drain.is_active() || self.bank.locks().is_empty() {
             return;
         }
         let asked = inputs.iter().filter_map(Input::account_to_read);
-        let mut accounts: BTreeSet<AccountId> = asked.filter(|account| self.bank.is_held(*account)).collect();
+        let mut accounts: BTreeSet<AccountId> =
+            asked.filter(|account| self.bank.is_locked(*account)).collect();
         if !accounts.is_empty() {
             // Earlier reads must not lose their turn to these.
             accounts.extend(self.reads.iter().filter_map(|read| match read.question {
@@ -122,7 +123,7 @@ impl Shard {
             return;
         }
         // Thousands of reads may wait for their round while nothing is locked anywhere.
-        let may_drain = self.drain.is_active() || !self.bank.holds().is_empty();
+        let may_drain = self.drain.is_active() || !self.bank.locks().is_empty();
         let (mut waiting, mut served) = (BTreeSet::new(), BTreeSet::new());
         let confirmed = self.replica.confirmed_round();
         let ready = self.replica.phase1_decided();
@@ -170,7 +171,7 @@ impl Shard {
     /// Whether somebody may know that a transaction committed whose outcome the balance of this
     /// account lacks (T6).
     fn may_lack_outcomes(&self, account: AccountId) -> bool {
-        self.bank.is_held(account) && !self.drain.is_drained(account, &self.bank)
+        self.bank.is_locked(account) && !self.drain.is_drained(account, &self.bank)
     }
 
     /// The answer to a question whose round is confirmed, or `None` if it has to wait for the
@@ -194,7 +195,7 @@ impl Shard {
             }),
             Question::Status { id, in_full } => {
                 let (status, name) = (self.bank.lookup(id).map(Status::code), self.bank.name(id));
-                let participants = self.bank.holds().get(&id).map(|lock| lock.participants());
+                let participants = self.bank.locks().get(&id).map(|lock| lock.participants());
                 Some(if in_full {
                     let participants = participants.map(<[ShardId]>::to_vec);
                     Response::Found { request, status, name, participants }

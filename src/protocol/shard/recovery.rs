@@ -47,13 +47,13 @@ impl Shard {
             }
             let one = |seq| Range { first: seq, count: 1, ..range };
             if range.count > 1 {
-                let is_locked = |seq: &u64| self.bank.holds().get(&range.id(*seq)).is_some();
+                let is_locked = |seq: &u64| self.bank.locks().get(&range.id(*seq)).is_some();
                 let locked: Vec<u64> = range.seqs().filter(is_locked).collect();
                 locked.into_iter().for_each(|seq| self.arm(now, now, one(seq)));
                 continue;
             }
             let id = range.id(range.first);
-            let lock = self.bank.holds().get(&id).expect("T5: only undecided transactions are in doubt");
+            let lock = self.bank.locks().get(&id).expect("T5: only undecided transactions are in doubt");
             let (participants, name) = (lock.participants().to_vec(), lock.name());
             out.events.push(Event::Recovering { id });
             self.watch(now, range);
@@ -75,7 +75,7 @@ impl Shard {
             return;
         }
         let after = self.timeouts.session_idle();
-        if self.idle_sessions.excuse_sleep(now, after) {
+        if self.idle_sessions.discount_pause(now, after) {
             return;
         }
         let mut idle = std::mem::take(&mut self.idle_sessions);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::bank::Span;
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::bank::statement::Statement;
 use crate::protocol::txn::message::{Request, Response};
 use crate::protocol::txn::servers::Reach;

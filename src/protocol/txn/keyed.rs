@@ -18,7 +18,7 @@ use std::time::Duration;
 use crate::config::Topology;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, ONLY_KNOWN, ShardTime, hash_contents};
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::bank::{Status, bundle};
 use crate::protocol::txn::admission::{Stop, Unsent, Work};
 use crate::protocol::txn::clock::{ClockAges, KnownClock};

@@ -10,7 +10,7 @@ use crate::config::Topology;
 use crate::config::rules::BUNDLES;
 use crate::protocol::bank::command::{self, Range};
 use crate::protocol::bank::keys::ShardTime;
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::bank::{bundle, validate};
 use crate::protocol::txn::io::Outcome;
 use crate::protocol::txn::keyed::Key;
@@ -71,7 +71,7 @@ impl Body {
     fn new(transfers: Arc<[Transfer]>, intent: Intent) -> Body {
         match (intent, &transfers[..]) {
             (Intent::Pay, &[transfer]) => Body::Transfer(transfer),
-            (Intent::Pay, all) if (2..=Transfer::MOST_TOGETHER).contains(&all.len()) => {
+            (Intent::Pay, all) if (2..=Transfer::MAX_PER_TRANSACTION).contains(&all.len()) => {
                 Body::Transfers(transfers)
             }
             (Intent::Hold { ms }, &[transfer]) => Body::Hold { transfer, ttl_ms: ms },

@@ -55,6 +55,6 @@ fn transfers_wait_for_the_end_of_their_transaction() {
 fn a_transaction_has_a_limit() {
     let lines = |count: usize| format!("MULTI,{}EXEC", "TRANSFER 1 2 3,".repeat(count));
     let last = |count: usize| answers(&lines(count)).pop();
-    assert_eq!(last(Transfer::MOST_TOGETHER), Some(Transfer::MOST_TOGETHER.to_string()));
-    assert_eq!(last(Transfer::MOST_TOGETHER + 1), Some("EXECABORT".into()));
+    assert_eq!(last(Transfer::MAX_PER_TRANSACTION), Some(Transfer::MAX_PER_TRANSACTION.to_string()));
+    assert_eq!(last(Transfer::MAX_PER_TRANSACTION + 1), Some("EXECABORT".into()));
 }

@@ -8,7 +8,7 @@ use crate::connections::Conns;
 use crate::connections::call::{Call, CallAnswer, CallResult};
 use crate::connections::login::{Denied, Login};
 use crate::connections::refusals;
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::shard::Shard;
 use crate::protocol::txn::{Input, Op, Outcome};
 use crate::resp::codec::MAX_ARG_BYTES;
@@ -18,7 +18,7 @@ use crate::resp::{Command, Reply};
 use crate::security::users::PASSWORD_BYTES;
 use crate::server::gateway::{Form, Gateway, Pending, RequestId, Requester};
 use crate::server::passwords::{UNCHECKED, Verdict};
-use crate::types::{MOST_HISTORY, MOST_HOLD_SECONDS, MOST_KEY_BYTES, Time, Transfer};
+use crate::types::{MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Time, Transfer};
 
 const _: () = assert!(PASSWORD_BYTES <= MAX_ARG_BYTES, "AUTH must be able to carry every password");
 
@@ -179,16 +179,16 @@ impl Gateway {
 /// Whether an operation has a form that the coordinator can carry out.
 fn is_well_formed(op: &Op) -> bool {
     match op {
-        Op::Bundle { transfers, .. } => (1..=Transfer::MOST_TOGETHER).contains(&transfers.len()),
+        Op::Bundle { transfers, .. } => (1..=Transfer::MAX_PER_TRANSACTION).contains(&transfers.len()),
         Op::Keyed { key, transfers, intent } => {
-            let most = if *intent == Intent::Pay { Transfer::MOST_TOGETHER } else { 1 };
+            let most = if *intent == Intent::Pay { Transfer::MAX_PER_TRANSACTION } else { 1 };
             let lasts = match intent {
-                Intent::Hold { ms } => (1..=MOST_HOLD_SECONDS * 1000).contains(ms),
+                Intent::Hold { ms } => (1..=MAX_RESERVATION_SECONDS * 1000).contains(ms),
                 _ => true,
             };
-            lasts && (1..=MOST_KEY_BYTES).contains(&key.len()) && (1..=most).contains(&transfers.len())
+            lasts && (1..=MAX_KEY_BYTES).contains(&key.len()) && (1..=most).contains(&transfers.len())
         }
-        Op::Statement(_, count) => *count <= MOST_HISTORY,
+        Op::Statement(_, count) => *count <= MAX_HISTORY,
         _ => true,
     }
 }
@@ -222,7 +222,7 @@ mod tests {
             keyed(1, 2, Intent::Post),
             keyed(1, 1, hold(0)),
             keyed(1, 1, hold(u64::MAX)),
-            Op::Statement(AccountId(1), MOST_HISTORY + 1),
+            Op::Statement(AccountId(1), MAX_HISTORY + 1),
         ] {
             assert!(!is_well_formed(&op), "{op:?}");
         }

@@ -15,7 +15,7 @@ use crate::server::gateway::info::REDIS_ROLE;
 /// The size from which replies are passed on before the next one is encoded.
 const PART: usize = 1024 * 1024;
 /// Lines of statements that a connection may have asked for and not received.
-const MOST_LINES: u32 = 65_536;
+const MAX_STATEMENT_LINES: u32 = 65_536;
 /// A connection that once had more pending replies than this frees their memory afterwards.
 const BURST: usize = 256;
 
@@ -94,7 +94,7 @@ impl RespClient {
     /// few of them may.
     pub fn expects(&mut self, lines: u32, are_many: bool) -> bool {
         let all: u32 = self.statements.iter().map(|(_, lines)| lines).sum();
-        let may = all + lines <= MOST_LINES && (!are_many || self.statements.len() < GRANTED);
+        let may = all + lines <= MAX_STATEMENT_LINES && (!are_many || self.statements.len() < GRANTED);
         if may {
             self.statements.push_back((self.next_number(), lines));
         }
@@ -199,7 +199,7 @@ mod tests {
         let mut client = RespClient::default();
         client.queue(Some(Reply::OK));
         for _ in 0..4 {
-            assert!(client.expects(MOST_LINES / 4, false));
+            assert!(client.expects(MAX_STATEMENT_LINES / 4, false));
             client.queue(Some(Reply::Bulk(vec![b'-'; PART / 2])));
         }
         assert!(!client.expects(1, false));
@@ -207,7 +207,7 @@ mod tests {
         while client.has_reply() {
             counts.push(client.take_replies(&mut Vec::new()));
         }
-        assert_eq!((counts, client.expects(MOST_LINES, false)), (vec![3, 2], true));
+        assert_eq!((counts, client.expects(MAX_STATEMENT_LINES, false)), (vec![3, 2], true));
     }
 
     /// Requests for short statements take few lines, but as much time as any.

@@ -20,7 +20,7 @@ pub(super) struct Load {
     pub uptime: Duration,
     /// Connections: now, at most, and since the start.
     pub clients: usize,
-    pub most_clients: u32,
+    pub max_clients: u32,
     pub connected: u64,
     pub requests: u64,
 }
@@ -74,7 +74,7 @@ fn server(shard: &Shard, load: &Load) -> Fields {
 fn clients(load: &Load) -> Fields {
     vec![
         ("connected_clients", load.clients.to_string()),
-        ("maxclients", load.most_clients.to_string()),
+        ("maxclients", load.max_clients.to_string()),
         ("blocked_clients", "0".into()),
     ]
 }
@@ -118,7 +118,7 @@ fn replication(shard: &Shard) -> Fields {
         ("applied", bank.applied().to_string()),
         ("digest", format!("{:016x}", bank.digest())),
         ("disputed", u8::from(shard.is_silent()).to_string()),
-        ("in_doubt", bank.holds().len().to_string()),
+        ("in_doubt", bank.locks().len().to_string()),
     ]
 }
 

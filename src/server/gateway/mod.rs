@@ -20,7 +20,7 @@ use crate::connections::failures::Failures;
 use crate::connections::login::Visitor;
 use crate::connections::{Conns, Item, Role};
 use crate::metrics::{Durations, Served};
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::bank::validate;
 use crate::protocol::shard::Shard;
 use crate::protocol::txn::{Coordinator, Input, Op, Output};
@@ -48,7 +48,7 @@ const IN_FLIGHT: usize = 16 * 1024;
 const GRANTED: usize = 16;
 /// The number of requests in progress above which further ones are refused with `BUSY`. It is
 /// higher than [`IN_FLIGHT`], because many connections may use their share in the same turn.
-const MOST: usize = 2 * IN_FLIGHT;
+const MAX_PENDING: usize = 2 * IN_FLIGHT;
 /// Requests for statements in progress, over all connections. Servers read one after the other.
 const STATEMENTS: usize = 1024;
 
@@ -373,7 +373,7 @@ impl Gateway {
                 let load = Load {
                     uptime: uptime(now),
                     clients: self.clients.len(),
-                    most_clients: self.settings.connections,
+                    max_clients: self.settings.connections,
                     connected: self.connected,
                     requests: self.requests,
                 };
@@ -395,7 +395,7 @@ impl Gateway {
             return Some(refusal);
         }
         let client = self.clients.entry(from.token).or_default();
-        if client.under_way >= GRANTED && self.pending.len() >= MOST {
+        if client.under_way >= GRANTED && self.pending.len() >= MAX_PENDING {
             self.served.refused += 1;
             return Some(resp::outcome::overloaded(id_of(&op)));
         }

@@ -1,6 +1,6 @@
 //! Chooses the replies for outcomes and balances.
 
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::bank::statement::{End, Movement, Statement};
 use crate::protocol::shard::Shard;
 use crate::protocol::txn::{Coordinator, Op, Outcome};

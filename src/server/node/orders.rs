@@ -156,7 +156,7 @@ impl<D: SharedDisk> Node<D> {
     /// Some transfers that are in doubt, unless this server's state is disputed (P4).
     fn in_doubt(&self) -> Vec<(TxnId, Transfer)> {
         let limit = if self.shard.is_silent() { 0 } else { LISTED_IN_DOUBT };
-        let locks = self.shard.bank().holds().iter();
+        let locks = self.shard.bank().locks().iter();
         let transfers = locks.flat_map(|(id, lock)| lock.transfers().iter().map(move |t| (id, *t)));
         transfers.take(limit).collect()
     }

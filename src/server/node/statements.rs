@@ -17,7 +17,7 @@ use crate::protocol::shard::{Run, Shard};
 use crate::protocol::statement::{Reader, Wanted};
 use crate::protocol::txn::message::{Request, Response};
 use crate::storage::{LogReader, SharedDisk, Wal};
-use crate::types::{AccountId, ClientId, MOST_HISTORY, NodeId, Slot};
+use crate::types::{AccountId, ClientId, MAX_HISTORY, NodeId, Slot};
 
 /// How long reading a statement may take. It then has the transfers that were found.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -53,7 +53,7 @@ pub(super) struct Asked {
 impl Asked {
     pub fn note(&mut self, client: ClientId, request: &Request) {
         if let Request::Statement { request, account, count } = request {
-            self.waiting.insert((client, *request), (*account, (*count).min(MOST_HISTORY)));
+            self.waiting.insert((client, *request), (*account, (*count).min(MAX_HISTORY)));
         }
     }
 

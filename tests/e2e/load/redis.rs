@@ -11,7 +11,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use shardpaxosbank::lab::workload::SplitMix64;
-use shardpaxosbank::types::{AccountId, MOST_HOLD_SECONDS, NodeId, Reason, Transfer};
+use shardpaxosbank::types::{AccountId, MAX_RESERVATION_SECONDS, NodeId, Reason, Transfer};
 
 use super::connection::Connection;
 use super::record::{Answer, Entry, Identity, Record, Request};
@@ -338,7 +338,7 @@ fn text(entry: &Entry) -> String {
             if rest.is_empty() { first } else { format!("MULTI\r\n{first}{rest}EXEC\r\n") }
         }
         Request::Hold { transfer, expires } => {
-            let seconds = if *expires { 1 } else { MOST_HOLD_SECONDS };
+            let seconds = if *expires { 1 } else { MAX_RESERVATION_SECONDS };
             format!("HOLD {} {identity} TTL {seconds}\r\n", words(transfer))
         }
         Request::Post(transfer) => format!("POST {} {identity}\r\n", words(transfer)),

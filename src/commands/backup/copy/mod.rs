@@ -291,7 +291,7 @@ fn check_money(topology: &Topology, banks: &[Bank]) -> Result<(), CommandError> 
     let mut sum: i128 = banks.iter().map(|bank| bank.total() as i128).sum();
     for (shard, bank) in topology.shards().zip(banks) {
         let is_here = |account| topology.home_of(account) == Some(shard);
-        for (id, lock) in bank.holds().iter() {
+        for (id, lock) in bank.locks().iter() {
             let mut others = lock.participants().iter().map(|shard| &banks[shard.index()]);
             // The other shard's register may belong to another transfer to which a client gave the
             // same id.
@@ -335,7 +335,7 @@ fn contradiction(logs: &[ShardLog], states: &[State]) -> Option<(usize, Slot)> {
         // T4: if one shard still holds a transfer in doubt, it would read *finished* in another
         // shard as a NO.
         let mut passed: BTreeMap<usize, BTreeMap<Session, u64>> = BTreeMap::new();
-        for (id, lock) in bank.holds().iter() {
+        for (id, lock) in bank.locks().iter() {
             for other in lock.participants().iter().map(|shard| shard.index()) {
                 let status = states[other].0.status(id);
                 if other != index && matches!(status, Some(Status::Finished | Status::Expired)) {

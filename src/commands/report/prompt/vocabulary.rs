@@ -21,7 +21,7 @@ pub enum Takes {
     /// Nothing, or [`ALL`].
     Performance,
     Transfer,
-    /// A pending transfer, as in a set file.
+    /// A reservation, as in a set file.
     Pending(&'static [&'static str]),
     File(fn(PathBuf) -> PromptCommand),
     /// A directory, or this one.

@@ -8,7 +8,7 @@ use crate::lab::sim::checker::Checker;
 use crate::lab::sim::coverage::Seen;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, ShardTime, hash_contents, hash_key};
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::bank::{Status, bundle};
 use crate::protocol::txn::Outcome;
 use crate::types::{AccountId, ShardId, Transfer, TxnId};

@@ -277,7 +277,7 @@ impl Checker {
         let log = &mut self.logs[shard.index()];
         assert_eq!(log.values.len() as u64 + 1, slot.0, "P2: slots are decided in order");
         let held: BTreeMap<TxnId, Vec<Transfer>> =
-            log.bank.holds().iter().map(|(id, hold)| (id, hold.transfers().to_vec())).collect();
+            log.bank.locks().iter().map(|(id, lock)| (id, lock.transfers().to_vec())).collect();
         let (rules, reserved) = (log.bank.rules(), log.bank.reservations().table().len());
         log.bank.apply(slot, value, &mut effects);
         self.coverage.see_if(log.bank.rules() != rules && !held.is_empty(), Seen::RulesChanged);
@@ -574,7 +574,7 @@ impl Checker {
     /// to both sides.
     pub fn at_rest(&self) -> Result<(), String> {
         for log in &self.logs {
-            if let Some((id, hold)) = log.bank.holds().iter().next() {
+            if let Some((id, hold)) = log.bank.locks().iter().next() {
                 return Err(format!("T5: {id} {:?} is still in doubt", hold.transfers()));
             }
         }
@@ -588,7 +588,7 @@ impl Checker {
 /// Whether several undecided transactions hold one account.
 fn has_shared_account(bank: &Bank) -> bool {
     let mut accounts = BTreeSet::new();
-    bank.holds().iter().any(|(_, hold)| {
+    bank.locks().iter().any(|(_, hold)| {
         let own: BTreeSet<AccountId> = hold.accounts().filter(|a| bank.balance(*a).is_some()).collect();
         let is_shared = own.iter().any(|account| accounts.contains(account));
         accounts.extend(own);

@@ -52,8 +52,8 @@ impl SentVotes {
             }
             (Request::Read { account, .. }, Response::Balance { balance: Ok(_), .. })
             | (Request::ReadFull { account, .. }, Response::FullBalance { .. }) => {
-                let holds = server.bank().holds().iter();
-                for (id, _) in holds.filter(|(_, hold)| hold.accounts().any(|held| held == account)) {
+                let holds = server.bank().locks().iter();
+                for (id, _) in holds.filter(|(_, lock)| lock.accounts().any(|held| held == account)) {
                     let sent = self.sent.get(&(server.shard(), id));
                     assert!(
                         sent.is_none_or(|(order, servers)| *order >= before && !servers.contains(&me)),

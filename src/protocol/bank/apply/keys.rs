@@ -1,5 +1,5 @@
 //! The rules for [keys](crate::protocol::bank::keys) and
-//! [reservations](crate::protocol::bank::pending) (B4).
+//! [reservations](crate::protocol::bank::reservations) (B4).
 //!
 //! Every attempt with a key is a transaction of its own, with its own id. The first one that gets a
 //! YES takes the key. Others get a NO until it ends, and after a commit for as long as the key is
@@ -14,7 +14,7 @@ use crate::config::rules::{DECIDED_KEYS, GROWTH};
 use crate::protocol::bank::Status;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, KeyEntry, Keys, ShardTime, hash_contents};
-use crate::protocol::bank::pending::{Intent, Reservation, Reservations};
+use crate::protocol::bank::reservations::{Intent, Reservation, Reservations};
 use crate::types::Transfer;
 
 /// The contents of a key whose reservation was given up.

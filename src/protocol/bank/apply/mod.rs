@@ -38,7 +38,7 @@ use crate::protocol::bank::keys::Keys;
 use crate::protocol::bank::locked::LockedAccounts;
 use crate::protocol::bank::locks::LockTable;
 use crate::protocol::bank::part::Part;
-use crate::protocol::bank::pending::Reservations;
+use crate::protocol::bank::reservations::Reservations;
 use crate::protocol::bank::session_table::{ActiveSession, SessionTable};
 use crate::protocol::bank::{BlockResult, Status};
 use crate::types::{AccountId, NodeId, Reason, Rejoined, ShardId, Slot, Transfer, TxnId, Value};

@@ -14,7 +14,7 @@ use crate::protocol::bank::keys::{Clock, KeyEntry, Keys};
 use crate::protocol::bank::locked::LockedAccounts;
 use crate::protocol::bank::locks::{BundleRecord, Lock, LockTable, PlainRecord};
 use crate::protocol::bank::part::{Part, StateTable};
-use crate::protocol::bank::pending::{Reservation, Reservations};
+use crate::protocol::bank::reservations::{Reservation, Reservations};
 use crate::protocol::bank::session::SessionState;
 use crate::protocol::bank::session_table::SessionTable;
 use crate::protocol::bank::table::Table;

@@ -13,7 +13,7 @@ use crate::protocol::bank::command::Bundle;
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::bank::locked::Sums;
 use crate::protocol::bank::locks::Leg;
-use crate::protocol::bank::pending::{Intent, Reservation};
+use crate::protocol::bank::reservations::{Intent, Reservation};
 use crate::types::{AccountId, Reason, ShardId, Transfer};
 
 /// Why a transaction changes nothing.

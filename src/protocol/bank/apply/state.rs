@@ -74,12 +74,12 @@ impl Bank {
     }
 
     /// Whether an undecided transaction locks an account.
-    pub fn is_held(&self, account: AccountId) -> bool {
+    pub fn is_locked(&self, account: AccountId) -> bool {
         self.index(account).is_some_and(|index| self.accounts.get(index).is_locked())
     }
 
     /// Every undecided YES, by transaction.
-    pub fn holds(&self) -> &LockTable {
+    pub fn locks(&self) -> &LockTable {
         &self.locks
     }
 

@@ -90,7 +90,7 @@ pub fn put_transfers(out: &mut Vec<u8>, range: Range, transfers: &[Transfer]) {
 
 /// An upper bound for the size in bytes of a block for `count` transfers of one transaction.
 pub const fn bundle_bytes(participants: usize, count: usize) -> usize {
-    transfers_bytes(count + 1) + participants * size_of::<U16>() + size_of::<KeyRecord>() + MOST_KEY_BYTES
+    transfers_bytes(count + 1) + participants * size_of::<U16>() + size_of::<KeyRecord>() + MAX_KEY_BYTES
 }
 
 /// `participants` are in ascending order, and `transfers` are those that concern the shard that

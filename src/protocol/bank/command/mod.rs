@@ -20,10 +20,9 @@ use crate::config::limits::{SESSION_WINDOW, VALUE_BYTES};
 use crate::config::rules::{HIGHEST_LEVEL, Locks, Rules};
 use crate::protocol::bank::expired::Span;
 use crate::protocol::bank::keys::{ONLY_KNOWN, ShardTime};
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::types::{
-    AccountId, Ballot, Incarnation, MOST_KEY_BYTES, NodeId, Rejoined, Session, ShardId, Transfer, TxnId,
-    Value,
+    AccountId, Ballot, Incarnation, MAX_KEY_BYTES, NodeId, Rejoined, Session, ShardId, Transfer, TxnId, Value,
 };
 
 pub use encode::*;
@@ -433,7 +432,7 @@ fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, String> {
 /// Decodes a key with a text of this length, and returns the rest.
 fn take_key(body: &[u8], bytes: usize) -> Option<(Option<Keyed<'_>>, &[u8])> {
     let (record, rest) = KeyRecord::read_from_prefix(body).ok()?;
-    let (text, rest) = rest.split_at_checked(bytes).filter(|(text, _)| text.len() <= MOST_KEY_BYTES)?;
+    let (text, rest) = rest.split_at_checked(bytes).filter(|(text, _)| text.len() <= MAX_KEY_BYTES)?;
     let (account, until) = (AccountId(record.account.get()), record.until.get());
     let intent = Intent::decode(record.intent.map(|number| number.get()))?;
     Some((Some(Keyed { account, text, contents: record.contents.get(), until, intent }), rest))
@@ -503,8 +502,8 @@ impl Header {
         let (session, seq) = (self.session()?, self.first.get());
         let [shards, key_bytes] = self.participants.map(|n| usize::from(n.get()));
         let count = self.count.get() as usize;
-        if !(1..=MAX_SEQUENCE).contains(&seq) || !(1..=Transfer::MOST_TOGETHER).contains(&count) {
-            let most = Transfer::MOST_TOGETHER;
+        if !(1..=MAX_SEQUENCE).contains(&seq) || !(1..=Transfer::MAX_PER_TRANSACTION).contains(&count) {
+            let most = Transfer::MAX_PER_TRANSACTION;
             return Err(format!("{count} transfers in transaction {seq}; it has 1 to {most}"));
         }
         let short = || format!("{} bytes for {count} transfers in {shards} shards", body.len());

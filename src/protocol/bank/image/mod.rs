@@ -30,7 +30,7 @@ use crate::protocol::bank::digest::digest_balances;
 use crate::protocol::bank::expired::Expired;
 use crate::protocol::bank::locks::{MAX_BUNDLE_LOCK_BYTES, PlainRecord};
 use crate::protocol::bank::part::Part;
-use crate::protocol::bank::pending::Reservation;
+use crate::protocol::bank::reservations::Reservation;
 use crate::protocol::bank::session_table::SessionTable;
 use crate::protocol::bank::table::Table;
 use crate::types::{ShardId, SnapshotInfo, Transfer};
@@ -303,7 +303,7 @@ fn max_later_bytes(topology: &Topology) -> u64 {
 /// The same for undecided transactions of several transfers, and for keys. There may be more keys
 /// than configured for a moment.
 fn max_bundle_and_key_bytes() -> u64 {
-    MAX_BUNDLE_LOCK_BYTES + 2 * u64::from(limits::KEYS_MOST) * Table::<Reservation>::entry_bytes()
+    MAX_BUNDLE_LOCK_BYTES + 2 * u64::from(limits::MAX_KEYS) * Table::<Reservation>::entry_bytes()
 }
 
 impl Incoming {

@@ -217,7 +217,7 @@ fn no_state_is_too_large_to_be_read_back() {
         }
         apply(bytes);
     }
-    assert_eq!((bank.sessions(), bank.holds().len()), (6, 6 * 64));
+    assert_eq!((bank.sessions(), bank.locks().len()), (6, 6 * 64));
     let (beside, most) = (bank.image_bytes() - 80, max_session_bytes(&topology, &limits));
     assert!(beside <= most && beside > most / 2, "{beside} of {most} bytes");
     let image = bank.image(64);

@@ -58,7 +58,7 @@ fn votes_wait_until_a_read_is_answered() {
     let out = turn(&mut shard, now, read(2, 1));
     assert!(out.replies.is_empty() && out.events.contains(&Event::Draining { accounts: 1 }));
     assert_eq!(answers(&turn(&mut shard, now, submit(3, prepare(2, 1)))), []);
-    assert_eq!(shard.bank().holds().len(), 2, "only the answer is kept back");
+    assert_eq!(shard.bank().locks().len(), 2, "only the answer is kept back");
     assert_eq!(answers(&turn(&mut shard, now, submit(4, prepare(3, 2)))), [(4, Err(Status::Yes))]);
     let out = turn(&mut shard, now, submit(5, commit(1)));
     // The balance has the first payment and not the second one, which nobody can have committed.
@@ -158,7 +158,7 @@ fn a_new_leader_drains_nothing_before_the_slots_of_its_election_are_decided() {
     let both = Value([&commit(1).0[..], &prepare(2, 1).0[..]].concat().into());
     let (mut shard, now) = leader_with(vec![(earlier, prepare(1, 1)), (earlier, both)]);
     decide(&mut shard, now, 1);
-    assert_eq!(shard.bank().holds().len(), 1);
+    assert_eq!(shard.bank().locks().len(), 1);
     assert_eq!(turn(&mut shard, now, read(1, 1)).events, []);
     let out = decide(&mut shard, now, 2);
     assert!(out.events.contains(&Event::Draining { accounts: 1 }));

@@ -4,7 +4,7 @@ use super::*;
 use crate::protocol::bank::Status;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, ShardTime, hash_contents};
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::paxos::message::Digests;
 
 const SESSION: Session = Session(2 << 48 | 1);

@@ -285,7 +285,7 @@ fn a_leader_that_is_none_any_more_abandons_its_recoveries() {
     turn(&mut shard, now, Input::Request { client: ClientId(1), request });
     let accepted = Accepted { ballot: Ballot::new(1, S1), position: Slot(1), incarnation: DISK };
     turn(&mut shard, now, from_s2(Message::Accepted(accepted.clone())));
-    assert!(shard.bank().is_held(AccountId(1)) && shard.bank().holds().get(&id).is_some());
+    assert!(shard.bank().is_locked(AccountId(1)) && shard.bank().locks().get(&id).is_some());
     // The transaction is due after twice the time-out at the latest. S1 hears from S2 all the
     // while.
     let (prepared, mut now) = (now, now);

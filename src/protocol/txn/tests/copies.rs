@@ -3,7 +3,7 @@
 use super::*;
 use crate::config::{Locks, Rules};
 use crate::protocol::bank::Effects;
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 
 struct Banks([Bank; 2]);
 

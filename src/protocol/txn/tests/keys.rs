@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::protocol::bank::keys::KeyAnswer;
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 
 fn keyed(tag: u64) -> Input {
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };

@@ -65,7 +65,7 @@ fn several_shards_agree_on_several_transfers() {
     assert_eq!(log.committed.iter().map(|c| c.transfer).collect::<Vec<_>>(), gets);
     let id = TxnId { session: s, seq: 4 };
     assert_eq!(log.effects.bundles, [(id, ALL.to_vec())]);
-    assert!(log.bank.holds().is_empty());
+    assert!(log.bank.locks().is_empty());
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn older_rules_know_no_bundles() {
 #[test]
 fn what_undecided_bundles_take_is_limited() {
     let (mut log, s) = Log::with_three_shards();
-    let transfers = vec![t(5, 1, 1); Transfer::MOST_TOGETHER];
+    let transfers = vec![t(5, 1, 1); Transfer::MAX_PER_TRANSACTION];
     let mut prepared = 0;
     while log.bundle(s, prepared + 1, &ALL, &transfers) == Status::Yes {
         prepared += 1;

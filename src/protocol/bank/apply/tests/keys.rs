@@ -4,7 +4,7 @@ use super::*;
 use crate::config::rules::HIGHEST_LEVEL;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, hash_contents};
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 
 const DONE: Status = Status::Keyed(KeyAnswer::Done);
 const LATE: Status = Status::Keyed(KeyAnswer::Late);

@@ -153,7 +153,7 @@ fn a_fence_beats_a_late_prepare_and_a_late_transfer() {
     assert_eq!(log.prepare(s, 1, t(1, 5, 3)), Status::Aborted(Reason::NoQuorum));
     assert_eq!(log.fence(s, 2), Status::Aborted(Reason::NoQuorum));
     assert_eq!(log.transfer(s, 2, t(1, 2, 3)), Status::Aborted(Reason::NoQuorum));
-    assert!(!log.bank.is_held(AccountId(1)));
+    assert!(!log.bank.is_locked(AccountId(1)));
 }
 
 #[test]
@@ -161,11 +161,11 @@ fn locks_keep_the_balance_until_the_outcome() {
     let (mut log, s) = Log::new();
     assert_eq!(log.prepare(s, 1, t(1, 5, 3)), Status::Yes);
     assert_eq!(log.fence(s, 1), Status::Yes);
-    assert_eq!((log.balance(1), log.bank.holds().len()), (10, 1));
+    assert_eq!((log.balance(1), log.bank.locks().len()), (10, 1));
     assert_eq!(log.outcome(s, 1, true), Status::Done);
     assert_eq!(log.outcome(s, 1, true), Status::Done);
     assert_eq!(log.outcome(s, 1, false), Status::Invalid);
-    assert_eq!((log.balance(1), log.bank.holds().len()), (7, 0));
+    assert_eq!((log.balance(1), log.bank.locks().len()), (7, 0));
     assert_eq!(log.prepare(s, 2, t(5, 1, 3)), Status::Yes);
     assert_eq!(log.outcome(s, 2, false), Status::Done);
     assert_eq!(log.balance(1), 7);
@@ -513,7 +513,7 @@ proptest! {
                 3 => {
                     let id = TxnId { session: s, seq };
                     let here = |account, amount| if log.bank.index(account).is_some() { amount } else { 0 };
-                    let transfers = log.bank.holds().get(&id).map_or(&[][..], |lock| lock.transfers());
+                    let transfers = log.bank.locks().get(&id).map_or(&[][..], |lock| lock.transfers());
                     let delta: i64 = transfers.iter().map(|t| here(t.to, t.amount) - here(t.from, t.amount)).sum();
                     if log.outcome(s, seq, amount % 2 == 0) == Status::Done && amount % 2 == 0 {
                         expected += i128::from(delta);
@@ -559,7 +559,7 @@ proptest! {
                 _ => {
                     let live: Vec<Session> =
                         used.iter().filter(|s| **s < session && !expired.contains(*s)).copied().collect();
-                    let doubt = log.bank.holds().has(session);
+                    let doubt = log.bank.locks().has(session);
                     let status = log.expire(session, &live);
                     prop_assert_eq!(
                         status == Status::Done,

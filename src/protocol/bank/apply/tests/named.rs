@@ -48,7 +48,7 @@ fn another_transfer_under_the_same_id_is_a_no_and_changes_nothing() {
     for (n, set) in set.into_iter().enumerate() {
         let (mut log, s) = Log::new();
         set(&mut log, s, across);
-        let (before, locks) = (log.bank.status(TxnId { session: s, seq: 1 }), log.bank.holds().clone());
+        let (before, locks) = (log.bank.status(TxnId { session: s, seq: 1 }), log.bank.locks().clone());
         assert!(before.is_some());
         let balances = [1, 2].map(|account| log.balance(account));
         assert_eq!(log.named_prepare(s, 1, other), REUSED, "{n}");
@@ -60,7 +60,7 @@ fn another_transfer_under_the_same_id_is_a_no_and_changes_nothing() {
         assert_eq!(log.prepare(s, 1, across), REUSED);
         assert_eq!(log.fence(s, 1), REUSED);
         assert_eq!(log.bank.status(TxnId { session: s, seq: 1 }), before);
-        assert_eq!((log.bank.holds(), [1, 2].map(|account| log.balance(account))), (&locks, balances));
+        assert_eq!((log.bank.locks(), [1, 2].map(|account| log.balance(account))), (&locks, balances));
     }
 }
 
@@ -68,7 +68,7 @@ fn another_transfer_under_the_same_id_is_a_no_and_changes_nothing() {
 fn the_outcome_of_the_right_transfer_settles_it_and_its_name_stays() {
     let (mut log, s) = Log::new();
     assert_eq!(log.named_prepare(s, 1, t(1, 5, 3)), Status::Yes);
-    assert!(log.bank.holds().iter().all(|(_, lock)| lock.name().is_some()));
+    assert!(log.bank.locks().iter().all(|(_, lock)| lock.name().is_some()));
     assert_eq!(log.named_outcome(s, 1, t(1, 5, 3), true), Status::Done);
     assert_eq!(log.balance(1), 7);
     assert_eq!(log.named_fence(s, 1, t(1, 5, 3)), Status::YesCommitted);

@@ -4,7 +4,7 @@ use super::*;
 use crate::config::rules::{GROWTH, HIGHEST_LEVEL};
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, hash_contents};
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 
 const DONE: Status = Status::Keyed(KeyAnswer::Done);
 const TAKEN: Status = Status::Keyed(KeyAnswer::Taken);
@@ -128,10 +128,10 @@ fn an_undecided_transaction_keeps_what_it_spends() {
             assert_eq!(bank.attempt(intent, transfer), Status::Keyed(KeyAnswer::Pending));
         }
         bank.clock(5000);
-        assert_eq!((bank.money(), bank.log.bank.is_held(AccountId(1))), ((3, 10, 7, 40), true));
+        assert_eq!((bank.money(), bank.log.bank.is_locked(AccountId(1))), ((3, 10, 7, 40), true));
         bank.seq = post;
         bank.outcome(commit);
-        assert_eq!((bank.money(), bank.log.bank.is_held(AccountId(1))), (after, false));
+        assert_eq!((bank.money(), bank.log.bank.is_locked(AccountId(1))), (after, false));
     }
     // An abort within the time leaves the money reserved.
     let mut bank = Reserver::new();

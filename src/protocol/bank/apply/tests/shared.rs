@@ -23,12 +23,12 @@ fn credits_never_wait_for_each_other() {
     for seq in 1..=100 {
         assert_eq!(log.prepare(s, seq, t(5, 1, 2)), Status::Yes);
     }
-    assert_eq!((log.balance(1), log.bank.holds().len()), (10, 100));
+    assert_eq!((log.balance(1), log.bank.locks().len()), (10, 100));
     for seq in 1..=100 {
-        assert!(log.bank.is_held(AccountId(1)));
+        assert!(log.bank.is_locked(AccountId(1)));
         assert_eq!(log.outcome(s, seq, seq % 2 == 0), Status::Done);
     }
-    assert_eq!((log.balance(1), log.bank.is_held(AccountId(1))), (110, false));
+    assert_eq!((log.balance(1), log.bank.is_locked(AccountId(1))), (110, false));
 }
 
 /// Without the reservation, both debits get a YES, and one commit makes the balance negative.

@@ -1,4 +1,4 @@
-//! Explains pending transfers and later accounts to [`crate::lab::history`], which knows only
+//! Explains reservations and later accounts to [`crate::lab::history`], which knows only
 //! transfers between the accounts of a bank.
 //!
 //! Each key that reserves money gets an account of its own behind those of the bank. A reservation
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use crate::config::Topology;
 use crate::lab::history::{Call, Operation, Reply};
 use crate::lab::sim::clients::{Asked, accounts_of};
-use crate::protocol::bank::pending::Intent;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::Op;
 use crate::types::{AccountId, Transfer};
 
