@@ -42,7 +42,10 @@ struct Use {
 impl Use {
     fn all(self) -> impl Iterator<Item = Session> {
         let numbers = 1..=self.sessions;
-        TOPOLOGY.shards().flat_map(move |issuer| numbers.clone().map(move |n| Session::new(issuer, n)))
+        TOPOLOGY
+            .roster()
+            .shards()
+            .flat_map(move |issuer| numbers.clone().map(move |n| Session::new(issuer, n)))
     }
 
     /// As many sessions as a slot has room for, far apart from each other.

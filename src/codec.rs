@@ -123,9 +123,9 @@ impl Hello {
         }
         match self.opener {
             Opener::Peer { server, .. }
-                if !topology.contains_server(server)
+                if !topology.roster().has_server(server)
                     || server == me
-                    || topology.shard_of_server(server) != topology.shard_of_server(me) =>
+                    || !topology.roster().same_cluster(server, me) =>
             {
                 Err(format!("{server} is no peer of {me}"))
             }

@@ -149,7 +149,7 @@ impl Runner {
             retention: Retention::default(),
             lines: false,
             odd_clocks: false,
-            provisional: topology.servers().filter(|_| is_provisional).collect(),
+            provisional: topology.roster().servers().filter(|_| is_provisional).collect(),
             releases: Releases::newest(locks),
             trace: Trace::Keep,
         }));
@@ -183,8 +183,8 @@ impl Runner {
         let world = self.world()?;
         let topology = world.options.topology;
         let mut text = String::new();
-        for id in topology.servers() {
-            let accounts = topology.accounts_of(topology.shard_of_server(id));
+        for id in topology.roster().servers() {
+            let accounts = topology.placement().first_accounts(topology.roster().shard_of(id));
             let all: Vec<String> = accounts
                 .map(|a| world.balance(id, AccountId(a)).map_or("?".into(), |b| format!("{a}={b}")))
                 .collect();
@@ -327,8 +327,9 @@ impl goldenscript::Runner for Runner {
 /// that never happens would show rules that no new bank has.
 fn assert_newest_rules(world: &World) {
     let topology = world.options.topology;
-    for shard in topology.shards() {
-        let running = topology.servers_of(shard).filter_map(|id| world.servers[&id].running.as_ref());
+    for shard in topology.roster().shards() {
+        let running =
+            topology.roster().servers_of(shard).filter_map(|id| world.servers[&id].running.as_ref());
         let level = running.map(|server| server.shard.bank().rules().level).max();
         assert_eq!(level, Some(HIGHEST_LEVEL), "the level of {shard} at the end of the script");
     }

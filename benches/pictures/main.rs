@@ -51,13 +51,14 @@ fn bank() -> Vec<u8> {
     let topology = bank.context().topology;
     let mut client = Client::connect(&bank, NodeId(1));
     // These reads return once every shard has a leader.
-    let first_account = |shard| AccountId(*topology.accounts_of(shard).start());
-    topology.shards().for_each(|shard| _ = client.balance(first_account(shard)));
+    let first_account = |shard| AccountId(*topology.placement().first_accounts(shard).start());
+    topology.roster().shards().for_each(|shard| _ = client.balance(first_account(shard)));
     let before = [TRANSFER.from, TRANSFER.to].map(|account| (account, client.balance(account)));
     let Transfer { from, to, amount } = TRANSFER;
     assert_eq!(client.ask(&[format!("TRANSFER {from} {to} {amount}")]), ["+OK"]);
     let describe = |shard| {
-        let own = before.into_iter().find(|(account, _)| topology.home_of(*account) == Some(shard));
+        let own =
+            before.into_iter().find(|(account, _)| topology.placement().home_of(*account) == Some(shard));
         // A read waits for the outcome of the transfer.
         own.into_iter().for_each(|(account, _)| _ = client.balance(account));
         let leader = leader(&mut bank, shard);
@@ -69,11 +70,11 @@ fn bank() -> Vec<u8> {
             };
             Server { name, balance: held.first().copied().flatten() }
         };
-        let mut servers: Vec<Server> = topology.servers_of(shard).map(&mut server).collect();
+        let mut servers: Vec<Server> = topology.roster().servers_of(shard).map(&mut server).collect();
         servers.sort_by_key(|server| server.name != leader.server);
-        Shard { id: shard, accounts: topology.accounts_of(shard), before: own, servers }
+        Shard { id: shard, accounts: topology.placement().first_accounts(shard), before: own, servers }
     };
-    drawing::draw(&Scene { transfer: TRANSFER, shards: topology.shards().map(describe).collect() })
+    drawing::draw(&Scene { transfer: TRANSFER, shards: topology.roster().shards().map(describe).collect() })
         .into_bytes()
 }
 
@@ -131,7 +132,7 @@ fn leader(bank: &mut Cluster, shard: ShardId) -> Status {
         Ok(Report::Status(status)) if status.role == Role::Leader => Some(*status),
         _ => None,
     };
-    topology.servers_of(shard).find_map(leads).expect("a cluster that answers has a leader")
+    topology.roster().servers_of(shard).find_map(leads).expect("a cluster that answers has a leader")
 }
 
 fn open(url: &str, (width, height): (u32, u32)) -> Browser {

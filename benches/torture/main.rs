@@ -294,7 +294,7 @@ fn throttle(servers: &mut Servers, load: &Load) -> Result<Vec<String>, String> {
     let mut before = rate(load, || pause(MEASURE));
     for leads in [false, true] {
         let mut shares = Vec::new();
-        for shard in servers.topology().shards() {
+        for shard in servers.topology().roster().shards() {
             let leader = servers.leader(shard).ok_or("every shard is led")?;
             let other = servers.members(shard).into_iter().find(|s| *s != leader).expect("clusters of three");
             let victim = if leads { leader } else { other };

@@ -99,11 +99,11 @@ impl Servers {
     }
 
     pub fn members(&self, shard: ShardId) -> Vec<u16> {
-        self.topology().servers_of(shard).map(|server| server.0).collect()
+        self.topology().roster().servers_of(shard).map(|server| server.0).collect()
     }
 
     pub fn shard_of(&self, server: u16) -> ShardId {
-        self.topology().shard_of_server(NodeId(server))
+        self.topology().roster().shard_of(NodeId(server))
     }
 
     pub fn client_address(server: u16) -> String {

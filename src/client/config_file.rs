@@ -125,9 +125,12 @@ pub struct ClusterConfig {
 /// Parses a server's name in either spelling: `S4` or `n4`.
 pub fn parse_server(name: &str, topology: &Topology) -> Result<NodeId, String> {
     let digits = name.strip_prefix(['S', 's', 'N', 'n']).unwrap_or("");
-    let server = digits.parse().ok().map(NodeId).filter(|s| topology.contains_server(*s));
+    let server = digits.parse().ok().map(NodeId).filter(|s| topology.roster().has_server(*s));
     server.ok_or_else(|| {
-        format!("{name:?} is no server; accepted: S1 to S{} (or n1 to n{0})", topology.server_count())
+        format!(
+            "{name:?} is no server; accepted: S1 to S{} (or n1 to n{0})",
+            topology.roster().server_count()
+        )
     })
 }
 
@@ -233,7 +236,7 @@ fn addresses(
             return Err(format!("{server} is given twice"));
         }
     }
-    match topology.servers().find(|server| !addresses.contains_key(server)) {
+    match topology.roster().servers().find(|server| !addresses.contains_key(server)) {
         Some(missing) => Err(format!("has no address for {missing}")),
         None => Ok(addresses),
     }

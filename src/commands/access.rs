@@ -127,7 +127,7 @@ pub fn create_certificates(path: &Path) -> Result<String, CommandError> {
         users.store(&bank.dir).map_err(CommandError::usage)?;
     }
     let (users, mut created) = (bank.users()?, 0);
-    for subject in context.topology.servers().map(Subject::Server).chain([first]) {
+    for subject in context.roster().servers().map(Subject::Server).chain([first]) {
         if !certificate::files(&bank.dir, &subject).iter().all(|file| file.exists()) {
             bank.issue(&authority, subject, &users, &[])?;
             created += 1;

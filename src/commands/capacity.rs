@@ -42,7 +42,7 @@ fn descriptors() -> u64 {
 /// Logs a warning if there are not enough file descriptors for all.
 pub fn affordable(wanted: u32, servers: usize, topology: &Topology) -> u32 {
     let limit = descriptors();
-    let kept = KEPT + KEPT_FOR_EACH * topology.server_count() as u64 + remote_witnesses(topology);
+    let kept = KEPT + KEPT_FOR_EACH * topology.roster().server_count() as u64 + remote_witnesses(topology);
     let fitting = fitting(wanted, limit / servers.max(1) as u64, kept);
     if fitting < wanted {
         log::warn!(
@@ -68,7 +68,7 @@ pub fn check_descriptors(topology: &Topology) -> Result<(), CommandError> {
     if needed <= limit {
         return Ok(());
     }
-    let servers = topology.server_count();
+    let servers = topology.roster().server_count();
     Err(CommandError::usage(format!(
         "{servers} servers in one process need {needed} file descriptors, and it may have {limit}: raise the limit \
          (`ulimit -n {needed}`), or start fewer clusters"
@@ -77,7 +77,7 @@ pub fn check_descriptors(topology: &Topology) -> Result<(), CommandError> {
 
 fn needed_descriptors(topology: &Topology) -> u64 {
     let peers = u64::from(topology.servers_per_cluster) - 1;
-    OPEN_BESIDES + topology.server_count() as u64 * (OPEN_AT_ONCE + 2 * peers)
+    OPEN_BESIDES + topology.roster().server_count() as u64 * (OPEN_AT_ONCE + 2 * peers)
 }
 
 /// The servers of other clusters that testify to one server (S4).
@@ -88,7 +88,7 @@ fn remote_witnesses(topology: &Topology) -> u64 {
 /// For how many clusters on either side the servers of one process are witnesses. That takes two
 /// connections for each pair of servers, so in a large bank they watch only their own cluster.
 pub fn witness_reach(topology: &Topology) -> u16 {
-    let servers = topology.server_count();
+    let servers = topology.roster().server_count();
     let needed = needed_descriptors(topology) + 2 * servers as u64 * remote_witnesses(topology);
     if servers <= SERVERS_ON_A_CORE && 2 * needed <= descriptors() { WITNESS_REACH } else { 0 }
 }
@@ -100,7 +100,7 @@ pub fn witness_reach(topology: &Topology) -> u16 {
 /// There is too little. The error says how much is needed.
 pub fn check_memory(topology: &Topology) -> Result<(), CommandError> {
     let free = std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| available(&text));
-    let (servers, needed) = (topology.server_count(), needed_memory(topology));
+    let (servers, needed) = (topology.roster().server_count(), needed_memory(topology));
     match free {
         Some(free) if needed > free => Err(CommandError::usage(format!(
             "{servers} servers in one process need some {} MiB of memory, and {} MiB are free; start fewer clusters",
@@ -112,7 +112,7 @@ pub fn check_memory(topology: &Topology) -> Result<(), CommandError> {
 }
 
 fn needed_memory(topology: &Topology) -> u64 {
-    let servers = topology.server_count() as u64;
+    let servers = topology.roster().server_count() as u64;
     servers * (MEMORY + servers * MEMORY_FOR_EACH)
 }
 
@@ -128,7 +128,7 @@ fn available(text: &str) -> Option<u64> {
 ///
 /// There is too little. The error says how much is needed.
 pub fn check_space(place: &Path, topology: &Topology) -> Result<(), CommandError> {
-    let needed = topology.server_count() as u64 * SEGMENT_BYTES;
+    let needed = topology.roster().server_count() as u64 * SEGMENT_BYTES;
     // The directory may not exist yet, so this asks its nearest ancestor. If no answer is
     // available, the first failing write will tell.
     let there = |dir: &Path| statvfs(if dir == Path::new("") { Path::new(".") } else { dir }).ok();
@@ -140,7 +140,7 @@ pub fn check_space(place: &Path, topology: &Topology) -> Result<(), CommandError
     Err(CommandError::usage(format!(
         "{}: {} servers need {} MiB for their logs, and {} MiB are free",
         place.display(),
-        topology.server_count(),
+        topology.roster().server_count(),
         needed >> 20,
         free >> 20
     )))
@@ -151,7 +151,10 @@ pub fn check_space(place: &Path, topology: &Topology) -> Result<(), CommandError
 /// number of servers.
 pub fn shared_timeouts(topology: &Topology) -> Timeouts {
     let cores = available_parallelism().map_or(1, usize::from);
-    stretched(Timeouts::default(), topology.server_count().div_ceil(SERVERS_ON_A_CORE * cores) as u64)
+    stretched(
+        Timeouts::default(),
+        topology.roster().server_count().div_ceil(SERVERS_ON_A_CORE * cores) as u64,
+    )
 }
 
 fn stretched(usual: Timeouts, times: u64) -> Timeouts {

@@ -112,7 +112,7 @@ fn execute(path: &Path, request: &ClientRequest) -> Result<String, CommandError>
 fn is_down(context: &Context) -> bool {
     let connect = |found| TcpStream::connect_timeout(&found, CONNECT_PATIENCE).map(drop);
     let answers = |server| context.addresses[&server].client.first(connect).is_ok();
-    !context.topology.servers_of(ShardId(1)).any(answers)
+    !context.roster().servers_of(ShardId(1)).any(answers)
 }
 
 /// Executes an operation and describes its outcome. If no server runs, the error says so.
@@ -243,8 +243,8 @@ fn describe(op: Op, reply: Reply) -> Result<String, CommandError> {
 
 fn local_balances(config: &ClusterConfig, path: &Path, account: AccountId) -> Result<String, CommandError> {
     let topology = &config.context.topology;
-    let shard = topology.home_of(account).ok_or_else(|| aborted("unknown-account"))?;
-    let servers: Vec<NodeId> = topology.servers_of(shard).collect();
+    let shard = topology.placement().home_of(account).ok_or_else(|| aborted("unknown-account"))?;
+    let servers: Vec<NodeId> = topology.roster().servers_of(shard).collect();
     let mut lines = Vec::new();
     let (mut answered, mut absent) = (false, 0);
     for server in servers {

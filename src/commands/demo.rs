@@ -39,7 +39,7 @@ pub(super) fn open(
     let context = runner.servers.context();
     // Any server may be told to fail, so there is one of each cluster.
     let last_servers =
-        context.topology.shards().filter_map(|shard| context.topology.servers_of(shard).last());
+        context.roster().shards().filter_map(|shard| context.roster().servers_of(shard).last());
     for (index, server) in last_servers.enumerate() {
         let label = if index == 0 { "Redis clients:" } else { "or:" };
         let command = context.addresses[&server].redis_cli();
@@ -61,7 +61,10 @@ pub(super) fn open(
 fn ring(topology: &Topology, file: &SetFile) -> Vec<Transfer> {
     let rows = file.sets.iter().flat_map(|set| &set.rows);
     let named: BTreeSet<AccountId> = rows.flat_map(|row| file.accounts(row)).collect();
-    let last = topology.shards().flat_map(|shard| topology.accounts_of(shard).rev().take(ACCOUNTS_PER_SHARD));
+    let last = topology
+        .roster()
+        .shards()
+        .flat_map(|shard| topology.placement().first_accounts(shard).rev().take(ACCOUNTS_PER_SHARD));
     let mut accounts: Vec<AccountId> =
         last.map(AccountId).filter(|account| !named.contains(account)).collect();
     accounts.shuffle(&mut rand::rng());

@@ -57,7 +57,7 @@ pub fn grow(path: &Path, accounts: u64) -> Result<String, CommandError> {
             return Err(CommandError::failure(format!("no cluster got more accounts: {outage}")));
         }
     }
-    for shard in context.topology.shards() {
+    for shard in context.roster().shards() {
         add(context, shard, accounts)?;
     }
     Ok(match accounts - before {
@@ -72,9 +72,9 @@ fn check_rules(context: &Context, path: &Path) -> Result<u64, CommandError> {
     loop {
         let (mut most, said) = (context.topology.accounts, status::ask_all(context));
         let (mut older, mut is_new) = (None, false);
-        for shard in context.topology.shards() {
+        for shard in context.roster().shards() {
             let (mut level, mut down) = (None, Vec::new());
-            for server in context.topology.servers_of(shard) {
+            for server in context.roster().servers_of(shard) {
                 match &said[&server] {
                     Ok(status) => {
                         level = level.max(Some(status.level));
@@ -109,7 +109,7 @@ fn advise_new_rules(ShardId(cluster): ShardId, down: &[NodeId]) -> String {
 /// Lets the leader of a cluster add accounts, and waits until a server has as many.
 fn add(context: &Context, shard: ShardId, accounts: u64) -> Result<(), CommandError> {
     let (send, answers) = unbounded();
-    for server in context.topology.servers_of(shard) {
+    for server in context.roster().servers_of(shard) {
         let (context, send) = (context.clone(), send.clone());
         // A server that hangs keeps its thread for a while. The others are enough.
         std::thread::spawn(move || {

@@ -296,7 +296,7 @@ fn warn_of_unknown(name: &str, file: &SetFile, runner: &mut Runner) {
 
 /// Refuses a bank if none of its servers answers.
 fn reached(fleet: Processes, config: &Path) -> Result<Box<dyn Fleet>, CommandError> {
-    let mut servers = fleet.context().topology.servers();
+    let mut servers = fleet.context().roster().servers();
     match servers.all(|server| fleet.state(server) == ServerState::Crashed) {
         true => Err(CommandError::usage(advise_start(fleet.context(), config))),
         false => Ok(Box::new(fleet)),

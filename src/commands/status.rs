@@ -58,7 +58,7 @@ pub fn status(path: &Path, form: Form) -> Exit {
     });
     let text = match form {
         Form::Json => {
-            format!("{:#}", to_json(&said, &health, |server| context.topology.shard_of_server(server)))
+            format!("{:#}", to_json(&said, &health, |server| context.roster().shard_of(server)))
         }
         _ => to_text(&said, &health, context, path),
     };
@@ -122,7 +122,7 @@ pub(super) fn ask_all(context: &Context) -> BTreeMap<NodeId, Said> {
             Err(e) => Err(e),
         };
         let asked: Vec<_> =
-            context.topology.servers().map(|server| (server, scope.spawn(move || ask(server)))).collect();
+            context.roster().servers().map(|server| (server, scope.spawn(move || ask(server)))).collect();
         let gone = |_| Err(AskError::Unreachable("the request panicked".into()));
         asked.into_iter().map(|(server, asked)| (server, asked.join().unwrap_or_else(gone))).collect()
     })
@@ -133,7 +133,7 @@ fn to_text(said: &BTreeMap<NodeId, Said>, health: &Health, context: &Context, pa
     if said.values().all(|said| matches!(said, Err(AskError::Unreachable(_)))) {
         return Tone::Bad.paint(fold(&advise_start(context, path)));
     }
-    let servers = to_table(said, |server| context.topology.shard_of_server(server).0);
+    let servers = to_table(said, |server| context.roster().shard_of(server).0);
     [fold(&health.verdict()), health.table(), servers].join("\n")
 }
 

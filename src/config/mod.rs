@@ -4,13 +4,17 @@
 //! and validates it with these types.
 
 pub mod limits;
+mod placement;
+mod roster;
 pub mod rules;
 mod settings;
 mod timeouts;
 mod topology;
 
 pub use limits::Limits;
+pub use placement::{Placement, Scope};
+pub use roster::Roster;
 pub use rules::{Locks, Rules};
 pub use settings::{Keep, Settings};
 pub use timeouts::Timeouts;
-pub use topology::{Scope, Topology};
+pub use topology::Topology;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::codec::{Hello, Opener};
-use crate::config::{Timeouts, Topology};
+use crate::config::{Placement, Roster, Timeouts, Topology};
 use crate::net::Address;
 use crate::security::Security;
 use crate::security::certificate::Subject;
@@ -48,6 +48,14 @@ impl Endpoints {
 }
 
 impl Context {
+    pub fn roster(&self) -> Roster {
+        self.topology.roster()
+    }
+
+    pub fn placement(&self) -> Placement {
+        self.topology.placement()
+    }
+
     /// The URL of a server's console; `None` if the server has no HTTP pages.
     pub fn console(&self, server: NodeId) -> Option<String> {
         let scheme = if self.security().is_some() { "https" } else { "http" };

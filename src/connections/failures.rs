@@ -97,7 +97,7 @@ impl Reporter {
             return;
         }
         self.due = now + REPORT_EVERY;
-        let servers = self.heard.into_iter().chain(conns.context.topology.servers());
+        let servers = self.heard.into_iter().chain(conns.context.roster().servers());
         let token = servers.filter_map(|server| conns.dialled(server)).find(|token| conns.is_usable(*token));
         // Earlier releases skip whatever follows the capabilities.
         let report = (conns.capabilities, None::<Testimony>, self.unsent);

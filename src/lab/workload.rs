@@ -55,8 +55,9 @@ pub fn random_set_file(seed: u64, topology: &Topology, rows: usize, options: &Se
     for set in 0..sets {
         let first = rows * set / sets;
         let last = rows * (set + 1) / sets;
-        let down: Vec<u16> = topology.servers().map(|s| s.0).filter(|_| is_down(&mut rng, options)).collect();
-        let up: Vec<u16> = topology.servers().map(|s| s.0).filter(|s| !down.contains(s)).collect();
+        let down: Vec<u16> =
+            topology.roster().servers().map(|s| s.0).filter(|_| is_down(&mut rng, options)).collect();
+        let up: Vec<u16> = topology.roster().servers().map(|s| s.0).filter(|s| !down.contains(s)).collect();
         for row in first..last {
             let command = random_command(&mut rng, topology, options, shape);
             let lead = row == first;
@@ -100,7 +101,7 @@ fn random_command(
     shape: Shape,
 ) -> String {
     if options.failures && rng.one_in(15) {
-        let server = shape.server(rng.below(topology.server_count() as u64) as u16 + 1);
+        let server = shape.server(rng.below(topology.roster().server_count() as u64) as u16 + 1);
         // Recoveries are more frequent than failures. Otherwise, long sets would end with every
         // server down.
         return if rng.below(5) < 2 { format!("F({server})") } else { format!("R({server})") };
@@ -134,7 +135,7 @@ fn random_command(
 
 fn random_account(rng: &mut SplitMix64, topology: &Topology, options: &SetFileOptions) -> u64 {
     let shard = crate::types::ShardId(rng.below(u64::from(topology.clusters)) as u16 + 1);
-    let range = topology.accounts_of(shard);
+    let range = topology.placement().first_accounts(shard);
     let size = range.end() - range.start() + 1;
     range.start() + rng.below(options.hot_accounts.unwrap_or(size).clamp(1, size))
 }
@@ -154,7 +155,7 @@ fn write_row(
         Shape::Header if lead => writeln!(text, "{set},\"{command}\",\"{list}\""),
         Shape::Header => writeln!(text, ",\"{command}\","),
         Shape::Contacts if lead => {
-            let per = usize::from(topology.servers_per_cluster);
+            let per = topology.roster().cluster_size();
             // The last live server of each cluster, which becomes the leader only if the bank
             // follows the hint.
             let contacts: Vec<u16> = (0..usize::from(topology.clusters))

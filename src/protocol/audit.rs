@@ -87,7 +87,7 @@ pub fn check_snapshot<D: Disk>(
     info: SnapshotInfo,
 ) -> Result<(), StorageError> {
     let file = || format!("the snapshot of slot {}", info.slot);
-    let shard = identity.topology.shard_of_server(identity.server);
+    let shard = identity.topology.roster().shard_of(identity.server);
     let mut verifier = Verifier::new(info, &identity.topology, shard);
     for piece in snapshot_pieces(disk, identity, info.slot)? {
         let io = |source| StorageError::Io { file: file(), doing: "read it", source };

@@ -375,7 +375,7 @@ pub fn restore(
     recovered: Recovered,
 ) -> Result<Shard, StorageError> {
     let ServerConfig { server: me, topology, timeouts, limits } = config;
-    let id = topology.shard_of_server(me);
+    let id = topology.roster().shard_of(me);
     let mut bank = load(topology, id, recovered.snapshot, wal)?.with_limits(&limits);
     bank.check_rules().map_err(|newer_rules| StorageError::Unusable(newer_rules.to_string()))?;
     let mut snapshot_schedule = SnapshotSchedule::new(&limits, &bank);
@@ -393,7 +393,7 @@ pub fn restore(
         });
     }
     let votes = recovered.votes.into_iter().map(|(_, ballot, value)| (ballot, value)).collect();
-    let servers = topology.servers_of(id).collect();
+    let servers = topology.roster().servers_of(id).collect();
     let restored = DurableState { promised: recovered.promised, decided: recovered.decided, votes };
     let codec = RejoinCodec { read: command::rejoined, write: command::let_in };
     let disk = Membership::new(me, recovered.incarnation, recovered.origin, codec);

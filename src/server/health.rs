@@ -57,7 +57,7 @@ impl Cluster {
             level: 0,
         };
         let mut connected: Vec<&Status> = Vec::new();
-        for server in topology.servers_of(shard) {
+        for server in topology.roster().servers_of(shard) {
             let Some(status) = answers.get(&server).filter(|status| status.stopped.is_none()) else {
                 cluster.down.push(server);
                 continue;
@@ -84,9 +84,9 @@ impl Cluster {
         cluster.lag = newest.0.saturating_sub(slowest.0);
         cluster.in_doubt = connected.iter().map(|status| status.in_doubt).max().unwrap_or(0);
         let total = connected.iter().map(|status| status.accounts).max().unwrap_or(0);
-        cluster.later_accounts = topology.later_accounts(shard, total);
+        cluster.later_accounts = topology.placement().later_accounts(shard, total);
         cluster.level = connected.iter().map(|status| status.level).max().unwrap_or(0);
-        cluster.has_majority = connected.len() >= topology.majority();
+        cluster.has_majority = connected.len() >= topology.roster().majority();
         cluster
     }
 

@@ -149,11 +149,11 @@ fn amount(text: &str) -> Result<i64, String> {
 pub(crate) fn server(text: &str, topology: &Topology) -> Result<NodeId, String> {
     let name = &*plain(text);
     let name = name.trim().trim_matches(['\'', '"']);
-    let count = topology.server_count();
+    let count = topology.roster().server_count();
     let digits = server_number(name)
         .ok_or_else(|| format!("malformed server {}; accepted: S1…S{count} or n1…n{count}", excerpt(name)))?;
     // A number that overflows the type is reported like one that is too large for the topology.
-    let server = digits.parse().ok().map(NodeId).filter(|server| topology.contains_server(*server));
+    let server = digits.parse().ok().map(NodeId).filter(|server| topology.roster().has_server(*server));
     server.ok_or_else(|| format!("unknown server {}; accepted: S1…S{count} or n1…n{count}", excerpt(name)))
 }
 

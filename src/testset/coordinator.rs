@@ -28,7 +28,8 @@ pub(super) fn misplaced(text: &str) -> String {
 
 /// Refuses transfers within one shard. Accounts that the bank lacks are accepted, as in other rows.
 pub(super) fn check(transfers: &[Transfer], topology: &Topology) -> Result<(), String> {
-    let shards: Option<BTreeSet<ShardId>> = accounts_of(transfers).map(|a| topology.shard_of(a)).collect();
+    let shards: Option<BTreeSet<ShardId>> =
+        accounts_of(transfers).map(|a| topology.placement().first_home_of(a)).collect();
     let Some(shard) = shards.filter(|shards| shards.len() == 1).and_then(|mut shards| shards.pop_first())
     else {
         return Ok(());

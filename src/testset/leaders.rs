@@ -20,7 +20,7 @@ pub(super) fn resolve(set: &mut Set, lines: &BTreeSet<usize>, topology: &Topolog
     for at in 0..set.rows.len() {
         let line = set.rows[at].line;
         if lines.contains(&line) {
-            let cluster = cluster_of(set, at, |account| topology.shard_of(account));
+            let cluster = cluster_of(set, at, |account| topology.placement().first_home_of(account));
             set.rows[at].command = Command::Fail(expected_leader(set, cluster, &up, topology));
             found.insert(line, cluster);
         }
@@ -46,9 +46,10 @@ pub fn cluster_of(set: &Set, at: usize, shard_of: impl Fn(AccountId) -> Option<S
 /// leader, so a server that is already down stands for it.
 fn expected_leader(set: &Set, cluster: ShardId, up: &BTreeSet<NodeId>, topology: &Topology) -> NodeId {
     let (live, down): (Vec<NodeId>, Vec<NodeId>) =
-        topology.servers_of(cluster).partition(|server| up.contains(server));
+        topology.roster().servers_of(cluster).partition(|server| up.contains(server));
     let contact = live.iter().find(|server| set.contacts.contains(server));
-    let leader = if live.len() < topology.majority() { down.first() } else { contact.or(live.first()) };
+    let leader =
+        if live.len() < topology.roster().majority() { down.first() } else { contact.or(live.first()) };
     *leader.expect(
         "a cluster without a majority has servers that are down, and one with it has some that are up",
     )

@@ -125,7 +125,10 @@ impl Set {
     /// Returns the accounts of this topology that occur in transfers, whatever their outcomes.
     pub fn transfer_accounts(&self, topology: &Topology) -> BTreeSet<AccountId> {
         let transfers = self.rows.iter().filter(|row| matches!(row.command, Command::Transfer(_)));
-        transfers.flat_map(|row| row.command.accounts()).filter(|a| topology.shard_of(*a).is_some()).collect()
+        transfers
+            .flat_map(|row| row.command.accounts())
+            .filter(|a| topology.placement().first_home_of(*a).is_some())
+            .collect()
     }
 }
 
@@ -152,7 +155,7 @@ impl SetFile {
     /// Like [`Set::transfer_accounts`], with the accounts of rows that have several transfers.
     pub fn transfer_accounts(&self, set: &Set, topology: &Topology) -> BTreeSet<AccountId> {
         let mut accounts = self.all_transfer_accounts(set);
-        accounts.retain(|account| topology.shard_of(*account).is_some());
+        accounts.retain(|account| topology.placement().first_home_of(*account).is_some());
         accounts
     }
 
@@ -171,6 +174,6 @@ impl SetFile {
     pub fn unknown_accounts(&self, topology: &Topology) -> Vec<AccountId> {
         let rows = self.sets.iter().flat_map(|set| &set.rows);
         let named: BTreeSet<AccountId> = rows.flat_map(|row| self.accounts(row)).collect();
-        named.into_iter().filter(|a| topology.shard_of(*a).is_none()).collect()
+        named.into_iter().filter(|a| topology.placement().first_home_of(*a).is_none()).collect()
     }
 }

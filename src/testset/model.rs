@@ -74,7 +74,12 @@ pub fn run(topology: &Topology, file: &SetFile, reset_each_set: bool) -> Vec<Set
 impl Model {
     /// Creates a bank with all servers up.
     pub fn new(topology: Topology) -> Model {
-        Model { topology, up: topology.servers().collect(), changed: BTreeMap::new(), keys: Keys::default() }
+        Model {
+            topology,
+            up: topology.roster().servers().collect(),
+            changed: BTreeMap::new(),
+            keys: Keys::default(),
+        }
     }
 
     pub fn run_set(&mut self, set: &Set) -> SetOutcome {
@@ -107,7 +112,7 @@ impl Model {
     pub fn run_command(&mut self, command: &Command) -> Outcome {
         match *command {
             Command::Transfer(transfer) => self.run_transfers(&[transfer]),
-            Command::Balance(account) => match self.topology.shard_of(account) {
+            Command::Balance(account) => match self.topology.placement().first_home_of(account) {
                 None => Outcome::Aborted(Reason::UnknownAccount),
                 Some(shard) if !self.has_quorum(shard) => Outcome::Aborted(Reason::NoQuorum),
                 Some(_) => Outcome::Balance(self.balance(account)),
@@ -134,8 +139,8 @@ impl Model {
     }
 
     pub fn has_quorum(&self, shard: ShardId) -> bool {
-        let up = self.topology.servers_of(shard).filter(|s| self.up.contains(s)).count();
-        up >= self.topology.majority()
+        let up = self.topology.roster().servers_of(shard).filter(|s| self.up.contains(s)).count();
+        up >= self.topology.roster().majority()
     }
 
     pub(super) fn run_transfers(&mut self, transfers: &[Transfer]) -> Outcome {
@@ -160,14 +165,14 @@ impl Model {
     }
 
     pub(super) fn knows(&self, account: AccountId) -> bool {
-        self.topology.shard_of(account).is_some()
+        self.topology.placement().first_home_of(account).is_some()
     }
 
     /// Whether the shards of these accounts have a majority.
     pub(super) fn reaches(&self, accounts: &[AccountId]) -> bool {
         accounts
             .iter()
-            .filter_map(|account| self.topology.shard_of(*account))
+            .filter_map(|account| self.topology.placement().first_home_of(*account))
             .all(|shard| self.has_quorum(shard))
     }
 

@@ -303,7 +303,7 @@ impl<'a> Sets<'a> {
         // The list is sorted and clusters are ranges of numbers, so two servers of one cluster are
         // neighbours.
         for pair in contacts.windows(2) {
-            if self.topology.shard_of_server(pair[0]) == self.topology.shard_of_server(pair[1]) {
+            if self.topology.roster().shard_of(pair[0]) == self.topology.roster().shard_of(pair[1]) {
                 return Err(format!(
                     "the contact servers {} and {} are of one cluster; accepted: at most one of each",
                     pair[0], pair[1]
@@ -329,7 +329,7 @@ impl<'a> Sets<'a> {
                     "no set has a list of live servers: all servers are live in each".to_string()
                 });
             }
-            self.done.iter_mut().for_each(|set| set.live = self.topology.servers().collect());
+            self.done.iter_mut().for_each(|set| set.live = self.topology.roster().servers().collect());
         }
         let mut leader_failures = LeaderFailures::new();
         if !self.leaders.is_empty() {

@@ -49,7 +49,7 @@ pub fn guess(bytes: &[u8], usual: &Topology) -> Option<Guess> {
         (topology.clusters, topology.servers_per_cluster) = (1, LETTER_SERVERS);
         evidence.push(format!("its accounts are letters and it names no server beyond S{LETTER_SERVERS}"));
     } else if named.servers.len() == usize::from(servers)
-        && named.servers.len() > usual.server_count()
+        && named.servers.len() > usual.roster().server_count()
         && has_one_division
     {
         (topology.clusters, topology.servers_per_cluster) = (servers / 3, 3);

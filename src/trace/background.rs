@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::recorder::Place;
 use super::step::{Part, Role, Step};
-use crate::config::Topology;
+use crate::config::Roster;
 use crate::protocol::paxos::Message;
 use crate::protocol::txn::message::Response;
 use crate::types::{NodeId, ShardId, Time};
@@ -20,7 +20,7 @@ pub struct Outage {
 
 /// Collects the background of a recording, in the order of time.
 pub struct Background {
-    topology: Topology,
+    roster: Roster,
     /// Elections, failures and returns.
     changes: Vec<Part>,
     outages: Vec<Outage>,
@@ -44,16 +44,10 @@ fn part(step: usize, role: Role) -> Part {
 
 impl Background {
     /// `down` are the servers that were down when the recording began.
-    pub fn new(topology: Topology, down: &[NodeId]) -> Background {
+    pub fn new(roster: Roster, down: &[NodeId]) -> Background {
         let outage = |server: &NodeId| Outage { server: *server, from: Time::default(), until: None };
         let outages = down.iter().map(outage).collect();
-        Background {
-            topology,
-            changes: Vec::new(),
-            outages,
-            calls: BTreeMap::new(),
-            searches: BTreeMap::new(),
-        }
+        Background { roster, changes: Vec::new(), outages, calls: BTreeMap::new(), searches: BTreeMap::new() }
     }
 
     pub fn into_outages(self) -> Vec<Outage> {
@@ -103,7 +97,7 @@ impl Background {
 
     /// Notes a response if it answers a probe.
     pub fn response_sent(&mut self, server: NodeId, to: Place, step: usize, response: &Response) {
-        let peers = self.topology.servers_of(self.topology.shard_of_server(server));
+        let peers = self.roster.cluster_of(server);
         if let Response::Leading { .. } = response {
             return peers.for_each(|peer| _ = self.searches.remove(&(to, peer)));
         }
@@ -118,7 +112,7 @@ impl Background {
     /// The steps from which a coordinator has concluded by now that a shard has no majority: for
     /// each server, its last refusal or else the probe that it has not answered.
     pub fn failed_search(&self, coordinator: Place, shard: ShardId) -> Vec<Part> {
-        let searches = self.topology.servers_of(shard).filter_map(|s| self.searches.get(&(coordinator, s)));
+        let searches = self.roster.servers_of(shard).filter_map(|s| self.searches.get(&(coordinator, s)));
         let steps = |search: &Search| match search.probe {
             Some((_, probe)) if search.refusal.is_empty() => vec![part(probe, Role::Probe)],
             _ => search.refusal.clone(),
@@ -138,7 +132,7 @@ impl Background {
     pub fn concerns(&self, step: &Step, role: Role, coordinator: Place, shards: &BTreeSet<ShardId>) -> bool {
         match (step.from, role) {
             (_, Role::PreVote | Role::PreVoteReply | Role::CatchUp) => false,
-            (Place::Server(server), _) => shards.contains(&self.topology.shard_of_server(server)),
+            (Place::Server(server), _) => shards.contains(&self.roster.shard_of(server)),
             (place, _) => place == coordinator && role == Role::Down,
         }
     }

@@ -72,7 +72,8 @@ fn described(topology: &Topology, op: &Op) -> Option<Value> {
         row["key"] = json!(String::from_utf8_lossy(key));
     }
     let accounts = transfers.iter().flat_map(|t| [t.from, t.to]);
-    let homes: Option<BTreeSet<ShardId>> = accounts.map(|account| topology.home_of(account)).collect();
+    let homes: Option<BTreeSet<ShardId>> =
+        accounts.map(|account| topology.placement().home_of(account)).collect();
     if let Some(homes) = homes {
         let scope = if homes.len() == 1 { Scope::IntraShard } else { Scope::CrossShard };
         row["scope"] = json!(scope.name());

@@ -13,7 +13,7 @@ use super::recorder::{LIMIT, Place, Record};
 use super::replay::{Effect, Purpose};
 use super::step::{Part, Role, Step};
 use super::story::{self, Act, RowStory, Subject};
-use crate::config::{Timeouts, Topology};
+use crate::config::{Placement, Timeouts, Topology};
 use crate::protocol::bank::Status;
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::types::{NodeId, Time};
@@ -68,12 +68,13 @@ pub fn data(about: &About, record: &Record, set: Set) -> String {
 /// The page with the data of these sets.
 pub fn html(about: &About, sets: &[String]) -> String {
     let topology = about.topology;
-    let ranges = topology.shards().map(|shard| topology.accounts_of(shard).into_inner());
+    let ranges =
+        topology.roster().shards().map(|shard| topology.placement().first_accounts(shard).into_inner());
     let whole = json!({
         "title": about.title,
         "servers": topology.servers_per_cluster,
         "ranges": ranges.collect::<Vec<_>>(),
-        "block": Topology::BLOCK,
+        "block": Placement::BLOCK,
         "inDoubt": about.timeouts.in_doubt_timeout_ms,
         "simulated": about.is_simulated,
         "limit": LIMIT,

@@ -84,7 +84,7 @@ pub fn replay(topology: &Topology, events: &[Event]) -> Slots {
     let mut proposals: BTreeMap<(ShardId, Slot), (Ballot, &Value)> = BTreeMap::new();
     for event in events {
         let Place::Server(server) = event.place else { continue };
-        let shard = topology.shard_of_server(server);
+        let shard = topology.roster().shard_of(server);
         match &event.what {
             What::State(bank) => _ = states.insert((shard, bank.applied()), bank),
             What::Applied { slot, value: Some(value) } => _ = values.entry((shard, *slot)).or_insert(value),
@@ -109,7 +109,7 @@ pub fn replay(topology: &Topology, events: &[Event]) -> Slots {
     missing.into_iter().for_each(|(key, value)| _ = values.entry(key).or_insert(value));
     let known = proposals.into_iter().map(|(key, (_, value))| (key, value));
     let mut slots: Slots = known.chain(values.clone()).map(|(key, value)| (key, entries(&value.0))).collect();
-    for shard in topology.shards() {
+    for shard in topology.roster().shards() {
         apply_all(shard, &states, &values, &mut slots);
     }
     slots

@@ -74,7 +74,7 @@ pub fn tell(topology: &Topology, record: &Record, subjects: &[Subject], down: &[
         decider: HashMap::new(),
         reads: HashMap::new(),
         operations: HashMap::new(),
-        background: Background::new(*topology, down),
+        background: Background::new(topology.roster(), down),
     };
     for ((shard, slot), entries) in replay::replay(topology, &record.events) {
         let at = joiner.carrier(shard, Some(slot), entries);
@@ -156,7 +156,7 @@ impl<'a> Joiner<'a> {
 
     fn shard_of(&self, place: Place) -> Option<ShardId> {
         match place {
-            Place::Server(server) => Some(self.topology.shard_of_server(server)),
+            Place::Server(server) => Some(self.topology.roster().shard_of(server)),
             _ => None,
         }
     }
@@ -224,7 +224,7 @@ impl<'a> Joiner<'a> {
         }
         let read = if let Op::Read(account) | Op::ReadFull(account) = op { Some(*account) } else { None };
         let accounts = op.transfers().iter().flat_map(|t| [t.from, t.to]).chain(read);
-        operation.shards.extend(accounts.filter_map(|account| self.topology.home_of(account)));
+        operation.shards.extend(accounts.filter_map(|account| self.topology.placement().home_of(account)));
     }
 
     /// The last answer counts: an unknown outcome may become known.
@@ -305,7 +305,7 @@ impl<'a> Joiner<'a> {
 
     fn request_sent(&mut self, place: Place, to: Place, step: usize, request: &Request) {
         let Place::Server(server) = to else { return };
-        let shard = self.topology.shard_of_server(server);
+        let shard = self.topology.roster().shard_of(server);
         let key = (place, to, request.number());
         let carrier = match request {
             Request::Submit { blocks, .. } => self.carrier(shard, None, replay::entries(&blocks.0)),

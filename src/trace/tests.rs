@@ -290,7 +290,10 @@ fn the_shards_finish_the_transfer_of_a_dead_coordinator_while_a_read_waits() {
     let (mut world, dying) = world(TOPOLOGY);
     let recorder = record(&mut world);
     // The votes never arrive, so the coordinator sends no outcome.
-    TOPOLOGY.servers().for_each(|server| world.hold(sim::Place::Server(server), sim::Place::Client(dying)));
+    TOPOLOGY
+        .roster()
+        .servers()
+        .for_each(|server| world.hold(sim::Place::Server(server), sim::Place::Client(dying)));
     let mut tags = vec![world.submit(dying, transfer(1, 5, 3))];
     world.run_until(world.now + Duration::from_millis(20));
     world.kill_client(dying);

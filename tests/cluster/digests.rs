@@ -18,7 +18,7 @@ fn world(up: &[NodeId], wrong: NodeId) -> World {
     for id in up {
         let balance = TOPOLOGY.initial_balance + u64::from(*id == wrong);
         let bank = Bank::new(Topology { initial_balance: balance, ..TOPOLOGY }, ShardId(1));
-        let all = TOPOLOGY.servers().collect();
+        let all = TOPOLOGY.roster().servers().collect();
         let timeouts = Timeouts::default();
         let replica = Replica::new(*id, all, timeouts, now, u64::from(id.0), DurableState::default());
         let limits = Limits { digest_slots: 4, ..Limits::default() };

@@ -280,7 +280,7 @@ pub fn as_expected(object: &Value, topology: &Topology) -> Value {
         // A killed process shows null. The remaining servers count only if they form a majority.
         let live: Vec<&Value> =
             held.iter().filter(|(s, b)| up.contains(*s) && !b.is_null()).map(|(_, b)| b).collect();
-        if live.len() < topology.majority() {
+        if live.len() < topology.roster().majority() {
             continue;
         }
         assert!(live.iter().all(|b| *b == live[0]), "live servers differ on account {account}: {object}");
@@ -339,7 +339,7 @@ pub fn agreed_balances(object: &Value) -> BTreeMap<u64, u64> {
 
 /// The text of a set in which all servers of `topology` are live.
 pub fn set_text(number: usize, topology: &Topology, rows: &[String]) -> String {
-    let live: Vec<String> = topology.servers().map(|s: NodeId| s.to_string()).collect();
+    let live: Vec<String> = topology.roster().servers().map(|s: NodeId| s.to_string()).collect();
     let mut text = String::new();
     for (i, row) in rows.iter().enumerate() {
         let lead = format!("{number},\"{row}\",\"[{}]\"\n", live.join(", "));

@@ -151,6 +151,7 @@ impl Bank {
             Topology { clusters: 1, servers_per_cluster: 3, accounts: ACCOUNTS, initial_balance: 1_000_000 };
         let (dir, clock, timeouts) = (temp(), Clock::start(), Timeouts::default());
         let listeners: BTreeMap<NodeId, _> = topology
+            .roster()
             .servers()
             .map(|id| (id, listen(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a port")))
             .collect();

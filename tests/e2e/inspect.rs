@@ -66,9 +66,12 @@ fn a_log_lists_exactly_what_the_clients_were_told() {
     assert!(!told.is_empty());
     let topology = Topology::default();
     let mut all = BTreeMap::new();
-    for shard in topology.shards() {
-        let mut logs: Vec<_> =
-            topology.servers_of(shard).map(|server| listed(&kept.join(server.to_string()))).collect();
+    for shard in topology.roster().shards() {
+        let mut logs: Vec<_> = topology
+            .roster()
+            .servers_of(shard)
+            .map(|server| listed(&kept.join(server.to_string())))
+            .collect();
         let shortest = logs.iter().map(|(lines, _)| lines.len()).min().expect("three servers");
         for (lines, gaps) in &mut logs {
             assert_eq!(*gaps, []);
@@ -189,7 +192,7 @@ fn a_bank_goes_on_from_its_snapshots() {
             "{text}"
         );
         let mut logs = Vec::new();
-        for server in topology.servers() {
+        for server in topology.roster().servers() {
             let place = kept.join(server.to_string());
             let segments = std::fs::read_dir(&place).expect("a directory").filter(|entry| {
                 entry.as_ref().expect("an entry").file_name().to_string_lossy().starts_with("wal-")

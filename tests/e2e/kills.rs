@@ -28,12 +28,12 @@ const LONG: u64 = 100;
 /// Whether a majority of the cluster has everything that is on this server's disk.
 fn can_be_spared(all: &Processes, server: usize) -> bool {
     let topology = all.topology();
-    let shard = topology.shard_of_server(NodeId(server as u16));
+    let shard = topology.roster().shard_of(NodeId(server as u16));
     let votes = |server: NodeId| {
         all.status(usize::from(server.0))
             .is_some_and(|status| status.role != Role::Learner && status.applied.0 > 0)
     };
-    topology.servers_of(shard).all(votes)
+    topology.roster().servers_of(shard).all(votes)
 }
 
 /// Waits for a random time on which no result depends. It varies when servers die, how long they
@@ -88,8 +88,9 @@ impl Torture {
     /// Whether the disk of this server may be damaged or replaced.
     fn is_spare(&self, server: usize) -> bool {
         let topology = self.all.topology();
-        let shard = topology.shard_of_server(NodeId(server as u16));
-        let mut others = topology.servers_of(shard).map(|s| usize::from(s.0)).filter(|s| *s != server);
+        let shard = topology.roster().shard_of(NodeId(server as u16));
+        let mut others =
+            topology.roster().servers_of(shard).map(|s| usize::from(s.0)).filter(|s| *s != server);
         others.all(|other| !self.damaged.contains(&other)) && can_be_spared(&self.all, server)
     }
 
@@ -155,7 +156,7 @@ impl Torture {
             let transfer = Transfer { from: AccountId(from as u64), to: AccountId(to as u64), amount };
             listed.entry(line["id"].to_string()).or_default().push(transfer);
         }
-        let shard = self.all.topology().shard_of_server(NodeId(server as u16));
+        let shard = self.all.topology().roster().shard_of(NodeId(server as u16));
         for (id, transfers) in listed {
             let (known, list) = (self.logs.entry(id).or_default(), (shard, transfers));
             if !known.contains(&list) {
@@ -169,8 +170,8 @@ impl Torture {
         // No disk may record that its last slot is decided, so each shard gets a further slot,
         // which moves no money.
         let topology = self.all.topology();
-        for shard in topology.shards() {
-            let void = format!("VOID {} KEY unused", topology.accounts_of(shard).start());
+        for shard in topology.roster().shards() {
+            let void = format!("VOID {} KEY unused", topology.placement().first_accounts(shard).start());
             let is_decided = || Guest::of(&self.all, 1).ask(&void).starts_with("-NOHOLD").then_some(());
             eventually("a further slot", is_decided);
         }
@@ -193,7 +194,7 @@ fn servers_that_are_killed_again_and_again_lose_and_repeat_nothing() -> Result<(
     }
     load.pace(RATE);
     (0..kills).for_each(|_| torture.kill_one());
-    context.topology.shards().try_for_each(|shard| load.await_commits(shard, 1))?;
+    context.roster().shards().try_for_each(|shard| load.await_commits(shard, 1))?;
     let records = load.end()?;
     let state = State::read(&context, &records, LIMIT)?;
     let state = State { logs: Some(torture.stop()), ..state };

@@ -59,7 +59,7 @@ impl Bank {
         let mut addresses = BTreeMap::new();
         let mut listeners = BTreeMap::new();
         let mut servers = BTreeMap::new();
-        for (server, port) in TOPOLOGY.servers().zip(ports) {
+        for (server, port) in TOPOLOGY.roster().servers().zip(ports) {
             let (listener, address) = listen(SocketAddr::from(([127, 0, 0, 1], *port))).expect("a free port");
             addresses.insert(server, Endpoints::from(Address::from(address)));
             listeners.insert(server, listener);
@@ -155,7 +155,7 @@ impl Drop for Bank {
 
 /// Chooses the servers that lose their power: one, some, or all.
 fn victims(round: u64, rng: &mut SplitMix64) -> Vec<NodeId> {
-    let all: Vec<NodeId> = TOPOLOGY.servers().collect();
+    let all: Vec<NodeId> = TOPOLOGY.roster().servers().collect();
     match round % 3 {
         0 => vec![all[rng.below(6) as usize]],
         1 => all.into_iter().filter(|_| rng.one_in(2)).collect(),
@@ -166,13 +166,16 @@ fn victims(round: u64, rng: &mut SplitMix64) -> Vec<NodeId> {
 #[test]
 fn what_was_answered_survives_the_loss_of_power() -> Result<(), String> {
     let cuts: u64 = std::env::var("POWER_CUTS").ok().and_then(|n| n.parse().ok()).unwrap_or(CUTS_PER_BANK);
-    let (ports, mut rng) = (free_ports(TOPOLOGY.server_count()), SplitMix64::new(cuts));
+    let (ports, mut rng) = (free_ports(TOPOLOGY.roster().server_count()), SplitMix64::new(cuts));
     let mut from_snapshot = 0;
     for first in (0..cuts).step_by(CUTS_PER_BANK as usize) {
         let mut bank = Bank::start(&ports);
         let load = Load::start(&bank.context, rng.next_u64(), LIMIT)?;
         for round in first..cuts.min(first + CUTS_PER_BANK) {
-            TOPOLOGY.shards().try_for_each(|shard| load.await_commits(shard, 20 + rng.below(100)))?;
+            TOPOLOGY
+                .roster()
+                .shards()
+                .try_for_each(|shard| load.await_commits(shard, 20 + rng.below(100)))?;
             let down = victims(round, &mut rng);
             down.iter().for_each(|server| bank.cut(*server, &mut rng));
             down.iter().for_each(|server| bank.restart(*server));

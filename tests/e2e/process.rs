@@ -73,7 +73,7 @@ impl Processes {
         let dir = temp();
         let path = put(dir.path(), "cluster.toml", config);
         let config = config_file::load(Path::new(&path)).expect("a sound configuration");
-        let running = config.context.topology.servers().map(|_| None).collect();
+        let running = config.context.roster().servers().map(|_| None).collect();
         Processes { dir, path, config, running }
     }
 
@@ -110,8 +110,8 @@ impl Processes {
 
     /// Waits until every shard answers.
     pub fn begins(&self) {
-        for shard in self.topology().shards() {
-            let balance = format!("BALANCE {}", self.topology().accounts_of(shard).start());
+        for shard in self.topology().roster().shards() {
+            let balance = format!("BALANCE {}", self.topology().placement().first_accounts(shard).start());
             let begun = || Guest::of(self, 1).ask(&balance).starts_with(':').then_some(());
             eventually("the bank begins", begun);
         }
@@ -201,9 +201,10 @@ impl Processes {
 
     /// Waits until all servers of each cluster have the same digest.
     pub fn agree(&self) {
-        for shard in self.topology().shards() {
+        for shard in self.topology().roster().shards() {
             eventually("equal digests", || {
-                let states = self.topology().servers_of(shard).map(|server| self.status(server.0.into()));
+                let states =
+                    self.topology().roster().servers_of(shard).map(|server| self.status(server.0.into()));
                 let states: Option<Vec<_>> = states.map(|s| s.map(|s| (s.applied, s.digest))).collect();
                 states.filter(|states| states.iter().all(|state| *state == states[0]))
             });

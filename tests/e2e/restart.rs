@@ -75,7 +75,7 @@ impl Shared {
 
     fn up(&self, shard: ShardId) -> Vec<NodeId> {
         let cluster = self.cluster.lock();
-        TOPOLOGY.servers_of(shard).filter(|s| cluster.state(*s) == ServerState::Live).collect()
+        TOPOLOGY.roster().servers_of(shard).filter(|s| cluster.state(*s) == ServerState::Live).collect()
     }
 
     fn find(&self, shard: ShardId, role: Role) -> NodeId {
@@ -96,8 +96,9 @@ impl Shared {
 
     /// Checks that all servers of each cluster have the same state (P4).
     fn assert_digests_agree(&self) {
-        for shard in TOPOLOGY.shards() {
+        for shard in TOPOLOGY.roster().shards() {
             let states: Vec<(u64, u64, u64)> = TOPOLOGY
+                .roster()
                 .servers_of(shard)
                 .map(|s| self.status(s))
                 .map(|s| (s.applied.0, s.digest, s.in_doubt))
@@ -130,7 +131,7 @@ impl Fleet for Shared {
         }
         let report = self.cluster.lock().ask(server, order.clone());
         report.map_err(|e| {
-            let cluster = TOPOLOGY.servers_of(TOPOLOGY.shard_of_server(server));
+            let cluster = TOPOLOGY.roster().cluster_of(server);
             let others: Vec<String> = cluster
                 .map(|s| self.status(s))
                 .map(|s| format!("{}: {:?} {:?} {}/{}", s.server, s.role, s.ballot, s.applied.0, s.decided.0))
@@ -187,9 +188,9 @@ fn assert_balances(model: &Model, runner: &mut Runner) {
     let table =
         runner.servers.balances((1..=TOPOLOGY.accounts).map(AccountId)).unwrap_or_else(|e| panic!("{e:?}"));
     for (account, held) in &table {
-        let shard = TOPOLOGY.shard_of(*account).expect("it exists");
+        let shard = TOPOLOGY.placement().first_home_of(*account).expect("it exists");
         let expected: BTreeMap<NodeId, Option<u64>> =
-            TOPOLOGY.servers_of(shard).map(|s| (s, Some(model.balance(*account)))).collect();
+            TOPOLOGY.roster().servers_of(shard).map(|s| (s, Some(model.balance(*account)))).collect();
         assert_eq!(*held, expected, "account {account}");
     }
     assert_eq!(table.len() as u64, TOPOLOGY.accounts);
@@ -243,14 +244,14 @@ fn all_nine_crash_and_restart_from_disk() {
     for round in 0..2 {
         let set = random_set(10 + round, 300);
         assert_as_model(&mut model, &set, runner.run_set(&set));
-        let before: Vec<Status> = TOPOLOGY.servers().map(|s| shared.status(s)).collect();
-        for server in TOPOLOGY.servers() {
+        let before: Vec<Status> = TOPOLOGY.roster().servers().map(|s| shared.status(s)).collect();
+        for server in TOPOLOGY.roster().servers() {
             shared.crash(server);
         }
         let account = AccountId(1);
         let none = runner.servers.balances([account]).unwrap_or_else(|e| panic!("{e:?}"));
         assert!(none[&account].values().all(Option::is_none), "a crashed server shows a balance: {none:?}");
-        for server in TOPOLOGY.servers() {
+        for server in TOPOLOGY.roster().servers() {
             runner.restart(server).unwrap_or_else(|e| panic!("{e:?}"));
         }
         assert_balances(&model, &mut runner);
@@ -294,8 +295,9 @@ fn crashed_servers_restart_at_the_start_of_a_set() {
 
     // The logs of a cluster's servers list the same transactions, even if a server missed some of
     // them.
-    for shard in TOPOLOGY.shards() {
+    for shard in TOPOLOGY.roster().shards() {
         let logs: Vec<_> = TOPOLOGY
+            .roster()
             .servers_of(shard)
             .map(|s| runner.servers.log(s).unwrap_or_else(|e| panic!("{e:?}")))
             .collect();

@@ -58,7 +58,7 @@ impl Run {
         [(1, 88, 0), (2, 103, 0), (3, 99, 0), (4, 108, 2)].into_iter().for_each(|funds| run.set(funds));
         let replica =
             |server| Replica { server, level: HIGHEST_LEVEL, applied: Slot(9), digest: 7, in_doubt: 0 };
-        run.state.replicas = TOPOLOGY.servers().map(replica).collect();
+        run.state.replicas = TOPOLOGY.roster().servers().map(replica).collect();
         run.state.found.insert("D1-1:1".into(), "committed".into());
         run.list("plain", 1, &[transfer(1, 2, 10)]);
         run.list("D1-1:1", 1, &[transfer(1, 3, 5)]);
@@ -80,8 +80,10 @@ impl Run {
     /// Sets the available and the reserved money of an account on all of its servers.
     fn set(&mut self, (account, available, reserved): (u64, i64, i64)) {
         self.state.funds.insert(account, Funds { available, reserved });
-        let shard = TOPOLOGY.shard_of(AccountId(account)).expect("an account of the bank");
-        self.state.local.extend(TOPOLOGY.servers_of(shard).map(|server| ((account, server), available)));
+        let shard = TOPOLOGY.placement().first_home_of(AccountId(account)).expect("an account of the bank");
+        self.state
+            .local
+            .extend(TOPOLOGY.roster().servers_of(shard).map(|server| ((account, server), available)));
     }
 
     fn logs(&mut self) -> &mut Logs {

@@ -140,8 +140,8 @@ impl Node {
         assert_eq!(shard.bank().rules().level, HIGHEST_LEVEL, "the model checks the rules that ship");
         let mut node = Node { shard, log, clock, life };
         // Connections to other clusters open at once and never fail.
-        let own = topology.shard_of_server(id);
-        let others = topology.servers().filter(|server| topology.shard_of_server(*server) != own);
+        let own = topology.roster().shard_of(id);
+        let others = topology.roster().servers().filter(|server| topology.roster().shard_of(*server) != own);
         let connected = others.map(|server| Input::Remote(txn::Input::Connected(server)));
         let turned = node.turn(connected.collect(), None);
         assert!(turned.sent.is_empty(), "a server that starts has nothing to say: {:?}", turned.sent);

@@ -43,7 +43,7 @@ impl Pair {
             net: Vec::new(),
         };
         for client in [0, 1] {
-            pair.client_turn(client, TOPOLOGY.servers().map(txn::Input::Connected).collect());
+            pair.client_turn(client, TOPOLOGY.roster().servers().map(txn::Input::Connected).collect());
         }
         pair
     }

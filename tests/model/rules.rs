@@ -162,7 +162,7 @@ const ROUNDS: usize = 12;
 /// Compares the slots that a server knows as decided with those that anybody ever knew, and
 /// remembers new ones.
 pub fn note_decided(world: &World, state: &mut State, node: &Node) {
-    let index = world.bounds.topology.shard_of_server(node.shard.id()).index();
+    let index = world.bounds.topology.roster().shard_of(node.shard.id()).index();
     let applied = node.shard.bank().applied();
     for slot in (1..=applied.0).map(Slot) {
         let Some(value) = node.decided_value(slot) else {
@@ -183,8 +183,8 @@ pub fn note_decided(world: &World, state: &mut State, node: &Node) {
     if bank == truth && bank.digest() == truth.digest() {
         return;
     }
-    let shard = world.bounds.topology.shard_of_server(node.shard.id());
-    let mut accounts = world.bounds.topology.accounts_of(shard).map(AccountId);
+    let shard = world.bounds.topology.roster().shard_of(node.shard.id());
+    let mut accounts = world.bounds.topology.placement().first_accounts(shard).map(AccountId);
     let same_locks =
         accounts.all(|a| bank.is_locked(a) == truth.is_locked(a)) && bank.locks() == truth.locks();
     let rule = if same_locks { Rule::P4 } else { Rule::T5 };
@@ -270,10 +270,11 @@ fn check_transfer(world: &World, state: &mut State) {
 /// Whether, in every cluster, the follower at this place alone holds the latest value.
 fn is_held_by_one(world: &World, state: &State, follower: usize) -> bool {
     let topology = world.bounds.topology;
-    topology.shards().all(|shard| {
+    topology.roster().shards().all(|shard| {
         let latest = Slot(state.truth[shard.index()].values.len() as u64);
         let holds = |server: NodeId| state.nodes[server.index()].log.durable().value(latest).is_some();
-        let holders = topology.servers_of(shard).enumerate().skip(1).filter(|(_, server)| holds(*server));
+        let holders =
+            topology.roster().servers_of(shard).enumerate().skip(1).filter(|(_, server)| holds(*server));
         holders.map(|(index, _)| index).eq([follower])
     })
 }
@@ -284,7 +285,7 @@ fn check_money(world: &World, state: &mut State) {
     let mut total: i128 = state.truth.iter().map(|t| t.bank().total() as i128).sum();
     if state.amount != 0 {
         let done = |account: AccountId| {
-            let shard = world.bounds.topology.shard_of(account).expect("the accounts exist");
+            let shard = world.bounds.topology.placement().first_home_of(account).expect("the accounts exist");
             i128::from(state.truth[shard.index()].register == Some(Status::YesCommitted))
         };
         for Transfer { from, to, amount } in world.transfers(state.amount) {
@@ -397,8 +398,8 @@ impl World {
             if self.is_resolved(&state) {
                 return true;
             }
-            for shard in self.bounds.topology.shards() {
-                let servers: Vec<_> = self.bounds.topology.servers_of(shard).collect();
+            for shard in self.bounds.topology.roster().shards() {
+                let servers: Vec<_> = self.bounds.topology.roster().servers_of(shard).collect();
                 let leads = |s: &&NodeId| state.nodes[s.index()].shard.replica().is_leader();
                 let leader = servers.iter().find(leads).copied();
                 match leader {

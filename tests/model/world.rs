@@ -72,11 +72,11 @@ impl World {
         let Bounds { topology, timeouts, .. } = self.bounds;
         let start = |server| Node::start(ServerConfig { timeouts, ..ServerConfig::new(server, topology) });
         State {
-            nodes: topology.servers().map(|s| Shared::new(start(s))).collect(),
+            nodes: topology.roster().servers().map(|s| Shared::new(start(s))).collect(),
             net: Vec::new(),
             client: None,
             left: self.bounds.budget,
-            truth: topology.shards().map(|s| Shared::new(Truth::new(topology, s))).collect(),
+            truth: topology.roster().shards().map(|s| Shared::new(Truth::new(topology, s))).collect(),
             told: None,
             refused: Vec::new(),
             cut: Vec::new(),
@@ -89,8 +89,8 @@ impl World {
     fn with_client(&self, amount: i64) -> State {
         let topology = self.bounds.topology;
         let mut state = self.empty(amount);
-        for shard in topology.shards() {
-            let servers: Vec<NodeId> = topology.servers_of(shard).collect();
+        for shard in topology.roster().shards() {
+            let servers: Vec<NodeId> = topology.roster().servers_of(shard).collect();
             self.campaign(&mut state, servers[0], *servers.last().expect("a cluster has servers"), None);
             self.settle(&mut state);
         }
@@ -101,7 +101,7 @@ impl World {
             [transfer] => Op::Transfer(transfer),
             ref transfers => Op::Bundle { id: None, transfers: transfers.into() },
         };
-        let inputs = topology.servers().map(txn::Input::Connected);
+        let inputs = topology.roster().servers().map(txn::Input::Connected);
         self.client_turn(&mut state, inputs.chain([txn::Input::Submit { tag: 1, op }]).collect());
         self.settle(&mut state);
         assert!(state.broken.is_empty(), "the beginning is sound: {:?}", state.broken);
@@ -162,8 +162,8 @@ impl World {
                 actions.extend(faults(server).map(action));
             };
             if candidates.is_some_and(|c| c.contains(&server)) {
-                let shard = self.bounds.topology.shard_of_server(server);
-                for granter in self.bounds.topology.servers_of(shard).filter(|g| *g != server) {
+                let shard = self.bounds.topology.roster().shard_of(server);
+                for granter in self.bounds.topology.roster().servers_of(shard).filter(|g| *g != server) {
                     with_faults(&|fault| Action::Campaign { server, granter, fault });
                 }
             }

@@ -59,7 +59,7 @@ pub(super) struct Relay {
 
 impl Relay {
     pub fn new(conns: Conns, clock: Clock, orders: Receiver<Command>) -> Relay {
-        let mut servers: Vec<NodeId> = conns.context.topology.servers().collect();
+        let mut servers: Vec<NodeId> = conns.context.roster().servers().collect();
         // Programs spread over the servers.
         let first = rand::random_range(0..servers.len());
         servers.rotate_left(first);

@@ -151,7 +151,7 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Done, Comm
     fill(to, |to| {
         let mut shards = Vec::new();
         let mut text = String::new();
-        for (shard, bank) in topology.shards().zip(&banks) {
+        for (shard, bank) in topology.roster().shards().zip(&banks) {
             let mut image = bank.image(limits::PIECE_BYTES);
             let SnapshotInfo { slot, digest, bytes, .. } = image.info();
             let name = format!("shard-{}.image", shard.0);
@@ -208,7 +208,7 @@ fn read_backup(from: &Path) -> Result<(Topology, Vec<Bank>, Vec<String>), Comman
     }
     let topology = content.topology;
     topology.validate().map_err(|e| unusable(&path, e))?;
-    if !content.shards.iter().map(|s| ShardId(s.shard)).eq(topology.shards()) {
+    if !content.shards.iter().map(|s| ShardId(s.shard)).eq(topology.roster().shards()) {
         return Err(unusable(&path, "it does not name every shard once"));
     }
     let mut banks = Vec::new();
@@ -238,8 +238,8 @@ fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Done, Comma
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     bank::begin_anew(&mut banks, seconds).map_err(|e| CommandError::failure(e).about(from.display()))?;
     let text = fill(to, |to| {
-        for (shard, bank) in topology.shards().zip(&banks) {
-            for server in topology.servers_of(shard) {
+        for (shard, bank) in topology.roster().shards().zip(&banks) {
+            for server in topology.roster().servers_of(shard) {
                 // S3: if the server was readmitted with a new disk, only that disk's incarnation
                 // counts.
                 let known = bank.members().get(&server);
@@ -251,8 +251,8 @@ fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Done, Comma
         }
         // Opens each directory as its server will, to verify the result.
         let mut text = String::new();
-        for ((shard, bank), (slot, before)) in topology.shards().zip(&banks).zip(copied) {
-            for server in topology.servers_of(shard) {
+        for ((shard, bank), (slot, before)) in topology.roster().shards().zip(&banks).zip(copied) {
+            for server in topology.roster().servers_of(shard) {
                 let dir = server_dir(to, server);
                 let expected = Expected { cluster_id: Some(cluster_id), topology, server };
                 let digest = restored_digest(&dir, expected)?;
@@ -262,7 +262,7 @@ fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Done, Comma
                     return Err(CommandError::failure(message));
                 }
             }
-            let servers: Vec<String> = topology.servers_of(shard).map(|s| s.to_string()).collect();
+            let servers: Vec<String> = topology.roster().servers_of(shard).map(|s| s.to_string()).collect();
             text += &format!(
                 "{shard}: slot {slot}, digest {before:016x}, with new session numbers {:016x}, equal at {}\n",
                 bank.digest(),
@@ -285,7 +285,7 @@ fn write_server(dir: &Path, identity: Identity, bank: &Bank) -> Result<(), Comma
     let mut wal = Wal::format(disk, identity, limits::SEGMENT_BYTES).map_err(|e| in_directory(dir, e))?;
     let image = bank.image(limits::PIECE_BYTES);
     let cut = image.info();
-    let checked = Checked::new(image, &topology, topology.shard_of_server(server));
+    let checked = Checked::new(image, &topology, topology.roster().shard_of(server));
     wal.begin_snapshot(Box::new(checked), true).map_err(|e| in_directory(dir, e))?;
     while wal.has_work() {
         wal.prepare_ahead().map_err(|e| in_directory(dir, e))?;

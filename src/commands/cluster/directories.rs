@@ -35,7 +35,7 @@ pub(super) fn open_logs(topology: Topology, data: &Path) -> Result<Found, Comman
     // the bank.
     let mut identities: Vec<(NodeId, Identity)> = Vec::new();
     let (mut missing, mut empty, mut excluded) = (None, Vec::new(), BTreeMap::new());
-    for server in topology.servers() {
+    for server in topology.roster().servers() {
         let dir = server_dir(data, server);
         let named = |e: StorageError| CommandError::usage(format!("{}/{e}", dir.display()));
         if !dir.exists() {
@@ -101,7 +101,7 @@ fn found(topology: Topology, data: &Path) -> Result<Found, CommandError> {
     let open = |server| {
         Ok((server, open_log(&server_dir(data, server), server, topology, Some(cluster_id), blank)?))
     };
-    let logs = BTreeMap::from_iter(side_by_side("opening", topology.servers(), open)?);
+    let logs = BTreeMap::from_iter(side_by_side("opening", topology.roster().servers(), open)?);
     Ok(Found { cluster_id, logs, excluded: BTreeMap::new() })
 }
 
@@ -110,13 +110,14 @@ fn damaged(dir: &Path, e: &StorageError) -> String {
 }
 
 fn check_majorities(topology: &Topology, excluded: &BTreeMap<NodeId, String>) -> Result<(), CommandError> {
-    for shard in topology.shards() {
+    for shard in topology.roster().shards() {
         let why: Vec<&str> = topology
+            .roster()
             .servers_of(shard)
             .filter_map(|server| excluded.get(&server))
             .map(String::as_str)
             .collect();
-        if usize::from(topology.servers_per_cluster) - why.len() < topology.majority() {
+        if topology.roster().cluster_size() - why.len() < topology.roster().majority() {
             let why = why.join("; ");
             return Err(CommandError::usage(format!(
                 "{why}; without that {shard} has no majority; keep it for inspection"

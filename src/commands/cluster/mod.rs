@@ -209,7 +209,7 @@ impl Cluster {
         topology.validate().map_err(CommandError::usage)?;
         check_descriptors(&topology)?;
         check_memory(&topology)?;
-        let connections = affordable(settings.connections, topology.server_count(), &topology);
+        let connections = affordable(settings.connections, topology.roster().server_count(), &topology);
         let settings = Settings { connections, ..settings };
         let Found { cluster_id, logs, excluded } = open_logs(topology, data.path())?;
         for (server, why) in &excluded {
@@ -220,7 +220,7 @@ impl Cluster {
         }
         let mut listeners = BTreeMap::new();
         let mut addresses = BTreeMap::new();
-        for server in topology.servers() {
+        for server in topology.roster().servers() {
             let (listener, address) =
                 listen(SocketAddr::from(([127, 0, 0, 1], 0))).map_err(CommandError::usage)?;
             listeners.insert(server, listener);
@@ -284,9 +284,9 @@ impl Cluster {
         // Usually the first server of each cluster leads. This assigns the first servers to
         // different cores.
         let topology = &self.context.topology;
-        let within = server.index() % usize::from(topology.servers_per_cluster);
+        let within = server.index() % topology.roster().cluster_size();
         let recorder = self.recorder.clone();
-        let turn = self.settings.pinned.then(|| topology.shard_of_server(server).index() + within);
+        let turn = self.settings.pinned.then(|| topology.roster().shard_of(server).index() + within);
         let thread =
             cores::spawn(&server.to_string(), turn, move || node::run_recorded(setup, Some(recorder)))
                 .map_err(|e| CommandError::usage(format!("{server}: no thread: {e}")))?;

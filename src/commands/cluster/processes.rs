@@ -26,7 +26,7 @@ impl Processes {
     /// earlier run left disconnected. Fails if a server refuses because of another bank, another
     /// topology, or forbidden orders.
     pub fn connect(config: ClusterConfig) -> Result<Processes, CommandError> {
-        let servers: Vec<NodeId> = config.context.topology.servers().collect();
+        let servers: Vec<NodeId> = config.context.roster().servers().collect();
         let mut fleet = Processes { config, states: BTreeMap::new() };
         for server in servers {
             fleet.states.insert(server, ServerState::Crashed);
@@ -37,7 +37,7 @@ impl Processes {
 
     /// Contacts all servers and leaves them as they are. Fails like [`Processes::connect`].
     pub fn attach(config: ClusterConfig) -> Result<Processes, CommandError> {
-        let servers: Vec<NodeId> = config.context.topology.servers().collect();
+        let servers: Vec<NodeId> = config.context.roster().servers().collect();
         let mut fleet = Processes { config, states: BTreeMap::new() };
         for server in servers {
             let state = match fleet.ask(server, Order::Status) {
@@ -103,7 +103,7 @@ impl Fleet for Processes {
     }
 
     fn console(&mut self) -> Result<String, CommandError> {
-        let servers = self.config.context.topology.servers();
+        let servers = self.config.context.roster().servers();
         let mut live = servers.filter(|server| self.states[server] != ServerState::Crashed);
         let page = live.find_map(|server| self.config.context.console(server));
         let none =

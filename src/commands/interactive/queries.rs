@@ -62,7 +62,7 @@ pub fn logs(runner: &mut Runner, file: &SetFile) -> Result<String, CommandError>
     runner.catch_up()?;
     let used: BTreeSet<AccountId> =
         file.sets.iter().flat_map(|set| file.all_transfer_accounts(set)).collect();
-    let servers: Vec<NodeId> = runner.topology().servers().collect();
+    let servers: Vec<NodeId> = runner.topology().roster().servers().collect();
     let mut has_others = false;
     let table = side_by_side(&mut runner.servers, &servers, Rows::Abridged, |transfer| {
         let is_used = used.contains(&transfer.from) || used.contains(&transfer.to);
@@ -95,16 +95,16 @@ fn side_by_side(
     let mut replica = |server: NodeId| {
         let mut log = servers.log(server).map_err(|e| e.to_string());
         // The logs are read one after the other, and other clients extend them meanwhile.
-        let end = ends[&topology.shard_of_server(server)];
+        let end = ends[&topology.roster().shard_of(server)];
         log.iter_mut().for_each(|log| log.lines.retain(|line| line.slot <= end && is_shown(&line.transfer)));
         Replica { server, state: servers.state(server), log }
     };
     let cluster = |shard| {
-        let wanted = topology.servers_of(shard).filter(|server| wanted.contains(server));
+        let wanted = topology.roster().servers_of(shard).filter(|server| wanted.contains(server));
         let replicas: Vec<Replica> = wanted.map(&mut replica).collect();
         (!replicas.is_empty()).then(|| ClusterLog::new(shard, &replicas))
     };
-    logs::many(&topology.shards().filter_map(cluster).collect::<Vec<_>>(), rows)
+    logs::many(&topology.roster().shards().filter_map(cluster).collect::<Vec<_>>(), rows)
 }
 
 /// The last slot that each cluster has applied by now. Live servers get a moment to reach it.
@@ -194,7 +194,7 @@ fn sleep(time: Duration) {
 fn count_money(servers: &mut Servers, statuses: &[(NodeId, Option<Status>)], about: &[TxnId]) -> Total {
     let topology = *servers.topology();
     let nothing = |shard| ShardMoney { shard, has_leader: false, servers: Vec::new() };
-    let mut shards: Vec<ShardMoney> = topology.shards().map(nothing).collect();
+    let mut shards: Vec<ShardMoney> = topology.roster().shards().map(nothing).collect();
     for (server, status) in statuses {
         let money = match status {
             Some(status) if status.is_of_older_release => {
@@ -202,7 +202,7 @@ fn count_money(servers: &mut Servers, statuses: &[(NodeId, Option<Status>)], abo
             }
             _ => money(servers, *server, about),
         };
-        let shard = &mut shards[topology.shard_of_server(*server).index()];
+        let shard = &mut shards[topology.roster().shard_of(*server).index()];
         let leads = status.as_ref().is_some_and(|status| status.role == Role::Leader && !status.failed);
         shard.has_leader |= leads && money.is_ok();
         shard.servers.push(Holding { server: *server, state: servers.state(*server), money });

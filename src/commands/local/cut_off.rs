@@ -27,7 +27,7 @@ const DISCONNECTED: &str = "failed:";
 /// Waits until every server takes part in its cluster. Returns one line for each that does not.
 pub(super) fn wait_for_all(context: &Context) -> Vec<String> {
     let begun = Instant::now();
-    let mut servers: Vec<NodeId> = context.topology.servers().collect();
+    let mut servers: Vec<NodeId> = context.roster().servers().collect();
     loop {
         let judge = |server: &NodeId| Some((*server, why_unready(context, *server)?));
         let mut cut_off: Vec<(NodeId, String)> = servers.iter().filter_map(judge).collect();

@@ -14,7 +14,7 @@ const MAX_SHOWN: usize = 9;
 pub(super) fn text(context: &Context, config: &Path, data_dir: Option<&Path>) -> String {
     let topology = &context.topology;
     let rows = context.addresses.iter().take(MAX_SHOWN).map(|(server, endpoints)| {
-        let shard = topology.shard_of_server(*server);
+        let shard = topology.roster().shard_of(*server);
         vec![
             server.to_string(),
             format!("C{}", shard.0),

@@ -56,7 +56,7 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
     };
     fs::create_dir_all(&args.dir).map_err(|e| not_created(&args.dir, e))?;
     let there = |server: &NodeId| server_dir(&args.dir, *server).exists();
-    if let Some(server) = args.topology.servers().find(there) {
+    if let Some(server) = args.topology.roster().servers().find(there) {
         return Err(CommandError::usage("is there already").about(server_dir(&args.dir, server).display()));
     }
     let mut file = File::create_new(&path).map_err(|e| not_created(&path, e))?;
@@ -64,14 +64,14 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
     if args.tls {
         create_certificates(&path)?;
     }
-    let servers = args.topology.servers();
+    let servers = args.topology.roster().servers();
     if args.config_only {
         return Ok(format!(
             "Created {shown} for {} servers; format each directory where its server runs: `bank node --format`",
             servers.count()
         ));
     }
-    side_by_side("formatting", args.topology.servers(), |server| {
+    side_by_side("formatting", args.topology.roster().servers(), |server| {
         let dir = server_dir(&args.dir, server);
         let disk = FileDisk::open(&dir).map_err(CommandError::usage)?;
         let incarnation = rand::random();
@@ -96,7 +96,7 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
 /// The distance between the ports for peers, clients and HTTP pages. It leaves room for all
 /// servers, and is a multiple of 100, so that the last digits identify the server.
 pub fn port_stride(topology: &Topology) -> u32 {
-    (topology.server_count() as u32 + 1).next_multiple_of(100)
+    (topology.roster().server_count() as u32 + 1).next_multiple_of(100)
 }
 
 /// The text of the configuration file.
@@ -133,8 +133,8 @@ fn example(args: &InitArgs, cluster_id: u128) -> Result<String, CommandError> {
     }
     lines.push("[servers]".into());
     let mut on_host: BTreeMap<&str, u32> = BTreeMap::new();
-    for server in args.topology.servers() {
-        let one_each = args.hosts.len() == args.topology.server_count();
+    for server in args.topology.roster().servers() {
+        let one_each = args.hosts.len() == args.topology.roster().server_count();
         let turn = if one_each { server.index() } else { server.index() % usize::from(servers_per_cluster) };
         let place = turn % args.hosts.len().max(1);
         let host = args.hosts.get(place).map_or("127.0.0.1", String::as_str);

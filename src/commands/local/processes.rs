@@ -210,8 +210,8 @@ impl Starting {
     }
 
     fn has_majority(&self, cluster: ShardId) -> bool {
-        let servers = self.topology.servers_of(cluster);
-        servers.filter(|server| self.running.contains(server)).count() >= self.topology.majority()
+        let servers = self.topology.roster().servers_of(cluster);
+        servers.filter(|server| self.running.contains(server)).count() >= self.topology.roster().majority()
     }
 
     /// Succeeds if all servers run and all clusters have leaders. Otherwise, the error describes
@@ -269,9 +269,11 @@ pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
         older,
         started: Vec::new(),
         failed: Vec::new(),
-        leaderless: topology.shards().collect(),
+        leaderless: topology.roster().shards().collect(),
     };
-    for server in topology.servers().filter(|server| !all.older.contains_key(server)).collect::<Vec<_>>() {
+    for server in
+        topology.roster().servers().filter(|server| !all.older.contains_key(server)).collect::<Vec<_>>()
+    {
         all.launch(server);
     }
     if let Err(e) = wait_for_leaders(&config, &mut all, begun) {
@@ -288,7 +290,7 @@ pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
         all.look();
     }
     all.outcome()?;
-    let run = match topology.server_count() {
+    let run = match topology.roster().server_count() {
         1 => "1 server runs".to_string(),
         count => format!("{count} servers run"),
     };
@@ -316,7 +318,7 @@ fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) 
         match client.news.recv_timeout(LOOK_AFTER) {
             Ok(News::Op(Outcome::Confirmed(reaches))) => {
                 let led = |(_, reach): &(ShardId, Reach)| matches!(reach, Reach::Leader { .. });
-                let asked = all.topology.shards().zip(reaches);
+                let asked = all.topology.roster().shards().zip(reaches);
                 all.leaderless = asked.filter(|shard| !led(shard)).map(|(shard, _)| shard).collect();
                 if !all.leaderless.is_empty() {
                     ask();
@@ -354,7 +356,7 @@ fn last_words(path: &Path, since: u64) -> String {
 /// The processes that run servers of this data directory and that [`up`] started.
 fn running(data: &Path, topology: &Topology) -> BTreeMap<NodeId, (u32, OwnedFd)> {
     let place = |server| Some((file_of(&server_dir(data, server))?, server));
-    let places: BTreeMap<(u64, u64), NodeId> = topology.servers().filter_map(place).collect();
+    let places: BTreeMap<(u64, u64), NodeId> = topology.roster().servers().filter_map(place).collect();
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let server = |pid: u32| {

@@ -21,7 +21,8 @@ fn complaint(cluster: &Cluster) -> Option<String> {
 
 impl Health {
     pub fn new(topology: Topology, answers: &Answers<'_>) -> Health {
-        let clusters = topology.shards().map(|shard| Cluster::new(shard, &topology, answers)).collect();
+        let clusters =
+            topology.roster().shards().map(|shard| Cluster::new(shard, &topology, answers)).collect();
         Health { topology, clusters }
     }
 
@@ -70,7 +71,7 @@ impl Health {
         let mut table =
             Grid::new(["cluster", "shard", "accounts", "leader", "lag", "in doubt", "down"]).right([4, 5]);
         for cluster in &self.clusters {
-            let accounts = self.topology.accounts_of(cluster.shard);
+            let accounts = self.topology.placement().first_accounts(cluster.shard);
             let down: Vec<String> = cluster.absent().iter().map(NodeId::to_string).collect();
             let leader = match cluster.leader {
                 Some(leader) => Entry::new(leader, Tone::Leader),
@@ -128,7 +129,7 @@ mod tests {
             }
             status
         };
-        let all: Vec<Status> = topology.servers().map(status).collect();
+        let all: Vec<Status> = topology.roster().servers().map(status).collect();
         let answers = all.iter().filter(|status| status.uptime > Duration::ZERO);
         Health::new(topology, &answers.map(|status| (status.server, status)).collect())
     }

@@ -125,16 +125,16 @@ impl Trade<'_> {
             }
         }
         let size = |shard| {
-            let first = topology.accounts_of(shard);
-            first.end() + 1 - first.start() + topology.later_accounts(shard, accounts)
+            let first = topology.placement().first_accounts(shard);
+            first.end() + 1 - first.start() + topology.placement().later_accounts(shard, accounts)
         };
-        let sizes: Vec<u64> = topology.shards().map(size).collect();
+        let sizes: Vec<u64> = topology.roster().shards().map(size).collect();
         let present = extremes(&sizes);
         Trade { topology, partners, moved: BTreeMap::new(), sizes, present }
     }
 
     fn home(&self, account: AccountId) -> ShardId {
-        self.topology.home_of(account).expect("a committed transfer has existing accounts")
+        self.topology.placement().home_of(account).expect("a committed transfer has existing accounts")
     }
 
     fn place(&self, account: AccountId) -> ShardId {
@@ -200,7 +200,7 @@ impl Trade<'_> {
     /// Moves another account the opposite way, if both moves together help.
     fn exchange(&mut self, account: AccountId, from: ShardId, to: ShardId, gain: i64) -> bool {
         let traders = self.partners.keys().copied().filter(|other| self.place(*other) == to);
-        let idle = self.topology.accounts_of(to).rev().map(AccountId);
+        let idle = self.topology.placement().first_accounts(to).rev().map(AccountId);
         let idle = idle.filter(|other| !self.partners.contains_key(other) && self.place(*other) == to);
         let candidates = traders.take(CANDIDATES).chain(idle.take(1)).filter(|other| *other != account);
         let best = candidates.map(|other| (self.gain(other, from), Reverse(other))).max();
@@ -315,7 +315,7 @@ mod tests {
             let trades: Vec<_> = trades.into_iter().map(|(a, b)| (account(a), account(b))).filter(|(a, b)| a != b).collect();
             let plan = plan(&topology, &trades);
             let mut place: BTreeMap<u64, ShardId> =
-                (1..=accounts).map(|a| (a, topology.shard_of(AccountId(a)).expect("it exists"))).collect();
+                (1..=accounts).map(|a| (a, topology.placement().first_home_of(AccountId(a)).expect("it exists"))).collect();
             let cross = |place: &BTreeMap<u64, ShardId>| trades.iter().filter(|(a, b)| place[a] != place[b]).count();
             let before = cross(&place);
             for m in &plan.moves {

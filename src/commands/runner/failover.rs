@@ -21,13 +21,13 @@ impl Stopwatch {
     /// Starts just before these servers come up (`true`) or go down.
     pub fn start(changes: &[(NodeId, bool)], servers: &mut Servers) -> Result<Stopwatch, CommandError> {
         let topology = *servers.topology();
-        let shards: BTreeSet<ShardId> = changes.iter().map(|(s, _)| topology.shard_of_server(*s)).collect();
+        let shards: BTreeSet<ShardId> = changes.iter().map(|(s, _)| topology.roster().shard_of(*s)).collect();
         let mut vacancies = Vec::new();
         for shard in shards {
             let leader = leader(shard, servers)?.map(|status| status.server);
             let is_vacant = match leader {
                 Some(leader) => changes.contains(&(leader, false)),
-                None => topology.servers_of(shard).any(|server| changes.contains(&(server, true))),
+                None => topology.roster().servers_of(shard).any(|server| changes.contains(&(server, true))),
             };
             vacancies.extend(is_vacant.then_some((shard, leader)));
         }
@@ -53,7 +53,7 @@ impl Stopwatch {
 
 /// The status of a live server that leads the cluster.
 fn leader(shard: ShardId, servers: &mut Servers) -> Result<Option<Box<Status>>, CommandError> {
-    for server in servers.topology().servers_of(shard) {
+    for server in servers.topology().roster().servers_of(shard) {
         if servers.state(server) == ServerState::Live
             && let Some(Report::Status(status)) = servers.ask(server, Order::Status)?
             && status.role == Role::Leader

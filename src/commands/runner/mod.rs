@@ -411,9 +411,9 @@ impl Runner {
             self.op(Op::Confirm { anew: true })?;
         }
         self.op(Op::Settle)?;
-        for (shard, reach) in self.topology().shards().zip(self.reaches()?) {
+        for (shard, reach) in self.topology().roster().shards().zip(self.reaches()?) {
             let Reach::Leader { decided, .. } = reach else { continue };
-            for server in self.topology().servers_of(shard) {
+            for server in self.topology().roster().servers_of(shard) {
                 if self.servers.fleet.state(server) == ServerState::Live
                     && let Some(Report::Behind { applied }) =
                         self.servers.ask(server, Order::AwaitApplied(decided))?
@@ -456,7 +456,7 @@ impl Runner {
             self.fail(server)?;
             return Ok(server);
         }
-        let mut servers = self.topology().servers_of(cluster);
+        let mut servers = self.topology().roster().servers_of(cluster);
         let down = servers.find(|server| self.servers.fleet.state(*server) != ServerState::Live);
         down.ok_or_else(|| CommandError::failure(format!("all servers of {cluster} are up, but none leads")))
     }

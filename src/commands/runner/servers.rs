@@ -46,7 +46,7 @@ impl Servers {
     }
 
     pub fn states(&self) -> Vec<(NodeId, ServerState)> {
-        self.topology.servers().map(|s| (s, self.fleet.state(s))).collect()
+        self.topology.roster().servers().map(|s| (s, self.fleet.state(s))).collect()
     }
 
     pub fn state(&self, server: NodeId) -> ServerState {
@@ -69,7 +69,7 @@ impl Servers {
     /// The servers whose state has to change until exactly `live` are up, each with whether it is
     /// to be up. Excluded servers stay down.
     pub fn changes(&self, live: &[NodeId]) -> Vec<(NodeId, bool)> {
-        let wanted = self.topology.servers().map(|server| (server, live.contains(&server)));
+        let wanted = self.topology.roster().servers().map(|server| (server, live.contains(&server)));
         let changes = wanted.filter(|(server, up)| *up != (self.fleet.state(*server) == ServerState::Live));
         changes.filter(|(server, up)| !(*up && self.fleet.is_excluded(*server))).collect()
     }
@@ -88,10 +88,10 @@ impl Servers {
     pub(super) fn first_choices(&self, set: &Set) -> Vec<NodeId> {
         let up = |s: &NodeId| self.fleet.state(*s) == ServerState::Live;
         let choice = |shard: ShardId| {
-            let contact = set.contacts.iter().copied().find(|c| self.topology.shard_of_server(*c) == shard);
-            contact.filter(up).or_else(|| self.topology.servers_of(shard).find(up))
+            let contact = set.contacts.iter().copied().find(|c| self.topology.roster().shard_of(*c) == shard);
+            contact.filter(up).or_else(|| self.topology.roster().servers_of(shard).find(up))
         };
-        self.topology.shards().filter_map(choice).collect()
+        self.topology.roster().shards().filter_map(choice).collect()
     }
 
     /// A warning if servers stay disconnected after this program.
@@ -138,7 +138,7 @@ impl Servers {
     /// The shard of an account, or `None` if the bank had no such account when its servers were
     /// asked last.
     pub fn shard_of(&self, account: AccountId) -> Option<ShardId> {
-        self.topology.home_of(account).filter(|_| account.0 <= self.accounts)
+        self.topology.placement().home_of(account).filter(|_| account.0 <= self.accounts)
     }
 
     /// How the clusters are at present.
@@ -156,7 +156,7 @@ impl Servers {
 
     /// The status of each server that answers.
     pub fn statuses(&mut self) -> Vec<(NodeId, Option<Status>)> {
-        let servers: Vec<NodeId> = self.topology.servers().collect();
+        let servers: Vec<NodeId> = self.topology.roster().servers().collect();
         servers
             .into_iter()
             .map(|server| {
@@ -214,7 +214,7 @@ impl Servers {
                 let status = status.unwrap_or_else(|| Status::new(server));
                 ServerRow {
                     server,
-                    shard: self.topology.shard_of_server(server),
+                    shard: self.topology.roster().shard_of(server),
                     up,
                     role: status.role,
                     ballot: status.ballot,
@@ -241,7 +241,7 @@ impl Servers {
         }
         let mut table = Balances::new();
         for (shard, accounts) in by_shard {
-            for server in self.topology.servers_of(shard) {
+            for server in self.topology.roster().servers_of(shard) {
                 let up = self.fleet.state(server) != ServerState::Crashed;
                 let report = if up { self.ask(server, Order::Balances(accounts.clone()))? } else { None };
                 let held = match report {
@@ -284,7 +284,7 @@ impl Servers {
         for (server, status) in self.statuses() {
             for won in status.into_iter().flat_map(|s| s.elections) {
                 let election = Election {
-                    shard: self.topology.shard_of_server(server),
+                    shard: self.topology.roster().shard_of(server),
                     server,
                     ballot: won.ballot,
                     at: Duration::from_micros(won.at_us),

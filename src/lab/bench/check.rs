@@ -22,8 +22,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// A server does not answer.
 pub fn balances(fleet: &mut dyn Fleet, topology: &Topology) -> Result<Vec<u64>, String> {
     let mut all = Vec::with_capacity(topology.accounts as usize);
-    for shard in topology.shards() {
-        let up = topology.servers_of(shard).find(|server| fleet.state(*server) == ServerState::Live);
+    for shard in topology.roster().shards() {
+        let up = topology.roster().servers_of(shard).find(|server| fleet.state(*server) == ServerState::Live);
         let server = up.ok_or_else(|| format!("no server of {shard} is up"))?;
         all.extend(of_server(fleet, topology, shard, server)?);
     }
@@ -36,7 +36,7 @@ fn of_server(
     shard: ShardId,
     server: NodeId,
 ) -> Result<Vec<u64>, String> {
-    let accounts = topology.accounts_of(shard);
+    let accounts = topology.placement().first_accounts(shard);
     let mut all = Vec::with_capacity((accounts.end() - accounts.start() + 1) as usize);
     let mut first = *accounts.start();
     while first <= *accounts.end() {
@@ -63,10 +63,10 @@ fn of_server(
 pub fn agreement(fleet: &mut dyn Fleet, topology: &Topology) -> Result<Vec<(ShardId, Slot)>, String> {
     let begun = Instant::now();
     let mut agreed = Vec::new();
-    for shard in topology.shards() {
+    for shard in topology.roster().shards() {
         loop {
             let mut states = Vec::new();
-            for server in topology.servers_of(shard) {
+            for server in topology.roster().servers_of(shard) {
                 match fleet.ask(server, Order::Status)? {
                     Report::Status(status) => states.push((server, status.applied, status.digest)),
                     other => return Err(format!("{server} answers a request for its status with {other:?}")),
@@ -119,8 +119,8 @@ pub fn check(
             ));
         }
         let mut held = 0;
-        for server in topology.servers_of(shard) {
-            let first = *topology.accounts_of(shard).start();
+        for server in topology.roster().servers_of(shard) {
+            let first = *topology.placement().first_accounts(shard).start();
             let balances = of_server(fleet, topology, shard, server)?;
             // The states are equal, so the balances of any server will do.
             held = sum(&balances);

@@ -91,7 +91,8 @@ impl Asked {
     pub fn of(op: &Op, topology: &Topology) -> Asked {
         match *op {
             Op::Transfer(Transfer { from, to, amount }) => {
-                let within = topology.shards_of(from, to).is_some_and(|(from, to)| from == to);
+                let within =
+                    topology.placement().first_homes_of(from, to).is_some_and(|(from, to)| from == to);
                 let kind = if within { Kind::Within } else { Kind::Across };
                 Asked { from, to, amount: amount as u32, kind }
             }
@@ -126,7 +127,8 @@ impl Source {
             Ok(_) => Ranks::Uniform(topology.accounts),
             Err(_) => Ranks::First,
         };
-        let shards = topology.shards().map(|shard| topology.accounts_of(shard)).collect();
+        let shards =
+            topology.roster().shards().map(|shard| topology.placement().first_accounts(shard)).collect();
         Source { mix, shards, ranks, rng: SmallRng::seed_from_u64(seed) }
     }
 
@@ -260,7 +262,7 @@ mod tests {
     /// are as requested.
     #[test]
     fn shares_are_kept_and_no_transfer_is_senseless() {
-        let shard = |account| TOPOLOGY.shard_of(account).expect("an account of the bank");
+        let shard = |account| TOPOLOGY.placement().first_home_of(account).expect("an account of the bank");
         for (cross, reads) in [(0.0, 0.0), (0.3, 0.2), (1.0, 0.0)] {
             let ops = drawn(Mix::Plain { cross, reads }, 0.4, 20_000);
             let transfers = transfers(&ops);
@@ -272,7 +274,9 @@ mod tests {
         }
         for t in transfers(&drawn(Mix::SmallBank { cross: 0.5 }, 0.0, 20_000)) {
             assert!(
-                t.from != t.to && TOPOLOGY.shard_of(t.from).is_some() && TOPOLOGY.shard_of(t.to).is_some()
+                t.from != t.to
+                    && TOPOLOGY.placement().first_home_of(t.from).is_some()
+                    && TOPOLOGY.placement().first_home_of(t.to).is_some()
             );
         }
     }

@@ -308,7 +308,7 @@ impl Driver<'_> {
         }
         self.ask_all(poll, &mut events, Op::Settle)?;
         let reaches = self.ask_all(poll, &mut events, Op::Confirm { anew: true })?;
-        let decided = self.topology.shards().zip(reaches).filter_map(|(shard, reach)| match reach {
+        let decided = self.topology.roster().shards().zip(reaches).filter_map(|(shard, reach)| match reach {
             Reach::Leader { decided, .. } => Some((shard, decided)),
             _ => None,
         });

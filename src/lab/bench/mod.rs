@@ -240,7 +240,7 @@ impl Bank {
             return Err(format!("each shard needs at least {least} accounts for this load"));
         }
         // The measurement needs the counters of every server.
-        for server in topology.servers() {
+        for server in topology.roster().servers() {
             bank.fleet.ask(server, Order::Status)?;
         }
         Ok(bank)
@@ -250,7 +250,7 @@ impl Bank {
     fn costs(&mut self) -> Result<BTreeMap<String, Cost>, String> {
         let mut costs = BTreeMap::new();
         let threads = usage::threads()?;
-        for server in self.fleet.context().topology.servers() {
+        for server in self.fleet.context().roster().servers() {
             let Report::Status(status) = self.fleet.ask(server, Order::Status)? else {
                 return Err(format!("{server} does not report its status"));
             };
@@ -276,7 +276,7 @@ impl Bank {
 
 /// Finds a first port for `bank init` such that the ports of all servers are free.
 fn free_ports(topology: &Topology) -> Result<u16, String> {
-    let servers = topology.server_count() as u16;
+    let servers = topology.roster().server_count() as u16;
     let stride = local::port_stride(topology) as u16;
     let free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     for _ in 0..100 {
@@ -347,7 +347,7 @@ fn measure_floor(
     dir: &Path,
 ) -> Result<floor::Floor, String> {
     let pattern = floor::Pattern {
-        followers: usize::from(topology.servers_per_cluster) - 1,
+        followers: topology.roster().cluster_size() - 1,
         accounts: topology.accounts,
         connections: args.load.clients,
         batch: args.load.batch,

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::Topology;
+use crate::config::Roster;
 use crate::protocol::bank::command;
 use crate::protocol::paxos::Message;
 use crate::protocol::shard::Shard;
@@ -55,7 +55,7 @@ pub fn first_disk(server: NodeId) -> Incarnation {
 }
 
 pub struct Acceptances {
-    topology: Topology,
+    roster: Roster,
     disks: BTreeMap<Disk, Holds>,
     /// The disks that were admitted, by the slots whose values admit them.
     admitted: BTreeMap<(ShardId, Slot), Vec<Disk>>,
@@ -64,9 +64,9 @@ pub struct Acceptances {
 }
 
 impl Acceptances {
-    pub fn new(topology: Topology) -> Acceptances {
+    pub fn new(roster: Roster) -> Acceptances {
         let (disks, admitted, chosen) = Default::default();
-        Acceptances { topology, disks, admitted, chosen }
+        Acceptances { roster, disks, admitted, chosen }
     }
 
     /// Forgets a server's votes above a slot, because they are gone. Its promises and acceptances
@@ -84,7 +84,7 @@ impl Acceptances {
         let named = command::rejoined(value).into_iter();
         let disks: Vec<_> = named.map(|(server, known)| (server, known.incarnation)).collect();
         let servers: BTreeSet<NodeId> = disks.iter().map(|(server, _)| *server).collect();
-        let founds = slot == Slot(1) && servers.len() == usize::from(self.topology.servers_per_cluster);
+        let founds = slot == Slot(1) && servers.len() == self.roster.cluster_size();
         if !disks.is_empty() {
             self.admitted.insert((shard, if founds { Slot::ZERO } else { slot }), disks);
         }
@@ -98,7 +98,7 @@ impl Acceptances {
 
     /// Whether this disk of a server counts for a slot.
     fn counts(&self, (server, disk): Disk, slot: Slot) -> bool {
-        let shard = self.topology.shard_of_server(server);
+        let shard = self.roster.shard_of(server);
         let before = self.admitted.range((shard, Slot::ZERO)..(shard, slot)).rev();
         let latest = before.flat_map(|(_, disks)| disks.iter().rev()).find(|(of, _)| *of == server);
         latest.map_or(disk == first_disk(server), |(_, known)| *known == disk)
@@ -154,7 +154,7 @@ impl Acceptances {
         let known = holds.positions.entry(promised).or_default();
         *known = position.max(*known);
         let led = std::mem::replace(&mut holds.led, replica.is_leader().then_some((promised, decided)));
-        let (shard, majority) = (self.topology.shard_of_server(me), self.topology.majority());
+        let (shard, majority) = (self.roster.shard_of(me), self.roster.majority());
         fresh.into_iter().for_each(|slot| self.check_vote(disk, shard, slot));
         if !replica.is_leader() {
             return;
@@ -183,7 +183,7 @@ impl Acceptances {
     fn check_vote(&mut self, disk: Disk, shard: ShardId, slot: Slot) {
         let me = disk.0;
         let (ballot, value) = &self.disks[&disk].votes[&slot];
-        let members = self.disks.iter().filter(|((s, _), _)| self.topology.shard_of_server(*s) == shard);
+        let members = self.disks.iter().filter(|((s, _), _)| self.roster.shard_of(*s) == shard);
         let all = members.filter_map(|(_, holds)| holds.votes.get(&slot));
         let same: Vec<&Value> = all.filter(|(other, _)| other == ballot).map(|(_, value)| value).collect();
         assert!(
@@ -196,7 +196,7 @@ impl Acceptances {
             "P2: {me} votes in {ballot} for another value of slot {slot} than a majority did in {:?}",
             chosen.map(|(ballot, _)| ballot)
         );
-        if same.len() >= self.topology.majority() && chosen.is_none_or(|(lower, _)| ballot < lower) {
+        if same.len() >= self.roster.majority() && chosen.is_none_or(|(lower, _)| ballot < lower) {
             let chosen = (*ballot, value.clone());
             self.chosen.insert((shard, slot), chosen);
         }
@@ -218,7 +218,7 @@ impl Acceptances {
             let mut disks = self.disks.range((*server, Incarnation(0))..=(*server, Incarnation(u128::MAX)));
             disks.any(|(disk, known)| holds(*disk, known))
         };
-        self.topology.servers_of(shard).filter(is_so).count()
+        self.roster.servers_of(shard).filter(is_so).count()
     }
 
     /// The value for which a majority was seen to vote.
@@ -228,21 +228,21 @@ impl Acceptances {
 
     /// Checks the first report that a slot is decided.
     pub fn check_decided(&self, who: NodeId, slot: Slot, value: &Value) {
-        let shard = self.topology.shard_of_server(who);
+        let shard = self.roster.shard_of(who);
         let chosen = self.chosen.get(&(shard, slot));
         assert!(
             chosen.is_none_or(|(_, chosen)| chosen == value),
             "P2: {who} considers a value of slot {slot} decided that differs from the one for which a majority voted in {:?}",
             chosen.map(|(ballot, _)| ballot)
         );
-        let members = self.disks.iter().filter(|((s, _), _)| self.topology.shard_of_server(*s) == shard);
+        let members = self.disks.iter().filter(|((s, _), _)| self.roster.shard_of(*s) == shard);
         let ballots = members.flat_map(|(_, holds)| holds.positions.keys().copied());
         let accepted = |ballot| {
             self.count(shard, |disk, holds| holds.has_accepted(ballot, slot) && self.counts(disk, slot))
         };
         let most = ballots.map(accepted).max().unwrap_or(0);
         assert!(
-            most >= self.topology.majority(),
+            most >= self.roster.majority(),
             "P2: {who} considers slot {slot} decided, which at most {most} servers have accepted in one ballot"
         );
     }
@@ -251,6 +251,7 @@ impl Acceptances {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Topology;
     use crate::types::Rejoined;
 
     const TOPOLOGY: Topology =
@@ -260,7 +261,7 @@ mod tests {
     /// cluster has servers, and with several disks. The last one counts.
     #[test]
     fn the_disk_counts_that_was_admitted_last() {
-        let mut acceptances = Acceptances::new(TOPOLOGY);
+        let mut acceptances = Acceptances::new(TOPOLOGY.roster());
         let mut admit = |slot, disks: [(u16, u128); 3]| {
             let ballot = Ballot::new(1, NodeId(1));
             let rejoined =
@@ -283,7 +284,7 @@ mod tests {
     /// returns and is readmitted.
     #[test]
     fn a_replaced_disk_replaces_nothing_by_its_old_votes() {
-        let mut acceptances = Acceptances::new(TOPOLOGY);
+        let mut acceptances = Acceptances::new(TOPOLOGY.roster());
         let ballot = Ballot::new(1, NodeId(1));
         let [first, second] = [Incarnation(3), Incarnation(23)];
         let rejoined = Rejoined { incarnation: second, ballot };

@@ -79,7 +79,7 @@ pub fn run_recorded(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> Sum
 /// Runs a seed, and returns the decided values of each shard.
 pub fn decided_logs(seed: u64) -> Vec<(ShardId, Vec<Value>)> {
     let (Run { world, plan, .. }, _) = play(seed, Trace::Off, None);
-    plan.topology.shards().map(|shard| (shard, world.checker.values(shard).to_vec())).collect()
+    plan.topology.roster().shards().map(|shard| (shard, world.checker.values(shard).to_vec())).collect()
 }
 
 /// Plays all phases of a run. Returns it together with the virtual time from healing to rest.
@@ -299,21 +299,22 @@ impl Run {
     fn heal(&mut self) {
         self.world.note(|| "healing".into());
         let topology = self.world.options.topology;
-        topology.servers().for_each(|id| self.world.give_up_rollback(id));
+        topology.roster().servers().for_each(|id| self.world.give_up_rollback(id));
         // A server with undiscovered damage restarts, which makes it discover the damage.
-        for id in topology.servers() {
+        for id in topology.roster().servers() {
             if self.world.servers[&id].disk_fault.is_some() && self.world.servers[&id].running.is_some() {
                 self.world.crash(id);
                 self.world.start(id);
             }
         }
-        let new = topology.servers().filter(|id| !self.world.is_founded(topology.shard_of_server(*id)));
+        let new =
+            topology.roster().servers().filter(|id| !self.world.is_founded(topology.roster().shard_of(*id)));
         new.collect::<Vec<_>>().into_iter().for_each(|id| self.complete(id));
         let away = self.choose_away();
         self.mend_network();
         self.steady_network(self.plan.steady_us);
         let now = self.world.now;
-        for id in topology.servers() {
+        for id in topology.roster().servers() {
             self.world.skew(id, 1_000_000);
             self.world.slow_disk(id, 1);
             self.world.free_disk(id);
@@ -353,7 +354,7 @@ impl Run {
             let server = &self.world.servers[id];
             server.is_gone() || server.misreading.is_present() || self.world.lacks_founding(*id)
         };
-        let gone: BTreeSet<NodeId> = topology.servers().filter(is_missing).collect();
+        let gone: BTreeSet<NodeId> = topology.roster().servers().filter(is_missing).collect();
         // A server that waits for its admission does not count towards any majority, but must come
         // back.
         let waits = |id: &NodeId| {
@@ -362,12 +363,12 @@ impl Run {
         };
         let mut away: BTreeSet<NodeId> = gone.iter().copied().filter(|id| !waits(id)).collect();
         if self.world.rng.one_in(2) {
-            for shard in topology.shards() {
+            for shard in topology.roster().shards() {
                 if !self.world.is_founded(shard) {
                     continue;
                 }
-                let members: Vec<NodeId> = topology.servers_of(shard).collect();
-                let spare = topology.servers_per_cluster as usize - topology.majority();
+                let members: Vec<NodeId> = topology.roster().servers_of(shard).collect();
+                let spare = topology.roster().spare();
                 for _ in 0..spare {
                     let id = members[self.below(members.len() as u64) as usize];
                     let missing = |m: &&NodeId| away.contains(*m) || gone.contains(*m);
@@ -403,7 +404,7 @@ impl Run {
     /// earlier.
     fn calm(&mut self, length_us: u64) {
         self.world.run_until(Time(self.world.now.0 + length_us));
-        for id in self.world.options.topology.servers() {
+        for id in self.world.options.topology.roster().servers() {
             if self.world.servers[&id].running.is_none() && !self.away.contains(&id) {
                 self.world.start(id);
             }
@@ -442,7 +443,9 @@ impl Run {
         let Some(client) = self.world.clients.keys().next().copied() else { return };
         let owns = |a: &u64| self.world.checker.balance(AccountId(*a)) > 0;
         let Some(from) = (1..=topology.accounts).find(owns).map(AccountId) else { return };
-        let other = |a: &u64| topology.shard_of(AccountId(*a)) != topology.shard_of(from);
+        let other = |a: &u64| {
+            topology.placement().first_home_of(AccountId(*a)) != topology.placement().first_home_of(from)
+        };
         let Some(to) = (1..=topology.accounts).find(other).map(AccountId) else { return };
         // Slow packets of the past are still on their way. New connections wait behind them,
         // however often a client retries, and the client may still believe that a cluster has no
@@ -490,8 +493,9 @@ impl Run {
             .world
             .options
             .topology
+            .roster()
             .shards()
-            .map(|s: ShardId| AccountId(*self.world.options.topology.accounts_of(s).start()))
+            .map(|s: ShardId| AccountId(*self.world.options.topology.placement().first_accounts(s).start()))
             .collect();
         for account in accounts {
             self.world.submit(client, Op::Read(account));

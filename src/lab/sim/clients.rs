@@ -181,7 +181,7 @@ impl World {
     pub fn submit(&mut self, id: u32, op: Op) -> u64 {
         let since = match op {
             Op::Read(account) | Op::ReadFull(account) => {
-                self.options.topology.home_of(account).map(|s| self.checker.decided(s))
+                self.options.topology.placement().home_of(account).map(|s| self.checker.decided(s))
             }
             _ => None,
         };

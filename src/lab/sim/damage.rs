@@ -148,7 +148,7 @@ impl World {
         let decided = |id: &NodeId| Some(self.servers[id].running.as_ref()?.shard.replica().decided());
         let wanted =
             self.servers.values().filter(|server| server.is_up() && !server.is_gone()).find_map(|server| {
-                let members: Vec<NodeId> = topology.servers_of(topology.shard_of_server(server.id)).collect();
+                let members: Vec<NodeId> = topology.roster().cluster_of(server.id).collect();
                 let slot = members.iter().filter_map(decided).min()?.next();
                 let having =
                     members.iter().filter(|id| decided(id).is_some_and(|decided| decided >= slot)).count();

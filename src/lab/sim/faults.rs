@@ -42,7 +42,7 @@ impl Run {
             // stall may be stale (P5).
             if self.world.rng.one_in(2) {
                 let topology = self.world.options.topology;
-                let members = topology.servers_of(topology.shard_of_server(id));
+                let members = topology.roster().cluster_of(id);
                 let peers: Vec<NodeId> = members.filter(|peer| *peer != id).collect();
                 self.part(&[id], &peers);
             }
@@ -98,7 +98,7 @@ impl Run {
         if self.plan.swarm.damage > 0 && self.chance(self.plan.swarm.damage.div_ceil(4)) {
             let topology = self.world.options.topology;
             let server = self.any_server();
-            self.world.helix(topology.shard_of_server(server));
+            self.world.helix(topology.roster().shard_of(server));
         }
         let (wipe, damage) = (self.chance(self.plan.swarm.wipe), self.chance(self.plan.swarm.damage));
         if wipe || damage {
@@ -134,7 +134,7 @@ impl Run {
             self.world.take_image(id);
         } else if !server.is_gone()
             && self.world.can_spare(id)
-            && self.world.is_founded(self.plan.topology.shard_of_server(id))
+            && self.world.is_founded(self.plan.topology.roster().shard_of(id))
         {
             self.world.roll_back(id);
         }
@@ -145,7 +145,7 @@ impl Run {
         let id = self.any_server();
         let topology = self.world.options.topology;
         let all = self.world.rng.one_in(2);
-        for server in topology.servers_of(topology.shard_of_server(id)).filter(|s| all || *s == id) {
+        for server in topology.roster().cluster_of(id).filter(|s| all || *s == id) {
             let spare = self.below(2 * self.plan.segment_bytes);
             self.world.fill_disk(server, spare);
         }
@@ -228,7 +228,7 @@ impl Run {
     }
 
     pub(super) fn relieve(&mut self) {
-        for id in self.world.options.topology.servers() {
+        for id in self.world.options.topology.roster().servers() {
             // A supervisor restarts servers that die again and again.
             let watched = self.plan.swarm.relapse > 100 && self.world.servers[&id].running.is_none();
             if self.chance(if watched { 100 } else { self.plan.swarm.mend }) {

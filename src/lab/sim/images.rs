@@ -55,7 +55,7 @@ impl World {
                 disks.find(|seen| seen.incarnation == mark.incarnation && seen.synced > mark.synced)?;
             Some(Rollback { witness, disks: self.servers[&witness].disks, seen })
         };
-        let all: Vec<Rollback> = self.options.topology.servers().filter_map(evidence).collect();
+        let all: Vec<Rollback> = self.options.topology.roster().servers().filter_map(evidence).collect();
         if all.is_empty() {
             return;
         }
@@ -113,7 +113,7 @@ impl World {
     pub(super) fn check_exposure(&mut self, id: NodeId, witness: NodeId) {
         assert!(self.servers[&id].rollback.is_some(), "S4: {witness} makes {id} give up a sound disk");
         let topology = self.options.topology;
-        let is_remote = topology.shard_of_server(id) != topology.shard_of_server(witness);
+        let is_remote = !topology.roster().same_cluster(id, witness);
         self.coverage.see_if(is_remote, Seen::ExposedFromAfar);
     }
 

@@ -16,7 +16,7 @@ impl World {
         for server in self.servers.values().filter(|server| server.is_up() && !server.flipped) {
             let Some(Running { shard, wal }) = &server.running else { continue };
             let (bank, topology) = (shard.bank(), self.options.topology);
-            let account = AccountId(*topology.accounts_of(shard.shard()).start());
+            let account = AccountId(*topology.placement().first_accounts(shard.shard()).start());
             let (Some(balance), slot) = (bank.balance(account), bank.applied()) else { continue };
             let money = balance + bank.reservations().of(account);
             let (count, unwritten) = (1 + slot.0 as usize % 40, shard.unwritten_history().collect());

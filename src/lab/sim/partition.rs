@@ -28,13 +28,13 @@ impl World {
         // The position on the ring of the server's cluster. Coordinators reach everybody.
         let seat = |place: &Place| match place {
             Place::Server(id) => {
-                let shard = topology.shard_of_server(*id);
-                Some((shard, usize::from(id.0 - 1) % usize::from(topology.servers_per_cluster)))
+                let shard = topology.roster().shard_of(*id);
+                Some((shard, usize::from(id.0 - 1) % topology.roster().cluster_size()))
             }
             Place::Client(_) => None,
         };
         let beside = |a: usize, b: usize| {
-            let size = usize::from(topology.servers_per_cluster);
+            let size = topology.roster().cluster_size();
             // A ring of three servers cuts nothing, so three servers form a line.
             a.abs_diff(b) == 1 || size > 3 && a.abs_diff(b) == size - 1
         };
@@ -71,7 +71,7 @@ impl World {
     /// The peers of a server, each with the links to it and from it.
     fn links(&self, id: NodeId) -> impl Iterator<Item = [(Place, Place); 2]> + use<> {
         let topology = self.options.topology;
-        let peers = topology.servers_of(topology.shard_of_server(id)).filter(move |peer| *peer != id);
+        let peers = topology.roster().peers_of(id);
         peers.map(move |peer| {
             let (me, peer) = (Place::Server(id), Place::Server(peer));
             [(me, peer), (peer, me)]

@@ -140,13 +140,13 @@ impl Plan {
             plan.limits.piece_bytes = plan.limits.piece_bytes.max(64);
         }
         if rng.one_in(3) {
-            plan.provisional = topology.servers().collect();
+            plan.provisional = topology.roster().servers().collect();
         }
         if rng.one_in(4) {
             // A mixture: some directories of a new bank were lost before their first use.
-            plan.provisional = topology.servers().filter(|_| rng.one_in(2)).collect();
+            plan.provisional = topology.roster().servers().filter(|_| rng.one_in(2)).collect();
         }
-        plan.releases = Releases::draw(rng, &topology.servers().collect());
+        plan.releases = Releases::draw(rng, &topology.roster().servers().collect());
         plan.swarm.bundled = if rng.one_in(2) { 30 + rng.below(250) } else { 0 };
         plan.swarm.keyed = if rng.one_in(4) { 100 + rng.below(600) } else { 0 };
         plan.choose_key_limits(rng);

@@ -188,8 +188,7 @@ impl Run {
     fn begin_plot(&mut self) {
         let leader = self.any_leader();
         let topology = self.world.options.topology;
-        let mut others: Vec<NodeId> =
-            topology.servers_of(topology.shard_of_server(leader)).filter(|id| *id != leader).collect();
+        let mut others: Vec<NodeId> = topology.roster().peers_of(leader).collect();
         let sound = |id: &NodeId| self.world.servers[id].is_up() && !self.world.servers[id].is_gone();
         if others.len() < 2 || !sound(&leader) || !others.iter().all(sound) {
             return;
@@ -225,7 +224,7 @@ impl Run {
 
     /// S3: cuts off a minority, and prepares the loss of a disk in the remaining majority.
     fn isolate(&mut self, leader: NodeId, mut others: Vec<NodeId>) {
-        let unaware = others.split_off(self.world.options.topology.majority() - 1);
+        let unaware = others.split_off(self.world.options.topology.roster().majority() - 1);
         let victim = others[0];
         others[0] = leader;
         self.world.note(|| format!("plot: {unaware:?} receive nothing, and {victim} will lose its disk"));
@@ -239,9 +238,10 @@ impl Run {
     /// `isolate` or `found_twice`.
     pub(super) fn plot_founding(&mut self) {
         let topology = self.world.options.topology;
-        let new: Vec<ShardId> = topology.shards().filter(|shard| self.world.needs_founding(*shard)).collect();
+        let new: Vec<ShardId> =
+            topology.roster().shards().filter(|shard| self.world.needs_founding(*shard)).collect();
         let leader = |run: &Run| {
-            let servers = new.iter().flat_map(|shard| topology.servers_of(*shard));
+            let servers = new.iter().flat_map(|shard| topology.roster().servers_of(*shard));
             servers.into_iter().find(|id| run.world.servers[id].leads())
         };
         if new.is_empty()
@@ -251,7 +251,7 @@ impl Run {
             return;
         }
         let Some(leader) = leader(self) else { return };
-        let members: Vec<NodeId> = topology.servers_of(topology.shard_of_server(leader)).collect();
+        let members: Vec<NodeId> = topology.roster().cluster_of(leader).collect();
         let others = members.iter().copied().filter(|id| *id != leader).collect();
         if self.world.rng.one_in(2) { self.isolate(leader, others) } else { self.found_twice(leader, others) }
     }
@@ -261,19 +261,19 @@ impl Run {
     /// among these.
     fn found_twice(&mut self, victim: NodeId, mut others: Vec<NodeId>) {
         let topology = self.world.options.topology;
-        let shard = topology.shard_of_server(victim);
+        let shard = topology.roster().shard_of(victim);
         self.world
             .note(|| format!("plot: the disk of {victim} will be believed lost, and {shard} founded twice"));
         self.part(&[victim], &others);
         self.world.exchange_disk(victim);
         self.join(&[victim], &others);
-        let leader = |run: &Run| topology.servers_of(shard).find(|id| run.world.servers[id].leads());
+        let leader = |run: &Run| topology.roster().servers_of(shard).find(|id| run.world.servers[id].leads());
         let end = Time(self.world.now.0 + 3_000_000);
         if !self.run_while(end, |run| leader(run).is_none()) {
             return;
         }
         others.sort_by_key(|id| Some(*id) != leader(self));
-        let unaware = others.split_off(topology.majority() - 1);
+        let unaware = others.split_off(topology.roster().majority() - 1);
         self.part(&unaware, &others);
         self.part(&unaware, &[victim]);
         let founded = self.run_while(end, |run| !run.world.is_founded(shard));

@@ -58,7 +58,7 @@ impl World {
         let clusters = u64::from(self.options.topology.clusters);
         let shard = ShardId(1 + self.rng.below(clusters) as u16);
         self.note(|| format!("{shard} is to have its share of {total} accounts"));
-        for id in self.options.topology.servers_of(shard) {
+        for id in self.options.topology.roster().servers_of(shard) {
             if self.servers[&id].is_up() {
                 self.push(id, Input::Grow { total });
             }
@@ -238,7 +238,7 @@ impl World {
     fn exchange_levels(&mut self, id: NodeId) {
         let topology = self.options.topology;
         let own = self.servers[&id].highest_level;
-        for peer in topology.servers_of(topology.shard_of_server(id)).filter(|peer| *peer != id) {
+        for peer in topology.roster().peers_of(id) {
             // The first servers start before the others exist.
             let running = self.servers.get_mut(&peer).filter(|server| server.running.is_some());
             if let Some(server) = running {
@@ -291,15 +291,15 @@ impl World {
     /// remain a minority.
     pub fn can_spare(&self, id: NodeId) -> bool {
         let topology = self.options.topology;
-        let members = topology.servers_of(topology.shard_of_server(id));
+        let members = topology.roster().cluster_of(id);
         let gone = members.filter(|m| self.servers[m].is_gone() || self.lacks_founding(*m)).count();
-        gone < topology.servers_per_cluster as usize - topology.majority()
+        gone < topology.roster().spare()
     }
 
     /// Whether a server has yet to accept the founding entry that the others have decided. Until
     /// then it votes on nothing, so its cluster needs all other servers (S3).
     pub fn lacks_founding(&self, id: NodeId) -> bool {
-        let shard = self.options.topology.shard_of_server(id);
+        let shard = self.options.topology.roster().shard_of(id);
         self.needs_founding(shard)
             && self.is_founded(shard)
             && self.servers[&id].disks == 0
@@ -315,8 +315,9 @@ impl World {
     /// formatted together are no majority (S3).
     pub fn needs_founding(&self, shard: ShardId) -> bool {
         let topology = self.options.topology;
-        let founders = topology.servers_of(shard).filter(|id| !self.options.provisional.contains(id));
-        founders.count() < topology.majority()
+        let founders =
+            topology.roster().servers_of(shard).filter(|id| !self.options.provisional.contains(id));
+        founders.count() < topology.roster().majority()
     }
 
     /// Returns a lost server with a new disk, as a learner (S3).
@@ -331,7 +332,7 @@ impl World {
     fn insert_new_disk(&mut self, id: NodeId) {
         // Half of the new disks are formatted by the server's own start with `--format`. Before the
         // bank is founded, all of them are.
-        let founded = self.is_founded(self.options.topology.shard_of_server(id));
+        let founded = self.is_founded(self.options.topology.roster().shard_of(id));
         let replaces = founded && (self.options.seed + self.servers[&id].disks).is_multiple_of(2);
         self.insert_disk(id, if replaces { Origin::Replacement } else { Origin::Provisional });
     }
@@ -387,11 +388,14 @@ impl World {
     /// state gives wrong answers.
     pub fn mislead(&mut self, id: NodeId) {
         let topology = self.options.topology;
-        let members = topology.servers_of(topology.shard_of_server(id));
+        let members = topology.roster().cluster_of(id);
         let wrong =
             |m: &NodeId| self.servers[m].misreading.has_occurred() || self.servers[m].is_gone() || *m == id;
         let leads = self.servers[&id].running.as_ref().is_some_and(|r| r.shard.replica().is_leader());
-        if members.filter(wrong).count() >= topology.majority() || self.servers[&id].is_gone() || leads {
+        if members.filter(wrong).count() >= topology.roster().majority()
+            || self.servers[&id].is_gone()
+            || leads
+        {
             return;
         }
         if self.servers[&id].running.is_some() {

@@ -187,7 +187,7 @@ impl World {
         assert!(is_caused || drive::divergence(error).is_some(), "P4: {id} stops for no reason: {error}");
         if let Some(divergence) = drive::divergence(error) {
             let topology = self.options.topology;
-            let mut members = topology.servers_of(topology.shard_of_server(id));
+            let mut members = topology.roster().cluster_of(id);
             let others = members.any(|m| m != id && self.servers[&m].misreading.has_occurred());
             let misled = self.servers[&id].misreading.is_present();
             self.checker.stops(divergence, misled, others);

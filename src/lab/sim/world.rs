@@ -114,7 +114,7 @@ impl World {
             next_tag: 1,
             recorder: None,
         };
-        for id in topology.servers() {
+        for id in topology.roster().servers() {
             let shown = if odd_clocks { world.rng.below(1 << 40) } else { 0 };
             let server = Server::new(id, Clock::new(Time(shown)));
             let incarnation = first_disk(id).0;
@@ -123,7 +123,7 @@ impl World {
             let identity = Identity { cluster_id: 1, topology, server: id, incarnation, origin };
             Wal::format(server.disk.clone(), identity, segment_bytes).expect("S3: a new disk takes a log");
             world.servers.insert(id, server);
-            if is_provisional && world.is_founded(topology.shard_of_server(id)) {
+            if is_provisional && world.is_founded(topology.roster().shard_of(id)) {
                 // The bank counts the disk that it was created with, which was lost before its
                 // first use.
                 world.insert_disk(id, Origin::Provisional);
@@ -380,7 +380,7 @@ impl World {
             if server.busy_until.0 > self.now.0 + 500_000 {
                 return Err(format!("{} is stalled", server.id));
             }
-            let all = self.checker.decided(self.options.topology.shard_of_server(server.id));
+            let all = self.checker.decided(self.options.topology.roster().shard_of(server.id));
             if shard.bank().applied() != all {
                 let (id, applied) = (server.id, shard.bank().applied());
                 return Err(format!("P4: {id} has applied {applied} of {all} slots"));
@@ -395,8 +395,8 @@ impl World {
             let running = server.running.as_ref().filter(|_| server.is_up());
             running.is_some_and(|r| r.shard.replica().phase1_decided())
         };
-        for shard in topology.shards() {
-            if !topology.servers_of(shard).any(|id| led(&self.servers[&id])) {
+        for shard in topology.roster().shards() {
+            if !topology.roster().servers_of(shard).any(|id| led(&self.servers[&id])) {
                 return Err(format!("{shard} has no leader"));
             }
         }

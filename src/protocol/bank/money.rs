@@ -30,7 +30,7 @@ impl Money {
     /// Counts the money of a shard, and looks up the transactions `about`. This visits every
     /// account.
     pub fn count(bank: &Bank, topology: &Topology, shard: ShardId, mut about: Vec<TxnId>) -> Money {
-        let is_here = |account: AccountId| i128::from(topology.home_of(account) == Some(shard));
+        let is_here = |account: AccountId| i128::from(topology.placement().home_of(account) == Some(shard));
         let change = |t: &Transfer| i128::from(t.amount) * (is_here(t.to) - is_here(t.from));
         let locks = bank.locks().iter().take(MAX_LISTED);
         let in_doubt = locks.map(|(id, lock)| (id, lock.transfers().iter().map(change).sum())).collect();

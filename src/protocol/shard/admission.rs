@@ -60,7 +60,7 @@ impl Shard {
                 }
                 _ => continue,
             };
-            let own = self.topology.accounts_of(self.shard);
+            let own = self.topology.placement().first_accounts(self.shard);
             for record in records {
                 let transfer = record.get();
                 // The usual case needs none of the divisions that find the shard of an account.
@@ -88,11 +88,12 @@ impl Shard {
         if !bundle.includes(self.shard) || bundle.participants().any(is_last) {
             return Err(format!("a transaction of other shards came to {}", self.shard));
         }
-        if bundle.key.is_some_and(|key| self.topology.home_of(key.account) != Some(self.shard)) {
+        if bundle.key.is_some_and(|key| self.topology.placement().home_of(key.account) != Some(self.shard)) {
             return Err(format!("a key of another shard came to {}", self.shard));
         }
         if bundle.key.is_some_and(|key| key.intent.is_local()) {
-            let is_own = |transfer: Transfer| self.topology.home_of(transfer.from) == Some(self.shard);
+            let is_own =
+                |transfer: Transfer| self.topology.placement().home_of(transfer.from) == Some(self.shard);
             let fits = bundle.is_local() && bundle.transfers().all(is_own);
             return if fits { Ok(()) } else { Err("a reservation has its payer's shard only".into()) };
         }

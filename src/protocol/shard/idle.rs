@@ -519,7 +519,8 @@ mod tests {
     #[test]
     fn sessions_of_a_copied_bank_are_remembered_as_long_as_others_unless_room_is_wanted() {
         let (_, bank) = crowd(|_| 0);
-        let others = Topology::default().shards().skip(1).map(|shard| Bank::new(Topology::default(), shard));
+        let others =
+            Topology::default().roster().shards().skip(1).map(|shard| Bank::new(Topology::default(), shard));
         let mut banks: Vec<Bank> = std::iter::once(bank).chain(others).collect();
         begin_anew(&mut banks, 1_800_000_000).expect("numbers are left");
         let mut bank = banks.remove(0);

@@ -15,7 +15,7 @@ impl Shard {
     /// Whether a server that is about to stop may do so now. As far as it knows, its cluster then
     /// still has a leader.
     pub fn has_left(&self, now: Time) -> bool {
-        let alone = self.topology.servers_per_cluster == 1;
+        let alone = self.topology.roster().cluster_size() == 1;
         let followed = matches!(self.replica.standing(now), Standing::Following(_));
         let is_idle = self.requests.is_empty() && !self.requests.has_open_slots();
         self.leaving && (followed || alone && is_idle || self.stands_aside())

@@ -13,7 +13,7 @@ impl Shard {
         let leads = self.replica.is_leader() && self.replica.promised() == m.ballot;
         let near = m.decided.0 + self.limits.window_slots >= self.replica.decided().0;
         let outside = self.replica.membership().is_outside(from, m.incarnation);
-        let known = self.topology.servers_of(self.shard).any(|server| server == from);
+        let known = self.topology.roster().servers_of(self.shard).any(|server| server == from);
         let early = self.readmissions.get(&from).is_some_and(|at| now.since(*at) < self.timeouts.election());
         // A late message from an older disk must not replace the disk that was readmitted since.
         let heard = self.replica.hears(now, from);

@@ -137,8 +137,8 @@ impl Shard {
         assert_eq!(bank.applied(), replica.decided(), "P4: a restart applies everything decided");
         let mut recoverer = Coordinator::recoverer(topology, timeouts, now);
         recoverer.step(now, txn::Input::Connected(me), &mut txn::Output::default());
-        let shard = topology.shard_of_server(me);
-        let servers = topology.servers_of(shard).collect();
+        let shard = topology.roster().shard_of(me);
+        let servers = topology.roster().servers_of(shard).collect();
         Shard {
             me,
             shard,
@@ -512,7 +512,7 @@ impl Shard {
 
     /// This shard's part in the commits of a slot, in halves; see [`Event::Applied`].
     fn half_commits(&self, effects: &Effects) -> u64 {
-        let shard = self.topology().shard_of_server(self.id());
+        let shard = self.topology().roster().shard_of(self.id());
         let of_others = effects.bundles.iter().filter(|(_, participants)| participants[0] != shard).count();
         2 * (effects.commits - of_others as u64) - effects.singles_across
     }

@@ -212,7 +212,7 @@ impl Shard {
     /// because its remedy replaces those for single servers.
     pub fn past(&self, now: Time) -> Option<Past> {
         let (witness, condition) = (self.witness()?, self.condition());
-        let spare = usize::from(self.topology.servers_per_cluster) - self.topology.majority();
+        let spare = self.topology.roster().spare();
         let is_lost = condition == Condition::Unfit
             && !matches!(self.replica.standing(now), Standing::Following(_))
             && witness.peers_in(now, Condition::Unfit).count() >= spare;

@@ -85,7 +85,9 @@ impl Shard {
     ) -> Result<(), Refusal> {
         match question {
             // If the account is not there yet, the answer is for this shard to give (B5).
-            Question::Balance { account, .. } if self.topology.home_of(account) != Some(self.shard) => {
+            Question::Balance { account, .. }
+                if self.topology.placement().home_of(account) != Some(self.shard) =>
+            {
                 return Err(Refusal::Malformed(format!("account {account} is not in {}", self.shard)));
             }
             Question::Status { id, .. } if id.session.shard().0 > self.topology.clusters => {

@@ -114,7 +114,7 @@ impl Shard {
         self.recoverer.step(now, input, &mut asked);
         out.events.extend(asked.events.into_iter().map(Event::Recovery));
         // Its own server speaks for this shard. Peers expect no client at their connections.
-        let is_peer = |server: &NodeId| self.topology.shard_of_server(*server) == self.shard;
+        let is_peer = |server: &NodeId| self.topology.roster().shard_of(*server) == self.shard;
         out.connect.extend(asked.connect.into_iter().filter(|server| !is_peer(server)));
         let mut answers = Vec::new();
         for (to, request) in asked.send {

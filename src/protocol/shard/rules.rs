@@ -39,7 +39,7 @@ impl Shard {
     /// or if some server has not reported its level yet.
     fn wanted_rules(&self) -> Option<Rules> {
         let (locks, present) = (self.limits.locks, self.bank.rules());
-        let others = self.topology.servers_of(self.shard).filter(|server| *server != self.me);
+        let others = self.topology.roster().servers_of(self.shard).filter(|server| *server != self.me);
         let supported: Option<Vec<u32>> = others.map(|s| self.levels.supported.get(&s).copied()).collect();
         // The kind of locks may change although a server is away or outdated.
         let lowest = supported.map_or(present.level, |all| all.into_iter().fold(u32::MAX, u32::min));

@@ -48,7 +48,7 @@ impl KnownAccounts {
     /// The last account of an operation that is not known to exist, and its shard.
     fn last_unknown(&self, topology: &Topology, work: &Work) -> Option<(AccountId, ShardId)> {
         let unknown = |account: AccountId| {
-            let (shard, _) = topology.later_place(account)?;
+            let (shard, _) = topology.placement().later_place(account)?;
             self.last.get(&shard).is_none_or(|last| account > *last).then_some((account, shard))
         };
         match work {

@@ -57,7 +57,11 @@ pub struct Coordinator {
 impl Coordinator {
     /// A client's coordinator. It opens a session of its own through the log of some shard.
     pub fn new(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
-        let links = topology.shards().map(|s| ShardLink::new(s, topology.servers_of(s), now)).collect();
+        let links = topology
+            .roster()
+            .shards()
+            .map(|s| ShardLink::new(s, topology.roster().servers_of(s), now))
+            .collect();
         Coordinator {
             topology,
             timeouts,
@@ -128,7 +132,7 @@ impl Coordinator {
 
     /// The tag of the operation for which this request to a server reads a balance.
     pub fn reader_of(&self, server: NodeId, request: u64) -> Option<u64> {
-        let link = &self.links[self.topology.shard_of_server(server).index()];
+        let link = &self.links[self.topology.roster().shard_of(server).index()];
         let tasks = link.sent_reads.get(&request)?.tasks.iter();
         tasks.filter_map(|id| link.tasks.get(id)).find_map(|task| match task.kind {
             TaskKind::Read { tag, .. } => Some(tag),
@@ -191,7 +195,7 @@ impl Coordinator {
         }
         let topology = &self.topology;
         let read = |account: AccountId, question| {
-            let shard = topology.home_of(account).ok_or(Reason::UnknownAccount)?;
+            let shard = topology.placement().home_of(account).ok_or(Reason::UnknownAccount)?;
             Ok(Work::Read { account, shard, question })
         };
         let work = match op {
@@ -229,7 +233,7 @@ impl Coordinator {
         if self.lazy {
             // The first shard that answers opens the session.
             let opens = self.session().is_none() && !self.admission.has_waiting();
-            let all = self.topology.shards().filter(|shard| opens || participants.contains(shard));
+            let all = self.topology.roster().shards().filter(|shard| opens || participants.contains(shard));
             all.for_each(|shard| self.search_if_idle(now, shard));
         }
     }
@@ -277,6 +281,6 @@ impl Coordinator {
     }
 
     fn link_of(&mut self, server: NodeId) -> &mut ShardLink {
-        &mut self.links[self.topology.shard_of_server(server).index()]
+        &mut self.links[self.topology.roster().shard_of(server).index()]
     }
 }

@@ -58,7 +58,7 @@ impl Key {
     /// The key of these valid transfers.
     pub fn new(topology: &Topology, text: Arc<[u8]>, transfers: &[Transfer]) -> Key {
         let (account, contents) = (bundle::payer(transfers), hash_contents(transfers));
-        let home = topology.home_of(account).expect("the transfers are valid");
+        let home = topology.placement().home_of(account).expect("the transfers are valid");
         Key { account, home, text, contents, terms: None, losses: 0, was_late: false }
     }
 

@@ -39,7 +39,7 @@ impl Coordinator {
         if id.seq == 0 || !self.issues(id.session) {
             return self.answer(tag, Outcome::Found(Found::NeverSeen), None, out);
         }
-        let shards: Vec<ShardId> = self.topology.shards().collect();
+        let shards: Vec<ShardId> = self.topology.roster().shards().collect();
         self.lookups.insert(tag, Lookup { answers: BTreeMap::new() });
         for shard in &shards {
             if self.lazy {

@@ -166,7 +166,7 @@ impl Coordinator {
 
     /// Whether a shard of this bank may have issued the session.
     pub(super) fn issues(&self, session: Session) -> bool {
-        (1..=self.topology.clusters).contains(&session.shard().0) && session.number() > 0
+        self.topology.roster().has_shard(session.shard()) && session.number() > 0
     }
 
     /// Goes on with a transaction whose session is known to exist.

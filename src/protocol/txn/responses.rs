@@ -17,7 +17,7 @@ const BUSY_PAUSE: Duration = Duration::from_millis(5);
 
 impl Coordinator {
     pub(super) fn on_response(&mut self, now: Time, from: NodeId, response: Response, out: &mut Output) {
-        let index = self.topology.shard_of_server(from).index();
+        let index = self.topology.roster().shard_of(from).index();
         let number = response.number();
         let sent = self.links[index].take_sent(number);
         if sent.is_none()
@@ -331,7 +331,7 @@ impl Coordinator {
     }
 
     pub(super) fn on_disconnected(&mut self, now: Time, server: NodeId, out: &mut Output) {
-        let index = self.topology.shard_of_server(server).index();
+        let index = self.topology.roster().shard_of(server).index();
         let link = &mut self.links[index];
         link.connected(server, false);
         let was_leader = link.leader() == Some(server);

@@ -107,7 +107,9 @@ impl Body {
             Body::Transfer(one) | Body::Post(one) => validate(topology, one).map(Participants::pair),
             Body::Transfers(all) => Ok(Participants::of(&bundle::participants(topology, all)?)),
             Body::Hold { transfer, .. } => validate(topology, transfer).map(|(payer, _)| alone(payer)),
-            Body::Void(transfer) => topology.home_of(transfer.from).map(alone).ok_or(Reason::UnknownAccount),
+            Body::Void(transfer) => {
+                topology.placement().home_of(transfer.from).map(alone).ok_or(Reason::UnknownAccount)
+            }
         }
     }
 }
@@ -227,7 +229,7 @@ impl Txn {
             }
             (Body::Transfer(one), Some(_), _) => command::named::put_transfers(out, Range::one(id), &[*one]),
             (Body::Transfers(all), ..) => {
-                let is_own = |account| topology.home_of(account) == Some(shard);
+                let is_own = |account| topology.placement().home_of(account) == Some(shard);
                 let own: Vec<_> = all.iter().copied().filter(|t| is_own(t.from) || is_own(t.to)).collect();
                 command::put_bundle(out, id, shards, &own, name, key);
             }

@@ -190,7 +190,8 @@ impl Gateway {
                 }
             }
             Op::Bundle { transfers, .. } | Op::Keyed { transfers, .. } => {
-                let (home, mut is_within) = (self.topology.home_of(transfers.first()?.from)?, true);
+                let (home, mut is_within) =
+                    (self.topology.placement().home_of(transfers.first()?.from)?, true);
                 for transfer in transfers.iter() {
                     is_within &= validate(&self.topology, transfer).ok()? == (home, home);
                 }

@@ -77,7 +77,7 @@ pub(super) fn local_balance(account: AccountId, shard: &Shard) -> Reply {
     match shard.bank().balance(account) {
         Some(balance) => resp::outcome::balance(balance),
         None if account.0 > shard.bank().total_accounts() => resp::outcome::refused(Reason::UnknownAccount),
-        None => match shard.topology().home_of(account) {
+        None => match shard.topology().placement().home_of(account) {
             None => resp::outcome::refused(Reason::UnknownAccount),
             Some(other) => Reply::Error(format!(
                 "ERR account {account} is not on this server but on those of cluster C{}; ask one of them, or leave LOCAL out",

@@ -16,7 +16,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
 
-use crate::config::Topology;
+use crate::config::Roster;
 use crate::connections::findings::{Finding, Kind};
 use crate::connections::status::Role;
 use crate::connections::status::Status;
@@ -27,10 +27,10 @@ use crate::server::usage;
 
 const ROLES: [Role; 5] = [Role::Searching, Role::Follower, Role::Leader, Role::NoQuorum, Role::Learner];
 
-/// What the metrics show besides the status.
-#[derive(Clone, Debug, Default)]
+/// The facts that the metrics show besides the status.
+#[derive(Clone, Debug)]
 pub(super) struct Surroundings {
-    pub topology: Topology,
+    pub roster: Roster,
     /// When the process started, in seconds since 1970.
     pub started: f64,
     /// The state of the server's secrets, in a secured bank.
@@ -41,7 +41,7 @@ pub(super) struct Surroundings {
 
 /// The page of metrics. `now` is the uptime.
 pub(super) fn page(status: Status, now: Duration, around: Surroundings) -> String {
-    let (shard, started) = (around.topology.shard_of_server(status.server), around.started);
+    let (shard, started) = (around.roster.shard_of(status.server), around.started);
     let labels = [("server", status.server.to_string()), ("shard", shard.to_string())];
     let labels = labels.into_iter().map(|(name, value)| (name.into(), value.into()));
     let mut server = Registry::with_prefix_and_labels("shardpaxosbank", labels);
@@ -94,15 +94,15 @@ impl Server {
     fn health(&self, page: &mut Page<'_>) -> fmt::Result {
         let is_ready = readiness(&self.status, self.now).is_ok();
         page.gauge("ready", "1 while the page /readyz succeeds", u64::from(is_ready))?;
-        let topology = &self.around.topology;
+        let roster = &self.around.roster;
         let fails = |finding: &&Finding| finding.is(Kind::Refused) || finding.is(Kind::Unreachable);
         let lost = || self.status.findings.iter().filter(fails).filter_map(|finding| finding.about);
-        let count = |shard| lost().filter(|server| topology.shard_of_server(*server) == shard).count();
+        let count = |shard| lost().filter(|server| roster.shard_of(*server) == shard).count();
         page.labelled(
             "unreachable_servers",
             "Servers of each shard of the bank to which this server cannot connect",
             "of_shard",
-            topology.shards().map(|shard| (shard.to_string(), ConstGauge::new(count(shard) as u64))),
+            roster.shards().map(|shard| (shard.to_string(), ConstGauge::new(count(shard) as u64))),
         )
     }
 
@@ -416,7 +416,8 @@ mod tests {
     fn the_dashboard_and_the_alerts_name_metrics_that_exist() {
         let security =
             Some(Condition { expires: Some(1), authority_expires: Some(1), ..Condition::default() });
-        let around = Surroundings { security, space: Some((1, 2)), ..Surroundings::default() };
+        let around =
+            Surroundings { security, space: Some((1, 2)), ..crate::server::http::tests::around(0.0) };
         let page = page(Status::new(NodeId(1)), Duration::ZERO, around);
         let shown: BTreeSet<&str> = page.lines().filter_map(|line| line.split(['{', ' ']).next()).collect();
         let files = [

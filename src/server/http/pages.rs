@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use prometheus_client::encoding::prometheus_text::CONTENT_TYPE as METRICS;
 use serde_json::{Value, json};
 
-use crate::config::Topology;
+use crate::config::Roster;
 use crate::connections::Context;
 use crate::connections::clock::{Clock, uptime};
 use crate::connections::findings::Finding;
@@ -31,7 +31,7 @@ const HTML: &str = "text/html; charset=utf-8";
 /// The source of one server's pages.
 pub struct Pages {
     server: NodeId,
-    topology: Topology,
+    roster: Roster,
     status: Arc<Mutex<Status>>,
     clock: Clock,
     /// The start of the process, in seconds since 1970.
@@ -60,9 +60,9 @@ impl Pages {
         let server = status.lock().server;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let started = now.saturating_sub(uptime(clock.now())).as_secs_f64();
-        let (topology, security) = (context.topology, context.security().cloned());
+        let (roster, security) = (context.roster(), context.security().cloned());
         let console = Console::new(server, context);
-        Pages { server, topology, status, clock, started, console, security, dir: None }
+        Pages { server, roster, status, clock, started, console, security, dir: None }
     }
 
     /// Lets the metrics show the space on the file system of this directory.
@@ -73,7 +73,7 @@ impl Pages {
     fn surroundings(&self) -> exposition::Surroundings {
         let found = self.dir.as_ref().and_then(|dir| rustix::fs::statvfs(dir).ok());
         exposition::Surroundings {
-            topology: self.topology,
+            roster: self.roster,
             started: self.started,
             security: self.security.as_ref().map(|security| security.condition()),
             space: found.map(|fs| (fs.f_bavail * fs.f_frsize, fs.f_blocks * fs.f_frsize)),
@@ -117,7 +117,7 @@ impl Pages {
             "/status" => Answer {
                 code: 200,
                 content_type: JSON,
-                body: format!("{:#}\n", describe(&status, self.topology.shard_of_server(self.server), now)),
+                body: format!("{:#}\n", describe(&status, self.roster.shard_of(self.server), now)),
             },
             _ => {
                 let body = exposition::page(status, now, self.surroundings());

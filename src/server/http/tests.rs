@@ -71,8 +71,13 @@ fn follower() -> Status {
     Status { role: Role::Follower, leader: Some(NodeId(5)), ..leader() }
 }
 
-fn around(started: f64) -> exposition::Surroundings {
-    exposition::Surroundings { started, ..Default::default() }
+pub(super) fn around(started: f64) -> exposition::Surroundings {
+    exposition::Surroundings {
+        roster: crate::config::Topology::default().roster(),
+        started,
+        security: None,
+        space: None,
+    }
 }
 
 fn scrape(status: Status) -> Scrape {

@@ -37,7 +37,7 @@ impl Probes {
         conns: impl FnOnce() -> io::Result<Conns>,
     ) -> io::Result<Option<Probes>> {
         let has_two = |server: &NodeId| context.addresses.get(server).is_some_and(|at| at.peer != at.client);
-        let cluster = context.topology.servers_of(context.topology.shard_of_server(me));
+        let cluster = context.roster().cluster_of(me);
         let servers: Vec<NodeId> = cluster.filter(has_two).collect();
         Ok(if servers.is_empty() { None } else { Some(Probes { conns: conns()?, servers }) })
     }
@@ -165,10 +165,10 @@ impl<D: SharedDisk> Node<D> {
                 || *server != self.me && !is_connected(*server)
         };
         let lost: Vec<NodeId> =
-            self.shard.topology().servers_of(self.shard.shard()).filter(is_lost).collect();
+            self.shard.topology().roster().servers_of(self.shard.shard()).filter(is_lost).collect();
         let reached = self.peers.len() + 1 - lost.len();
         let (whom, first) = match self.shard.replica().standing(now) {
-            _ if reached < self.conns.context.topology.majority() => (list(&lost), lost[0]),
+            _ if reached < self.conns.context.roster().majority() => (list(&lost), lost[0]),
             Standing::Following(leader) if lost.contains(&leader) => (format!("its leader {leader}"), leader),
             Standing::Leading if lost.contains(&self.me) => ("its own client address".into(), self.me),
             _ => return None,

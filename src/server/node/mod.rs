@@ -173,7 +173,7 @@ impl<D: SharedDisk> Node<D> {
         conns.capabilities = Capabilities::up_to_level(settings.highest_level);
         let node = Node {
             me,
-            peers: topology.servers_of(topology.shard_of_server(me)).filter(|s| *s != me).collect(),
+            peers: topology.roster().peers_of(me).collect(),
             opener: Opener::Peer { server: me, incarnation, process: rand::random() },
             gateway: Gateway::new(gateway_conns, gateway_waker, settings, now),
             conns,
@@ -436,7 +436,7 @@ impl<D: SharedDisk> Node<D> {
     /// Whether a connection may speak for this server. One of another cluster connects as a client.
     fn is_from(&mut self, token: usize, role: Role, server: NodeId) -> bool {
         let is_proved = |login: &Login| matches!(login, Login::Open) || *login == Login::Server(server);
-        let is_remote = self.shard.topology().contains_server(server) && !self.peers.contains(&server);
+        let is_remote = self.shard.topology().roster().has_server(server) && !self.peers.contains(&server);
         if role == Role::Client && is_remote && self.conns.login(token).is_ok_and(is_proved) {
             self.conns.exempt_witness(token, server);
             return true;

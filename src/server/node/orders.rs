@@ -127,7 +127,7 @@ impl<D: SharedDisk> Node<D> {
             }),
             Order::Money { about } => withheld(&self.shard).unwrap_or_else(|| {
                 let topology = self.shard.topology();
-                let shard = topology.shard_of_server(self.me);
+                let shard = topology.roster().shard_of(self.me);
                 Report::Money(Money::count(self.shard.bank(), topology, shard, about))
             }),
             Order::AwaitApplied(slot) => return self.pending.awaited_slots.push((slot, reply)),

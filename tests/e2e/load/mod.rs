@@ -63,7 +63,7 @@ impl Load {
     /// `patience` limits every wait for a bank to which no harm is being done.
     pub fn start(context: &Context, seed: u64, patience: Duration) -> Result<Load, String> {
         retry(patience, || {
-            let mut servers = context.topology.servers();
+            let mut servers = context.roster().servers();
             servers.try_for_each(|server| verdict::check_level(&state::replica(context, server)?))
         })?;
         let shared = Arc::new(Shared {

@@ -81,7 +81,8 @@ impl Request {
     /// The shard of a payment whose accounts are all in one.
     pub fn only_shard(&self, topology: &Topology) -> Option<ShardId> {
         let Request::Pay(transfers) = self else { return None };
-        let mut shards = transfers.iter().flat_map(|t| [t.from, t.to]).map(|a| topology.shard_of(a));
+        let mut shards =
+            transfers.iter().flat_map(|t| [t.from, t.to]).map(|a| topology.placement().first_home_of(a));
         let first = shards.next()?;
         first.filter(|_| shards.all(|shard| shard == first))
     }

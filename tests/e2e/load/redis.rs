@@ -46,7 +46,7 @@ pub fn run(shared: &Shared, rng: SplitMix64, number: u32) -> Record {
         planned: BTreeMap::new(),
         expiring: None,
     };
-    let servers: Vec<NodeId> = shared.topology().servers().collect();
+    let servers: Vec<NodeId> = shared.topology().roster().servers().collect();
     for server in servers.iter().cycle().skip(number as usize) {
         if client.use_server(*server).is_ok() {
             break;

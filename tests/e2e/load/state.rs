@@ -65,23 +65,24 @@ impl State {
                 .funds
                 .insert(account, Funds { available: integer(available)?, reserved: integer(reserved)? });
         }
-        for shard in topology.shards() {
+        for shard in topology.roster().shards() {
             // The verdict reports servers that still differ at the end.
             let mut replicas = Vec::new();
             let _ = retry(patience, || {
-                replicas = topology.servers_of(shard).map(|server| replica(context, server)).collect();
+                replicas =
+                    topology.roster().servers_of(shard).map(|server| replica(context, server)).collect();
                 verdict::check_agreement(&replicas.iter().cloned().collect::<Result<Vec<_>, _>>()?)
             });
             state.replicas.extend(replicas.into_iter().collect::<Result<Vec<_>, _>>()?);
         }
-        for server in topology.servers() {
-            let accounts = topology.accounts_of(topology.shard_of_server(server));
+        for server in topology.roster().servers() {
+            let accounts = topology.placement().first_accounts(topology.roster().shard_of(server));
             let requests = accounts.clone().map(|account| format!("BALANCE {account} LOCAL")).collect();
             for (account, reply) in accounts.zip(ask(server, requests)?) {
                 state.local.insert((account, server), integer(&reply)?);
             }
         }
-        let servers: Vec<NodeId> = topology.servers().collect();
+        let servers: Vec<NodeId> = topology.roster().servers().collect();
         for (record, server) in records.iter().zip(servers.iter().cycle()) {
             let ids = record.entries.iter().rev().filter_map(|entry| match &entry.identity {
                 Identity::Id(id) => Some(id.clone()),

@@ -175,8 +175,8 @@ impl<'a> Ledger<'a> {
             funds.reserved += amount;
         }
         let mut faults = Vec::new();
-        for shard in self.topology.shards() {
-            for account in self.topology.accounts_of(shard) {
+        for shard in self.topology.roster().shards() {
+            for account in self.topology.placement().first_accounts(shard) {
                 let funds = expected.get(&account).unwrap_or(&opening);
                 let found = state.funds.get(&account);
                 if found != Some(funds) || funds.available < 0 {
@@ -184,7 +184,7 @@ impl<'a> Ledger<'a> {
                         "account {account} has {found:?}, and the answers add up to {funds:?}"
                     ));
                 }
-                for server in self.topology.servers_of(shard) {
+                for server in self.topology.roster().servers_of(shard) {
                     let local = state.local.get(&(account, server));
                     if local != Some(&funds.available) {
                         faults.push(format!(
@@ -202,7 +202,9 @@ impl<'a> Ledger<'a> {
     /// each transfer as often as it has taken effect.
     fn check_logs(&self, logs: &Logs) -> Vec<String> {
         let concerns = |shard: ShardId, transfer: &Transfer| {
-            [transfer.from, transfer.to].iter().any(|account| self.topology.shard_of(*account) == Some(shard))
+            [transfer.from, transfer.to]
+                .iter()
+                .any(|account| self.topology.placement().first_home_of(*account) == Some(shard))
         };
         let mut faults = Vec::new();
         let mut counts: BTreeMap<(u64, u64, i64), (usize, usize)> = BTreeMap::new();
@@ -234,7 +236,7 @@ impl<'a> Ledger<'a> {
 }
 
 fn check_replicas(topology: &Topology, replicas: &[Replica]) -> Vec<String> {
-    let clusters = replicas.chunks(topology.servers_per_cluster as usize).map(check_agreement);
+    let clusters = replicas.chunks(topology.roster().cluster_size()).map(check_agreement);
     replicas.iter().map(check_level).chain(clusters).filter_map(Result::err).collect()
 }
 

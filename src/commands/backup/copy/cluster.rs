@@ -127,7 +127,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
                     if next > known {
                         self.check_majority(promises.len())?;
                     }
-                    let (votes, doubtful) = choose(&promises, log.last(), self.topology.majority());
+                    let (votes, doubtful) = choose(&promises, log.last(), self.topology.roster().majority());
                     let vouched = (next.0..doubtful.map_or(u64::MAX, |slot| slot.0)).map(Slot);
                     let open = vouched.take_while(|slot| !decided.contains_key(slot));
                     let chosen: Vec<Value> =
@@ -160,7 +160,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
     ) -> BTreeMap<NodeId, Promise> {
         let voters = self.disks.iter().filter(|disk| disk.votes(members));
         let mut promises: BTreeMap<_, _> = voters.map(|disk| (disk.server, disk.promise.clone())).collect();
-        let (votes, _) = choose(&promises, decided, self.topology.majority());
+        let (votes, _) = choose(&promises, decided, self.topology.roster().majority());
         for (server, known) in votes.values().flat_map(|(_, value)| command::rejoined(value)) {
             promises.retain(|of, promise| *of != server || promise.incarnation == known.incarnation);
         }
@@ -320,7 +320,7 @@ pub(super) fn enough(
     found: usize,
     faults: &[String],
 ) -> Result<(), CommandError> {
-    if found >= topology.majority() {
+    if found >= topology.roster().majority() {
         return Ok(());
     }
     let all = topology.servers_per_cluster;

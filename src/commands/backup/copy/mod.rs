@@ -93,7 +93,7 @@ pub fn contradictions<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Vec<Comma
     let mut clusters: BTreeMap<_, Vec<Directory<'_, F>>> = BTreeMap::new();
     for source in sources {
         if let Ok((identity, _)) = read_identity(&(source.open)()) {
-            let shard = identity.topology.shard_of_server(identity.server);
+            let shard = identity.topology.roster().shard_of(identity.server);
             let dirs = clusters.entry((identity.cluster_id, shard)).or_default();
             if dirs.first().is_none_or(|(first, _)| first.topology == identity.topology) {
                 dirs.push((identity, source));
@@ -133,7 +133,7 @@ fn sort<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Sorted<'_, F>, C
             let message = format!("{} and {whose} belong to different banks", source.name);
             return Err(CommandError::failure(message));
         }
-        let servers = shards.entry(identity.topology.shard_of_server(identity.server)).or_default();
+        let servers = shards.entry(identity.topology.roster().shard_of(identity.server)).or_default();
         if let Some((_, other)) = servers.iter().find(|(known, _)| known.server == identity.server) {
             let message = format!("{} and {} are both of {}", source.name, other.name, identity.server);
             return Err(CommandError::failure(message));
@@ -142,7 +142,7 @@ fn sort<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Sorted<'_, F>, C
     }
     let none = || format!("no directory of a server can be read ({})", nameless.join("; "));
     let (identity, _) = first.ok_or_else(|| CommandError::failure(none()))?;
-    for shard in identity.topology.shards() {
+    for shard in identity.topology.roster().shards() {
         enough(&identity.topology, shard, shards.get(&shard).map_or(0, Vec::len), &nameless)?;
     }
     Ok(Sorted { identity, shards, nameless })
@@ -289,8 +289,8 @@ fn consistent(topology: &Topology, logs: &[ShardLog]) -> Result<Vec<Bank>, Comma
 /// included.
 fn check_money(topology: &Topology, banks: &[Bank]) -> Result<(), CommandError> {
     let mut sum: i128 = banks.iter().map(|bank| bank.total() as i128).sum();
-    for (shard, bank) in topology.shards().zip(banks) {
-        let is_here = |account| topology.home_of(account) == Some(shard);
+    for (shard, bank) in topology.roster().shards().zip(banks) {
+        let is_here = |account| topology.placement().home_of(account) == Some(shard);
         for (id, lock) in bank.locks().iter() {
             let mut others = lock.participants().iter().map(|shard| &banks[shard.index()]);
             // The other shard's register may belong to another transfer to which a client gave the

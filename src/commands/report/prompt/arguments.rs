@@ -65,7 +65,7 @@ pub fn read_account(argument: &str) -> Option<AccountId> {
 
 /// Accounts that the bank has, or may get while the prompt is open.
 pub fn accounts(spec: &Spec, argument: &str, topology: &Topology) -> Result<Vec<AccountId>, String> {
-    let is_possible = |account: &AccountId| topology.home_of(*account).is_some();
+    let is_possible = |account: &AccountId| topology.placement().home_of(*account).is_some();
     if let Some(account) = read_account(argument).filter(is_possible) {
         return Ok(vec![account]);
     }
@@ -90,13 +90,13 @@ pub fn servers(spec: &Spec, argument: &str, topology: &Topology) -> Result<Vec<N
     let number = |server: NodeId| u64::from(server.0);
     let one = |text: &str| {
         if matches!(text, "all" | "*") {
-            return Some((1, topology.server_count() as u64));
+            return Some((1, topology.roster().server_count() as u64));
         }
         if let Some(digits) = text.strip_prefix(['c', 'd']) {
-            let shard = topology.shards().find(|shard| digits.parse() == Ok(shard.0))?;
+            let shard = topology.roster().shards().find(|shard| digits.parse() == Ok(shard.0))?;
             return Some((
-                number(topology.servers_of(shard).next()?),
-                number(topology.servers_of(shard).last()?),
+                number(topology.roster().servers_of(shard).next()?),
+                number(topology.roster().servers_of(shard).last()?),
             ));
         }
         let is_number = text.starts_with(|c: char| c.is_ascii_digit());
@@ -104,7 +104,7 @@ pub fn servers(spec: &Spec, argument: &str, topology: &Topology) -> Result<Vec<N
         Some((number(server), number(server)))
     };
     let wrong = |text: &str| {
-        let (servers, clusters) = (topology.server_count(), topology.clusters);
+        let (servers, clusters) = (topology.roster().server_count(), topology.clusters);
         format!(
             "S is a server, S1 to S{servers}, a cluster, C1 to C{clusters}, or `all`, got {}",
             quoted(text)

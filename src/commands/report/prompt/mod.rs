@@ -227,9 +227,15 @@ impl Language {
         // Aliases and clusters are offered only after their first letter.
         let more = if word.is_empty() { 0 } else { usize::MAX };
         let servers = |option: Option<&str>| {
-            let clusters = self.topology.shards().map(cluster).take(more);
+            let clusters = self.topology.roster().shards().map(cluster).take(more);
             let others = ["all"].into_iter().chain(option).map(String::from);
-            self.topology.servers().map(|server| server.to_string()).chain(clusters).chain(others).collect()
+            self.topology
+                .roster()
+                .servers()
+                .map(|server| server.to_string())
+                .chain(clusters)
+                .chain(others)
+                .collect()
         };
         let mut offered: Vec<String> = match takes {
             Some(Takes::Servers(change)) => servers((*change == Change::Restart).then_some(REJOIN)),

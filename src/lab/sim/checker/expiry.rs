@@ -13,13 +13,13 @@ impl Checker {
             let mut known = self.logs[other.index()].bank.known_sessions();
             self.sessions.is_closed(other, session) || known.any(|known| known == session)
         };
-        let mut others = self.topology.shards().filter(|other| *other != shard).peekable();
+        let mut others = self.topology.roster().shards().filter(|other| *other != shard).peekable();
         if shard == session.shard() && others.peek().is_some() && !others.any(knows) {
             self.coverage.see(Seen::ForgottenUnheard);
             return self.sessions.forget_unheard(session);
         }
         self.coverage.see_if(shard == session.shard(), Seen::SessionExpired);
-        for other in self.topology.shards() {
+        for other in self.topology.roster().shards() {
             let closed = self.sessions.is_closed(other, session);
             assert!(closed, "T7: {session} expired in {shard} while it is open in {other}");
             let last = shard != session.shard() || self.sessions.is_expired(other, session);

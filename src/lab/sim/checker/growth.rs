@@ -7,7 +7,7 @@ use crate::types::{AccountId, TxnId};
 impl Checker {
     /// Whether the shard of an account has decided that there is one.
     pub fn exists(&self, account: AccountId) -> bool {
-        let home = self.topology.home_of(account);
+        let home = self.topology.placement().home_of(account);
         home.is_some_and(|home| self.logs[home.index()].bank.balance(account).is_some())
     }
 

@@ -67,7 +67,7 @@ impl Keys {
 impl Checker {
     /// The time of the shard to which the keys of these transfers belong.
     pub fn shard_time(&self, transfers: &[Transfer]) -> ShardTime {
-        let shard = self.topology.home_of(bundle::payer(transfers)).expect("a possible account");
+        let shard = self.topology.placement().home_of(bundle::payer(transfers)).expect("a possible account");
         self.logs[shard.index()].bank.keys().clock().now
     }
 

@@ -21,10 +21,10 @@ impl Checker {
         let closed = |shard| self.sessions.is_closed(shard, id.session);
         match found {
             Found::Committed => self.has_committed(id),
-            Found::Aborted(_) => !committed && (votes(false) || self.topology.shards().all(closed)),
+            Found::Aborted(_) => !committed && (votes(false) || self.topology.roster().shards().all(closed)),
             Found::InDoubt => !committed && votes(true),
             Found::Finished => {
-                self.topology.shards().any(|shard| self.sessions.is_expired(shard, id.session))
+                self.topology.roster().shards().any(|shard| self.sessions.is_expired(shard, id.session))
                     || !self.named.contains(&id)
             }
             Found::NeverSeen => !committed,

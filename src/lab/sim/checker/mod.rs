@@ -107,9 +107,9 @@ pub struct Checker {
 
 impl Checker {
     pub fn new(topology: Topology, limits: &Limits) -> Checker {
-        let logs = topology.shards().map(|shard| {
+        let logs = topology.roster().shards().map(|shard| {
             let bank = Bank::new(topology, shard).with_limits(limits);
-            let accounts = topology.accounts_of(shard).map(AccountId);
+            let accounts = topology.placement().first_accounts(shard).map(AccountId);
             let opened = |a| (a, vec![(Slot::ZERO, topology.initial_balance)]);
             ShardLog {
                 values: Vec::new(),
@@ -123,7 +123,7 @@ impl Checker {
             topology,
             logs: logs.collect(),
             compared: BTreeMap::new(),
-            acceptances: Acceptances::new(topology),
+            acceptances: Acceptances::new(topology.roster()),
             unchecked: BTreeSet::new(),
             txns: BTreeMap::new(),
             named: BTreeSet::new(),
@@ -170,7 +170,7 @@ impl Checker {
             self.acceptances.observe(server);
         }
         let me = server.id();
-        let shard = self.topology.shard_of_server(me);
+        let shard = self.topology.roster().shard_of(me);
         let decided = server.replica().decided();
         if restored {
             self.compared.insert(me, Slot::ZERO);
@@ -231,7 +231,7 @@ impl Checker {
 
     /// Records the value of a slot that no server has reported as decided before.
     fn first_report(&mut self, who: NodeId, slot: Slot, value: &Value, durable: bool) {
-        let shard = self.topology.shard_of_server(who);
+        let shard = self.topology.roster().shard_of(who);
         self.acceptances.admits(shard, slot, value);
         if durable {
             self.acceptances.check_decided(who, slot, value);
@@ -247,7 +247,7 @@ impl Checker {
 
     /// Whether a server's state differs from the right one.
     pub fn is_wrong(&self, server: &Shard) -> bool {
-        let shard = self.topology.shard_of_server(server.id());
+        let shard = self.topology.roster().shard_of(server.id());
         server.bank().digest() != self.digest(shard, server.bank().applied())
     }
 
@@ -259,11 +259,11 @@ impl Checker {
         self.coverage.see_if(!divergence.outvoted, Seen::StoppedInDispute);
         if !misled {
             assert!(!divergence.outvoted, "P4: its state was right: {divergence}");
-            let shard = self.topology.shard_of_server(divergence.server);
+            let shard = self.topology.roster().shard_of(divergence.server);
             for (_, digest) in &divergence.others {
                 let stopped = self.stopped.entry((shard, divergence.slot, *digest)).or_default();
                 stopped.insert(divergence.server);
-                let few = stopped.len() < self.topology.majority();
+                let few = stopped.len() < self.topology.roster().majority();
                 assert!(
                     few,
                     "P4: a majority was right, but all of its servers stopped: {stopped:?}, {divergence}"
@@ -331,7 +331,7 @@ impl Checker {
         let name = (transfer.from.0, transfer.to.0, transfer.amount);
         let transfers = self.bundles.get(&name).cloned().unwrap_or_else(|| Arc::from([transfer]));
         let accounts = transfers.iter().flat_map(|t| [t.from, t.to]);
-        accounts.filter_map(|account| self.topology.home_of(account)).collect()
+        accounts.filter_map(|account| self.topology.placement().home_of(account)).collect()
     }
 
     /// Records the transfers that a client wants to take effect together.
@@ -385,7 +385,7 @@ impl Checker {
         self.coverage.see_if(done && txn.participants.len() > 2, Seen::Together);
         for transfer in transfers {
             let amount = i128::from(transfer.amount);
-            let is_here = |account| self.topology.home_of(account) == Some(shard);
+            let is_here = |account| self.topology.placement().home_of(account) == Some(shard);
             self.in_transit += if is_here(transfer.from) { amount } else { 0 };
             self.in_transit -= if is_here(transfer.to) { amount } else { 0 };
         }
@@ -488,7 +488,7 @@ impl Checker {
 
     /// The balance of an account after everything that was decided.
     pub fn balance(&self, account: AccountId) -> u64 {
-        let shard = self.topology.shard_of(account).expect("an account of this bank");
+        let shard = self.topology.placement().first_home_of(account).expect("an account of this bank");
         self.logs[shard.index()].bank.balance(account).expect("its shard holds it")
     }
 
@@ -524,7 +524,8 @@ impl Checker {
     /// Checks a linearizable read that began when slot `since` was decided. Some state since then
     /// must have had this balance (P5).
     pub fn read(&self, account: AccountId, balance: u64, since: Slot) {
-        let shard = self.topology.home_of(account).expect("a read of a known account was answered");
+        let shard =
+            self.topology.placement().home_of(account).expect("a read of a known account was answered");
         // The search for an order of all operations covers later accounts.
         let Some(balances) = self.logs[shard.index()].balances.get(&account) else { return };
         let before = balances.iter().rposition(|(slot, _)| *slot <= since).unwrap_or(0);
@@ -543,7 +544,7 @@ impl Checker {
                 | Request::ReadFull { .. }
                 | Request::Probe { .. }
         ) {
-            let decided = self.decided(self.topology.shard_of_server(server));
+            let decided = self.decided(self.topology.roster().shard_of(server));
             self.arrivals.insert((server, client, request.number()), decided);
         }
     }

@@ -1,7 +1,7 @@
 //! More accounts for a bank that runs (B5).
 //!
 //! The accounts with which the bank began stay where they are. Later ones go to the shards in turn,
-//! so their numbers alone tell where they are ([`Topology::home_of`]). Each shard keeps the number
+//! so their numbers alone tell where they are ([`crate::config::Placement`]). Each shard keeps the number
 //! of all accounts of the bank, and knows of its own ones for certain.
 
 use super::Bank;
@@ -42,7 +42,7 @@ impl Bank {
 
     /// The number of accounts that this shard has in a bank with `total`.
     pub(super) fn expected_accounts(&self, total: u64) -> usize {
-        self.first_count + self.topology.later_accounts(self.shard, total) as usize
+        self.first_count + self.topology.placement().later_accounts(self.shard, total) as usize
     }
 
     /// Adds accounts of an image. `first` is the number by which the digest knows the first one.
@@ -65,7 +65,7 @@ impl Bank {
     /// The index of an account with which the bank did not begin.
     #[cold]
     pub(super) fn later_index(&self, account: AccountId) -> Option<usize> {
-        let (home, place) = self.topology.later_place(account)?;
+        let (home, place) = self.topology.placement().later_place(account)?;
         let index = self.first_count + place as usize;
         (home == self.shard && index < self.accounts.len()).then_some(index)
     }
@@ -74,7 +74,7 @@ impl Bank {
     /// begin, if it exists.
     #[cold]
     pub(super) fn is_later_account_of(&self, account: AccountId, participants: [ShardId; 2]) -> bool {
-        let home = self.topology.later_place(account).filter(|_| self.rules.level >= GROWTH);
+        let home = self.topology.placement().later_place(account).filter(|_| self.rules.level >= GROWTH);
         let other = participants.into_iter().find(|shard| *shard != self.shard);
         participants.contains(&self.shard) && home.is_some_and(|(home, _)| Some(home) == other)
     }
@@ -83,8 +83,8 @@ impl Bank {
     /// which of its own accounts exist, and the others know theirs.
     pub(super) fn takes_part(&self, account: AccountId, includes: impl Fn(ShardId) -> bool) -> bool {
         let home = match self.rules.level < GROWTH {
-            true => self.topology.shard_of(account),
-            false => self.topology.home_of(account),
+            true => self.topology.placement().first_home_of(account),
+            false => self.topology.placement().home_of(account),
         };
         home.is_some_and(|home| includes(home) && (home != self.shard || self.index(account).is_some()))
     }

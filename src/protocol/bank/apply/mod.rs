@@ -114,7 +114,7 @@ struct TxnRef {
 /// (B5).
 pub fn validate(topology: &Topology, transfer: &Transfer) -> Result<(ShardId, ShardId), Reason> {
     check_form(transfer)?;
-    topology.homes_of(transfer.from, transfer.to).ok_or(Reason::UnknownAccount)
+    topology.placement().homes_of(transfer.from, transfer.to).ok_or(Reason::UnknownAccount)
 }
 
 /// The checks that need no topology.

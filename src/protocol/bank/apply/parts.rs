@@ -67,7 +67,7 @@ impl Bank {
     /// A bank without any part. [`Bank::open_accounts`], [`Bank::put`] for each part, and
     /// [`Bank::complete`] build the bank of an image from it.
     pub(in crate::protocol::bank) fn blank(topology: Topology, shard: ShardId) -> Bank {
-        let first = topology.accounts_of(shard);
+        let first = topology.placement().first_accounts(shard);
         Bank {
             topology,
             shard,

@@ -175,8 +175,10 @@ impl Bank {
 
     pub(super) fn partner(&self, participants: [ShardId; 2]) -> Partner {
         let first_accounts = match participants {
-            [a, b] if a == self.shard && b.0 <= self.topology.clusters => self.topology.accounts_of(b),
-            [a, b] if b == self.shard => self.topology.accounts_of(a),
+            [a, b] if a == self.shard && b.0 <= self.topology.clusters => {
+                self.topology.placement().first_accounts(b)
+            }
+            [a, b] if b == self.shard => self.topology.placement().first_accounts(a),
             _ => RangeInclusive::new(1, 0),
         };
         Partner { participants, first_accounts }

@@ -221,7 +221,7 @@ pub struct Verifier {
 
 impl Verifier {
     pub fn new(cut: SnapshotInfo, topology: &Topology, shard: ShardId) -> Verifier {
-        let next_account = *topology.accounts_of(shard).start();
+        let next_account = *topology.placement().first_accounts(shard).start();
         let (dense, left) = (accounts(topology, shard) * 8, cut.bytes);
         Verifier { cut, next_account, dense, left, digest: 0, part_bytes: MAX_PART_BYTES, open: Vec::new() }
     }
@@ -287,7 +287,7 @@ fn max_session_bytes(topology: &Topology, limits: &Limits) -> u64 {
     // the window may be undecided.
     let names = 2 * size_of::<(u64, Transfer)>() as u64;
     let registers = limits.session_window * (1 + 8 + 1 + names + PlainRecord::image_bytes());
-    let servers = u64::from(topology.clusters) * u64::from(topology.servers_per_cluster);
+    let servers = topology.roster().server_count() as u64;
     let expired = max_expired_spans(topology, limits.more_sessions) as u64 * Expired::span_bytes();
     sessions * (SessionTable::session_bytes() + registers)
         + expired
@@ -397,7 +397,7 @@ fn numbers(bytes: &[u8]) -> impl Iterator<Item = u64> + '_ {
 }
 
 fn accounts(topology: &Topology, shard: ShardId) -> usize {
-    let range = topology.accounts_of(shard);
+    let range = topology.placement().first_accounts(shard);
     (range.end() + 1 - range.start()) as usize
 }
 

@@ -43,12 +43,13 @@ const MISSED: u32 = 4;
 /// The servers that watch `me`, and that it watches: its peers, and those of the `reach` nearest
 /// clusters on either side. The last cluster is next to the first one.
 pub fn witnesses(topology: &Topology, me: NodeId, reach: u16) -> impl Iterator<Item = NodeId> {
-    let home = topology.shard_of_server(me);
+    let home = topology.roster().shard_of(me);
     let is_near = move |shard: &ShardId| {
         let distance = shard.0.abs_diff(home.0);
         distance.min(topology.clusters - distance) <= reach
     };
-    let servers = topology.shards().filter(is_near).flat_map(|shard| topology.servers_of(shard));
+    let servers =
+        topology.roster().shards().filter(is_near).flat_map(|shard| topology.roster().servers_of(shard));
     servers.filter(move |server| *server != me)
 }
 
@@ -124,7 +125,7 @@ impl Witness {
     }
 
     fn home(&self) -> ShardId {
-        self.topology.shard_of_server(self.me)
+        self.topology.roster().shard_of(self.me)
     }
 
     /// The disk as it was at the start, under its present incarnation.
@@ -179,7 +180,7 @@ impl Witness {
         let is_so = move |(condition, at): (Condition, Time)| {
             condition == wanted && now.since(at) < self.heartbeat * PACE * MISSED
         };
-        let peers = self.topology.servers_of(self.home());
+        let peers = self.topology.roster().servers_of(self.home());
         peers.filter(move |peer| self.others.get(peer).and_then(|other| other.condition).is_some_and(is_so))
     }
 
@@ -211,7 +212,7 @@ impl Witness {
         if m.asks.is_none() {
             self.memory.raise_disk(m.from, m.disk);
             if let Some(led) = m.led {
-                self.raise(self.topology.shard_of_server(m.from), led);
+                self.raise(self.topology.roster().shard_of(m.from), led);
             }
         }
         self.raise(self.home(), m.your_shard);
@@ -266,7 +267,7 @@ impl Witness {
                 asks: (!other.answered).then_some(self.process),
                 answers: other.asks.take(),
                 your_disks: self.memory.disks_of(*server).to_vec(),
-                your_shard: self.memory.shard(self.topology.shard_of_server(*server)),
+                your_shard: self.memory.shard(self.topology.roster().shard_of(*server)),
             };
             out.push((*server, testimony));
         }

@@ -138,7 +138,7 @@ fn one_stale_witness_stops_no_correct_server() {
 #[test]
 fn servers_watch_each_other_mutually() {
     let topology = Topology { clusters: 12, servers_per_cluster: 3, accounts: 12, initial_balance: 1 };
-    for server in topology.servers() {
+    for server in topology.roster().servers() {
         assert_eq!(witnesses(&topology, server, 0).count(), 2);
         assert_eq!(witnesses(&topology, server, 4).count(), 9 * 3 - 1);
         for other in witnesses(&topology, server, 4) {

@@ -233,7 +233,7 @@ fn each_shard_speaks_for_its_own_accounts() {
     command::put_grow(&mut bytes, 2048);
     banks.apply(1, &Value::from_slice(&bytes));
     let mut world = world(3);
-    let (ours, theirs) = (AccountId(5), AccountId(5 + Topology::BLOCK));
+    let (ours, theirs) = (AccountId(5), AccountId(5 + crate::config::Placement::BLOCK));
     let read = Input::Submit { tag: 1, op: Op::Read(theirs) };
     assert_eq!(banks.run(&mut world, vec![read]), [(1, Outcome::Balance(0))]);
     let refused = |tag| vec![(tag, Outcome::Aborted(Reason::UnknownAccount))];

@@ -123,8 +123,8 @@ impl Drop for Gatherer {
 /// The clusters that the console shows, in order.
 fn shown(me: NodeId, context: &Context) -> Vec<ShardId> {
     let topology = &context.topology;
-    let (own, count) = (topology.shard_of_server(me), SERVERS / usize::from(topology.servers_per_cluster));
-    let mut shown: Vec<ShardId> = topology.shards().take(count.max(1)).collect();
+    let (own, count) = (topology.roster().shard_of(me), SERVERS / topology.roster().cluster_size());
+    let mut shown: Vec<ShardId> = topology.roster().shards().take(count.max(1)).collect();
     if !shown.contains(&own) {
         shown.pop();
         shown.push(own);
@@ -253,14 +253,14 @@ impl Worker {
         self.lookups.retain(|_, lookup| lookup.is_running || now < lookup.wanted_until);
         self.look_up(now);
         let topology = self.context.topology;
-        let searched = self.accounts.keys().filter_map(|account| topology.home_of(*account));
+        let searched = self.accounts.keys().filter_map(|account| topology.placement().home_of(*account));
         let mut shards: Vec<ShardId> = self.shown.iter().copied().chain(searched).collect();
         shards.sort_unstable();
         shards.dedup();
         for shard in shards {
-            let of_shard = |account: &&AccountId| topology.home_of(**account) == Some(shard);
+            let of_shard = |account: &&AccountId| topology.placement().home_of(**account) == Some(shard);
             let accounts: Vec<AccountId> = self.accounts.keys().filter(of_shard).copied().collect();
-            for server in topology.servers_of(shard) {
+            for server in topology.roster().servers_of(shard) {
                 self.ask(now, server, accounts.clone());
             }
         }

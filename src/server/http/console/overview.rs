@@ -91,8 +91,8 @@ fn verdict(clusters: &[Cluster], servers: &Servers) -> Value {
 /// One cluster with its servers.
 fn describe(context: &Context, cluster: &Cluster, servers: &Servers, total: u64, now: Seconds) -> Value {
     let topology = &context.topology;
-    let accounts = topology.accounts_of(cluster.shard);
-    let members = || topology.servers_of(cluster.shard).filter_map(|s| Some((s, servers.get(&s)?)));
+    let accounts = topology.placement().first_accounts(cluster.shard);
+    let members = || topology.roster().servers_of(cluster.shard).filter_map(|s| Some((s, servers.get(&s)?)));
     let newest = members().filter_map(|(_, known)| known.status()).map(|status| status.decided.0).max();
     // Ballots grow with each election.
     let won = members().filter_map(|(server, known)| Some((known.won?, server, known)));
@@ -104,7 +104,7 @@ fn describe(context: &Context, cluster: &Cluster, servers: &Servers, total: u64,
     json!({
         "name": format!("C{}", cluster.shard.0),
         "accounts": [accounts.start(), accounts.end()],
-        "later_accounts": topology.later_accounts(cluster.shard, total),
+        "later_accounts": topology.placement().later_accounts(cluster.shard, total),
         "works": cluster.works(),
         "leader": cluster.leader.map(|leader| leader.to_string()),
         "election": election,
@@ -153,7 +153,7 @@ fn role(status: &Status) -> &'static str {
 /// left out if there are others.
 fn best<'a>(context: &Context, cluster: &Cluster, servers: &'a Servers) -> Vec<&'a Known> {
     let mut members: Vec<(NodeId, &Known)> = context
-        .topology
+        .roster()
         .servers_of(cluster.shard)
         .filter_map(|server| Some((server, servers.get(&server)?)))
         .collect();
@@ -231,7 +231,7 @@ fn outcomes(context: &Context, clusters: &[Cluster], servers: &Servers, seconds:
 fn in_doubt(context: &Context, clusters: &[Cluster], servers: &Servers, now: Seconds) -> Value {
     // A server that is behind has doubts that its cluster has resolved.
     let newest = |cluster: &Cluster| {
-        let members = || context.topology.servers_of(cluster.shard).filter_map(|server| servers.get(&server));
+        let members = || context.roster().servers_of(cluster.shard).filter_map(|server| servers.get(&server));
         let answering = || members().filter_map(|known| Some((known, known.status()?)));
         let leader = answering().find(|(_, status)| Some(status.server) == cluster.leader);
         leader.or_else(|| answering().max_by_key(|(_, status)| status.applied))
@@ -262,8 +262,8 @@ fn in_doubt(context: &Context, clusters: &[Cluster], servers: &Servers, now: Sec
 
 /// The balance of an account on every server of its shard. `None` before the first answer.
 pub(super) fn account(context: &Context, account: AccountId, servers: &Servers) -> Option<Value> {
-    let shard = context.topology.home_of(account)?;
-    let members = || context.topology.servers_of(shard).filter_map(|s| Some((s, servers.get(&s)?)));
+    let shard = context.placement().home_of(account)?;
+    let members = || context.roster().servers_of(shard).filter_map(|s| Some((s, servers.get(&s)?)));
     let is_answered =
         |known: &Known| known.balances.contains_key(&account) || matches!(known.said, Some(Err(_)));
     members().any(|(_, known)| is_answered(known)).then_some(())?;

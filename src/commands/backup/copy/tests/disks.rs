@@ -37,7 +37,7 @@ fn disk_from(topology: Topology, server: u16, start: Option<&Bank>, records: &[R
     let mut wal = Wal::format(disk.clone(), identity, 1 << 16).expect("format");
     if let Some(bank) = start {
         let image =
-            Checked::new(bank.image(limits::PIECE_BYTES), &topology, topology.shard_of_server(server));
+            Checked::new(bank.image(limits::PIECE_BYTES), &topology, topology.roster().shard_of(server));
         wal.begin_snapshot(Box::new(image), true).expect("a snapshot");
         while wal.has_work() {
             wal.prepare_ahead().expect("a snapshot");
