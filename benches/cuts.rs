@@ -8,11 +8,11 @@
 
 use std::time::{Duration, Instant};
 
-use shardpaxosbank::commands::allocator;
 use shardpaxosbank::config::{Locks, Rules, Topology, limits};
-use shardpaxosbank::protocol::bank::command::{self, Keyed, Range};
-use shardpaxosbank::protocol::bank::reservations::Intent;
-use shardpaxosbank::protocol::bank::{Bank, Effects, Image, Incoming, Verifier, named_window};
+use shardpaxosbank::internal::commands::allocator;
+use shardpaxosbank::internal::protocol::bank::command::{self, Keyed, Range};
+use shardpaxosbank::internal::protocol::bank::reservations::Intent;
+use shardpaxosbank::internal::protocol::bank::{Bank, Effects, Image, Incoming, Verifier, named_window};
 use shardpaxosbank::types::{AccountId, Session, ShardId, Transfer, TxnId, Value};
 
 const RUNS: u64 = 5;

@@ -7,13 +7,15 @@
 use std::time::Instant;
 
 use shardpaxosbank::config::{Keep, Limits, Topology};
-use shardpaxosbank::protocol::bank::Bank;
-use shardpaxosbank::protocol::bank::command::{self, Range};
-use shardpaxosbank::protocol::drive::{self, Ports, ServerConfig};
-use shardpaxosbank::protocol::paxos::{self, Message};
-use shardpaxosbank::protocol::shard::{self, Input, Shard};
-use shardpaxosbank::protocol::txn::message::{Request, Response};
-use shardpaxosbank::storage::{CommitStats, Disk, DiskFile, Expected, FileDisk, Identity, Retention, Wal};
+use shardpaxosbank::internal::protocol::bank::Bank;
+use shardpaxosbank::internal::protocol::bank::command::{self, Range};
+use shardpaxosbank::internal::protocol::drive::{self, Ports, ServerConfig};
+use shardpaxosbank::internal::protocol::paxos::{self, Message};
+use shardpaxosbank::internal::protocol::shard::{self, Input, Shard};
+use shardpaxosbank::internal::protocol::txn::message::{Request, Response};
+use shardpaxosbank::internal::storage::{
+    CommitStats, Disk, DiskFile, Expected, FileDisk, Identity, Retention, Wal,
+};
 use shardpaxosbank::types::{AccountId, ClientId, NodeId, Origin, Session, ShardId, Time, Transfer, Value};
 
 const TRANSFERS: u64 = 50_000_000;

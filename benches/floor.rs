@@ -1,5 +1,5 @@
 //! The cost of the bank's pattern of messages and syncs on this machine without any protocol: see
-//! `shardpaxosbank::lab::bench::floor`.
+//! `shardpaxosbank::internal::bench::floor`.
 //!
 //! `cargo bench --bench floor` prints the throughput and latency of each kind of load with which
 //! the bank is measured. `-- --seconds 3 --runs 5` sets the duration and the number of runs; the
@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use shardpaxosbank::lab::bench::floor::{Pattern, measure};
+use shardpaxosbank::internal::bench::floor::{Pattern, measure};
 
 #[derive(Parser)]
 struct Options {

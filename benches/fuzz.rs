@@ -19,17 +19,17 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use rustix::time::{ClockId, clock_gettime};
-use shardpaxosbank::codec::{self, Capabilities, Hello, Opener};
 use shardpaxosbank::config::{Timeouts, Topology};
-use shardpaxosbank::connections::call::Call;
-use shardpaxosbank::connections::order::Order;
+use shardpaxosbank::internal::codec::{self, Capabilities, Hello, Opener};
+use shardpaxosbank::internal::connections::call::Call;
+use shardpaxosbank::internal::connections::order::Order;
+use shardpaxosbank::internal::net::{FrameReader, encode};
+use shardpaxosbank::internal::protocol::shard::witness::Testimony;
+use shardpaxosbank::internal::protocol::txn::Op;
+use shardpaxosbank::internal::protocol::txn::message::Request;
+use shardpaxosbank::internal::resp;
+use shardpaxosbank::internal::server::http::request;
 use shardpaxosbank::lab::workload::SplitMix64;
-use shardpaxosbank::net::{FrameReader, encode};
-use shardpaxosbank::protocol::shard::witness::Testimony;
-use shardpaxosbank::protocol::txn::Op;
-use shardpaxosbank::protocol::txn::message::Request;
-use shardpaxosbank::resp;
-use shardpaxosbank::server::http::request;
 use shardpaxosbank::types::{AccountId, NodeId, Transfer, Value};
 
 use crate::damage::{apply_damaged, below, damage};

@@ -12,9 +12,9 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use shardpaxosbank::commands::cluster::{Cluster, DataDir, Fleet};
 use shardpaxosbank::config::{Settings, Topology};
-use shardpaxosbank::net::Address;
+use shardpaxosbank::internal::commands::cluster::{Cluster, DataDir, Fleet};
+use shardpaxosbank::internal::net::Address;
 use shardpaxosbank::types::NodeId;
 
 const TOPOLOGY: Topology =

@@ -9,17 +9,17 @@ use std::time::Duration;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use shardpaxosbank::codec::{self, kind};
 use shardpaxosbank::config::{Timeouts, Topology, limits};
-use shardpaxosbank::metrics::Latencies;
-use shardpaxosbank::net;
-use shardpaxosbank::protocol::bank::command::{self, Range};
-use shardpaxosbank::protocol::bank::{Bank, Effects};
-use shardpaxosbank::protocol::paxos::message::{Accept, Accepted, PreVoteReply, Promise};
-use shardpaxosbank::protocol::paxos::{DurableState, Message, Replica};
-use shardpaxosbank::protocol::shard::{Input, Output, Shard};
-use shardpaxosbank::protocol::txn::message::Request;
-use shardpaxosbank::storage::{FileDisk, Identity, Wal};
+use shardpaxosbank::internal::codec::{self, kind};
+use shardpaxosbank::internal::metrics::Latencies;
+use shardpaxosbank::internal::net;
+use shardpaxosbank::internal::protocol::bank::command::{self, Range};
+use shardpaxosbank::internal::protocol::bank::{Bank, Effects};
+use shardpaxosbank::internal::protocol::paxos::message::{Accept, Accepted, PreVoteReply, Promise};
+use shardpaxosbank::internal::protocol::paxos::{DurableState, Message, Replica};
+use shardpaxosbank::internal::protocol::shard::{Input, Output, Shard};
+use shardpaxosbank::internal::protocol::txn::message::Request;
+use shardpaxosbank::internal::storage::{FileDisk, Identity, Wal};
 use shardpaxosbank::types::{
     AccountId, Ballot, ClientId, Incarnation, NodeId, Origin, Record, Session, ShardId, Slot, Time, Transfer,
     Value,

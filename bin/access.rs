@@ -1,9 +1,9 @@
 //! The arguments of `bank cert` and `bank user`.
 
 use clap::{Args, Subcommand};
-use shardpaxosbank::commands::access::{self, NewUser};
-use shardpaxosbank::commands::exit::CommandError;
-use shardpaxosbank::security::users::{Accounts, UserRole};
+use shardpaxosbank::internal::commands::access::{self, NewUser};
+use shardpaxosbank::internal::commands::exit::CommandError;
+use shardpaxosbank::internal::security::users::{Accounts, UserRole};
 
 use crate::Config;
 

@@ -12,21 +12,21 @@ use std::process::ExitCode;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
-use shardpaxosbank::commands::allocator;
-use shardpaxosbank::commands::backup;
-use shardpaxosbank::commands::client;
-use shardpaxosbank::commands::configuration;
-use shardpaxosbank::commands::exit::{CommandError, Exit};
-use shardpaxosbank::commands::grow;
-use shardpaxosbank::commands::inspect::{self, Look};
-use shardpaxosbank::commands::local::{self, InitArgs};
-use shardpaxosbank::commands::node::{self, NodeArgs};
-use shardpaxosbank::commands::run::{self, RunArgs};
-use shardpaxosbank::commands::runner::Options;
-use shardpaxosbank::commands::status::{self, Form};
 use shardpaxosbank::config::{Keep, Locks, Topology};
-use shardpaxosbank::lab::sim::soak::{self, SimArgs};
-use shardpaxosbank::print;
+use shardpaxosbank::internal::commands::allocator;
+use shardpaxosbank::internal::commands::backup;
+use shardpaxosbank::internal::commands::client;
+use shardpaxosbank::internal::commands::configuration;
+use shardpaxosbank::internal::commands::exit::{CommandError, Exit};
+use shardpaxosbank::internal::commands::grow;
+use shardpaxosbank::internal::commands::inspect::{self, Look};
+use shardpaxosbank::internal::commands::local::{self, InitArgs};
+use shardpaxosbank::internal::commands::node::{self, NodeArgs};
+use shardpaxosbank::internal::commands::run::{self, RunArgs};
+use shardpaxosbank::internal::commands::runner::Options;
+use shardpaxosbank::internal::commands::status::{self, Form};
+use shardpaxosbank::internal::print;
+use shardpaxosbank::internal::sim::soak::{self, SimArgs};
 use shardpaxosbank::types::AccountId;
 
 use crate::request::Request;
@@ -514,7 +514,7 @@ fn main() -> ExitCode {
         Err(e) => return ExitCode::from(manual::bad_arguments(&e) as u8),
     };
     let default = if matches!(cli.command, Command::Node(_)) { "info" } else { "error" };
-    shardpaxosbank::commands::logs::begin(default);
+    shardpaxosbank::internal::commands::logs::begin(default);
     let exit = match cli.command {
         Command::Demo(Demo { load, mode }) => {
             let args = RunArgs::demo(mode.is_interactive(), mode.json);
@@ -564,7 +564,7 @@ fn main() -> ExitCode {
         Command::Backup { dirs, to, salvage } => backup::backup(&dirs, &to, salvage),
         Command::Restore { backup: from, to, cluster_id } => backup::restore(&from, &to, cluster_id),
         Command::Sim(sim) => sim.run(),
-        Command::Bench(bench) => shardpaxosbank::lab::bench::run(&bench.args()),
+        Command::Bench(bench) => shardpaxosbank::internal::bench::run(&bench.args()),
         Command::Completions { shell } => manual::completions(Cli::command(), shell),
         Command::Man { dir } => manual::man(Cli::command(), dir.as_deref()),
     };

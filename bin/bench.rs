@@ -7,7 +7,7 @@ use clap::Args;
 
 use crate::{LOCKS_HELP, config_file};
 use shardpaxosbank::config::{Locks, Topology};
-use shardpaxosbank::lab::bench::{BenchArgs, End, Load, MAX_BATCH, Mix, Place};
+use shardpaxosbank::internal::bench::{BenchArgs, End, Load, MAX_BATCH, Mix, Place};
 
 #[derive(Args)]
 pub struct Bench {

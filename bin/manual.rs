@@ -5,9 +5,9 @@ use std::path::Path;
 use clap::error::{ContextKind, ErrorKind};
 use clap_complete::Shell;
 use clap_mangen::Man;
-use shardpaxosbank::commands::configuration;
-use shardpaxosbank::commands::exit::{CommandError, Exit, deliver};
-use shardpaxosbank::print;
+use shardpaxosbank::internal::commands::configuration;
+use shardpaxosbank::internal::commands::exit::{CommandError, Exit, deliver};
+use shardpaxosbank::internal::print;
 
 /// The commands by purpose. The help has one line for each, so that it fits 24 rows.
 const GROUPS: [(&str, &[&str]); 5] = [

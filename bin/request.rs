@@ -1,8 +1,8 @@
 //! The requests of `bank client`, as people type them.
 
 use clap::Subcommand;
-use shardpaxosbank::bank::reservations::Intent;
-use shardpaxosbank::commands::client::ClientRequest;
+use shardpaxosbank::internal::commands::client::ClientRequest;
+use shardpaxosbank::internal::protocol::bank::reservations::Intent;
 use shardpaxosbank::testset;
 use shardpaxosbank::types::{
     AccountId, MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer, TxnId,

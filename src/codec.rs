@@ -14,12 +14,12 @@ use crate::config::{Timeouts, Topology, limits};
 use crate::types::NodeId;
 
 /// The first bytes of the first frame on every connection.
-pub const MAGIC: u64 = u64::from_le_bytes(*b"SHPXBANK");
+pub(crate) const MAGIC: u64 = u64::from_le_bytes(*b"SHPXBANK");
 /// The newest version of the wire format that this release speaks.
-pub const VERSION: u32 = 13;
+pub(crate) const VERSION: u32 = 13;
 /// The oldest one. A connection begins in this version, so that servers of both releases of a
 /// rolling upgrade understand it.
-pub const OLDEST_VERSION: u32 = 11;
+pub(crate) const OLDEST_VERSION: u32 = 11;
 /// The last version of release 0.1.0, whose hellos name no capabilities.
 const LAST_WITHOUT_CAPABILITIES: u32 = 10;
 /// This release, for messages.
@@ -39,15 +39,15 @@ pub mod kind {
     /// An order from an operator.
     pub const ADMIN: u8 = 6;
     /// The report that answers an order.
-    pub const REPORT: u8 = 7;
+    pub(crate) const REPORT: u8 = 7;
     /// The [`Capabilities`](super::Capabilities) of the opener, directly behind its hello. A
     /// server repeats them with a testimony appended, and a program with its
     /// [failures](crate::connections::failures). Release 0.2.0 skips both.
     pub const CAPABILITIES: u8 = 8;
     /// An operation for the gateway of a server, as a [`crate::connections::call::Call`].
-    pub const CALL: u8 = 9;
+    pub(crate) const CALL: u8 = 9;
     /// A [`crate::connections::call::CallAnswer`].
-    pub const CALL_ANSWER: u8 = 10;
+    pub(crate) const CALL_ANSWER: u8 = 10;
 }
 
 /// The party that opens a connection.
@@ -167,7 +167,7 @@ impl Capabilities {
 
 /// Decodes the reason for a refusal. Release 0.1.0 names only wire versions, so this adds what to
 /// do.
-pub fn decode_rejection(payload: &[u8]) -> Result<String, String> {
+pub(crate) fn decode_rejection(payload: &[u8]) -> Result<String, String> {
     let reason: String = decode(payload)?;
     let version = reason.rsplit_once(", this is ").and_then(|(said, version)| {
         let is_about_versions = said.contains("it speaks wire version");
@@ -193,7 +193,7 @@ pub fn encode<T: Serialize>(message: &T, out: &mut Vec<u8>) {
 }
 
 /// The number of bytes that [`encode`] appends.
-pub fn encoded_len<T: Serialize>(message: &T) -> usize {
+pub(crate) fn encoded_len<T: Serialize>(message: &T) -> usize {
     let mut size = SizeWriter::default();
     bincode::serde::encode_into_writer(message, &mut size, format()).expect("own messages are plain data");
     size.bytes_written

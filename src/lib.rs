@@ -2,22 +2,24 @@
 //! Multi-Paxos on a cluster of servers of its own, and a transfer across two shards is a two-phase
 //! commit between their logs. `README.md` tells how to run it, `docs/architecture.md` how it works.
 //!
+//! Programs use the module [`client`], with [`config`] and [`types`]. Everything else is private.
+//!
 //! # Map
 //!
-//! * [`protocol`]: one server as a pure state machine. Multi-Paxos agrees on the log of a shard,
+//! * `protocol`: one server as a pure state machine. Multi-Paxos agrees on the log of a shard,
 //!   the bank is the state that the log drives, and a two-phase commit between the logs of two
 //!   shards carries out the transfers across them.
-//! * [`storage`]: the write-ahead log and snapshots.
-//! * [`server`]: the event loop of a server, and what it offers to clients and to monitoring.
+//! * `storage`: the write-ahead log and snapshots.
+//! * `server`: the event loop of a server, and what it offers to clients and to monitoring.
 //! * [`client`]: the library for programs that use a bank.
-//! * [`connections`]: what servers and clients share: connections, orders to servers, the state
+//! * `connections`: what servers and clients share: connections, orders to servers, the state
 //!   that a server publishes.
-//! * [`commands`]: what `bank …` does, with tables, JSON and the prompt.
-//! * [`trace`]: records what servers and coordinators say to each other, and shows it as a page.
-//! * [`lab`]: the simulator, the serializability checker and the benchmarks.
-//! * [`security`]: encryption, certificates, and users with roles.
-//! * [`net`] and [`resp`]: frames, and Redis' protocol. [`testset`]: set files. [`codec`],
-//!   [`config`], [`metrics`], [`print`] and [`types`] serve all others.
+//! * `commands`: what `bank …` does, with tables, JSON and the prompt.
+//! * `trace`: records what servers and coordinators say to each other, and shows it as a page.
+//! * `lab`: the simulator, the serializability checker and the benchmarks.
+//! * `security`: encryption, certificates, and users with roles.
+//! * `net` and `resp`: frames, and Redis' protocol. `testset`: set files. `codec`,
+//!   [`config`], `metrics`, `print` and [`types`] serve all others.
 //!
 //! # Import rule
 //!
@@ -67,40 +69,55 @@
 //! * **S4** A disk that is behind what another server remembers of it does not vote, and a shard
 //!   that is behind serves nobody.
 
+#![warn(unreachable_pub)]
+
 pub mod client;
-pub mod codec;
-pub mod commands;
 pub mod config;
-pub mod connections;
-pub mod lab;
-pub mod metrics;
-pub mod net;
-pub mod print;
-pub mod protocol;
-pub mod resp;
-pub mod security;
-pub mod server;
-pub mod storage;
-pub mod testset;
-pub mod trace;
 pub mod types;
 
-// Paths of earlier releases.
+mod codec;
+mod commands;
+mod connections;
+mod metrics;
+mod print;
+mod protocol;
+mod resp;
+mod security;
+mod server;
+mod storage;
+mod trace;
+
+// Programs for earlier releases import a few items by these paths.
 #[doc(hidden)]
-pub use self::{commands::backup::copy as backup, commands::report, lab::sim::soak};
+pub mod lab;
 #[doc(hidden)]
-pub use lab::{bench, history, sim, workload};
+pub mod net;
 #[doc(hidden)]
-pub use protocol::{audit, bank, drive, paxos, shard, txn};
+pub mod testset;
+#[doc(hidden)]
+pub use lab::{history, workload};
 #[doc(hidden)]
 pub mod runtime {
-    pub use crate::client::{admin, config_file, worker as client};
-    pub use crate::commands::{
-        backup, capacity, cluster, cores, inspect, local, logs, runner, side_by_side, signals,
-    };
-    pub use crate::commands::{client as teller, node as start, run as session, status as overview};
-    pub use crate::connections::{self as conns, clock, coordinator_io as outlet, order, status};
-    pub use crate::server::{
-        gateway, handshake as doorman, http, listeners as gates, node, turn_log as turn, usage,
-    };
+    pub use crate::client::config_file;
+    pub mod conns {
+        pub use crate::connections::{Context, Endpoints};
+    }
+}
+
+/// The items that the executable, the tests and the benchmarks of this package need. They change
+/// without notice. An item is `pub` instead of `pub(crate)` only if it is reached from here.
+#[doc(hidden)]
+pub mod internal {
+    macro_rules! expose {
+        ($($name:ident $(in $parent:ident)?),*) => {
+            $(pub mod $name {
+                pub use crate::$($parent::)?$name::*;
+            })*
+        };
+    }
+    expose!(codec, commands, connections, metrics, print, protocol, resp, security, server, storage, trace);
+    expose!(bench in lab, sim in lab, worker in client);
+    pub mod net {
+        pub use crate::net::{address::*, connection::*, frame::*, line::*, listen::*};
+    }
 }

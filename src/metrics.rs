@@ -130,7 +130,7 @@ impl Latencies {
     }
 
     /// Records the same latency `count` times.
-    pub fn record_many(&mut self, latency: Duration, count: u64) {
+    pub(crate) fn record_many(&mut self, latency: Duration, count: u64) {
         if count > 0 {
             let us = latency.as_micros().clamp(1, u128::from(Self::MAX_US)) as u64;
             self.histogram_mut().record_n(us, count).expect("a histogram that grows holds any u64");
@@ -146,7 +146,7 @@ impl Latencies {
     }
 
     /// Returns the number of records of at most `us` microseconds.
-    pub fn count_up_to(&self, us: u64) -> u64 {
+    pub(crate) fn count_up_to(&self, us: u64) -> u64 {
         self.histogram.as_ref().map_or(0, |h| h.count_between(0, us))
     }
 
@@ -203,7 +203,7 @@ impl fmt::Debug for Latencies {
 
 impl Durations {
     /// Upper bounds of all ranges but the last, in microseconds.
-    pub const BOUNDS_US: [u64; 16] = [
+    pub(crate) const BOUNDS_US: [u64; 16] = [
         100, 250, 500, 1000, 2500, 5000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
         2_500_000, 5_000_000, 10_000_000,
     ];
@@ -236,14 +236,14 @@ impl Durations {
 
     /// Returns each range's upper bound and its number of durations. Durations beyond the last
     /// bound are missing here.
-    pub fn ranges(&self) -> impl Iterator<Item = (Duration, u64)> + '_ {
+    pub(crate) fn ranges(&self) -> impl Iterator<Item = (Duration, u64)> + '_ {
         Self::BOUNDS_US.iter().map(|bound| Duration::from_micros(*bound)).zip(self.counts)
     }
 }
 
 impl Counts {
     /// Counts an aborted transaction. The reason is `None` if another shard refused it.
-    pub fn abort(&mut self, why: Option<Reason>) {
+    pub(crate) fn abort(&mut self, why: Option<Reason>) {
         match why {
             Some(reason) => self.aborted[reason as usize - 1] += 1,
             None => self.aborted_elsewhere += 1,
@@ -251,7 +251,7 @@ impl Counts {
     }
 
     /// Returns the number of aborted transactions for each reason.
-    pub fn aborted(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
+    pub(crate) fn aborted(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         let mine = Reason::ALL.iter().map(|reason| reason.name()).zip(self.aborted);
         mine.chain([("other-shard", self.aborted_elsewhere)])
     }
@@ -298,7 +298,7 @@ impl ServerMetrics {
 }
 
 /// Returns a rate, or 0 for an empty time span.
-pub fn per_second(count: u64, span: Duration) -> f64 {
+pub(crate) fn per_second(count: u64, span: Duration) -> f64 {
     if span.is_zero() { 0.0 } else { count as f64 / span.as_secs_f64() }
 }
 

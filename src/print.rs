@@ -16,14 +16,14 @@ use anstream::{AutoStream, ColorChoice};
 use serde::Serialize;
 
 /// Clears a terminal if it begins a line.
-pub const CLEAR: &str = "\x1b[H\x1b[2J\x1b[3J";
+pub(crate) const CLEAR: &str = "\x1b[H\x1b[2J\x1b[3J";
 
 /// Writes a line to standard output and flushes it.
 ///
 /// # Errors
 ///
 /// The line cannot be written. [`delivered`] decides what this means for the command.
-pub fn line(text: impl Display) -> io::Result<()> {
+pub(crate) fn line(text: impl Display) -> io::Result<()> {
     let text = format!("{text}\n");
     let mut out = io::stdout().lock();
     out.write_all(seen(&text, &out).as_bytes())?;
@@ -54,7 +54,7 @@ fn seen(text: &str, stream: &impl anstream::stream::RawStream) -> String {
 
 /// Whether a character takes effect instead of being shown: it controls a terminal, changes the
 /// direction of the text around it, or takes no room.
-pub fn is_hidden(c: char) -> bool {
+pub(crate) fn is_hidden(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{feff}')
         || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}')
@@ -63,7 +63,7 @@ pub fn is_hidden(c: char) -> bool {
 
 /// Writes hidden characters as `\u202e`, which JSON reads as the same character. Line feeds, tabs,
 /// colours and [`CLEAR`] stay.
-pub fn escape_hidden(text: &str) -> String {
+pub(crate) fn escape_hidden(text: &str) -> String {
     let is_colour = |rest: &str| {
         let parameters = rest.strip_prefix("\x1b[");
         parameters
@@ -86,12 +86,12 @@ pub fn escape_hidden(text: &str) -> String {
 /// # Errors
 ///
 /// The line cannot be written.
-pub fn json_line(out: &mut impl Write, value: &impl Serialize) -> io::Result<()> {
+pub(crate) fn json_line(out: &mut impl Write, value: &impl Serialize) -> io::Result<()> {
     writeln!(out, "{}", escape_hidden(&serde_json::to_string(value)?))
 }
 
 /// Whether standard output shows colours.
-pub fn has_colours() -> bool {
+pub(crate) fn has_colours() -> bool {
     AutoStream::choice(&io::stdout()) != ColorChoice::Never
 }
 
@@ -103,7 +103,7 @@ pub fn remark(text: impl Display) {
 
 /// Returns standard output for many lines. The caller flushes it to learn whether they were
 /// written.
-pub fn buffered() -> BufWriter<StdoutLock<'static>> {
+pub(crate) fn buffered() -> BufWriter<StdoutLock<'static>> {
     BufWriter::new(io::stdout().lock())
 }
 
@@ -117,7 +117,7 @@ pub fn note(text: impl Display) {
 
 /// Whether a command's output counts as written. A reader such as `head` may close the pipe once it
 /// has seen enough. Any other failure is reported on standard error.
-pub fn delivered(written: io::Result<()>) -> bool {
+pub(crate) fn delivered(written: io::Result<()>) -> bool {
     match written {
         Err(e) if e.kind() != ErrorKind::BrokenPipe => {
             note(format_args!("error: standard output cannot be written: {e}"));
@@ -128,12 +128,12 @@ pub fn delivered(written: io::Result<()>) -> bool {
 }
 
 /// Whether standard output is a terminal.
-pub fn out_is_terminal() -> bool {
+pub(crate) fn out_is_terminal() -> bool {
     io::stdout().is_terminal()
 }
 
 /// Whether standard error is a terminal.
-pub fn notes_are_seen() -> bool {
+pub(crate) fn notes_are_seen() -> bool {
     io::stderr().is_terminal()
 }
 

@@ -2,13 +2,13 @@
 
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
-use shardpaxosbank::protocol::audit::{Listing, Replay};
-use shardpaxosbank::protocol::bank::command::{self, Range};
-use shardpaxosbank::protocol::drive::{self, Ports, ServerConfig};
-use shardpaxosbank::protocol::paxos::{self, Message};
-use shardpaxosbank::protocol::shard::{self, Input, Shard};
-use shardpaxosbank::protocol::txn::message::{Request, Response};
-use shardpaxosbank::storage::{CommitStats, Expected, Identity, MemDisk, Wal};
+use shardpaxosbank::internal::protocol::audit::{Listing, Replay};
+use shardpaxosbank::internal::protocol::bank::command::{self, Range};
+use shardpaxosbank::internal::protocol::drive::{self, Ports, ServerConfig};
+use shardpaxosbank::internal::protocol::paxos::{self, Message};
+use shardpaxosbank::internal::protocol::shard::{self, Input, Shard};
+use shardpaxosbank::internal::protocol::txn::message::{Request, Response};
+use shardpaxosbank::internal::storage::{CommitStats, Expected, Identity, MemDisk, Wal};
 use shardpaxosbank::types::{
     AccountId, Ballot, ClientId, NodeId, Origin, Record, Session, ShardId, Slot, Time, Transfer, Value,
 };

@@ -42,11 +42,11 @@ use std::str::FromStr;
 use goldenscript::{ArgumentConsumer, Command, Context};
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Limits, Locks, Timeouts, Topology};
-use shardpaxosbank::lab::sim::releases::Releases;
-use shardpaxosbank::lab::sim::{Harm, Options, Place, Trace, Weather, World};
-use shardpaxosbank::protocol::bank::reservations::Intent;
-use shardpaxosbank::protocol::txn::Op;
-use shardpaxosbank::storage::Retention;
+use shardpaxosbank::internal::protocol::bank::reservations::Intent;
+use shardpaxosbank::internal::protocol::txn::Op;
+use shardpaxosbank::internal::sim::releases::Releases;
+use shardpaxosbank::internal::sim::{Harm, Options, Place, Trace, Weather, World};
+use shardpaxosbank::internal::storage::Retention;
 use shardpaxosbank::types::{AccountId, NodeId, Time, Transfer, TxnId};
 
 #[derive(Default)]

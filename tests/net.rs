@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use mio::{Events, Interest, Poll, Token};
 use proptest::prelude::*;
-use shardpaxosbank::net::frame::{HEADER_BYTES, READ_BYTES};
-use shardpaxosbank::net::{
+use shardpaxosbank::internal::net::{
     Accepted, Connection, FrameError, FrameReader, Limits, ReadStatus, SpareFd, accept, encode, listen,
 };
+use shardpaxosbank::internal::net::{HEADER_BYTES, READ_BYTES};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const LIMITS: Limits = Limits { frame_bytes: 8 << 20, send_bytes: 1 << 20 };

@@ -8,10 +8,10 @@ use std::process::{Command, Stdio};
 use std::rc::Rc;
 
 use serde_json::{Value, json};
-use shardpaxosbank::lab::sim::soak::{FULL_COVERAGE, Plan, Totals, soak};
-use shardpaxosbank::lab::sim::{self, Coverage, Seen, Trace, Violation, attempt, attempt_recorded};
-use shardpaxosbank::trace::page::{self, About};
-use shardpaxosbank::trace::{LIMIT, Recorder, operations};
+use shardpaxosbank::internal::sim::soak::{FULL_COVERAGE, Plan, Totals, soak};
+use shardpaxosbank::internal::sim::{self, Coverage, Seen, Trace, Violation, attempt, attempt_recorded};
+use shardpaxosbank::internal::trace::page::{self, About};
+use shardpaxosbank::internal::trace::{LIMIT, Recorder, operations};
 
 /// The number of runs. `SIM_FROM` and `SIM_SEEDS` select others.
 const SEEDS: u64 = FULL_COVERAGE;

@@ -15,10 +15,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::json;
-use shardpaxosbank::commands::cluster::{Cluster, DataDir, Fleet};
 use shardpaxosbank::config::{Settings, Topology};
-use shardpaxosbank::connections::order::{Order, Report};
-use shardpaxosbank::connections::status::{Role, Status};
+use shardpaxosbank::internal::commands::cluster::{Cluster, DataDir, Fleet};
+use shardpaxosbank::internal::connections::order::{Order, Report};
+use shardpaxosbank::internal::connections::status::{Role, Status};
 use shardpaxosbank::types::{AccountId, NodeId, ShardId, Transfer};
 
 use browser::Browser;

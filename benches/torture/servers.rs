@@ -7,13 +7,13 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
-use shardpaxosbank::client::admin;
 use shardpaxosbank::client::config_file::{self, ClusterConfig};
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::connections::Context;
-use shardpaxosbank::connections::order::{Order, Report};
-use shardpaxosbank::connections::status::Role;
-use shardpaxosbank::connections::status::Status;
+use shardpaxosbank::internal::connections::Context;
+use shardpaxosbank::internal::connections::admin;
+use shardpaxosbank::internal::connections::order::{Order, Report};
+use shardpaxosbank::internal::connections::status::Role;
+use shardpaxosbank::internal::connections::status::Status;
 use shardpaxosbank::types::{NodeId, ShardId};
 
 use crate::net;

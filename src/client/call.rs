@@ -26,14 +26,14 @@ pub(super) struct Order {
 }
 
 impl Order {
-    pub fn transfer(id: TxnId, transfer: Transfer) -> Order {
+    pub(crate) fn transfer(id: TxnId, transfer: Transfer) -> Order {
         Order { id, op: Op::Named { id, transfer } }
     }
 
     /// # Errors
     ///
     /// [`Error::TransactionSize`].
-    pub fn transaction(id: TxnId, transfers: &[Transfer]) -> Result<Order, Error> {
+    pub(crate) fn transaction(id: TxnId, transfers: &[Transfer]) -> Result<Order, Error> {
         if !(1..=Transfer::MAX_PER_TRANSACTION).contains(&transfers.len()) {
             return Err(Error::TransactionSize { transfers: transfers.len() });
         }
@@ -53,14 +53,14 @@ pub(super) struct Unanswered {
 
 impl Unanswered {
     /// The error for a user without the right, or else `other`.
-    pub fn denied_or(self, other: impl FnOnce(Unanswered) -> Error) -> Error {
+    pub(crate) fn denied_or(self, other: impl FnOnce(Unanswered) -> Error) -> Error {
         match self.denied {
             Some(why) => Error::Denied(why),
             None => other(self),
         }
     }
 
-    pub fn why(self) -> Option<String> {
+    pub(crate) fn why(self) -> Option<String> {
         self.refusal.or(self.trouble.map(|why| why.obstacle().into()))
     }
 }

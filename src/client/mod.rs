@@ -94,7 +94,7 @@ pub mod config_file;
 mod error;
 pub(crate) mod keyed;
 mod session;
-pub mod worker;
+pub(crate) mod worker;
 
 use std::path::Path;
 use std::sync::Arc;

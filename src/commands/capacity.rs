@@ -40,7 +40,7 @@ fn descriptors() -> u64 {
 
 /// Returns how many of the `wanted` client connections each of `servers` in this process can have.
 /// Logs a warning if there are not enough file descriptors for all.
-pub fn affordable(wanted: u32, servers: usize, topology: &Topology) -> u32 {
+pub(crate) fn affordable(wanted: u32, servers: usize, topology: &Topology) -> u32 {
     let limit = descriptors();
     let kept = KEPT + KEPT_FOR_EACH * topology.roster().server_count() as u64 + remote_witnesses(topology);
     let fitting = fitting(wanted, limit / servers.max(1) as u64, kept);
@@ -63,7 +63,7 @@ fn fitting(wanted: u32, descriptors: u64, kept: u64) -> u32 {
 /// # Errors
 ///
 /// There are too few. The error says how many are needed, and how to raise the limit.
-pub fn check_descriptors(topology: &Topology) -> Result<(), CommandError> {
+pub(crate) fn check_descriptors(topology: &Topology) -> Result<(), CommandError> {
     let (needed, limit) = (needed_descriptors(topology), descriptors());
     if needed <= limit {
         return Ok(());
@@ -87,7 +87,7 @@ fn remote_witnesses(topology: &Topology) -> u64 {
 
 /// For how many clusters on either side the servers of one process are witnesses. That takes two
 /// connections for each pair of servers, so in a large bank they watch only their own cluster.
-pub fn witness_reach(topology: &Topology) -> u16 {
+pub(crate) fn witness_reach(topology: &Topology) -> u16 {
     let servers = topology.roster().server_count();
     let needed = needed_descriptors(topology) + 2 * servers as u64 * remote_witnesses(topology);
     if servers <= SERVERS_ON_A_CORE && 2 * needed <= descriptors() { WITNESS_REACH } else { 0 }
@@ -98,7 +98,7 @@ pub fn witness_reach(topology: &Topology) -> u16 {
 /// # Errors
 ///
 /// There is too little. The error says how much is needed.
-pub fn check_memory(topology: &Topology) -> Result<(), CommandError> {
+pub(crate) fn check_memory(topology: &Topology) -> Result<(), CommandError> {
     let free = std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| available(&text));
     let (servers, needed) = (topology.roster().server_count(), needed_memory(topology));
     match free {
@@ -127,7 +127,7 @@ fn available(text: &str) -> Option<u64> {
 /// # Errors
 ///
 /// There is too little. The error says how much is needed.
-pub fn check_space(place: &Path, topology: &Topology) -> Result<(), CommandError> {
+pub(crate) fn check_space(place: &Path, topology: &Topology) -> Result<(), CommandError> {
     let needed = topology.roster().server_count() as u64 * SEGMENT_BYTES;
     // The directory may not exist yet, so this asks its nearest ancestor. If no answer is
     // available, the first failing write will tell.
@@ -149,7 +149,7 @@ pub fn check_space(place: &Path, topology: &Topology) -> Result<(), CommandError
 /// The time-outs for servers that share this machine. With very many servers, heartbeats would take
 /// all processor time, and late heartbeats would depose leaders, so all intervals grow with the
 /// number of servers.
-pub fn shared_timeouts(topology: &Topology) -> Timeouts {
+pub(crate) fn shared_timeouts(topology: &Topology) -> Timeouts {
     let cores = available_parallelism().map_or(1, usize::from);
     stretched(
         Timeouts::default(),

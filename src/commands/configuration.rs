@@ -20,7 +20,7 @@ pub fn locate(path: PathBuf) -> PathBuf {
 }
 
 /// The shortest argument that names this configuration file, quoted for a shell.
-pub fn argument(config: &Path) -> String {
+pub(crate) fn argument(config: &Path) -> String {
     let dir = config.parent().filter(|dir| config.ends_with(DEFAULT) && !dir.as_os_str().is_empty());
     quoted(dir.unwrap_or(config))
 }

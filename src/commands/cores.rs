@@ -21,7 +21,7 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 /// # Errors
 ///
 /// The system has no room for the thread, or does not allow pinning it.
-pub fn spawn<T: Send + 'static>(
+pub(crate) fn spawn<T: Send + 'static>(
     name: &str,
     turn: Option<usize>,
     run: impl FnOnce() -> T + Send + 'static,

@@ -16,7 +16,7 @@ const AT_ONCE: usize = 16;
 /// # Errors
 ///
 /// The error of the first item that failed. Items that were not started by then are skipped.
-pub fn side_by_side<I: Send, T: Send>(
+pub(crate) fn side_by_side<I: Send, T: Send>(
     what: &str,
     items: impl IntoIterator<Item = I>,
     work: impl Fn(I) -> Result<T, CommandError> + Sync,

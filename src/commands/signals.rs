@@ -16,7 +16,7 @@ use crate::commands::exit::CommandError;
 /// # Errors
 ///
 /// The system has no room for a thread or a pipe.
-pub fn on_termination(mut react: impl FnMut() + Send + 'static) -> Result<(), CommandError> {
+pub(crate) fn on_termination(mut react: impl FnMut() + Send + 'static) -> Result<(), CommandError> {
     let hangup = (!is_ignored(SIGHUP)).then_some(SIGHUP);
     let handled = Signals::new([SIGINT, SIGTERM].into_iter().chain(hangup));
     let watched = handled.and_then(|mut signals| {
@@ -31,7 +31,7 @@ pub fn on_termination(mut react: impl FnMut() + Send + 'static) -> Result<(), Co
 /// # Errors
 ///
 /// See [`on_termination`].
-pub fn interrupt() -> Result<Receiver<()>, CommandError> {
+pub(crate) fn interrupt() -> Result<Receiver<()>, CommandError> {
     let (send, interrupt) = bounded(1);
     on_termination(move || _ = send.try_send(()))?;
     Ok(interrupt)

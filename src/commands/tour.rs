@@ -37,7 +37,7 @@ pub(super) struct PageDir(PathBuf);
 
 impl PageDir {
     /// Other users of a shared temporary directory can neither guess its name nor enter it.
-    pub fn create() -> Result<PageDir, CommandError> {
+    pub(crate) fn create() -> Result<PageDir, CommandError> {
         let private = Permissions::from_mode(0o700);
         let dir = tempfile::Builder::new().prefix("bank-trace-").permissions(private).tempdir();
         dir.map(|dir| PageDir(dir.keep())).map_err(|e| {
@@ -49,7 +49,7 @@ impl PageDir {
         })
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.0
     }
 }

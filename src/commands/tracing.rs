@@ -14,7 +14,7 @@ use crate::trace::{LIMIT, Recorder};
 use crate::types::NodeId;
 
 /// The page of a run, with all sets so far.
-pub struct Tracing {
+pub(crate) struct Tracing {
     file: PathBuf,
     about: About,
     /// The comments above the sets of the file, by their lines.
@@ -30,7 +30,12 @@ impl Tracing {
     /// # Errors
     ///
     /// The directory cannot be created, or the servers run in other processes.
-    pub fn new(dir: &Path, title: &str, file: &SetFile, fleet: &dyn Fleet) -> Result<Tracing, CommandError> {
+    pub(crate) fn new(
+        dir: &Path,
+        title: &str,
+        file: &SetFile,
+        fleet: &dyn Fleet,
+    ) -> Result<Tracing, CommandError> {
         if fleet.recorder().is_none() {
             return Err(CommandError::usage(ELSEWHERE));
         }
@@ -41,13 +46,13 @@ impl Tracing {
         Ok(Tracing { file: dir.join("index.html"), about, comments, sets: Vec::new(), left: LIMIT })
     }
 
-    pub fn begin(&self, recorder: &Recorder) {
+    pub(crate) fn begin(&self, recorder: &Recorder) {
         recorder.begin(self.left);
     }
 
     /// Ends the recording of a set. `subjects` has one entry for each row, and `down` the servers
     /// that were down when it began.
-    pub fn end(
+    pub(crate) fn end(
         &mut self,
         recorder: &Recorder,
         (set, report): (&Set, &SetReport),
@@ -66,18 +71,18 @@ impl Tracing {
     }
 
     /// Writes the page and returns its path.
-    pub fn write(&self) -> Result<&Path, CommandError> {
+    pub(crate) fn write(&self) -> Result<&Path, CommandError> {
         write(&self.file, &page::html(&self.about, &self.sets))?;
         Ok(&self.file)
     }
 }
 
 /// Why a run with `--config` has no trace.
-pub const ELSEWHERE: &str =
+pub(crate) const ELSEWHERE: &str =
     "a trace needs the servers in the same process, as `bank run` without --config starts them";
 
 /// Creates the directory for a page.
-pub fn create(dir: &Path) -> Result<(), CommandError> {
+pub(crate) fn create(dir: &Path) -> Result<(), CommandError> {
     std::fs::create_dir_all(dir)
         .map_err(|e| CommandError::usage(format!("{}: cannot be created: {e}", dir.display())))
 }

@@ -8,7 +8,7 @@ use super::rules::{HIGHEST_LEVEL, Locks};
 pub const VALUE_BYTES: usize = 256 * 1024;
 /// Number of slots that a leader keeps in flight above its decided one. It also bounds the votes in
 /// a promise.
-pub const WINDOW_SLOTS: u64 = 64;
+pub(crate) const WINDOW_SLOTS: u64 = 64;
 /// Size of the largest frame between servers: a promise with the votes of two whole windows, and
 /// room for headers. A server may restart one window behind the decided slot.
 pub const PEER_FRAME_BYTES: usize = (2 * WINDOW_SLOTS as usize + 2) * (VALUE_BYTES + 256);
@@ -16,17 +16,17 @@ pub const PEER_FRAME_BYTES: usize = (2 * WINDOW_SLOTS as usize + 2) * (VALUE_BYT
 pub const CLIENT_FRAME_BYTES: usize = VALUE_BYTES + 4096;
 /// Bytes of client requests that wait for the leader's next batch. The leader answers *busy* beyond
 /// it.
-pub const QUEUE_BYTES: usize = 8 * 1024 * 1024;
+pub(crate) const QUEUE_BYTES: usize = 8 * 1024 * 1024;
 /// Number of linearizable reads that wait at one leader, or twice as many together with probes. The
 /// leader answers *busy* beyond it.
-pub const WAITING_READS: usize = 16_384;
+pub(crate) const WAITING_READS: usize = 16_384;
 /// Number of a server's recoveries that may wait for one shard before it begins no more there.
-pub const RECOVERIES: usize = 256;
+pub(crate) const RECOVERIES: usize = 256;
 /// Bytes of decided entries kept in memory for servers that lag a little. Older entries are read
 /// from disk.
-pub const TAIL_BYTES: usize = 2 * 1024 * 1024;
+pub(crate) const TAIL_BYTES: usize = 2 * 1024 * 1024;
 /// Bytes of entries in one catch-up message.
-pub const CATCH_UP_BYTES: usize = 512 * 1024;
+pub(crate) const CATCH_UP_BYTES: usize = 512 * 1024;
 /// Number of sequence numbers above its low-water mark that a session may use on one shard.
 pub const SESSION_WINDOW: u64 = 1 << 16;
 /// Number of unexpired sessions that one shard has issued. Every shard knows each of them. Requests
@@ -37,36 +37,36 @@ pub const SESSIONS: usize = 1024;
 pub const MORE_SESSIONS: usize = 65_536;
 /// Bytes that a session may remember in its own shard before it takes the place of another one.
 /// Sessions with full windows, or with all ids used up, are then about as many as at level 0.
-pub const SESSION_PLACE_BYTES: usize = 2048;
+pub(crate) const SESSION_PLACE_BYTES: usize = 2048;
 /// The largest configurable number of keys that a shard remembers.
-pub const MAX_KEYS: u32 = 100_000_000;
+pub(crate) const MAX_KEYS: u32 = 100_000_000;
 /// Milliseconds after which an attempt with a key is refused, because its client gave up long ago.
 /// Keys are remembered this much longer than configured.
-pub const ATTEMPT_MS: u64 = 600_000;
+pub(crate) const ATTEMPT_MS: u64 = 600_000;
 /// Number of transactions in the largest block. At 24 bytes each, they leave room in a slot for
 /// outcomes.
-pub const GROUP_MAX: usize = 8190;
+pub(crate) const GROUP_MAX: usize = 8190;
 /// Bytes that may wait to be written to one peer. Messages beyond it are dropped.
-pub const PEER_BUFFER_BYTES: usize = PEER_FRAME_BYTES;
+pub(crate) const PEER_BUFFER_BYTES: usize = PEER_FRAME_BYTES;
 /// Bytes that may wait to be written to one client before the server stops reading from it.
-pub const CLIENT_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+pub(crate) const CLIENT_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 /// Default number of connections of clients and operators at one server.
-pub const CONNECTIONS: u32 = 4096;
+pub(crate) const CONNECTIONS: u32 = 4096;
 /// Smallest configurable number of connections.
-pub const CONNECTIONS_LEAST: u32 = 16;
+pub(crate) const CONNECTIONS_LEAST: u32 = 16;
 /// Largest configurable number of connections.
-pub const MAX_CONNECTIONS: u32 = 1_000_000;
+pub(crate) const MAX_CONNECTIONS: u32 = 1_000_000;
 /// Number of slots between two comparisons of digests. It equals the window of a leader, so
 /// comparisons cost next to nothing under load.
-pub const DIGEST_SLOTS: u64 = 64;
+pub(crate) const DIGEST_SLOTS: u64 = 64;
 /// Bytes of the log that a full disk reserves for entries that free locks: fences, outcomes, and
 /// what was in flight when the reserve began. A quarter of it is for promises alone.
-pub const RESERVE_BYTES: u64 = 1024 * 1024;
+pub(crate) const RESERVE_BYTES: u64 = 1024 * 1024;
 /// Upper bound of the bytes that a record takes in the log in addition to its value.
-pub const RECORD_BYTES: u64 = 64;
+pub(crate) const RECORD_BYTES: u64 = 64;
 /// A server is a witness for so many clusters on either side of its own (S4), which are all
 /// clusters of a bank that has up to nine.
-pub const WITNESS_REACH: u16 = 4;
+pub(crate) const WITNESS_REACH: u16 = 4;
 /// Size of a segment file of the write-ahead log.
 pub const SEGMENT_BYTES: u64 = 4 * 1024 * 1024;
 /// Size of a piece of a snapshot.

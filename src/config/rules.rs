@@ -19,13 +19,13 @@ use serde::{Deserialize, Serialize};
 pub const HIGHEST_LEVEL: u32 = 4;
 
 /// The first level with transactions of several transfers.
-pub const BUNDLES: u32 = 2;
+pub(crate) const BUNDLES: u32 = 2;
 
 /// The first level at which a bank can get more accounts.
-pub const GROWTH: u32 = 3;
+pub(crate) const GROWTH: u32 = 3;
 
 /// The first level at which no answer rests on an undecided transaction with the same key.
-pub const DECIDED_KEYS: u32 = 4;
+pub(crate) const DECIDED_KEYS: u32 = 4;
 
 /// How an undecided transaction affects other transactions on its account (T5).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
@@ -75,7 +75,7 @@ impl Rules {
     pub const FIRST: Rules = Rules { level: 0, locks: Locks::Exclusive };
 
     /// Whether a debit leaves the available balance when it is prepared, not when it commits.
-    pub fn debits_at_vote(self) -> bool {
+    pub(crate) fn debits_at_vote(self) -> bool {
         self.level >= 1
     }
 

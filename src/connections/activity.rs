@@ -17,9 +17,9 @@ const RECENT_SAMPLES: usize = 61;
 /// The time between two older samples.
 const OLD_SAMPLE_EVERY: Duration = Duration::from_secs(5);
 /// The time that the console shows. Samples reach back a little further, because a rate needs two.
-pub const WINDOW: Duration = Duration::from_secs(300);
+pub(crate) const WINDOW: Duration = Duration::from_secs(300);
 /// The maximum number of transfers in doubt that a server lists.
-pub const LISTED_IN_DOUBT: usize = 200;
+pub(crate) const LISTED_IN_DOUBT: usize = 200;
 
 /// The counters of one server at one time.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ pub struct Activity {
 
 /// The last samples of one server.
 #[derive(Default)]
-pub struct Samples {
+pub(crate) struct Samples {
     ring: VecDeque<Sample>,
 }
 
@@ -75,7 +75,7 @@ impl Sample {
 
 impl Samples {
     /// Takes a sample if one is due at this uptime, and thins out the older ones.
-    pub fn observe(&mut self, uptime: Duration, sample: impl FnOnce() -> Sample) {
+    pub(crate) fn observe(&mut self, uptime: Duration, sample: impl FnOnce() -> Sample) {
         let ring = &mut self.ring;
         if ring.back().is_some_and(|last| uptime < last.uptime + SAMPLE_EVERY) {
             return;
@@ -92,7 +92,7 @@ impl Samples {
     }
 
     /// The samples that were taken after this uptime.
-    pub fn after(&self, uptime: Option<Duration>) -> Vec<Sample> {
+    pub(crate) fn after(&self, uptime: Option<Duration>) -> Vec<Sample> {
         self.ring
             .iter()
             .filter(|sample| uptime.is_none_or(|uptime| sample.uptime > uptime))

@@ -57,7 +57,7 @@ fn patience(order: &Order) -> Duration {
 }
 
 /// A connection that carries orders to one server, one after the other.
-pub struct OrderConnection {
+pub(crate) struct OrderConnection {
     server: NodeId,
     address: Address,
     stream: Line,
@@ -73,7 +73,11 @@ pub struct OrderConnection {
 
 impl OrderConnection {
     /// Connects to a server whose reports may take this long each.
-    pub fn open(context: &Context, server: NodeId, patience: Duration) -> Result<OrderConnection, AskError> {
+    pub(crate) fn open(
+        context: &Context,
+        server: NodeId,
+        patience: Duration,
+    ) -> Result<OrderConnection, AskError> {
         let address = context
             .address(server, &Opener::Admin)
             .cloned()
@@ -91,7 +95,7 @@ impl OrderConnection {
     }
 
     /// Gives an order, and waits for its report. After an error, the connection is of no use.
-    pub fn ask(&mut self, order: &Order) -> Result<Report, AskError> {
+    pub(crate) fn ask(&mut self, order: &Order) -> Result<Report, AskError> {
         let mut frames = std::mem::take(&mut self.greeting);
         encode(kind::ADMIN, &mut frames, |out| codec::encode(order, out));
         self.stream.write_all(&frames).map_err(|e| self.broken(e))?;

@@ -14,13 +14,13 @@ pub struct Call {
 
 /// The answer to a [`Call`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct CallAnswer {
+pub(crate) struct CallAnswer {
     pub tag: u64,
     pub result: CallResult,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum CallResult {
+pub(crate) enum CallResult {
     /// With the reason why a shard cannot answer, if the outcome is unknown and the reason is
     /// known.
     Done(Outcome, Option<Reason>),

@@ -32,11 +32,11 @@ fn machine_uptime() -> Duration {
 }
 
 /// How long the clock had been running at `now`.
-pub fn uptime(now: Time) -> Duration {
+pub(crate) fn uptime(now: Time) -> Duration {
     now.since(Time::default() + HEAD_START)
 }
 
 /// The time from `now` until `deadline`.
-pub fn until(now: Time, deadline: Time) -> Duration {
+pub(crate) fn until(now: Time, deadline: Time) -> Duration {
     deadline.since(now)
 }

@@ -33,13 +33,13 @@ impl Default for ConnectionLimit {
 
 impl Conns {
     /// Sets the maximum of accepted connections that do not belong to servers of the cluster.
-    pub fn limit_connections(&mut self, connections: usize) {
+    pub(crate) fn limit_connections(&mut self, connections: usize) {
         self.limit.most = connections;
     }
 
     /// Exempts the connection on which a server of another cluster testifies. Each server has at
     /// most one such connection.
-    pub fn exempt_witness(&mut self, token: usize, server: NodeId) {
+    pub(crate) fn exempt_witness(&mut self, token: usize, server: NodeId) {
         if self.conns.get(&token).is_some_and(|conn| conn.witness != Some(server)) {
             for (other, conn) in &mut self.conns {
                 conn.witness =

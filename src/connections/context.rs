@@ -39,7 +39,7 @@ impl From<Address> for Endpoints {
 
 impl Endpoints {
     /// The command that connects `redis-cli` to this server, if its bank is open.
-    pub fn redis_cli(&self) -> String {
+    pub(crate) fn redis_cli(&self) -> String {
         match self.client.host() {
             "127.0.0.1" => format!("redis-cli -p {}", self.client.port()),
             host => format!("redis-cli -h {host} -p {}", self.client.port()),

@@ -10,14 +10,14 @@ use crate::protocol::txn::{Answer, Coordinator, Input, Output};
 use crate::types::{NodeId, Time};
 
 /// A coordinator and the connections that it dials.
-pub struct CoordinatorIo {
+pub(crate) struct CoordinatorIo {
     pub conns: Conns,
     pub coordinator: Coordinator,
 }
 
 impl CoordinatorIo {
     /// Passes one item to the coordinator. Returns the reason if a server rejected this client.
-    pub fn take(&mut self, now: Time, item: Item, out: &mut Output) -> Option<String> {
+    pub(crate) fn take(&mut self, now: Time, item: Item, out: &mut Output) -> Option<String> {
         // The coordinator accepts no connections.
         let Role::Dialled(from) = item.role else { return None };
         let input = match item.received {
@@ -33,12 +33,12 @@ impl CoordinatorIo {
 
     /// Ends a turn: sends requests and dials servers as the coordinator asks. If a request cannot
     /// be sent, `out` may hold further answers, and the caller runs another turn.
-    pub fn end_turn(&mut self, now: Time, out: &mut Output) -> Vec<Answer> {
+    pub(crate) fn end_turn(&mut self, now: Time, out: &mut Output) -> Vec<Answer> {
         self.end_turn_seen(now, out, |_, _| {})
     }
 
     /// Like [`CoordinatorIo::end_turn`], and shows the requests to `see` before they leave.
-    pub fn end_turn_seen(
+    pub(crate) fn end_turn_seen(
         &mut self,
         now: Time,
         out: &mut Output,
@@ -69,11 +69,11 @@ impl CoordinatorIo {
 /// The last reason that each server gave for rejecting this end. It avoids logging the same reason
 /// at every retry.
 #[derive(Default)]
-pub struct Refusals(BTreeMap<NodeId, String>);
+pub(crate) struct Refusals(BTreeMap<NodeId, String>);
 
 impl Refusals {
     /// Records a reason. Returns whether it differs from the previous one.
-    pub fn is_news(&mut self, from: NodeId, why: &str) -> bool {
+    pub(crate) fn is_news(&mut self, from: NodeId, why: &str) -> bool {
         self.0.insert(from, why.to_string()).is_none_or(|before| before != why)
     }
 }

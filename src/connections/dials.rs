@@ -73,7 +73,7 @@ impl Dial {
 impl Conns {
     /// The connection to `server`. Dials if there is none, unless the last failure is too recent.
     /// Frames may be queued on the connection at once.
-    pub fn dial(&mut self, now: Time, server: NodeId, opener: Opener) -> Option<usize> {
+    pub(crate) fn dial(&mut self, now: Time, server: NodeId, opener: Opener) -> Option<usize> {
         let dial = self.dials.entry(server).or_default();
         if dial.token.is_some() || dial.retry_at > now {
             return dial.token;
@@ -130,7 +130,7 @@ impl Conns {
     /// and starts at a second when a connection is opened (section 2.1). After a network failure of
     /// some seconds, the connection would stay silent for as long again. A firewall may also drop a
     /// connection without notifying either end.
-    pub fn close_silent_peers(&mut self, now: Time, peers: &[NodeId], received: &mut Vec<Item>) {
+    pub(crate) fn close_silent_peers(&mut self, now: Time, peers: &[NodeId], received: &mut Vec<Item>) {
         let election = self.context.timeouts.election();
         for peer in peers {
             let Some(dial) = self.dials.get(peer) else { continue };
@@ -155,7 +155,7 @@ impl Conns {
     /// Notes that a process of `server` has been heard. If it is a new one, and the connection to
     /// that server is stuck, it is closed and may be dialled again at once: TCP would retry only
     /// after the server has stopped waiting for its witnesses (S4).
-    pub fn has_started(&mut self, now: Time, server: NodeId, process: u64, received: &mut Vec<Item>) {
+    pub(crate) fn has_started(&mut self, now: Time, server: NodeId, process: u64, received: &mut Vec<Item>) {
         let dial = self.dials.entry(server).or_default();
         if dial.process.replace(process) == Some(process) {
             return;
@@ -176,7 +176,7 @@ impl Conns {
     }
 
     /// Dials the servers whose names have been resolved.
-    pub fn dial_resolved(&mut self, now: Time) {
+    pub(crate) fn dial_resolved(&mut self, now: Time) {
         let waiting = self.dials.iter().filter_map(|(server, dial)| Some((*server, dial.waits?)));
         for (server, opener) in waiting.collect::<Vec<_>>() {
             self.dial(now, server, opener);
@@ -184,13 +184,13 @@ impl Conns {
     }
 
     /// The connection that this end dialled to `server`, if there is one.
-    pub fn dialled(&self, server: NodeId) -> Option<usize> {
+    pub(crate) fn dialled(&self, server: NodeId) -> Option<usize> {
         self.dials.get(&server)?.token
     }
 
     /// When a failed connection to one of `servers` may be retried. Other servers are dialled on
     /// demand.
-    pub fn redial_due(&self, servers: &[NodeId]) -> Option<Time> {
+    pub(crate) fn redial_due(&self, servers: &[NodeId]) -> Option<Time> {
         let dials = servers.iter().filter_map(|s| self.dials.get(s));
         dials.filter(|d| d.token.is_none() && d.waits.is_none()).map(|d| d.retry_at).min()
     }

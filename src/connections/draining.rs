@@ -27,7 +27,7 @@ pub(super) struct Draining {
 
 impl Conns {
     /// Closes a connection once its queued data is sent. The owner sees it as closed at once.
-    pub fn drain(&mut self, token: usize, why: &str, received: &mut Vec<Item>) {
+    pub(crate) fn drain(&mut self, token: usize, why: &str, received: &mut Vec<Item>) {
         let Some(conn) = self.forget(token, why, received) else { return };
         let until = self.now + PATIENCE;
         self.draining.insert(token, Draining { connection: conn.connection, until, behind: None });
@@ -46,7 +46,7 @@ impl Conns {
     }
 
     /// Whether all closed connections have sent their queued data.
-    pub fn has_drained(&self) -> bool {
+    pub(crate) fn has_drained(&self) -> bool {
         self.draining.is_empty()
     }
 

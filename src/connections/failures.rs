@@ -60,7 +60,7 @@ impl Failures {
     }
 
     /// Returns the counts that were added after `earlier`, or `None` if one of them has fallen.
-    pub fn since(mut self, earlier: &Failures) -> Option<Failures> {
+    pub(crate) fn since(mut self, earlier: &Failures) -> Option<Failures> {
         for (now, then) in self.aborted.iter_mut().zip(earlier.aborted) {
             *now = now.checked_sub(then)?;
         }
@@ -69,7 +69,7 @@ impl Failures {
     }
 
     /// Returns each reason that occurred, with its number of transactions.
-    pub fn aborted(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+    pub(crate) fn aborted(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         let names = Reason::ALL.into_iter().map(Reason::name).chain(OTHER_REASONS);
         names.zip(self.aborted).filter(|(_, count)| *count > 0)
     }
@@ -77,7 +77,7 @@ impl Failures {
 
 /// Passes the failures of a program's own coordinator to a server.
 #[derive(Default)]
-pub struct Reporter {
+pub(crate) struct Reporter {
     /// The failures since the last report.
     pub unsent: Failures,
     /// The server that answered last, and so is most likely up.
@@ -87,12 +87,12 @@ pub struct Reporter {
 
 impl Reporter {
     /// Lets the next report leave without a pause.
-    pub fn hurry(&mut self) {
+    pub(crate) fn hurry(&mut self) {
         self.due = Time::default();
     }
 
     /// Queues a report if one is due. Without a connection, the failures wait for a later call.
-    pub fn report(&mut self, now: Time, conns: &mut Conns) {
+    pub(crate) fn report(&mut self, now: Time, conns: &mut Conns) {
         if now < self.due || self.unsent == Failures::default() {
             return;
         }

@@ -114,7 +114,7 @@ impl Finding {
     }
 
     /// Lets the reporter's page `/readyz` fail. One cause must not do that to all servers.
-    pub fn unready(self) -> Finding {
+    pub(crate) fn unready(self) -> Finding {
         Finding { is_unready: true, ..self }
     }
 

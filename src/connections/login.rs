@@ -12,11 +12,11 @@ use crate::security::users::{User, UserRole, Users};
 use crate::types::{AccountId, NodeId};
 
 /// Why a connection ends.
-pub const OUTDATED: &str = "the rights of its user have changed; connect again";
+pub(crate) const OUTDATED: &str = "the rights of its user have changed; connect again";
 
 /// The identity that the other end of a connection has proved.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub enum Login {
+pub(crate) enum Login {
     /// This server asks nobody for a login.
     #[default]
     Open,
@@ -27,7 +27,7 @@ pub enum Login {
 }
 
 /// A client that sends a request.
-pub struct Visitor {
+pub(crate) struct Visitor {
     pub token: usize,
     pub remote: Option<SocketAddr>,
     /// An error says why the connection is refused; see [`Login::of`].
@@ -36,7 +36,7 @@ pub struct Visitor {
 
 /// Why a login does not allow an operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Denied {
+pub(crate) enum Denied {
     NotLoggedIn,
     /// The user's role does not include the operation.
     Role(Arc<str>),
@@ -60,7 +60,7 @@ impl Login {
     /// # Errors
     ///
     /// The connection has to be encrypted and is not, or the certificate is of no present user.
-    pub fn of(
+    pub(crate) fn of(
         security: Option<&Security>,
         is_encrypted: bool,
         certificate: Option<&Certificate>,
@@ -92,7 +92,7 @@ impl Login {
     }
 
     /// Whether the other end may give orders to servers, and write to their logs.
-    pub fn is_operator(&self) -> bool {
+    pub(crate) fn is_operator(&self) -> bool {
         match self {
             Login::Open | Login::Server(_) => true,
             Login::Missing => false,
@@ -105,7 +105,7 @@ impl Login {
     /// # Errors
     ///
     /// The first reason against it.
-    pub fn check(&self, op: &Op) -> Result<(), Denied> {
+    pub(crate) fn check(&self, op: &Op) -> Result<(), Denied> {
         let (name, user) = match self {
             Login::Open | Login::Server(_) => return Ok(()),
             Login::Missing => return Err(Denied::NotLoggedIn),
@@ -123,7 +123,7 @@ impl Login {
     }
 
     /// Whether the rights of the user have changed since the login.
-    pub fn is_outdated(&self, users: &Users) -> bool {
+    pub(crate) fn is_outdated(&self, users: &Users) -> bool {
         match self {
             Login::User(name, user) => users.0.get(&**name) != Some(&**user),
             _ => false,
@@ -131,7 +131,7 @@ impl Login {
     }
 
     /// For logs.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match self {
             Login::Open => "somebody".into(),
             Login::Missing => "somebody without a login".into(),
@@ -147,7 +147,7 @@ impl Conns {
     /// # Errors
     ///
     /// See [`Login::of`].
-    pub fn login(&mut self, token: usize) -> Result<&Login, String> {
+    pub(crate) fn login(&mut self, token: usize) -> Result<&Login, String> {
         let Some(conn) = self.conns.get_mut(&token) else { return Err("the connection is closed".into()) };
         if conn.login.is_none() {
             let (is_encrypted, certificate) = (conn.connection.is_encrypted(), conn.connection.peer());
@@ -157,7 +157,7 @@ impl Conns {
     }
 
     /// The other end of a connection, as a gateway needs to know it.
-    pub fn visitor(&mut self, token: usize) -> Visitor {
+    pub(crate) fn visitor(&mut self, token: usize) -> Visitor {
         let remote = self.conns.get(&token).map(|conn| conn.remote);
         let login = self.login(token).cloned();
         if login.as_ref().is_ok_and(|login| *login != Login::Missing) {
@@ -167,7 +167,7 @@ impl Conns {
     }
 
     /// Reads as many requests of this client as of others, because it has logged in.
-    pub fn admit(&mut self, token: usize) {
+    pub(crate) fn admit(&mut self, token: usize) {
         if let Some(conn) = self.conns.get_mut(&token) {
             conn.is_admitted = true;
         }

@@ -4,23 +4,23 @@
 //! lost messages: a queued frame may be lost with its connection, and messages to a peer are
 //! dropped while its send buffer is full.
 
-pub mod activity;
+pub(crate) mod activity;
 pub mod admin;
 pub mod call;
 pub mod clock;
 mod connection_limit;
 mod context;
-pub mod coordinator_io;
+pub(crate) mod coordinator_io;
 mod dials;
 mod draining;
-pub mod failures;
+pub(crate) mod failures;
 pub mod findings;
-pub mod login;
+pub(crate) mod login;
 pub mod order;
-pub mod reach;
+pub(crate) mod reach;
 mod read;
 mod received;
-pub mod refusals;
+pub(crate) mod refusals;
 pub mod status;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -43,7 +43,8 @@ use crate::security::Security;
 use crate::types::{NodeId, Time};
 
 pub use context::{Context, Endpoints};
-pub use received::{Item, Received, Role};
+pub use received::Role;
+pub(crate) use received::{Item, Received};
 
 /// A connection is given up after four time-outs for unreachable servers without an
 /// acknowledgement, but not before this.
@@ -157,7 +158,7 @@ fn name(role: Role, remote: SocketAddr) -> String {
 }
 
 /// The connections of one event loop.
-pub struct Conns {
+pub(crate) struct Conns {
     pub context: Context,
     /// What this end tells every server that it dials.
     pub capabilities: Capabilities,
@@ -192,7 +193,7 @@ pub struct Conns {
 impl Conns {
     /// Tokens below `first_token` belong to the caller. Tokens are never reused, so a late event
     /// cannot reach a wrong connection. `waker` wakes the loop when a name has been resolved.
-    pub fn new(context: Context, registry: Registry, waker: Arc<Waker>, first_token: usize) -> Conns {
+    pub(crate) fn new(context: Context, registry: Registry, waker: Arc<Waker>, first_token: usize) -> Conns {
         Conns {
             security: context.security().cloned(),
             context,
@@ -217,35 +218,35 @@ impl Conns {
     }
 
     /// Bytes received and sent on all connections since the start.
-    pub fn bytes(&self) -> (u64, u64) {
+    pub(crate) fn bytes(&self) -> (u64, u64) {
         self.conns
             .values()
             .fold(self.bytes_closed, |(i, o), c| (i + c.connection.bytes_in(), o + c.connection.bytes_out()))
     }
 
     /// Whether a dialled connection has completed its handshake.
-    pub fn is_usable(&self, token: usize) -> bool {
+    pub(crate) fn is_usable(&self, token: usize) -> bool {
         self.conns.get(&token).is_some_and(|conn| conn.is_announced)
     }
 
-    pub fn role(&self, token: usize) -> Option<Role> {
+    pub(crate) fn role(&self, token: usize) -> Option<Role> {
         self.conns.get(&token).map(|c| c.role)
     }
 
     /// The other end of a connection, for logs.
-    pub fn name(&self, token: usize) -> String {
+    pub(crate) fn name(&self, token: usize) -> String {
         self.conns.get(&token).map_or_else(|| "somebody".into(), Conn::name)
     }
 
     /// The audience of the listener that accepted a connection.
-    pub fn audience(&self, token: usize) -> Option<Audience> {
+    pub(crate) fn audience(&self, token: usize) -> Option<Audience> {
         self.conns.get(&token).map(|c| c.audience)
     }
 
     /// Adds an accepted connection. It may stay silent for any time, because libraries connect long
     /// before their first request, and people type slowly. At the connection limit, the connection
     /// that has been idle for longest is closed.
-    pub fn accepted(
+    pub(crate) fn accepted(
         &mut self,
         now: Time,
         stream: TcpStream,
@@ -306,7 +307,7 @@ impl Conns {
     /// Assigns a role, and the limits that go with it, to a connection whose handshake is done. A
     /// peer has only one connection: an older one, which the peer has given up or which belongs to
     /// another process of its name, is closed.
-    pub fn greet(&mut self, token: usize, role: Role) {
+    pub(crate) fn greet(&mut self, token: usize, role: Role) {
         if let Role::Peer(server) = role {
             self.dials.entry(server).or_default().unheard = None;
             let older: Vec<usize> =
@@ -330,7 +331,7 @@ impl Conns {
 
     /// Queues a message. Returns `false`, and queues nothing, if the connection is closed or its
     /// buffer is full.
-    pub fn send<T: Serialize>(&mut self, token: usize, kind: u8, message: &T) -> bool {
+    pub(crate) fn send<T: Serialize>(&mut self, token: usize, kind: u8, message: &T) -> bool {
         let Some(conn) = self.conns.get_mut(&token) else { return false };
         let queued = conn.connection.queue(kind, |out| codec::encode(message, out));
         if queued {
@@ -346,12 +347,12 @@ impl Conns {
 
     /// Whether a connection can take replies. When its client has read earlier ones, the next turn
     /// follows at once.
-    pub fn takes_replies(&self, token: usize) -> bool {
+    pub(crate) fn takes_replies(&self, token: usize) -> bool {
         self.conns.get(&token).is_none_or(|conn| !conn.connection.is_full())
     }
 
     /// Queues `count` replies in RESP, encoded in `bytes`.
-    pub fn reply(&mut self, token: usize, count: usize, bytes: &[u8]) {
+    pub(crate) fn reply(&mut self, token: usize, count: usize, bytes: &[u8]) {
         let Some(conn) = self.conns.get_mut(&token) else { return };
         conn.unanswered = conn.unanswered.saturating_sub(count);
         let resumes = conn.resumes_below.take_if(|count| conn.unanswered < *count).is_some();
@@ -369,12 +370,12 @@ impl Conns {
     /// Sets how many unanswered requests each Redis client may have, at least one. The server does
     /// not read more until half of them are answered: reading and refusing them would take time
     /// from other clients.
-    pub fn set_pipeline(&mut self, requests: usize) {
+    pub(crate) fn set_pipeline(&mut self, requests: usize) {
         self.pipeline = requests.clamp(1, PIPELINE);
     }
 
     /// Handles an event for one of these connections.
-    pub fn wake(&mut self, event: &Event) {
+    pub(crate) fn wake(&mut self, event: &Event) {
         let Token(token) = event.token();
         if let Some(conn) = self.conns.get_mut(&token) {
             conn.connection.announce(event);
@@ -391,13 +392,13 @@ impl Conns {
     }
 
     /// Whether data can be read without waiting for an event.
-    pub fn has_more(&self) -> bool {
+    pub(crate) fn has_more(&self) -> bool {
         !self.ready.is_empty()
     }
 
     /// Reads and decodes what has arrived. Servers and operators come first, each up to its own
     /// budget. Clients share the budget of the turn.
-    pub fn receive(&mut self, now: Time, received: &mut Vec<Item>) {
+    pub(crate) fn receive(&mut self, now: Time, received: &mut Vec<Item>) {
         self.now = now;
         let is_client = |conn: &Conn| conn.role.is_client();
         let (clients, others): (BTreeSet<usize>, BTreeSet<usize>) = std::mem::take(&mut self.ready)
@@ -472,7 +473,7 @@ impl Conns {
 
     /// Does periodic work: frees the buffers of quiet connections, since most connections are idle
     /// most of the time, and reports refused connections.
-    pub fn tend(&mut self, now: Time) {
+    pub(crate) fn tend(&mut self, now: Time) {
         self.expire_draining(now);
         if now < self.quiet_at {
             return;
@@ -488,7 +489,7 @@ impl Conns {
     }
 
     /// Writes queued data as far as the sockets accept it. Writable events trigger the rest.
-    pub fn flush(&mut self, received: &mut Vec<Item>) {
+    pub(crate) fn flush(&mut self, received: &mut Vec<Item>) {
         let mut broken = std::mem::take(&mut self.broken);
         broken.extend(self.flush_all());
         for (token, error) in broken {
@@ -498,7 +499,7 @@ impl Conns {
 
     /// Like [`Conns::flush`], but closes nothing. Broken connections are remembered for the next
     /// flush, because the system reports a refused connection only once.
-    pub fn flush_quietly(&mut self) {
+    pub(crate) fn flush_quietly(&mut self) {
         let broken = self.flush_all();
         self.broken.extend(broken);
     }
@@ -522,7 +523,7 @@ impl Conns {
     }
 
     /// Closes a connection and reports that.
-    pub fn close(&mut self, token: usize, why: &str, received: &mut Vec<Item>) {
+    pub(crate) fn close(&mut self, token: usize, why: &str, received: &mut Vec<Item>) {
         let Some(mut conn) = self.forget(token, why, received) else { return };
         let _ = conn.connection.flush();
     }
@@ -556,7 +557,7 @@ impl Conns {
 
     /// Closes all connections at once and discards their queued data. The connections of operators
     /// stay open: an operator who disconnects the server still needs the answer.
-    pub fn close_all(&mut self, received: &mut Vec<Item>) {
+    pub(crate) fn close_all(&mut self, received: &mut Vec<Item>) {
         self.draining.clear();
         let closed: Vec<_> = self.conns.extract_if(|_, conn| conn.role != Role::Admin).collect();
         for (token, conn) in closed {

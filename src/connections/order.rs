@@ -51,7 +51,7 @@ pub enum Order {
 
 impl Order {
     /// Whether every user may give the order. It changes nothing, and is answered at once.
-    pub fn is_question(&self) -> bool {
+    pub(crate) fn is_question(&self) -> bool {
         use Order::{Accounts, Activity, Balances, Status};
         matches!(self, Status | Balances(_) | Activity { .. } | Accounts { at_least: 0 })
     }
@@ -82,13 +82,13 @@ pub enum Report {
 }
 
 /// The first version of the wire format in which a status comes with its findings.
-pub const FINDINGS_VERSION: u32 = 12;
+pub(crate) const FINDINGS_VERSION: u32 = 12;
 /// The first version in which samples come with their tallies.
-pub const TALLIES_VERSION: u32 = 13;
+pub(crate) const TALLIES_VERSION: u32 = 13;
 
 impl Report {
     /// The report as it is sent to a program whose newest wire version is `version`.
-    pub fn packed(self, version: u32) -> Report {
+    pub(crate) fn packed(self, version: u32) -> Report {
         match self {
             Report::Status(mut status) if version >= FINDINGS_VERSION => {
                 let findings = std::mem::take(&mut status.findings);
@@ -103,7 +103,7 @@ impl Report {
     }
 
     /// Reverses [`Report::packed`].
-    pub fn unpacked(self) -> Report {
+    pub(crate) fn unpacked(self) -> Report {
         match self {
             Report::StatusWithFindings(mut status, findings) => {
                 status.findings = findings;
@@ -124,7 +124,7 @@ impl Report {
 
 /// The answer to operators who ask for balances or transactions while this server's state is
 /// disputed: a state that may be wrong is not shown to anybody (P4).
-pub fn withheld(shard: &Shard) -> Option<Report> {
+pub(crate) fn withheld(shard: &Shard) -> Option<Report> {
     shard.is_silent().then(|| {
         let why = "other servers have another state, and it is not known yet who is right; ask again later";
         Report::Failed(format!("{}: {why}", shard.id()))
@@ -144,7 +144,7 @@ pub(crate) mod tests {
     use crate::types::{NodeId, ShardId, Time};
 
     /// S1, whose state differs from that of S2, and which does not hear S3.
-    pub fn disputed() -> Shard {
+    pub(crate) fn disputed() -> Shard {
         let (topology, timeouts, now) = (Topology::default(), Timeouts::default(), Time(1_000_000));
         let [s1, s2, s3] = [1, 2, 3].map(NodeId);
         let restored = DurableState::default();

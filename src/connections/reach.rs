@@ -15,7 +15,7 @@ const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
 
 /// Why a server cannot be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Trouble<'a> {
+pub(crate) enum Trouble<'a> {
     /// One end refuses the hello or the certificate of the other.
     Refused(&'a str),
     Unreachable(&'a str),
@@ -92,7 +92,7 @@ impl Attempts {
 impl Conns {
     /// The servers to which connections fail, and why. A trouble ends only if its server is dialled
     /// again.
-    pub fn troubles(&self, now: Time) -> impl Iterator<Item = (NodeId, Trouble<'_>)> {
+    pub(crate) fn troubles(&self, now: Time) -> impl Iterator<Item = (NodeId, Trouble<'_>)> {
         self.dials.iter().filter_map(move |(server, dial)| Some((*server, dial.reach.trouble(now)?)))
     }
 }

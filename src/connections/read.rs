@@ -217,7 +217,6 @@ fn decode(role: Role, frame: Frame<'_>) -> Result<Received, String> {
         (Role::Admin, kind::ADMIN) => codec::decode(frame.payload).map(Received::Order),
         (Role::Dialled(_), kind::RESPONSE) => codec::decode(frame.payload).map(Received::Response),
         (Role::Dialled(_), kind::CALL_ANSWER) => codec::decode(frame.payload).map(Received::CallAnswer),
-        (Role::Dialled(_), kind::REPORT) => codec::decode(frame.payload).map(Received::Report),
         (Role::Dialled(_), kind::REJECT) => codec::decode_rejection(frame.payload).map(Received::Reject),
         (_, kind) => Err(format!("a frame of kind {kind} has no place here")),
     }

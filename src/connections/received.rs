@@ -3,7 +3,7 @@
 use crate::codec::{Capabilities, Hello};
 use crate::connections::call::{Call, CallAnswer};
 use crate::connections::failures::Failures;
-use crate::connections::order::{Order, Report};
+use crate::connections::order::Order;
 use crate::protocol::paxos::Message;
 use crate::protocol::shard::witness::Testimony;
 use crate::protocol::txn::message::{Request, Response};
@@ -37,7 +37,7 @@ impl Role {
 
 /// One decoded message, or a change of the connection.
 #[derive(Debug)]
-pub enum Received {
+pub(crate) enum Received {
     Hello(Hello),
     /// Follows the hello.
     Capabilities(Capabilities),
@@ -50,7 +50,6 @@ pub enum Received {
     Call(Call),
     CallAnswer(CallAnswer),
     Order(Order),
-    Report(Report),
     Reject(String),
     /// A request in RESP, or a protocol error, after which nothing more follows.
     Resp(Result<Args, ProtocolError>),
@@ -61,7 +60,7 @@ pub enum Received {
 
 /// A message and its connection. The item includes the role because the connection may be closed by
 /// the time the item is handled.
-pub struct Item {
+pub(crate) struct Item {
     pub token: usize,
     pub role: Role,
     pub received: Received,

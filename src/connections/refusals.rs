@@ -13,11 +13,11 @@ const BURST: u32 = 1000;
 
 /// Connections that break the protocol. All threads of a process share a log, because they share a
 /// disk.
-pub static CONNECTIONS: RefusalLog = RefusalLog::new();
+pub(crate) static CONNECTIONS: RefusalLog = RefusalLog::new();
 /// Wrong passwords, and whatever a login does not allow.
-pub static LOGINS: RefusalLog = RefusalLog::new();
+pub(crate) static LOGINS: RefusalLog = RefusalLog::new();
 
-pub struct RefusalLog(Mutex<Lines>);
+pub(crate) struct RefusalLog(Mutex<Lines>);
 
 struct Lines {
     /// When all lines until now would have been written at one in each pause.
@@ -32,7 +32,7 @@ impl RefusalLog {
     }
 
     /// Logs a refusal, unless there were too many lately.
-    pub fn log(&self, what: impl Display) {
+    pub(crate) fn log(&self, what: impl Display) {
         let line = self.0.lock().next(what, Instant::now());
         if let Some(line) = line {
             log::warn!("{line}");

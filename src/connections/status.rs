@@ -138,7 +138,7 @@ impl Status {
     /// A copy without the long parts, so that frequent readers hold the lock only briefly. It lacks
     /// the elections, and has only [`Durations`](crate::metrics::Durations) instead of full
     /// latencies.
-    pub fn brief(&self) -> Status {
+    pub(crate) fn brief(&self) -> Status {
         let metrics = ServerMetrics {
             sync_latency: Latencies::default(),
             led_latency: Latencies::default(),
@@ -151,14 +151,14 @@ impl Status {
 }
 
 /// Explains what a new bank waits for.
-pub fn awaits(silent: &[NodeId]) -> String {
+pub(crate) fn awaits(silent: &[NodeId]) -> String {
     let names: Vec<String> = silent.iter().map(NodeId::to_string).collect();
     let are = if names.len() == 1 { "is" } else { "are" };
     format!("a new bank begins when all servers of its cluster answer; {} {are} silent", names.join(", "))
 }
 
 /// Explains which damaged slots stop the cluster.
-pub fn lost(slots: &[(Slot, Slot)], decided: bool) -> String {
+pub(crate) fn lost(slots: &[(Slot, Slot)], decided: bool) -> String {
     let run =
         |(from, to): &(Slot, Slot)| if from == to { from.to_string() } else { format!("{from} to {to}") };
     let named = match &slots.iter().map(run).collect::<Vec<_>>()[..] {

@@ -4,7 +4,7 @@
 //! [`history`] decides whether a bank that does one thing at a time could have given clients their
 //! answers. [`workload`] generates random set files, and [`bench`] measures a running bank.
 
-pub mod bench;
+pub(crate) mod bench;
 pub mod history;
-pub mod sim;
+pub(crate) mod sim;
 pub mod workload;

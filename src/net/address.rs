@@ -140,12 +140,12 @@ impl Address {
         port.expect("an address ends with its port")
     }
 
-    pub fn host(&self) -> &str {
+    pub(crate) fn host(&self) -> &str {
         self.text.rsplit_once(':').map_or("", |(host, _)| host)
     }
 
     /// Whether the host is an IP address, which needs no look-up.
-    pub fn is_literal(&self) -> bool {
+    pub(crate) fn is_literal(&self) -> bool {
         self.text.parse::<SocketAddr>().is_ok()
     }
 
@@ -155,7 +155,7 @@ impl Address {
     /// # Errors
     ///
     /// `host` is not a valid host.
-    pub fn with_host(&self, host: &str) -> Result<Address, String> {
+    pub(crate) fn with_host(&self, host: &str) -> Result<Address, String> {
         let (_, port) = self.text.rsplit_once(':').unwrap_or_default();
         let text = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         text.parse()
@@ -163,7 +163,7 @@ impl Address {
 }
 
 /// Looks up names without blocking the caller.
-pub struct Resolver {
+pub(crate) struct Resolver {
     /// The names in question, each with its answer once there is one.
     asked: Arc<Mutex<HashMap<String, Option<Found>>>>,
     waker: Arc<Waker>,
@@ -173,7 +173,7 @@ type Found = io::Result<Vec<SocketAddr>>;
 
 impl Resolver {
     /// Creates a resolver that wakes `waker` whenever an answer arrives.
-    pub fn new(waker: Arc<Waker>) -> Resolver {
+    pub(crate) fn new(waker: Arc<Waker>) -> Resolver {
         Resolver { asked: Arc::default(), waker }
     }
 
@@ -184,7 +184,7 @@ impl Resolver {
     /// # Errors
     ///
     /// See [`Address::resolve`]. It also fails if no thread can be started.
-    pub fn resolve(&self, address: &Address) -> Option<Found> {
+    pub(crate) fn resolve(&self, address: &Address) -> Option<Found> {
         if let Ok(literal) = address.text.parse() {
             return Some(Ok(vec![literal]));
         }

@@ -21,7 +21,7 @@ pub(super) enum Channel {
 impl Channel {
     /// Reads bytes. Returns how many, and whether more may follow without another event. See
     /// [`Session::read`].
-    pub fn read(
+    pub(crate) fn read(
         &mut self,
         mut socket: &TcpStream,
         space: &mut [u8],
@@ -50,7 +50,7 @@ impl Channel {
     }
 
     /// Writes bytes. Returns how many were taken.
-    pub fn write(&mut self, mut socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
+    pub(crate) fn write(&mut self, mut socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Channel::Encrypted(session) => session.write(&mut socket, bytes),
             _ => socket.write(bytes),
@@ -58,26 +58,26 @@ impl Channel {
     }
 
     /// Sends the bytes that were taken earlier and have not left yet.
-    pub fn flush(&mut self, mut socket: &TcpStream) -> io::Result<()> {
+    pub(crate) fn flush(&mut self, mut socket: &TcpStream) -> io::Result<()> {
         match self {
             Channel::Encrypted(session) => session.send(&mut socket),
             _ => Ok(()),
         }
     }
 
-    pub fn wants_write(&self) -> bool {
+    pub(crate) fn wants_write(&self) -> bool {
         matches!(self, Channel::Encrypted(session) if session.wants_write())
     }
 
     /// Notes that an event may have announced new bytes.
-    pub fn look_again(&mut self) {
+    pub(crate) fn look_again(&mut self) {
         if let Channel::Encrypted(session) = self {
             session.look_again();
         }
     }
 
     /// Ends the stream in this direction, once everything has left.
-    pub fn end(&mut self, socket: &TcpStream) -> io::Result<()> {
+    pub(crate) fn end(&mut self, socket: &TcpStream) -> io::Result<()> {
         if let Channel::Encrypted(session) = self {
             session.say_farewell();
             // If the socket takes no more, the other end misses only the farewell.
@@ -89,14 +89,14 @@ impl Channel {
         socket.shutdown(std::net::Shutdown::Write)
     }
 
-    pub fn session(&self) -> Option<&Session> {
+    pub(crate) fn session(&self) -> Option<&Session> {
         match self {
             Channel::Encrypted(session) => Some(session),
             _ => None,
         }
     }
 
-    pub fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         if let Channel::Encrypted(session) = self {
             session.release();
         }

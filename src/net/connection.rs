@@ -95,7 +95,7 @@ impl Connection {
     }
 
     /// Like [`Connection::connect`], with encryption. The other end must prove that it is `server`.
-    pub fn connect_encrypted(
+    pub(crate) fn connect_encrypted(
         addr: SocketAddr,
         limits: Limits,
         security: &Security,
@@ -147,7 +147,7 @@ impl Connection {
     ///
     /// After about this time the system ends the connection if the peer does not acknowledge or
     /// accept data. On an idle connection, it sends probes.
-    pub fn give_up_after(&self, patience: Duration) -> io::Result<()> {
+    pub(crate) fn give_up_after(&self, patience: Duration) -> io::Result<()> {
         let millis = u32::try_from(patience.as_millis()).unwrap_or(u32::MAX);
         let socket = self.stream.as_fd();
         sockopt::set_tcp_user_timeout(socket, millis)?;
@@ -158,13 +158,13 @@ impl Connection {
 
     /// Makes the system discard undelivered data when the connection closes, instead of sending it
     /// again. Late data would seem to come from a new connection.
-    pub fn forget_undelivered(&self) -> io::Result<()> {
+    pub(crate) fn forget_undelivered(&self) -> io::Result<()> {
         Ok(sockopt::set_socket_linger(self.stream.as_fd(), Some(Duration::ZERO))?)
     }
 
     /// Returns how long the peer has been silent, if the system had to retransmit and has no answer
     /// yet.
-    pub fn unanswered(&self) -> Option<Duration> {
+    pub(crate) fn unanswered(&self) -> Option<Duration> {
         let mut info: MaybeUninit<libc::tcp_info> = MaybeUninit::zeroed();
         let mut size = size_of::<libc::tcp_info>() as libc::socklen_t;
         // SAFETY: the socket is open, and the system writes at most `size` bytes. Zeros are valid
@@ -178,7 +178,7 @@ impl Connection {
     }
 
     /// Replaces the limits once the peer is known.
-    pub fn set_limits(&mut self, limits: Limits) {
+    pub(crate) fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
     }
 
@@ -222,7 +222,7 @@ impl Connection {
     }
 
     /// Reads like [`fill`](Self::fill), with a budget of the caller's choice.
-    pub fn fill_up_to(&mut self, mut budget: usize) -> io::Result<ReadStatus> {
+    pub(crate) fn fill_up_to(&mut self, mut budget: usize) -> io::Result<ReadStatus> {
         if !self.finish_connect()? {
             return Ok(ReadStatus::Drained);
         }
@@ -264,7 +264,7 @@ impl Connection {
     }
 
     /// Removes the first `count` bytes of [`pending`](Self::pending).
-    pub fn consume(&mut self, count: usize) {
+    pub(crate) fn consume(&mut self, count: usize) {
         self.received.consume(count);
     }
 
@@ -339,7 +339,7 @@ impl Connection {
     }
 
     /// Whether bytes wait for the socket.
-    pub fn wants_write(&self) -> bool {
+    pub(crate) fn wants_write(&self) -> bool {
         self.queued_bytes() > 0 || self.channel.wants_write()
     }
 
@@ -352,7 +352,7 @@ impl Connection {
     /// Reads and discards bytes after the end of this direction, up to `most` in all. Closing at
     /// once would reset a connection on which bytes still arrive, and a reset discards what was
     /// sent. Returns whether to go on after the next event.
-    pub fn discard(&self, discarded: &mut usize, most: usize) -> io::Result<bool> {
+    pub(crate) fn discard(&self, discarded: &mut usize, most: usize) -> io::Result<bool> {
         let mut buffer = [0; 16 * 1024];
         while *discarded < most {
             match (&self.stream).read(&mut buffer) {
@@ -368,12 +368,12 @@ impl Connection {
 
     /// Whether the bytes are encrypted. For an accepted connection, this is known once bytes have
     /// arrived.
-    pub fn is_encrypted(&self) -> bool {
+    pub(crate) fn is_encrypted(&self) -> bool {
         self.channel.session().is_some()
     }
 
     /// Whether the handshake of an encrypted connection is not done yet.
-    pub fn is_shaking_hands(&self) -> bool {
+    pub(crate) fn is_shaking_hands(&self) -> bool {
         self.channel.session().is_some_and(|session| !session.is_established())
     }
 

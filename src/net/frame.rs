@@ -142,7 +142,7 @@ impl FrameReader {
     }
 
     /// Removes the first `count` bytes, or all if there are fewer.
-    pub fn consume(&mut self, count: usize) {
+    pub(crate) fn consume(&mut self, count: usize) {
         self.start = self.start.saturating_add(count).min(self.end);
         if self.start == self.end {
             self.settle();
@@ -151,7 +151,7 @@ impl FrameReader {
 
     /// Number of bytes that wait to be taken. At the end of a stream, they belong to an incomplete
     /// frame.
-    pub fn pending_bytes(&self) -> usize {
+    pub(crate) fn pending_bytes(&self) -> usize {
         self.end - self.start
     }
 

@@ -21,18 +21,19 @@
 //! frame, checked in `connections`), reconnects, time-outs, and delivery guarantees. A queued frame
 //! may be lost with its connection. Paxos and the exactly-once ids tolerate that.
 
-pub mod address;
+pub(crate) mod address;
 mod channel;
-pub mod connection;
-pub mod frame;
-pub mod line;
-pub mod listen;
+pub(crate) mod connection;
+pub(crate) mod frame;
+pub(crate) mod line;
+pub(crate) mod listen;
 
-pub use address::{Address, Resolver};
-pub use connection::{Connection, Limits, ReadStatus};
-pub use frame::{Frame, FrameError, FrameReader, encode};
-pub use line::Line;
-pub use listen::{Accepted, SpareFd, accept, listen};
+pub use address::Address;
+pub(crate) use address::Resolver;
+pub(crate) use connection::{Connection, Limits, ReadStatus};
+pub(crate) use frame::{Frame, FrameReader, encode};
+pub(crate) use line::Line;
+pub(crate) use listen::{Accepted, SpareFd, accept, listen};
 
 /// Decides when a buffer frees memory: at once if it is far too large, otherwise after a period in
 /// which it stayed nearly empty. Freeing after every large frame would make a busy connection

@@ -50,7 +50,7 @@ impl Listing {
     }
 
     /// Takes out the keys of the committed transactions.
-    pub fn take_keys(&mut self) -> BTreeMap<TxnId, Vec<u8>> {
+    pub(crate) fn take_keys(&mut self) -> BTreeMap<TxnId, Vec<u8>> {
         let mut keys = std::mem::take(&mut self.keys);
         self.committed.iter().filter_map(|committed| keys.remove_entry(&committed.id)).collect()
     }
@@ -81,7 +81,7 @@ fn damaged(from: Slot, what: String) -> StorageError {
 /// # Errors
 ///
 /// The snapshot cannot be read, or its content does not match its digest (P4).
-pub fn check_snapshot<D: Disk>(
+pub(crate) fn check_snapshot<D: Disk>(
     disk: &D,
     identity: &Identity,
     info: SnapshotInfo,
@@ -111,7 +111,7 @@ impl Replay {
     }
 
     /// Describes the first damage in the log so far. It may have caused a gap.
-    pub fn damage(&self) -> Option<&str> {
+    pub(crate) fn damage(&self) -> Option<&str> {
         self.audit.damage()
     }
 

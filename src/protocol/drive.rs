@@ -220,7 +220,7 @@ pub fn divergence(error: &std::io::Error) -> Option<&Divergence> {
 }
 
 /// Returns the rules that caused an error of [`turn`], if the log needs a later release.
-pub fn newer_rules(error: &std::io::Error) -> Option<&NewerRules> {
+pub(crate) fn newer_rules(error: &std::io::Error) -> Option<&NewerRules> {
     error.get_ref()?.downcast_ref()
 }
 
@@ -266,7 +266,7 @@ pub(crate) struct Checked {
 }
 
 impl Checked {
-    pub fn new(image: Image, topology: &Topology, shard: ShardId) -> Checked {
+    pub(crate) fn new(image: Image, topology: &Topology, shard: ShardId) -> Checked {
         Checked { verifier: Verifier::new(image.info(), topology, shard), image }
     }
 }
@@ -410,7 +410,7 @@ pub fn restore(
 
 /// Makes a restored server a witness for its own cluster, and for the `reach` nearest ones on
 /// either side (S4). Its driver calls [`remember`] after each turn.
-pub fn watch<D: Disk>(shard: Shard, random: u64, wal: &Wal<D>, reach: u16) -> Shard {
+pub(crate) fn watch<D: Disk>(shard: Shard, random: u64, wal: &Wal<D>, reach: u16) -> Shard {
     let ((incarnation, origin), (reincarnation, bytes)) = (wal.counts_as(), wal.memory());
     let disk = DiskMark { incarnation, is_founder: origin == Origin::Founder, synced: wal.synced_bytes() };
     shard.with_witness(Start { memory: Memory::decode(reincarnation, bytes), disk, process: random, reach })
@@ -421,7 +421,7 @@ pub fn watch<D: Disk>(shard: Shard, random: u64, wal: &Wal<D>, reach: u16) -> Sh
 /// # Errors
 ///
 /// The disk failed, and the server must stop.
-pub fn remember<D: Disk>(shard: &mut Shard, wal: &mut Wal<D>) -> std::io::Result<()> {
+pub(crate) fn remember<D: Disk>(shard: &mut Shard, wal: &mut Wal<D>) -> std::io::Result<()> {
     let Some(witness) = shard.witness_mut() else { return Ok(()) };
     witness.remember(wal.synced_bytes(), |memory| wal.store_memory(memory.reincarnation(), &memory.encode()))
 }

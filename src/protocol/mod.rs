@@ -13,5 +13,5 @@ pub mod bank;
 pub mod drive;
 pub mod paxos;
 pub mod shard;
-pub mod statement;
+pub(crate) mod statement;
 pub mod txn;

@@ -25,7 +25,7 @@ const SUMMARY_BITS: usize = 1 << 19;
 
 /// A request for a statement, and the state from which it leads back.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Wanted {
+pub(crate) struct Wanted {
     pub account: AccountId,
     /// The most transfers to list.
     pub count: usize,
@@ -38,7 +38,7 @@ pub struct Wanted {
 
 /// Reads statements, and remembers which segments concern which accounts.
 #[derive(Default)]
-pub struct Reader {
+pub(crate) struct Reader {
     summaries: BTreeMap<u32, Summary>,
 }
 
@@ -48,7 +48,7 @@ impl Reader {
     /// # Errors
     ///
     /// The log cannot be read, or contradicts the balance.
-    pub fn read<D: Disk>(
+    pub(crate) fn read<D: Disk>(
         &mut self,
         log: &LogReader<D>,
         wanted: &Wanted,

@@ -129,7 +129,7 @@ static DESCRIPTIONS: LazyLock<Vec<(Reply, Reply)>> =
     LazyLock::new(|| REQUESTS.iter().map(|request| (request.info(), request.docs())).collect());
 
 /// Answers `COMMAND`. As in Redis, `INFO` has a null for an unknown name, and `DOCS` leaves it out.
-pub fn answer(query: &Query) -> Reply {
+pub(crate) fn answer(query: &Query) -> Reply {
     let places = |names: &[String]| -> Vec<Option<usize>> {
         match names {
             [] => (0..REQUESTS.len()).map(Some).collect(),

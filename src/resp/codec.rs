@@ -9,11 +9,11 @@ use std::borrow::Cow;
 use std::fmt;
 
 /// Maximum number of arguments of a request, its name included.
-pub const MAX_ARGS: usize = 16;
+pub(crate) const MAX_ARGS: usize = 16;
 /// Maximum size of an argument.
-pub const MAX_ARG_BYTES: usize = 256;
+pub(crate) const MAX_ARG_BYTES: usize = 256;
 /// Maximum size of an inline command, its line end included.
-pub const MAX_INLINE_BYTES: usize = 1024;
+pub(crate) const MAX_INLINE_BYTES: usize = 1024;
 /// Maximum size of a line that announces a length, its type and line end included.
 const MAX_LENGTH_LINE_BYTES: usize = 16;
 /// Maximum size of a request. For as many bytes, [`decode`] always returns a request or an error.
@@ -219,7 +219,7 @@ pub enum Reply {
 
 impl Reply {
     /// The reply to a request without a result.
-    pub const OK: Reply = Reply::Simple(Cow::Borrowed("OK"));
+    pub(crate) const OK: Reply = Reply::Simple(Cow::Borrowed("OK"));
 
     /// Appends the encoded reply to `out`.
     pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {

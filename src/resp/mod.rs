@@ -21,18 +21,19 @@
 //! of a request. The bank judges amount 0 and unknown accounts. Of RESP, push messages, attributes
 //! and quotes in inline commands are missing.
 
-pub mod catalog;
+pub(crate) mod catalog;
 pub mod codec;
 pub mod command;
-pub mod errors;
-pub mod outcome;
-pub mod parameters;
-pub mod transaction;
+pub(crate) mod errors;
+pub(crate) mod outcome;
+pub(crate) mod parameters;
+pub(crate) mod transaction;
 
-pub use codec::{Args, Protocol, ProtocolError, Reply, decode};
+pub(crate) use codec::ProtocolError;
+pub use codec::{Args, Protocol, Reply, decode};
 pub use command::{Client, Command, parse};
-pub use errors::ErrorCounts;
-pub use transaction::Transaction;
+pub(crate) use errors::ErrorCounts;
+pub(crate) use transaction::Transaction;
 
 #[cfg(test)]
 mod tests;

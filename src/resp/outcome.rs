@@ -6,7 +6,7 @@ use crate::types::{Reason, Session, TxnId};
 
 /// The request has no effect and never will. A repetition with the same ID gets the same answer, so
 /// a retry needs a new ID or none.
-pub fn refused(reason: Reason) -> Reply {
+pub(crate) fn refused(reason: Reason) -> Reply {
     let text = match reason {
         Reason::InvalidAmount => "INVALID the amount must be at least 1",
         Reason::SameAccount => "INVALID sender and receiver must be two accounts",
@@ -35,7 +35,7 @@ pub fn refused(reason: Reason) -> Reply {
 
 /// The outcome is not known yet. A repetition under another ID could move the money twice.
 /// `obstacle` is what keeps a shard from answering, if that is known.
-pub fn unknown(id: Option<TxnId>, has_key: bool, obstacle: Option<Reason>) -> Reply {
+pub(crate) fn unknown(id: Option<TxnId>, has_key: bool, obstacle: Option<Reason>) -> Reply {
     let advice = match id {
         None if has_key => "send it again with the same KEY".into(),
         Some(id) => {
@@ -48,56 +48,56 @@ pub fn unknown(id: Option<TxnId>, has_key: bool, obstacle: Option<Reason>) -> Re
 }
 
 /// A shard that the request needs lacks a majority.
-pub fn no_answer() -> Reply {
+pub(crate) fn no_answer() -> Reply {
     let text = "UNAVAILABLE too few servers of a shard are up to tell what became of it; ask again later, and never send it \
                 under another ID before";
     Reply::Error(text.into())
 }
 
 /// The client has to log in first. Libraries look for the code.
-pub fn no_login() -> Reply {
+pub(crate) fn no_login() -> Reply {
     Reply::Error("NOAUTH log in first: AUTH user password, or HELLO 3 AUTH user password".into())
 }
 
 /// The user is unknown, or the password is not the user's.
-pub fn wrong_password() -> Reply {
+pub(crate) fn wrong_password() -> Reply {
     Reply::Error("WRONGPASS this bank has no user with this name and password".into())
 }
 
 /// The user may not do that.
-pub fn no_permission(why: &str) -> Reply {
+pub(crate) fn no_permission(why: &str) -> Reply {
     Reply::Error(format!("NOPERM {why}; nothing was done"))
 }
 
 /// The server asks nobody for a password.
-pub fn no_users() -> Reply {
+pub(crate) fn no_users() -> Reply {
     Reply::Error("ERR there are no users and passwords here; leave AUTH out".into())
 }
 
 /// A balance. All the money of a bank fits into the number.
-pub fn balance(units: u64) -> Reply {
+pub(crate) fn balance(units: u64) -> Reply {
     Reply::Integer(i64::try_from(units).unwrap_or(i64::MAX))
 }
 
 /// A session was opened.
-pub fn opened(session: Session) -> Reply {
+pub(crate) fn opened(session: Session) -> Reply {
     Reply::Bulk(session.to_string().into_bytes())
 }
 
 /// The sequence of the ID is beyond the session's range.
-pub fn session_full(most: u64) -> Reply {
+pub(crate) fn session_full(most: u64) -> Reply {
     Reply::Error(format!(
         "SESSIONFULL a session has the IDs 1 to {most}; nothing was done, open another one with SESSION"
     ))
 }
 
 /// The session of the ID was closed before the transfer arrived.
-pub fn closed() -> Reply {
+pub(crate) fn closed() -> Reply {
     Reply::Error("EXPIRED the session is closed; nothing was done, open another one with SESSION".into())
 }
 
 /// The session of the ID is unknown.
-pub fn forgotten() -> Reply {
+pub(crate) fn forgotten() -> Reply {
     Reply::Error(
         "EXPIRED the session was never opened, or nobody used it for so long that the bank has forgotten it and what \
          became of its transfers; look at the balances, and open another one with SESSION"
@@ -107,59 +107,59 @@ pub fn forgotten() -> Reply {
 
 /// The server refused the request because too many are in progress. An earlier request with the
 /// same ID may still take effect.
-pub fn overloaded(id: Option<TxnId>) -> Reply {
+pub(crate) fn overloaded(id: Option<TxnId>) -> Reply {
     let with = id.map(|id| format!(", with ID {id}")).unwrap_or_default();
     let text = "too many requests are under way; this one was not taken, send it again later";
     Reply::Error(format!("BUSY {text}{with}"))
 }
 
 /// The server found no transfer of an account before its time for reading the log was over.
-pub fn history_timed_out() -> Reply {
+pub(crate) fn history_timed_out() -> Reply {
     let text = "BUSY the time for reading the log ran out before a transfer of this account was found; send HISTORY \
                 again, and the server skips what it has read";
     Reply::Error(text.into())
 }
 
 /// The password of a login was not checked.
-pub fn unchecked_password(why: &str) -> Reply {
+pub(crate) fn unchecked_password(why: &str) -> Reply {
     Reply::Error(format!("BUSY {why}; log in again later"))
 }
 
 /// A transfer has no ID, but the server's configuration requires one.
-pub fn id_required() -> Reply {
+pub(crate) fn id_required() -> Reply {
     let text = "IDREQUIRED transfers need a KEY or an ID here (require_id in cluster.toml); nothing was done: send \
                 TRANSFER from to amount KEY and a text of its own, such as the number of an order, or open a SESSION for IDs";
     Reply::Error(text.into())
 }
 
 /// The shard of the account that pays remembers as many keys as it may.
-pub fn keys_full() -> Reply {
+pub(crate) fn keys_full() -> Reply {
     let text = "BUSY the bank remembers as many keys as [keep] keys in cluster.toml allows; this request was not taken, send it \
                 again later with the same KEY";
     Reply::Error(text.into())
 }
 
 /// A request for a reservation does not fit what its key stands for.
-pub fn key_spent() -> Reply {
+pub(crate) fn key_spent() -> Reply {
     let text = "IDREUSED this KEY does not stand for that: less is reserved, for another account, or it was spent or \
                 given back, or its time is over; nothing was done";
     Reply::Error(text.into())
 }
 
 /// A request needs money that is not reserved.
-pub fn not_reserved() -> Reply {
+pub(crate) fn not_reserved() -> Reply {
     let text = "NOHOLD no money is reserved under this KEY: it never was, it was given back, or its time is over; nothing was done";
     Reply::Error(text.into())
 }
 
 /// A shard does not support transactions of several transfers yet.
-pub fn unsupported() -> Reply {
+pub(crate) fn unsupported() -> Reply {
     let text = "ERR a cluster still follows the rules of an older release, which does not know this request; nothing was done, all of its servers must be up and run this release";
     Reply::Error(text.into())
 }
 
 /// Other servers contradict this server's state, so it answers nothing from it (P4).
-pub fn disputed() -> Reply {
+pub(crate) fn disputed() -> Reply {
     let text = "BUSY other servers have another state, and it is not known yet who is right; ask again later";
     Reply::Error(text.into())
 }

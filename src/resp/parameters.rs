@@ -4,7 +4,7 @@ use crate::resp::codec::Reply;
 
 /// Returns those of `parameters` whose names match any of `patterns`, as `CONFIG GET` does. Names
 /// are in lower case. An unknown name is no error.
-pub fn matching(patterns: &[String], parameters: &[(&str, String)]) -> Reply {
+pub(crate) fn matching(patterns: &[String], parameters: &[(&str, String)]) -> Reply {
     let asked = |name: &str| patterns.iter().any(|pattern| matches(pattern.as_bytes(), name.as_bytes()));
     let bulk = |text: &str| Reply::Bulk(text.as_bytes().to_vec());
     let found = parameters.iter().filter(|(name, _)| asked(name));

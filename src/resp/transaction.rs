@@ -13,7 +13,7 @@ use crate::types::{Transfer, TxnId};
 
 /// What to do with a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Step {
+pub(crate) enum Step {
     /// Carry it out, because it stands outside of a transaction.
     Single,
     Answer(Reply),
@@ -27,7 +27,7 @@ pub enum Step {
 
 /// The state of `MULTI` on one connection.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Transaction {
+pub(crate) struct Transaction {
     /// `None` outside of a transaction.
     queue: Option<Queue>,
 }
@@ -59,7 +59,7 @@ fn stray(name: &str) -> Step {
 
 impl Transaction {
     /// Decides what happens to a request. An error is the reply that refuses a malformed one.
-    pub fn step(&mut self, request: &Result<Command, Reply>) -> Step {
+    pub(crate) fn step(&mut self, request: &Result<Command, Reply>) -> Step {
         let Some(queue) = &mut self.queue else {
             return match request {
                 Ok(Command::Multi) => {

@@ -36,7 +36,7 @@ impl Authority {
     /// # Errors
     ///
     /// Its files cannot be read or written, or only one of them exists.
-    pub fn open_or_create(dir: &Path, cluster_id: u128) -> Result<Authority, String> {
+    pub(crate) fn open_or_create(dir: &Path, cluster_id: u128) -> Result<Authority, String> {
         if dir.join(AUTHORITY).exists() || dir.join(KEY).exists() {
             return Authority::open(dir);
         }
@@ -120,7 +120,7 @@ impl Authority {
 }
 
 /// When a certificate that is issued now expires, in seconds since 1970.
-pub fn usual_expiry() -> i64 {
+pub(crate) fn usual_expiry() -> i64 {
     (SystemTime::now() + CERTIFICATE_LIFE).duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as i64
 }
 
@@ -129,7 +129,7 @@ pub fn usual_expiry() -> i64 {
 /// # Errors
 ///
 /// It is neither the name of a host, which may begin with `*.`, nor an IP address.
-pub fn check_host(host: &str) -> Result<(), String> {
+pub(crate) fn check_host(host: &str) -> Result<(), String> {
     let checked = ServerName::try_from(host.strip_prefix("*.").unwrap_or(host));
     checked.map(drop).map_err(|_| format!("{host:?} is no host name or IP address; give one without a port"))
 }

@@ -14,7 +14,7 @@ use super::files::OTHERS;
 use crate::types::NodeId;
 
 /// The certificate of the bank's authority.
-pub const AUTHORITY: &str = "ca.crt";
+pub(crate) const AUTHORITY: &str = "ca.crt";
 
 /// What precedes the generation of a user in the organizational unit of its certificate.
 pub(super) const GENERATION: &str = "generation ";
@@ -36,17 +36,17 @@ impl fmt::Display for Subject {
 }
 
 /// The name by which other programs verify a server, whatever its address is.
-pub fn dns_name(server: NodeId) -> String {
+pub(crate) fn dns_name(server: NodeId) -> String {
     server.to_string().to_lowercase()
 }
 
 /// The files with the certificate and the key of a server or user.
-pub fn files(dir: &Path, subject: &Subject) -> [PathBuf; 2] {
+pub(crate) fn files(dir: &Path, subject: &Subject) -> [PathBuf; 2] {
     ["crt", "key"].map(|kind| dir.join(format!("{subject}.{kind}")))
 }
 
 /// Whether a file is known not to exist. One in a directory that cannot be read may exist.
-pub fn is_missing(path: &Path) -> bool {
+pub(crate) fn is_missing(path: &Path) -> bool {
     matches!(path.try_exists(), Ok(false))
 }
 
@@ -55,7 +55,7 @@ pub fn is_missing(path: &Path) -> bool {
 /// # Errors
 ///
 /// The file cannot be read, or holds no certificate.
-pub fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let text = fs::read(path).map_err(|e| format!("{}: cannot be read: {e}", path.display()))?;
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
     match chain {
@@ -70,7 +70,7 @@ pub fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
 /// # Errors
 ///
 /// The file cannot be read or holds no key, or other users of the machine can read it.
-pub fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
+pub(crate) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
     let text = read_secret(path)?;
     PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|e| format!("{}: is no key: {e}", path.display()))
 }
@@ -80,7 +80,7 @@ pub fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
 /// # Errors
 ///
 /// The file cannot be read, or others can read it as well.
-pub fn read_secret(path: &Path) -> Result<String, String> {
+pub(crate) fn read_secret(path: &Path) -> Result<String, String> {
     let shown = path.display();
     let unreadable = |e: std::io::Error| format!("{shown}: cannot be read: {e}");
     if fs::metadata(path).map_err(unreadable)?.mode() & OTHERS != 0 {

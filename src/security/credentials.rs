@@ -29,7 +29,11 @@ pub(super) struct Credentials {
 impl Credentials {
     /// Reads the files of `me`. They replace those `in_force` only if other programs of the bank
     /// would accept them.
-    pub fn load(dir: &Path, me: &Subject, in_force: Option<&Credentials>) -> Result<Credentials, String> {
+    pub(crate) fn load(
+        dir: &Path,
+        me: &Subject,
+        in_force: Option<&Credentials>,
+    ) -> Result<Credentials, String> {
         let new = Credentials::read(dir, me)?;
         let Some(in_force) = in_force else { return Ok(new) };
         // An authority is named after its bank, so a new one of the same bank passes.

@@ -12,7 +12,7 @@ pub(super) const OTHERS: u32 = 0o007;
 
 /// The right to change the files in a directory. It ends when the value is dropped.
 #[must_use]
-pub struct Lock {
+pub(crate) struct Lock {
     _directory: File,
 }
 
@@ -22,7 +22,7 @@ pub struct Lock {
 /// # Errors
 ///
 /// The directory cannot be opened or locked.
-pub fn lock(dir: &Path) -> Result<Lock, String> {
+pub(crate) fn lock(dir: &Path) -> Result<Lock, String> {
     // The files themselves are replaced, so a lock on one of them would not last.
     let locked =
         File::open(dir).and_then(|directory| directory.lock().map(|()| Lock { _directory: directory }));
@@ -38,7 +38,7 @@ pub fn lock(dir: &Path) -> Result<Lock, String> {
 /// # Errors
 ///
 /// It does not exist, or belongs to another user.
-pub fn keep_private(path: &Path) -> io::Result<()> {
+pub(crate) fn keep_private(path: &Path) -> io::Result<()> {
     let mode = fs::metadata(path)?.mode();
     match mode & OTHERS {
         0 => Ok(()),

@@ -20,7 +20,7 @@ pub mod certificate;
 mod credentials;
 mod files;
 mod reloaded;
-pub mod session;
+pub(crate) mod session;
 pub mod users;
 mod verifier;
 
@@ -40,17 +40,17 @@ use credentials::Credentials;
 use reloaded::Reloaded;
 use users::Users;
 
-pub use files::{Lock, keep_private, lock};
+pub(crate) use files::{Lock, keep_private, lock};
 
 /// The user whose certificate a program shows if the environment names no other.
-pub const OPERATOR: &str = "operator";
+pub(crate) const OPERATOR: &str = "operator";
 
 /// What to do if a bank has no certificates.
 const CREATE: &str = "`bank cert create` makes the certificates of a bank, and its first user";
 
 /// Whether connections are encrypted.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub enum Tls {
+pub(crate) enum Tls {
     #[default]
     Off,
     /// Programs of the bank encrypt their connections if the other end can. Others are served
@@ -94,7 +94,7 @@ pub struct Security {
 
 /// The state of a server's secrets, for monitoring.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct Condition {
+pub(crate) struct Condition {
     /// The files that are not in force, each with the reason.
     pub refused: Vec<String>,
     /// How often changed files were refused.
@@ -117,7 +117,7 @@ impl Security {
     }
 
     /// The same bank from the view of another of its servers or users.
-    pub fn acting_as(&self, me: Subject) -> Security {
+    pub(crate) fn acting_as(&self, me: Subject) -> Security {
         Security::new(self.dir.clone(), self.is_required, me)
     }
 
@@ -135,7 +135,7 @@ impl Security {
     /// # Errors
     ///
     /// The file cannot be read or is invalid, or others can read it.
-    pub fn users(&self) -> Result<Arc<Users>, String> {
+    pub(crate) fn users(&self) -> Result<Arc<Users>, String> {
         self.users.get(|_| Users::load(&self.dir))
     }
 
@@ -149,7 +149,7 @@ impl Security {
     }
 
     /// Looks at the files of a server, unless it did so within the last second.
-    pub fn condition(&self) -> Condition {
+    pub(crate) fn condition(&self) -> Condition {
         let (credentials, users) = (self.credentials(), self.users());
         let (certificates, rights) = (self.credentials.refusal(), self.users.refusal());
         let in_force = credentials.as_ref().ok();
@@ -166,7 +166,7 @@ impl Security {
     }
 
     /// Adds one to [`Condition::failed_logins`].
-    pub fn count_failed_login(&self) {
+    pub(crate) fn count_failed_login(&self) {
         self.failed_logins.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -189,7 +189,7 @@ impl Security {
     /// # Errors
     ///
     /// See [`Security::check`].
-    pub fn dial(&self, server: NodeId) -> Result<ClientConnection, String> {
+    pub(crate) fn dial(&self, server: NodeId) -> Result<ClientConnection, String> {
         let name = ServerName::try_from(certificate::dns_name(server)).map_err(|e| e.to_string())?;
         ClientConnection::new(self.credentials()?.dialler.clone(), name).map_err(|e| e.to_string())
     }
@@ -222,7 +222,7 @@ fn refuses_certificate(error: &rustls::Error) -> bool {
 }
 
 /// Says in plain words why a handshake failed.
-pub fn explain(error: &rustls::Error) -> String {
+pub(crate) fn explain(error: &rustls::Error) -> String {
     use rustls::{AlertDescription as Alert, CertificateError as Fault, Error};
     match error {
         Error::InvalidCertificate(fault) => match fault {

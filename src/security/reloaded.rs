@@ -29,7 +29,7 @@ struct Current<T> {
 type Version = (u64, u64, i64, i64);
 
 impl<T> Reloaded<T> {
-    pub fn new(files: Vec<PathBuf>) -> Reloaded<T> {
+    pub(crate) fn new(files: Vec<PathBuf>) -> Reloaded<T> {
         Reloaded { files, current: Mutex::new(None) }
     }
 
@@ -40,7 +40,7 @@ impl<T> Reloaded<T> {
     /// # Errors
     ///
     /// Those of `read`, if there is no earlier value.
-    pub fn get(&self, read: impl FnOnce(Option<&T>) -> Result<T, String>) -> Result<Arc<T>, String> {
+    pub(crate) fn get(&self, read: impl FnOnce(Option<&T>) -> Result<T, String>) -> Result<Arc<T>, String> {
         let mut current = self.current.lock();
         let Some(current) = &mut *current else {
             let versions = self.versions();
@@ -56,7 +56,7 @@ impl<T> Reloaded<T> {
     }
 
     /// Why the files were refused at the last look, if they were, and the number of all refusals.
-    pub fn refusal(&self) -> (Option<String>, u64) {
+    pub(crate) fn refusal(&self) -> (Option<String>, u64) {
         self.current.lock().as_ref().map_or((None, 0), |current| (current.refusal.clone(), current.failures))
     }
 

@@ -18,7 +18,7 @@ const READ_BYTES: usize = 16 * 1024 + 1024;
 /// # Errors
 ///
 /// The certificate names somebody else.
-pub fn subject(
+pub(crate) fn subject(
     chain: Option<&[CertificateDer<'_>]>,
     expected: Option<&Subject>,
 ) -> Result<Option<Certificate>, String> {
@@ -30,7 +30,7 @@ pub fn subject(
     }
 }
 
-pub struct Session {
+pub(crate) struct Session {
     tls: Connection,
     /// Space for bytes from the socket. Those in `waiting` are not decrypted yet.
     arrived: Vec<u8>,
@@ -46,18 +46,18 @@ pub struct Session {
 
 impl Session {
     /// The other end must be `expected`, if that is given.
-    pub fn new(tls: Connection, expected: Option<Subject>) -> Session {
+    pub(crate) fn new(tls: Connection, expected: Option<Subject>) -> Session {
         let (arrived, waiting) = (Vec::new(), 0..0);
         Session { tls, arrived, waiting, is_dry: false, has_ended: false, expected, peer: None }
     }
 
     /// The certificate of the other end, if it showed one.
-    pub fn peer(&self) -> Option<&Certificate> {
+    pub(crate) fn peer(&self) -> Option<&Certificate> {
         self.peer.as_ref()
     }
 
     /// Whether both ends have proved who they are.
-    pub fn is_established(&self) -> bool {
+    pub(crate) fn is_established(&self) -> bool {
         !self.tls.is_handshaking()
     }
 
@@ -72,7 +72,7 @@ impl Session {
     /// [`ErrorKind::WouldBlock`] if nothing is left, [`ErrorKind::PermissionDenied`] if one end
     /// refuses the other and has read nothing from it, [`ErrorKind::InvalidData`] if the bytes are
     /// damaged, and the errors of the socket.
-    pub fn read<S: Read + Write>(
+    pub(crate) fn read<S: Read + Write>(
         &mut self,
         socket: &mut S,
         space: &mut [u8],
@@ -126,7 +126,7 @@ impl Session {
     }
 
     /// Notes that an event may have announced new bytes at the socket.
-    pub fn look_again(&mut self) {
+    pub(crate) fn look_again(&mut self) {
         self.is_dry = false;
     }
 
@@ -136,7 +136,7 @@ impl Session {
     ///
     /// [`ErrorKind::WouldBlock`] until the handshake is done and earlier bytes have left, and the
     /// errors of the socket.
-    pub fn write<S: Write>(&mut self, socket: &mut S, bytes: &[u8]) -> io::Result<usize> {
+    pub(crate) fn write<S: Write>(&mut self, socket: &mut S, bytes: &[u8]) -> io::Result<usize> {
         self.send(socket)?;
         if self.tls.is_handshaking() {
             return Err(ErrorKind::WouldBlock.into());
@@ -153,7 +153,7 @@ impl Session {
     /// # Errors
     ///
     /// [`ErrorKind::WouldBlock`] if the socket does not take everything, and its other errors.
-    pub fn send<S: Write>(&mut self, socket: &mut S) -> io::Result<()> {
+    pub(crate) fn send<S: Write>(&mut self, socket: &mut S) -> io::Result<()> {
         while self.tls.wants_write() {
             match self.tls.write_tls(socket) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
@@ -166,23 +166,23 @@ impl Session {
     }
 
     /// Whether encrypted bytes wait for the socket.
-    pub fn wants_write(&self) -> bool {
+    pub(crate) fn wants_write(&self) -> bool {
         self.tls.wants_write()
     }
 
     /// Queues the farewell without which some programs take the end of the stream for an attack.
-    pub fn say_farewell(&mut self) {
+    pub(crate) fn say_farewell(&mut self) {
         self.tls.send_close_notify();
     }
 
     /// Frees the memory that an idle connection does not need.
-    pub fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         if self.waiting.is_empty() {
             self.arrived = Vec::new();
         }
     }
 
-    pub fn buffer_bytes(&self) -> usize {
+    pub(crate) fn buffer_bytes(&self) -> usize {
         self.arrived.capacity()
     }
 }

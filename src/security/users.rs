@@ -15,7 +15,7 @@ use super::certificate::{is_missing, read_secret};
 use super::files::write_secret;
 use crate::types::AccountId;
 
-pub const FILE: &str = "users.toml";
+pub(crate) const FILE: &str = "users.toml";
 
 /// Begins a line with a field that servers of release 0.2.0 would refuse. They take it for a
 /// comment, and later ones read it like any other line.
@@ -24,7 +24,7 @@ const NEWER: &str = "#: ";
 /// The maximum length of a user's name.
 const NAME_BYTES: usize = 64;
 /// The maximum length of a password, which is that of any argument of a RESP request.
-pub const PASSWORD_BYTES: usize = 256;
+pub(crate) const PASSWORD_BYTES: usize = 256;
 
 /// What a user may do. Each role includes those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
@@ -82,7 +82,7 @@ pub struct Accounts(Vec<RangeInclusive<u64>>);
 
 impl Accounts {
     /// Whether this is no limit.
-    pub fn are_all(&self) -> bool {
+    pub(crate) fn are_all(&self) -> bool {
         self.0 == [1..=u64::MAX]
     }
 
@@ -158,7 +158,7 @@ pub struct User {
 
 impl User {
     /// A generation that no user has had.
-    pub fn new_generation() -> String {
+    pub(crate) fn new_generation() -> String {
         format!("{:016x}", rand::random::<u64>())
     }
 
@@ -180,7 +180,7 @@ impl User {
     }
 
     /// Whether the user may take money from this account.
-    pub fn may_debit(&self, account: AccountId) -> bool {
+    pub(crate) fn may_debit(&self, account: AccountId) -> bool {
         self.role >= UserRole::Transfer && self.accounts.as_ref().is_none_or(|all| all.contain(account))
     }
 }
@@ -244,7 +244,7 @@ impl Users {
 /// # Errors
 ///
 /// The name is empty, too long, has other characters than allowed, or could be taken for a server.
-pub fn check_name(name: &str) -> Result<(), String> {
+pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let is_plain =
         |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_');
     if name.is_empty() || name.len() > NAME_BYTES || !name.bytes().all(is_plain) {
@@ -263,14 +263,14 @@ pub fn check_name(name: &str) -> Result<(), String> {
 /// # Errors
 ///
 /// The password is too long.
-pub fn hash_password(password: &str) -> Result<String, String> {
+pub(crate) fn hash_password(password: &str) -> Result<String, String> {
     let salt = SaltString::encode_b64(&rand::random::<[u8; 16]>()).map_err(|e| e.to_string())?;
     let hash = Argon2::default().hash_password(password.as_bytes(), &salt);
     hash.map(|hash| hash.to_string()).map_err(|e| e.to_string())
 }
 
 /// Whether a password fits a hash. This takes a while on purpose.
-pub fn verify_password(password: &[u8], hash: &str) -> bool {
+pub(crate) fn verify_password(password: &[u8], hash: &str) -> bool {
     let parsed = PasswordHash::new(hash);
     parsed.is_ok_and(|hash| Argon2::default().verify_password(password, &hash).is_ok())
 }

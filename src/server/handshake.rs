@@ -13,7 +13,7 @@ use crate::types::{NodeId, Time};
 const TWIN_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Checks each hello against the configuration, and against the peers that are connected already.
-pub struct Handshake {
+pub(crate) struct Handshake {
     me: NodeId,
     /// Whether operators may give orders over the wire.
     admin: bool,
@@ -31,17 +31,17 @@ struct Heard {
 }
 
 impl Handshake {
-    pub fn new(me: NodeId, admin: bool) -> Handshake {
+    pub(crate) fn new(me: NodeId, admin: bool) -> Handshake {
         Handshake { me, admin, heard: BTreeMap::new() }
     }
 
     /// Notes that an admitted peer sent a message.
-    pub fn heard_from(&mut self, peer: NodeId, now: Time) {
+    pub(crate) fn heard_from(&mut self, peer: NodeId, now: Time) {
         self.heard.entry(peer).and_modify(|heard| heard.at = now);
     }
 
     /// Notes that the connection of an admitted peer is closed.
-    pub fn peer_closed(&mut self, peer: NodeId, token: usize) {
+    pub(crate) fn peer_closed(&mut self, peer: NodeId, token: usize) {
         self.heard.entry(peer).and_modify(|heard| _ = heard.from.take_if(|(_, on)| *on == token));
     }
 
@@ -50,7 +50,7 @@ impl Handshake {
     /// # Errors
     ///
     /// The reason for a rejection, in words that make sense in the logs of both ends.
-    pub fn admit(
+    pub(crate) fn admit(
         &mut self,
         now: Time,
         context: &Context,

@@ -15,11 +15,11 @@ use crate::types::{NodeId, ShardId, Slot};
 const LINES_OF_A_KIND: usize = 3;
 
 /// The servers that answer, with their status. All others are down.
-pub type Answers<'a> = BTreeMap<NodeId, &'a Status>;
+pub(crate) type Answers<'a> = BTreeMap<NodeId, &'a Status>;
 
 /// How one cluster is.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub shard: ShardId,
     pub leader: Option<NodeId>,
     /// Decided slots that the slowest server has not applied.
@@ -42,7 +42,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn new(shard: ShardId, topology: &Topology, answers: &Answers<'_>) -> Cluster {
+    pub(crate) fn new(shard: ShardId, topology: &Topology, answers: &Answers<'_>) -> Cluster {
         let mut cluster = Cluster {
             shard,
             leader: None,
@@ -91,25 +91,25 @@ impl Cluster {
     }
 
     /// Whether the cluster has a leader and a majority.
-    pub fn works(&self) -> bool {
+    pub(crate) fn works(&self) -> bool {
         self.has_majority && self.leader.is_some()
     }
 
     /// Whether every server is ready, and none reports a fault.
-    pub fn is_well(&self) -> bool {
+    pub(crate) fn is_well(&self) -> bool {
         let has_fault = self.findings.iter().any(|(_, finding)| finding.severity == Severity::Fault);
         self.works() && self.absent().is_empty() && self.troubles.is_empty() && !has_fault
     }
 
     /// The servers that are down or disconnected.
-    pub fn absent(&self) -> Vec<NodeId> {
+    pub(crate) fn absent(&self) -> Vec<NodeId> {
         let mut absent = [&self.down[..], &self.disconnected].concat();
         absent.sort_unstable();
         absent
     }
 
     /// What is wrong, in one line, or `None` if nothing is.
-    pub fn complaint(&self) -> Option<String> {
+    pub(crate) fn complaint(&self) -> Option<String> {
         let name = format!("C{}", self.shard.0);
         let absent = self.absent();
         if !self.has_majority {
@@ -126,7 +126,7 @@ impl Cluster {
     }
 
     /// Names the features that a working cluster lacks until all of its servers have been up.
-    pub fn restriction(&self) -> Option<String> {
+    pub(crate) fn restriction(&self) -> Option<String> {
         (self.works() && self.level == 0 && !self.absent().is_empty()).then(|| {
             let name = format!("C{}", self.shard.0);
             format!("{name} has exclusive locks, no keys and no MULTI until all of its servers have been up")
@@ -148,7 +148,7 @@ fn difference(status: &Status, cluster: &[&Status]) -> Option<Finding> {
 
 /// The findings of these clusters as lines of a verdict, faults first. Servers with the same
 /// finding share a line. What [`Cluster::complaint`] says is not repeated.
-pub fn finding_lines(clusters: &[Cluster]) -> Vec<(Severity, String)> {
+pub(crate) fn finding_lines(clusters: &[Cluster]) -> Vec<(Severity, String)> {
     let mut kinds: BTreeMap<(Severity, &str), BTreeMap<&str, Vec<NodeId>>> = BTreeMap::new();
     for cluster in clusters {
         for (server, finding) in &cluster.findings {
@@ -180,7 +180,7 @@ pub fn finding_lines(clusters: &[Cluster]) -> Vec<(Severity, String)> {
 }
 
 /// Says that nothing is wrong with any of `count` clusters.
-pub fn all_work(count: usize) -> String {
+pub(crate) fn all_work(count: usize) -> String {
     match count {
         1 => "The cluster works, and all of its servers are up".to_string(),
         count => format!("All {count} clusters work, and all of their servers are up"),
@@ -188,12 +188,12 @@ pub fn all_work(count: usize) -> String {
 }
 
 /// A list such as `S5 and S6 are down`.
-pub fn are(servers: &[NodeId], what: &str) -> String {
+pub(crate) fn are(servers: &[NodeId], what: &str) -> String {
     format!("{} {} {what}", list(servers), if servers.len() > 1 { "are" } else { "is" })
 }
 
 /// A list such as `S4, S5 and S6`.
-pub fn list(servers: &[NodeId]) -> String {
+pub(crate) fn list(servers: &[NodeId]) -> String {
     let names: Vec<String> = servers.iter().map(NodeId::to_string).collect();
     match &names[..] {
         [] => "no server".to_string(),

@@ -26,7 +26,7 @@ struct Listener {
 }
 
 /// The listeners of one server.
-pub struct Listeners {
+pub(crate) struct Listeners {
     all: Vec<Listener>,
     spare: SpareFd,
     /// The process is out of file descriptors, and a warning has been logged.
@@ -39,7 +39,7 @@ impl Listeners {
     /// # Errors
     ///
     /// No file descriptor is left, or a socket cannot be registered.
-    pub fn open(
+    pub(crate) fn open(
         registry: &Registry,
         tokens: impl IntoIterator<Item = Token>,
         sockets: Vec<(TcpListener, Audience)>,
@@ -54,24 +54,24 @@ impl Listeners {
     }
 
     /// Stops listening. The system refuses connections that were not accepted yet.
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.all.clear();
     }
 
     /// Handles a readiness event of the listener with this token.
-    pub fn wake(&mut self, token: Token, now: Time) {
+    pub(crate) fn wake(&mut self, token: Token, now: Time) {
         for listener in self.all.iter_mut().filter(|listener| listener.token == token) {
             listener.accept_at = Some(now);
         }
     }
 
     /// When [`Listeners::accept`] should be called next; `None` to wait for an event.
-    pub fn next_deadline(&self) -> Option<Time> {
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
         self.all.iter().filter_map(|listener| listener.accept_at).min()
     }
 
     /// Accepts waiting connections and hands them to `conns`.
-    pub fn accept(&mut self, me: NodeId, now: Time, conns: &mut Conns, received: &mut Vec<Item>) {
+    pub(crate) fn accept(&mut self, me: NodeId, now: Time, conns: &mut Conns, received: &mut Vec<Item>) {
         for listener in self.all.iter_mut().filter(|listener| listener.accept_at.is_some_and(|at| at <= now))
         {
             listener.accept_at = listener.accept(now, conns, received).unwrap_or_else(|e| {

@@ -7,12 +7,12 @@
 //!
 //! Deliberately absent: protocol decisions. What a message means is decided in [`crate::protocol`].
 
-pub mod gateway;
-pub mod handshake;
-pub mod health;
+pub(crate) mod gateway;
+pub(crate) mod handshake;
+pub(crate) mod health;
 pub mod http;
-pub mod listeners;
+pub(crate) mod listeners;
 pub mod node;
-pub mod passwords;
-pub mod turn_log;
-pub mod usage;
+pub(crate) mod passwords;
+pub(crate) mod turn_log;
+pub(crate) mod usage;

@@ -23,7 +23,7 @@ const FREE_FAILURES: u32 = 3;
 const FREE_FAILURES_OF_ALL: u32 = 16;
 /// The pause after the next wrong one. It doubles up to `LONGEST_PAUSE`.
 const PAUSE: Duration = Duration::from_millis(250);
-pub const LONGEST_PAUSE: Duration = Duration::from_secs(16);
+pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(16);
 /// Checks that may wait at the same time, in all and from one [`site`]. Others are refused.
 /// A program may open all connections of a server at once.
 const WAITING: usize = 16 * WAITING_TOGETHER;
@@ -36,11 +36,12 @@ const NOBODY: &str =
     "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
 /// What a client is told for [`Verdict::Unchecked`].
-pub const UNCHECKED: &str = "too many passwords from this address were wrong, or still wait for their check";
+pub(crate) const UNCHECKED: &str =
+    "too many passwords from this address were wrong, or still wait for their check";
 
 /// The result of a login.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     Right,
     Wrong,
     /// Nobody has looked at the password, because too many wrong ones came from its network, or too
@@ -60,7 +61,7 @@ struct Check {
 }
 
 /// A handle to the thread, which starts with the first password.
-pub struct Passwords {
+pub(crate) struct Passwords {
     waker: Arc<Waker>,
     thread: Option<Thread>,
 }
@@ -72,7 +73,7 @@ struct Thread {
 
 impl Passwords {
     /// `waker` wakes the owner when a result is there.
-    pub fn new(waker: Arc<Waker>) -> Passwords {
+    pub(crate) fn new(waker: Arc<Waker>) -> Passwords {
         Passwords { waker, thread: None }
     }
 
@@ -81,7 +82,7 @@ impl Passwords {
     /// # Errors
     ///
     /// The system has no thread left.
-    pub fn check(
+    pub(crate) fn check(
         &mut self,
         number: usize,
         remote: IpAddr,
@@ -109,7 +110,7 @@ impl Passwords {
     }
 
     /// The checks that are done.
-    pub fn results(&self) -> Vec<(usize, Verdict)> {
+    pub(crate) fn results(&self) -> Vec<(usize, Verdict)> {
         self.thread.as_ref().map_or(Vec::new(), |thread| thread.results.try_iter().collect())
     }
 }

@@ -28,7 +28,7 @@ const DOUBTS_EVERY: Duration = Duration::from_secs(1);
 
 /// What happened in one turn.
 #[derive(Default)]
-pub struct TurnLog {
+pub(crate) struct TurnLog {
     pub messages_in: u64,
     pub messages_out: u64,
     /// For each slot that this server proposed and that was decided: its transactions, and the time
@@ -46,7 +46,7 @@ pub struct TurnLog {
 }
 
 impl TurnLog {
-    pub fn count_paxos(&mut self, event: &paxos::Event) {
+    pub(crate) fn count_paxos(&mut self, event: &paxos::Event) {
         match event {
             paxos::Event::Leading { .. } => self.counts.elections_won += 1,
             paxos::Event::LostLeadership { .. } => self.counts.leadership_losses += 1,
@@ -55,7 +55,7 @@ impl TurnLog {
         }
     }
 
-    pub fn count_shard(&mut self, event: &shard::Event) {
+    pub(crate) fn count_shard(&mut self, event: &shard::Event) {
         match event {
             shard::Event::Applied { committed, half_commits, aborted } => {
                 self.counts.committed += committed;
@@ -82,7 +82,7 @@ impl TurnLog {
 }
 
 /// The part of a server's status that only its event loop knows.
-pub struct LoopState {
+pub(crate) struct LoopState {
     /// At the end of the turn.
     pub uptime: Duration,
     /// An operator has disconnected the server.
@@ -122,7 +122,7 @@ impl Doubts {
 }
 
 /// Publishes a server's status at the end of each turn.
-pub struct StatusPublisher {
+pub(crate) struct StatusPublisher {
     status: Arc<Mutex<Status>>,
     turn: TurnLog,
     /// The highest slot that a leader has reported as decided.
@@ -136,7 +136,7 @@ pub struct StatusPublisher {
 }
 
 impl StatusPublisher {
-    pub fn new(status: Arc<Mutex<Status>>) -> StatusPublisher {
+    pub(crate) fn new(status: Arc<Mutex<Status>>) -> StatusPublisher {
         StatusPublisher {
             status,
             turn: TurnLog::default(),
@@ -150,40 +150,40 @@ impl StatusPublisher {
     }
 
     /// The log of the current turn.
-    pub fn turn(&mut self) -> &mut TurnLog {
+    pub(crate) fn turn(&mut self) -> &mut TurnLog {
         &mut self.turn
     }
 
     /// Notes that a leader reported all slots up to `decided` as decided.
-    pub fn note_decided(&mut self, decided: Slot) {
+    pub(crate) fn note_decided(&mut self, decided: Slot) {
         self.known_decided = self.known_decided.max(decided);
     }
 
     /// A copy of the status that was published last.
-    pub fn status(&self) -> Status {
+    pub(crate) fn status(&self) -> Status {
         self.status.lock().clone()
     }
 
     /// The samples of the status that were taken after this uptime, and one of the present.
-    pub fn samples(&self, after: Option<Duration>) -> Vec<Sample> {
+    pub(crate) fn samples(&self, after: Option<Duration>) -> Vec<Sample> {
         let mut samples = self.samples.after(after);
         samples.push(sample(&self.status.lock(), self.half_commits, self.failures));
         samples
     }
 
-    pub fn publish_findings(&self, findings: Vec<Finding>) {
+    pub(crate) fn publish_findings(&self, findings: Vec<Finding>) {
         self.status.lock().findings = findings;
     }
 
     /// Publishes the reason why the server has stopped for good.
-    pub fn stopped(&self, error: &io::Error) {
+    pub(crate) fn stopped(&self, error: &io::Error) {
         let mut status = self.status.lock();
         status.metrics.counts.digest_mismatches += u64::from(drive::divergence(error).is_some());
         status.stopped = Some(error.to_string());
     }
 
     /// Publishes the server as it is at the end of this turn, and begins the log of the next one.
-    pub fn publish<D: Disk>(&mut self, now: Time, shard: &Shard, wal: &Wal<D>, state: LoopState) {
+    pub(crate) fn publish<D: Disk>(&mut self, now: Time, shard: &Shard, wal: &Wal<D>, state: LoopState) {
         let turn = self.take_turn(shard);
         let (replica, bank) = (shard.replica(), shard.bank());
         let standing = replica.standing(now);

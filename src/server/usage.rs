@@ -5,7 +5,7 @@ use std::mem::MaybeUninit;
 use std::time::Duration;
 
 /// The resident memory in bytes, or 0 if the system does not report it.
-pub fn resident_bytes() -> u64 {
+pub(crate) fn resident_bytes() -> u64 {
     let pages = fs::read_to_string("/proc/self/statm").ok();
     let resident = pages.as_deref().and_then(|pages| pages.split_whitespace().nth(1)?.parse::<u64>().ok());
     // SAFETY: the call takes no pointers.
@@ -14,7 +14,7 @@ pub fn resident_bytes() -> u64 {
 }
 
 /// Processor time of all threads, in user code and in the system.
-pub fn processor_time() -> (Duration, Duration) {
+pub(crate) fn processor_time() -> (Duration, Duration) {
     let mut usage: MaybeUninit<libc::rusage> = MaybeUninit::zeroed();
     // SAFETY: the system fills the structure, and all zeros are a valid value too.
     let usage = unsafe {

@@ -29,12 +29,17 @@ pub(super) struct Filling<F> {
 }
 
 impl<F: DiskFile> Filling<F> {
-    pub fn create<D: Disk<File = F>>(disk: &D, number: u32) -> io::Result<Filling<F>> {
+    pub(crate) fn create<D: Disk<File = F>>(disk: &D, number: u32) -> io::Result<Filling<F>> {
         Ok(Filling { number, file: disk.create(&segment_name_new(number))?, filled: 0 })
     }
 
     /// Does one step of the work. Returns true when the segment is ready.
-    pub fn step<D: Disk<File = F>>(&mut self, disk: &D, identity: Identity, size: u64) -> io::Result<bool> {
+    pub(crate) fn step<D: Disk<File = F>>(
+        &mut self,
+        disk: &D,
+        identity: Identity,
+        size: u64,
+    ) -> io::Result<bool> {
         if self.filled < size {
             let piece = PIECE.min(size - self.filled);
             self.file.write_at(&ZEROS[..piece as usize], self.filled)?;
@@ -64,16 +69,16 @@ pub(super) struct SegmentsAhead<F> {
 }
 
 impl<F: DiskFile> SegmentsAhead<F> {
-    pub fn new(ready: VecDeque<F>) -> SegmentsAhead<F> {
+    pub(crate) fn new(ready: VecDeque<F>) -> SegmentsAhead<F> {
         SegmentsAhead { ready, filling: None, full: false }
     }
 
     /// The number of segments that are ready.
-    pub fn count(&self) -> u32 {
+    pub(crate) fn count(&self) -> u32 {
         self.ready.len() as u32
     }
 
-    pub fn take_next(&mut self) -> Option<F> {
+    pub(crate) fn take_next(&mut self) -> Option<F> {
         self.ready.pop_front()
     }
 

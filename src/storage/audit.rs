@@ -87,7 +87,7 @@ impl Audit {
     }
 
     /// Describes the first damage that the reading has passed over (S2).
-    pub fn damage(&self) -> Option<&str> {
+    pub(crate) fn damage(&self) -> Option<&str> {
         self.damage.as_deref()
     }
 
@@ -220,7 +220,7 @@ impl Audit {
     }
 
     /// Returns the values of these slots if all are present, and forgets those of lower slots.
-    pub fn take_values(&mut self, from: Slot, to: Slot) -> Option<Vec<Value>> {
+    pub(crate) fn take_values(&mut self, from: Slot, to: Slot) -> Option<Vec<Value>> {
         let later = self.values.split_off(&to.next());
         let mut values = std::mem::replace(&mut self.values, later);
         self.covered = to;
@@ -232,7 +232,7 @@ impl Audit {
 /// The log of a server at one moment, for another thread. Meanwhile, the server may remove old
 /// segments.
 #[derive(Debug)]
-pub struct LogReader<D> {
+pub(crate) struct LogReader<D> {
     disk: D,
     segment_bytes: u64,
     oldest: u32,
@@ -241,7 +241,7 @@ pub struct LogReader<D> {
 
 impl<D: Disk> LogReader<D> {
     /// The oldest and the newest segment.
-    pub fn segments(&self) -> (u32, u32) {
+    pub(crate) fn segments(&self) -> (u32, u32) {
         (self.oldest, self.end.segment)
     }
 
@@ -251,7 +251,7 @@ impl<D: Disk> LogReader<D> {
     /// # Errors
     ///
     /// The disk cannot be read.
-    pub fn read_from(&self, segment: u32, to: Slot) -> Result<(Vec<Entry>, Audit), StorageError> {
+    pub(crate) fn read_from(&self, segment: u32, to: Slot) -> Result<(Vec<Entry>, Audit), StorageError> {
         let mut audit = Audit::new(self.segment_bytes, segment);
         let mut entries = Vec::new();
         while audit.covered() < to
@@ -265,7 +265,7 @@ impl<D: Disk> LogReader<D> {
 
 impl<D: Disk + Clone> Wal<D> {
     /// Creates a reader for the committed part of this log.
-    pub fn reader(&self) -> LogReader<D> {
+    pub(crate) fn reader(&self) -> LogReader<D> {
         let Wal { segment_bytes, oldest, end, .. } = *self;
         LogReader { disk: self.disk.clone(), segment_bytes, oldest, end }
     }

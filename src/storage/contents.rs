@@ -64,7 +64,7 @@ pub(super) struct Contents {
 impl Contents {
     /// Creates the summary of a log that continues behind a snapshot. `stood` is the value of
     /// [`Contents::stood`] at that place.
-    pub fn behind(slot: Slot, stood: Slot) -> Contents {
+    pub(crate) fn behind(slot: Slot, stood: Slot) -> Contents {
         let (decided, known, noted) = (slot, slot, slot);
         Contents {
             decided,
@@ -80,14 +80,14 @@ impl Contents {
 
     /// Adds a jump to a snapshot that another server sent. Returns `None` if it is too far to fill
     /// in the slots between.
-    pub fn jumped(self, jump: Jump) -> Option<Contents> {
+    pub(crate) fn jumped(self, jump: Jump) -> Option<Contents> {
         let Jump { slot: foreign, missed } = jump;
         let jumped = if foreign > self.base { foreign } else { Slot::ZERO };
         (jumped.0 <= self.base.0 + MAX_DOUBTS).then_some(Contents { jumped, missed, foreign, ..self })
     }
 
     /// Records that the log was read up to the end of this group.
-    pub fn reach(&mut self, group: u64) {
+    pub(crate) fn reach(&mut self, group: u64) {
         if self.missed > 0 && group >= self.missed && self.jumped > self.known {
             self.cross_jump();
         }
@@ -106,7 +106,7 @@ impl Contents {
     }
 
     /// Finishes reading the log. Returns whether a snapshot from another server is missing.
-    pub fn finish(&mut self) -> bool {
+    pub(crate) fn finish(&mut self) -> bool {
         if self.jumped > self.known {
             self.cross_jump();
         }
@@ -118,7 +118,7 @@ impl Contents {
     }
 
     /// Records that a snapshot from another server replaces everything up to `slot`.
-    pub fn jump(&mut self, slot: Slot) {
+    pub(crate) fn jump(&mut self, slot: Slot) {
         self.forget(slot);
         self.stood = self.stood.max(slot);
         self.base = self.base.max(slot);
@@ -130,7 +130,7 @@ impl Contents {
     }
 
     /// Forgets the positions of the values up to `slot`, which are not read any more.
-    pub fn forget(&mut self, slot: Slot) {
+    pub(crate) fn forget(&mut self, slot: Slot) {
         let gone = slot.0.saturating_sub(self.base.0).min(self.index.len() as u64);
         self.index.drain(..gone as usize);
         self.base = Slot(self.base.0 + gone);
@@ -138,7 +138,7 @@ impl Contents {
 
     /// Returns the position of the first value, existing or lost, that belongs to a slot above
     /// `slot`.
-    pub fn lowest_above(&self, slot: Slot) -> Option<Position> {
+    pub(crate) fn lowest_above(&self, slot: Slot) -> Option<Position> {
         let from = slot.0.saturating_sub(self.base.0) as usize;
         self.index
             .iter()
@@ -148,7 +148,13 @@ impl Contents {
     }
 
     /// Adds a record at position `at`. An error describes an impossible record.
-    pub fn note(&mut self, kind: Kind, slot: Slot, ballot: Ballot, at: Position) -> Result<(), String> {
+    pub(crate) fn note(
+        &mut self,
+        kind: Kind,
+        slot: Slot,
+        ballot: Ballot,
+        at: Position,
+    ) -> Result<(), String> {
         if kind.has_value() {
             self.check_gap(slot)?;
             self.stood = self.stood.max(slot);
@@ -215,7 +221,7 @@ impl Contents {
 
     /// S2: adds a record of which only the header is intact. An error describes an impossible
     /// record.
-    pub fn note_bodiless(
+    pub(crate) fn note_bodiless(
         &mut self,
         kind: Kind,
         slot: Slot,
@@ -250,7 +256,7 @@ impl Contents {
     /// S2: records the loss of at most `records` records at `at`. Each of them may have been a vote
     /// for any slot that was undecided at the time. A server votes in order, so it reached at most
     /// as many new slots as there were records. Returns an error if too many slots are in doubt.
-    pub fn lose(&mut self, records: u64, at: Position) -> Result<(), String> {
+    pub(crate) fn lose(&mut self, records: u64, at: Position) -> Result<(), String> {
         self.settle();
         self.lossy = true;
         // A snapshot from another server advances this server without a record, so it counts. The
@@ -288,12 +294,12 @@ impl Contents {
         self.present = self.present.min(self.last());
     }
 
-    pub fn raise_promise(&mut self, ballot: Ballot) {
+    pub(crate) fn raise_promise(&mut self, ballot: Ballot) {
         self.promised = self.promised.max(ballot);
     }
 
     /// Raises the decided slot, but only as far as the log has the values.
-    pub fn raise_decided(&mut self, slot: Slot) {
+    pub(crate) fn raise_decided(&mut self, slot: Slot) {
         self.stood = self.stood.max(slot);
         if self.jumped > self.known && slot >= self.jumped {
             self.cross_jump();
@@ -303,7 +309,7 @@ impl Contents {
     }
 
     /// Records that the group is on disk, which makes its values readable.
-    pub fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         let mut staged = std::mem::take(&mut self.staged);
         staged.drain(..).for_each(|(slot, packed)| self.put(slot, packed));
         (self.staged, self.staged_top) = (staged, Slot::ZERO);
@@ -331,25 +337,25 @@ impl Contents {
     }
 
     /// Returns the position of a slot's latest value on disk.
-    pub fn position(&self, slot: Slot) -> Option<Position> {
+    pub(crate) fn position(&self, slot: Slot) -> Option<Position> {
         Some(self.packed(slot)).filter(|packed| packed & (BODILESS | HIDDEN) == 0).and_then(Position::unpack)
     }
 
     /// S2: returns the position of the latest vote for a slot if its header is intact and its value
     /// is lost.
-    pub fn bodiless(&self, slot: Slot) -> Option<Position> {
+    pub(crate) fn bodiless(&self, slot: Slot) -> Option<Position> {
         Some(self.packed(slot))
             .filter(|packed| packed & BODILESS != 0)
             .and_then(|p| Position::unpack(p & !BODILESS))
     }
 
     /// S2: whether the server may have cast an unknown vote for a slot.
-    pub fn is_hidden(&self, slot: Slot) -> bool {
+    pub(crate) fn is_hidden(&self, slot: Slot) -> bool {
         self.packed(slot) & HIDDEN != 0
     }
 
     /// S2: returns the runs of decided slots whose values are lost.
-    pub fn gaps(&self) -> Vec<(Slot, Slot)> {
+    pub(crate) fn gaps(&self) -> Vec<(Slot, Slot)> {
         let mut gaps: Vec<(Slot, Slot)> = Vec::new();
         let missing = |slot: &Slot| self.position(*slot).is_none();
         for slot in (self.decided.0 + 1..=self.known.0).map(Slot).filter(missing) {
@@ -362,7 +368,7 @@ impl Contents {
     }
 
     /// Returns the highest slot with a value on disk, or the snapshot's slot.
-    pub fn last(&self) -> Slot {
+    pub(crate) fn last(&self) -> Slot {
         Slot(self.base.0 + self.index.len() as u64)
     }
 }

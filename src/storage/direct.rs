@@ -17,7 +17,7 @@ use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::mm::{Advice, madvise};
 
 /// Alignment of direct writes. Hardly any disk needs more.
-pub const BLOCK: u64 = 4096;
+pub(crate) const BLOCK: u64 = 4096;
 const ALIGN: usize = BLOCK as usize;
 /// Maximum size of one write.
 const BUFFER: usize = 1 << 20;
@@ -69,13 +69,13 @@ struct Tail {
 }
 
 impl Direct {
-    pub fn new(buffer: Buffer) -> Direct {
+    pub(crate) fn new(buffer: Buffer) -> Direct {
         Direct { buffer, tail: None, refused: false }
     }
 
     /// Writes `buf` at `offset` and zeros up to the end of the last block. Returns `Ok(false)` if
     /// nothing was written and the caller must use the page cache.
-    pub fn append(&mut self, file: &File, buf: &[u8], offset: u64) -> io::Result<bool> {
+    pub(crate) fn append(&mut self, file: &File, buf: &[u8], offset: u64) -> io::Result<bool> {
         if self.refused {
             return Ok(false);
         }
@@ -101,13 +101,13 @@ impl Direct {
     }
 
     /// Ends direct writes. Call this before any other write.
-    pub fn leave(&mut self, file: &File) -> io::Result<()> {
+    pub(crate) fn leave(&mut self, file: &File) -> io::Result<()> {
         if self.tail.take().is_some() { set(file, false) } else { Ok(()) }
     }
 
     /// Reads from the file, whether or not direct writes are on. Nobody else may use the file at
     /// the same time; its writer owns it.
-    pub fn read(&self, file: &File, buf: &mut [u8], offset: u64) -> io::Result<()> {
+    pub(crate) fn read(&self, file: &File, buf: &mut [u8], offset: u64) -> io::Result<()> {
         if self.tail.is_none() {
             return file.read_exact_at(buf, offset);
         }

@@ -73,17 +73,17 @@ pub(super) struct Position {
 
 impl Position {
     /// Returns the position of a segment's first record.
-    pub fn start_of(segment: u32) -> Position {
+    pub(crate) fn start_of(segment: u32) -> Position {
         Position { segment, offset: BLOCK }
     }
 
     /// Packs the position into eight bytes for the index. No record begins at offset 0, so 0 stands
     /// for no position.
-    pub fn pack(self) -> u64 {
+    pub(crate) fn pack(self) -> u64 {
         u64::from(self.segment) << 32 | self.offset
     }
 
-    pub fn unpack(packed: u64) -> Option<Position> {
+    pub(crate) fn unpack(packed: u64) -> Option<Position> {
         (packed != 0).then_some(Position { segment: (packed >> 32) as u32, offset: packed & 0xffff_ffff })
     }
 }
@@ -157,7 +157,7 @@ pub(super) enum BlockError {
 }
 
 impl Block {
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let Identity { cluster_id, topology, server, incarnation, origin } = self.identity;
         let origin: u16 = match origin {
             Origin::Founder => 0,
@@ -188,7 +188,7 @@ impl Block {
 
     /// Decodes a block. The version is checked before the checksum, because other versions may
     /// store that elsewhere.
-    pub fn decode(bytes: &[u8]) -> Result<Block, BlockError> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Block, BlockError> {
         let (h, _) = BlockHeader::read_from_prefix(bytes).map_err(|_| BlockError::Magic)?;
         if h.magic != MAGIC {
             return Err(BlockError::Magic);
@@ -220,7 +220,7 @@ impl Block {
     }
 
     /// Decodes a block after repairing a single flipped bit (S2).
-    pub fn decode_mended(bytes: &[u8]) -> Option<Block> {
+    pub(crate) fn decode_mended(bytes: &[u8]) -> Option<Block> {
         let mut bytes = bytes.to_vec();
         let (start, checked) = bytes.split_at_mut_checked(BLOCK_CHECKED)?;
         let stored = u32::from_le_bytes(start[12..].try_into().ok()?);
@@ -260,12 +260,12 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    pub fn from_code(code: u8) -> Option<Kind> {
+    pub(crate) fn from_code(code: u8) -> Option<Kind> {
         use Kind::*;
         [Promise, Accept, Learn, Decided, End, History, Vouch].into_iter().find(|kind| *kind as u8 == code)
     }
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Kind::Promise => "promise",
             Kind::Accept => "accept",
@@ -278,7 +278,7 @@ impl Kind {
     }
 
     /// Whether the record holds the value of a slot.
-    pub fn has_value(self) -> bool {
+    pub(crate) fn has_value(self) -> bool {
         matches!(self, Kind::Accept | Kind::Learn)
     }
 }
@@ -316,39 +316,39 @@ impl RecordHeader {
         crc32c::crc32c(&self.as_bytes()[4..])
     }
 
-    pub fn seal(&mut self) {
+    pub(crate) fn seal(&mut self) {
         self.header_crc = self.checksum().into();
     }
 
-    pub fn ballot(&self) -> Ballot {
+    pub(crate) fn ballot(&self) -> Ballot {
         Ballot { round: self.ballot_round.get(), server: self.ballot_server.get() }
     }
 
-    pub fn promise(&self) -> Ballot {
+    pub(crate) fn promise(&self) -> Ballot {
         Ballot { round: self.promise_round.get(), server: self.promise_server.get() }
     }
 
-    pub fn is_last(&self) -> bool {
+    pub(crate) fn is_last(&self) -> bool {
         self.flags & LAST != 0
     }
 
-    pub fn decided(&self) -> Option<Slot> {
+    pub(crate) fn decided(&self) -> Option<Slot> {
         let lag = self.decided_lag.get();
         (lag != LAG_UNSAID).then(|| Slot(self.slot.get().saturating_sub(u64::from(lag))))
     }
 
-    pub fn lag(slot: Slot, decided: Slot) -> u16 {
+    pub(crate) fn lag(slot: Slot, decided: Slot) -> u16 {
         let lag = slot.0.checked_sub(decided.0).and_then(|lag| u16::try_from(lag).ok());
         lag.unwrap_or(LAG_UNSAID)
     }
 
     /// Size of the record in the log: header, payload and padding.
-    pub fn record_bytes(&self) -> u64 {
+    pub(crate) fn record_bytes(&self) -> u64 {
         record_bytes(self.payload_len.get() as usize)
     }
 
     /// Decodes a header with a valid checksum and a known kind. The error says why there is none.
-    pub fn decode(bytes: &[u8]) -> Result<(RecordHeader, Kind), Bad> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<(RecordHeader, Kind), Bad> {
         let (header, _) = RecordHeader::read_from_prefix(bytes).map_err(|_| Bad::Header)?;
         if header.as_bytes().iter().all(|b| *b == 0) {
             return Err(Bad::Zeros);
@@ -362,7 +362,7 @@ impl RecordHeader {
     }
 
     /// Decodes a header after repairing a single flipped bit (S2).
-    pub fn decode_mended(bytes: &[u8]) -> Option<(RecordHeader, Kind)> {
+    pub(crate) fn decode_mended(bytes: &[u8]) -> Option<(RecordHeader, Kind)> {
         let (mut header, _) = RecordHeader::read_from_prefix(bytes).ok()?;
         let stored = header.header_crc.get();
         mend_bit(&mut header.as_mut_bytes()[4..], stored).then_some(())?;
@@ -381,7 +381,7 @@ pub(super) enum Bad {
 }
 
 impl Bad {
-    pub fn text(self) -> &'static str {
+    pub(crate) fn text(self) -> &'static str {
         match self {
             Bad::Zeros => "zeros where a record should be",
             Bad::Header => "bad checksum of a record header",

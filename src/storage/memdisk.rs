@@ -234,7 +234,7 @@ impl MemDisk {
         self.0.lock().capacity = bytes;
     }
 
-    pub fn is_bounded(&self) -> bool {
+    pub(crate) fn is_bounded(&self) -> bool {
         self.0.lock().capacity.is_some()
     }
 
@@ -258,13 +258,6 @@ impl MemDisk {
         {
             inode.ruined.insert(offset / SECTOR);
         }
-    }
-
-    /// Whether a file has unreadable sectors.
-    pub fn is_ruined(&self, name: &str) -> bool {
-        let state = self.0.lock();
-        let inode = state.names.get(name).and_then(|inode| state.inodes.get(inode));
-        inode.is_some_and(|inode| !inode.ruined.is_empty())
     }
 
     /// Removes a file durably, without the knowledge of its users.
@@ -519,7 +512,7 @@ mod tests {
         assert!(file.read_at(&mut bytes, 512).is_err());
         file.write_at(&[2; 513], 512).expect("all of it can");
         file.read_at(&mut bytes, 512).expect("and then be read");
-        assert_eq!((bytes, disk.is_ruined("f")), ([2; 512], false));
+        assert_eq!(bytes, [2; 512]);
     }
 
     #[test]

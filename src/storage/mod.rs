@@ -56,18 +56,24 @@ mod sync_point;
 mod wal;
 mod witness;
 
-pub use audit::{Audit, Entry, LogReader};
+pub(crate) use audit::LogReader;
+pub use audit::{Audit, Entry};
 use format::{OLDEST_VERSION, VERSION};
 
-pub use disk::{Disk, DiskFile, FileDisk, RealFile, SharedDisk};
-pub use memdisk::{Counts, Kept, MemDisk, MemFile, Unsynced};
+pub(crate) use disk::SharedDisk;
+pub use disk::{Disk, DiskFile, FileDisk, RealFile};
+pub(crate) use memdisk::MemFile;
+pub use memdisk::{Kept, MemDisk, Unsynced};
 pub use overlay::Overlay;
-pub use recover::{expect_identity, read_identity};
+pub(crate) use recover::expect_identity;
+pub use recover::read_identity;
 pub use retention::Retention;
-pub use snapshot::{Pieces, newest_snapshot};
-pub use spare::SPARE;
+pub use snapshot::Pieces;
+pub(crate) use snapshot::newest_snapshot;
+pub(crate) use spare::SPARE;
 pub use stable_log::StableLog;
-pub use survey::{Fault, Seen, Survey, snapshot_pieces, survey};
+pub use survey::{Fault, Seen, survey};
+pub(crate) use survey::{Survey, snapshot_pieces};
 pub use wal::{CommitStats, Wal, holds_log, is_formatted};
 pub use witness::WITNESS;
 
@@ -186,7 +192,7 @@ impl fmt::Display for StorageError {
 
 impl StorageError {
     /// Describes the problem without its remedy.
-    pub fn what(&self) -> String {
+    pub(crate) fn what(&self) -> String {
         match self {
             StorageError::Damaged { file, offset: Some(offset), what } => {
                 format!("{file} at offset {offset}: damaged (S2): {what}")

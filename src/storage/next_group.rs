@@ -22,20 +22,20 @@ pub(super) struct Chunk {
 }
 
 impl Chunk {
-    pub fn end(&self) -> Position {
+    pub(crate) fn end(&self) -> Position {
         Position { segment: self.start.segment, offset: self.start.offset + self.bytes.len() as u64 }
     }
 }
 
 impl NextGroup {
     /// The position behind the last record, if there is one.
-    pub fn end(&self) -> Option<Position> {
+    pub(crate) fn end(&self) -> Option<Position> {
         self.chunks.last().map(Chunk::end)
     }
 
     /// Appends a record at `at`: where the last one ends, or else at the start of a segment or the
     /// end of the log. `header` lacks its checksum.
-    pub fn push(&mut self, at: Position, mut header: RecordHeader, payload: &[u8]) {
+    pub(crate) fn push(&mut self, at: Position, mut header: RecordHeader, payload: &[u8]) {
         if self.end() != Some(at) {
             self.chunks.push(Chunk { start: at, bytes: std::mem::take(&mut self.spare) });
         }
@@ -48,7 +48,7 @@ impl NextGroup {
     }
 
     /// Removes the records, after flagging the last one as the end of the group.
-    pub fn take(&mut self) -> Vec<Chunk> {
+    pub(crate) fn take(&mut self) -> Vec<Chunk> {
         if let Some(chunk) = self.chunks.last_mut() {
             let bytes = &mut chunk.bytes[self.last_record..];
             let (mut header, _) = RecordHeader::decode(bytes).expect("push() wrote it");
@@ -60,7 +60,7 @@ impl NextGroup {
     }
 
     /// Keeps the buffer of a written chunk for the next group.
-    pub fn reuse(&mut self, mut bytes: Vec<u8>) {
+    pub(crate) fn reuse(&mut self, mut bytes: Vec<u8>) {
         bytes.clear();
         self.spare = bytes;
     }

@@ -254,7 +254,10 @@ pub fn read_identity<D: Disk>(disk: &D) -> Result<(Identity, u64), StorageError>
 /// # Errors
 ///
 /// Those of [`read_identity`], or the directory belongs to another bank, topology or server.
-pub fn expect_identity<D: Disk>(disk: &D, expected: Expected) -> Result<(Identity, u64), StorageError> {
+pub(crate) fn expect_identity<D: Disk>(
+    disk: &D,
+    expected: Expected,
+) -> Result<(Identity, u64), StorageError> {
     expect(disk, expected).map(|found| (found.block.identity, found.block.segment_bytes))
 }
 

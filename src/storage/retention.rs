@@ -38,7 +38,7 @@ pub(super) struct KeptSnapshots {
 }
 
 impl KeptSnapshots {
-    pub fn new(kept: Vec<Snapshot>) -> KeptSnapshots {
+    pub(crate) fn new(kept: Vec<Snapshot>) -> KeptSnapshots {
         KeptSnapshots { kept, sent: BTreeSet::new() }
     }
 
@@ -225,14 +225,14 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Returns the size of all complete segments, including those prepared for later.
-    pub fn segments_bytes(&self) -> u64 {
+    pub(crate) fn segments_bytes(&self) -> u64 {
         let last = self.end.segment + self.ahead.count();
         u64::from(last + 1 - self.oldest) * self.segment_bytes
     }
 
     /// Returns the slot of the last snapshot from another server with which this one continued. The
     /// log does not lead up to it.
-    pub fn foreign_snapshot(&self) -> Option<Slot> {
+    pub(crate) fn foreign_snapshot(&self) -> Option<Slot> {
         Some(self.jump.slot).filter(|slot| *slot > Slot::ZERO)
     }
 

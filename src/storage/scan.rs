@@ -98,7 +98,7 @@ pub(super) fn read_sectors<F: DiskFile>(file: &F, image: &mut [u8]) -> Vec<Unrea
 }
 
 impl<'a, D: Disk> Scan<'a, D> {
-    pub fn new(
+    pub(crate) fn new(
         disk: &'a D,
         block: &Block,
         segments: u32,
@@ -133,7 +133,7 @@ impl<'a, D: Disk> Scan<'a, D> {
     /// # Errors
     ///
     /// The disk cannot be read or written, or the loss has no known limit.
-    pub fn run(&mut self, start: Start) -> Result<Option<String>, StorageError> {
+    pub(crate) fn run(&mut self, start: Start) -> Result<Option<String>, StorageError> {
         if self.sync_point.group == 0 && self.sync_point.end != Position::start_of(1) {
             return Err(damaged_file(SYNC_POINT, 0, "group 0 does not end at the start of the log"));
         }

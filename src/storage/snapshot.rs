@@ -64,7 +64,7 @@ pub(super) fn slot_of(file: &str) -> Option<Slot> {
 /// # Errors
 ///
 /// The directory cannot be listed.
-pub fn newest_snapshot<D: Disk>(disk: &D) -> Result<Slot, StorageError> {
+pub(crate) fn newest_snapshot<D: Disk>(disk: &D) -> Result<Slot, StorageError> {
     let names = disk.list().map_err(io_error(".", "list the directory"))?;
     Ok(names.iter().filter_map(|name| slot_of(name)).max().unwrap_or_default())
 }
@@ -189,7 +189,7 @@ impl Snapshot {
     ///
     /// `InvalidData` names the file and the position of the damage. All others come from the
     /// operating system.
-    pub fn read_piece<D: Disk>(&self, disk: &D, n: u64) -> io::Result<Vec<u8>> {
+    pub(crate) fn read_piece<D: Disk>(&self, disk: &D, n: u64) -> io::Result<Vec<u8>> {
         let file = disk.open(&name(self.info.slot))?;
         self.read_piece_of(&file, n)
     }
@@ -199,7 +199,7 @@ impl Snapshot {
     /// # Errors
     ///
     /// The file cannot be opened.
-    pub fn damaged_pieces<D: Disk>(&self, disk: &D) -> Result<Vec<StorageError>, StorageError> {
+    pub(crate) fn damaged_pieces<D: Disk>(&self, disk: &D) -> Result<Vec<StorageError>, StorageError> {
         let name = name(self.info.slot);
         let file = disk.open(&name).map_err(io_error(&name, "open"))?;
         Ok((0..self.info.pieces()).filter_map(|n| self.damage_of(&file, n)).collect())
@@ -282,17 +282,17 @@ pub(super) struct Writing<F> {
 }
 
 impl<F: DiskFile> Writing<F> {
-    pub fn new(source: Box<dyn Pieces>, start: Start, foreign: bool) -> Writing<F> {
+    pub(crate) fn new(source: Box<dyn Pieces>, start: Start, foreign: bool) -> Writing<F> {
         Writing { source, start, next: 0, unsynced: 0, file: None, foreign }
     }
 
-    pub fn slot(&self) -> Slot {
+    pub(crate) fn slot(&self) -> Slot {
         self.source.info().slot
     }
 
     /// Does one step of the work. Returns the snapshot once it is durable under its final name.
     /// `promised` is the present promise in the log.
-    pub fn step<D: Disk<File = F>>(
+    pub(crate) fn step<D: Disk<File = F>>(
         &mut self,
         disk: &D,
         identity: &Identity,
@@ -329,7 +329,7 @@ impl<F: DiskFile> Writing<F> {
     }
 
     /// Cancels the snapshot and removes its file, because there is no space.
-    pub fn abandon<D: Disk<File = F>>(self, disk: &D) -> io::Result<()> {
+    pub(crate) fn abandon<D: Disk<File = F>>(self, disk: &D) -> io::Result<()> {
         if self.file.is_some() { disk.remove(&name_new(self.slot())) } else { Ok(()) }
     }
 }

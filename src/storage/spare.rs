@@ -16,7 +16,7 @@ use super::wal::io_error;
 use super::{Fault, StorageError};
 
 /// The file of second copies.
-pub const SPARE: &str = "wal-00000000.seg.new";
+pub(crate) const SPARE: &str = "wal-00000000.seg.new";
 /// Name of the file while it is being created.
 pub(super) const SPARE_NEW: &str = "wal-00000000.seg.new.new";
 

@@ -381,7 +381,7 @@ impl Walk {
 /// # Errors
 ///
 /// The snapshot does not exist, is damaged, or cannot be read.
-pub fn snapshot_pieces<D: Disk>(
+pub(crate) fn snapshot_pieces<D: Disk>(
     disk: &D,
     identity: &Identity,
     slot: Slot,

@@ -60,7 +60,7 @@ impl SyncPoint {
     /// Returns the encoded sync point and its offset in the file. It lies within one sector, which
     /// the disk writes completely or not at all. The slots alternate, so even an unreadable sector
     /// leaves the previous sync point.
-    pub fn encode(&self, incarnation: u128) -> (Vec<u8>, u64) {
+    pub(crate) fn encode(&self, incarnation: u128) -> (Vec<u8>, u64) {
         let mut bytes = SyncPointBytes {
             crc: 0.into(),
             segment: self.end.segment.into(),
@@ -77,7 +77,7 @@ impl SyncPoint {
     }
 
     /// Returns the content of a whole slot.
-    pub fn whole_slot(&self, incarnation: u128) -> Vec<u8> {
+    pub(crate) fn whole_slot(&self, incarnation: u128) -> Vec<u8> {
         let (mut bytes, _) = self.encode(incarnation);
         bytes.resize(SLOT_BYTES as usize, 0);
         bytes
@@ -226,7 +226,7 @@ pub(super) struct SyncPointFiles<F> {
 
 impl<F: DiskFile> SyncPointFiles<F> {
     /// Creates both files in a directory that has neither.
-    pub fn create<D: Disk<File = F>>(
+    pub(crate) fn create<D: Disk<File = F>>(
         disk: &D,
         block: &Block,
         sync_point: &SyncPoint,
@@ -245,7 +245,7 @@ impl<F: DiskFile> SyncPointFiles<F> {
 
     /// Writes the sync point to both files, syncs them, and repairs their faults. At any moment,
     /// one intact copy of everything exists.
-    pub fn renew<D: Disk<File = F>>(
+    pub(crate) fn renew<D: Disk<File = F>>(
         disk: &D,
         block: &Block,
         sync_point: &SyncPoint,
@@ -290,19 +290,19 @@ impl<F: DiskFile> SyncPointFiles<F> {
     }
 
     /// Writes the sync point to both files without a sync.
-    pub fn write(&mut self, sync_point: &SyncPoint, incarnation: u128) -> io::Result<()> {
+    pub(crate) fn write(&mut self, sync_point: &SyncPoint, incarnation: u128) -> io::Result<()> {
         let (bytes, offset) = sync_point.encode(incarnation);
         self.own.write_at(&bytes, offset)?;
         self.spare.as_mut().map_or(Ok(()), |spare| spare.write_at(&bytes, BLOCK + offset))
     }
 
     /// Syncs the file `mark` only.
-    pub fn sync_own(&mut self) -> io::Result<()> {
+    pub(crate) fn sync_own(&mut self) -> io::Result<()> {
         self.own.sync_data()
     }
 
     /// Syncs both files. Returns the number of syncs.
-    pub fn sync(&mut self) -> io::Result<u32> {
+    pub(crate) fn sync(&mut self) -> io::Result<u32> {
         self.own.sync_data()?;
         self.spare.as_mut().map_or(Ok(1), |spare| spare.sync_data().map(|()| 2))
     }

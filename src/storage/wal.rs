@@ -205,7 +205,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Returns the directory of the log.
-    pub fn disk(&self) -> &D {
+    pub(crate) fn disk(&self) -> &D {
         &self.disk
     }
 

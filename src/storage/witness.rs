@@ -64,7 +64,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Returns the incarnation and the origin with which the disk was opened.
-    pub fn counts_as(&self) -> (Incarnation, Origin) {
+    pub(crate) fn counts_as(&self) -> (Incarnation, Origin) {
         let first = (Incarnation(self.identity.incarnation), self.identity.origin);
         self.witness.reincarnation.map_or(first, |new| (new, Origin::Replacement))
     }
@@ -95,7 +95,11 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     ///
     /// The disk failed, and the log is unusable.
-    pub fn store_memory(&mut self, reincarnation: Option<Incarnation>, content: &[u8]) -> io::Result<bool> {
+    pub(crate) fn store_memory(
+        &mut self,
+        reincarnation: Option<Incarnation>,
+        content: &[u8],
+    ) -> io::Result<bool> {
         self.check()?;
         let name = WITNESS[(self.witness.next % 2) as usize];
         // The process may be out of file descriptors for a moment.

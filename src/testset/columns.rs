@@ -34,7 +34,7 @@ const WORDS: [(&[&str], Meaning); 3] = [
 pub(super) struct Columns(Vec<(String, Meaning)>);
 
 impl Columns {
-    pub fn new<'a>(header: impl Iterator<Item = &'a str>) -> Columns {
+    pub(crate) fn new<'a>(header: impl Iterator<Item = &'a str>) -> Columns {
         let mut names: Vec<String> = Vec::new();
         for field in header {
             // `Transaction (from, to, amount)` is one name, even without quotes.
@@ -59,7 +59,7 @@ impl Columns {
 
     /// Puts the fields of a row into the usual order: set number, transaction, live servers,
     /// contact servers, and whatever else the parser has to judge.
-    pub fn arrange<'a>(
+    pub(crate) fn arrange<'a>(
         &self,
         fields: Vec<Cow<'a, str>>,
         line: usize,

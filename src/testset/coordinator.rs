@@ -9,7 +9,7 @@ use crate::types::{ShardId, Transfer};
 
 /// The lines of the rows whose coordinator dies. Their commands are transfers, which have the same
 /// outcomes in programs that do not know such rows.
-pub type CoordinatorFailures = BTreeSet<usize>;
+pub(crate) type CoordinatorFailures = BTreeSet<usize>;
 
 const ACCEPTED: &str =
     "accepted: CF before transfers across shards that have no key, such as \"CF (1, 3000, 8)\"";
@@ -47,7 +47,7 @@ pub(super) fn check(transfers: &[Transfer], topology: &Topology) -> Result<(), S
 impl SetFile {
     /// Counts the rows that run while the locks of a dead coordinator are held, given the rows
     /// below its own. They are the single transfers without a key, up to the first other row.
-    pub fn rows_meeting_locks(&self, below: &[Row]) -> usize {
+    pub(crate) fn rows_meeting_locks(&self, below: &[Row]) -> usize {
         let is_plain = |row: &&Row| {
             matches!(row.command, Command::Transfer(_))
                 && !self.together.contains_key(&row.line)

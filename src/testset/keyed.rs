@@ -31,7 +31,7 @@ pub struct Keyed {
 
 /// The rows with keys, by line. The row's command is a transfer, for programs that do not know such
 /// rows.
-pub type KeyedRows = BTreeMap<usize, Keyed>;
+pub(crate) type KeyedRows = BTreeMap<usize, Keyed>;
 
 /// The quotes that people and word processors put around a text.
 pub(super) const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('„', '“'), ('‘', '’')];

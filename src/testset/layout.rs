@@ -48,23 +48,23 @@ pub(super) struct DataRow<'a> {
 
 impl DataRow<'_> {
     /// Returns the text of a column, from 0, or an empty text if the row is shorter.
-    pub fn field(&self, column: usize) -> &str {
+    pub(crate) fn field(&self, column: usize) -> &str {
         self.fields.get(column).map_or("", |field| field)
     }
 
     /// Returns the non-empty fields from a column on.
-    pub fn fields_from(&self, column: usize) -> impl Iterator<Item = &str> {
+    pub(crate) fn fields_from(&self, column: usize) -> impl Iterator<Item = &str> {
         self.fields.iter().skip(column).map(|field| &**field).filter(|field| !field.is_empty())
     }
 }
 
 impl<'a> Layout<'a> {
-    pub fn new(text: &'a str, topology: &'a Topology) -> Layout<'a> {
+    pub(crate) fn new(text: &'a str, topology: &'a Topology) -> Layout<'a> {
         let separator = find_separator(text, topology);
         Layout { rows: Rows::new(text, separator), topology, header: None, form: None }
     }
 
-    pub fn next_row(&mut self, warnings: &mut Warnings) -> Result<Option<DataRow<'a>>, Fault> {
+    pub(crate) fn next_row(&mut self, warnings: &mut Warnings) -> Result<Option<DataRow<'a>>, Fault> {
         let mut commented_out = None;
         let mut comment = Comment::default();
         while let Some(row) = self.rows.next() {

@@ -11,7 +11,7 @@ use crate::config::Topology;
 use crate::types::{AccountId, NodeId, ShardId};
 
 /// The cluster of each row that fails a leader, by the row's line.
-pub type LeaderFailures = BTreeMap<usize, ShardId>;
+pub(crate) type LeaderFailures = BTreeMap<usize, ShardId>;
 
 /// Finds the clusters of the rows at these lines, and writes the expected leaders into the rows.
 pub(super) fn resolve(set: &mut Set, lines: &BTreeSet<usize>, topology: &Topology) -> LeaderFailures {
@@ -35,7 +35,7 @@ pub(super) fn resolve(set: &mut Set, lines: &BTreeSet<usize>, topology: &Topolog
 
 /// Returns the cluster whose leader worked last: that of the first account in the nearest row above
 /// with an account, or else below. `shard_of` finds no shard for accounts that the bank lacks.
-pub fn cluster_of(set: &Set, at: usize, shard_of: impl Fn(AccountId) -> Option<ShardId>) -> ShardId {
+pub(crate) fn cluster_of(set: &Set, at: usize, shard_of: impl Fn(AccountId) -> Option<ShardId>) -> ShardId {
     let (above, below) = set.rows.split_at(at);
     let mut nearest = above.iter().rev().chain(below);
     let shard = nearest.find_map(|row| row.command.accounts().find_map(&shard_of));

@@ -29,7 +29,7 @@ pub mod model;
 mod notes;
 pub mod parse;
 mod rows;
-pub mod schedule;
+pub(crate) mod schedule;
 mod semicolons;
 pub mod shape;
 mod text;
@@ -38,15 +38,17 @@ mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use coordinator::CoordinatorFailures;
-pub use keyed::{Action, Keyed, KeyedRows};
-pub use leaders::{LeaderFailures, cluster_of};
+pub(crate) use coordinator::CoordinatorFailures;
+pub(crate) use keyed::KeyedRows;
+pub use keyed::{Action, Keyed};
+pub(crate) use leaders::{LeaderFailures, cluster_of};
 pub use notes::Note;
 pub use parse::{ParseError, parse};
-pub use schedule::Scheduler;
+pub(crate) use schedule::Scheduler;
 pub use text::read;
-pub use together::{Together, transfer};
-pub use warnings::Warning;
+pub(crate) use together::Together;
+pub use together::transfer;
+pub(crate) use warnings::Warning;
 use warnings::{Kind, Warnings};
 
 use crate::config::Topology;
@@ -147,7 +149,7 @@ impl SetFile {
     }
 
     /// The accounts that occur in transfers of a set, whether the bank has them or not.
-    pub fn all_transfer_accounts(&self, set: &Set) -> BTreeSet<AccountId> {
+    pub(crate) fn all_transfer_accounts(&self, set: &Set) -> BTreeSet<AccountId> {
         let transfers = set.rows.iter().filter(|row| matches!(row.command, Command::Transfer(_)));
         transfers.flat_map(|row| self.accounts(row)).collect()
     }

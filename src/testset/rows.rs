@@ -39,7 +39,7 @@ pub(super) struct Rows<'a> {
 }
 
 impl<'a> Rows<'a> {
-    pub fn new(text: &'a str, separator: char) -> Rows<'a> {
+    pub(crate) fn new(text: &'a str, separator: char) -> Rows<'a> {
         Rows { rest: text, line: 1, separator }
     }
 

@@ -15,7 +15,7 @@ use crate::types::AccountId;
 /// Releases rows in file order, as far as they may run concurrently. Rows are identified by an
 /// ascending index.
 #[derive(Clone, Debug)]
-pub struct Scheduler {
+pub(crate) struct Scheduler {
     max_in_flight: usize,
     race: bool,
     /// Unfinished rows per account, in file order. Only looked up by key, so the map's own order
@@ -42,7 +42,7 @@ struct Held {
 impl Scheduler {
     /// Creates a scheduler with at most `max_in_flight` running rows (at least 1). With `race`,
     /// rows that share an account run concurrently, too.
-    pub fn new(max_in_flight: usize, race: bool) -> Scheduler {
+    pub(crate) fn new(max_in_flight: usize, race: bool) -> Scheduler {
         assert!(max_in_flight > 0, "with no row in flight nothing would ever run");
         Scheduler {
             max_in_flight,
@@ -56,7 +56,7 @@ impl Scheduler {
     }
 
     /// Adds the next row of the file with its accounts.
-    pub fn push(&mut self, index: usize, accounts: &[AccountId]) {
+    pub(crate) fn push(&mut self, index: usize, accounts: &[AccountId]) {
         assert!(self.last.is_none_or(|last| last < index), "row {index} pushed out of file order");
         self.last = Some(index);
         let mut held = Held { accounts: Vec::new(), behind: 0, started: false };
@@ -78,11 +78,7 @@ impl Scheduler {
     }
 
     /// Returns the next row that may run now. It counts as in flight until it is finished.
-    #[expect(
-        clippy::should_implement_trait,
-        reason = "no iterator: None now may be Some after the next finish"
-    )]
-    pub fn next(&mut self) -> Option<usize> {
+    pub(crate) fn next(&mut self) -> Option<usize> {
         if self.in_flight == self.max_in_flight {
             return None;
         }
@@ -94,7 +90,7 @@ impl Scheduler {
 
     /// Records that the outcome of a row is known, or cannot be known yet. Rows behind it may then
     /// run.
-    pub fn finish(&mut self, index: usize) {
+    pub(crate) fn finish(&mut self, index: usize) {
         let row = self.rows.remove(&index);
         let row =
             row.filter(|r| r.started).unwrap_or_else(|| panic!("row {index} finished but not in flight"));
@@ -119,23 +115,13 @@ impl Scheduler {
     }
 
     /// Whether this row is in flight.
-    pub fn is_in_flight(&self, index: usize) -> bool {
+    pub(crate) fn is_in_flight(&self, index: usize) -> bool {
         self.rows.get(&index).is_some_and(|row| row.started)
     }
 
     /// Number of rows in flight.
-    pub fn in_flight(&self) -> usize {
+    pub(crate) fn in_flight(&self) -> usize {
         self.in_flight
-    }
-
-    /// Number of rows that were added and have not started.
-    pub fn waiting(&self) -> usize {
-        self.rows.len() - self.in_flight
-    }
-
-    /// Whether every added row is finished.
-    pub fn is_idle(&self) -> bool {
-        self.rows.is_empty()
     }
 }
 
@@ -157,7 +143,7 @@ mod tests {
         assert_eq!(s.next(), Some(0));
         assert_eq!(s.next(), Some(4), "shares nothing");
         assert_eq!(s.next(), None, "1 waits for 0, 2 for 1, 3 for 2");
-        assert_eq!((s.in_flight(), s.waiting()), (2, 3));
+        assert_eq!((s.in_flight(), s.rows.len()), (2, 5));
         s.finish(0);
         assert_eq!((s.next(), s.next()), (Some(1), None));
         s.finish(1);
@@ -165,9 +151,9 @@ mod tests {
         s.finish(2);
         assert_eq!(s.next(), Some(3));
         s.finish(3);
-        assert!(!s.is_idle());
+        assert!(!s.rows.is_empty());
         s.finish(4);
-        assert!(s.is_idle());
+        assert!(s.rows.is_empty());
     }
 
     #[test]
@@ -224,7 +210,7 @@ mod tests {
                     prop_assert!(flying.len() <= bound);
                 }
                 prop_assert_eq!(scheduler.in_flight(), flying.len());
-                prop_assert_eq!(scheduler.waiting(), pushed - started.len());
+                prop_assert_eq!(scheduler.rows.len() - scheduler.in_flight, pushed - started.len());
                 if flying.len() < bound {
                     for row in (0..pushed).filter(|r| !started.contains(r)) {
                         let held = (0..row).any(|e| !finished.contains(&e) && conflict(e, row));
@@ -238,7 +224,7 @@ mod tests {
                     finished.insert(row);
                 }
             }
-            prop_assert!(scheduler.is_idle());
+            prop_assert!(scheduler.rows.is_empty());
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::types::Transfer;
 
 /// The transfers of each row that has several, by the row's line. The row's command is the first of
 /// them, for programs that do not know such rows.
-pub type Together = BTreeMap<usize, Arc<[Transfer]>>;
+pub(crate) type Together = BTreeMap<usize, Arc<[Transfer]>>;
 
 const ACCEPTED: &str = "accepted: several transfers such as \"(100, 501, 8) (100, 1501, 3)\"";
 

@@ -34,19 +34,19 @@ pub(super) struct Warnings {
 }
 
 impl Warnings {
-    pub fn add(&mut self, kind: Kind, line: usize, message: impl FnOnce() -> String) {
+    pub(crate) fn add(&mut self, kind: Kind, line: usize, message: impl FnOnce() -> String) {
         match self.found.get_mut(&kind) {
             Some(first) => first.more += 1,
             None => _ = self.found.insert(kind, Warning { line, message: message(), more: 0 }),
         }
     }
 
-    pub fn has(&self, kind: Kind) -> bool {
+    pub(crate) fn has(&self, kind: Kind) -> bool {
         self.found.contains_key(&kind)
     }
 
     /// Returns the warnings in the order of their lines.
-    pub fn finish(self) -> Vec<Warning> {
+    pub(crate) fn finish(self) -> Vec<Warning> {
         let mut all: Vec<Warning> = self.found.into_values().collect();
         all.sort_by_key(|warning| warning.line);
         all

@@ -12,14 +12,14 @@ use crate::types::{NodeId, ShardId, Time};
 
 /// A time in which a server was down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Outage {
+pub(crate) struct Outage {
     pub server: NodeId,
     pub from: Time,
     pub until: Option<Time>,
 }
 
 /// Collects the background of a recording, in the order of time.
-pub struct Background {
+pub(crate) struct Background {
     roster: Roster,
     /// Elections, failures and returns.
     changes: Vec<Part>,
@@ -44,23 +44,23 @@ fn part(step: usize, role: Role) -> Part {
 
 impl Background {
     /// `down` are the servers that were down when the recording began.
-    pub fn new(roster: Roster, down: &[NodeId]) -> Background {
+    pub(crate) fn new(roster: Roster, down: &[NodeId]) -> Background {
         let outage = |server: &NodeId| Outage { server: *server, from: Time::default(), until: None };
         let outages = down.iter().map(outage).collect();
         Background { roster, changes: Vec::new(), outages, calls: BTreeMap::new(), searches: BTreeMap::new() }
     }
 
-    pub fn into_outages(self) -> Vec<Outage> {
+    pub(crate) fn into_outages(self) -> Vec<Outage> {
         self.outages
     }
 
-    pub fn add(&mut self, step: usize, role: Role) {
+    pub(crate) fn add(&mut self, step: usize, role: Role) {
         self.changes.push(part(step, role));
     }
 
     /// Notes that a server is down, or is back. Returns whether this is news: the crash of a
     /// disconnected server changes nothing for the others.
-    pub fn set_down(&mut self, at: Time, server: NodeId, is_down: bool) -> bool {
+    pub(crate) fn set_down(&mut self, at: Time, server: NodeId, is_down: bool) -> bool {
         let open = self.outages.iter_mut().find(|outage| outage.server == server && outage.until.is_none());
         match (is_down, open) {
             (true, None) => self.outages.push(Outage { server, from: at, until: None }),
@@ -70,7 +70,7 @@ impl Background {
         true
     }
 
-    pub fn peer_sent(&mut self, from: NodeId, to: NodeId, step: usize, message: &Message) {
+    pub(crate) fn peer_sent(&mut self, from: NodeId, to: NodeId, step: usize, message: &Message) {
         let role = match message {
             Message::PreVote(_) => Role::PreVote,
             Message::PreVoteReply(_) => Role::PreVoteReply,
@@ -91,12 +91,12 @@ impl Background {
         }
     }
 
-    pub fn probe_sent(&mut self, from: Place, server: NodeId, request: u64, step: usize) {
+    pub(crate) fn probe_sent(&mut self, from: Place, server: NodeId, request: u64, step: usize) {
         self.searches.entry((from, server)).or_default().probe = Some((request, step));
     }
 
     /// Notes a response if it answers a probe.
-    pub fn response_sent(&mut self, server: NodeId, to: Place, step: usize, response: &Response) {
+    pub(crate) fn response_sent(&mut self, server: NodeId, to: Place, step: usize, response: &Response) {
         let peers = self.roster.cluster_of(server);
         if let Response::Leading { .. } = response {
             return peers.for_each(|peer| _ = self.searches.remove(&(to, peer)));
@@ -111,7 +111,7 @@ impl Background {
 
     /// The steps from which a coordinator has concluded by now that a shard has no majority: for
     /// each server, its last refusal or else the probe that it has not answered.
-    pub fn failed_search(&self, coordinator: Place, shard: ShardId) -> Vec<Part> {
+    pub(crate) fn failed_search(&self, coordinator: Place, shard: ShardId) -> Vec<Part> {
         let searches = self.roster.servers_of(shard).filter_map(|s| self.searches.get(&(coordinator, s)));
         let steps = |search: &Search| match search.probe {
             Some((_, probe)) if search.refusal.is_empty() => vec![part(probe, Role::Probe)],
@@ -121,7 +121,7 @@ impl Background {
     }
 
     /// All changes between two moments.
-    pub fn between(&self, steps: &[Step], from: Time, until: Time) -> &[Part] {
+    pub(crate) fn between(&self, steps: &[Step], from: Time, until: Time) -> &[Part] {
         let first = self.changes.partition_point(|part| steps[part.step].at < from);
         let count = self.changes[first..].partition_point(|part| steps[part.step].at <= until);
         &self.changes[first..first + count]
@@ -129,7 +129,13 @@ impl Background {
 
     /// Whether a change belongs to the story of a transaction with this coordinator and these
     /// shards. Pre-votes change nothing, and a transaction has its own steps of catching up.
-    pub fn concerns(&self, step: &Step, role: Role, coordinator: Place, shards: &BTreeSet<ShardId>) -> bool {
+    pub(crate) fn concerns(
+        &self,
+        step: &Step,
+        role: Role,
+        coordinator: Place,
+        shards: &BTreeSet<ShardId>,
+    ) -> bool {
         match (step.from, role) {
             (_, Role::PreVote | Role::PreVoteReply | Role::CatchUp) => false,
             (Place::Server(server), _) => shards.contains(&self.roster.shard_of(server)),

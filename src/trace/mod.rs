@@ -22,7 +22,6 @@ pub mod story;
 mod tests;
 
 pub use operations::operations;
-pub use recorder::{
-    Event, LIMIT, Packet, Place, Record, Recorder, What, coordinator_input, coordinator_sends,
-};
-pub use server::ServerTap;
+pub use recorder::{Event, LIMIT, Place, Record, Recorder};
+pub(crate) use recorder::{Packet, What, coordinator_input, coordinator_sends};
+pub(crate) use server::ServerTap;

@@ -66,7 +66,7 @@ pub fn data(about: &About, record: &Record, set: Set) -> String {
 }
 
 /// The page with the data of these sets.
-pub fn html(about: &About, sets: &[String]) -> String {
+pub(crate) fn html(about: &About, sets: &[String]) -> String {
     let topology = about.topology;
     let ranges =
         topology.roster().shards().map(|shard| topology.placement().first_accounts(shard).into_inner());
@@ -98,7 +98,7 @@ pub fn html(about: &About, sets: &[String]) -> String {
     page
 }
 
-pub fn escaped(text: &str) -> String {
+pub(crate) fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 

@@ -143,7 +143,7 @@ impl Recorder {
     }
 
     #[inline]
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.run() != 0
     }
 
@@ -188,13 +188,13 @@ impl Recorder {
         let _ = self.0.chunks.0.send(Chunk { run, events });
     }
 
-    pub fn add_one(&self, at: Time, place: Place, what: What) {
+    pub(crate) fn add_one(&self, at: Time, place: Place, what: What) {
         self.add(vec![Event { at, place, what }]);
     }
 }
 
 /// The event of an input of a coordinator, if the page can show it.
-pub fn coordinator_input(at: Time, place: Place, input: &txn::Input) -> Option<Event> {
+pub(crate) fn coordinator_input(at: Time, place: Place, input: &txn::Input) -> Option<Event> {
     let what = match input {
         txn::Input::Submit { tag, op } => What::Submitted { tag: *tag, op: op.clone() },
         txn::Input::Response { from, response } => {
@@ -206,7 +206,7 @@ pub fn coordinator_input(at: Time, place: Place, input: &txn::Input) -> Option<E
 }
 
 /// The events of requests that leave a coordinator, with the operations that they serve.
-pub fn coordinator_sends(
+pub(crate) fn coordinator_sends(
     at: Time,
     place: Place,
     coordinator: &Coordinator,

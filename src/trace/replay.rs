@@ -13,7 +13,7 @@ use crate::types::{AccountId, Ballot, ShardId, Slot, Transfer, TxnId, Value};
 
 /// What a block asks a shard to do with a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Purpose {
+pub(crate) enum Purpose {
     /// Execute a transfer inside the shard.
     Execute,
     /// Vote on a transfer across shards.
@@ -28,7 +28,7 @@ pub enum Purpose {
 
 /// What happened to an account.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Change {
+pub(crate) struct Change {
     pub account: AccountId,
     pub before: u64,
     pub after: u64,
@@ -37,7 +37,7 @@ pub struct Change {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Effect {
+pub(crate) struct Effect {
     pub status: Status,
     /// Whether the transaction had its answer before, so that nothing changed.
     pub is_repetition: bool,
@@ -46,17 +46,17 @@ pub struct Effect {
 
 /// One transaction in a slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Entry {
+pub(crate) struct Entry {
     pub id: TxnId,
     pub purpose: Purpose,
     /// `None` if the slot was not seen applied, or the recording lacks an earlier slot.
     pub effect: Option<Effect>,
 }
 
-pub type Slots = BTreeMap<(ShardId, Slot), Vec<Entry>>;
+pub(crate) type Slots = BTreeMap<(ShardId, Slot), Vec<Entry>>;
 
 /// The transactions that a value refers to.
-pub fn entries(value: &[u8]) -> Vec<Entry> {
+pub(crate) fn entries(value: &[u8]) -> Vec<Entry> {
     let mut all = Vec::new();
     for command in command::blocks(value).flatten() {
         let Some(range) = command.range() else { continue };
@@ -78,7 +78,7 @@ fn purpose(command: &Command<'_>, i: usize) -> Purpose {
 }
 
 /// Every slot of the recording with its transactions, and what they did.
-pub fn replay(topology: &Topology, events: &[Event]) -> Slots {
+pub(crate) fn replay(topology: &Topology, events: &[Event]) -> Slots {
     let mut states: BTreeMap<(ShardId, Slot), &Bank> = BTreeMap::new();
     let mut values: BTreeMap<(ShardId, Slot), &Value> = BTreeMap::new();
     let mut proposals: BTreeMap<(ShardId, Slot), (Ballot, &Value)> = BTreeMap::new();

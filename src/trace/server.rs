@@ -31,21 +31,21 @@ impl ServerTap {
     }
 
     #[inline]
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.recorder.is_on()
     }
 
-    pub fn recorder(&self) -> &Recorder {
+    pub(crate) fn recorder(&self) -> &Recorder {
         &self.recorder
     }
 
     /// The server has started again, from its disk.
-    pub fn restarted(&mut self) {
+    pub(crate) fn restarted(&mut self) {
         self.run = 0;
     }
 
     /// Records that the server is down, or is back.
-    pub fn changed(&self, at: Time, what: What) {
+    pub(crate) fn changed(&self, at: Time, what: What) {
         self.recorder.add_one(at, Place::Server(self.me), what);
     }
 

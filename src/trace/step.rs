@@ -7,7 +7,7 @@ use crate::types::{Ballot, Time};
 
 /// A message, or work at one place.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Step {
+pub(crate) struct Step {
     pub at: Time,
     /// When the message arrived or the work was done; `None` for messages that were lost.
     pub until: Option<Time>,
@@ -18,7 +18,7 @@ pub struct Step {
 }
 
 /// The ballot that a message belongs to.
-pub fn ballot_of(message: &Message) -> Option<Ballot> {
+pub(crate) fn ballot_of(message: &Message) -> Option<Ballot> {
     match message {
         Message::Promise(m) => Some(m.ballot),
         Message::Accepted(m) => Some(m.ballot),
@@ -30,7 +30,7 @@ pub fn ballot_of(message: &Message) -> Option<Ballot> {
 
 /// The meaning of a step for a row. The page has a text for each.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Role {
+pub(crate) enum Role {
     Request,
     Answer,
     /// The server refused the request and proposed nothing of it.
@@ -68,7 +68,7 @@ pub enum Role {
 
 impl Role {
     /// All roles, in the order of their numbers.
-    pub const ALL: [Role; 27] = [
+    pub(crate) const ALL: [Role; 27] = [
         Role::Request,
         Role::Answer,
         Role::NotLeader,
@@ -98,7 +98,7 @@ impl Role {
         Role::CatchUp,
     ];
 
-    pub fn of(response: &Response) -> Role {
+    pub(crate) fn of(response: &Response) -> Role {
         match response {
             Response::Refused { why: Refusal::NotLeader(_), .. } => Role::NotLeader,
             Response::Refused { why: Refusal::NoQuorum, .. } => Role::NoQuorum,
@@ -111,7 +111,7 @@ impl Role {
 
 /// A step of a row.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Part {
+pub(crate) struct Part {
     pub step: usize,
     pub role: Role,
     /// The position in the acts of the row, if the step serves one of them.

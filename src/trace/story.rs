@@ -31,7 +31,7 @@ pub enum Subject {
 
 /// What one shard did with a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Act {
+pub(crate) struct Act {
     pub shard: ShardId,
     /// `None` if no slot is known, for example because the request was refused.
     pub slot: Option<Slot>,
@@ -41,7 +41,7 @@ pub struct Act {
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct RowStory {
+pub(crate) struct RowStory {
     pub submitted: Option<Time>,
     pub answered: Option<Time>,
     pub acts: Vec<Act>,
@@ -50,7 +50,7 @@ pub struct RowStory {
 }
 
 #[derive(Clone, Default, Debug)]
-pub struct Story {
+pub(crate) struct Story {
     pub steps: Vec<Step>,
     /// One for each subject.
     pub rows: Vec<RowStory>,
@@ -58,7 +58,7 @@ pub struct Story {
 }
 
 /// Joins a recording to rows. `down` are the servers that were down when it began.
-pub fn tell(topology: &Topology, record: &Record, subjects: &[Subject], down: &[NodeId]) -> Story {
+pub(crate) fn tell(topology: &Topology, record: &Record, subjects: &[Subject], down: &[NodeId]) -> Story {
     let mut joiner = Joiner {
         topology: *topology,
         carriers: Vec::new(),

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use crate::world::{CLIENT, S1, S2, S3, TOPOLOGY, World, wal};
 use shardpaxosbank::config::{Limits, Timeouts, Topology};
-use shardpaxosbank::protocol::bank::Bank;
-use shardpaxosbank::protocol::paxos::{DurableState, Replica};
-use shardpaxosbank::protocol::shard::{Input, Shard};
-use shardpaxosbank::protocol::txn::message::{Refusal, Request, Response};
-use shardpaxosbank::storage::MemDisk;
+use shardpaxosbank::internal::protocol::bank::Bank;
+use shardpaxosbank::internal::protocol::paxos::{DurableState, Replica};
+use shardpaxosbank::internal::protocol::shard::{Input, Shard};
+use shardpaxosbank::internal::protocol::txn::message::{Refusal, Request, Response};
+use shardpaxosbank::internal::storage::MemDisk;
 use shardpaxosbank::types::{AccountId, NodeId, ShardId, Slot, Time};
 
 /// Starts a world with these servers, one of which opened its accounts with one unit more.

@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 
 use shardpaxosbank::config::{Limits, Timeouts, Topology};
-use shardpaxosbank::lab::sim::releases::Releases;
-use shardpaxosbank::lab::sim::{Harm, Options, Trace, Weather, World};
-use shardpaxosbank::protocol::txn::Op;
-use shardpaxosbank::storage::Retention;
+use shardpaxosbank::internal::protocol::txn::Op;
+use shardpaxosbank::internal::sim::releases::Releases;
+use shardpaxosbank::internal::sim::{Harm, Options, Trace, Weather, World};
+use shardpaxosbank::internal::storage::Retention;
 use shardpaxosbank::types::{AccountId, NodeId, Time, Transfer};
 
 const TOPOLOGY: Topology =

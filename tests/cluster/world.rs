@@ -6,13 +6,13 @@ use std::io;
 use std::time::Duration;
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::lab::sim::{Outbox, Sent};
-use shardpaxosbank::protocol::bank::command;
-use shardpaxosbank::protocol::drive;
-use shardpaxosbank::protocol::paxos::{self, Message};
-use shardpaxosbank::protocol::shard::{Divergence, Input, Shard};
-use shardpaxosbank::protocol::txn::message::{Request, Response};
-use shardpaxosbank::storage::{Expected, Identity, MemDisk, Wal};
+use shardpaxosbank::internal::protocol::bank::command;
+use shardpaxosbank::internal::protocol::drive;
+use shardpaxosbank::internal::protocol::paxos::{self, Message};
+use shardpaxosbank::internal::protocol::shard::{Divergence, Input, Shard};
+use shardpaxosbank::internal::protocol::txn::message::{Request, Response};
+use shardpaxosbank::internal::sim::{Outbox, Sent};
+use shardpaxosbank::internal::storage::{Expected, Identity, MemDisk, Wal};
 use shardpaxosbank::types::{ClientId, NodeId, Origin, Time, Value};
 
 pub const TOPOLOGY: Topology =

@@ -1,8 +1,8 @@
 //! Turns valid input into broken input. `benches/fuzz.rs` uses this file, too.
 
+use shardpaxosbank::internal::protocol::bank::Effects;
+use shardpaxosbank::internal::protocol::bank::command::{self, Command};
 use shardpaxosbank::lab::workload::SplitMix64;
-use shardpaxosbank::protocol::bank::Effects;
-use shardpaxosbank::protocol::bank::command::{self, Command};
 use shardpaxosbank::types::Value;
 
 use crate::log::Log;

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::{fmt, fs};
 
 use serde::{Deserialize, Serialize};
-use shardpaxosbank::codec;
 use shardpaxosbank::config::{Limits, Topology};
-use shardpaxosbank::lab::sim::{Plan, decided_logs};
-use shardpaxosbank::protocol::bank::{Bank, Effects, Incoming};
+use shardpaxosbank::internal::codec;
+use shardpaxosbank::internal::protocol::bank::{Bank, Effects, Incoming};
+use shardpaxosbank::internal::sim::{Plan, decided_logs};
 use shardpaxosbank::types::{ShardId, Slot, Value};
 
 /// The interval of the slots whose images are compared.

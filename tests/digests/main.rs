@@ -24,9 +24,9 @@ use std::sync::LazyLock;
 
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Locks, Rules};
+use shardpaxosbank::internal::protocol::bank::keys::KeyAnswer;
+use shardpaxosbank::internal::protocol::bank::{Effects, Status};
 use shardpaxosbank::lab::workload::SplitMix64;
-use shardpaxosbank::protocol::bank::keys::KeyAnswer;
-use shardpaxosbank::protocol::bank::{Effects, Status};
 use shardpaxosbank::types::Reason;
 
 use crate::damage::apply_damaged;

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use shardpaxosbank::config::Rules;
-use shardpaxosbank::protocol::bank::command::{self, Command};
-use shardpaxosbank::protocol::bank::reservations::Intent;
-use shardpaxosbank::protocol::bank::{Effects, Status};
+use shardpaxosbank::internal::protocol::bank::command::{self, Command};
+use shardpaxosbank::internal::protocol::bank::reservations::Intent;
+use shardpaxosbank::internal::protocol::bank::{Effects, Status};
 
 use crate::log::Log;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::json;
 use shardpaxosbank::client::{AccountId, Bank, admin, config_file};
-use shardpaxosbank::connections::order::Order;
+use shardpaxosbank::internal::connections::order::Order;
 use shardpaxosbank::types::{NodeId, Transfer};
 
 use crate::browser::Browser;

@@ -7,7 +7,7 @@
 
 use std::path::Path;
 
-use shardpaxosbank::storage::WITNESS;
+use shardpaxosbank::internal::storage::WITNESS;
 
 use crate::common::{eventually, put, set_text, traced, whole_trace};
 use crate::process::Processes;

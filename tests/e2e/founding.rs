@@ -1,6 +1,6 @@
 //! Servers whose start commands always contain `--format`, as those of containers do.
 
-use shardpaxosbank::connections::status::Role;
+use shardpaxosbank::internal::connections::status::Role;
 
 use crate::common::{eventually, put, set_text};
 use crate::process::Processes;

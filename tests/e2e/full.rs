@@ -14,18 +14,20 @@ use std::time::Instant;
 use crossbeam::channel::{Sender, bounded, unbounded};
 use mio::Waker;
 use parking_lot::Mutex;
-use shardpaxosbank::client::worker::{Client, Command, News, Row};
-use shardpaxosbank::commands::cluster::{EventLoop, prepare};
 use shardpaxosbank::config::{Timeouts, Topology};
-use shardpaxosbank::connections::clock::Clock;
-use shardpaxosbank::connections::order::{Order, Report};
-use shardpaxosbank::connections::status::Role;
-use shardpaxosbank::connections::status::Status;
-use shardpaxosbank::connections::{Audience, Context};
-use shardpaxosbank::net::{Address, listen};
-use shardpaxosbank::protocol::txn::{Op, Outcome};
-use shardpaxosbank::server::node::{self, Control, poll_and_waker};
-use shardpaxosbank::storage::{Disk, DiskFile, Expected, FileDisk, Identity, RealFile, WITNESS, Wal};
+use shardpaxosbank::internal::commands::cluster::{EventLoop, prepare};
+use shardpaxosbank::internal::connections::clock::Clock;
+use shardpaxosbank::internal::connections::order::{Order, Report};
+use shardpaxosbank::internal::connections::status::Role;
+use shardpaxosbank::internal::connections::status::Status;
+use shardpaxosbank::internal::connections::{Audience, Context};
+use shardpaxosbank::internal::net::{Address, listen};
+use shardpaxosbank::internal::protocol::txn::{Op, Outcome};
+use shardpaxosbank::internal::server::node::{self, Control, poll_and_waker};
+use shardpaxosbank::internal::storage::{
+    Disk, DiskFile, Expected, FileDisk, Identity, RealFile, WITNESS, Wal,
+};
+use shardpaxosbank::internal::worker::{Client, Command, News, Row};
 use shardpaxosbank::types::{AccountId, NodeId, Origin, Reason, Transfer};
 use tempfile::TempDir;
 

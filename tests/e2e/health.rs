@@ -13,11 +13,11 @@ use std::path::Path;
 
 use serde_json::Value;
 use shardpaxosbank::client::{admin, config_file};
-use shardpaxosbank::codec::{self, Opener, kind};
-use shardpaxosbank::connections::Context;
-use shardpaxosbank::connections::findings::{Kind, Severity};
-use shardpaxosbank::connections::order::Order;
-use shardpaxosbank::net::encode;
+use shardpaxosbank::internal::codec::{self, Opener, kind};
+use shardpaxosbank::internal::connections::Context;
+use shardpaxosbank::internal::connections::findings::{Kind, Severity};
+use shardpaxosbank::internal::connections::order::Order;
+use shardpaxosbank::internal::net::encode;
 use shardpaxosbank::types::NodeId;
 
 use crate::common::{LIMIT, Running, bank, data, eventually, put, run};

@@ -6,12 +6,12 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::Path;
 
 use shardpaxosbank::client::config_file;
-use shardpaxosbank::codec::{self, Hello, Opener, kind};
 use shardpaxosbank::config::{Timeouts, Topology, limits};
-use shardpaxosbank::connections::Context;
+use shardpaxosbank::internal::codec::{self, Hello, Opener, kind};
+use shardpaxosbank::internal::connections::Context;
+use shardpaxosbank::internal::net::{FrameReader, encode};
+use shardpaxosbank::internal::storage::{FileDisk, read_identity};
 use shardpaxosbank::lab::workload::SplitMix64;
-use shardpaxosbank::net::{FrameReader, encode};
-use shardpaxosbank::storage::{FileDisk, read_identity};
 use shardpaxosbank::types::NodeId;
 use tempfile::TempDir;
 

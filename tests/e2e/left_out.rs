@@ -3,10 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
-use shardpaxosbank::commands::cluster::{Cluster, DataDir, Fleet};
-use shardpaxosbank::commands::report::{RowOutcome, ServerState};
-use shardpaxosbank::commands::runner::{Options, Runner};
 use shardpaxosbank::config::{Settings, Topology};
+use shardpaxosbank::internal::commands::cluster::{Cluster, DataDir, Fleet};
+use shardpaxosbank::internal::commands::report::{RowOutcome, ServerState};
+use shardpaxosbank::internal::commands::runner::{Options, Runner};
 use shardpaxosbank::testset::parse;
 use shardpaxosbank::types::NodeId;
 use tempfile::TempDir;

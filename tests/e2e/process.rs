@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use parking_lot::Mutex;
-use shardpaxosbank::client::admin;
 use shardpaxosbank::client::config_file::{self, ClusterConfig};
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::connections::order::{Order, Report};
-use shardpaxosbank::connections::status::Role;
-use shardpaxosbank::connections::status::Status;
+use shardpaxosbank::internal::connections::admin;
+use shardpaxosbank::internal::connections::order::{Order, Report};
+use shardpaxosbank::internal::connections::status::Role;
+use shardpaxosbank::internal::connections::status::Status;
 use shardpaxosbank::types::NodeId;
 use tempfile::TempDir;
 

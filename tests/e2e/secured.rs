@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use shardpaxosbank::client::config_file::{self, ClusterConfig};
-use shardpaxosbank::client::worker::Client;
 use shardpaxosbank::client::{AccountId, Bank, Error, Transfer};
-use shardpaxosbank::connections::Endpoints;
-use shardpaxosbank::net::{Address, Line};
-use shardpaxosbank::protocol::txn::{Op, Outcome};
-use shardpaxosbank::security::certificate::Subject;
+use shardpaxosbank::internal::connections::Endpoints;
+use shardpaxosbank::internal::net::{Address, Line};
+use shardpaxosbank::internal::protocol::txn::{Op, Outcome};
+use shardpaxosbank::internal::security::certificate::Subject;
+use shardpaxosbank::internal::worker::Client;
 use shardpaxosbank::types::NodeId;
 
 use crate::browser::Browser;

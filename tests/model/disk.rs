@@ -7,7 +7,7 @@
 
 use std::io;
 
-use shardpaxosbank::storage::{CommitStats, Pieces, Recovered, StableLog};
+use shardpaxosbank::internal::storage::{CommitStats, Pieces, Recovered, StableLog};
 use shardpaxosbank::types::{Ballot, Incarnation, Origin, Record, Slot, SnapshotInfo, Value};
 
 /// The information that a restart finds.
@@ -221,7 +221,7 @@ impl StableLog for ModelLog {
 mod tests {
     use proptest::prelude::*;
     use shardpaxosbank::config::Topology;
-    use shardpaxosbank::storage::{Expected, Identity, MemDisk, Wal};
+    use shardpaxosbank::internal::storage::{Expected, Identity, MemDisk, Wal};
     use shardpaxosbank::types::NodeId;
 
     use super::*;

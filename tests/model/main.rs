@@ -64,8 +64,8 @@ mod state;
 mod world;
 
 use shardpaxosbank::config::{Timeouts, Topology};
-use shardpaxosbank::protocol::paxos::Message;
-use shardpaxosbank::protocol::paxos::message::{Accept, Prepare};
+use shardpaxosbank::internal::protocol::paxos::Message;
+use shardpaxosbank::internal::protocol::paxos::message::{Accept, Prepare};
 use shardpaxosbank::types::{Ballot, NodeId};
 
 use check::{explore, is_full};

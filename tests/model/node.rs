@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Locks, Rules, Timeouts, Topology};
-use shardpaxosbank::lab::sim::{Outbox, Outgoing, Sent};
-use shardpaxosbank::protocol::bank::command;
-use shardpaxosbank::protocol::drive::{self, ServerConfig};
-use shardpaxosbank::protocol::paxos::Message;
-use shardpaxosbank::protocol::shard::{Input, Shard};
-use shardpaxosbank::protocol::txn;
+use shardpaxosbank::internal::protocol::bank::command;
+use shardpaxosbank::internal::protocol::drive::{self, ServerConfig};
+use shardpaxosbank::internal::protocol::paxos::Message;
+use shardpaxosbank::internal::protocol::shard::{Input, Shard};
+use shardpaxosbank::internal::protocol::txn;
+use shardpaxosbank::internal::sim::{Outbox, Outgoing, Sent};
 use shardpaxosbank::types::{NodeId, Slot, Time, Value};
 
 use super::disk::{Fault, ModelLog};

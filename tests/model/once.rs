@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use shardpaxosbank::protocol::bank::reservations::Intent;
-use shardpaxosbank::protocol::txn::Outcome::{Aborted, Committed, NotReserved};
-use shardpaxosbank::protocol::txn::{Op, Outcome};
+use shardpaxosbank::internal::protocol::bank::reservations::Intent;
+use shardpaxosbank::internal::protocol::txn::Outcome::{Aborted, Committed, NotReserved};
+use shardpaxosbank::internal::protocol::txn::{Op, Outcome};
 use shardpaxosbank::types::Reason::IdReused;
 use shardpaxosbank::types::{AccountId, NodeId, Time, Transfer, TxnId};
 use stateright::{Model, Property};

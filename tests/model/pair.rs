@@ -1,9 +1,9 @@
 //! Two clients and two shards of one server each, whose messages arrive in any order.
 
 use shardpaxosbank::config::{Timeouts, Topology};
-use shardpaxosbank::lab::sim::Sent;
-use shardpaxosbank::protocol::shard::Input;
-use shardpaxosbank::protocol::txn::{self, Coordinator, Op, Outcome};
+use shardpaxosbank::internal::protocol::shard::Input;
+use shardpaxosbank::internal::protocol::txn::{self, Coordinator, Op, Outcome};
+use shardpaxosbank::internal::sim::Sent;
 use shardpaxosbank::types::{AccountId, ClientId, NodeId, Time, Transfer};
 
 use super::node::{Node, Shared};

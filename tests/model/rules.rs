@@ -2,12 +2,12 @@
 //! memory that the checks need.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::protocol::bank::command::{self, Command, Range};
-use shardpaxosbank::protocol::bank::{Bank, Effects, Status};
-use shardpaxosbank::protocol::txn::message::Response;
-use shardpaxosbank::protocol::txn::{self, Outcome};
+use shardpaxosbank::internal::protocol::bank::command::{self, Command, Range};
+use shardpaxosbank::internal::protocol::bank::{Bank, Effects, Status};
+use shardpaxosbank::internal::protocol::txn::message::Response;
+use shardpaxosbank::internal::protocol::txn::{self, Outcome};
+use shardpaxosbank::internal::protocol::{paxos, shard};
 use shardpaxosbank::types::{AccountId, NodeId, Reason, ShardId, Slot, Transfer, TxnId, Value};
-use shardpaxosbank::{paxos, shard};
 
 use super::node::{Node, RULES_SLOT, Shared, newest_rules};
 use super::state::{Budget, State, number_of};

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use shardpaxosbank::config::{Timeouts, Topology};
-use shardpaxosbank::protocol::bank::command::{self, Range};
-use shardpaxosbank::protocol::paxos::Message;
-use shardpaxosbank::protocol::txn::message::{Request, Response};
-use shardpaxosbank::protocol::txn::{self, Coordinator, Outcome};
+use shardpaxosbank::internal::protocol::bank::command::{self, Range};
+use shardpaxosbank::internal::protocol::paxos::Message;
+use shardpaxosbank::internal::protocol::txn::message::{Request, Response};
+use shardpaxosbank::internal::protocol::txn::{self, Coordinator, Outcome};
 use shardpaxosbank::types::{AccountId, ClientId, NodeId, Session, ShardId, Slot, Time, Transfer, Value};
 
 use super::disk::Fault;

@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use shardpaxosbank::config::Timeouts;
-use shardpaxosbank::lab::sim::Sent;
-use shardpaxosbank::protocol::bank::Status;
-use shardpaxosbank::protocol::drive::ServerConfig;
-use shardpaxosbank::protocol::paxos::Message;
-use shardpaxosbank::protocol::shard::Input;
-use shardpaxosbank::protocol::txn::message::{Request, Response};
-use shardpaxosbank::protocol::txn::{self, Coordinator, Op};
+use shardpaxosbank::internal::protocol::bank::Status;
+use shardpaxosbank::internal::protocol::drive::ServerConfig;
+use shardpaxosbank::internal::protocol::paxos::Message;
+use shardpaxosbank::internal::protocol::shard::Input;
+use shardpaxosbank::internal::protocol::txn::message::{Request, Response};
+use shardpaxosbank::internal::protocol::txn::{self, Coordinator, Op};
+use shardpaxosbank::internal::sim::Sent;
 use shardpaxosbank::types::{AccountId, ClientId, NodeId, Session, ShardId, Slot, Time, Transfer, TxnId};
 
 use super::disk::Fault;

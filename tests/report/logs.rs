@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use shardpaxosbank::commands::report::logs::{self, ClusterLog, Replica};
-use shardpaxosbank::commands::report::tables::Rows;
-use shardpaxosbank::commands::report::{Log, LogLine, Scope, ServerState};
 use shardpaxosbank::config::Topology;
+use shardpaxosbank::internal::commands::report::logs::{self, ClusterLog, Replica};
+use shardpaxosbank::internal::commands::report::tables::Rows;
+use shardpaxosbank::internal::commands::report::{Log, LogLine, Scope, ServerState};
 use shardpaxosbank::types::{NodeId, Session, ShardId, Slot, TxnId};
 
 use crate::{assert_fits, assert_text, plain, transfer};

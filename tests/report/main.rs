@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use anstream::adapter::strip_str;
 use serde_json::{Value, json};
-use shardpaxosbank::commands::report::json::Json;
-use shardpaxosbank::commands::report::reshard::Plan;
-use shardpaxosbank::commands::report::tables::{self, Rows};
-use shardpaxosbank::commands::report::*;
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::metrics::{Latencies, ServerMetrics, Summary};
+use shardpaxosbank::internal::commands::report::json::Json;
+use shardpaxosbank::internal::commands::report::reshard::Plan;
+use shardpaxosbank::internal::commands::report::tables::{self, Rows};
+use shardpaxosbank::internal::commands::report::*;
+use shardpaxosbank::internal::metrics::{Latencies, ServerMetrics, Summary};
 use shardpaxosbank::testset::{Action, Command, Keyed};
 use shardpaxosbank::types::*;
 

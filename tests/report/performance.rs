@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use shardpaxosbank::commands::report::performance::{Overview, details};
-use shardpaxosbank::commands::report::{Failover, Performance, RowOutcome, ServerRow, ServerState, Work};
+use shardpaxosbank::internal::commands::report::performance::{Overview, details};
+use shardpaxosbank::internal::commands::report::{
+    Failover, Performance, RowOutcome, ServerRow, ServerState, Work,
+};
 use shardpaxosbank::testset::Command;
 use shardpaxosbank::types::{NodeId, ShardId};
 

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use proptest::prelude::*;
-use shardpaxosbank::commands::report::prompt::{Change, Language, PromptCommand};
-use shardpaxosbank::commands::report::tables::Rows;
 use shardpaxosbank::config::Topology;
+use shardpaxosbank::internal::commands::report::prompt::{Change, Language, PromptCommand};
+use shardpaxosbank::internal::commands::report::tables::Rows;
 use shardpaxosbank::types::{AccountId, NodeId};
 
 use crate::{assert_fits, plain, transfer};

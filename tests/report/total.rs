@@ -1,12 +1,12 @@
 //! The sum of all money, over shards that are in the middle of transfers, stale, or wrong.
 
 use proptest::prelude::*;
-use shardpaxosbank::commands::report::ServerState;
-use shardpaxosbank::commands::report::total::{Holding, ShardMoney, Total};
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::protocol::bank::command::{self, Range};
-use shardpaxosbank::protocol::bank::money::Money;
-use shardpaxosbank::protocol::bank::{Bank, Effects};
+use shardpaxosbank::internal::commands::report::ServerState;
+use shardpaxosbank::internal::commands::report::total::{Holding, ShardMoney, Total};
+use shardpaxosbank::internal::protocol::bank::command::{self, Range};
+use shardpaxosbank::internal::protocol::bank::money::Money;
+use shardpaxosbank::internal::protocol::bank::{Bank, Effects};
 use shardpaxosbank::types::{NodeId, Session, ShardId, Slot, TxnId, Value};
 
 use crate::{assert_text, plain, transfer};

@@ -146,7 +146,7 @@ impl Client {
 
     /// Like [`Client::start`], for servers that run only for this client. The recorder sees what
     /// the coordinator sends and receives, and knows it by `number`.
-    pub fn start_alone(
+    pub(crate) fn start_alone(
         context: Context,
         timeouts: Timeouts,
         recorder: Option<Recorder>,

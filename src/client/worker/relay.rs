@@ -58,7 +58,7 @@ pub(super) struct Relay {
 }
 
 impl Relay {
-    pub fn new(conns: Conns, clock: Clock, orders: Receiver<Command>) -> Relay {
+    pub(crate) fn new(conns: Conns, clock: Clock, orders: Receiver<Command>) -> Relay {
         let mut servers: Vec<NodeId> = conns.context.roster().servers().collect();
         // Programs spread over the servers.
         let first = rand::random_range(0..servers.len());
@@ -78,7 +78,7 @@ impl Relay {
         }
     }
 
-    pub fn run(mut self, mut poll: Poll) {
+    pub(crate) fn run(mut self, mut poll: Poll) {
         let mut events = Events::with_capacity(64);
         let mut received = Vec::new();
         while self.step(&mut poll, &mut events, &mut received) {}

@@ -40,7 +40,7 @@ mod directories;
 mod processes;
 
 use directories::{Found, open_logs, set_aside};
-pub use processes::Processes;
+pub(crate) use processes::Processes;
 
 /// Longer than any catch-up takes. A server that takes longer is reported as an error.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -118,7 +118,7 @@ pub(super) fn server_dir(data: &Path, server: NodeId) -> PathBuf {
 }
 
 /// Removes the servers' directories in `data`, and nothing else, for `--fresh`.
-pub fn remove_server_dirs(data: &Path) -> Result<(), CommandError> {
+pub(crate) fn remove_server_dirs(data: &Path) -> Result<(), CommandError> {
     let entries = match std::fs::read_dir(data) {
         Ok(entries) => entries,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -143,7 +143,7 @@ pub fn remove_server_dirs(data: &Path) -> Result<(), CommandError> {
 
 /// What to do with a directory that holds no server yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Blank {
+pub(crate) enum Blank {
     Refuse,
     /// Format it for the bank with this id.
     Format(u128, Origin),
@@ -151,7 +151,7 @@ pub enum Blank {
 
 /// Opens the directory of one server, after formatting it if `blank` allows that. Errors name the
 /// directory.
-pub fn open_log(
+pub(crate) fn open_log(
     dir: &Path,
     server: NodeId,
     topology: Topology,
@@ -245,10 +245,6 @@ impl Cluster {
             cluster.spawn(server, listener, wal, recovered)?;
         }
         Ok(cluster)
-    }
-
-    pub fn data_dir(&self) -> &Path {
-        self.data.path()
     }
 
     fn spawn(

@@ -16,7 +16,7 @@ use crate::types::{NodeId, Slot};
 ///
 /// A process that cannot be reached counts as crashed until a later set finds it up again. Whether
 /// its cluster can work without it shows in the outcomes.
-pub struct Processes {
+pub(crate) struct Processes {
     config: ClusterConfig,
     states: BTreeMap<NodeId, ServerState>,
 }
@@ -25,7 +25,7 @@ impl Processes {
     /// Contacts all servers, so that each is known to be up or down, and recovers those that an
     /// earlier run left disconnected. Fails if a server refuses because of another bank, another
     /// topology, or forbidden orders.
-    pub fn connect(config: ClusterConfig) -> Result<Processes, CommandError> {
+    pub(crate) fn connect(config: ClusterConfig) -> Result<Processes, CommandError> {
         let servers: Vec<NodeId> = config.context.roster().servers().collect();
         let mut fleet = Processes { config, states: BTreeMap::new() };
         for server in servers {
@@ -36,7 +36,7 @@ impl Processes {
     }
 
     /// Contacts all servers and leaves them as they are. Fails like [`Processes::connect`].
-    pub fn attach(config: ClusterConfig) -> Result<Processes, CommandError> {
+    pub(crate) fn attach(config: ClusterConfig) -> Result<Processes, CommandError> {
         let servers: Vec<NodeId> = config.context.roster().servers().collect();
         let mut fleet = Processes { config, states: BTreeMap::new() };
         for server in servers {

@@ -14,7 +14,7 @@ use crate::types::{NodeId, ShardId};
 
 /// Changes servers together, and says what came of it. An error of one server does not keep the
 /// others from their change.
-pub fn apply(runner: &mut Runner, change: Change, servers: &[NodeId]) -> Result<String, CommandError> {
+pub(crate) fn apply(runner: &mut Runner, change: Change, servers: &[NodeId]) -> Result<String, CommandError> {
     let failovers = runner.whole_run().failovers.len();
     let (mut wanted, mut unchanged) = (Vec::new(), Vec::new());
     for &server in servers {
@@ -56,7 +56,7 @@ pub fn apply(runner: &mut Runner, change: Change, servers: &[NodeId]) -> Result<
 }
 
 /// Disconnects the leader of a cluster, and says what came of it.
-pub fn fail_leader(runner: &mut Runner, cluster: ShardId) -> Result<String, CommandError> {
+pub(crate) fn fail_leader(runner: &mut Runner, cluster: ShardId) -> Result<String, CommandError> {
     let (failovers, before) = (runner.whole_run().failovers.len(), runner.servers.states());
     let server = runner.fail_leader(cluster)?;
     let said = match before.contains(&(server, ServerState::Live)) {

@@ -7,19 +7,19 @@ const ROWS: usize = 23;
 
 /// The parts that the user has not seen yet.
 #[derive(Default)]
-pub struct Pager(VecDeque<String>);
+pub(crate) struct Pager(VecDeque<String>);
 
 impl Pager {
-    pub fn new(parts: impl IntoIterator<Item = String>) -> Pager {
+    pub(crate) fn new(parts: impl IntoIterator<Item = String>) -> Pager {
         Pager(parts.into_iter().filter(|part| !part.is_empty()).collect())
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Takes as many parts as fit a screen, but at least one.
-    pub fn screen(&mut self) -> String {
+    pub(crate) fn screen(&mut self) -> String {
         let mut screen = self.0.pop_front().unwrap_or_default().trim_start_matches('\n').to_string();
         while let Some(part) =
             self.0.pop_front_if(|part| screen.lines().count() + part.lines().count() <= ROWS)

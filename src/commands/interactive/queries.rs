@@ -29,7 +29,7 @@ const LAG_PATIENCE: Duration = Duration::from_secs(1);
 const LAG_POLL: Duration = Duration::from_millis(10);
 
 /// The balances of accounts on each of their servers.
-pub fn balances(runner: &mut Runner, accounts: &[AccountId]) -> Result<String, CommandError> {
+pub(crate) fn balances(runner: &mut Runner, accounts: &[AccountId]) -> Result<String, CommandError> {
     runner.catch_up()?;
     let servers = &mut runner.servers;
     let last = servers.count_accounts();
@@ -48,7 +48,7 @@ pub fn balances(runner: &mut Runner, accounts: &[AccountId]) -> Result<String, C
 }
 
 /// The last transfers of accounts. Several of them have a heading each.
-pub fn histories(runner: &mut Runner, accounts: &[AccountId]) -> Result<String, CommandError> {
+pub(crate) fn histories(runner: &mut Runner, accounts: &[AccountId]) -> Result<String, CommandError> {
     let mut parts = Vec::new();
     for account in accounts {
         parts.extend((accounts.len() > 1).then(|| Tone::Title.paint(format_args!("Account {account}"))));
@@ -58,7 +58,7 @@ pub fn histories(runner: &mut Runner, accounts: &[AccountId]) -> Result<String, 
 }
 
 /// The logs of all servers, without the transfers of accounts that a set file does not use.
-pub fn logs(runner: &mut Runner, file: &SetFile) -> Result<String, CommandError> {
+pub(crate) fn logs(runner: &mut Runner, file: &SetFile) -> Result<String, CommandError> {
     runner.catch_up()?;
     let used: BTreeSet<AccountId> =
         file.sets.iter().flat_map(|set| file.all_transfer_accounts(set)).collect();
@@ -75,7 +75,7 @@ pub fn logs(runner: &mut Runner, file: &SetFile) -> Result<String, CommandError>
 }
 
 /// The whole log of one server, or those of several side by side.
-pub fn logs_of(runner: &mut Runner, wanted: &[NodeId], rows: Rows) -> Result<String, CommandError> {
+pub(crate) fn logs_of(runner: &mut Runner, wanted: &[NodeId], rows: Rows) -> Result<String, CommandError> {
     runner.catch_up()?;
     let servers = &mut runner.servers;
     if let [server] = *wanted {
@@ -130,12 +130,12 @@ fn highest<T: Ord + Copy>(rows: &[ServerRow], figure: impl Fn(&ServerRow) -> T) 
 }
 
 /// The overview of the whole run's throughput and latency.
-pub fn performance(runner: &mut Runner) -> Result<String, CommandError> {
+pub(crate) fn performance(runner: &mut Runner) -> Result<String, CommandError> {
     overview(runner, None)
 }
 
 /// The overview of the whole run, which also names the throughput of the last set.
-pub fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> Result<String, CommandError> {
+pub(crate) fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> Result<String, CommandError> {
     runner.catch_up()?;
     let commits = |rows: &[ServerRow]| rows.iter().map(|row| row.metrics.counts.committed).sum::<u64>();
     let mut servers = runner.servers.server_rows();
@@ -164,7 +164,7 @@ pub fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> Result<S
 
 /// All money, on every server. The sum holds only if no shard has changed between two counts, so
 /// this may try several times.
-pub fn total(runner: &mut Runner) -> Result<String, CommandError> {
+pub(crate) fn total(runner: &mut Runner) -> Result<String, CommandError> {
     runner.catch_up()?;
     let (end, statuses) = (Instant::now() + QUIET_PATIENCE, runner.servers.statuses());
     let mut alarm = None;

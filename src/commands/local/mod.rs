@@ -21,7 +21,8 @@ mod cut_off;
 mod directions;
 mod processes;
 
-pub use processes::{down, pids, up};
+pub(crate) use processes::pids;
+pub use processes::{down, up};
 
 /// Arguments of `bank init`.
 pub struct InitArgs {
@@ -95,7 +96,7 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
 
 /// The distance between the ports for peers, clients and HTTP pages. It leaves room for all
 /// servers, and is a multiple of 100, so that the last digits identify the server.
-pub fn port_stride(topology: &Topology) -> u32 {
+pub(crate) fn port_stride(topology: &Topology) -> u32 {
     (topology.roster().server_count() as u32 + 1).next_multiple_of(100)
 }
 

@@ -368,7 +368,7 @@ fn running(data: &Path, topology: &Topology) -> BTreeMap<NodeId, (u32, OwnedFd)>
 }
 
 /// The process ids of these servers.
-pub fn pids(data: &Path, topology: &Topology) -> BTreeMap<NodeId, u32> {
+pub(crate) fn pids(data: &Path, topology: &Topology) -> BTreeMap<NodeId, u32> {
     running(data, topology).into_iter().map(|(server, (pid, _))| (server, pid)).collect()
 }
 

@@ -33,7 +33,7 @@ use crate::print;
 const HISTORY: usize = 1000;
 
 /// Reads commands. If standard input is not a terminal, it reads plain lines and shows no prompt.
-pub struct Prompt {
+pub(crate) struct Prompt {
     language: Language,
     /// The texts that stand before the lines, one for each line that the editor should read.
     asks: Sender<String>,
@@ -46,7 +46,7 @@ pub struct Prompt {
 
 impl Prompt {
     /// With `remembers`, the history is read from a file, and grows there.
-    pub fn new(language: Language, remembers: bool) -> io::Result<Prompt> {
+    pub(crate) fn new(language: Language, remembers: bool) -> io::Result<Prompt> {
         let (asks, asked) = unbounded::<String>();
         let (send, lines) = unbounded();
         let terminal = tcgetattr(io::stdin()).ok();
@@ -70,7 +70,11 @@ impl Prompt {
     /// # Errors
     ///
     /// The error has the kind `Interrupted` if `interrupt` receives a message.
-    pub fn read(&mut self, prompt: &str, interrupt: &Receiver<()>) -> io::Result<Option<PromptCommand>> {
+    pub(crate) fn read(
+        &mut self,
+        prompt: &str,
+        interrupt: &Receiver<()>,
+    ) -> io::Result<Option<PromptCommand>> {
         loop {
             while let Some(line) = self.pasted.pop_front() {
                 match self.language.parse(&line) {

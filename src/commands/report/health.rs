@@ -8,7 +8,7 @@ use crate::types::NodeId;
 
 /// How a bank is.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Health {
+pub(crate) struct Health {
     topology: Topology,
     clusters: Vec<Cluster>,
 }
@@ -20,25 +20,25 @@ fn complaint(cluster: &Cluster) -> Option<String> {
 }
 
 impl Health {
-    pub fn new(topology: Topology, answers: &Answers<'_>) -> Health {
+    pub(crate) fn new(topology: Topology, answers: &Answers<'_>) -> Health {
         let clusters =
             topology.roster().shards().map(|shard| Cluster::new(shard, &topology, answers)).collect();
         Health { topology, clusters }
     }
 
     /// Whether every server is ready, and none reports a fault.
-    pub fn is_well(&self) -> bool {
+    pub(crate) fn is_well(&self) -> bool {
         self.clusters.iter().all(Cluster::is_well)
     }
 
     /// Whether all servers are up, but some are not ready, as after a start.
-    pub fn is_settling(&self) -> bool {
+    pub(crate) fn is_settling(&self) -> bool {
         !self.is_well() && self.clusters.iter().all(|cluster| cluster.absent().is_empty())
     }
 
     /// One line for each cluster with a problem, followed by advice, or a single line if the bank
     /// is well. The findings come last.
-    pub fn verdict(&self) -> String {
+    pub(crate) fn verdict(&self) -> String {
         let mut lines: Vec<String> = self.clusters.iter().filter_map(complaint).collect();
         lines.extend(self.is_well().then(|| Tone::Good.paint(all_work(self.clusters.len()))));
         let disconnected = self.disconnected();
@@ -53,21 +53,21 @@ impl Health {
     }
 
     /// The findings that count for the verdict, each with its server.
-    pub fn findings(&self) -> impl Iterator<Item = &(NodeId, Finding)> {
+    pub(crate) fn findings(&self) -> impl Iterator<Item = &(NodeId, Finding)> {
         self.clusters.iter().flat_map(|cluster| &cluster.findings)
     }
 
     /// The clusters without a majority or leader, as [`Health::verdict`] describes them.
-    pub fn outages(&self) -> Vec<String> {
+    pub(crate) fn outages(&self) -> Vec<String> {
         self.clusters.iter().filter(|cluster| !cluster.works()).filter_map(complaint).collect()
     }
 
-    pub fn disconnected(&self) -> Vec<NodeId> {
+    pub(crate) fn disconnected(&self) -> Vec<NodeId> {
         self.clusters.iter().flat_map(|cluster| cluster.disconnected.iter().copied()).collect()
     }
 
     /// One line for each cluster.
-    pub fn table(&self) -> String {
+    pub(crate) fn table(&self) -> String {
         let mut table =
             Grid::new(["cluster", "shard", "accounts", "leader", "lag", "in doubt", "down"]).right([4, 5]);
         for cluster in &self.clusters {
@@ -96,7 +96,7 @@ impl Health {
 }
 
 /// How to reconnect servers, whether `fail` or a set has disconnected them.
-pub fn reconnect(disconnected: &[NodeId]) -> String {
+pub(crate) fn reconnect(disconnected: &[NodeId]) -> String {
     let still = are(disconnected, "still disconnected");
     match disconnected {
         [one] => format!("{still}; `recover {one}` at the prompt reconnects {one}"),

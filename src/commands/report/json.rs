@@ -56,7 +56,7 @@ impl<T> Serialize for Each<'_, T> {
 /// # Panics
 ///
 /// The outcome does not fit the command, which is a bug in the runner.
-pub fn row(row: &RowReport) -> Value {
+pub(crate) fn row(row: &RowReport) -> Value {
     let mut object = Map::new();
     object.insert("n".into(), json!(row.n));
     let outcome = match row.outcome {

@@ -17,12 +17,12 @@ use crate::types::ShardId;
 
 /// The columns of an ordinary terminal. All output fits into it, whatever the width of the present
 /// terminal, so that the output of two runs can be compared.
-pub const WIDTH: usize = 80;
+pub(crate) const WIDTH: usize = 80;
 
 /// Marks an empty cell.
-pub const NONE: &str = "—";
+pub(crate) const NONE: &str = "—";
 /// Stands between clusters that are side by side.
-pub const RULE: &str = " │ ";
+pub(crate) const RULE: &str = " │ ";
 
 /// What a text says, which determines its colour.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,7 +43,7 @@ pub enum Tone {
 
 impl Tone {
     /// The text in this tone, unless it is empty.
-    pub fn paint(self, text: impl fmt::Display) -> String {
+    pub(crate) fn paint(self, text: impl fmt::Display) -> String {
         let style = match self {
             Tone::Plain => Style::new(),
             Tone::Good => AnsiColor::Green.on_default(),
@@ -94,7 +94,7 @@ impl From<&str> for Entry {
 
 /// A table. If it is too wide, its last columns continue below, behind a copy of the first one.
 #[derive(Clone, Debug)]
-pub struct Grid {
+pub(crate) struct Grid {
     header: Vec<Entry>,
     rows: Vec<Vec<Entry>>,
     /// The columns that are aligned to the right.
@@ -104,31 +104,31 @@ pub struct Grid {
 }
 
 impl Grid {
-    pub fn new(header: impl IntoIterator<Item = impl Into<Entry>>) -> Grid {
+    pub(crate) fn new(header: impl IntoIterator<Item = impl Into<Entry>>) -> Grid {
         let header = header.into_iter().map(Into::into).collect();
         Grid { header, rows: Vec::new(), right: BTreeSet::new(), wraps: false, has_borders: true }
     }
 
     /// Aligns these columns to the right.
-    pub fn right(mut self, columns: impl IntoIterator<Item = usize>) -> Grid {
+    pub(crate) fn right(mut self, columns: impl IntoIterator<Item = usize>) -> Grid {
         self.right.extend(columns);
         self
     }
 
     /// Breaks long cells into several lines instead of moving columns below.
-    pub fn wrapping(mut self) -> Grid {
+    pub(crate) fn wrapping(mut self) -> Grid {
         self.wraps = true;
         self
     }
 
     /// Leaves out all borders, which saves three lines.
-    pub fn bare(mut self) -> Grid {
+    pub(crate) fn bare(mut self) -> Grid {
         self.has_borders = false;
         self
     }
 
     /// Adds a row, which may be short.
-    pub fn add(&mut self, row: impl IntoIterator<Item = impl Into<Entry>>) {
+    pub(crate) fn add(&mut self, row: impl IntoIterator<Item = impl Into<Entry>>) {
         self.rows.push(row.into_iter().map(Into::into).collect());
     }
 
@@ -218,7 +218,7 @@ impl fmt::Display for Grid {
 
 /// Puts blocks of lines beside each other, as many as fit, with `between` between them. The others
 /// continue below, after an empty line.
-pub fn side_by_side(blocks: &[String], between: &str) -> String {
+pub(crate) fn side_by_side(blocks: &[String], between: &str) -> String {
     let mut bands: Vec<Vec<(&str, usize)>> = Vec::new();
     let mut used = 0;
     for block in blocks {
@@ -255,7 +255,7 @@ fn width_of(line: &str) -> usize {
 }
 
 /// The parts that are not empty, each on lines of its own.
-pub fn stack(parts: impl IntoIterator<Item = String>) -> String {
+pub(crate) fn stack(parts: impl IntoIterator<Item = String>) -> String {
     parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
 }
 
@@ -265,13 +265,13 @@ pub fn cluster(shard: ShardId) -> String {
 }
 
 /// A heading with both names of a group of servers.
-pub fn cluster_title(shard: ShardId) -> String {
+pub(crate) fn cluster_title(shard: ShardId) -> String {
     Tone::Title.paint(format_args!("Cluster {} (shard {shard})", cluster(shard)))
 }
 
 /// A table with these rows, some of which may be short. The columns in `numbers` are aligned to the
 /// right.
-pub fn plain(header: &[&str], rows: Vec<Vec<String>>, numbers: Range<usize>) -> String {
+pub(crate) fn plain(header: &[&str], rows: Vec<Vec<String>>, numbers: Range<usize>) -> String {
     let mut grid = Grid::new(header.iter().copied()).right(numbers);
     rows.into_iter().for_each(|row| grid.add(row));
     grid.to_string()
@@ -279,7 +279,7 @@ pub fn plain(header: &[&str], rows: Vec<Vec<String>>, numbers: Range<usize>) -> 
 
 /// A client's key as text for people. Bytes that are no visible characters are written as `\xff`
 /// and a backslash as `\\`, as in a quoted word of redis-cli.
-pub fn key_text(key: &[u8]) -> String {
+pub(crate) fn key_text(key: &[u8]) -> String {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect::<String>();
     let mut text = String::new();
     for chunk in key.utf8_chunks() {
@@ -296,7 +296,7 @@ pub fn key_text(key: &[u8]) -> String {
 }
 
 /// A number of things, such as `1 set` or `2 sets`.
-pub fn count(n: u64, what: &str) -> String {
+pub(crate) fn count(n: u64, what: &str) -> String {
     if n == 1 { format!("1 {what}") } else { format!("{n} {what}s") }
 }
 
@@ -325,12 +325,12 @@ pub fn fold(text: &str) -> String {
 }
 
 /// A duration in microseconds, as [`duration`] writes it.
-pub fn micros(us: u64) -> String {
+pub(crate) fn micros(us: u64) -> String {
     duration(Duration::from_micros(us))
 }
 
 /// A duration with about three digits, in a suitable unit.
-pub fn duration(duration: Duration) -> String {
+pub(crate) fn duration(duration: Duration) -> String {
     let us = duration.as_micros();
     match us {
         0..1_000 => format!("{us} µs"),
@@ -341,7 +341,7 @@ pub fn duration(duration: Duration) -> String {
     }
 }
 
-pub fn bytes(bytes: u64) -> String {
+pub(crate) fn bytes(bytes: u64) -> String {
     match bytes {
         0..1_000 => format!("{bytes} B"),
         1_000..1_000_000 => format!("{:.1} kB", bytes as f64 / 1e3),

@@ -14,19 +14,19 @@
 //!
 //! Deliberately absent: requests to servers, clocks, and printing, except at the prompt.
 
-pub mod editor;
-pub mod health;
+pub(crate) mod editor;
+pub(crate) mod health;
 pub mod json;
 pub mod layout;
 pub mod logs;
 pub mod performance;
-pub mod progress;
+pub(crate) mod progress;
 pub mod prompt;
 pub mod reshard;
 pub mod tables;
 pub mod total;
 
-pub use progress::{progress, soak_bar};
+pub(crate) use progress::{progress, soak_bar};
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -40,7 +40,7 @@ use crate::testset::{Command, Keyed};
 use crate::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Transfer, TxnId};
 
 /// The balances of accounts on each server of their clusters. `None` if the server has crashed.
-pub type Balances = BTreeMap<AccountId, BTreeMap<NodeId, Option<u64>>>;
+pub(crate) type Balances = BTreeMap<AccountId, BTreeMap<NodeId, Option<u64>>>;
 
 /// The results of one set.
 #[derive(Clone, PartialEq, Debug)]
@@ -249,7 +249,7 @@ impl Refusal {
 }
 
 /// Transfers as they stand in a set file.
-pub fn written(transfers: &[Transfer]) -> String {
+pub(crate) fn written(transfers: &[Transfer]) -> String {
     transfers.iter().map(Transfer::to_string).collect::<Vec<_>>().join(" ")
 }
 
@@ -273,7 +273,7 @@ impl Work {
 
     /// The part of this work that followed `before`. A server that was restarted meanwhile counts
     /// from zero.
-    pub fn since(self, before: Work) -> Work {
+    pub(crate) fn since(self, before: Work) -> Work {
         match (self.commits.checked_sub(before.commits), self.syncs.checked_sub(before.syncs)) {
             (Some(commits), Some(syncs)) => Work { commits, syncs },
             _ => self,
@@ -282,19 +282,14 @@ impl Work {
 }
 
 impl Resolved {
-    pub fn row_outcome(&self) -> RowOutcome {
+    pub(crate) fn row_outcome(&self) -> RowOutcome {
         self.outcome.map_or_else(RowOutcome::Aborted, |()| RowOutcome::Committed)
     }
 }
 
 impl SetReport {
-    /// The number of transfers whose outcome was unknown at the end of this set.
-    pub fn unknown(&self) -> usize {
-        self.results.iter().filter(|row| row.outcome == RowOutcome::Unknown).count()
-    }
-
     /// The state of a server at the end. Servers that are not listed count as live.
-    pub fn state_of(&self, server: NodeId) -> ServerState {
+    pub(crate) fn state_of(&self, server: NodeId) -> ServerState {
         let row = self.performance.servers.iter().find(|row| row.server == server);
         row.map_or(ServerState::Live, |row| row.up)
     }

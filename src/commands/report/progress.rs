@@ -9,7 +9,7 @@ const SHORTEST: usize = 200;
 
 /// A bar over `total` rows. Advance it with `inc`, and remove it with `finish_and_clear`. The bar
 /// stays hidden for short sets, or if standard error is not a terminal.
-pub fn progress(total: usize, label: &str) -> ProgressBar {
+pub(crate) fn progress(total: usize, label: &str) -> ProgressBar {
     if total <= SHORTEST || !print::notes_are_seen() {
         return ProgressBar::hidden();
     }
@@ -22,7 +22,7 @@ pub fn progress(total: usize, label: &str) -> ProgressBar {
 const FEWEST: usize = 30;
 
 /// A bar over work for each of `total` servers, if standard error is a terminal.
-pub fn server_bar(total: usize, what: &str) -> ProgressBar {
+pub(crate) fn server_bar(total: usize, what: &str) -> ProgressBar {
     if total <= FEWEST || !print::notes_are_seen() {
         return ProgressBar::hidden();
     }
@@ -32,7 +32,7 @@ pub fn server_bar(total: usize, what: &str) -> ProgressBar {
 }
 
 /// A bar over `total` simulated runs, if standard error is a terminal and `wanted` is set.
-pub fn soak_bar(total: u64, wanted: bool) -> ProgressBar {
+pub(crate) fn soak_bar(total: u64, wanted: bool) -> ProgressBar {
     if !wanted || !print::notes_are_seen() {
         return ProgressBar::hidden();
     }
@@ -42,7 +42,7 @@ pub fn soak_bar(total: u64, wanted: bool) -> ProgressBar {
 }
 
 /// A bar in thousandths of the whole, if standard error is a terminal.
-pub fn share_bar() -> ProgressBar {
+pub(crate) fn share_bar() -> ProgressBar {
     if !print::notes_are_seen() {
         return ProgressBar::hidden();
     }

@@ -98,7 +98,7 @@ pub fn results(report: &SetReport, rows: Rows) -> String {
 }
 
 /// Says who became the leader, and how long that took.
-pub fn failover(failover: &Failover) -> String {
+pub(crate) fn failover(failover: &Failover) -> String {
     let (name, to, took) = (cluster(failover.shard), failover.to, duration(failover.took));
     match failover.from {
         Some(from) => {
@@ -127,7 +127,7 @@ fn tone(outcome: RowOutcome) -> Tone {
 }
 
 /// The late outcomes of transfers in earlier sets, or an empty string if there are none.
-pub fn resolved(report: &SetReport) -> String {
+pub(crate) fn resolved(report: &SetReport) -> String {
     if report.resolved.is_empty() {
         return String::new();
     }
@@ -184,7 +184,7 @@ pub fn balances(balances: &Balances, servers: &[ServerRow], rows: Rows) -> Strin
 }
 
 /// A table of the last transfers of an account.
-pub fn statement(statement: &Statement) -> String {
+pub(crate) fn statement(statement: &Statement) -> String {
     let mut table = Grid::new(["amount", "account", "balance", "key or id"]).right(0..3);
     for movement in &statement.movements {
         let key = movement.key.as_ref().map(|key| key_text(key));
@@ -224,7 +224,7 @@ pub fn views(elections: &[Election]) -> String {
 
 impl ServerRow {
     /// Bold for a leader, and dim for a server that is down.
-    pub fn tone(&self) -> Tone {
+    pub(crate) fn tone(&self) -> Tone {
         match (self.up, self.role) {
             (ServerState::Live, Role::Leader) => Tone::Leader,
             (ServerState::Live, _) => Tone::Plain,

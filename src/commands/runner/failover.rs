@@ -19,7 +19,10 @@ pub(super) struct Stopwatch {
 
 impl Stopwatch {
     /// Starts just before these servers come up (`true`) or go down.
-    pub fn start(changes: &[(NodeId, bool)], servers: &mut Servers) -> Result<Stopwatch, CommandError> {
+    pub(crate) fn start(
+        changes: &[(NodeId, bool)],
+        servers: &mut Servers,
+    ) -> Result<Stopwatch, CommandError> {
         let topology = *servers.topology();
         let shards: BTreeSet<ShardId> = changes.iter().map(|(s, _)| topology.roster().shard_of(*s)).collect();
         let mut vacancies = Vec::new();
@@ -36,7 +39,7 @@ impl Stopwatch {
 
     /// Returns the failovers of the clusters that have a leader now. Each ends when that server won
     /// its election, because the runner may have waited longer for other clusters.
-    pub fn stop(self, servers: &mut Servers) -> Result<Vec<Failover>, CommandError> {
+    pub(crate) fn stop(self, servers: &mut Servers) -> Result<Vec<Failover>, CommandError> {
         let mut failovers = Vec::new();
         for (shard, from) in self.vacancies {
             if let Some(leader) = leader(shard, servers)?

@@ -35,7 +35,7 @@ use crate::types::{AccountId, NodeId, ShardId, Time, Transfer};
 
 use failover::Stopwatch;
 use rows::{add, for_coordinator, outcome_of};
-pub use servers::Servers;
+pub(crate) use servers::Servers;
 
 /// Longer than any barrier takes unless something is broken.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -145,13 +145,13 @@ impl Runner {
     }
 
     /// Records all further sets for a page in this directory.
-    pub fn trace(&mut self, dir: &Path, title: &str, file: &SetFile) -> Result<(), CommandError> {
+    pub(crate) fn trace(&mut self, dir: &Path, title: &str, file: &SetFile) -> Result<(), CommandError> {
         self.tracing = Some(Tracing::new(dir, title, file, self.servers.fleet.as_ref())?);
         Ok(())
     }
 
     /// Writes the page with the sets so far, if this run is traced. Returns its path.
-    pub fn write_trace(&self) -> Result<Option<&Path>, CommandError> {
+    pub(crate) fn write_trace(&self) -> Result<Option<&Path>, CommandError> {
         self.tracing.as_ref().map(Tracing::write).transpose()
     }
 
@@ -165,7 +165,7 @@ impl Runner {
     }
 
     /// Whether the outcome of a transfer is still unknown.
-    pub fn has_unknown(&self) -> bool {
+    pub(crate) fn has_unknown(&self) -> bool {
         !self.open.is_empty()
     }
 
@@ -237,7 +237,7 @@ impl Runner {
     }
 
     /// Proposes accounts to move to other shards, by the transfers of a set.
-    pub fn plan(&mut self, report: &SetReport) -> Plan {
+    pub(crate) fn plan(&mut self, report: &SetReport) -> Plan {
         let accounts = self.servers.count_accounts();
         Plan::of(report, self.topology(), accounts)
     }
@@ -394,7 +394,7 @@ impl Runner {
 
     /// Waits until servers that were just started have applied what their cluster has decided. What
     /// they show would be old before.
-    pub fn catch_up(&mut self) -> Result<(), CommandError> {
+    pub(crate) fn catch_up(&mut self) -> Result<(), CommandError> {
         if self.fresh {
             self.barrier(true)?;
             self.fresh = false;
@@ -484,7 +484,7 @@ impl Runner {
     }
 
     /// Brings servers up or down together, waits for their clusters, and notes the failovers.
-    pub fn change<T>(
+    pub(crate) fn change<T>(
         &mut self,
         servers: &[NodeId],
         is_up: bool,

@@ -95,7 +95,7 @@ impl Servers {
     }
 
     /// A warning if servers stay disconnected after this program.
-    pub fn farewell(&self) -> Option<String> {
+    pub(crate) fn farewell(&self) -> Option<String> {
         let states = self.states().into_iter();
         let failed = states.filter(|(_, state)| *state == ServerState::Failed).map(|(server, _)| server);
         let failed: Vec<NodeId> = failed.collect();
@@ -104,7 +104,7 @@ impl Servers {
     }
 
     /// Whether the servers are threads of this process, and end with it.
-    pub fn are_threads(&self) -> bool {
+    pub(crate) fn are_threads(&self) -> bool {
         self.fleet.are_threads()
     }
 
@@ -116,7 +116,7 @@ impl Servers {
     // ---- reports ----
 
     /// Asks how many accounts there are. The bank may have grown.
-    pub fn count_accounts(&mut self) -> u64 {
+    pub(crate) fn count_accounts(&mut self) -> u64 {
         let statuses = self.statuses();
         self.count_in(&statuses)
     }
@@ -142,7 +142,7 @@ impl Servers {
     }
 
     /// How the clusters are at present.
-    pub fn health(&mut self) -> Health {
+    pub(crate) fn health(&mut self) -> Health {
         let look = || {
             let mut statuses = self.statuses();
             let accounts = self.count_in(&statuses);
@@ -175,7 +175,7 @@ impl Servers {
     }
 
     /// Counts the accounts of the bank, and returns the work of each server since its start.
-    pub fn count_before_set(&mut self) -> BTreeMap<NodeId, Work> {
+    pub(crate) fn count_before_set(&mut self) -> BTreeMap<NodeId, Work> {
         let statuses = self.statuses();
         self.count_in(&statuses);
         let work = |status: Option<Status>| status.map_or_else(Work::default, |s| Work::of(&s.metrics));
@@ -183,7 +183,7 @@ impl Servers {
     }
 
     /// Fills in the state of the servers, and their work since `before`.
-    pub fn measure(&mut self, before: &BTreeMap<NodeId, Work>, performance: &mut Performance) {
+    pub(crate) fn measure(&mut self, before: &BTreeMap<NodeId, Work>, performance: &mut Performance) {
         performance.servers = self.server_rows();
         let work = |row: &ServerRow| (row.server, Work::of(&row.metrics).since(before[&row.server]));
         performance.work = performance.servers.iter().map(work).collect();
@@ -192,7 +192,7 @@ impl Servers {
 
     /// Each server's part in the commits since its start. Over all shards, these add up to two for
     /// each transaction. Release 0.2.0 counts one across shards as a whole one in each of them.
-    pub fn half_commits(&mut self) -> BTreeMap<NodeId, u64> {
+    pub(crate) fn half_commits(&mut self) -> BTreeMap<NodeId, u64> {
         let statuses = self.statuses();
         let mut halves = |status: Status| {
             let tally = match self.fleet.ask(status.server, Order::Activity { after: Some(status.uptime) }) {
@@ -204,7 +204,7 @@ impl Servers {
         statuses.into_iter().map(|(server, status)| (server, status.map_or(0, &mut halves))).collect()
     }
 
-    pub fn server_rows(&mut self) -> Vec<ServerRow> {
+    pub(crate) fn server_rows(&mut self) -> Vec<ServerRow> {
         let states = self.states();
         let statuses = self.statuses();
         states

@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// # Errors
 ///
 /// A server does not answer.
-pub fn balances(fleet: &mut dyn Fleet, topology: &Topology) -> Result<Vec<u64>, String> {
+pub(crate) fn balances(fleet: &mut dyn Fleet, topology: &Topology) -> Result<Vec<u64>, String> {
     let mut all = Vec::with_capacity(topology.accounts as usize);
     for shard in topology.roster().shards() {
         let up = topology.roster().servers_of(shard).find(|server| fleet.state(*server) == ServerState::Live);
@@ -60,7 +60,7 @@ fn of_server(
 /// # Errors
 ///
 /// The servers do not reach the same state. The message shows the differences.
-pub fn agreement(fleet: &mut dyn Fleet, topology: &Topology) -> Result<Vec<(ShardId, Slot)>, String> {
+pub(crate) fn agreement(fleet: &mut dyn Fleet, topology: &Topology) -> Result<Vec<(ShardId, Slot)>, String> {
     let begun = Instant::now();
     let mut agreed = Vec::new();
     for shard in topology.roster().shards() {
@@ -103,7 +103,7 @@ pub fn agreement(fleet: &mut dyn Fleet, topology: &Topology) -> Result<Vec<(Shar
 /// # Errors
 ///
 /// The first difference, with the server and the account.
-pub fn check(
+pub(crate) fn check(
     fleet: &mut dyn Fleet,
     topology: &Topology,
     before: &[u64],

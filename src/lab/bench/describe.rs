@@ -6,7 +6,7 @@ use crate::lab::bench::figures::grouped;
 use crate::lab::bench::{BenchArgs, Load, Mix, Place};
 
 /// Describes the bank and the load.
-pub fn run(args: &BenchArgs, topology: &Topology) -> String {
+pub(crate) fn run(args: &BenchArgs, topology: &Topology) -> String {
     let place = match &args.place {
         Place::Threads => "as threads of this process".to_string(),
         Place::Processes if args.tls => "as processes with encrypted connections".to_string(),
@@ -55,7 +55,7 @@ fn load(args: &BenchArgs, topology: &Topology) -> String {
 }
 
 /// Describes the check that a run has passed. The outcomes of `unresolved` transfers are unknown.
-pub fn check(topology: &Topology, unresolved: u64) -> String {
+pub(crate) fn check(topology: &Topology, unresolved: u64) -> String {
     match unresolved {
         0 => format!(
             "Checked: on every server, all {} balances match the committed transfers, and the total is unchanged.",

@@ -67,7 +67,7 @@ pub enum Mix {
 
 /// The kinds of operations whose latencies are measured separately.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     #[default]
     Within,
     Across,
@@ -77,7 +77,7 @@ pub enum Kind {
 /// A submitted operation that waits for its outcome. It is small, because a batch of them has left
 /// the cache by the time the outcomes arrive.
 #[derive(Clone, Copy)]
-pub struct Asked {
+pub(crate) struct Asked {
     pub from: AccountId,
     pub to: AccountId,
     pub amount: u32,
@@ -88,7 +88,7 @@ impl Asked {
     /// # Panics
     ///
     /// If no [`Source`] generates operations of this kind.
-    pub fn of(op: &Op, topology: &Topology) -> Asked {
+    pub(crate) fn of(op: &Op, topology: &Topology) -> Asked {
         match *op {
             Op::Transfer(Transfer { from, to, amount }) => {
                 let within =
@@ -103,7 +103,7 @@ impl Asked {
 }
 
 /// An endless source of operations.
-pub struct Source {
+pub(crate) struct Source {
     mix: Mix,
     /// The accounts of each shard.
     shards: Vec<RangeInclusive<u64>>,
@@ -121,7 +121,7 @@ enum Ranks {
 
 impl Source {
     /// `skew` is between 0 and 1.
-    pub fn new(topology: &Topology, mix: Mix, skew: f64, seed: u64) -> Source {
+    pub(crate) fn new(topology: &Topology, mix: Mix, skew: f64, seed: u64) -> Source {
         let ranks = match Zipf::new(topology.accounts as f64, skew / (1.0 - skew)) {
             Ok(zipf) if skew > 0.0 => Ranks::Zipf(zipf),
             Ok(_) => Ranks::Uniform(topology.accounts),
@@ -133,7 +133,7 @@ impl Source {
     }
 
     /// Appends the operations of one transaction.
-    pub fn draw(&mut self, out: &mut Vec<Op>) {
+    pub(crate) fn draw(&mut self, out: &mut Vec<Op>) {
         match self.mix {
             Mix::Plain { cross, reads } => {
                 let (shard, first) = self.first();
@@ -229,7 +229,7 @@ impl Source {
 }
 
 /// The minimum number of accounts in each shard for a mix.
-pub fn least_accounts(mix: Mix) -> u64 {
+pub(crate) fn least_accounts(mix: Mix) -> u64 {
     match mix {
         Mix::Plain { .. } => 2,
         Mix::SmallBank { .. } => 5,

@@ -42,7 +42,7 @@ const MAX_SLEEP: Duration = Duration::from_millis(100);
 /// The time for finding all leaders at the beginning, and for the last answers at the end.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The interval of the throughput over time.
-pub const INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const INTERVAL: Duration = Duration::from_millis(100);
 
 /// The largest batch.
 pub const MAX_BATCH: usize = (1 << INDEX_BITS) - 8;
@@ -72,7 +72,7 @@ pub struct Load {
 
 /// The results of the measurement. Latencies are in microseconds.
 #[derive(Clone, Default)]
-pub struct Measured {
+pub(crate) struct Measured {
     pub span: Duration,
     pub committed: u64,
     pub reads: u64,
@@ -97,13 +97,13 @@ pub struct Measured {
 
 impl Measured {
     /// Whether nothing was answered during the measurement.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         let Measured { committed, reads, unknown, unread, .. } = self;
         committed + reads + unknown + unread + self.aborted.values().sum::<u64>() == 0
     }
 
     /// The latencies that were observed, with the names of their kinds.
-    pub fn kinds(&self) -> impl Iterator<Item = (&'static str, &Latencies)> {
+    pub(crate) fn kinds(&self) -> impl Iterator<Item = (&'static str, &Latencies)> {
         let kinds = [
             ("within a shard", &self.within),
             ("across shards", &self.across),
@@ -115,7 +115,7 @@ impl Measured {
 }
 
 /// The result of a run.
-pub struct Finished {
+pub(crate) struct Finished {
     pub measured: Measured,
     /// The change in balance that committed transfers have made, by account.
     pub changes: Vec<i64>,
@@ -193,7 +193,7 @@ struct Driver<'a> {
 ///
 /// The event loop cannot be created, a shard has no leader, or some operations are not answered
 /// within a minute.
-pub fn drive(
+pub(crate) fn drive(
     context: &Context,
     timeouts: Timeouts,
     load: Load,

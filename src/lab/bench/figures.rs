@@ -12,7 +12,7 @@ use crate::metrics::Latencies;
 /// The resources used by a server, or by all clients together, during the whole run including the
 /// warm-up.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Cost {
+pub(crate) struct Cost {
     pub processor_ns: Option<u64>,
     /// The number of syncs of the disk.
     pub syncs: u64,
@@ -23,7 +23,7 @@ pub struct Cost {
     pub memory: Option<(u64, u64)>,
 }
 
-pub struct Figures {
+pub(crate) struct Figures {
     pub settings: Value,
     /// The bank and the load of the run, in sentences.
     pub description: String,
@@ -59,12 +59,12 @@ fn rounded(value: f64) -> f64 {
 
 impl Figures {
     /// Committed transfers per second.
-    pub fn throughput(&self) -> f64 {
+    pub(crate) fn throughput(&self) -> f64 {
         self.measured.committed as f64 / self.measured.span.as_secs_f64().max(1e-9)
     }
 
     /// Answered operations per second, including reads and aborted transfers.
-    pub fn operations_rate(&self) -> f64 {
+    pub(crate) fn operations_rate(&self) -> f64 {
         let measured = &self.measured;
         let aborted: u64 = measured.aborted.values().sum();
         let all = measured.committed + aborted + measured.unknown + measured.reads + measured.unread;
@@ -72,17 +72,17 @@ impl Figures {
     }
 
     /// The share of transfers that aborted, from 0 to 1.
-    pub fn aborted_share(&self) -> f64 {
+    pub(crate) fn aborted_share(&self) -> f64 {
         let aborted: u64 = self.measured.aborted.values().sum();
         aborted as f64 / (self.measured.committed + aborted).max(1) as f64
     }
 
-    pub fn processor_ns_per_transfer(&self) -> Option<f64> {
+    pub(crate) fn processor_ns_per_transfer(&self) -> Option<f64> {
         self.processor_ns().map(|ns| self.per_transfer(ns))
     }
 
     /// The throughput as a sentence.
-    pub fn headline(&self) -> String {
+    pub(crate) fn headline(&self) -> String {
         let reads = match self.measured.reads {
             0 => String::new(),
             _ => format!(", {} reads/s", grouped(self.reads_rate() as u64)),
@@ -116,7 +116,7 @@ impl Figures {
         self.costs.values().map(|cost| cost.processor_ns).sum()
     }
 
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let measured = &self.measured;
         let aborted: Map<String, Value> =
             measured.aborted.iter().map(|(why, count)| (why.name().to_string(), json!(count))).collect();
@@ -168,7 +168,7 @@ impl Figures {
     }
 
     /// Everything but the headline.
-    pub fn table(&self) -> String {
+    pub(crate) fn table(&self) -> String {
         let measured = &self.measured;
         let mut lines = Vec::new();
         let aborted: Vec<String> = measured
@@ -221,7 +221,7 @@ impl Figures {
 }
 
 /// The name of the clients in the costs.
-pub const CLIENTS: &str = "clients";
+pub(crate) const CLIENTS: &str = "clients";
 
 /// Groups digits by threes.
 pub(super) fn grouped(number: u64) -> String {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 const BUSY: f64 = 0.25;
 
 /// The circumstances of a run. Create this before the run, because its load counts, too.
-pub struct Machine {
+pub(crate) struct Machine {
     pub date: String,
     pub version: &'static str,
     pub command: String,
@@ -20,7 +20,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    pub fn now() -> Machine {
+    pub(crate) fn now() -> Machine {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let cpu = field(&read("/proc/cpuinfo"), "model name").unwrap_or_else(|| "unknown processor".into());
@@ -43,14 +43,14 @@ impl Machine {
     }
 
     /// Says that other programs were running, if so.
-    pub fn warning(&self) -> Option<String> {
+    pub(crate) fn warning(&self) -> Option<String> {
         let load = self.busy?;
         Some(format!(
             "The machine was busy when the first run began (load average {load}), so these figures may be too low."
         ))
     }
 
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         json!({
             "date": self.date,
             "version": self.version,

@@ -22,7 +22,7 @@ const COLOURS: [RGBColor; 5] = [
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Scale {
+pub(crate) enum Scale {
     Linear,
     /// Equal distances are equal factors.
     Log,
@@ -30,13 +30,13 @@ pub enum Scale {
 
 /// What the numbers of an axis count.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Unit {
+pub(crate) enum Unit {
     One,
     Microseconds,
 }
 
 #[derive(Clone, PartialEq, Debug)]
-pub struct Axis {
+pub(crate) struct Axis {
     pub label: &'static str,
     pub scale: Scale,
     pub unit: Unit,
@@ -44,7 +44,7 @@ pub struct Axis {
 
 impl Axis {
     /// A number with its unit, in a short form.
-    pub fn text(&self, value: f64) -> String {
+    pub(crate) fn text(&self, value: f64) -> String {
         match self.unit {
             Unit::One => short(value),
             Unit::Microseconds if value >= 1e6 => format!("{} s", short(value / 1e6)),
@@ -55,13 +55,13 @@ impl Axis {
 }
 
 #[derive(Clone, PartialEq, Debug)]
-pub struct Series {
+pub(crate) struct Series {
     pub name: String,
     pub points: Vec<(f64, f64)>,
 }
 
 #[derive(Clone, PartialEq, Debug)]
-pub struct Plot {
+pub(crate) struct Plot {
     /// The anchor in the page.
     pub id: &'static str,
     pub title: &'static str,
@@ -159,7 +159,7 @@ impl Ranged for Ticked {
 }
 
 /// A short form of a number for the labels of an axis.
-pub fn short(value: f64) -> String {
+pub(crate) fn short(value: f64) -> String {
     let (value, unit) = match value.abs() {
         v if v >= 1e6 => (value / 1e6, "M"),
         v if v >= 1e3 => (value / 1e3, "k"),
@@ -180,7 +180,7 @@ pub fn short(value: f64) -> String {
 /// # Errors
 ///
 /// The plotting library fails.
-pub fn svg(plot: &Plot) -> Result<String, String> {
+pub(crate) fn svg(plot: &Plot) -> Result<String, String> {
     let mut text = String::new();
     draw(plot, &mut text).map_err(|e| format!("{}: {e}", plot.title))?;
     // Black stands for the text colour of the page, which is light on a dark background.

@@ -47,7 +47,11 @@ struct Measured {
 /// # Errors
 ///
 /// The directory cannot be written, or a run fails. Earlier results are lost then.
-pub fn write(args: &BenchArgs, dir: &Path, stop: &Arc<AtomicBool>) -> Result<(PathBuf, Figures), String> {
+pub(crate) fn write(
+    args: &BenchArgs,
+    dir: &Path,
+    stop: &Arc<AtomicBool>,
+) -> Result<(PathBuf, Figures), String> {
     let machine = Machine::now();
     let base = measure(args, Bank::start(args)?, stop)?;
     let mut measured = Vec::new();

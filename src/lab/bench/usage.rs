@@ -10,7 +10,7 @@ use std::path::Path;
 /// # Errors
 ///
 /// The kernel does not provide it: `/proc` is missing, or scheduler statistics are disabled.
-pub fn threads() -> Result<BTreeMap<String, u64>, String> {
+pub(crate) fn threads() -> Result<BTreeMap<String, u64>, String> {
     let mut ran = BTreeMap::new();
     for task in tasks(Path::new("/proc/self/task"))? {
         // The thread may have ended in the meantime.
@@ -27,7 +27,7 @@ pub fn threads() -> Result<BTreeMap<String, u64>, String> {
 /// # Errors
 ///
 /// Like [`threads`], or the process does not exist.
-pub fn process(pid: u32) -> Result<u64, String> {
+pub(crate) fn process(pid: u32) -> Result<u64, String> {
     let tasks = tasks(Path::new(&format!("/proc/{pid}/task")))?;
     Ok(tasks.iter().filter_map(|task| on_processor(task)).sum())
 }
@@ -37,7 +37,7 @@ pub fn process(pid: u32) -> Result<u64, String> {
 /// # Errors
 ///
 /// The process does not exist.
-pub fn memory(pid: u32) -> Result<(u64, u64), String> {
+pub(crate) fn memory(pid: u32) -> Result<(u64, u64), String> {
     let path = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
     let field = |key: &str| {

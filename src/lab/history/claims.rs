@@ -8,14 +8,14 @@ use crate::lab::history::split::{Effect, Observation};
 use crate::lab::history::{Call, Operation, Reply};
 use crate::types::{AccountId, Reason, Transfer};
 
-pub struct Claims {
+pub(crate) struct Claims {
     pub effects: Vec<Effect>,
     pub observations: Vec<Observation>,
 }
 
 /// Returns the claims that an order of operations must satisfy. Fails with the index of an
 /// operation that is wrong whatever the balances were, and the reason.
-pub fn judge(topology: &Topology, operations: &[Operation]) -> Result<Claims, (usize, String)> {
+pub(crate) fn judge(topology: &Topology, operations: &[Operation]) -> Result<Claims, (usize, String)> {
     let mut claims = Claims { effects: Vec::new(), observations: Vec::new() };
     for (index, operation) in operations.iter().enumerate() {
         one(topology, index as u32, operation, &mut claims).map_err(|why| (index, why))?;

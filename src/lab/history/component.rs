@@ -11,13 +11,13 @@ use crate::lab::history::sum::{Sum, Term};
 /// An account between two moments at which no transfer was under way, so that its first balance is
 /// known.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Stretch {
+pub(crate) struct Stretch {
     pub account: u64,
     pub base: i128,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// Moves money: for each stretch, what it adds to the balance. `checked` says that whoever pays
     /// must have the amount; only the search for a minimal violation switches that off.
     Effect { changes: Arc<[(u32, i128)]>, checked: bool },
@@ -27,7 +27,7 @@ pub enum Kind {
 
 /// An operation and its claims.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Node {
+pub(crate) struct Node {
     /// The operation's index in the transcript.
     pub operation: u32,
     pub invoked: u64,
@@ -37,16 +37,16 @@ pub struct Node {
 }
 
 #[derive(Clone, Default, Debug)]
-pub struct Component {
+pub(crate) struct Component {
     pub stretches: Vec<Stretch>,
     pub nodes: Vec<Node>,
 }
 
 /// A stretch, and the least and the most balance that it may have.
-pub type Claim = (u32, Option<i128>, Option<i128>);
+pub(crate) type Claim = (u32, Option<i128>, Option<i128>);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Answer {
+pub(crate) enum Answer {
     /// Some order satisfies every claim.
     Explained,
     /// No order does.
@@ -57,7 +57,7 @@ pub enum Answer {
 
 impl Node {
     /// Whether this operation ended before the other began.
-    pub fn precedes(&self, other: &Node) -> bool {
+    pub(crate) fn precedes(&self, other: &Node) -> bool {
         self.replied.is_some_and(|r| r < other.invoked)
     }
 
@@ -68,13 +68,13 @@ impl Node {
     }
 
     /// The change that this operation makes to the balance of a stretch.
-    pub fn delta(&self, of: u32) -> i128 {
+    pub(crate) fn delta(&self, of: u32) -> i128 {
         let Kind::Effect { changes, .. } = &self.kind else { return 0 };
         changes.iter().find(|(stretch, _)| *stretch == of).map_or(0, |(_, delta)| *delta)
     }
 
     /// The claims about balances: for each the stretch, the lower bound and the upper bound.
-    pub fn claims(&self) -> impl Iterator<Item = Claim> + '_ {
+    pub(crate) fn claims(&self) -> impl Iterator<Item = Claim> + '_ {
         let (changes, seen) = match &self.kind {
             Kind::Effect { changes, checked: true } => (&changes[..], None),
             Kind::Effect { .. } => (&[][..], None),
@@ -84,7 +84,7 @@ impl Node {
         debits.map(|(stretch, delta)| (*stretch, Some(-delta), None)).chain(seen)
     }
 
-    pub fn has_claims(&self) -> bool {
+    pub(crate) fn has_claims(&self) -> bool {
         self.claims().next().is_some()
     }
 }
@@ -95,13 +95,13 @@ const RESTART: u64 = 128;
 impl Component {
     /// Decides whether there is an order of instants, each within its interval, that satisfies
     /// every claim. Takes the steps that it needs from `budget`, and at most `most`.
-    pub fn solve(&self, budget: &mut u64, most: u64) -> Answer {
+    pub(crate) fn solve(&self, budget: &mut u64, most: u64) -> Answer {
         self.solve_or_blame(budget, most).0
     }
 
     /// Like `solve`, but if the answer is `Impossible`, also returns operations whose claims
     /// suffice to prove it.
-    pub fn solve_or_blame(&self, budget: &mut u64, most: u64) -> (Answer, Vec<u32>) {
+    pub(crate) fn solve_or_blame(&self, budget: &mut u64, most: u64) -> (Answer, Vec<u32>) {
         let mut guess: Vec<u32> = (0..self.nodes.len() as u32).collect();
         guess.sort_unstable_by_key(|n| (self.nodes[*n as usize].guess(), *n));
         if self.replay(&guess, |_| Value::Open).is_empty() {
@@ -150,7 +150,7 @@ impl Component {
 
     /// Returns the effects of a stretch that may lie on either side of a node, and the balance that
     /// results from the effects that certainly come before it.
-    pub fn around(&self, index: &Index, node: &Node, stretch: u32) -> (i128, Vec<u32>) {
+    pub(crate) fn around(&self, index: &Index, node: &Node, stretch: u32) -> (i128, Vec<u32>) {
         let lists = &index.effects[stretch as usize];
         let before = lists.by_reply.partition_point(|n| self.nodes[*n as usize].precedes(node));
         let base = self.stretches[stretch as usize].base + lists.sums[before];
@@ -182,12 +182,12 @@ struct Lists {
     open: Vec<u32>,
 }
 
-pub struct Index {
+pub(crate) struct Index {
     effects: Vec<Lists>,
 }
 
 impl Index {
-    pub fn new(component: &Component) -> Index {
+    pub(crate) fn new(component: &Component) -> Index {
         let mut effects: Vec<Lists> = component.stretches.iter().map(|_| Lists::default()).collect();
         for (number, node) in component.nodes.iter().enumerate() {
             let Kind::Effect { changes, .. } = &node.kind else { continue };

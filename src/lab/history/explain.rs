@@ -14,12 +14,12 @@ const ATTEMPTS: u64 = 400_000_000;
 const NAMED: usize = 12;
 
 /// The violation by a single operation that is wrong in every state.
-pub fn alone(operations: &[Operation], index: usize, why: &str) -> Failure {
+pub(crate) fn alone(operations: &[Operation], index: usize, why: &str) -> Failure {
     let text = format!("{}\n  {why}", describe(operations, index));
     Failure::Violation(Violation { operations: vec![index], text })
 }
 
-pub fn undecided(operations: &[Operation], part: &Component) -> Undecided {
+pub(crate) fn undecided(operations: &[Operation], part: &Component) -> Undecided {
     let mut members: Vec<usize> = part.nodes.iter().map(|n| n.operation as usize).collect();
     members.sort_unstable();
     let from = part.nodes.iter().map(|n| n.invoked).min().unwrap_or(0);
@@ -39,7 +39,7 @@ pub fn undecided(operations: &[Operation], part: &Component) -> Undecided {
 }
 
 /// The violation in a part that has no order.
-pub fn violation(operations: &[Operation], part: &Component) -> Failure {
+pub(crate) fn violation(operations: &[Operation], part: &Component) -> Failure {
     let mut effort = ATTEMPTS;
     let part = blamed(part.clone(), &mut effort);
     let part = narrow(shortest_prefix(&part, &mut effort), &mut effort);

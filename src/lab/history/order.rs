@@ -8,11 +8,11 @@
 use std::collections::VecDeque;
 
 /// The origin of an edge: a literal of the search, or [`FIXED`] for an edge that is never removed.
-pub type Tag = u32;
-pub const FIXED: Tag = Tag::MAX;
+pub(crate) type Tag = u32;
+pub(crate) const FIXED: Tag = Tag::MAX;
 
 /// The graph and its order.
-pub struct Order {
+pub(crate) struct Order {
     /// Outgoing and incoming edges of each node, the newest last, so that undoing is popping.
     out: Vec<Vec<(u32, Tag)>>,
     inc: Vec<Vec<u32>>,
@@ -26,7 +26,7 @@ pub struct Order {
 impl Order {
     /// Creates a graph without edges, with its nodes in this order. `sequence` contains every
     /// number from 0 on exactly once.
-    pub fn new(sequence: Vec<u32>) -> Order {
+    pub(crate) fn new(sequence: Vec<u32>) -> Order {
         let n = sequence.len();
         let mut position = vec![0; n];
         for (i, node) in sequence.iter().enumerate() {
@@ -43,17 +43,17 @@ impl Order {
     }
 
     /// All nodes, in an order that respects every edge.
-    pub fn sequence(&self) -> &[u32] {
+    pub(crate) fn sequence(&self) -> &[u32] {
         &self.at
     }
 
-    pub fn position(&self, node: u32) -> u32 {
+    pub(crate) fn position(&self, node: u32) -> u32 {
         self.position[node as usize]
     }
 
     /// Adds an edge. If that would close a cycle, fails with the tags of the path back. Adds the
     /// number of visited nodes to `work`.
-    pub fn add(&mut self, from: u32, to: u32, tag: Tag, work: &mut u64) -> Result<(), Vec<Tag>> {
+    pub(crate) fn add(&mut self, from: u32, to: u32, tag: Tag, work: &mut u64) -> Result<(), Vec<Tag>> {
         let last = self.position(from);
         let first = self.position(to);
         if first < last {
@@ -80,7 +80,7 @@ impl Order {
     }
 
     /// Removes the edge between these nodes, which must be the newest of both.
-    pub fn remove(&mut self, from: u32, to: u32) {
+    pub(crate) fn remove(&mut self, from: u32, to: u32) {
         let out = self.out[from as usize].pop();
         let inc = self.inc[to as usize].pop();
         debug_assert!(out.map(|(n, _)| n) == Some(to) && inc == Some(from), "edges are undone in reverse");

@@ -14,10 +14,10 @@ use crate::lab::history::sum::{Side, Sum};
 
 /// A question or its negation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
-pub struct Lit(u32);
+pub(crate) struct Lit(u32);
 
 impl Lit {
-    pub fn new(variable: usize) -> Lit {
+    pub(crate) fn new(variable: usize) -> Lit {
         Lit((variable as u32) << 1)
     }
 
@@ -43,7 +43,7 @@ impl Not for Lit {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Value {
+pub(crate) enum Value {
     Open,
     True,
     False,
@@ -58,9 +58,9 @@ enum Reason {
 
 /// The problem has no solution.
 #[derive(Debug)]
-pub struct Contradiction;
+pub(crate) struct Contradiction;
 
-pub struct Solver {
+pub(crate) struct Solver {
     pub order: Order,
     /// The meaning of a variable for the order: true adds an edge from the first node to the
     /// second, false the reverse edge.
@@ -99,7 +99,7 @@ pub struct Solver {
 }
 
 impl Solver {
-    pub fn new(order: Order) -> Solver {
+    pub(crate) fn new(order: Order) -> Solver {
         Solver {
             order,
             edges: Vec::new(),
@@ -131,7 +131,7 @@ impl Solver {
     }
 
     /// Adds a variable; `edge` is its meaning for the order.
-    pub fn question(&mut self, edge: Option<(u32, u32)>) -> Lit {
+    pub(crate) fn question(&mut self, edge: Option<(u32, u32)>) -> Lit {
         let lit = Lit::new(self.value.len());
         self.edges.push(edge);
         self.value.push(Value::Open);
@@ -148,12 +148,12 @@ impl Solver {
     }
 
     /// Adds a clause of at least two literals. Only before the search begins.
-    pub fn require(&mut self, clause: Vec<Lit>) {
+    pub(crate) fn require(&mut self, clause: Vec<Lit>) {
         self.attach(clause);
     }
 
     /// Adds a sum and returns its number. Only before the search begins.
-    pub fn claim(&mut self, sum: Sum) -> usize {
+    pub(crate) fn claim(&mut self, sum: Sum) -> usize {
         let number = self.sums.len() as u32;
         for (i, term) in sum.terms.iter().enumerate() {
             self.terms_of[term.lit.var()].push((number, i as u32));
@@ -170,11 +170,11 @@ impl Solver {
         number as usize
     }
 
-    pub fn sum(&self, number: usize) -> &Sum {
+    pub(crate) fn sum(&self, number: usize) -> &Sum {
         &self.sums[number]
     }
 
-    pub fn value(&self, lit: Lit) -> Value {
+    pub(crate) fn value(&self, lit: Lit) -> Value {
         match (self.value[lit.var()], lit.is_positive()) {
             (Value::Open, _) => Value::Open,
             (Value::True, true) | (Value::False, false) => Value::True,
@@ -183,12 +183,12 @@ impl Solver {
     }
 
     /// The edge that this literal stands for.
-    pub fn edge(&self, lit: Lit) -> Option<(u32, u32)> {
+    pub(crate) fn edge(&self, lit: Lit) -> Option<(u32, u32)> {
         self.edges[lit.var()].map(|(a, b)| if lit.is_positive() { (a, b) } else { (b, a) })
     }
 
     /// Assigns an open variable as a new decision.
-    pub fn decide(&mut self, lit: Lit) {
+    pub(crate) fn decide(&mut self, lit: Lit) {
         debug_assert!(self.value(lit) == Value::Open);
         self.levels.push(self.trail.len());
         self.assign(lit, Reason::Decision);
@@ -196,7 +196,7 @@ impl Solver {
 
     /// Propagates until nothing more follows, learning from every conflict on the way. Returns
     /// whether there was a conflict.
-    pub fn settle(&mut self) -> Result<bool, Contradiction> {
+    pub(crate) fn settle(&mut self) -> Result<bool, Contradiction> {
         let before = self.conflicts;
         if self.contradictory {
             return Err(Contradiction);
@@ -212,7 +212,7 @@ impl Solver {
         Ok(self.conflicts > before)
     }
 
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.back_to(0);
     }
 
@@ -227,7 +227,7 @@ impl Solver {
     }
 
     /// After a contradiction: the sums that its proof needs.
-    pub fn used(&mut self) -> &[bool] {
+    pub(crate) fn used(&mut self) -> &[bool] {
         for index in (0..self.trail.len()).rev() {
             let lit = self.trail[index];
             if self.granted[lit.var()] {

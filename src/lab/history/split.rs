@@ -11,7 +11,7 @@ use crate::lab::history::component::{Component, Kind, Node, Stretch};
 
 /// A transfer that may move money, before stretches are known: it names accounts instead.
 #[derive(Clone, Debug)]
-pub struct Effect {
+pub(crate) struct Effect {
     pub operation: u32,
     pub invoked: u64,
     pub replied: Option<u64>,
@@ -20,7 +20,7 @@ pub struct Effect {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Observation {
+pub(crate) struct Observation {
     pub operation: u32,
     pub invoked: u64,
     pub replied: u64,
@@ -41,7 +41,7 @@ struct Run {
 }
 
 /// Returns the parts in which something could be wrong, in the order of their first operations.
-pub fn split(initial: i128, effects: &[Effect], observations: &[Observation]) -> Vec<Component> {
+pub(crate) fn split(initial: i128, effects: &[Effect], observations: &[Observation]) -> Vec<Component> {
     let (mut runs, sides) = runs(initial, effects);
     let mut groups = Groups((0..runs.len() as u32).collect());
     let mut alone = Vec::new();

@@ -11,7 +11,7 @@ use crate::lab::history::solver::{Lit, Value};
 const KNAPSACK_WIDTH: i128 = 1 << 13;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Term {
+pub(crate) struct Term {
     pub lit: Lit,
     /// The change in balance if the literal holds; not 0.
     pub delta: i128,
@@ -19,7 +19,7 @@ pub struct Term {
 
 /// A claim: `active` (always true if `None`) implies `low <= sum <= high`.
 #[derive(Clone, Debug)]
-pub struct Sum {
+pub(crate) struct Sum {
     pub terms: Vec<Term>,
     pub low: Option<i128>,
     pub high: Option<i128>,
@@ -34,7 +34,7 @@ pub struct Sum {
 
 /// The bound on which a conclusion rests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Side {
+pub(crate) enum Side {
     Low,
     High,
     /// Both bounds, by a subset sum.
@@ -42,7 +42,7 @@ pub enum Side {
 }
 
 impl Sum {
-    pub fn new(
+    pub(crate) fn new(
         base: i128,
         terms: Vec<Term>,
         low: Option<i128>,
@@ -57,7 +57,7 @@ impl Sum {
 
     /// Narrows the bounds when a term is decided (`sign` 1), or widens them again when it is undone
     /// (`sign` -1).
-    pub fn decide(&mut self, term: usize, holds: bool, sign: i128) {
+    pub(crate) fn decide(&mut self, term: usize, holds: bool, sign: i128) {
         let delta = self.terms[term].delta;
         if holds == (delta > 0) {
             self.least += sign * delta.abs();
@@ -66,12 +66,12 @@ impl Sum {
         }
     }
 
-    pub fn is_exact(&self) -> bool {
+    pub(crate) fn is_exact(&self) -> bool {
         self.low.is_some() && self.low == self.high
     }
 
     /// The bound that can no longer be met, if there is one.
-    pub fn broken(&self) -> Option<Side> {
+    pub(crate) fn broken(&self) -> Option<Side> {
         if self.low.is_some_and(|low| self.most < low) {
             return Some(Side::Low);
         }
@@ -79,13 +79,13 @@ impl Sum {
     }
 
     /// Whether an undecided term may have to hold, or not to hold, to keep a bound.
-    pub fn is_tight(&self) -> bool {
+    pub(crate) fn is_tight(&self) -> bool {
         self.low.is_some_and(|low| self.most - self.largest < low)
             || self.high.is_some_and(|high| self.least + self.largest > high)
     }
 
     /// For an undecided term, the literal that must hold to keep a bound.
-    pub fn forced(&self, term: Term) -> Option<(Lit, Side)> {
+    pub(crate) fn forced(&self, term: Term) -> Option<(Lit, Side)> {
         let size = term.delta.abs();
         let up = if term.delta > 0 { term.lit } else { !term.lit };
         if self.low.is_some_and(|low| self.most - size < low) {
@@ -95,7 +95,7 @@ impl Sum {
     }
 
     /// Returns the literals that follow from the subset sum, or `None` if no subset fits.
-    pub fn knapsack(&self, value: impl Fn(Lit) -> Value, work: &mut u64) -> Option<Vec<Lit>> {
+    pub(crate) fn knapsack(&self, value: impl Fn(Lit) -> Value, work: &mut u64) -> Option<Vec<Lit>> {
         let mut forced = Vec::new();
         let Some(target) = self.low.filter(|_| self.is_exact()) else { return Some(forced) };
         let range = self.most - self.least;
@@ -146,7 +146,7 @@ impl Sum {
     /// Returns decided literals that suffice for a conclusion: that `forced` holds, or without it
     /// that the sum violates a bound. `decided` returns when a literal became true, if it did and
     /// may be used. The latest literals are left out first.
-    pub fn explain(
+    pub(crate) fn explain(
         &self,
         side: Side,
         forced: Option<Lit>,

@@ -39,7 +39,7 @@ impl Holds {
 
 /// The acceptances that a message acknowledges: the ballot, and the position up to which they
 /// reach.
-pub fn acknowledgement(message: &Message) -> Option<(Ballot, Slot)> {
+pub(crate) fn acknowledgement(message: &Message) -> Option<(Ballot, Slot)> {
     match message {
         Message::Accepted(m) => Some((m.ballot, m.position)),
         Message::HeartbeatReply(m) => Some((m.ballot, m.position)),
@@ -50,7 +50,7 @@ pub fn acknowledgement(message: &Message) -> Option<(Ballot, Slot)> {
 type Disk = (NodeId, Incarnation);
 
 /// The disk with which a server founds the bank.
-pub fn first_disk(server: NodeId) -> Incarnation {
+pub(crate) fn first_disk(server: NodeId) -> Incarnation {
     Incarnation(u128::from(server.0))
 }
 
@@ -80,7 +80,7 @@ impl Acceptances {
 
     /// Records the disks that a decided value admits. They count in later slots. The entry that
     /// founds a bank names one disk of every server, and these vote on the entry itself.
-    pub fn admits(&mut self, shard: ShardId, slot: Slot, value: &Value) {
+    pub(crate) fn admits(&mut self, shard: ShardId, slot: Slot, value: &Value) {
         let named = command::rejoined(value).into_iter();
         let disks: Vec<_> = named.map(|(server, known)| (server, known.incarnation)).collect();
         let servers: BTreeSet<NodeId> = disks.iter().map(|(server, _)| *server).collect();
@@ -91,7 +91,7 @@ impl Acceptances {
     }
 
     /// Whether a disk was seen to accept a slot in any ballot, or to know it as decided.
-    pub fn has_accepted(&self, disk: Disk, slot: Slot) -> bool {
+    pub(crate) fn has_accepted(&self, disk: Disk, slot: Slot) -> bool {
         let positions = self.disks.get(&disk).map(|holds| &holds.positions);
         positions.is_some_and(|positions| positions.values().any(|position| *position >= slot))
     }
@@ -106,7 +106,7 @@ impl Acceptances {
 
     /// Whether a server votes with the disk that counts after everything decided, and nobody has
     /// voted to admit another one.
-    pub fn may_vote(&self, server: &Shard) -> bool {
+    pub(crate) fn may_vote(&self, server: &Shard) -> bool {
         let disk = (server.id(), server.replica().membership().mine());
         server.replica().votes()
             && self.counts(disk, Slot(u64::MAX))
@@ -123,7 +123,7 @@ impl Acceptances {
 
     /// Checks a server that has ended a turn, with all its records durable, or that was just
     /// restored.
-    pub fn observe(&mut self, server: &Shard) {
+    pub(crate) fn observe(&mut self, server: &Shard) {
         let (me, replica) = (server.id(), server.replica());
         let (promised, position, decided) = (replica.promised(), replica.position(), replica.decided());
         let disk = (me, replica.membership().mine());
@@ -204,7 +204,7 @@ impl Acceptances {
 
     /// Records an acknowledgement that left a server. What it says is durable, or else P1 is
     /// violated, which other checks detect.
-    pub fn acknowledged(&mut self, server: NodeId, message: &Message) {
+    pub(crate) fn acknowledged(&mut self, server: NodeId, message: &Message) {
         let (Some((ballot, position)), Some(disk)) = (acknowledgement(message), message.vouched_by()) else {
             return;
         };
@@ -222,12 +222,12 @@ impl Acceptances {
     }
 
     /// The value for which a majority was seen to vote.
-    pub fn chosen(&self, shard: ShardId, slot: Slot) -> Option<Value> {
+    pub(crate) fn chosen(&self, shard: ShardId, slot: Slot) -> Option<Value> {
         self.chosen.get(&(shard, slot)).map(|(_, value)| value.clone())
     }
 
     /// Checks the first report that a slot is decided.
-    pub fn check_decided(&self, who: NodeId, slot: Slot, value: &Value) {
+    pub(crate) fn check_decided(&self, who: NodeId, slot: Slot, value: &Value) {
         let shard = self.roster.shard_of(who);
         let chosen = self.chosen.get(&(shard, slot));
         assert!(

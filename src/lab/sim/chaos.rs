@@ -70,7 +70,7 @@ pub fn run(seed: u64, trace: Trace) -> Summary {
 }
 
 /// Like [`run`]. The recorder sees every message.
-pub fn run_recorded(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> Summary {
+pub(crate) fn run_recorded(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> Summary {
     let (run, rest_us) = play(seed, trace, recorder);
     let judged = run.world.judge();
     run.summary(seed, rest_us, judged)

@@ -34,7 +34,7 @@ pub struct Asked {
 }
 
 /// The transfer that an operation asks for, or the name of several that belong together.
-pub fn name_of(op: &Op) -> Option<Transfer> {
+pub(crate) fn name_of(op: &Op) -> Option<Transfer> {
     match op {
         Op::Transfer(transfer) | Op::Named { transfer, .. } => Some(*transfer),
         Op::Bundle { transfers, .. } | Op::Keyed { transfers, .. } => Some(bundle::name(transfers)),
@@ -49,7 +49,7 @@ pub fn name_of(op: &Op) -> Option<Transfer> {
 }
 
 /// The accounts that an operation names.
-pub fn accounts_of(op: &Op) -> Vec<AccountId> {
+pub(crate) fn accounts_of(op: &Op) -> Vec<AccountId> {
     match op {
         Op::Read(account) | Op::ReadFull(account) | Op::Statement(account, _) => vec![*account],
         op => op.transfers().iter().flat_map(|transfer| [transfer.from, transfer.to]).collect(),
@@ -57,7 +57,7 @@ pub fn accounts_of(op: &Op) -> Vec<AccountId> {
 }
 
 /// The id that a client gave to what it asks for.
-pub fn id_of(op: &Op) -> Option<TxnId> {
+pub(crate) fn id_of(op: &Op) -> Option<TxnId> {
     match op {
         Op::Named { id, .. } => Some(*id),
         Op::Bundle { id, .. } => *id,
@@ -76,20 +76,20 @@ impl Asked {
         self.name().filter(|_| id_of(&self.op).is_none() && !self.is_keyed())
     }
 
-    pub fn is_keyed(&self) -> bool {
+    pub(crate) fn is_keyed(&self) -> bool {
         matches!(self.op, Op::Keyed { .. })
     }
 
     /// Whether a transaction with a key was refused. Other requests with the same key may still
     /// take effect.
-    pub fn was_refused(&self) -> bool {
+    pub(crate) fn was_refused(&self) -> bool {
         let refused = |o: &Outcome| {
             matches!(o, Outcome::Aborted(_) | Outcome::Unsupported | Outcome::KeysFull | Outcome::NotReserved)
         };
         self.is_keyed() && self.outcomes.last().is_some_and(refused)
     }
 
-    pub fn is_answered(&self) -> bool {
+    pub(crate) fn is_answered(&self) -> bool {
         self.outcomes.last().is_some_and(|o| *o != Outcome::Unknown)
     }
 }
@@ -169,7 +169,7 @@ impl World {
 
     /// Whether a client still waits for an answer. It does not if it heard "unknown" and no shard
     /// can ever tell the outcome.
-    pub fn is_waiting(&self, id: u32, asked: &Asked) -> bool {
+    pub(crate) fn is_waiting(&self, id: u32, asked: &Asked) -> bool {
         let forgotten = asked.unnamed().is_some_and(|transfer| self.checker.is_forgotten(id, transfer));
         let unknown = asked.outcomes.last() == Some(&Outcome::Unknown);
         // The coordinator of a named transfer cannot exclude that another one has sent it, so

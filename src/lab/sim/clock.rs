@@ -21,13 +21,13 @@ impl Clock {
     }
 
     /// The time that the clock shows at a true time.
-    pub fn local(&self, now: Time) -> Time {
+    pub(crate) fn local(&self, now: Time) -> Time {
         let passed = u128::from(now.0.saturating_sub(self.anchor.0)) * u128::from(self.rate);
         Time(self.shown.0 + (passed / u128::from(EVEN)) as u64)
     }
 
     /// The first true time at which the clock shows `local`, or `now` if that has passed.
-    pub fn global(&self, local: Time, now: Time) -> Time {
+    pub(crate) fn global(&self, local: Time, now: Time) -> Time {
         let Some(ahead) = local.0.checked_sub(self.local(now).0).filter(|ahead| *ahead > 0) else {
             return now;
         };
@@ -36,17 +36,17 @@ impl Clock {
         Time(now.0.saturating_add(u64::try_from(true_time).unwrap_or(u64::MAX)))
     }
 
-    pub fn is_even(&self) -> bool {
+    pub(crate) fn is_even(&self) -> bool {
         self.rate == EVEN
     }
 
     /// Changes the speed to `rate` millionths of the true one.
-    pub fn run_at(&mut self, now: Time, rate: u64) {
+    pub(crate) fn run_at(&mut self, now: Time, rate: u64) {
         *self = Clock { anchor: now, shown: self.local(now), rate };
     }
 
     /// Moves the clock by so many microseconds, possibly backwards, but never below zero.
-    pub fn jump(&mut self, now: Time, by: i64) {
+    pub(crate) fn jump(&mut self, now: Time, by: i64) {
         *self =
             Clock { anchor: now, shown: Time(self.local(now).0.saturating_add_signed(by)), rate: self.rate };
     }

@@ -13,7 +13,7 @@ struct Connection {
 }
 
 #[derive(Default)]
-pub struct Connections {
+pub(crate) struct Connections {
     /// By owner and server.
     all: BTreeMap<(Place, NodeId), Connection>,
     /// The number of connections so far.
@@ -24,7 +24,7 @@ pub struct Connections {
 
 impl Connections {
     /// Begins a connection, unless there is one already.
-    pub fn begin(&mut self, owner: Place, server: NodeId) -> Option<ClientId> {
+    pub(crate) fn begin(&mut self, owner: Place, server: NodeId) -> Option<ClientId> {
         if self.all.contains_key(&(owner, server)) {
             return None;
         }
@@ -35,34 +35,34 @@ impl Connections {
     }
 
     /// Notes that the server has accepted a connection. Returns whether its owner still wants it.
-    pub fn accepted(&mut self, owner: Place, server: NodeId, id: ClientId) -> bool {
+    pub(crate) fn accepted(&mut self, owner: Place, server: NodeId, id: ClientId) -> bool {
         let known = self.all.get_mut(&(owner, server)).filter(|known| known.id == id);
         known.map(|known| known.is_open = true).is_some()
     }
 
     /// Whether the owner still has this connection, open or not.
-    pub fn has(&self, owner: Place, server: NodeId, id: ClientId) -> bool {
+    pub(crate) fn has(&self, owner: Place, server: NodeId, id: ClientId) -> bool {
         self.all.get(&(owner, server)).is_some_and(|known| known.id == id)
     }
 
     /// The connection between two places, if it is open.
-    pub fn open(&self, owner: Place, server: NodeId) -> Option<ClientId> {
+    pub(crate) fn open(&self, owner: Place, server: NodeId) -> Option<ClientId> {
         self.all.get(&(owner, server)).filter(|known| known.is_open).map(|known| known.id)
     }
 
     /// Notes that a server no longer answers on a connection. Returns whether there is such a
     /// connection.
-    pub fn falls_silent(&mut self, owner: Place, server: NodeId, id: ClientId) -> bool {
+    pub(crate) fn falls_silent(&mut self, owner: Place, server: NodeId, id: ClientId) -> bool {
         let known = self.all.get_mut(&(owner, server)).filter(|known| known.id == id);
         known.map(|known| known.is_open = false).is_some()
     }
 
-    pub fn remove(&mut self, owner: Place, server: NodeId) -> Option<ClientId> {
+    pub(crate) fn remove(&mut self, owner: Place, server: NodeId) -> Option<ClientId> {
         self.all.remove(&(owner, server)).map(|known| known.id)
     }
 
     /// Removes all connections that a place has opened.
-    pub fn remove_all_of(&mut self, owner: Place) -> Vec<(NodeId, ClientId)> {
+    pub(crate) fn remove_all_of(&mut self, owner: Place) -> Vec<(NodeId, ClientId)> {
         let mine = self.all.iter().filter(|((other, _), _)| *other == owner);
         let mine: Vec<_> = mine.map(|((_, server), known)| (*server, known.id)).collect();
         self.all.retain(|(other, _), _| *other != owner);
@@ -70,19 +70,19 @@ impl Connections {
     }
 
     /// All connections to a server, with their owners.
-    pub fn to(&self, server: NodeId) -> impl Iterator<Item = (ClientId, Place)> {
+    pub(crate) fn to(&self, server: NodeId) -> impl Iterator<Item = (ClientId, Place)> {
         let theirs = self.all.iter().filter(move |((_, to), _)| *to == server);
         theirs.map(|((owner, _), known)| (known.id, *owner))
     }
 
-    pub fn remember_probe(&mut self, id: ClientId, request: &Request) {
+    pub(crate) fn remember_probe(&mut self, id: ClientId, request: &Request) {
         if matches!(request, Request::Probe { .. }) {
             self.probes.insert((id, request.number()));
         }
     }
 
     /// Whether the request with this number was a probe.
-    pub fn is_probe(&self, id: ClientId, request: u64) -> bool {
+    pub(crate) fn is_probe(&self, id: ClientId, request: u64) -> bool {
         self.probes.contains(&(id, request))
     }
 }

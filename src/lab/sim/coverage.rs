@@ -205,7 +205,7 @@ impl Coverage {
         self.0[situation as usize] += 1;
     }
 
-    pub fn see_if(&mut self, condition: bool, situation: Seen) {
+    pub(crate) fn see_if(&mut self, condition: bool, situation: Seen) {
         self.0[situation as usize] += u64::from(condition);
     }
 
@@ -220,12 +220,12 @@ impl Coverage {
     }
 
     /// The situations that were never met.
-    pub fn missing(&self) -> Vec<Seen> {
+    pub(crate) fn missing(&self) -> Vec<Seen> {
         Seen::ALL.iter().copied().filter(|s| self.count(*s) == 0).collect()
     }
 
     /// The situations that were met, one a line, with their counts.
-    pub fn seen(&self) -> String {
+    pub(crate) fn seen(&self) -> String {
         let met = Seen::ALL.iter().filter(|situation| self.count(**situation) > 0);
         met.map(|situation| format!("{:>10}  {}\n", self.count(*situation), situation.text())).collect()
     }

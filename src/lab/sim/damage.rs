@@ -48,7 +48,7 @@ const ANY: &[Damage] = &[Damage::Bit, Damage::Noise, Damage::Sector, Damage::Cut
 
 impl Damage {
     /// The situation to count once a server has reported this damage.
-    pub fn situation(self) -> Seen {
+    pub(crate) fn situation(self) -> Seen {
         match self {
             Damage::Bit => Seen::FoundBit,
             Damage::Noise => Seen::FoundNoise,
@@ -70,7 +70,7 @@ impl World {
     /// Damages a file of one of these kinds. The server's process either dies first, or goes on and
     /// may notice the damage when it reads. After a power failure the mark file may be older than
     /// the log, so S1 promises less.
-    pub fn damage(&mut self, id: NodeId, kinds: &[&str]) {
+    pub(crate) fn damage(&mut self, id: NodeId, kinds: &[&str]) {
         let goes_on = kinds.contains(&".seg") && self.rng.one_in(3) && self.servers[&id].is_up();
         if self.servers[&id].running.is_some() && !goes_on {
             self.stop(id, false, false);
@@ -109,7 +109,7 @@ impl World {
 
     /// Kills a server that has replaced votes and acknowledged the new ones, although its disk
     /// never wrote them.
-    pub fn lose_write(&mut self, id: NodeId) {
+    pub(crate) fn lose_write(&mut self, id: NodeId) {
         if self.can_spare(id) {
             self.stop(id, false, false);
             self.harm_last(id, Damage::LostOverwrite);
@@ -117,7 +117,7 @@ impl World {
     }
 
     /// Cuts the power of a server, which loses its last writes or the file that holds them.
-    pub fn lose_segment(&mut self, id: NodeId) {
+    pub(crate) fn lose_segment(&mut self, id: NodeId) {
         if self.can_spare(id) && self.servers[&id].disk_fault.is_none() {
             self.stop(id, true, false);
             let harm = pick(&mut self.rng, AFTER_POWER);
@@ -143,7 +143,7 @@ impl World {
 
     /// Damages a decided value on the disk of a running server, just when another server has fallen
     /// so far behind that it will request that value. Only if other servers have the value as well.
-    pub fn spoil_wanted(&mut self) {
+    pub(crate) fn spoil_wanted(&mut self) {
         let topology = self.options.topology;
         let decided = |id: &NodeId| Some(self.servers[id].running.as_ref()?.shard.replica().decided());
         let wanted =

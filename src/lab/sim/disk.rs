@@ -28,7 +28,7 @@ pub enum OverwriteFault {
 
 /// The log of a server with an armed fault, which strikes the next time that another value replaces
 /// a vote.
-pub struct FaultyLog<'a> {
+pub(crate) struct FaultyLog<'a> {
     pub wal: &'a mut Wal<SimDisk>,
     pub fault: OverwriteFault,
     /// Whether the fault has struck.
@@ -94,14 +94,14 @@ impl StableLog for FaultyLog<'_> {
 
 /// The log as a server with faulty memory reads it: one bit of one decided value is wrong. The disk
 /// is sound.
-pub struct MisreadLog<'a> {
+pub(crate) struct MisreadLog<'a> {
     pub wal: &'a mut Wal<SimDisk>,
     pub misread: Option<(Slot, Value)>,
 }
 
 impl<'a> MisreadLog<'a> {
     /// Misreads an amount in the last value up to `last` that contains one.
-    pub fn new(wal: &'a mut Wal<SimDisk>, last: Slot) -> MisreadLog<'a> {
+    pub(crate) fn new(wal: &'a mut Wal<SimDisk>, last: Slot) -> MisreadLog<'a> {
         let wrong = |slot| {
             let (_, _, value) = wal.read(slot, 0).ok()?.into_iter().next()?;
             Some((slot, with_other_amount(&value)?))
@@ -203,17 +203,17 @@ fn burn(fuse: &Cell<Option<u64>>) -> io::Result<()> {
 impl SimDisk {
     /// Lets `operations` more writes and syncs succeed and fails all later ones; `None` removes the
     /// limit.
-    pub fn set_fuse(&self, operations: Option<u64>) {
+    pub(crate) fn set_fuse(&self, operations: Option<u64>) {
         self.fuse.set(operations);
     }
 
     /// Whether the power has failed.
-    pub fn is_dead(&self) -> bool {
+    pub(crate) fn is_dead(&self) -> bool {
         self.fuse.get() == Some(0)
     }
 
     /// The number of reads so far.
-    pub fn reads(&self) -> u64 {
+    pub(crate) fn reads(&self) -> u64 {
         self.reads.get()
     }
 

@@ -15,7 +15,7 @@ impl World {
     /// Kills every process of a cluster and damages some values in each log, but those of each slot
     /// on one server only. The servers then restart and must recover everything together. Does
     /// nothing if a server is missing, because recovery would be impossible.
-    pub fn helix(&mut self, shard: ShardId) {
+    pub(crate) fn helix(&mut self, shard: ShardId) {
         let members: Vec<NodeId> = self.options.topology.roster().servers_of(shard).collect();
         let sound = |id: &NodeId| {
             let server = &self.servers[id];

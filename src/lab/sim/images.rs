@@ -36,7 +36,7 @@ impl World {
     }
 
     /// Copies the disk of a running server, with its unsynced writes.
-    pub fn take_image(&mut self, id: NodeId) {
+    pub(crate) fn take_image(&mut self, id: NodeId) {
         let server = &self.servers[&id];
         let Some(witness) = self.witness(id).filter(|witness| !witness.stands_aside()) else { return };
         let Some(running) = server.running.as_ref().filter(|_| !server.is_gone()) else { return };
@@ -47,7 +47,7 @@ impl World {
     }
 
     /// Restarts a server from its image, if some other server has stored a later mark of that disk.
-    pub fn roll_back(&mut self, id: NodeId) {
+    pub(crate) fn roll_back(&mut self, id: NodeId) {
         let Some(Image { mark, .. }) = &self.servers[&id].image else { return };
         let evidence = |witness: NodeId| {
             let mut disks = self.witness(witness)?.stored().disks_of(id).iter().copied();

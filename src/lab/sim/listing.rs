@@ -12,7 +12,7 @@ use crate::types::AccountId;
 impl World {
     /// Lists the transfers of one account on every running server. They must be the last ones that
     /// committed, and lead back to the first balance if the list is complete.
-    pub fn check_statements(&mut self) {
+    pub(crate) fn check_statements(&mut self) {
         for server in self.servers.values().filter(|server| server.is_up() && !server.flipped) {
             let Some(Running { shard, wal }) = &server.running else { continue };
             let (bank, topology) = (shard.bank(), self.options.topology);
@@ -51,7 +51,7 @@ impl World {
     }
 
     /// Reads the log of every running server and checks the list that results.
-    pub fn check_listings(&mut self) {
+    pub(crate) fn check_listings(&mut self) {
         for server in self.servers.values().filter(|server| server.is_up()) {
             let Some(Running { shard, wal }) = &server.running else { continue };
             let applied = shard.bank().applied();

@@ -53,8 +53,7 @@ mod verdict;
 mod world;
 
 pub use attempt::{Violation, attempt, attempt_recorded};
-pub use chaos::{Summary, decided_logs, run, run_recorded};
-pub use checker::Checker;
+pub use chaos::{Summary, decided_logs, run};
 pub use coverage::{Coverage, Seen};
 pub use network::{Place, Weather};
 pub use outbox::{Outbox, Outgoing, Sent};

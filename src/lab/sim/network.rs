@@ -58,7 +58,7 @@ pub enum Packet {
 impl Packet {
     /// Whether the packet carries data. Losses do not affect the other packets, which open and
     /// close connections.
-    pub fn is_payload(&self) -> bool {
+    pub(crate) fn is_payload(&self) -> bool {
         !matches!(self, Packet::Open(_) | Packet::Opened(_) | Packet::Close(_) | Packet::Reset(_))
     }
 
@@ -86,7 +86,7 @@ impl Packet {
 
     /// Breaks the connection within this frame. The other end reads some of its bytes, which do not
     /// form a frame, and then nothing more. The checksum determines how many.
-    pub fn breaks_off(&self) {
+    pub(crate) fn breaks_off(&self) {
         let mut bytes = Vec::new();
         match self {
             Packet::Peer(message) => net::encode(kind::PEER, &mut bytes, |out| codec::encode(message, out)),
@@ -191,11 +191,11 @@ impl Network {
         self.cut_as(from, to, Seen::CutLink);
     }
 
-    pub fn cut_as(&mut self, from: Place, to: Place, shape: Seen) {
+    pub(crate) fn cut_as(&mut self, from: Place, to: Place, shape: Seen) {
         self.cut.insert((from, to), shape);
     }
 
-    pub fn uncut(&mut self, from: Place, to: Place) {
+    pub(crate) fn uncut(&mut self, from: Place, to: Place) {
         self.cut.remove(&(from, to));
     }
 
@@ -207,7 +207,7 @@ impl Network {
     }
 
     /// Whether this link drops its packets.
-    pub fn swallows(&mut self, from: Place, to: Place) -> bool {
+    pub(crate) fn swallows(&mut self, from: Place, to: Place) -> bool {
         let shape = self.cut.get(&(from, to));
         if let Some(shape) = shape {
             self.coverage.see(*shape);
@@ -215,12 +215,12 @@ impl Network {
         shape.is_some()
     }
 
-    pub fn slow_down(&mut self, place: Place, by_us: u64) {
+    pub(crate) fn slow_down(&mut self, place: Place, by_us: u64) {
         self.slow.insert(place, by_us);
     }
 
     /// Adds to the delay of a link, up to a total of two seconds.
-    pub fn lag_behind(&mut self, from: Place, to: Place, by_us: u64) {
+    pub(crate) fn lag_behind(&mut self, from: Place, to: Place, by_us: u64) {
         let lag = self.lag.entry((from, to)).or_default();
         *lag = (*lag + by_us).min(2_000_000);
     }
@@ -236,12 +236,12 @@ impl Network {
     }
 
     /// The arrival of the last packet that is under way.
-    pub fn last_arrival(&self) -> Time {
+    pub(crate) fn last_arrival(&self) -> Time {
         self.latest.values().max().copied().unwrap_or_default()
     }
 
     /// Removes a random packet from those kept for later, in the form in which it is delivered.
-    pub fn kept_frame(&mut self, rng: &mut SplitMix64, now: Time) -> Option<(Place, Place, Packet)> {
+    pub(crate) fn kept_frame(&mut self, rng: &mut SplitMix64, now: Time) -> Option<(Place, Place, Packet)> {
         if self.kept_frames.is_empty() {
             return None;
         }
@@ -261,7 +261,7 @@ impl Network {
     }
 
     /// The arrival times of a packet that is sent at `at`: none, one or two.
-    pub fn route(
+    pub(crate) fn route(
         &mut self,
         rng: &mut SplitMix64,
         at: Time,

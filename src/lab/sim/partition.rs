@@ -79,14 +79,14 @@ impl World {
     }
 
     /// Adds to the delay of all messages from a server's peers.
-    pub fn lag_behind(&mut self, id: NodeId, by_us: u64) {
+    pub(crate) fn lag_behind(&mut self, id: NodeId, by_us: u64) {
         for [_, (from, to)] in self.links(id) {
             self.network.lag_behind(from, to, by_us);
         }
     }
 
     /// Drops all messages from a server to its peers. The server still receives theirs.
-    pub fn silence(&mut self, id: NodeId) {
+    pub(crate) fn silence(&mut self, id: NodeId) {
         self.note(|| format!("the others of its cluster no longer hear {id}"));
         for [(from, to), _] in self.links(id) {
             self.network.cut_as(from, to, Seen::CutSilent);
@@ -94,7 +94,7 @@ impl World {
     }
 
     /// Chooses a link that begins to fail and recover repeatedly, in one direction or both.
-    pub fn flapping_pair(&mut self) -> Vec<(Place, Place)> {
+    pub(crate) fn flapping_pair(&mut self) -> Vec<(Place, Place)> {
         let places = self.places();
         let a = places[self.rng.below(places.len() as u64) as usize];
         let b = places[self.rng.below(places.len() as u64) as usize];
@@ -106,7 +106,7 @@ impl World {
     }
 
     /// Breaks the connections between two places, one of which is a server.
-    pub fn rupture(&mut self) {
+    pub(crate) fn rupture(&mut self) {
         let places = self.places();
         let servers = self.servers.len() as u64;
         let a = places[self.rng.below(servers) as usize];

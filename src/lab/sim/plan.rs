@@ -108,9 +108,9 @@ pub struct Plan {
 }
 
 /// In runs whose sessions expire, idle ones do so after less than this time.
-pub const FORGETFUL_MS: u64 = 10_000;
+pub(crate) const FORGETFUL_MS: u64 = 10_000;
 /// The longest delay of a message in a fast network.
-pub const FAST_US: u64 = 600;
+pub(crate) const FAST_US: u64 = 600;
 
 impl Plan {
     /// Draws all choices. New ones come last, so that a given seed keeps its other choices.

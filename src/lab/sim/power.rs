@@ -40,7 +40,7 @@ impl World {
     }
 
     /// Asks a server to stop, which gives it time to transfer leadership.
-    pub fn leave(&mut self, id: NodeId) {
+    pub(crate) fn leave(&mut self, id: NodeId) {
         if self.servers[&id].is_up() && self.servers[&id].leaves_by.is_none() {
             self.note(|| format!("{id} is asked to stop"));
             let by = Time(self.now.0 + 2_000_000);
@@ -51,7 +51,7 @@ impl World {
 
     /// Gives the servers of a cluster the order to let the bank have this many accounts. Operators
     /// do so once all shards follow rules that allow it.
-    pub fn grow(&mut self, total: u64) {
+    pub(crate) fn grow(&mut self, total: u64) {
         if !self.checker.allows_growth() {
             return;
         }
@@ -67,7 +67,7 @@ impl World {
 
     /// Stops the servers that were asked to stop and have transferred leadership or run out of
     /// time.
-    pub fn stop_leaving(&mut self) {
+    pub(crate) fn stop_leaving(&mut self) {
         let now = self.now;
         let done = |server: &&Server| {
             let left = server.running.as_ref().is_some_and(|r| r.shard.has_left(server.clock.local(now)));
@@ -78,7 +78,7 @@ impl World {
     }
 
     /// Cuts the power in the middle of a write, so that a part of it is kept.
-    pub fn tear(&mut self, id: NodeId) {
+    pub(crate) fn tear(&mut self, id: NodeId) {
         self.stop(id, true, true);
     }
 
@@ -289,7 +289,7 @@ impl World {
 
     /// Whether a cluster can spare this server as well, which means that the lost and damaged ones
     /// remain a minority.
-    pub fn can_spare(&self, id: NodeId) -> bool {
+    pub(crate) fn can_spare(&self, id: NodeId) -> bool {
         let topology = self.options.topology;
         let members = topology.roster().cluster_of(id);
         let gone = members.filter(|m| self.servers[m].is_gone() || self.lacks_founding(*m)).count();
@@ -298,7 +298,7 @@ impl World {
 
     /// Whether a server has yet to accept the founding entry that the others have decided. Until
     /// then it votes on nothing, so its cluster needs all other servers (S3).
-    pub fn lacks_founding(&self, id: NodeId) -> bool {
+    pub(crate) fn lacks_founding(&self, id: NodeId) -> bool {
         let shard = self.options.topology.roster().shard_of(id);
         self.needs_founding(shard)
             && self.is_founded(shard)
@@ -307,13 +307,13 @@ impl World {
     }
 
     /// Whether the bank of a shard is founded. Until then, all servers of its cluster are needed.
-    pub fn is_founded(&self, shard: ShardId) -> bool {
+    pub(crate) fn is_founded(&self, shard: ShardId) -> bool {
         !self.needs_founding(shard) || self.checker.decided(shard) > Slot::ZERO
     }
 
     /// Whether the bank of a shard begins with a founding entry, because the disks that were
     /// formatted together are no majority (S3).
-    pub fn needs_founding(&self, shard: ShardId) -> bool {
+    pub(crate) fn needs_founding(&self, shard: ShardId) -> bool {
         let topology = self.options.topology;
         let founders =
             topology.roster().servers_of(shard).filter(|id| !self.options.provisional.contains(id));
@@ -321,7 +321,7 @@ impl World {
     }
 
     /// Returns a lost server with a new disk, as a learner (S3).
-    pub fn replace_disk(&mut self, id: NodeId) {
+    pub(crate) fn replace_disk(&mut self, id: NodeId) {
         let server = self.server(id);
         assert!(server.lost && server.running.is_none(), "only disks of servers that are lost are replaced");
         (server.lost, server.disk_fault, server.flipped) = (false, None, false);
@@ -375,7 +375,7 @@ impl World {
     }
 
     /// Replaces the disk of a stopped server by an empty one.
-    pub fn wipe(&mut self, id: NodeId) {
+    pub(crate) fn wipe(&mut self, id: NodeId) {
         self.note(|| format!("the disk of {id} is wiped"));
         let server = self.server(id);
         assert!(server.running.is_none(), "only stopped servers are wiped");
@@ -386,7 +386,7 @@ impl World {
     /// Restarts a server with a memory fault, which makes its state wrong from some slot on (P4).
     /// This affects only a minority of a cluster, and never a leader, because a leader with a wrong
     /// state gives wrong answers.
-    pub fn mislead(&mut self, id: NodeId) {
+    pub(crate) fn mislead(&mut self, id: NodeId) {
         let topology = self.options.topology;
         let members = topology.roster().cluster_of(id);
         let wrong =
@@ -407,7 +407,7 @@ impl World {
     }
 
     /// Whether the state of a server was wrong at a slot whose digests are compared, and still is.
-    pub fn must_stop(&self, id: NodeId) -> bool {
+    pub(crate) fn must_stop(&self, id: NodeId) -> bool {
         let server = &self.servers[&id];
         let (Some(running), Some(wrong_at)) = (&server.running, server.misreading.wrong_at()) else {
             return false;
@@ -447,7 +447,7 @@ impl World {
 
     /// Stalls a server, as if its process were suspended. Its input waits and is handled in one
     /// turn.
-    pub fn stall(&mut self, id: NodeId, length_us: u64) {
+    pub(crate) fn stall(&mut self, id: NodeId, length_us: u64) {
         let until = Time(self.now.0 + length_us);
         let server = self.server(id);
         server.busy_until = server.busy_until.max(until);
@@ -456,7 +456,7 @@ impl World {
     }
 
     /// Slows down all operations of a server's disk by this factor.
-    pub fn slow_disk(&mut self, id: NodeId, slowness: u64) {
+    pub(crate) fn slow_disk(&mut self, id: NodeId, slowness: u64) {
         self.server(id).disk_slowness = slowness;
     }
 
@@ -476,7 +476,7 @@ impl World {
     }
 
     /// Sets the speed of a server's clock, in millionths of the true speed.
-    pub fn skew(&mut self, id: NodeId, rate: u64) {
+    pub(crate) fn skew(&mut self, id: NodeId, rate: u64) {
         let now = self.now;
         self.note(|| format!("the clock of {id} runs at {rate} millionths"));
         self.server(id).clock.run_at(now, rate);
@@ -484,7 +484,7 @@ impl World {
     }
 
     /// Moves a server's clock.
-    pub fn jump(&mut self, id: NodeId, by_us: i64) {
+    pub(crate) fn jump(&mut self, id: NodeId, by_us: i64) {
         let now = self.now;
         self.note(|| format!("the clock of {id} jumps by {by_us} µs"));
         let server = self.server(id);

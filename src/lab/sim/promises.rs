@@ -48,7 +48,7 @@ impl Told {
     /// S2: excuses votes that were lost with damaged records, if a later record resolved doubts
     /// about slots above this one. Hidden votes for these slots were void by then if their ballot
     /// was older than the promise.
-    pub fn forgive(&mut self, promised: Ballot, above: Slot) {
+    pub(crate) fn forgive(&mut self, promised: Ballot, above: Slot) {
         for (ballot, position) in &mut self.accepted {
             if *ballot < promised {
                 *position = above.min(*position);

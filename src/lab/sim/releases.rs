@@ -47,11 +47,11 @@ impl Releases {
     }
 
     /// Lets the newest release have witnesses.
-    pub fn with_witnesses(self) -> Releases {
+    pub(crate) fn with_witnesses(self) -> Releases {
         Releases { witnesses: true, ..self }
     }
 
-    pub fn is_witness(&self, server: NodeId, now: Time) -> bool {
+    pub(crate) fn is_witness(&self, server: NodeId, now: Time) -> bool {
         self.witnesses && !self.is_old(server, now)
     }
 

@@ -25,7 +25,7 @@ struct Reserved {
     invoked: u64,
 }
 
-pub struct Reservations {
+pub(crate) struct Reservations {
     topology: Topology,
     /// Accounts that the bank got later.
     later: BTreeSet<AccountId>,
@@ -36,7 +36,7 @@ pub struct Reservations {
 
 impl Reservations {
     /// Looks for the reservations in everything that clients asked for.
-    pub fn of<'a>(topology: Topology, asked: impl Iterator<Item = &'a Asked> + Clone) -> Reservations {
+    pub(crate) fn of<'a>(topology: Topology, asked: impl Iterator<Item = &'a Asked> + Clone) -> Reservations {
         let named = asked.clone().flat_map(|asked| accounts_of(&asked.op));
         let later: BTreeSet<AccountId> = named.filter(|account| account.0 > topology.accounts).collect();
         let sink = AccountId(later.last().map_or(topology.accounts, |last| last.0) + 1);
@@ -52,14 +52,14 @@ impl Reservations {
     }
 
     /// The bank with the additional accounts.
-    pub fn topology(&self) -> Topology {
+    pub(crate) fn topology(&self) -> Topology {
         let is_plain = self.all.is_empty() && self.later.is_empty();
         let last = if is_plain { self.topology.accounts } else { self.sink.0 + self.all.len() as u64 };
         Topology { accounts: last, ..self.topology }
     }
 
     /// What a request with a key does, in transfers. `None` if it does nothing.
-    pub fn call(&self, key: &Arc<[u8]>, transfers: &Arc<[Transfer]>, intent: Intent) -> Option<Call> {
+    pub(crate) fn call(&self, key: &Arc<[u8]>, transfers: &Arc<[Transfer]>, intent: Intent) -> Option<Call> {
         let transfer = transfers[0];
         let reserved = || self.all.get(&(transfer.from, key.clone()));
         Some(match intent {
@@ -77,13 +77,13 @@ impl Reservations {
 
     /// The moment since which the money may be back that this operation gives back. The bank may
     /// have done so by itself before the client asked, and then gives the same answer.
-    pub fn released_since(&self, op: &Op) -> Option<u64> {
+    pub(crate) fn released_since(&self, op: &Op) -> Option<u64> {
         let Op::Keyed { key, transfers, intent: Intent::Void } = op else { return None };
         self.all.get(&(transfers[0].from, key.clone())).map(|reserved| reserved.invoked)
     }
 
     /// The transfers that the bank makes by itself.
-    pub fn operations(&self) -> impl Iterator<Item = Operation> + '_ {
+    pub(crate) fn operations(&self) -> impl Iterator<Item = Operation> + '_ {
         let emptied = |from| {
             let amount = self.topology.initial_balance as i64;
             let call = Call::Transfer(Transfer { from, to: self.sink, amount });

@@ -8,14 +8,14 @@ use crate::types::{ClientId, NodeId, Time};
 /// The number of events in one run. A run that needs more is in a livelock.
 const EVENTS_LIMIT: u64 = 3_000_000;
 
-pub enum Event {
+pub(crate) enum Event {
     Arrive { from: Place, to: Place, packet: Packet },
     Wake(Place),
     ConnectTimeout { owner: Place, server: NodeId, connection: ClientId },
 }
 
 #[derive(Default)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     /// By time and number, so that events of the same time keep their order. The map moves its
     /// values often, so they are boxed.
     events: BTreeMap<(Time, u64), Box<Event>>,
@@ -26,25 +26,25 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    pub fn add(&mut self, at: Time, event: Event) {
+    pub(crate) fn add(&mut self, at: Time, event: Event) {
         self.events.insert((at, self.added), Box::new(event));
         self.added += 1;
     }
 
     /// Schedules a turn for this place, unless an earlier one is due.
-    pub fn add_turn(&mut self, at: Time, place: Place) {
+    pub(crate) fn add_turn(&mut self, at: Time, place: Place) {
         if self.turns.get(&place).is_none_or(|due| at < *due) {
             self.turns.insert(place, at);
             self.add(at, Event::Wake(place));
         }
     }
 
-    pub fn cancel_turn(&mut self, place: Place) {
+    pub(crate) fn cancel_turn(&mut self, place: Place) {
         self.turns.remove(&place);
     }
 
     /// Whether a place has its turn at this time. The turn is no longer due afterwards.
-    pub fn take_turn(&mut self, at: Time, place: Place) -> bool {
+    pub(crate) fn take_turn(&mut self, at: Time, place: Place) -> bool {
         let is_due = self.turns.get(&place) == Some(&at);
         if is_due {
             self.turns.remove(&place);
@@ -53,12 +53,12 @@ impl Schedule {
     }
 
     /// The time of the next event.
-    pub fn next_time(&self) -> Option<Time> {
+    pub(crate) fn next_time(&self) -> Option<Time> {
         self.events.first_key_value().map(|((at, _), _)| *at)
     }
 
     /// Removes the next event. Panics if the run has had too many.
-    pub fn take(&mut self) -> Option<(Time, Event)> {
+    pub(crate) fn take(&mut self) -> Option<(Time, Event)> {
         let ((at, _), event) = self.events.pop_first()?;
         self.taken += 1;
         assert!(self.taken < EVENTS_LIMIT, "livelock: more than {EVENTS_LIMIT} events");
@@ -67,7 +67,7 @@ impl Schedule {
 
     /// Removes the packets under way for which `goes` returns true, and returns them in the order
     /// of their arrival.
-    pub fn remove_packets(
+    pub(crate) fn remove_packets(
         &mut self,
         mut goes: impl FnMut(Place, Place, &Packet) -> bool,
     ) -> Vec<(Place, Place, Packet)> {

@@ -59,7 +59,7 @@ impl Misreading {
     }
 
     /// Whether the start that begins now misreads the log.
-    pub fn take_request(&mut self) -> bool {
+    pub(crate) fn take_request(&mut self) -> bool {
         std::mem::take(&mut self.is_due)
     }
 
@@ -70,26 +70,26 @@ impl Misreading {
     }
 
     /// The server stops and loses its wrong state.
-    pub fn stopped(&mut self) {
+    pub(crate) fn stopped(&mut self) {
         self.is_present = false;
         self.wrong_at = None;
     }
 
     /// Whether the server misread its log at its last start.
-    pub fn is_present(&self) -> bool {
+    pub(crate) fn is_present(&self) -> bool {
         self.is_present
     }
 
-    pub fn has_occurred(&self) -> bool {
+    pub(crate) fn has_occurred(&self) -> bool {
         self.has_occurred
     }
 
     /// Records that the state is wrong after this slot.
-    pub fn is_wrong_after(&mut self, slot: Slot) {
+    pub(crate) fn is_wrong_after(&mut self, slot: Slot) {
         self.wrong_at.get_or_insert(slot);
     }
 
-    pub fn wrong_at(&self) -> Option<Slot> {
+    pub(crate) fn wrong_at(&self) -> Option<Slot> {
         self.wrong_at
     }
 }
@@ -215,11 +215,11 @@ impl Server {
 
     /// Whether a majority cannot count on this server: it is lost, may turn out to be, or waits for
     /// readmission or repair.
-    pub fn is_gone(&self) -> bool {
+    pub(crate) fn is_gone(&self) -> bool {
         self.lost || self.disk_fault.is_some() || self.rejoining || self.healing || self.rollback.is_some()
     }
 
-    pub fn is_up(&self) -> bool {
+    pub(crate) fn is_up(&self) -> bool {
         self.running.is_some() && !self.failed
     }
 

@@ -8,7 +8,7 @@ use crate::types::{Session, ShardId, TxnId};
 
 /// The sessions that each shard has closed and forgotten.
 #[derive(Default)]
-pub struct Sessions {
+pub(crate) struct Sessions {
     naming: BTreeSet<Session>,
     closed: BTreeSet<(ShardId, Session)>,
     /// Sessions that their issuers forgot before any other shard knew them.
@@ -18,7 +18,13 @@ pub struct Sessions {
 
 impl Sessions {
     /// Records that a shard has decided to close a session.
-    pub fn close(&mut self, shard: ShardId, session: Session, status: Status, coverage: &mut Coverage) {
+    pub(crate) fn close(
+        &mut self,
+        shard: ShardId,
+        session: Session,
+        status: Status,
+        coverage: &mut Coverage,
+    ) {
         self.check_status(shard, session, status);
         if matches!(status, Status::Done | Status::Yes) {
             self.closed.insert((shard, session));
@@ -29,18 +35,18 @@ impl Sessions {
 
     /// Records that a shard has decided to let a session expire. Returns whether the shard has just
     /// forgotten it.
-    pub fn expire(&mut self, shard: ShardId, session: Session, status: Status) -> bool {
+    pub(crate) fn expire(&mut self, shard: ShardId, session: Session, status: Status) -> bool {
         assert_eq!(status, Status::Done, "T7: {shard} was told to let {session} expire too early");
         self.expired.insert((shard, session))
     }
 
     /// Records that a session was forgotten before any other shard heard of it.
-    pub fn forget_unheard(&mut self, session: Session) {
+    pub(crate) fn forget_unheard(&mut self, session: Session) {
         self.unheard.insert(session);
     }
 
     /// Checks the span around an expiring session that its issuer calls expired.
-    pub fn span(&self, session: Session, span: Option<Span>) {
+    pub(crate) fn span(&self, session: Session, span: Option<Span>) {
         let Some(Span { first, last }) = span else { return };
         let issuer = session.shard();
         for number in (first..=last).filter(|number| *number != session.number()) {
@@ -50,7 +56,7 @@ impl Sessions {
     }
 
     /// Checks a reference to a session in a log.
-    pub fn named(&self, shard: ShardId, session: Session) {
+    pub(crate) fn named(&self, shard: ShardId, session: Session) {
         assert!(
             shard == session.shard() || !self.unheard.contains(&session),
             "T7: {shard} hears of {session}, which its issuer has forgotten because nobody used it"
@@ -58,12 +64,12 @@ impl Sessions {
     }
 
     /// Records a session that was opened for transfers with ids from clients.
-    pub fn opened_for_names(&mut self, session: Session) {
+    pub(crate) fn opened_for_names(&mut self, session: Session) {
         self.naming.insert(session);
     }
 
     /// Checks a shard's answer to the question whether a session is one of those.
-    pub fn touched(&self, shard: ShardId, session: Session, status: Status) {
+    pub(crate) fn touched(&self, shard: ShardId, session: Session, status: Status) {
         self.check_status(shard, session, status);
         let right = session.shard() == shard && self.naming.contains(&session);
         assert!(right || status != Status::Done, "T7: {shard} believes that a client opened {session}");
@@ -78,7 +84,7 @@ impl Sessions {
 
     /// Checks a reference to a transaction, or to a session's low-water mark, in a log. `first`
     /// says that the transaction had no register in that shard.
-    pub fn mentioned(&self, shard: ShardId, id: TxnId, status: Status, first: bool) {
+    pub(crate) fn mentioned(&self, shard: ShardId, id: TxnId, status: Status, first: bool) {
         self.check_status(shard, id.session, status);
         let votes = matches!(status, Status::Committed | Status::Yes);
         assert!(
@@ -88,7 +94,7 @@ impl Sessions {
         );
     }
 
-    pub fn took_effect(&self, shard: ShardId, id: TxnId) {
+    pub(crate) fn took_effect(&self, shard: ShardId, id: TxnId) {
         assert!(
             !self.is_expired(shard, id.session),
             "T7: {id} took effect in {shard} after its session expired"
@@ -96,11 +102,11 @@ impl Sessions {
     }
 
     /// Whether transactions of this session that have no register in this shard can never get one.
-    pub fn is_closed(&self, shard: ShardId, session: Session) -> bool {
+    pub(crate) fn is_closed(&self, shard: ShardId, session: Session) -> bool {
         self.closed.contains(&(shard, session)) || self.is_expired(shard, session)
     }
 
-    pub fn is_expired(&self, shard: ShardId, session: Session) -> bool {
+    pub(crate) fn is_expired(&self, shard: ShardId, session: Session) -> bool {
         self.expired.contains(&(shard, session))
     }
 }

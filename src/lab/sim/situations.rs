@@ -18,7 +18,7 @@ use crate::storage::Wal;
 use crate::types::{NodeId, SnapshotInfo};
 
 /// The properties of a server before a turn that decide what the turn counts as.
-pub struct Before {
+pub(crate) struct Before {
     in_flight: bool,
     reads: u64,
     log: Log,
@@ -26,19 +26,19 @@ pub struct Before {
 
 /// The snapshot and the log segments on a server's disk.
 #[derive(PartialEq)]
-pub struct Log {
+pub(crate) struct Log {
     snapshot: Option<SnapshotInfo>,
     oldest: u32,
 }
 
 impl Log {
-    pub fn of(wal: &Wal<SimDisk>) -> Log {
+    pub(crate) fn of(wal: &Wal<SimDisk>) -> Log {
         Log { snapshot: wal.snapshot(), oldest: wal.oldest_segment() }
     }
 }
 
 impl Before {
-    pub fn of(running: &Running, disk: &SimDisk) -> Before {
+    pub(crate) fn of(running: &Running, disk: &SimDisk) -> Before {
         let replica = running.shard.replica();
         Before {
             in_flight: replica.is_leader() && replica.position() > replica.decided(),

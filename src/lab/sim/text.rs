@@ -8,7 +8,7 @@ use crate::protocol::txn::message::{Refusal, Request, Response};
 use crate::types::{ShardId, Slot, Transfer, TxnId, Value, Vote};
 
 /// Describes the blocks of a slot's value.
-pub fn value(value: &Value) -> String {
+pub(crate) fn value(value: &Value) -> String {
     if value.is_empty() {
         return "no-op".into();
     }
@@ -78,7 +78,7 @@ fn entries<'a>(values: impl Iterator<Item = &'a Value>) -> String {
     values.map(|v| format!("[{}]", value(v))).collect::<Vec<_>>().join(" ")
 }
 
-pub fn message(message: &Message) -> String {
+pub(crate) fn message(message: &Message) -> String {
     match message {
         Message::PreVote(_) => "PreVote".into(),
         Message::PreVoteReply(m) => {
@@ -132,11 +132,11 @@ pub fn message(message: &Message) -> String {
 }
 
 /// Whether messages of this kind are so frequent that a log is easier to read without them.
-pub fn is_chatter(message: &Message) -> bool {
+pub(crate) fn is_chatter(message: &Message) -> bool {
     matches!(message, Message::Heartbeat(_) | Message::HeartbeatReply(_))
 }
 
-pub fn request(request: &Request) -> String {
+pub(crate) fn request(request: &Request) -> String {
     match request {
         Request::Submit { blocks, .. } => format!("Submit [{}]", value(blocks)),
         Request::Read { account, local, .. } => {
@@ -158,7 +158,7 @@ fn status(status: &Status) -> String {
     }
 }
 
-pub fn result(result: &BlockResult) -> String {
+pub(crate) fn result(result: &BlockResult) -> String {
     match (result, result.unpack()) {
         (BlockResult::Opened(session), _) => format!("opened {session}"),
         (_, Some(statuses)) => statuses.iter().map(status).collect::<Vec<_>>().join(" "),
@@ -172,7 +172,7 @@ fn found(code: Option<u8>, name: Option<Transfer>, participants: Option<&[ShardI
     format!("Status {text}{name} {participants:?}")
 }
 
-pub fn response(response: &Response) -> String {
+pub(crate) fn response(response: &Response) -> String {
     match response {
         Response::Done { results, .. } => {
             format!("Done [{}]", results.iter().map(result).collect::<Vec<_>>().join(", "))

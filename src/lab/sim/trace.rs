@@ -21,12 +21,12 @@ pub enum Trace {
 }
 
 impl Trace {
-    pub fn is_off(&self) -> bool {
+    pub(crate) fn is_off(&self) -> bool {
         matches!(self, Trace::Off)
     }
 }
 
-pub fn keep_recent(lines: &RefCell<VecDeque<String>>, line: String) {
+pub(crate) fn keep_recent(lines: &RefCell<VecDeque<String>>, line: String) {
     let mut lines = lines.borrow_mut();
     if lines.len() == RECENT {
         lines.pop_front();

@@ -124,7 +124,7 @@ impl World {
 
     /// Panics if no order of instants explains the transcript. Returns false if the search ran out
     /// of its budget.
-    pub fn judge(&self) -> bool {
+    pub(crate) fn judge(&self) -> bool {
         let (topology, history) = self.history();
         match history::check_within(BUDGET, &topology, &history) {
             Ok(_) => true,

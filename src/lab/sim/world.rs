@@ -333,7 +333,7 @@ impl World {
 
     /// Breaks the connections between two places. Packets under way are lost, and a frame may be
     /// cut in half.
-    pub fn break_link(&mut self, a: Place, b: Place) {
+    pub(crate) fn break_link(&mut self, a: Place, b: Place) {
         let links = [(a, b), (b, a)];
         let lost = self.events.remove_packets(|a, b, packet| packet.is_payload() && links.contains(&(a, b)));
         lost.iter().for_each(|(.., packet)| packet.breaks_off());
@@ -348,7 +348,7 @@ impl World {
     }
 
     /// Delivers a kept frame again, if there is one.
-    pub fn redeliver(&mut self) {
+    pub(crate) fn redeliver(&mut self) {
         if let Some((from, to, packet)) = self.network.kept_frame(&mut self.rng, self.now) {
             self.note(|| format!("an old frame from {from} to {to} is delivered again"));
             self.schedule(self.now, Event::Arrive { from, to, packet });

@@ -20,7 +20,7 @@ const CHUNK: usize = 128;
 /// word. Among millions of accounts nearly every access is a cache miss, and code that looks at one
 /// of them needs the other next.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Account(u64);
+pub(crate) struct Account(u64);
 
 /// The sum of all balances stays below this bit
 /// ([`Topology::validate`](crate::config::Topology::validate)).
@@ -28,19 +28,19 @@ const LOCKED: u64 = 1 << 63;
 
 impl Account {
     #[inline]
-    pub fn available(self) -> u64 {
+    pub(crate) fn available(self) -> u64 {
         self.0 & !LOCKED
     }
 
     #[inline]
-    pub fn is_locked(self) -> bool {
+    pub(crate) fn is_locked(self) -> bool {
         self.0 & LOCKED != 0
     }
 }
 
 /// A dense array of accounts. Cloning it shares every chunk.
 #[derive(Debug)]
-pub struct Accounts {
+pub(crate) struct Accounts {
     chunks: Vec<Arc<[Account]>>,
     len: usize,
     /// Whether this value was cloned since `shared` was last updated.
@@ -72,7 +72,7 @@ impl Hash for Accounts {
 }
 
 impl Accounts {
-    pub fn new(len: usize, initial: u64) -> Accounts {
+    pub(crate) fn new(len: usize, initial: u64) -> Accounts {
         assert!(initial < LOCKED, "B2: all money together fits");
         let sizes = (0..len).step_by(CHUNK).map(|first| CHUNK.min(len - first));
         let chunks = sizes.map(|size| std::iter::repeat_n(Account(initial), size).collect());
@@ -84,12 +84,12 @@ impl Accounts {
         Accounts { chunks, len, cloned: AtomicBool::new(false), shared }
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
     /// Adds accounts without locks. Returns `false` if a balance exceeds the sum of all money.
-    pub fn extend(&mut self, balances: impl Iterator<Item = u64>) -> bool {
+    pub(crate) fn extend(&mut self, balances: impl Iterator<Item = u64>) -> bool {
         let mut builder = AccountsBuilder { chunks: std::mem::take(&mut self.chunks), open: Vec::new() };
         if !self.len.is_multiple_of(CHUNK) {
             // Clones may share the last chunk, so a longer one replaces it.
@@ -104,19 +104,19 @@ impl Accounts {
     ///
     /// If there is no such account.
     #[inline]
-    pub fn get(&self, index: usize) -> Account {
+    pub(crate) fn get(&self, index: usize) -> Account {
         self.chunks[index / CHUNK][index % CHUNK]
     }
 
     /// Requests an account for the cache without waiting for it.
     #[inline]
-    pub fn prefetch(&self, index: usize) {
+    pub(crate) fn prefetch(&self, index: usize) {
         prefetch(&self.chunks[index / CHUNK][index % CHUNK]);
     }
 
     /// Sets the available balance, and returns the one before.
     #[inline]
-    pub fn set_balance(&mut self, index: usize, balance: u64) -> u64 {
+    pub(crate) fn set_balance(&mut self, index: usize, balance: u64) -> u64 {
         assert!(balance < LOCKED, "B2: all money together fits");
         let account = self.get_mut(index);
         let before = *account;
@@ -126,7 +126,7 @@ impl Accounts {
 
     /// Sets whether an undecided transaction locks the account.
     #[inline]
-    pub fn set_locked(&mut self, index: usize, locked: bool) {
+    pub(crate) fn set_locked(&mut self, index: usize, locked: bool) {
         let account = self.get_mut(index);
         account.0 = if locked { account.0 | LOCKED } else { account.0 & !LOCKED };
     }
@@ -161,12 +161,12 @@ impl Accounts {
         self.shared[chunk / 64] &= !(1 << (chunk % 64));
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = Account> + '_ {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Account> + '_ {
         self.chunks.iter().flat_map(|chunk| chunk.iter().copied())
     }
 
     /// All accounts, in the chunks that clones share: those before `at`, and the others.
-    pub fn into_chunks(mut self, at: usize) -> [VecDeque<Arc<[Account]>>; 2] {
+    pub(crate) fn into_chunks(mut self, at: usize) -> [VecDeque<Arc<[Account]>>; 2] {
         let mut behind = VecDeque::from(self.chunks.split_off((at / CHUNK).min(self.chunks.len())));
         if let Some(first) = behind.pop_front() {
             let (before, after) = first.split_at((at % CHUNK).min(first.len()));
@@ -179,14 +179,14 @@ impl Accounts {
     }
 
     /// The number of chunks that [`Accounts::into_chunks`] returns for the accounts from `at` on.
-    pub fn chunks_from(&self, at: usize) -> usize {
+    pub(crate) fn chunks_from(&self, at: usize) -> usize {
         if self.len > at { self.len.div_ceil(CHUNK) - at / CHUNK } else { 0 }
     }
 }
 
 /// Builds accounts without locks from balances that arrive piece by piece.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub struct AccountsBuilder {
+pub(crate) struct AccountsBuilder {
     chunks: Vec<Arc<[Account]>>,
     /// The accounts of the chunk that is not complete yet.
     open: Vec<Account>,
@@ -194,7 +194,7 @@ pub struct AccountsBuilder {
 
 impl AccountsBuilder {
     /// Returns `false` if a balance exceeds the sum of all money.
-    pub fn push(&mut self, balances: impl Iterator<Item = u64>) -> bool {
+    pub(crate) fn push(&mut self, balances: impl Iterator<Item = u64>) -> bool {
         for balance in balances {
             if balance >= LOCKED {
                 return false;
@@ -212,7 +212,7 @@ impl AccountsBuilder {
         self.open.clear();
     }
 
-    pub fn finish(mut self) -> Accounts {
+    pub(crate) fn finish(mut self) -> Accounts {
         let len = self.chunks.len() * CHUNK + self.open.len();
         if !self.open.is_empty() {
             self.close_chunk();

@@ -15,7 +15,7 @@ use crate::types::{AccountId, Reason, ShardId, Transfer};
 /// # Errors
 ///
 /// The first reason, in order of precedence, that [`validate`] gives for any of the transfers.
-pub fn participants(topology: &Topology, transfers: &[Transfer]) -> Result<Vec<ShardId>, Reason> {
+pub(crate) fn participants(topology: &Topology, transfers: &[Transfer]) -> Result<Vec<ShardId>, Reason> {
     let mut shards = Vec::with_capacity(2 * transfers.len());
     let mut refusal = None;
     for transfer in transfers {
@@ -31,7 +31,7 @@ pub fn participants(topology: &Topology, transfers: &[Transfer]) -> Result<Vec<S
 
 /// The account to which the key of these transfers belongs: of all that pay, the one with the
 /// lowest number.
-pub fn payer(transfers: &[Transfer]) -> AccountId {
+pub(crate) fn payer(transfers: &[Transfer]) -> AccountId {
     transfers.iter().map(|transfer| transfer.from).min().expect("at least one transfer")
 }
 
@@ -41,7 +41,7 @@ pub fn payer(transfers: &[Transfer]) -> AccountId {
 ///
 /// The hash is a cryptographic one. If a client could make two lists with one name, D1 might vote
 /// YES for the first of them and D2 for the second.
-pub fn name(transfers: &[Transfer]) -> Transfer {
+pub(crate) fn name(transfers: &[Transfer]) -> Transfer {
     if let [single] = transfers {
         return *single;
     }
@@ -50,7 +50,7 @@ pub fn name(transfers: &[Transfer]) -> Transfer {
 }
 
 /// Whether this is the name of a bundle, and no transfer.
-pub fn is_name(name: &Transfer) -> bool {
+pub(crate) fn is_name(name: &Transfer) -> bool {
     name.from == AccountId(0)
 }
 

@@ -3,11 +3,11 @@
 #[cfg(target_arch = "x86_64")]
 use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
 
-pub const CACHE_LINE: usize = 64;
+pub(crate) const CACHE_LINE: usize = 64;
 
 /// Requests a value for the cache without waiting for it.
 #[inline]
-pub fn prefetch<T: Copy>(value: &T) {
+pub(crate) fn prefetch<T: Copy>(value: &T) {
     // SAFETY: a prefetch has no effect that a program can observe, and every x86-64 processor
     // supports it.
     #[cfg(target_arch = "x86_64")]

@@ -11,43 +11,43 @@
 use crate::protocol::bank::session::Register;
 use crate::types::{Incarnation, NodeId, Rejoined, Session, Transfer, TxnId};
 
-pub const BALANCE: u64 = 1;
+pub(crate) const BALANCE: u64 = 1;
 /// An undecided YES to a plain transfer.
-pub const LOCK: u64 = 2;
-pub const REGISTER: u64 = 3;
-pub const MARK: u64 = 4;
-pub const ISSUED: u64 = 5;
-pub const FLOOR: u64 = 6;
-pub const CLOSED: u64 = 7;
-pub const MEMBER: u64 = 8;
-pub const TRAIL: u64 = 9;
-pub const NAME: u64 = 10;
+pub(crate) const LOCK: u64 = 2;
+pub(crate) const REGISTER: u64 = 3;
+pub(crate) const MARK: u64 = 4;
+pub(crate) const ISSUED: u64 = 5;
+pub(crate) const FLOOR: u64 = 6;
+pub(crate) const CLOSED: u64 = 7;
+pub(crate) const MEMBER: u64 = 8;
+pub(crate) const TRAIL: u64 = 9;
+pub(crate) const NAME: u64 = 10;
 /// A session for named transactions only.
-pub const NAMING: u64 = 11;
-pub const RULES: u64 = 12;
+pub(crate) const NAMING: u64 = 11;
+pub(crate) const RULES: u64 = 12;
 /// A span of expired sessions of another shard.
-pub const EXPIRED: u64 = 13;
-pub const MORE_SESSIONS: u64 = 14;
+pub(crate) const EXPIRED: u64 = 13;
+pub(crate) const MORE_SESSIONS: u64 = 14;
 /// An undecided YES to several transfers.
-pub const BUNDLE: u64 = 15;
-pub const KEY: u64 = 16;
-pub const CLOCK: u64 = 17;
-pub const RESERVATION: u64 = 18;
+pub(crate) const BUNDLE: u64 = 15;
+pub(crate) const KEY: u64 = 16;
+pub(crate) const CLOCK: u64 = 17;
+pub(crate) const RESERVATION: u64 = 18;
 /// The number of accounts of a bank that has grown.
-pub const TOTAL: u64 = 19;
+pub(crate) const TOTAL: u64 = 19;
 
 #[inline]
-pub fn share(tag: u64, key: u64, value: u64) -> u64 {
+pub(crate) fn share(tag: u64, key: u64, value: u64) -> u64 {
     share_of(stem(tag, key), value)
 }
 
 #[inline]
-pub fn stem(tag: u64, key: u64) -> u64 {
+pub(crate) fn stem(tag: u64, key: u64) -> u64 {
     mix(mix(tag.wrapping_mul(0x9e37_79b9_7f4a_7c15)).wrapping_add(key))
 }
 
 #[inline]
-pub fn share_of(stem: u64, value: u64) -> u64 {
+pub(crate) fn share_of(stem: u64, value: u64) -> u64 {
     mix(stem.wrapping_add(value))
 }
 
@@ -63,65 +63,65 @@ fn mix(mut x: u64) -> u64 {
 /// move small numbers away from 0 and 1, whose products carry no information. This is cheaper than
 /// [`mix`], and [`mix`] follows.
 #[inline]
-pub fn fold(a: u64, b: u64) -> u64 {
+pub(crate) fn fold(a: u64, b: u64) -> u64 {
     let product = u128::from(a ^ 0xa076_1d64_78bd_642f) * u128::from(b ^ 0xe703_7ed1_a0b4_28db);
     product as u64 ^ (product >> 64) as u64
 }
 
 /// The shares of consecutive accounts, beginning with `first`.
-pub fn digest_balances(first: u64, balances: impl Iterator<Item = u64>) -> u64 {
+pub(crate) fn digest_balances(first: u64, balances: impl Iterator<Item = u64>) -> u64 {
     let shares = (first..).zip(balances).map(|(account, balance)| share(BALANCE, account, balance));
     shares.fold(0, u64::wrapping_add)
 }
 
 /// The two halves of a hash, for the fields of a share.
-pub fn halves(number: u128) -> [u64; 2] {
+pub(crate) fn halves(number: u128) -> [u64; 2] {
     [number as u64, (number >> 64) as u64]
 }
 
-pub fn member_share(server: NodeId, member: &Rejoined) -> u64 {
+pub(crate) fn member_share(server: NodeId, member: &Rejoined) -> u64 {
     let Rejoined { incarnation: Incarnation(i), ballot } = member;
     let whose = share(MEMBER, u64::from(server.0), (i >> 64) as u64);
     share(whose, *i as u64, share(MEMBER, ballot.round, u64::from(ballot.server)))
 }
 
 #[inline]
-pub fn register_share(id: TxnId, register: Register) -> u64 {
+pub(crate) fn register_share(id: TxnId, register: Register) -> u64 {
     share_of(register_stem(id.session, register), id.seq)
 }
 
-pub fn register_stem(session: Session, register: Register) -> u64 {
+pub(crate) fn register_stem(session: Session, register: Register) -> u64 {
     stem(REGISTER | u64::from(register.code()) << 8, session.0)
 }
 
-pub fn name_share(id: TxnId, name: &Transfer) -> u64 {
+pub(crate) fn name_share(id: TxnId, name: &Transfer) -> u64 {
     let whose = share(NAME, id.session.0, id.seq);
     share(whose, share(NAME, name.from.0, name.to.0), name.amount as u64)
 }
 
 /// The wrapping sum of some shares.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
-pub struct Shares(u64);
+pub(crate) struct Shares(u64);
 
 impl Shares {
     #[inline]
-    pub fn add(&mut self, share: u64) {
+    pub(crate) fn add(&mut self, share: u64) {
         self.0 = self.0.wrapping_add(share);
     }
 
     #[inline]
-    pub fn remove(&mut self, share: u64) {
+    pub(crate) fn remove(&mut self, share: u64) {
         self.0 = self.0.wrapping_sub(share);
     }
 
     /// Accounts for an element that had one value and has another one now. `None` stands for no
     /// element.
-    pub fn replace(&mut self, tag: u64, key: u64, before: Option<u64>, after: u64) {
+    pub(crate) fn replace(&mut self, tag: u64, key: u64, before: Option<u64>, after: u64) {
         self.remove(before.map_or(0, |before| share(tag, key, before)));
         self.add(share(tag, key, after));
     }
 
-    pub fn sum(self) -> u64 {
+    pub(crate) fn sum(self) -> u64 {
         self.0
     }
 }

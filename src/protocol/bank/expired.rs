@@ -20,35 +20,35 @@ pub struct Span {
 /// By their first sessions, the last sessions of all spans. No two spans touch, so equal contents
 /// have equal representations.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub struct Expired {
+pub(crate) struct Expired {
     spans: BTreeMap<Session, Session>,
     shares: Shares,
 }
 
 impl Expired {
     /// The number of spans.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.spans.len()
     }
 
-    pub fn contains(&self, session: Session) -> bool {
+    pub(crate) fn contains(&self, session: Session) -> bool {
         self.spans.range(..=session).next_back().is_some_and(|(_, last)| *last >= session)
     }
 
     #[cfg(test)]
-    pub fn iter(&self) -> impl Iterator<Item = (Session, Session)> + '_ {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Session, Session)> + '_ {
         self.spans.iter().map(|(first, last)| (*first, *last))
     }
 
     /// The last span that one with these ends would join.
-    pub fn touched(&self, first: Session, last: Session) -> Option<(Session, Session)> {
+    pub(crate) fn touched(&self, first: Session, last: Session) -> Option<(Session, Session)> {
         let before = self.spans.range(..=Session(last.0 + 1)).next_back();
         before.map(|(start, end)| (*start, *end)).filter(|(_, end)| end.0 + 1 >= first.0)
     }
 
     /// Adds the sessions from `first` to `last`, and joins them with the spans that they touch.
     /// Returns whether they touch any.
-    pub fn insert(&mut self, mut first: Session, mut last: Session) -> bool {
+    pub(crate) fn insert(&mut self, mut first: Session, mut last: Session) -> bool {
         let before = self.len();
         // No session has the number 0, so spans of different shards never touch.
         while let Some((start, end)) = self.touched(first, last) {
@@ -62,14 +62,14 @@ impl Expired {
     }
 
     /// Removes all spans of one shard.
-    pub fn remove_all(&mut self, issuer: ShardId) {
+    pub(crate) fn remove_all(&mut self, issuer: ShardId) {
         for (first, last) in self.spans.extract_if(.., |first, _| first.shard() == issuer) {
             self.shares.remove(Part::Expired(first, last).share());
         }
     }
 
     /// The encoded size of one span.
-    pub fn span_bytes() -> u64 {
+    pub(crate) fn span_bytes() -> u64 {
         Part::Expired(Session(0), Session(0)).bytes()
     }
 }

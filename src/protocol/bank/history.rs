@@ -43,7 +43,7 @@ pub(super) struct BlockCommits {
 
 impl BlockCommits {
     /// Begins a block of `count` transactions.
-    pub fn begin(&mut self, count: usize) {
+    pub(crate) fn begin(&mut self, count: usize) {
         self.bits.clear();
         self.bits.resize(count.div_ceil(8), 0);
         self.across.clear();
@@ -52,37 +52,37 @@ impl BlockCommits {
 
     /// Transfer `i`, inside the shard, took effect.
     #[inline]
-    pub fn add_local(&mut self, i: usize) {
+    pub(crate) fn add_local(&mut self, i: usize) {
         self.bits[i / 8] |= 1 << (i % 8);
     }
 
     /// Transaction `i`, which belongs to this transfer across shards, took effect here. Calls come
     /// in ascending order of `i`.
     #[inline]
-    pub fn add_cross_shard(&mut self, i: usize, transfer: Transfer) {
+    pub(crate) fn add_cross_shard(&mut self, i: usize, transfer: Transfer) {
         self.add_local(i);
         self.across.push(transfer);
     }
 
     /// The same for a transaction of several transfers.
-    pub fn add_bundle(&mut self, i: usize, transfers: &[Transfer]) {
+    pub(crate) fn add_bundle(&mut self, i: usize, transfers: &[Transfer]) {
         self.add_local(i);
         self.across.extend_from_slice(transfers);
         self.bundles.push((i as u32, transfers.len() as u16));
     }
 
     /// The number of committed transactions.
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.bits.iter().map(|byte| u64::from(byte.count_ones())).sum()
     }
 
     /// The number of committed single transfers across shards.
-    pub fn singles_across(&self) -> u64 {
+    pub(crate) fn singles_across(&self) -> u64 {
         (self.across.len() - self.bundles.iter().map(|(_, count)| usize::from(*count)).sum::<usize>()) as u64
     }
 
     /// Appends the history of this block.
-    pub fn put(&self, out: &mut Vec<u8>, command: &Command<'_>) {
+    pub(crate) fn put(&self, out: &mut Vec<u8>, command: &Command<'_>) {
         match command {
             Command::Transfers { .. } => out.extend(&self.bits),
             Command::Bundle { bundle, .. } if bundle.is_local() => out.extend(&self.bits),

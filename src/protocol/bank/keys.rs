@@ -22,11 +22,11 @@ const SWEEP: usize = 64;
 
 /// The time of a shard in milliseconds. Its log advances it (see [`Keys::tick`]), so it stands
 /// still while the shard has no leader or remembers no keys.
-pub type ShardTime = u64;
+pub(crate) type ShardTime = u64;
 
 /// The time limit of an attempt that may not take its key, because the shard remembers as many as
 /// it may. It finds out whether an earlier attempt took effect.
-pub const ONLY_KNOWN: ShardTime = 0;
+pub(crate) const ONLY_KNOWN: ShardTime = 0;
 
 /// A shard's record of one key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -95,11 +95,11 @@ fn finish(hash: Sha256) -> u128 {
     u128::from_le_bytes(*bytes.first_chunk().expect("a hash has 32 bytes"))
 }
 
-pub fn hash_key(account: AccountId, key: &[u8]) -> u128 {
+pub(crate) fn hash_key(account: AccountId, key: &[u8]) -> u128 {
     finish(Sha256::new_with_prefix(account.0.to_le_bytes()).chain_update(key))
 }
 
-pub fn hash_contents(transfers: &[Transfer]) -> u128 {
+pub(crate) fn hash_contents(transfers: &[Transfer]) -> u128 {
     let mut hash = Sha256::new();
     transfers.iter().for_each(|transfer| hash.update(TransferRecord::from(*transfer).as_bytes()));
     finish(hash)
@@ -136,12 +136,12 @@ impl Clock {
 }
 
 impl Keys {
-    pub fn clock(&self) -> Clock {
+    pub(crate) fn clock(&self) -> Clock {
         self.clock
     }
 
     /// Sets the clock of a bank that is built from an image.
-    pub fn set_clock(&mut self, clock: Clock) {
+    pub(crate) fn set_clock(&mut self, clock: Clock) {
         self.clock = clock;
     }
 

@@ -19,7 +19,7 @@ use crate::protocol::bank::locks::Leg;
 
 /// Account numbers are dense, so spreading them by one multiplication is enough.
 #[derive(Default)]
-pub struct Spread(u64);
+pub(crate) struct Spread(u64);
 
 impl Hasher for Spread {
     fn finish(&self) -> u64 {
@@ -39,7 +39,7 @@ type Table<T> = HashMap<usize, T, BuildHasherDefault<Spread>>;
 
 /// The effect of all undecided transactions on one account.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Sums {
+pub(crate) struct Sums {
     locks: u32,
     /// The money that they take.
     pub debits: u64,
@@ -89,7 +89,7 @@ const MIN_KEPT: usize = 4096;
 
 /// The locked accounts of a shard, by index.
 #[derive(Clone, Default, Debug)]
-pub struct LockedAccounts {
+pub(crate) struct LockedAccounts {
     /// The number of locks beyond the first one.
     more: Table<u32>,
     /// Empty unless somebody has asked for sums recently.
@@ -112,7 +112,7 @@ impl Hash for LockedAccounts {
 impl LockedAccounts {
     /// Adds a leg of a lock. `was_locked` tells whether its account has another one.
     #[inline]
-    pub fn add(&mut self, leg: Leg, was_locked: bool) {
+    pub(crate) fn add(&mut self, leg: Leg, was_locked: bool) {
         if was_locked {
             *self.more.entry(leg.index).or_default() += 1;
         }
@@ -123,7 +123,7 @@ impl LockedAccounts {
 
     /// Removes a leg of a lock, and returns whether it was the last one on its account.
     #[inline]
-    pub fn remove(&mut self, leg: Leg) -> bool {
+    pub(crate) fn remove(&mut self, leg: Leg) -> bool {
         if let Some(sums) = self.sums_to_change() {
             sums.remove(leg);
         }
@@ -149,12 +149,12 @@ impl LockedAccounts {
     }
 
     /// The number of locks on an account that is locked.
-    pub fn count(&self, index: usize) -> u32 {
+    pub(crate) fn count(&self, index: usize) -> u32 {
         1 + self.more.get(&index).copied().unwrap_or_default()
     }
 
     /// The sums of all locks on an account. `all` lists the legs of all locks, and is rarely read.
-    pub fn sums(&self, index: usize, all: impl Iterator<Item = Leg>) -> Sums {
+    pub(crate) fn sums(&self, index: usize, all: impl Iterator<Item = Leg>) -> Sums {
         let compute = || {
             let mut sums = SumTable { accounts: Table::default(), changes_left: MIN_KEPT };
             for leg in all {

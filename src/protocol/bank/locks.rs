@@ -21,11 +21,11 @@ const CHUNK: u64 = 16;
 
 /// The most bytes of an image that the locks of bundles may take. Without a limit, one client could
 /// fill the memory of every server, because a session may have thousands of transactions in doubt.
-pub const MAX_BUNDLE_LOCK_BYTES: u64 = 64 * 1024 * 1024;
+pub(crate) const MAX_BUNDLE_LOCK_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The net effect of a transaction on one account of this shard.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Leg {
+pub(crate) struct Leg {
     /// The position of the account in the shard.
     pub index: usize,
     /// Positive for a credit, negative for a debit. It is never `i64::MIN`.
@@ -34,12 +34,12 @@ pub struct Leg {
 
 impl Leg {
     #[inline]
-    pub fn is_debit(self) -> bool {
+    pub(crate) fn is_debit(self) -> bool {
         self.change < 0
     }
 
     #[inline]
-    pub fn amount(self) -> u64 {
+    pub(crate) fn amount(self) -> u64 {
         self.change.unsigned_abs()
     }
 }
@@ -78,13 +78,13 @@ pub struct BundleRecord {
 
 impl PlainRecord {
     /// The encoded size of such a record.
-    pub fn image_bytes() -> u64 {
+    pub(crate) fn image_bytes() -> u64 {
         let transfer = Transfer { from: AccountId(0), to: AccountId(0), amount: 0 };
         let record = PlainRecord { transfer, participants: [ShardId(0); 2], named: false };
         Part::Lock(TxnId { session: Session(0), seq: 0 }, record).bytes()
     }
 
-    pub fn share(&self, id: TxnId) -> u64 {
+    pub(crate) fn share(&self, id: TxnId) -> u64 {
         self.share_with(stem(LOCK, id.session.0), id.seq)
     }
 
@@ -100,7 +100,7 @@ impl PlainRecord {
 }
 
 impl BundleRecord {
-    pub fn share(&self, id: TxnId) -> u64 {
+    pub(crate) fn share(&self, id: TxnId) -> u64 {
         let BundleRecord { transfers, participants, name, key } = self;
         let numbers = |t: &Transfer| [t.from.0, t.to.0, t.amount as u64];
         let sizes = [transfers.len() as u64, participants.len() as u64];
@@ -150,7 +150,7 @@ impl Lock {
         self.transfers().iter().flat_map(|transfer| [transfer.from, transfer.to])
     }
 
-    pub fn participants(&self) -> &[ShardId] {
+    pub(crate) fn participants(&self) -> &[ShardId] {
         match &self.0 {
             Form::Plain(record, _) => &record.participants,
             Form::Bundle(record, _) => &record.participants,
@@ -236,7 +236,7 @@ impl LockTable {
     }
 
     /// Whether a session has anything in doubt here.
-    pub fn has(&self, session: Session) -> bool {
+    pub(crate) fn has(&self, session: Session) -> bool {
         let [first, last] = [0, u64::MAX].map(|seq| TxnId { session, seq });
         self.plain_of(session).is_some_and(|locks| !locks.is_empty())
             || self.bundles.range(first..=last).next().is_some()

@@ -17,7 +17,7 @@
 
 mod accounts;
 mod apply;
-pub mod bundle;
+pub(crate) mod bundle;
 mod cache;
 pub mod command;
 mod digest;
@@ -33,13 +33,15 @@ mod part;
 pub mod reservations;
 mod session;
 mod session_table;
-pub mod statement;
+pub(crate) mod statement;
 mod status;
 mod table;
 
-pub use apply::{Bank, Committed, Effects, NewerRules, begin_anew, validate};
-pub use expired::Span;
-pub use image::{Image, ImageError, Incoming, Verifier};
-pub use locks::{Lock, LockTable};
+pub use apply::{Bank, Committed, Effects};
+pub(crate) use apply::{NewerRules, begin_anew, validate};
+pub(crate) use expired::Span;
+pub(crate) use image::ImageError;
+pub use image::{Image, Incoming, Verifier};
+pub(crate) use locks::LockTable;
 pub use session::named_window;
 pub use status::{BlockResult, Status};

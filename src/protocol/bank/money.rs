@@ -7,7 +7,7 @@ use crate::protocol::bank::{Bank, Status};
 use crate::types::{AccountId, ShardId, Slot, Transfer, TxnId};
 
 /// The most transactions that a question or an answer lists. So many ids fit into a client's frame.
-pub const MAX_LISTED: usize = 10_000;
+pub(crate) const MAX_LISTED: usize = 10_000;
 
 /// The money of a shard on one server.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]

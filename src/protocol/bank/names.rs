@@ -21,7 +21,7 @@ const FIRST_ROW: usize = 32;
 /// A map from sequence numbers to transfers. A clone costs little and is independent of the
 /// original.
 #[derive(Clone, Default, Debug)]
-pub struct Names {
+pub(crate) struct Names {
     len: usize,
     /// `None` until the first transfer.
     listed: Option<Box<Listed>>,
@@ -117,15 +117,15 @@ impl Listed {
 }
 
 impl Names {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    pub fn get(&self, seq: u64) -> Option<Transfer> {
+    pub(crate) fn get(&self, seq: u64) -> Option<Transfer> {
         let listed = self.listed.as_ref()?;
         match place(seq) {
             Some(at) => listed.owns(at).then(|| listed.table.read(at)),
@@ -134,7 +134,7 @@ impl Names {
     }
 
     /// Replaces the transfer that the sequence had before.
-    pub fn insert(&mut self, seq: u64, name: Transfer) {
+    pub(crate) fn insert(&mut self, seq: u64, name: Transfer) {
         let listed = self.listed.get_or_insert_default();
         let known = match place(seq) {
             Some(at) => {
@@ -147,7 +147,7 @@ impl Names {
         self.len += usize::from(!known);
     }
 
-    pub fn remove(&mut self, seq: u64) -> Option<Transfer> {
+    pub(crate) fn remove(&mut self, seq: u64) -> Option<Transfer> {
         let name = self.get(seq)?;
         let listed = self.listed.as_mut()?;
         match place(seq) {
@@ -159,7 +159,7 @@ impl Names {
     }
 
     /// All transfers, in order of sequence numbers.
-    pub fn iter(&self) -> impl Iterator<Item = (u64, Transfer)> + '_ {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, Transfer)> + '_ {
         self.listed.iter().flat_map(|listed| {
             let in_table = listed.places().map(|at| (at + 1, listed.table.read(at)));
             in_table.chain(listed.beyond.iter().map(|(seq, name)| (*seq, *name)))

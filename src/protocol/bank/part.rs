@@ -25,7 +25,7 @@ use crate::types::{NodeId, Rejoined, Session, ShardId, TxnId};
 
 /// A collection that is too large to digest, encode or free in one step. Its clones are cheap and
 /// share its memory, so an image takes a clone and empties it bit by bit.
-pub trait StateTable {
+pub(crate) trait StateTable {
     /// The sum of the shares of all its parts, which it updates with every change.
     fn share(&self) -> u64;
 
@@ -75,7 +75,7 @@ const RULES_PART: u32 = 6;
 
 impl Part {
     /// The size of the length that precedes a part in an image.
-    pub const LENGTH_BYTES: usize = size_of::<u32>();
+    pub(crate) const LENGTH_BYTES: usize = size_of::<u32>();
 
     /// Appends the part to an image, behind its length.
     pub fn encode(&self, out: &mut Vec<u8>) {
@@ -109,7 +109,7 @@ impl Part {
     }
 
     /// The part's share of the digest.
-    pub fn share(&self) -> u64 {
+    pub(crate) fn share(&self) -> u64 {
         match self {
             Part::NextSession(number) => share(ISSUED, 0, *number),
             Part::Trail(trail) => share(TRAIL, 0, *trail),

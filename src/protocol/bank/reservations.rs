@@ -50,7 +50,7 @@ impl Intent {
     }
 
     /// Whether the attempt begins something under its key. The others need a reservation.
-    pub fn takes_key(self) -> bool {
+    pub(crate) fn takes_key(self) -> bool {
         matches!(self, Intent::Pay | Intent::Hold { .. })
     }
 
@@ -97,12 +97,12 @@ impl Entry for Reservation {
 }
 
 impl Reservation {
-    pub fn amount(&self) -> u64 {
+    pub(crate) fn amount(&self) -> u64 {
         self.transfer.amount.unsigned_abs()
     }
 
     /// Whether a transfer has the same accounts, and moves some or all of the reserved money.
-    pub fn covers(&self, transfer: &Transfer) -> bool {
+    pub(crate) fn covers(&self, transfer: &Transfer) -> bool {
         let Transfer { from, to, amount } = self.transfer;
         (from, to) == (transfer.from, transfer.to) && (1..=amount).contains(&transfer.amount)
     }
@@ -110,7 +110,7 @@ impl Reservation {
 
 /// All reservations of one shard.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub struct Reservations {
+pub(crate) struct Reservations {
     table: Table<Reservation>,
     /// Those that no transaction spends, by the end of their time.
     ends: BTreeSet<(ShardTime, u128)>,
@@ -119,16 +119,16 @@ pub struct Reservations {
 }
 
 impl Reservations {
-    pub fn table(&self) -> &Table<Reservation> {
+    pub(crate) fn table(&self) -> &Table<Reservation> {
         &self.table
     }
 
-    pub fn get(&self, key: u128) -> Option<&Reservation> {
+    pub(crate) fn get(&self, key: u128) -> Option<&Reservation> {
         self.table.get(key)
     }
 
     /// Adds a reservation, and returns the one that it replaces.
-    pub fn insert(&mut self, reservation: Reservation) -> Option<Reservation> {
+    pub(crate) fn insert(&mut self, reservation: Reservation) -> Option<Reservation> {
         let before = self.remove(reservation.key);
         if !reservation.is_posting {
             self.ends.insert((reservation.until, reservation.key));
@@ -138,7 +138,7 @@ impl Reservations {
         before
     }
 
-    pub fn remove(&mut self, key: u128) -> Option<Reservation> {
+    pub(crate) fn remove(&mut self, key: u128) -> Option<Reservation> {
         let reservation = self.table.remove(key)?;
         self.ends.remove(&(reservation.until, key));
         let from = reservation.transfer.from;
@@ -151,22 +151,17 @@ impl Reservations {
         Some(reservation)
     }
 
-    /// When the next one ends.
-    pub fn next_end(&self) -> Option<ShardTime> {
-        self.ends.first().map(|(until, _)| *until)
-    }
-
     /// The first one whose time is over.
-    pub fn ended(&self, now: ShardTime) -> Option<u128> {
+    pub(crate) fn ended(&self, now: ShardTime) -> Option<u128> {
         self.ends.first().filter(|(until, _)| *until <= now).map(|(_, key)| *key)
     }
 
     /// The reserved money of an account.
-    pub fn of(&self, account: AccountId) -> u64 {
+    pub(crate) fn of(&self, account: AccountId) -> u64 {
         self.sums.get(&account).copied().unwrap_or_default()
     }
 
-    pub fn total(&self) -> u128 {
+    pub(crate) fn total(&self) -> u128 {
         self.sums.values().map(|sum| u128::from(*sum)).sum()
     }
 }

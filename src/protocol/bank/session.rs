@@ -128,44 +128,44 @@ impl SessionState {
         SessionState { mark: 1, window, ring, names, overflow, closed: false, naming: false }
     }
 
-    pub fn is_naming(&self) -> bool {
+    pub(crate) fn is_naming(&self) -> bool {
         self.naming
     }
 
-    pub fn set_naming(&mut self) {
+    pub(crate) fn set_naming(&mut self) {
         self.naming = true;
     }
 
     #[inline]
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.closed
     }
 
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.closed = true;
     }
 
     /// All registers that are not empty.
-    pub fn registers(&self) -> impl Iterator<Item = (u64, Register)> + '_ {
+    pub(crate) fn registers(&self) -> impl Iterator<Item = (u64, Register)> + '_ {
         let ring = (self.mark..).zip(&self.ring).filter(|(_, code)| **code != 0);
         let overflow = self.overflow.iter().map(|(seq, code)| (*seq, code));
         ring.chain(overflow).map(|(seq, code)| (seq, Register::from_code(*code)))
     }
 
     #[inline]
-    pub fn mark(&self) -> u64 {
+    pub(crate) fn mark(&self) -> u64 {
         self.mark
     }
 
     /// Whether a transfer or prepare with this sequence number may set a register.
     #[inline]
-    pub fn in_window(&self, seq: u64) -> bool {
+    pub(crate) fn in_window(&self, seq: u64) -> bool {
         seq < self.mark + self.window
     }
 
     /// Whether a client may choose this sequence number. Named transactions take more memory, so
     /// their window is smaller.
-    pub fn in_named_window(&self, seq: u64) -> bool {
+    pub(crate) fn in_named_window(&self, seq: u64) -> bool {
         seq < self.mark + named_window(self.window)
     }
 
@@ -174,12 +174,12 @@ impl SessionState {
         self.names.get(seq)
     }
 
-    pub fn names(&self) -> impl Iterator<Item = (u64, Transfer)> + '_ {
+    pub(crate) fn names(&self) -> impl Iterator<Item = (u64, Transfer)> + '_ {
         self.names.iter()
     }
 
     /// Binds the register of a sequence number to a transfer.
-    pub fn set_name(&mut self, seq: u64, transfer: Transfer) {
+    pub(crate) fn set_name(&mut self, seq: u64, transfer: Transfer) {
         self.names.insert(seq, transfer);
     }
 
@@ -187,7 +187,7 @@ impl SessionState {
     /// for ever for a free register beyond the window: the client's oldest transaction is always
     /// inside the window, and a closed session needs no registers.
     #[inline]
-    pub fn has_room(&self, seq: u64) -> bool {
+    pub(crate) fn has_room(&self, seq: u64) -> bool {
         self.in_window(seq) || (self.overflow.len() as u64) < self.window
     }
 
@@ -224,23 +224,23 @@ impl SessionState {
         before
     }
 
-    pub fn set_window(&mut self, window: u64) {
+    pub(crate) fn set_window(&mut self, window: u64) {
         self.window = window;
         self.refill();
     }
 
     /// The number of YES votes without an outcome.
-    pub fn undecided(&self) -> usize {
+    pub(crate) fn undecided(&self) -> usize {
         self.registers().filter(|(_, register)| *register == Register::Yes).count()
     }
 
-    pub fn is_undecided(&self, seq: u64) -> bool {
+    pub(crate) fn is_undecided(&self, seq: u64) -> bool {
         seq >= self.mark && self.get(seq) == Register::Yes
     }
 
     /// The number of bytes that an image needs for this session, beyond those of a session without
     /// registers.
-    pub fn image_bytes(&self) -> usize {
+    pub(crate) fn image_bytes(&self) -> usize {
         let (name, overflow) = (size_of::<(u64, Transfer)>(), size_of::<u64>() + 1);
         self.ring.len() + name * self.names.len() + overflow * self.overflow.len()
     }

@@ -22,7 +22,7 @@ type Chunk = Vec<(Session, Arc<SessionState>)>;
 
 /// The size of all known sessions that one shard issued.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
-pub struct Totals {
+pub(crate) struct Totals {
     pub sessions: usize,
     /// The bytes that an image needs for their registers.
     pub bytes: usize,
@@ -30,7 +30,7 @@ pub struct Totals {
 
 /// All known sessions, in order. Equal contents have equal representations in memory.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub struct SessionTable {
+pub(crate) struct SessionTable {
     chunks: BTreeMap<u64, Arc<Chunk>>,
     /// By issuer, for those of which a session is known.
     totals: BTreeMap<ShardId, Totals>,
@@ -46,36 +46,36 @@ fn position(chunk: &Chunk, session: Session) -> Result<usize, usize> {
 }
 
 impl SessionTable {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.totals.values().map(|totals| totals.sessions).sum()
     }
 
-    pub fn totals(&self, issuer: ShardId) -> Totals {
+    pub(crate) fn totals(&self, issuer: ShardId) -> Totals {
         self.totals.get(&issuer).copied().unwrap_or_default()
     }
 
     /// The encoded size of a session without registers.
-    pub fn session_bytes() -> u64 {
+    pub(crate) fn session_bytes() -> u64 {
         Part::Session(Session(0), Arc::new(SessionState::new(0))).bytes()
     }
 
     #[inline]
-    pub fn get(&self, session: Session) -> Option<&SessionState> {
+    pub(crate) fn get(&self, session: Session) -> Option<&SessionState> {
         let chunk = self.chunks.get(&chunk_of(session))?;
         Some(&chunk[position(chunk, session).ok()?].1)
     }
 
     #[inline]
-    pub fn contains(&self, session: Session) -> bool {
+    pub(crate) fn contains(&self, session: Session) -> bool {
         self.get(session).is_some()
     }
 
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (Session, &Arc<SessionState>)> {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (Session, &Arc<SessionState>)> {
         self.chunks.values().flat_map(|chunk| chunk.iter()).map(|(session, state)| (*session, state))
     }
 
     /// The known sessions with these numbers of one shard, in order.
-    pub fn range(
+    pub(crate) fn range(
         &self,
         first: Session,
         last: Session,
@@ -85,7 +85,7 @@ impl SessionTable {
     }
 
     /// Adds a session. Returns `false` if it was known, and leaves it as it is.
-    pub fn insert(&mut self, session: Session, state: Arc<SessionState>) -> bool {
+    pub(crate) fn insert(&mut self, session: Session, state: Arc<SessionState>) -> bool {
         let chunk = Arc::make_mut(self.chunks.entry(chunk_of(session)).or_default());
         let Err(at) = position(chunk, session) else { return false };
         let totals = self.totals.entry(session.shard()).or_default();
@@ -96,7 +96,7 @@ impl SessionTable {
         true
     }
 
-    pub fn remove(&mut self, session: Session) -> Option<Arc<SessionState>> {
+    pub(crate) fn remove(&mut self, session: Session) -> Option<Arc<SessionState>> {
         self.detach(session).inspect(|state| self.shares.remove(session_share(session, state)))
     }
 
@@ -132,20 +132,20 @@ impl SessionTable {
     }
 
     /// Sets the window of all sessions.
-    pub fn set_window(&mut self, window: u64) {
+    pub(crate) fn set_window(&mut self, window: u64) {
         for session in self.iter().map(|(session, _)| session).collect::<Vec<_>>() {
             self.edit(session, |active| active.state.set_window(window));
         }
     }
 
     /// Closes a known session that is open.
-    pub fn close(&mut self, session: Session) {
+    pub(crate) fn close(&mut self, session: Session) {
         self.edit(session, |active| active.state.close());
         self.shares.add(share(CLOSED, session.0, 0));
     }
 
     /// Moves the mark of a known session: see [`SessionState::advance`].
-    pub fn advance(&mut self, session: Session, mark: u64) {
+    pub(crate) fn advance(&mut self, session: Session, mark: u64) {
         self.edit(session, |ActiveSession { state, stems, change, .. }| {
             let before = state.mark();
             state.advance(mark, |seq, register, name| {
@@ -161,14 +161,14 @@ impl SessionTable {
 
     /// Takes out the state of a known session, so that it can change without any search.
     /// [`SessionTable::put_back`] ends this.
-    pub fn take(&mut self, id: Session) -> ActiveSession {
+    pub(crate) fn take(&mut self, id: Session) -> ActiveSession {
         let state = self.state(id).expect("B3: the session was admitted");
         let state = std::mem::replace(state, SessionState::new(0));
         let (stems, change) = (Stems::new(id), Shares::default());
         ActiveSession { id, image_bytes: state.image_bytes(), state, stems, change }
     }
 
-    pub fn put_back(&mut self, ActiveSession { id, state, image_bytes, change, .. }: ActiveSession) {
+    pub(crate) fn put_back(&mut self, ActiveSession { id, state, image_bytes, change, .. }: ActiveSession) {
         self.resize(id, image_bytes, state.image_bytes());
         self.shares.add(change.sum());
         *self.state(id).expect("B3: the session was taken out before") = state;
@@ -209,7 +209,7 @@ impl StateTable for SessionTable {
 }
 
 /// The share of everything that a shard remembers of a session, except its locks.
-pub fn session_share(session: Session, state: &SessionState) -> u64 {
+pub(crate) fn session_share(session: Session, state: &SessionState) -> u64 {
     let (stems, id) = (Stems::new(session), |seq| TxnId { session, seq });
     let flags = [(CLOSED, state.is_closed()), (NAMING, state.is_naming())];
     let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(tag, _)| share(tag, session.0, 0));
@@ -224,7 +224,7 @@ pub fn session_share(session: Session, state: &SessionState) -> u64 {
 }
 
 /// A session that is taken out of the table while its blocks are applied.
-pub struct ActiveSession {
+pub(crate) struct ActiveSession {
     id: Session,
     state: SessionState,
     /// The bytes that an image needed for its registers when it was taken out.
@@ -235,19 +235,19 @@ pub struct ActiveSession {
 }
 
 impl ActiveSession {
-    pub fn id(&self) -> Session {
+    pub(crate) fn id(&self) -> Session {
         self.id
     }
 
     #[inline]
-    pub fn state(&self) -> &SessionState {
+    pub(crate) fn state(&self) -> &SessionState {
         &self.state
     }
 
     /// Sets an empty register, or turns an undecided YES into its outcome. Nothing else is ever
     /// written (T1).
     #[inline(always)]
-    pub fn record(&mut self, id: TxnId, name: Option<Transfer>, register: Register) {
+    pub(crate) fn record(&mut self, id: TxnId, name: Option<Transfer>, register: Register) {
         let before = self.state.set(id.seq, register);
         match (before, register) {
             (Register::Empty, _) => {

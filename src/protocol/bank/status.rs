@@ -103,7 +103,7 @@ pub enum BlockResult {
 
 impl BlockResult {
     /// Packs statuses. `common` is the one that most of them have.
-    pub fn pack(common: Status, statuses: &[Status]) -> BlockResult {
+    pub(crate) fn pack(common: Status, statuses: &[Status]) -> BlockResult {
         BlockResult::Statuses {
             count: statuses.len() as u32,
             common: common.code(),
@@ -113,7 +113,7 @@ impl BlockResult {
     }
 
     /// The number of transactions that the block executed or voted on.
-    pub fn transactions(&self) -> u64 {
+    pub(crate) fn transactions(&self) -> u64 {
         match self {
             BlockResult::Statuses { count, common, .. } if *common == Status::Committed.code() => {
                 u64::from(*count)
@@ -124,7 +124,7 @@ impl BlockResult {
     }
 
     /// Whether any transaction has this status.
-    pub fn has(&self, status: Status) -> bool {
+    pub(crate) fn has(&self, status: Status) -> bool {
         let BlockResult::Statuses { count, common, rest, .. } = self else { return false };
         let code = status.code();
         rest.contains(&code) || (*common == code && *count as usize > rest.len())

@@ -204,7 +204,7 @@ impl<E: Entry> Table<E> {
 
     /// Requests the memory that looking these keys up will need, so that the cache misses of all
     /// keys overlap.
-    pub fn prefetch(&self, keys: impl Iterator<Item = u128>) {
+    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = u128>) {
         for bucket in keys.filter_map(|key| self.buckets.get(bucket_of(key))) {
             let Bucket::Small(chunk) = bucket else { continue };
             let lines = chunk.index.iter().step_by(CACHE_LINE / size_of::<Place>());
@@ -259,7 +259,7 @@ impl<E: Entry> Table<E> {
 
     /// Removes the entries for which `is_old` holds from every `step`-th bucket, beginning with
     /// `first`.
-    pub fn sweep(&mut self, first: usize, step: usize, is_old: impl Fn(&E) -> bool) {
+    pub(crate) fn sweep(&mut self, first: usize, step: usize, is_old: impl Fn(&E) -> bool) {
         let mut count = 0;
         for bucket in self.buckets.iter_mut().skip(first).step_by(step) {
             // A chunk that becomes empty is dropped, which changes the numbers of later ones.
@@ -311,7 +311,7 @@ impl<E: Entry> Table<E> {
     }
 
     /// The encoded size of one entry.
-    pub fn entry_bytes() -> u64 {
+    pub(crate) fn entry_bytes() -> u64 {
         E::part(vec![E::SAMPLE]).bytes() - E::part(Vec::new()).bytes()
     }
 

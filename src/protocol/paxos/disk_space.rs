@@ -41,7 +41,7 @@ pub(super) struct FullDisk {
 
 /// How many bytes of records a leader may still propose while disks are full.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct ProposalSpace {
+pub(crate) struct ProposalSpace {
     pub new_work: u64,
     /// For all proposals together. What new work leaves of it is for outcomes, which free locks.
     pub total: u64,
@@ -50,7 +50,7 @@ pub struct ProposalSpace {
 }
 
 /// The most bytes that a value takes in a log.
-pub fn record_bytes(value: &Value) -> u64 {
+pub(crate) fn record_bytes(value: &Value) -> u64 {
     value.len() as u64 + RECORD_BYTES
 }
 
@@ -65,7 +65,7 @@ fn cost(record: &Record) -> u64 {
 impl Replica {
     /// Reports how many bytes of records are certain to fit, or `None` while the disk has space.
     /// The driver calls this again after each group of records.
-    pub fn set_free_space(&mut self, now: Time, space: Option<u64>, out: &mut Output) {
+    pub(crate) fn set_free_space(&mut self, now: Time, space: Option<u64>, out: &mut Output) {
         match (space, &mut self.full_disk) {
             (None, None) => {}
             (None, disk) => {
@@ -86,7 +86,7 @@ impl Replica {
     }
 
     /// Whether it is time to ask a full disk for space again.
-    pub fn asks_for_space(&self, now: Time) -> bool {
+    pub(crate) fn asks_for_space(&self, now: Time) -> bool {
         self.full_disk.as_ref().is_some_and(|disk| disk.ask_at <= now)
     }
 
@@ -95,12 +95,12 @@ impl Replica {
     }
 
     /// While the disk is full: how many bytes of records still fit.
-    pub fn free_space(&self) -> Option<u64> {
+    pub(crate) fn free_space(&self) -> Option<u64> {
         self.full_disk.as_ref().map(|disk| disk.bytes)
     }
 
     /// The most bytes that this server may write because of earlier turns.
-    pub fn demand(&self) -> u64 {
+    pub(crate) fn demand(&self) -> u64 {
         match &self.role {
             // After phase 1, each of these votes may be proposed again.
             Role::Candidate { promises, .. } => {
@@ -130,7 +130,7 @@ impl Replica {
 
     /// The space for the list of committed transactions: what other records leave above the
     /// reserve.
-    pub fn space_for_history(&self, out: &Output) -> u64 {
+    pub(crate) fn space_for_history(&self, out: &Output) -> u64 {
         self.left(out).saturating_sub(self.limits.reserve_bytes)
     }
 
@@ -143,12 +143,12 @@ impl Replica {
     }
 
     /// Whether there is space for new work.
-    pub fn has_space(&self) -> bool {
+    pub(crate) fn has_space(&self) -> bool {
         self.full_disk.as_ref().is_none_or(|disk| disk.bytes > self.limits.reserve_bytes)
     }
 
     /// What a leader may propose at the end of this turn, or `None` while no disk is full.
-    pub fn space_to_propose(&self, now: Time, out: &Output) -> Option<ProposalSpace> {
+    pub(crate) fn space_to_propose(&self, now: Time, out: &Output) -> Option<ProposalSpace> {
         let Role::Leader(leader) = &self.role else { return None };
         if self.full_disk.is_none() && leader.progress.values().all(|p| p.space.is_none()) {
             return None;

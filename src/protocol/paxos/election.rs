@@ -36,7 +36,7 @@ pub(super) struct Election {
 }
 
 impl Election {
-    pub fn new(now: Time, promised: Ballot, random: u64) -> Election {
+    pub(crate) fn new(now: Time, promised: Ballot, random: u64) -> Election {
         Election {
             leader: None,
             leader_heard: Time::default(),
@@ -49,20 +49,20 @@ impl Election {
         }
     }
 
-    pub fn deadline(&self) -> Time {
+    pub(crate) fn deadline(&self) -> Time {
         self.deadline
     }
 
     /// Sets the deadline to between one and two times `pause` from now.
-    pub fn wait(&mut self, now: Time, pause: Duration) {
+    pub(crate) fn wait(&mut self, now: Time, pause: Duration) {
         self.deadline = now + pause + self.jitter(pause);
     }
 
-    pub fn postpone(&mut self, by: Duration) {
+    pub(crate) fn postpone(&mut self, by: Duration) {
         self.deadline = self.deadline + by;
     }
 
-    pub fn set_random(&mut self, random: u64) {
+    pub(crate) fn set_random(&mut self, random: u64) {
         self.random = random;
     }
 
@@ -78,38 +78,38 @@ impl Election {
     }
 
     /// Notes a message from the leader of the promised ballot.
-    pub fn hear_leader(&mut self, now: Time, leader: NodeId) {
+    pub(crate) fn hear_leader(&mut self, now: Time, leader: NodeId) {
         self.leader = Some(leader);
         self.leader_heard = now;
         self.search_since = None;
     }
 
-    pub fn forget_leader(&mut self) {
+    pub(crate) fn forget_leader(&mut self) {
         self.leader = None;
     }
 
     /// The number of the last pre-vote.
-    pub fn attempt(&self) -> u64 {
+    pub(crate) fn attempt(&self) -> u64 {
         self.attempt
     }
 
     /// Starts to search for a leader, unless this server already does.
-    pub fn search(&mut self, now: Time) {
+    pub(crate) fn search(&mut self, now: Time) {
         self.search_since.get_or_insert(now);
     }
 
     /// Whether this server has searched for a leader for at least this long.
-    pub fn has_searched(&self, now: Time, timeout: Duration) -> bool {
+    pub(crate) fn has_searched(&self, now: Time, timeout: Duration) -> bool {
         self.search_since.is_some_and(|since| now.since(since) >= timeout)
     }
 
     /// Lets another server campaign until this time.
-    pub fn yield_until(&mut self, until: Time) {
+    pub(crate) fn yield_until(&mut self, until: Time) {
         self.yields_until = self.yields_until.max(Some(until));
     }
 
     /// Notes a ballot that this server has heard of.
-    pub fn hear_ballot(&mut self, ballot: Ballot) {
+    pub(crate) fn hear_ballot(&mut self, ballot: Ballot) {
         self.highest = self.highest.max(ballot);
     }
 }
@@ -136,7 +136,7 @@ impl Replica {
     ///
     /// It does nothing while another server may be about to lead. Otherwise two servers that hear
     /// from their clients after each other's prepare would depose each other for ever.
-    pub fn campaign_if_leaderless(&mut self, now: Time, out: &mut Output) {
+    pub(crate) fn campaign_if_leaderless(&mut self, now: Time, out: &mut Output) {
         let yields = self.election.yields_until.is_some_and(|until| now < until);
         let free = matches!(self.role, Role::Follower) && (self.votes() || self.may_found());
         if free && self.live_leader(now).is_none() && !yields {
@@ -146,7 +146,7 @@ impl Replica {
 
     /// Continues after a disconnection. Any leadership of this server has ended long ago, and the
     /// silence of others counts from now.
-    pub fn resume(&mut self, now: Time, out: &mut Output) {
+    pub(crate) fn resume(&mut self, now: Time, out: &mut Output) {
         self.step_down(now, "the server was disconnected", out);
         self.election.leader = None;
         self.election.yields_until = None;
@@ -171,7 +171,7 @@ impl Replica {
     /// A leader's evidence is that a majority confirms its ballot, provided that every slot which
     /// phase 1 found is decided. A follower's evidence is a message from its leader. Without
     /// evidence, this returns `None`.
-    pub fn led_until(&self, now: Time) -> Option<Time> {
+    pub(crate) fn led_until(&self, now: Time) -> Option<Time> {
         let heard = match &self.role {
             Role::Leader(leader) if self.confirmed_round() > 0 && self.phase1_decided() => {
                 leader.majority_heard(self.me, self.majority(), now)
@@ -367,7 +367,7 @@ impl Replica {
     }
 
     /// Restarts the time-out of a campaign, because the transfer that it waits for makes progress.
-    pub fn catching_up(&mut self, now: Time) {
+    pub(crate) fn catching_up(&mut self, now: Time) {
         if matches!(self.role, Role::Candidate { .. }) {
             self.reset_deadline(now);
         }

@@ -7,7 +7,7 @@ use crate::types::{Ballot, NodeId, Record, Slot, Time, Value};
 
 impl Replica {
     /// Handles the entries that a [`ReadLog`] asked for.
-    pub fn log_read(
+    pub(crate) fn log_read(
         &mut self,
         now: Time,
         purpose: Purpose,
@@ -38,7 +38,7 @@ impl Replica {
 
     /// S2: a [`ReadLog`] found a decided value damaged on disk. The server that needed it gets a
     /// snapshot instead, and this server asks the others for the value.
-    pub fn log_unreadable(&mut self, now: Time, purpose: Purpose, slot: Slot, out: &mut Output) {
+    pub(crate) fn log_unreadable(&mut self, now: Time, purpose: Purpose, slot: Slot, out: &mut Output) {
         let pause = self.timeouts.heartbeat();
         match purpose {
             // If the disk still cannot return it, the value comes from other servers, like any lost

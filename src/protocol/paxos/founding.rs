@@ -41,7 +41,7 @@ const FIRST: Slot = Slot(1);
 
 impl Replica {
     /// Whether the promises and acceptances of this server count, as far as it knows.
-    pub fn votes(&self) -> bool {
+    pub(crate) fn votes(&self) -> bool {
         if self.decided < self.membership.outdated {
             return false;
         }
@@ -59,7 +59,7 @@ impl Replica {
 
     /// While a new bank waits for all servers of its cluster: those that have been silent for an
     /// election time-out.
-    pub fn awaited(&self, now: Time) -> Vec<NodeId> {
+    pub(crate) fn awaited(&self, now: Time) -> Vec<NodeId> {
         let timeout = self.timeouts.election();
         if let Role::Leader(leader) = &self.role {
             let silent = |server: &NodeId| now.since(leader.progress[server].heard) >= timeout;

@@ -16,7 +16,7 @@ use crate::types::{NodeId, Slot, Time};
 
 /// The progress of one server. A leader also keeps one for itself.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// Every slot up to this one is accepted in this ballot, or decided. `None` until the server
     /// has reported a position.
     pub acked: Option<Slot>,
@@ -50,7 +50,7 @@ pub struct Progress {
 
 impl Progress {
     /// The initial view of a server: the position from its promise, if there is one.
-    pub fn new(now: Time, acked: Option<Slot>) -> Progress {
+    pub(crate) fn new(now: Time, acked: Option<Slot>) -> Progress {
         Progress {
             acked,
             sent: acked.unwrap_or(Slot::ZERO),
@@ -71,7 +71,7 @@ impl Progress {
 
 /// A leader's state, which ends with its ballot.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Leader {
+pub(crate) struct Leader {
     /// The last slot that phase 1 found, which this leader proposes again.
     pub phase1_end: Slot,
     pub progress: BTreeMap<NodeId, Progress>,
@@ -86,14 +86,14 @@ pub struct Leader {
 }
 
 impl Leader {
-    pub fn progress_of(&mut self, server: NodeId) -> &mut Progress {
+    pub(crate) fn progress_of(&mut self, server: NodeId) -> &mut Progress {
         self.progress.get_mut(&server).expect("a leader tracks every server of its cluster")
     }
 
     /// Whether a follower can hear of a proposal `later` than others. This holds if enough
     /// followers to form a majority with the leader were faster than this one in the last race, and
     /// none of them took longer than `later`. Before the first race no follower can wait.
-    pub fn can_wait(&self, follower: NodeId, me: NodeId, majority: usize, later: Duration) -> bool {
+    pub(crate) fn can_wait(&self, follower: NodeId, me: NodeId, majority: usize, later: Duration) -> bool {
         let rank = |id: NodeId| {
             let (race, took) = self.progress[&id].raced;
             (Reverse(race), took, id)
@@ -105,31 +105,31 @@ impl Leader {
     }
 
     /// The highest slot that a majority has accepted in this ballot.
-    pub fn majority_position(&self, majority: usize) -> Slot {
+    pub(crate) fn majority_position(&self, majority: usize) -> Slot {
         nth_highest(self.progress.values().map(|p| p.acked.unwrap_or(Slot::ZERO)), majority)
     }
 
     /// The highest heartbeat round that a majority has echoed. The leader counts as having echoed
     /// all rounds.
-    pub fn confirmed_round(&self, me: NodeId, majority: usize) -> u64 {
+    pub(crate) fn confirmed_round(&self, me: NodeId, majority: usize) -> u64 {
         let echoes = self.progress.iter().map(|(id, p)| if *id == me { self.round } else { p.echoed });
         nth_highest(echoes, majority)
     }
 
     /// Check-quorum: whether a majority, this server included, answered within `timeout`.
-    pub fn hears_majority(&self, me: NodeId, majority: usize, now: Time, timeout: Duration) -> bool {
+    pub(crate) fn hears_majority(&self, me: NodeId, majority: usize, now: Time, timeout: Duration) -> bool {
         let hears = |(id, p): (&NodeId, &Progress)| *id == me || now.since(p.heard) < timeout;
         self.progress.iter().filter(|entry| hears(*entry)).count() >= majority
     }
 
     /// The latest time at or after which this leader heard from a majority, itself included.
-    pub fn majority_heard(&self, me: NodeId, majority: usize, now: Time) -> Time {
+    pub(crate) fn majority_heard(&self, me: NodeId, majority: usize, now: Time) -> Time {
         nth_highest(self.progress.iter().map(|(id, p)| if *id == me { now } else { p.heard }), majority)
     }
 
     /// S2: whether some server may have forgotten votes of this ballot, while a majority that
     /// includes this leader has certainly forgotten none. Phase 1 of a new ballot resolves that.
-    pub fn should_renew(&self, me: NodeId, majority: usize, now: Time, timeout: Duration) -> bool {
+    pub(crate) fn should_renew(&self, me: NodeId, majority: usize, now: Time, timeout: Duration) -> bool {
         let others = self.progress.iter().filter(|(id, p)| **id != me && now.since(p.heard) < timeout);
         let said: Vec<ForgottenVotes> = others.filter_map(|(_, p)| p.forgotten_votes).collect();
         let sure = said.iter().filter(|forgotten_votes| **forgotten_votes == ForgottenVotes::None).count();

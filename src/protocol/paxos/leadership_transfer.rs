@@ -12,14 +12,14 @@ use crate::protocol::paxos::replica::{Replica, Role};
 use crate::types::{NodeId, Time};
 
 /// Why a leader steps down before its server stops.
-pub const STEP_DOWN_FOR_SHUTDOWN: &str = "it transfers leadership to another server";
+pub(crate) const STEP_DOWN_FOR_SHUTDOWN: &str = "it transfers leadership to another server";
 /// Why a slow leader steps down.
-pub const STEP_DOWN_FOR_SLOWNESS: &str = "it is too slow, and transfers leadership to another server";
+pub(crate) const STEP_DOWN_FOR_SLOWNESS: &str = "it is too slow, and transfers leadership to another server";
 
 impl Replica {
     /// Steps down if no slot is in flight; the clients of an open slot could not be told its
     /// outcome. Returns whether this server no longer leads.
-    pub fn resign(&mut self, now: Time, why: &'static str, out: &mut Output) -> bool {
+    pub(crate) fn resign(&mut self, now: Time, why: &'static str, out: &mut Output) -> bool {
         let (decided, ballot) = (self.decided, self.promised);
         let Role::Leader(leader) = &self.role else { return true };
         if self.position > decided || leader.phase1_end > decided {
@@ -38,7 +38,7 @@ impl Replica {
     }
 
     /// The best next leader: the most advanced follower that is able to lead.
-    pub fn successor(&self, now: Time) -> Option<NodeId> {
+    pub(crate) fn successor(&self, now: Time) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else { return None };
         let able = leader.progress.iter().filter(|(server, progress)| {
             let heard = now.since(progress.heard) < self.timeouts.election();

@@ -20,7 +20,7 @@ impl Log {
     }
 
     /// Entries up to this slot are not in memory.
-    pub fn floor(&self) -> Slot {
+    pub(crate) fn floor(&self) -> Slot {
         self.floor
     }
 
@@ -68,7 +68,7 @@ impl Log {
     }
 
     /// Drops all entries up to `slot`, which a snapshot replaces. Entries above remain (P2).
-    pub fn jump(&mut self, slot: Slot) {
+    pub(crate) fn jump(&mut self, slot: Slot) {
         while self.floor < slot
             && let Some((_, value)) = self.entries.pop_front()
         {

@@ -23,23 +23,23 @@ use crate::protocol::paxos::replica::{Replica, Role};
 use crate::types::{Ballot, Incarnation, NodeId, Origin, Rejoined, Slot, Time, Value};
 
 /// Why a message from a replaced disk counts for nothing.
-pub const LOST_DISK_VOUCHED: &str = "the vote of a lost disk";
+pub(crate) const LOST_DISK_VOUCHED: &str = "the vote of a lost disk";
 /// Why a candidate discards a promise when it learns that the disk was replaced.
-pub const LOST_DISK_PROMISED: &str = "the promise of a lost disk";
+pub(crate) const LOST_DISK_PROMISED: &str = "the promise of a lost disk";
 /// Why a leader steps down when it decides that another disk replaces its own.
 const REPLACED: &str = "another disk has replaced that of this server";
 
 /// Reads the `Rejoin`s in a value, and writes a value with the given ones. A replica does not know
 /// the meaning of values.
 #[derive(Clone, Copy)]
-pub struct RejoinCodec {
+pub(crate) struct RejoinCodec {
     pub read: fn(&Value) -> Vec<(NodeId, Rejoined)>,
     pub write: fn(&[(NodeId, Rejoined)]) -> Value,
 }
 
 /// The incarnation of each server that counts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Membership {
+pub(crate) struct Membership {
     me: NodeId,
     mine: Incarnation,
     origin: Origin,
@@ -65,7 +65,7 @@ impl Default for Membership {
 }
 
 impl Membership {
-    pub fn new(me: NodeId, mine: Incarnation, origin: Origin, codec: RejoinCodec) -> Membership {
+    pub(crate) fn new(me: NodeId, mine: Incarnation, origin: Origin, codec: RejoinCodec) -> Membership {
         let (rejoined, known, outdated) = Default::default();
         Membership {
             me,
@@ -80,7 +80,7 @@ impl Membership {
         }
     }
 
-    pub fn mine(&self) -> Incarnation {
+    pub(crate) fn mine(&self) -> Incarnation {
         self.mine
     }
 
@@ -96,12 +96,12 @@ impl Membership {
     }
 
     /// Whether messages in which this disk of a server vouches for something count.
-    pub fn counts(&self, server: NodeId, incarnation: Incarnation) -> bool {
+    pub(crate) fn counts(&self, server: NodeId, incarnation: Incarnation) -> bool {
         self.rejoined.get(&server).is_none_or(|known| known.incarnation == incarnation)
     }
 
     /// Whether a server with this disk waits to be readmitted.
-    pub fn is_outside(&self, server: NodeId, incarnation: Incarnation) -> bool {
+    pub(crate) fn is_outside(&self, server: NodeId, incarnation: Incarnation) -> bool {
         self.rejoined.get(&server).is_none_or(|known| known.incarnation != incarnation)
     }
 
@@ -124,7 +124,7 @@ impl Membership {
 impl Replica {
     /// Sets the history of this server's disk, and the replaced disks in the log (S3). A server
     /// that was readmitted has promised the ballot in its own `Rejoin`.
-    pub fn with_membership(
+    pub(crate) fn with_membership(
         mut self,
         membership: Membership,
         rejoined: impl IntoIterator<Item = (NodeId, Rejoined)>,
@@ -142,7 +142,7 @@ impl Replica {
         self
     }
 
-    pub fn membership(&self) -> &Membership {
+    pub(crate) fn membership(&self) -> &Membership {
         &self.membership
     }
 
@@ -156,25 +156,25 @@ impl Replica {
     }
 
     /// S4: gives up any role in the cluster, because this server's log may be from the past.
-    pub fn withdraw(&mut self, now: Time, out: &mut Output) {
+    pub(crate) fn withdraw(&mut self, now: Time, out: &mut Output) {
         self.step_down(now, "its directory is from the past", out);
         self.election.forget_leader();
     }
 
     /// S4: makes this disk count as one that replaces a lost one. It is a learner until a `Rejoin`
     /// names the new incarnation.
-    pub fn reincarnate(&mut self, now: Time, incarnation: Incarnation, out: &mut Output) {
+    pub(crate) fn reincarnate(&mut self, now: Time, incarnation: Incarnation, out: &mut Output) {
         self.withdraw(now, out);
         (self.membership.mine, self.membership.origin) = (incarnation, Origin::Replacement);
     }
 
     /// S4: keeps this server from founding a bank, because its shard is known to have one.
-    pub fn forbid_founding(&mut self) {
+    pub(crate) fn forbid_founding(&mut self) {
         self.membership.is_founded = true;
     }
 
     /// S3: counts another disk of a server from now on.
-    pub fn readmit(&mut self, now: Time, server: NodeId, rejoined: Rejoined, out: &mut Output) {
+    pub(crate) fn readmit(&mut self, now: Time, server: NodeId, rejoined: Rejoined, out: &mut Output) {
         let own = self.membership.rejoin(server, rejoined);
         if server == self.me && rejoined.incarnation != self.membership.mine {
             self.step_down(now, REPLACED, out);
@@ -195,7 +195,7 @@ impl Replica {
     }
 
     /// Whether this leader heard from the counted disk of a server within an election time-out.
-    pub fn hears(&self, now: Time, server: NodeId) -> bool {
+    pub(crate) fn hears(&self, now: Time, server: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         leader.progress.get(&server).is_some_and(|p| now.since(p.heard) < self.timeouts.election())
     }

@@ -45,7 +45,7 @@ pub enum Message {
 
 impl Message {
     /// The ballot of a message that only the owner of the ballot may write.
-    pub fn written_in(&self) -> Option<Ballot> {
+    pub(crate) fn written_in(&self) -> Option<Ballot> {
         match self {
             Message::Prepare(m) => Some(m.ballot),
             Message::Accept(m) => Some(m.ballot),
@@ -65,7 +65,7 @@ impl Message {
     }
 
     /// The incarnation of the sender's disk, for messages that count towards a majority.
-    pub fn vouched_by(&self) -> Option<Incarnation> {
+    pub(crate) fn vouched_by(&self) -> Option<Incarnation> {
         match self {
             Message::Promise(m) => Some(m.incarnation),
             Message::Accepted(m) => Some(m.incarnation),
@@ -75,7 +75,7 @@ impl Message {
     }
 
     /// Whether the sender's disk may be one that does not vote (S3).
-    pub fn is_from_outside(&self) -> bool {
+    pub(crate) fn is_from_outside(&self) -> bool {
         match self {
             Message::PreVote(m) => !m.voter,
             Message::PreVoteReply(m) => !m.voter,

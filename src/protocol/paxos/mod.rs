@@ -32,25 +32,25 @@
 //! driver supplies the last two.
 
 mod commit;
-pub mod disk_space;
+pub(crate) mod disk_space;
 mod election;
 mod entries;
 mod founding;
-pub mod leader;
-pub mod leadership_transfer;
+pub(crate) mod leader;
+pub(crate) mod leadership_transfer;
 pub mod log;
-pub mod membership;
+pub(crate) mod membership;
 pub mod message;
-pub mod output;
+pub(crate) mod output;
 mod repair;
 pub mod replica;
 mod replication;
 #[cfg(test)]
 mod tests;
 
-pub use disk_space::ProposalSpace;
-pub use membership::{Membership, RejoinCodec};
+pub(crate) use membership::{Membership, RejoinCodec};
 pub use message::Message;
-pub use output::{Event, Output, Purpose, ReadLog, Standing};
-pub use repair::choose;
+pub use output::{Event, Output};
+pub(crate) use output::{Purpose, ReadLog, Standing};
+pub(crate) use repair::choose;
 pub use replica::{DurableState, Replica};

@@ -75,7 +75,7 @@ impl Repair {
 
 impl Promise {
     /// The last slot that the acceptor knows as decided.
-    pub fn known(&self) -> Slot {
+    pub(crate) fn known(&self) -> Slot {
         self.loss.as_ref().map_or(self.decided, |loss| loss.known)
     }
 
@@ -119,7 +119,7 @@ impl Promise {
 /// Chooses the value that a new leader must propose for each slot above `decided`: the vote of the
 /// highest ballot (P2). The second result is the first slot for which no majority vouches, if there
 /// is one. The votes then count only for the slots before it.
-pub fn choose(
+pub(crate) fn choose(
     promises: &BTreeMap<NodeId, Promise>,
     decided: Slot,
     majority: usize,
@@ -155,7 +155,7 @@ pub fn choose(
 impl Replica {
     /// Sets what is left of the votes after damage. Everything else was restored from intact
     /// records.
-    pub fn with_loss(mut self, loss: Option<Loss>) -> Replica {
+    pub(crate) fn with_loss(mut self, loss: Option<Loss>) -> Replica {
         let (promised, asked) = (self.promised, self.decided.next());
         self.repair =
             loss.map(|loss| Repair { doubted: loss.has_doubts(), loss, promised, asked, due: None });
@@ -164,27 +164,27 @@ impl Replica {
 
     /// The last slot that this server knows as decided. Values above [`Replica::decided`] may be
     /// lost.
-    pub fn known(&self) -> Slot {
+    pub(crate) fn known(&self) -> Slot {
         self.repair.as_ref().map_or(self.decided, |repair| repair.loss.known.max(self.decided))
     }
 
     /// Whether this server still has damage to repair (S2).
-    pub fn is_repairing(&self) -> bool {
+    pub(crate) fn is_repairing(&self) -> bool {
         self.repair.is_some()
     }
 
     /// Whether the damage keeps some or all of this server's votes from counting (S2).
-    pub fn lacks_votes(&self) -> bool {
+    pub(crate) fn lacks_votes(&self) -> bool {
         self.forgotten_votes() != ForgottenVotes::None
     }
 
     /// Whether this server knows all of its votes for a slot.
-    pub fn vouches(&self, slot: Slot) -> bool {
+    pub(crate) fn vouches(&self, slot: Slot) -> bool {
         self.repair.is_none() || slot <= self.log.last()
     }
 
     /// What this server reports about its votes while some are lost.
-    pub fn loss(&self) -> Option<Loss> {
+    pub(crate) fn loss(&self) -> Option<Loss> {
         let Repair { loss, .. } = self.repair.as_ref()?;
         let mut votes = loss.votes.clone();
         let mut slot = self.decided.next();

@@ -38,7 +38,7 @@ pub(super) enum Role {
 }
 
 /// Why a healthy leader steps down and campaigns again.
-pub const STEP_DOWN_FOR_FORGOTTEN_VOTES: &str = "a server has forgotten votes of this ballot (S2)";
+pub(crate) const STEP_DOWN_FOR_FORGOTTEN_VOTES: &str = "a server has forgotten votes of this ballot (S2)";
 
 /// The state of a replica on its disk.
 #[derive(Clone, Default, Debug)]
@@ -264,7 +264,7 @@ impl Replica {
     }
 
     /// Acts on deadlines that have passed. `random` seeds the jitter of the next ones.
-    pub fn timer(&mut self, now: Time, random: u64, out: &mut Output) {
+    pub(crate) fn timer(&mut self, now: Time, random: u64, out: &mut Output) {
         self.election.set_random(random);
         if self.repair.as_ref().and_then(|repair| repair.due).is_some_and(|due| due <= now) {
             self.repair_log(out);
@@ -327,7 +327,7 @@ impl Replica {
 
     /// Ends a turn whose inputs have all been stepped: sends entries to the followers, and the
     /// leader's acknowledgement of its own appends to itself.
-    pub fn turn_end(&mut self, now: Time, out: &mut Output) {
+    pub(crate) fn turn_end(&mut self, now: Time, out: &mut Output) {
         if self.is_leader() {
             self.replicate(now, out);
             let (me, ballot, position) = (self.me, self.promised, self.position);
@@ -352,12 +352,12 @@ impl Replica {
     }
 
     /// Whether this server leads and its window has space for another slot.
-    pub fn can_propose(&self) -> bool {
+    pub(crate) fn can_propose(&self) -> bool {
         self.is_leader() && self.log.last().0 - self.decided.0 < self.limits.window_slots
     }
 
     /// Proposes a value for the next free slot. Callers check [`Replica::can_propose`] first.
-    pub fn propose(&mut self, value: Value, out: &mut Output) -> Slot {
+    pub(crate) fn propose(&mut self, value: Value, out: &mut Output) -> Slot {
         assert!(self.can_propose(), "P2: only a leader with room in its window proposes");
         let slot = self.log.last().next();
         self.accept_own(slot, value, out);
@@ -365,7 +365,7 @@ impl Replica {
     }
 
     /// The highest heartbeat round that a majority has echoed, or 0 if this server does not lead.
-    pub fn confirmed_round(&self) -> u64 {
+    pub(crate) fn confirmed_round(&self) -> u64 {
         match &self.role {
             Role::Leader(leader) => leader.confirmed_round(self.me, self.majority()),
             _ => 0,
@@ -373,7 +373,7 @@ impl Replica {
     }
 
     /// Whether every slot that phase 1 found is decided (P5).
-    pub fn phase1_decided(&self) -> bool {
+    pub(crate) fn phase1_decided(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.phase1_end <= self.decided)
     }
 
@@ -385,7 +385,7 @@ impl Replica {
 
     /// Moves this server forward to the slot of a snapshot. Its votes above that slot remain (P2),
     /// and so does its promise.
-    pub fn install(&mut self, now: Time, slot: Slot, out: &mut Output) {
+    pub(crate) fn install(&mut self, now: Time, slot: Slot, out: &mut Output) {
         assert!(slot > self.decided && !self.is_leader(), "P2: a snapshot never takes a server back");
         self.log.jump(slot);
         self.decided = slot;

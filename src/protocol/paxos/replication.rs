@@ -31,7 +31,7 @@ const TELL_DELAY: Duration = Duration::from_millis(1);
 impl Replica {
     /// Starts a heartbeat round and returns its number. Once [`Replica::confirmed_round`] reaches
     /// it, this server was still the leader when the round started (P5).
-    pub fn begin_round(&mut self, out: &mut Output) -> u64 {
+    pub(crate) fn begin_round(&mut self, out: &mut Output) -> u64 {
         let leader = self.leading();
         leader.round += 1;
         let round = leader.round;

@@ -19,7 +19,7 @@ impl Shard {
 
     /// Whether clients are told nothing about this server's state, because others contradict it
     /// (P4).
-    pub fn is_silent(&self) -> bool {
+    pub(crate) fn is_silent(&self) -> bool {
         self.comparison.is_silent()
     }
 

@@ -47,7 +47,7 @@ pub(super) struct ShardClock {
 
 impl ShardClock {
     /// Handles the response to the tick that was under way.
-    pub fn answered(&mut self, now: Time, response: &Response) {
+    pub(crate) fn answered(&mut self, now: Time, response: &Response) {
         let proposed_at = self.proposed_at.take();
         self.last_tick = now;
         self.is_stalled = !matches!(response, Response::Done { .. });

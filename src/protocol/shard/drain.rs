@@ -56,26 +56,26 @@ pub(super) struct Drain {
 }
 
 impl Drain {
-    pub fn is_active(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         !self.awaited.is_empty()
     }
 
     /// Since when no drain has prolonged any transaction.
-    pub fn undisturbed_since(&self, now: Time) -> Time {
+    pub(crate) fn undisturbed_since(&self, now: Time) -> Time {
         if self.is_active() { now } else { self.last_active }
     }
 
-    pub fn next_deadline(&self) -> Option<Time> {
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
         self.is_active().then_some(self.ends)
     }
 
     /// Whether nobody knows the vote of this shard on a transaction that locks a drained account.
-    pub fn conceals(&self, id: TxnId) -> bool {
+    pub(crate) fn conceals(&self, id: TxnId) -> bool {
         self.later.accounts_of(id).any(|account| self.awaited.contains(&account))
     }
 
     /// Whether the results of these blocks contain such a vote.
-    pub fn conceals_any<'a>(&self, blocks: impl Iterator<Item = Command<'a>>) -> bool {
+    pub(crate) fn conceals_any<'a>(&self, blocks: impl Iterator<Item = Command<'a>>) -> bool {
         let conceals = |block: Command<'a>| match block {
             Command::Prepare { range, .. } => range.seqs().any(|seq| self.conceals(range.id(seq))),
             Command::Bundle { id, .. } => self.conceals(id),
@@ -87,28 +87,28 @@ impl Drain {
     }
 
     /// Keeps a response back until the drain ends.
-    pub fn keep(&mut self, requester: Requester, response: Response) {
+    pub(crate) fn keep(&mut self, requester: Requester, response: Response) {
         self.kept.push((requester, response));
     }
 
     /// Returns all responses that were kept back.
-    pub fn take_kept(&mut self) -> Vec<(Requester, Response)> {
+    pub(crate) fn take_kept(&mut self) -> Vec<(Requester, Response)> {
         std::mem::take(&mut self.kept)
     }
 
     /// Forgets a client that is gone.
-    pub fn forget(&mut self, client: ClientId) {
+    pub(crate) fn forget(&mut self, client: ClientId) {
         self.kept.retain(|(requester, _)| *requester != Requester::Client(client));
     }
 
     /// Whether the balance of a drained account includes every transaction that somebody may know
     /// to be committed.
-    pub fn is_drained(&self, account: AccountId, bank: &Bank) -> bool {
+    pub(crate) fn is_drained(&self, account: AccountId, bank: &Bank) -> bool {
         self.awaited.contains(&account) && !self.later.has_earlier(account, bank)
     }
 
     /// Follows the slot that the bank has just applied.
-    pub fn applied(&mut self, bank: &Bank, effects: &Effects) {
+    pub(crate) fn applied(&mut self, bank: &Bank, effects: &Effects) {
         self.later.applied(bank, effects);
         if !self.is_active() {
             self.later.unwatch_ended(bank);
@@ -116,12 +116,12 @@ impl Drain {
     }
 
     #[cfg(test)]
-    pub fn watches_nothing(&self) -> bool {
+    pub(crate) fn watches_nothing(&self) -> bool {
         self.later == LaterLocks::default()
     }
 
     #[cfg(test)]
-    pub fn accounts_in_vain(&self) -> Vec<AccountId> {
+    pub(crate) fn accounts_in_vain(&self) -> Vec<AccountId> {
         self.in_vain.keys().copied().collect()
     }
 

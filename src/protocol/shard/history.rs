@@ -20,7 +20,7 @@ const WAITING: u64 = 64 * 1024 * 1024;
 
 /// The transactions that a run of slots committed, encoded by [`crate::protocol::bank::history`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Run {
+pub(crate) struct Run {
     pub from: Slot,
     pub to: Slot,
     pub bytes: Vec<u8>,
@@ -43,7 +43,7 @@ impl Run {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct History {
+pub(crate) struct History {
     digest_slots: u64,
     /// The first slot of the open run, and its transactions so far.
     from: Slot,
@@ -56,13 +56,13 @@ pub struct History {
 
 impl History {
     /// Starts after the slot `noted`. Everything up to there is in the log, or will never be.
-    pub fn new(noted: Slot, digest_slots: u64) -> History {
+    pub(crate) fn new(noted: Slot, digest_slots: u64) -> History {
         let (bytes, closed) = (Vec::new(), VecDeque::new());
         History { digest_slots, from: noted.next(), bytes, closed, secured: 0 }
     }
 
     /// Adds the transactions of the next slot.
-    pub fn applied(&mut self, slot: Slot, bytes: &[u8]) {
+    pub(crate) fn applied(&mut self, slot: Slot, bytes: &[u8]) {
         if slot < self.from {
             return;
         }
@@ -85,26 +85,26 @@ impl History {
 
     /// Continues after a snapshot of `slot`. Its digest does not confirm the state that this server
     /// computed before, so runs that are not confirmed yet never will be, and are dropped.
-    pub fn jump(&mut self, confirmed: Slot, slot: Slot) {
+    pub(crate) fn jump(&mut self, confirmed: Slot, slot: Slot) {
         self.closed.retain(|run| run.to <= confirmed);
         self.bytes.clear();
         self.from = slot.next();
     }
 
     /// The bytes of the records that wait.
-    pub fn demand(&self) -> u64 {
+    pub(crate) fn demand(&self) -> u64 {
         self.closed.iter().map(Run::cost).sum()
     }
 
     /// Notes that the log has space for all waiting runs, or that [`History::write`] will receive
     /// the space that is left.
-    pub fn secure(&mut self) {
+    pub(crate) fn secure(&mut self) {
         self.secured = self.closed.len();
     }
 
     /// Hands out the runs that are confirmed and certain to fit: on a full disk, at most `space`
     /// bytes.
-    pub fn write(&mut self, confirmed: Slot, mut space: u64, records: &mut Vec<Record>) {
+    pub(crate) fn write(&mut self, confirmed: Slot, mut space: u64, records: &mut Vec<Record>) {
         let fits = |run: &&Run| {
             let left = space.checked_sub(run.cost());
             space = left.unwrap_or(0);
@@ -119,13 +119,13 @@ impl History {
     }
 
     /// The last slot whose transactions were handed out.
-    pub fn written(&self) -> Slot {
+    pub(crate) fn written(&self) -> Slot {
         let next = self.closed.front().map_or(self.from, |run| run.from);
         Slot(next.0 - 1)
     }
 
     /// The runs that were not handed out yet, up to the last applied slot.
-    pub fn unwritten(&self, applied: Slot) -> impl Iterator<Item = Run> + '_ {
+    pub(crate) fn unwritten(&self, applied: Slot) -> impl Iterator<Item = Run> + '_ {
         let open = Run { from: self.from, to: applied, bytes: self.bytes.clone() };
         self.closed.iter().cloned().chain([open]).filter(|run| run.from <= run.to)
     }

@@ -53,7 +53,7 @@ const LOOKED_UP: usize = 4096;
 /// A check looks only at the sessions that were idle the longest, because there may be tens of
 /// thousands.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub struct IdleSessions {
+pub(crate) struct IdleSessions {
     /// When each session was last used.
     used: BTreeMap<Session, Time>,
     /// The sessions that other shards may know, each by some time at which it was used. It may have
@@ -72,7 +72,7 @@ pub struct IdleSessions {
 
 /// The idle sessions that should expire now.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct Expiring {
+pub(crate) struct Expiring {
     /// Sessions that no other shard knows.
     pub forget: Vec<Session>,
     /// Sessions whose expiry needs the other shards, each with the older sessions that are alive if
@@ -81,7 +81,7 @@ pub struct Expiring {
 }
 
 /// The number of places for sessions that are reserved for coordinators: a sixteenth of all.
-pub fn kept_for_coordinators(places: usize) -> usize {
+pub(crate) fn kept_for_coordinators(places: usize) -> usize {
     places.saturating_sub(1).div_ceil(16)
 }
 
@@ -120,7 +120,7 @@ impl Check {
 impl IdleSessions {
     /// Starts a new leader's observations. It knows neither how long a session has been idle nor
     /// which shards know it.
-    pub fn begin(now: Time, after: Option<Duration>, bank: &Bank) -> IdleSessions {
+    pub(crate) fn begin(now: Time, after: Option<Duration>, bank: &Bank) -> IdleSessions {
         let Some(after) = after else { return IdleSessions::default() };
         // An expiry that has begun is completed, whatever its client does. The sessions of a copied
         // bank are closed from the beginning, and remembered as long as others.
@@ -136,13 +136,13 @@ impl IdleSessions {
         }
     }
 
-    pub fn next_check(&self) -> Option<Time> {
+    pub(crate) fn next_check(&self) -> Option<Time> {
         self.check_at
     }
 
     /// If the next check comes so late that this machine must have slept, counts all sessions as
     /// used now, because clients could not use them meanwhile.
-    pub fn discount_pause(&mut self, now: Time, after: Option<Duration>) -> bool {
+    pub(crate) fn discount_pause(&mut self, now: Time, after: Option<Duration>) -> bool {
         let Some((at, after)) = self.check_at.zip(after) else { return false };
         let has_slept = now.since(at) >= after / USED;
         if has_slept {
@@ -153,14 +153,14 @@ impl IdleSessions {
     }
 
     /// The most bytes of log that forgetting sessions may take at any moment.
-    pub fn demand(&self) -> u64 {
+    pub(crate) fn demand(&self) -> u64 {
         self.unheard.len().min(FORGOTTEN) as u64 * 128
     }
 
     /// Notes that these sessions were opened or used in a slot. `is_own` says whether this leader
     /// proposed the slot. Otherwise, other shards may have heard of the sessions from an earlier
     /// leader.
-    pub fn used(
+    pub(crate) fn used(
         &mut self,
         now: Time,
         after: Option<Duration>,
@@ -194,13 +194,13 @@ impl IdleSessions {
     }
 
     /// Brings the next check forward, because places are needed for more sessions.
-    pub fn crowded(&mut self, now: Time, after: Option<Duration>) {
+    pub(crate) fn crowded(&mut self, now: Time, after: Option<Duration>) {
         self.check_at = self.check_at.min(after.map(|after| now + after / CHECKS));
     }
 
     /// If a check is due, returns the sessions that should expire now. `mentioned` returns which of
     /// the given sessions are named by values that are queued or proposed and not applied.
-    pub fn due(
+    pub(crate) fn due(
         &mut self,
         now: Time,
         after: Option<Duration>,

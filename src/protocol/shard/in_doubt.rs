@@ -33,13 +33,13 @@ struct Run {
 }
 
 impl InDoubt {
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.runs.clear();
         self.deadlines.clear();
     }
 
     /// Adds transactions that are in doubt from now on, with the time to finish them.
-    pub fn add(&mut self, now: Time, range: Range, at: Time) {
+    pub(crate) fn add(&mut self, now: Time, range: Range, at: Time) {
         let run = Run { count: range.count, left: range.count, since: now, at };
         self.runs.insert(range.id(range.first), run);
         self.deadlines.insert((at, range.id(range.first)));
@@ -47,7 +47,7 @@ impl InDoubt {
 
     /// Removes decided transactions. Only those that were prepared since `undisturbed` show how
     /// long a transaction usually takes, because a drain may have prolonged the others.
-    pub fn settle(&mut self, now: Time, range: Range, undisturbed: Time) {
+    pub(crate) fn settle(&mut self, now: Time, range: Range, undisturbed: Time) {
         let end = range.seqs().end;
         let (first, last) = (range.first, end - 1);
         let before = self.runs.range(..=range.id(first)).next_back().map(|(first, _)| *first);
@@ -68,16 +68,16 @@ impl InDoubt {
     }
 
     /// The longest time for which a transaction was in doubt recently.
-    pub fn longest_recent(&self) -> Duration {
+    pub(crate) fn longest_recent(&self) -> Duration {
         self.longest
     }
 
-    pub fn next_deadline(&self) -> Option<Time> {
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
     /// Takes out the runs that are due, in order of ids. Some of their transactions may be decided.
-    pub fn due(&mut self, now: Time) -> Vec<Range> {
+    pub(crate) fn due(&mut self, now: Time) -> Vec<Range> {
         let mut due = Vec::new();
         while let Some((_, id)) = self.deadlines.first().copied().filter(|(at, _)| *at <= now) {
             self.deadlines.pop_first();

@@ -32,11 +32,11 @@ struct Prepared {
 
 impl LaterLocks {
     /// Begins to watch an account, or begins anew: all of its present locks are earlier ones.
-    pub fn watch(&mut self, account: AccountId, bank: &Bank) {
+    pub(crate) fn watch(&mut self, account: AccountId, bank: &Bank) {
         self.accounts.insert(account, Watched { since: bank.applied(), later: 0 });
     }
 
-    pub fn unwatch(&mut self, account: AccountId) {
+    pub(crate) fn unwatch(&mut self, account: AccountId) {
         self.accounts.remove(&account);
         if self.accounts.is_empty() {
             self.transactions.clear();
@@ -44,7 +44,7 @@ impl LaterLocks {
     }
 
     /// Stops watching accounts, up to the first one that an earlier transaction still locks.
-    pub fn unwatch_ended(&mut self, bank: &Bank) {
+    pub(crate) fn unwatch_ended(&mut self, bank: &Bank) {
         while let Some(account) = self.accounts.keys().next().copied()
             && !self.has_earlier(account, bank)
         {
@@ -53,12 +53,12 @@ impl LaterLocks {
     }
 
     /// Whether an account is watched, and locked by a transaction from before that.
-    pub fn has_earlier(&self, account: AccountId, bank: &Bank) -> bool {
+    pub(crate) fn has_earlier(&self, account: AccountId, bank: &Bank) -> bool {
         self.accounts.get(&account).is_some_and(|watched| watched.later < bank.locks_on(account))
     }
 
     /// The watched accounts for which an undecided transaction is a later one.
-    pub fn accounts_of(&self, id: TxnId) -> impl Iterator<Item = AccountId> + '_ {
+    pub(crate) fn accounts_of(&self, id: TxnId) -> impl Iterator<Item = AccountId> + '_ {
         self.transactions.get(&id).into_iter().flat_map(|Prepared { slot, accounts }| {
             let is_later = |account: &AccountId| self.accounts.get(account).is_some_and(|w| w.since < *slot);
             accounts.iter().copied().filter(is_later)
@@ -66,7 +66,7 @@ impl LaterLocks {
     }
 
     /// Follows the slot that the bank has just applied.
-    pub fn applied(&mut self, bank: &Bank, effects: &Effects) {
+    pub(crate) fn applied(&mut self, bank: &Bank, effects: &Effects) {
         if self.accounts.is_empty() {
             return;
         }

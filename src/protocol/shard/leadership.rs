@@ -14,7 +14,7 @@ use crate::types::{Time, TxnId};
 impl Shard {
     /// Whether a server that is about to stop may do so now. As far as it knows, its cluster then
     /// still has a leader.
-    pub fn has_left(&self, now: Time) -> bool {
+    pub(crate) fn has_left(&self, now: Time) -> bool {
         let alone = self.topology.roster().cluster_size() == 1;
         let followed = matches!(self.replica.standing(now), Standing::Following(_));
         let is_idle = self.requests.is_empty() && !self.requests.has_open_slots();

@@ -45,11 +45,11 @@ use crate::protocol::txn::{self, Coordinator};
 use crate::types::{Ballot, ClientId, NodeId, Reason, ShardId, Slot, SnapshotInfo, Time, Value};
 
 pub use digests::Divergence;
-pub use history::{History, Run};
+pub(crate) use history::{History, Run};
 pub use io::{Event, Input, Output};
-pub use past::Past;
-pub use snapshot_schedule::SnapshotSchedule;
-pub use snapshot_transfer::ReadPiece;
+pub(crate) use past::Past;
+pub(crate) use snapshot_schedule::SnapshotSchedule;
+pub(crate) use snapshot_transfer::ReadPiece;
 
 use clock::ShardClock;
 use digests::Comparison;
@@ -171,7 +171,7 @@ impl Shard {
     }
 
     /// Sets the newest snapshot on disk, and the state that was computed from the log after it.
-    pub fn with_log(
+    pub(crate) fn with_log(
         self,
         saved: Option<SnapshotInfo>,
         snapshot_schedule: SnapshotSchedule,
@@ -216,12 +216,12 @@ impl Shard {
 
     /// Sets the digest after a slot that was applied before this server started. Callers do so
     /// before the first step.
-    pub fn remember_digest(&mut self, slot: Slot, digest: u64) {
+    pub(crate) fn remember_digest(&mut self, slot: Slot, digest: u64) {
         self.comparison.applied(slot, digest);
     }
 
     /// The committed transactions that are not in the log yet.
-    pub fn unwritten_history(&self) -> impl Iterator<Item = Run> + '_ {
+    pub(crate) fn unwritten_history(&self) -> impl Iterator<Item = Run> + '_ {
         self.history.unwritten(self.bank.applied())
     }
 
@@ -244,7 +244,7 @@ impl Shard {
     }
 
     /// Handles the inputs that have arrived for one turn, in their order.
-    pub fn step_all(&mut self, now: Time, inputs: Vec<Input>, out: &mut Output) {
+    pub(crate) fn step_all(&mut self, now: Time, inputs: Vec<Input>, out: &mut Output) {
         self.expect_reads(now, &inputs, out);
         inputs.into_iter().for_each(|input| self.step(now, input, out));
     }

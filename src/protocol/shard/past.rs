@@ -36,7 +36,7 @@ pub(super) struct Guard {
 
 /// What has come back from the past.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Past {
+pub(crate) enum Past {
     /// The disk of this server, which waits for its readmission.
     Disk(NodeId),
     /// The log of this server belongs to another founding.
@@ -71,13 +71,13 @@ impl fmt::Display for Past {
 
 impl Shard {
     /// Makes this server a witness. It stands aside until its own witnesses have answered.
-    pub fn with_witness(mut self, start: Start) -> Shard {
+    pub(crate) fn with_witness(mut self, start: Start) -> Shard {
         let witness = Witness::new(self.me, self.topology, &self.timeouts, start);
         self.guard = Some(Guard { witness, is_aside: true, deferred: VecDeque::new(), suspicion: None });
         self
     }
 
-    pub fn witness(&self) -> Option<&Witness> {
+    pub(crate) fn witness(&self) -> Option<&Witness> {
         self.guard.as_ref().map(|guard| &guard.witness)
     }
 
@@ -185,7 +185,7 @@ impl Shard {
         self.replica.phase1_decided() && self.replica.confirmed_round() >= round
     }
 
-    pub fn condition(&self) -> Condition {
+    pub(crate) fn condition(&self) -> Condition {
         let Some(Guard { witness, suspicion, .. }) = &self.guard else { return Condition::Sound };
         let is_proved = |(ballot, round)| ballot == self.replica.promised() && self.is_confirmed(round);
         if witness.is_foreign() || witness.mark().decided > Slot::ZERO && !self.replica.votes() {
@@ -210,7 +210,7 @@ impl Shard {
 
     /// What this server knows to have come back from the past, if anything. A shard comes first,
     /// because its remedy replaces those for single servers.
-    pub fn past(&self, now: Time) -> Option<Past> {
+    pub(crate) fn past(&self, now: Time) -> Option<Past> {
         let (witness, condition) = (self.witness()?, self.condition());
         let spare = self.topology.roster().spare();
         let is_lost = condition == Condition::Unfit

@@ -35,7 +35,7 @@ impl Shard {
 
     /// While recovery is paused, a time-out only starts again. Set files use this, so that the rows
     /// behind a dead coordinator meet its locks however slow the machine is.
-    pub fn pause_recovery(&mut self, is_paused: bool) {
+    pub(crate) fn pause_recovery(&mut self, is_paused: bool) {
         self.is_recovery_paused = is_paused;
     }
 

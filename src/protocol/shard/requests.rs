@@ -72,31 +72,31 @@ pub(super) struct ProposalQueue {
 }
 
 impl ProposalQueue {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.queue.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
     /// The size of all blocks that wait for a slot.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// The blocks that wait for a slot, by request.
-    pub fn blocks(&self) -> impl Iterator<Item = &Value> {
+    pub(crate) fn blocks(&self) -> impl Iterator<Item = &Value> {
         self.queue.iter().map(|queued| &queued.blocks)
     }
 
     /// Whether a slot of this leader is proposed and not applied.
-    pub fn has_open_slots(&self) -> bool {
+    pub(crate) fn has_open_slots(&self) -> bool {
         !self.batches.is_empty()
     }
 
     /// The number of sessions for clients that open slots will create.
-    pub fn opens(&self) -> usize {
+    pub(crate) fn opens(&self) -> usize {
         self.batches.values().map(|batch| batch.opens).sum()
     }
 
@@ -105,18 +105,18 @@ impl ProposalQueue {
         self.batches.values().map(|batch| batch.new_keys).sum()
     }
 
-    pub fn front(&self) -> Option<&Queued> {
+    pub(crate) fn front(&self) -> Option<&Queued> {
         self.queue.front()
     }
 
-    pub fn push(&mut self, queued: Queued) {
+    pub(crate) fn push(&mut self, queued: Queued) {
         self.bytes += queued.blocks.len();
         self.queue.push_back(queued);
     }
 
     /// Queues a block of the leader's own. Returns `false` if the same one waits already: leaders
     /// repeat these blocks until they take effect, and all of them wait while a slot is open.
-    pub fn push_own(&mut self, block: Vec<u8>) -> bool {
+    pub(crate) fn push_own(&mut self, block: Vec<u8>) -> bool {
         let own = Queued::own(Requester::Nobody, block);
         if self.blocks().any(|waiting| *waiting == own.blocks) {
             return false;
@@ -126,7 +126,7 @@ impl ProposalQueue {
     }
 
     /// Queues a later time ahead of all requests, which may wait for it.
-    pub fn push_tick(&mut self, block: Vec<u8>) {
+    pub(crate) fn push_tick(&mut self, block: Vec<u8>) {
         self.bytes += block.len();
         self.queue.push_front(Queued::own(Requester::Clock, block));
     }
@@ -138,7 +138,7 @@ impl ProposalQueue {
     }
 
     /// Removes each request for which `judge` returns a refusal.
-    pub fn refuse(
+    pub(crate) fn refuse(
         &mut self,
         mut judge: impl FnMut(&Queued) -> Option<Refusal>,
     ) -> Vec<(Requester, Response)> {
@@ -154,12 +154,12 @@ impl ProposalQueue {
     }
 
     /// Removes the batch of a slot that has been applied.
-    pub fn take_batch(&mut self, slot: Slot) -> Option<Batch> {
+    pub(crate) fn take_batch(&mut self, slot: Slot) -> Option<Batch> {
         self.batches.remove(&slot)
     }
 
     /// Forgets a client that is gone.
-    pub fn forget(&mut self, client: ClientId) {
+    pub(crate) fn forget(&mut self, client: ClientId) {
         let gone = Requester::Client(client);
         for batch in self.batches.values_mut() {
             // Its blocks remain in the slot, so their results need a place.
@@ -182,7 +182,7 @@ impl Shard {
     }
 
     /// Whether the next turn could propose waiting requests at once.
-    pub fn has_backlog(&self) -> bool {
+    pub(crate) fn has_backlog(&self) -> bool {
         self.replica.can_propose() && self.requests.front().is_some_and(|next| self.may_follow(next))
     }
 

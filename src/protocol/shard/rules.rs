@@ -29,7 +29,7 @@ pub(super) struct Levels {
 }
 
 impl Levels {
-    pub fn reported(&mut self, server: NodeId, level: u32) {
+    pub(crate) fn reported(&mut self, server: NodeId, level: u32) {
         self.supported.insert(server, level);
     }
 }

@@ -29,7 +29,7 @@ const PART: u32 = 10;
 
 /// Measures how late a leader meets its own deadlines.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub struct SlowLeaderDetector {
+pub(crate) struct SlowLeaderDetector {
     /// When the present measurement started.
     since: Time,
     /// The sum of the delays since then.
@@ -43,18 +43,18 @@ pub struct SlowLeaderDetector {
 
 impl SlowLeaderDetector {
     /// Restarts the detector when this server becomes leader or stops being one.
-    pub fn begin(&mut self, now: Time, timeouts: &Timeouts) {
+    pub(crate) fn begin(&mut self, now: Time, timeouts: &Timeouts) {
         let pause = if self.leaves(now) { now + timeouts.election() * PAUSE } else { self.not_before };
         *self = SlowLeaderDetector { since: now, not_before: pause, ..SlowLeaderDetector::default() };
     }
 
     /// Sets the next deadline at the end of a turn, or none if the leader is not `busy`.
-    pub fn watch(&mut self, now: Time, busy: bool, timeouts: &Timeouts) {
+    pub(crate) fn watch(&mut self, now: Time, busy: bool, timeouts: &Timeouts) {
         let next = now + timeouts.heartbeat() / PART;
         self.due = busy.then(|| self.due.unwrap_or(next));
     }
 
-    pub fn next_deadline(&self) -> Option<Time> {
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
         self.due
     }
 
@@ -64,7 +64,7 @@ impl SlowLeaderDetector {
     /// Delays of up to half a heartbeat interval do not count: a turn with much work takes as long.
     /// Nor is a single pause enough, however long it is. One pause does not make a slow server, and
     /// after a very long one, others lead anyway.
-    pub fn is_too_slow(&mut self, now: Time, timeouts: &Timeouts) -> bool {
+    pub(crate) fn is_too_slow(&mut self, now: Time, timeouts: &Timeouts) -> bool {
         let Some(due) = self.due.take_if(|due| *due <= now) else { return false };
         if due.since(self.since) >= timeouts.election() * STRETCH {
             (self.since, self.late) = (due, Duration::ZERO);
@@ -80,13 +80,13 @@ impl SlowLeaderDetector {
 
     /// Starts a transfer. For two election time-outs the leader accepts no new requests, so that
     /// its open proposals can be decided.
-    pub fn leave(&mut self, now: Time, timeouts: &Timeouts) {
+    pub(crate) fn leave(&mut self, now: Time, timeouts: &Timeouts) {
         self.leaves_until = Some(now + timeouts.election() * 2);
         self.not_before = now + timeouts.election() * RETRY;
     }
 
     /// Whether this leader is about to transfer its leadership.
-    pub fn leaves(&self, now: Time) -> bool {
+    pub(crate) fn leaves(&self, now: Time) -> bool {
         self.leaves_until.is_some_and(|until| now < until)
     }
 }

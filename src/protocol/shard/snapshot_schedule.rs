@@ -19,7 +19,7 @@ use crate::types::{Slot, Value};
 const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 4;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct SnapshotSchedule {
+pub(crate) struct SnapshotSchedule {
     /// The bytes from the configuration. With `u64::MAX` there are no snapshots.
     every: u64,
     /// The bytes of decided values until the next snapshot.
@@ -34,7 +34,7 @@ pub struct SnapshotSchedule {
 
 impl SnapshotSchedule {
     /// Starts with a new bank, or with one from a snapshot.
-    pub fn new(limits: &Limits, bank: &Bank) -> SnapshotSchedule {
+    pub(crate) fn new(limits: &Limits, bank: &Bank) -> SnapshotSchedule {
         let Limits { snapshot_bytes: every, digest_slots, piece_bytes, .. } = *limits;
         let mut snapshot_schedule =
             SnapshotSchedule { every, due: every, digest_slots, piece_bytes, bytes: 0, waiting: None };
@@ -50,7 +50,7 @@ impl SnapshotSchedule {
 
     /// Counts a slot that the bank has just applied, and takes a snapshot if one is due. A snapshot
     /// that still waits for its confirmation is then obsolete.
-    pub fn applied(&mut self, bank: &Bank, value: &Value) {
+    pub(crate) fn applied(&mut self, bank: &Bank, value: &Value) {
         if self.every == u64::MAX {
             return;
         }
@@ -64,20 +64,20 @@ impl SnapshotSchedule {
 
     /// Continues with the bank from another server's snapshot. That server started counting there
     /// as well.
-    pub fn jumped(&mut self, bank: &Bank) {
+    pub(crate) fn jumped(&mut self, bank: &Bank) {
         self.begin(bank.image_bytes());
         self.waiting = None;
     }
 
     /// Whether a snapshot waits to be written.
-    pub fn waits(&self) -> bool {
+    pub(crate) fn waits(&self) -> bool {
         self.waiting.is_some()
     }
 
     /// Hands out the snapshot once a majority has confirmed the digest of its slot or of a later
     /// one (P4). A later digest confirms the earlier state as well. Snapshots go to other servers
     /// and replace log, so they must hold a state that a majority had.
-    pub fn take_confirmed(&mut self, confirmed: Slot) -> Option<Image> {
+    pub(crate) fn take_confirmed(&mut self, confirmed: Slot) -> Option<Image> {
         self.waiting.take_if(|image| image.info().slot <= confirmed)
     }
 }

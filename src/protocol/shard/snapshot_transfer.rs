@@ -60,29 +60,29 @@ const GIVE_UP: u32 = 4;
 const AFTER_LOSS: Duration = Duration::from_secs(5);
 
 impl SnapshotTransfer {
-    pub fn new(saved: Option<SnapshotInfo>) -> SnapshotTransfer {
+    pub(crate) fn new(saved: Option<SnapshotInfo>) -> SnapshotTransfer {
         SnapshotTransfer { saved, ..SnapshotTransfer::default() }
     }
 
     /// Frees a part of a replaced state. Freeing all of it would take too long for one turn.
-    pub fn free_replaced(&mut self) {
+    pub(crate) fn free_replaced(&mut self) {
         self.replaced.take_if(|image| !image.free_some());
     }
 }
 
 impl Shard {
     /// The newest durable snapshot on this server's disk.
-    pub fn snapshot_saved(&self) -> Option<SnapshotInfo> {
+    pub(crate) fn snapshot_saved(&self) -> Option<SnapshotInfo> {
         self.snapshots.saved
     }
 
     /// The server that sends this one a snapshot.
-    pub fn receives_from(&self) -> Option<NodeId> {
+    pub(crate) fn receives_from(&self) -> Option<NodeId> {
         self.snapshots.receiving.as_ref().map(|transfer| transfer.from)
     }
 
     /// Whether a snapshot from another server has arrived completely and is not durable yet.
-    pub fn is_installing(&self) -> bool {
+    pub(crate) fn is_installing(&self) -> bool {
         self.snapshots.installing.is_some()
     }
 

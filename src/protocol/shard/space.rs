@@ -8,7 +8,7 @@ use crate::types::{Time, Value};
 
 impl Input {
     /// The most bytes that this input can make a server write.
-    pub fn demand(&self) -> u64 {
+    pub(crate) fn demand(&self) -> u64 {
         let all = |values: &mut dyn Iterator<Item = &Value>| values.map(record_bytes).sum();
         match self {
             Input::Peer { message, .. } => all(&mut message.values()),
@@ -37,7 +37,7 @@ pub(super) fn is_new_work(blocks: &Value) -> bool {
 impl Shard {
     /// The most bytes that this server can write in a turn, apart from the turn's inputs. The
     /// reserve covers promises, notes and the server's own recoveries, which are small.
-    pub fn demand(&self) -> u64 {
+    pub(crate) fn demand(&self) -> u64 {
         let queued: u64 = self.requests.blocks().map(record_bytes).sum();
         let sessions = self.recoverer.retiring_bytes() + self.idle_sessions.demand();
         let own = sessions + self.history.demand() + self.replica.demand();

@@ -41,7 +41,7 @@ pub(super) struct KnownAccounts {
 }
 
 impl KnownAccounts {
-    pub fn fixed() -> KnownAccounts {
+    pub(crate) fn fixed() -> KnownAccounts {
         KnownAccounts { is_fixed: true, ..KnownAccounts::default() }
     }
 

@@ -30,12 +30,12 @@ pub(super) enum Work {
 }
 
 impl Work {
-    pub fn txn(&self) -> Option<&Txn> {
+    pub(crate) fn txn(&self) -> Option<&Txn> {
         if let Work::Txn(txn) = self { Some(txn) } else { None }
     }
 
     /// The answer if the operation cannot be sent (T8).
-    pub fn unsent(&self, why: Reason) -> Outcome {
+    pub(crate) fn unsent(&self, why: Reason) -> Outcome {
         self.txn().map_or(Outcome::Aborted(why), |txn| txn.unsent(why))
     }
 }
@@ -55,7 +55,7 @@ pub(super) struct Unsent {
 
 impl Unsent {
     /// The transaction, once its accounts are known.
-    pub fn routed_txn(&self) -> Option<&Txn> {
+    pub(crate) fn routed_txn(&self) -> Option<&Txn> {
         self.work.txn().filter(|_| self.check.is_none())
     }
 
@@ -97,7 +97,7 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    pub fn push(&mut self, unsent: Unsent) {
+    pub(crate) fn push(&mut self, unsent: Unsent) {
         match &unsent.work {
             // A plain transfer needs neither a level nor a clock.
             Work::Txn(txn) if unsent.check.is_none() && txn.as_plain().is_some() => {
@@ -108,34 +108,34 @@ impl Admission {
     }
 
     /// Sets an operation aside until an event. Returns whether it is the first to wait for it.
-    pub fn park(&mut self, wait: Wait, unsent: Unsent) -> bool {
+    pub(crate) fn park(&mut self, wait: Wait, unsent: Unsent) -> bool {
         let parked = self.parked.entry(wait).or_default();
         parked.push(unsent);
         parked.len() == 1
     }
 
     /// Takes out the operations that waited for an event.
-    pub fn release(&mut self, wait: Wait) -> Vec<Unsent> {
+    pub(crate) fn release(&mut self, wait: Wait) -> Vec<Unsent> {
         self.parked.remove(&wait).unwrap_or_default()
     }
 
     /// The end of the earliest pause.
-    pub fn next_pause_end(&self) -> Option<Time> {
+    pub(crate) fn next_pause_end(&self) -> Option<Time> {
         if let Some((Wait::Pause(end), _)) = self.parked.first_key_value() { Some(*end) } else { None }
     }
 
     /// Whether an operation waits that neither a task nor a pause stands for.
-    pub fn has_waiting(&self) -> bool {
+    pub(crate) fn has_waiting(&self) -> bool {
         !self.queue.is_empty() || !self.batches.is_empty()
     }
 
     /// Whether no operation waits, apart from those that a task stands for.
-    pub fn is_at_rest(&self) -> bool {
+    pub(crate) fn is_at_rest(&self) -> bool {
         !self.has_waiting() && self.next_pause_end().is_none()
     }
 
     /// Whether a transaction waits that needs the coordinator's own session.
-    pub fn wants_session(&self) -> bool {
+    pub(crate) fn wants_session(&self) -> bool {
         !self.batches.is_empty() || self.queue.iter().any(Unsent::needs_session)
     }
 }

@@ -65,11 +65,11 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.plain.is_empty() && self.others.is_empty()
     }
 
-    pub fn push(&mut self, tag: u64, txn: Txn) {
+    pub(crate) fn push(&mut self, tag: u64, txn: Txn) {
         let participants = txn.participants().clone();
         if let Some(transfer) = txn.as_plain() {
             return self.push_plain(tag, transfer, participants);
@@ -81,7 +81,7 @@ impl Batches {
         }
     }
 
-    pub fn push_plain(&mut self, tag: u64, transfer: Transfer, participants: Participants) {
+    pub(crate) fn push_plain(&mut self, tag: u64, transfer: Transfer, participants: Participants) {
         self.plain.entry(participants).or_default().push(tag, transfer);
     }
 }

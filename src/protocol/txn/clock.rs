@@ -22,7 +22,7 @@ pub(super) struct ClockAges {
 }
 
 impl ClockAges {
-    pub fn new(limits: &Limits) -> ClockAges {
+    pub(crate) fn new(limits: &Limits) -> ClockAges {
         let attempt = Duration::from_millis(limits.attempt_ms);
         ClockAges { usable: attempt / 4, refreshed: attempt / 100, exact: attempt / 600 }
     }
@@ -30,7 +30,7 @@ impl ClockAges {
 
 /// The time of a shard, as a coordinator knows it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct KnownClock {
+pub(crate) struct KnownClock {
     pub now: ShardTime,
     /// Whether the shard remembers as many keys as it may.
     pub is_full: bool,
@@ -50,28 +50,28 @@ pub(super) struct ShardClock {
 }
 
 impl ShardClock {
-    pub fn known(&self) -> Option<KnownClock> {
+    pub(crate) fn known(&self) -> Option<KnownClock> {
         self.known
     }
 
     /// The earliest time at which the leader may be asked again.
-    pub fn next_question(&self) -> Time {
+    pub(crate) fn next_question(&self) -> Time {
         self.next_question
     }
 
     /// When the oldest open question was asked.
-    pub fn waiting_since(&self) -> Option<Time> {
+    pub(crate) fn waiting_since(&self) -> Option<Time> {
         self.questions.values().next().copied()
     }
 
-    pub fn asked(&mut self, now: Time, request: u64, pause: Duration) {
+    pub(crate) fn asked(&mut self, now: Time, request: u64, pause: Duration) {
         self.questions.insert(request, now);
         self.next_question = now + pause;
     }
 
     /// Notes an answer. A leader that was suspended answers late and with an old time, so the
     /// answer is as old as its question, and does not replace that to a later question.
-    pub fn answered(&mut self, request: u64, from: NodeId, now: ShardTime, is_full: bool) {
+    pub(crate) fn answered(&mut self, request: u64, from: NodeId, now: ShardTime, is_full: bool) {
         if let Some(at) = self.questions.remove(&request) {
             self.questions.retain(|other, _| *other > request);
             self.known = Some(KnownClock { now, is_full, at, from });
@@ -79,7 +79,7 @@ impl ShardClock {
     }
 
     /// Forgets the open questions that `is_lost` selects by their number and time.
-    pub fn forget(&mut self, is_lost: impl Fn(u64, Time) -> bool) {
+    pub(crate) fn forget(&mut self, is_lost: impl Fn(u64, Time) -> bool) {
         self.questions.retain(|request, at| !is_lost(*request, *at));
     }
 }

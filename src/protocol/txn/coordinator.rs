@@ -87,26 +87,26 @@ impl Coordinator {
     }
 
     /// The coordinator inside a server that only finishes the transactions of others.
-    pub fn recoverer(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
+    pub(crate) fn recoverer(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
         let sessions = SessionPool::for_recoverer();
         Coordinator { sessions, ..Coordinator::hosted(topology, timeouts, now) }
     }
 
     /// The coordinator that a server hosts for its own clients. Without clients it sends nothing to
     /// other servers.
-    pub fn hosted(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
+    pub(crate) fn hosted(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
         Coordinator { lazy: true, dormant: true, ..Coordinator::new(topology, timeouts, now) }
     }
 
     /// Reports each session that it opens for a client as used at once. Where room is needed,
     /// unused sessions expire first, and these clients may take long before they use theirs.
-    pub fn claiming(self) -> Coordinator {
+    pub(crate) fn claiming(self) -> Coordinator {
         Coordinator { sessions: self.sessions.claiming(), ..self }
     }
 
     /// Nobody lets this bank grow while the coordinator runs, so an account that it does not know
     /// is unknown to a shard without a majority, too.
-    pub fn alone(self) -> Coordinator {
+    pub(crate) fn alone(self) -> Coordinator {
         Coordinator { accounts: KnownAccounts::fixed(), ..self }
     }
 
@@ -121,7 +121,7 @@ impl Coordinator {
     }
 
     /// The tags of the operations that have these ids in a group in progress, in order.
-    pub fn tags_of(&self, range: Range) -> Option<&[u64]> {
+    pub(crate) fn tags_of(&self, range: Range) -> Option<&[u64]> {
         self.links.iter().find_map(|link| {
             let mut groups = link.unfinished.range((range.session, 0)..=(range.session, range.first));
             let group = self.groups.get(groups.next_back()?.1)?;
@@ -131,7 +131,7 @@ impl Coordinator {
     }
 
     /// The tag of the operation for which this request to a server reads a balance.
-    pub fn reader_of(&self, server: NodeId, request: u64) -> Option<u64> {
+    pub(crate) fn reader_of(&self, server: NodeId, request: u64) -> Option<u64> {
         let link = &self.links[self.topology.roster().shard_of(server).index()];
         let tasks = link.sent_reads.get(&request)?.tasks.iter();
         tasks.filter_map(|id| link.tasks.get(id)).find_map(|task| match task.kind {
@@ -141,7 +141,7 @@ impl Coordinator {
     }
 
     /// Whether all shards but one are known to have rules of this level or a higher one.
-    pub fn others_have_level(&self, except: ShardId, level: u32) -> bool {
+    pub(crate) fn others_have_level(&self, except: ShardId, level: u32) -> bool {
         self.links.iter().all(|link| link.shard == except || link.level.reaches(level))
     }
 

@@ -12,7 +12,7 @@ use crate::types::{Reason, ShardId, Time, Transfer};
 
 /// The decision on one transaction of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     Commit,
     Abort(Reason),
     /// No shard remembers the transaction, so its outcome is lost for good (T7).
@@ -23,7 +23,7 @@ pub enum Verdict {
 
 /// The answer that a client has received for one transaction so far.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Told {
+pub(crate) enum Told {
     Nothing,
     Unknown,
     Final,
@@ -56,7 +56,7 @@ pub(super) struct Group {
 }
 
 impl Group {
-    pub fn new(range: Range, participants: Vec<ShardId>, contents: Contents, tags: Vec<u64>) -> Group {
+    pub(crate) fn new(range: Range, participants: Vec<ShardId>, contents: Contents, tags: Vec<u64>) -> Group {
         let parts = participants.len();
         Group {
             range,
@@ -75,17 +75,17 @@ impl Group {
         }
     }
 
-    pub fn txn(&self, i: usize) -> Txn {
+    pub(crate) fn txn(&self, i: usize) -> Txn {
         self.contents.txn(i, &self.participants)
     }
 
-    pub fn index(&self, shard: ShardId) -> usize {
+    pub(crate) fn index(&self, shard: ShardId) -> usize {
         self.participants.iter().position(|p| *p == shard).expect("T1: only participants answer for a group")
     }
 
     /// The decision that the present votes determine for transaction `i`: an abort as soon as one
     /// vote is NO, a commit when all of them are YES (T2).
-    pub fn verdict(&self, i: usize) -> Option<Verdict> {
+    pub(crate) fn verdict(&self, i: usize) -> Option<Verdict> {
         let votes = || self.votes.iter().flatten().map(|statuses| statuses[i]);
         let across = self.participants.len() > 1;
         let yes = if across { Status::Yes } else { Status::Committed };
@@ -140,7 +140,7 @@ impl Group {
     }
 
     /// The answer to the client of transaction `i`.
-    pub fn outcome(&self, i: usize, verdict: Verdict) -> Outcome {
+    pub(crate) fn outcome(&self, i: usize, verdict: Verdict) -> Outcome {
         match verdict {
             Verdict::Commit => Outcome::Committed,
             Verdict::Abort(_) if self.name.is_some() && self.never_executed(i) => Outcome::Closed,
@@ -166,7 +166,7 @@ impl Group {
     }
 
     /// Answers the client of transaction `i`, unless it has had this answer or a final one.
-    pub fn tell(&mut self, i: usize, outcome: Outcome, out: &mut Output) {
+    pub(crate) fn tell(&mut self, i: usize, outcome: Outcome, out: &mut Output) {
         let Some(tag) = self.tags.get(i).copied() else { return };
         let told = if outcome == Outcome::Unknown { Told::Unknown } else { Told::Final };
         if self.told[i] != Told::Final && self.told[i] != told {
@@ -176,7 +176,7 @@ impl Group {
     }
 
     /// Like [`Group::tell`], for a group in which everything has committed, and much faster.
-    pub fn tell_committed(&mut self, out: &mut Output) {
+    pub(crate) fn tell_committed(&mut self, out: &mut Output) {
         let waiting = self.tags.iter().zip(&self.told).filter(|(_, told)| **told != Told::Final);
         let first_sent = self.first_sent;
         out.answers.extend(waiting.map(|(tag, _)| Answer {
@@ -189,17 +189,17 @@ impl Group {
 
     /// Whether a status tells the value of a register, or that the register will stay empty for
     /// good.
-    pub fn is_vote(status: Status) -> bool {
+    pub(crate) fn is_vote(status: Status) -> bool {
         !matches!(status, Status::Busy | Status::Done | Status::Invalid)
     }
 
     /// Whether this vote on a transaction across shards shows that its id belongs to another one.
-    pub fn is_foreign(vote: Status) -> bool {
+    pub(crate) fn is_foreign(vote: Status) -> bool {
         matches!(vote, Status::Committed | Status::Aborted(Reason::IdReused))
     }
 
     /// Whether transaction `i` is a NO only because its session was closed before any vote on it.
-    pub fn never_executed(&self, i: usize) -> bool {
+    pub(crate) fn never_executed(&self, i: usize) -> bool {
         let votes = || self.votes.iter().flatten().map(|statuses| statuses[i]);
         votes().any(|vote| vote == Status::Closed)
             && !votes().any(|vote| {
@@ -215,7 +215,7 @@ impl Group {
     }
 
     /// Whether transaction `i` failed only because others in progress hold money that it needs.
-    pub fn is_contended(&self, i: usize) -> bool {
+    pub(crate) fn is_contended(&self, i: usize) -> bool {
         let votes = || self.votes.iter().flatten().map(|statuses| statuses[i]);
         votes().any(|vote| vote == Status::Contended)
             && votes().all(|vote| {
@@ -225,28 +225,28 @@ impl Group {
 
     /// Whether transaction `i` may be submitted again under another id after it has failed: a
     /// coordinator chose its id, and its client has no answer yet.
-    pub fn may_repeat(&self, i: usize) -> bool {
+    pub(crate) fn may_repeat(&self, i: usize) -> bool {
         self.name.is_none() && !self.fencing && self.told[i] == Told::Nothing
     }
 
-    pub fn all_voted(&self) -> bool {
+    pub(crate) fn all_voted(&self) -> bool {
         self.votes.iter().all(Option::is_some)
     }
 
     /// Appends the blocks that ask a participant to execute the transactions, or to vote on them.
     /// Returns their number.
-    pub fn put_execute(&self, topology: &Topology, shard: ShardId, out: &mut Vec<u8>) -> usize {
+    pub(crate) fn put_execute(&self, topology: &Topology, shard: ShardId, out: &mut Vec<u8>) -> usize {
         self.contents.put(topology, self.range, &self.participants, shard, out)
     }
 
-    pub fn put_fence(&self, out: &mut Vec<u8>) {
+    pub(crate) fn put_fence(&self, out: &mut Vec<u8>) {
         match self.name {
             None => command::put_fence(out, self.range),
             Some(name) => command::named::put_fence(out, self.range, &[name]),
         }
     }
 
-    pub fn put_outcome(&self, out: &mut Vec<u8>) {
+    pub(crate) fn put_outcome(&self, out: &mut Vec<u8>) {
         let commits =
             self.commits.as_ref().expect("T2: an outcome is sent after the votes have determined it");
         let commits = command::bits(commits.iter().copied());
@@ -257,7 +257,7 @@ impl Group {
     }
 
     /// An upper bound for the size of the blocks of any task of this group.
-    pub fn block_bytes(&self) -> usize {
+    pub(crate) fn block_bytes(&self) -> usize {
         let count = self.range.count as usize;
         let outcome = command::transfers_bytes(count) + count.div_ceil(8);
         outcome.max(self.contents.bytes())

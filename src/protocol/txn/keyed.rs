@@ -56,31 +56,31 @@ pub(super) struct Key {
 
 impl Key {
     /// The key of these valid transfers.
-    pub fn new(topology: &Topology, text: Arc<[u8]>, transfers: &[Transfer]) -> Key {
+    pub(crate) fn new(topology: &Topology, text: Arc<[u8]>, transfers: &[Transfer]) -> Key {
         let (account, contents) = (bundle::payer(transfers), hash_contents(transfers));
         let home = topology.placement().home_of(account).expect("the transfers are valid");
         Key { account, home, text, contents, terms: None, losses: 0, was_late: false }
     }
 
     /// The shard that remembers the key.
-    pub fn home(&self) -> ShardId {
+    pub(crate) fn home(&self) -> ShardId {
         self.home
     }
 
     /// The form in which the key reaches that shard.
-    pub fn encoded(&self) -> Keyed<'_> {
+    pub(crate) fn encoded(&self) -> Keyed<'_> {
         let Terms { until, intent } = self.terms.expect("B3: no attempt leaves without its limit");
         Keyed { account: self.account, text: &self.text, contents: self.contents, until, intent }
     }
 
     /// Notes that the coordinator has accepted the request. A connection to the key's shard that
     /// ends from now on may mean that this machine has slept.
-    pub fn accepted(&mut self, links: &[ShardLink]) {
+    pub(crate) fn accepted(&mut self, links: &[ShardLink]) {
         self.losses = links[self.home.index()].losses;
     }
 
     /// Notes that an attempt was refused, and that another one follows.
-    pub fn refused(&mut self, was_late: bool) {
+    pub(crate) fn refused(&mut self, was_late: bool) {
         self.was_late = was_late;
     }
 
@@ -116,7 +116,7 @@ const TOO_LATE: Stop = Stop::Answer(Outcome::Unknown);
 
 impl Group {
     /// The answer to the client of transaction `i`, which was refused because of its key.
-    pub fn keyed_outcome(&self, i: usize, answer: KeyAnswer) -> Outcome {
+    pub(crate) fn keyed_outcome(&self, i: usize, answer: KeyAnswer) -> Outcome {
         let only_known = self.contents.key(i).is_some_and(|key| key.encoded().until == ONLY_KNOWN);
         match answer {
             KeyAnswer::Done => Outcome::Committed,
@@ -128,13 +128,13 @@ impl Group {
     }
 
     /// Whether the leader may have refused transaction `i` for lack of room for its key.
-    pub fn may_lack_room(&self, i: usize) -> bool {
+    pub(crate) fn may_lack_room(&self, i: usize) -> bool {
         self.key_answer(i) == Some(KeyAnswer::Late)
             && self.contents.key(i).is_some_and(|key| key.encoded().may_take_key())
     }
 
     /// What the key says about transaction `i`, if it is a NO because of that.
-    pub fn key_answer(&self, i: usize) -> Option<KeyAnswer> {
+    pub(crate) fn key_answer(&self, i: usize) -> Option<KeyAnswer> {
         self.votes.iter().flatten().find_map(|statuses| match statuses[i] {
             Status::Keyed(answer) => Some(answer),
             _ => None,

@@ -29,18 +29,18 @@ pub(super) struct KnownLevel {
 }
 
 impl KnownLevel {
-    pub fn reaches(&self, level: u32) -> bool {
+    pub(crate) fn reaches(&self, level: u32) -> bool {
         self.highest >= level
     }
 
     /// A leader has answered the probe with this number.
-    pub fn reported(&mut self, probe: u64, level: u32) {
+    pub(crate) fn reported(&mut self, probe: u64, level: u32) {
         self.highest = self.highest.max(level);
         self.last_probe = self.last_probe.max(probe);
         self.forget_question();
     }
 
-    pub fn forget_question(&mut self) {
+    pub(crate) fn forget_question(&mut self) {
         self.waiting_since = None;
     }
 }

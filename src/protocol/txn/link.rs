@@ -8,11 +8,11 @@ use crate::protocol::txn::levels::KnownLevel;
 use crate::protocol::txn::servers::Servers;
 use crate::types::{AccountId, NodeId, Session, ShardId, Time, TxnId};
 
-pub type TaskId = u64;
+pub(crate) type TaskId = u64;
 
 /// A task that one shard has to answer.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Task {
+pub(crate) struct Task {
     pub kind: TaskKind,
     /// How many copies were sent and not refused. While there is one, the task may take effect
     /// (T8).
@@ -23,7 +23,7 @@ pub struct Task {
 /// The kinds of tasks, in the order in which they are sent. Outcomes come first, because other
 /// tasks may meet their locks (T3).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum TaskKind {
+pub(crate) enum TaskKind {
     Outcome {
         group: u64,
     },
@@ -56,7 +56,7 @@ pub enum TaskKind {
 
 /// A question about a shard's state.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Question {
+pub(crate) enum Question {
     Balance(AccountId),
     FullBalance(AccountId),
     /// Whether there is such an account. A `local` read waits for nothing, but may be outdated.
@@ -70,7 +70,7 @@ pub enum Question {
 }
 
 impl TaskKind {
-    pub fn group(self) -> Option<u64> {
+    pub(crate) fn group(self) -> Option<u64> {
         match self {
             TaskKind::Outcome { group } | TaskKind::Fence { group } | TaskKind::Execute { group } => {
                 Some(group)
@@ -87,7 +87,7 @@ impl TaskKind {
 
 /// A request on its way to a server.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct SentRequest {
+pub(crate) struct SentRequest {
     pub to: NodeId,
     /// When the request counts as lost.
     pub until: Time,
@@ -103,13 +103,16 @@ pub struct SentRequest {
 
 impl SentRequest {
     /// The number of results that the response must have.
-    pub fn block_count(&self) -> usize {
+    pub(crate) fn block_count(&self) -> usize {
         self.marks + self.blocks.iter().sum::<usize>()
     }
 
     /// Pairs each task with its result. A task with one block for each of its transactions gets the
     /// result that a single block for all of them would have.
-    pub fn results_by_task(&self, results: Vec<BlockResult>) -> impl Iterator<Item = (TaskId, BlockResult)> {
+    pub(crate) fn results_by_task(
+        &self,
+        results: Vec<BlockResult>,
+    ) -> impl Iterator<Item = (TaskId, BlockResult)> {
         let mut results = results.into_iter().skip(self.marks);
         self.tasks.iter().zip(&self.blocks).map_while(move |(id, blocks)| {
             if *blocks == 1 {
@@ -168,7 +171,7 @@ pub(super) struct ShardLink {
 const LATE_MAX: usize = 1024;
 
 impl ShardLink {
-    pub fn new(shard: ShardId, servers: impl Iterator<Item = NodeId>, now: Time) -> ShardLink {
+    pub(crate) fn new(shard: ShardId, servers: impl Iterator<Item = NodeId>, now: Time) -> ShardLink {
         ShardLink {
             shard,
             servers: Servers::new(servers, now),
@@ -190,21 +193,21 @@ impl ShardLink {
         }
     }
 
-    pub fn add(&mut self, id: TaskId, kind: TaskKind) {
+    pub(crate) fn add(&mut self, id: TaskId, kind: TaskKind) {
         self.tasks.insert(id, Task { kind, copies: 0, in_flight: false });
         self.ready.insert((kind, id));
         self.by_group.extend(kind.group().map(|group| (group, id)));
     }
 
     /// Sets the number of copies of a task that replaces another one.
-    pub fn set_copies(&mut self, id: TaskId, copies: u32) {
+    pub(crate) fn set_copies(&mut self, id: TaskId, copies: u32) {
         if let Some(task) = self.tasks.get_mut(&id) {
             task.copies = copies;
         }
     }
 
     /// Removes a task that was answered or that nobody waits for.
-    pub fn remove(&mut self, id: TaskId) -> Option<Task> {
+    pub(crate) fn remove(&mut self, id: TaskId) -> Option<Task> {
         let task = self.tasks.remove(&id)?;
         self.ready.remove(&(task.kind, id));
         if let Some(group) = task.kind.group() {
@@ -214,26 +217,26 @@ impl ShardLink {
     }
 
     /// Removes every task of this kind with the same contents.
-    pub fn remove_all(&mut self, kind: TaskKind) {
+    pub(crate) fn remove_all(&mut self, kind: TaskKind) {
         while let Some(id) = self.tasks.iter().find(|(_, task)| task.kind == kind).map(|(id, _)| *id) {
             self.remove(id);
         }
     }
 
     /// Removes every task of a group.
-    pub fn remove_group(&mut self, group: u64) {
+    pub(crate) fn remove_group(&mut self, group: u64) {
         while let Some(id) = self.task_of(group, |_| true) {
             self.remove(id);
         }
     }
 
     /// The number of tasks that belong to groups.
-    pub fn group_tasks(&self) -> usize {
+    pub(crate) fn group_tasks(&self) -> usize {
         self.by_group.len()
     }
 
     /// Makes a sent task wait again. `refused` tells that this copy was not proposed.
-    pub fn requeue(&mut self, id: TaskId, refused: bool) {
+    pub(crate) fn requeue(&mut self, id: TaskId, refused: bool) {
         if let Some(task) = self.tasks.get_mut(&id) {
             task.in_flight = false;
             task.copies -= u32::from(refused);
@@ -243,13 +246,13 @@ impl ShardLink {
 
     /// The first sequence number and the id of the oldest unfinished group of a session at this
     /// shard. The sequence number is the session's mark (T7).
-    pub fn oldest(&self, session: Session) -> Option<(u64, u64)> {
+    pub(crate) fn oldest(&self, session: Session) -> Option<(u64, u64)> {
         let mut groups = self.unfinished.range((session, 0)..=(session, u64::MAX));
         groups.next().map(|((_, first), group)| (*first, *group))
     }
 
     /// Sessions with unfinished groups at this shard.
-    pub fn unfinished_sessions(&self) -> BTreeSet<Session> {
+    pub(crate) fn unfinished_sessions(&self) -> BTreeSet<Session> {
         let mut sessions = BTreeSet::new();
         let mut from = (Session(0), 0);
         while let Some(((session, _), _)) = self.unfinished.range(from..).next() {
@@ -260,18 +263,18 @@ impl ShardLink {
     }
 
     /// The number of requests for statements that are on their way.
-    pub fn statements_sent(&self) -> usize {
+    pub(crate) fn statements_sent(&self) -> usize {
         let tasks = self.sent_reads.values().flat_map(|sent| &sent.tasks).filter_map(|id| self.tasks.get(id));
         tasks.filter(|t| matches!(t.kind, TaskKind::Read { question: Question::Statement(..), .. })).count()
     }
 
     /// Takes out a request that was answered or given up.
-    pub fn take_sent(&mut self, request: u64) -> Option<SentRequest> {
+    pub(crate) fn take_sent(&mut self, request: u64) -> Option<SentRequest> {
         self.sent.remove(&request).or_else(|| self.sent_reads.remove(&request))
     }
 
     /// Remembers a request that counts as lost. The oldest ones are forgotten first.
-    pub fn keep_late(&mut self, request: u64, sent: SentRequest) {
+    pub(crate) fn keep_late(&mut self, request: u64, sent: SentRequest) {
         self.late.insert(request, sent);
         while self.late.len() > LATE_MAX {
             self.late.pop_first();
@@ -279,7 +282,7 @@ impl ShardLink {
     }
 
     /// The numbers of the requests to `server`, or without one, of the requests that have expired.
-    pub fn lost(&self, now: Time, server: Option<NodeId>) -> Vec<u64> {
+    pub(crate) fn lost(&self, now: Time, server: Option<NodeId>) -> Vec<u64> {
         let over = |(request, s): (&u64, &SentRequest)| (s.until <= now).then_some(*request);
         match server {
             Some(server) => {
@@ -294,7 +297,7 @@ impl ShardLink {
     }
 
     /// Replaces a waiting task by another one of the same group.
-    pub fn replace(&mut self, id: TaskId, kind: TaskKind) {
+    pub(crate) fn replace(&mut self, id: TaskId, kind: TaskKind) {
         if let Some(task) = self.tasks.get_mut(&id) {
             self.ready.remove(&(task.kind, id));
             *task = Task { kind, copies: 0, in_flight: false };
@@ -302,20 +305,20 @@ impl ShardLink {
         }
     }
 
-    pub fn task_of(&self, group: u64, wanted: impl Fn(TaskKind) -> bool) -> Option<TaskId> {
+    pub(crate) fn task_of(&self, group: u64, wanted: impl Fn(TaskKind) -> bool) -> Option<TaskId> {
         let ids = self.by_group.range((group, 0)..=(group, TaskId::MAX)).map(|(_, id)| *id);
         ids.into_iter().find(|id| wanted(self.tasks[id].kind))
     }
 
     /// Starts to look for the leader. `next_request` is the number of the next request.
-    pub fn search(&mut self, now: Time, next_request: u64) {
+    pub(crate) fn search(&mut self, now: Time, next_request: u64) {
         self.sent_marks.clear();
         self.level.forget_question();
         self.servers.search(now, next_request);
     }
 
     /// A connection to a server was opened or closed.
-    pub fn connected(&mut self, server: NodeId, connected: bool) {
+    pub(crate) fn connected(&mut self, server: NodeId, connected: bool) {
         if !connected {
             self.late.retain(|_, sent| sent.to != server);
             self.clock.forget(|_, _| true);
@@ -325,12 +328,12 @@ impl ShardLink {
         self.servers.connected(server, connected);
     }
 
-    pub fn leader(&self) -> Option<NodeId> {
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         self.servers.leader()
     }
 
     /// Whether there is no task for this shard and no request on its way.
-    pub fn is_quiet(&self) -> bool {
+    pub(crate) fn is_quiet(&self) -> bool {
         self.tasks.is_empty()
             && self.sent.is_empty()
             && self.sent_reads.is_empty()
@@ -339,7 +342,7 @@ impl ShardLink {
     }
 
     /// When this link needs a turn even if nothing arrives. `idle` links do not probe.
-    pub fn next_deadline(&self, idle: bool) -> Option<Time> {
+    pub(crate) fn next_deadline(&self, idle: bool) -> Option<Time> {
         let lost = [&self.sent, &self.sent_reads]
             .into_iter()
             .filter_map(|s| s.values().next())

@@ -81,10 +81,11 @@ mod turn;
 mod unavailable;
 
 pub use coordinator::Coordinator;
-pub use io::{Answer, Event, Found, Input, Op, Outcome, Output};
+pub(crate) use io::Answer;
+pub use io::{Event, Found, Input, Op, Outcome, Output};
 
-pub use named::SIGNS_OF_LIFE;
-pub use servers::Reach;
+pub(crate) use named::SIGNS_OF_LIFE;
+pub(crate) use servers::Reach;
 
 #[cfg(test)]
 mod tests;

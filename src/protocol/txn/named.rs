@@ -20,11 +20,11 @@ use crate::types::{Reason, Session, ShardId, Time, TxnId};
 /// How many times the issuer of a session hears that it is in use, within the time after which an
 /// idle session expires. Sessions that were idle for an eighth of that time may have to make room
 /// for others, so the issuer has to hear of a used one more often.
-pub const SIGNS_OF_LIFE: u32 = 16;
+pub(crate) const SIGNS_OF_LIFE: u32 = 16;
 
 impl Coordinator {
     /// The highest sequence number that a client may choose in a session.
-    pub fn named_max(&self) -> u64 {
+    pub(crate) fn named_max(&self) -> u64 {
         named_window(self.limits.session_window)
     }
 

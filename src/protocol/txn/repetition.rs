@@ -64,7 +64,7 @@ impl Repetitions {
     }
 
     /// Completes the answers to transfers that were repeated.
-    pub fn answered(&mut self, answers: &mut [Answer]) {
+    pub(crate) fn answered(&mut self, answers: &mut [Answer]) {
         if self.attempts.is_empty() {
             return;
         }
@@ -80,7 +80,7 @@ impl Repetitions {
 
 impl Coordinator {
     /// How often this coordinator has repeated a transfer.
-    pub fn repetitions(&self) -> u64 {
+    pub(crate) fn repetitions(&self) -> u64 {
         self.repetitions.count
     }
 

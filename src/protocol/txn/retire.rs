@@ -35,19 +35,19 @@ pub(super) struct Retirement {
 }
 
 impl Retirement {
-    pub fn put_expire(&self, session: Session, out: &mut Vec<u8>) {
+    pub(crate) fn put_expire(&self, session: Session, out: &mut Vec<u8>) {
         match self.expired_around {
             Some(span) => command::put_expire_span(out, session, span),
             None => command::put_expire(out, session, &self.live),
         }
     }
 
-    pub fn is_begun(&self) -> bool {
+    pub(crate) fn is_begun(&self) -> bool {
         !self.clean.is_empty()
     }
 
     /// An upper bound for the size of any block of this retirement.
-    pub fn block_bytes(&self) -> usize {
+    pub(crate) fn block_bytes(&self) -> usize {
         64 + self.live.len() * size_of::<u64>()
     }
 }
@@ -76,7 +76,7 @@ impl Coordinator {
     }
 
     /// An upper bound for the bytes that all present retirements may still send to any one shard.
-    pub fn retiring_bytes(&self) -> u64 {
+    pub(crate) fn retiring_bytes(&self) -> u64 {
         self.retiring.values().map(|retirement| retirement.block_bytes() as u64).sum()
     }
 

@@ -36,7 +36,7 @@ struct Server {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Servers {
+pub(crate) struct Servers {
     pub reach: Reach,
     /// The server to ask first. If there is no leader, this server campaigns.
     pub hint: NodeId,
@@ -49,7 +49,7 @@ pub struct Servers {
 }
 
 impl Servers {
-    pub fn new(servers: impl Iterator<Item = NodeId>, now: Time) -> Servers {
+    pub(crate) fn new(servers: impl Iterator<Item = NodeId>, now: Time) -> Servers {
         let servers: BTreeMap<NodeId, Server> = servers.map(|s| (s, Server::default())).collect();
         Servers {
             reach: Reach::Searching,
@@ -61,7 +61,7 @@ impl Servers {
         }
     }
 
-    pub fn leader(&self) -> Option<NodeId> {
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         match self.reach {
             Reach::Leader { server, .. } => Some(server),
             _ => None,
@@ -70,7 +70,7 @@ impl Servers {
 
     /// Starts to ask all servers who leads. Answers to requests before `next_request` do not count
     /// any more.
-    pub fn search(&mut self, now: Time, next_request: u64) {
+    pub(crate) fn search(&mut self, now: Time, next_request: u64) {
         self.first_current_probe = next_request;
         self.reach = Reach::Searching;
         self.search_since = now;
@@ -84,11 +84,11 @@ impl Servers {
         self.servers.contains_key(&server)
     }
 
-    pub fn is_connected(&self, server: NodeId) -> bool {
+    pub(crate) fn is_connected(&self, server: NodeId) -> bool {
         self.servers.get(&server).is_some_and(|server| server.connected)
     }
 
-    pub fn connected(&mut self, server: NodeId, connected: bool) {
+    pub(crate) fn connected(&mut self, server: NodeId, connected: bool) {
         if let Some(s) = self.servers.get_mut(&server) {
             *s = Server { connected, ..Server::default() };
             if connected {
@@ -99,7 +99,7 @@ impl Servers {
 
     /// Handles the report of a server that a majority confirmed as leader after `request` arrived.
     /// Returns whether this is news.
-    pub fn found(&mut self, request: u64, server: NodeId, ballot: Ballot, decided: Slot) -> bool {
+    pub(crate) fn found(&mut self, request: u64, server: NodeId, ballot: Ballot, decided: Slot) -> bool {
         let newer = match self.reach {
             Reach::Leader { ballot: known, .. } => ballot > known,
             _ => true,
@@ -112,7 +112,7 @@ impl Servers {
     }
 
     /// A server that does not lead has answered a probe.
-    pub fn probe_refused(&mut self, now: Time, server: NodeId, why: &Refusal) {
+    pub(crate) fn probe_refused(&mut self, now: Time, server: NodeId, why: &Refusal) {
         if let Some(s) = self.servers.get_mut(&server) {
             s.answered = Some(now);
             s.no_quorum = *why == Refusal::NoQuorum;
@@ -121,7 +121,7 @@ impl Servers {
 
     /// The servers to probe now, and whether each is connected. The list is empty until the next
     /// probe is due.
-    pub fn probes(&mut self, now: Time, timeouts: &Timeouts) -> Vec<(NodeId, bool)> {
+    pub(crate) fn probes(&mut self, now: Time, timeouts: &Timeouts) -> Vec<(NodeId, bool)> {
         if self.leader().is_some() || self.probe_due > now {
             return Vec::new();
         }
@@ -149,12 +149,12 @@ impl Servers {
 
     /// Whether a server without a leader should campaign when this probe reaches it. The preferred
     /// server campaigns at once, the others only if that did not help.
-    pub fn may_campaign(&self, now: Time, server: NodeId, timeouts: &Timeouts) -> bool {
+    pub(crate) fn may_campaign(&self, now: Time, server: NodeId, timeouts: &Timeouts) -> bool {
         server == self.hint || now.since(self.search_since) >= timeouts.election()
     }
 
     /// Whether the search has shown that the shard cannot have a leader (T8).
-    pub fn lacks_quorum(&self, now: Time, timeouts: &Timeouts) -> bool {
+    pub(crate) fn lacks_quorum(&self, now: Time, timeouts: &Timeouts) -> bool {
         let waited = now.since(self.search_since);
         // Followers need this long to miss their leader and to ask each other.
         if self.reach != Reach::Searching || waited < timeouts.election() * 2 {
@@ -168,7 +168,7 @@ impl Servers {
     }
 
     /// When the next probe is due, `None` while a leader is known.
-    pub fn next_probe(&self) -> Option<Time> {
+    pub(crate) fn next_probe(&self) -> Option<Time> {
         self.leader().is_none().then_some(self.probe_due)
     }
 }

@@ -51,7 +51,7 @@ pub(super) struct SessionPool {
 }
 
 impl SessionPool {
-    pub fn new() -> SessionPool {
+    pub(crate) fn new() -> SessionPool {
         SessionPool {
             own: OwnSession::Missing,
             next_seq: 1,
@@ -65,46 +65,46 @@ impl SessionPool {
         }
     }
 
-    pub fn for_recoverer() -> SessionPool {
+    pub(crate) fn for_recoverer() -> SessionPool {
         SessionPool { own: OwnSession::NotNeeded, ..SessionPool::new() }
     }
 
-    pub fn claiming(self) -> SessionPool {
+    pub(crate) fn claiming(self) -> SessionPool {
         SessionPool { claims: true, ..self }
     }
 
     // ---- the coordinator's own session ----
 
-    pub fn own(&self) -> Option<Session> {
+    pub(crate) fn own(&self) -> Option<Session> {
         match self.own {
             OwnSession::Open(session) => Some(session),
             _ => None,
         }
     }
 
-    pub fn next_seq(&self) -> u64 {
+    pub(crate) fn next_seq(&self) -> u64 {
         self.next_seq
     }
 
     /// Assigns the next sequence numbers of the own session.
-    pub fn take_range(&mut self, session: Session, count: usize) -> Range {
+    pub(crate) fn take_range(&mut self, session: Session, count: usize) -> Range {
         let range = Range { session, first: self.next_seq, count: count as u32 };
         self.next_seq += u64::from(range.count);
         range
     }
 
-    pub fn opened(&mut self, session: Session) {
+    pub(crate) fn opened(&mut self, session: Session) {
         self.own = OwnSession::Open(session);
         self.no_room_since = None;
     }
 
     /// The request for a session was refused. Another shard may be asked at once.
-    pub fn request_failed(&mut self) {
+    pub(crate) fn request_failed(&mut self) {
         self.own = OwnSession::Missing;
     }
 
     /// A shard cannot be reached. It may be the one that was asked for a session.
-    pub fn shard_lost(&mut self, shard: ShardId) {
+    pub(crate) fn shard_lost(&mut self, shard: ShardId) {
         if self.own == OwnSession::Requested(shard) {
             self.own = OwnSession::Missing;
         }
@@ -117,17 +117,17 @@ impl SessionPool {
     }
 
     /// Whether transfers have waited for `patience` because no shard had room for a session.
-    pub fn is_hopeless(&self, now: Time, patience: Duration) -> bool {
+    pub(crate) fn is_hopeless(&self, now: Time, patience: Duration) -> bool {
         self.no_room_since.is_some_and(|since| since + patience <= now)
     }
 
     /// No transfer waits for a session any more.
-    pub fn not_wanted(&mut self) {
+    pub(crate) fn not_wanted(&mut self) {
         self.no_room_since = None;
     }
 
     /// While transfers wait: when to ask for a session, or to give up.
-    pub fn next_deadline(&self, patience: Duration) -> Option<Time> {
+    pub(crate) fn next_deadline(&self, patience: Duration) -> Option<Time> {
         let ask = (self.own == OwnSession::Missing).then_some(self.ask_after);
         ask.into_iter().chain(self.no_room_since.map(|since| since + patience)).min()
     }
@@ -135,44 +135,44 @@ impl SessionPool {
     // ---- sessions of clients ----
 
     /// The shards that could not open a session for the client with this tag.
-    pub fn shards_tried(&mut self, tag: u64) -> &mut BTreeSet<ShardId> {
+    pub(crate) fn shards_tried(&mut self, tag: u64) -> &mut BTreeSet<ShardId> {
         self.opening.entry(tag).or_default()
     }
 
     /// Ends the search for a session. Returns whether any shard was tried.
-    pub fn end_opening(&mut self, tag: u64) -> bool {
+    pub(crate) fn end_opening(&mut self, tag: u64) -> bool {
         self.opening.remove(&tag).is_some_and(|tried| !tried.is_empty())
     }
 
-    pub fn claims(&self) -> bool {
+    pub(crate) fn claims(&self) -> bool {
         self.claims
     }
 
-    pub fn remember(&mut self, now: Time, session: Session) {
+    pub(crate) fn remember(&mut self, now: Time, session: Session) {
         if self.known.len() >= KNOWN_SESSIONS {
             self.known.pop_first();
         }
         self.known.insert(session, now);
     }
 
-    pub fn forget(&mut self, session: Session) {
+    pub(crate) fn forget(&mut self, session: Session) {
         self.known.remove(&session);
     }
 
     /// When the issuer of a known session last heard that it is in use.
-    pub fn last_touched(&self, session: Session) -> Option<Time> {
+    pub(crate) fn last_touched(&self, session: Session) -> Option<Time> {
         self.known.get(&session).copied()
     }
 
-    pub fn is_touching(&self, session: Session) -> bool {
+    pub(crate) fn is_touching(&self, session: Session) -> bool {
         self.touching.contains(&session)
     }
 
-    pub fn begin_touch(&mut self, session: Session) {
+    pub(crate) fn begin_touch(&mut self, session: Session) {
         self.touching.insert(session);
     }
 
-    pub fn end_touch(&mut self, session: Session) {
+    pub(crate) fn end_touch(&mut self, session: Session) {
         self.touching.remove(&session);
     }
 }

@@ -25,7 +25,7 @@ pub(super) enum Participants {
 }
 
 impl Participants {
-    pub fn pair((from, to): (ShardId, ShardId)) -> Participants {
+    pub(crate) fn pair((from, to): (ShardId, ShardId)) -> Participants {
         Participants::Pair([from.min(to), from.max(to)])
     }
 
@@ -91,7 +91,7 @@ impl Body {
     }
 
     /// The form in the log, for a transaction that begins at this time of the payer's shard.
-    pub fn intent(&self, now: ShardTime) -> Intent {
+    pub(crate) fn intent(&self, now: ShardTime) -> Intent {
         match self {
             Body::Transfer(_) | Body::Transfers(_) => Intent::Pay,
             Body::Hold { ttl_ms, .. } => Intent::Hold { ms: now + ttl_ms },
@@ -135,12 +135,20 @@ pub(super) struct Txn {
 
 impl Txn {
     /// A single transfer, under the id that its client chose, if there is one.
-    pub fn transfer(topology: &Topology, id: Option<TxnId>, transfer: Transfer) -> Result<Txn, Reason> {
+    pub(crate) fn transfer(
+        topology: &Topology,
+        id: Option<TxnId>,
+        transfer: Transfer,
+    ) -> Result<Txn, Reason> {
         Txn::without_key(topology, id, Body::Transfer(transfer))
     }
 
     /// One or more transfers that take effect together, under their client's id, if there is one.
-    pub fn transfers(topology: &Topology, id: Option<TxnId>, all: Arc<[Transfer]>) -> Result<Txn, Reason> {
+    pub(crate) fn transfers(
+        topology: &Topology,
+        id: Option<TxnId>,
+        all: Arc<[Transfer]>,
+    ) -> Result<Txn, Reason> {
         Txn::without_key(topology, id, Body::new(all, Intent::Pay))
     }
 
@@ -150,7 +158,7 @@ impl Txn {
     }
 
     /// A transaction with a key. Only these may concern a reservation.
-    pub fn keyed(
+    pub(crate) fn keyed(
         topology: &Topology,
         key: Arc<[u8]>,
         transfers: Arc<[Transfer]>,
@@ -162,37 +170,37 @@ impl Txn {
         Ok(Txn { body, identity: Identity::Key(key), participants })
     }
 
-    pub fn participants(&self) -> &Participants {
+    pub(crate) fn participants(&self) -> &Participants {
         &self.participants
     }
 
     /// The accounts that have to exist.
-    pub fn accounts(&self) -> impl Iterator<Item = AccountId> + '_ {
+    pub(crate) fn accounts(&self) -> impl Iterator<Item = AccountId> + '_ {
         let is_void = matches!(self.body, Body::Void(_));
         self.body.transfers().iter().flat_map(move |t| [t.from, if is_void { t.from } else { t.to }])
     }
 
     /// The id, if the client chose it.
-    pub fn id(&self) -> Option<TxnId> {
+    pub(crate) fn id(&self) -> Option<TxnId> {
         if let Identity::Id(id) = self.identity { Some(id) } else { None }
     }
 
     /// The name for which the id stands, if the client chose it (T1).
-    pub fn name(&self) -> Option<Transfer> {
+    pub(crate) fn name(&self) -> Option<Transfer> {
         self.id().map(|_| bundle::name(self.body.transfers()))
     }
 
-    pub fn key(&self) -> Option<&Key> {
+    pub(crate) fn key(&self) -> Option<&Key> {
         if let Identity::Key(key) = &self.identity { Some(key) } else { None }
     }
 
     /// The key, whose state changes from attempt to attempt, and the body for which it stands.
-    pub fn key_mut(&mut self) -> Option<(&mut Key, &Body)> {
+    pub(crate) fn key_mut(&mut self) -> Option<(&mut Key, &Body)> {
         if let Identity::Key(key) = &mut self.identity { Some((key, &self.body)) } else { None }
     }
 
     /// The transfer, if this is a *plain* one: a single transfer without an id or a key.
-    pub fn as_plain(&self) -> Option<Transfer> {
+    pub(crate) fn as_plain(&self) -> Option<Transfer> {
         match (&self.body, &self.identity) {
             (Body::Transfer(transfer), Identity::Anonymous) => Some(*transfer),
             _ => None,
@@ -200,14 +208,14 @@ impl Txn {
     }
 
     /// The level of rules that all participants need.
-    pub fn level(&self) -> u32 {
+    pub(crate) fn level(&self) -> u32 {
         if matches!(self.body, Body::Transfer(_)) && self.key().is_none() { 0 } else { BUNDLES }
     }
 
     /// The answer if this coordinator gives up before any shard has proposed its copy (T8). An
     /// abort is definite only if no other copy can exist. A client with an id or a key may have
     /// submitted the transaction before, here or elsewhere.
-    pub fn unsent(&self, why: Reason) -> Outcome {
+    pub(crate) fn unsent(&self, why: Reason) -> Outcome {
         match self.identity {
             Identity::Anonymous => Outcome::Aborted(why),
             Identity::Id(_) | Identity::Key(_) => Outcome::Unknown,
@@ -250,7 +258,7 @@ pub(super) enum Contents {
 impl Contents {
     /// How many of the first transactions fit into a request of this size. The first one always
     /// does.
-    pub fn fitting(txns: &[Txn], frame_bytes: usize) -> usize {
+    pub(crate) fn fitting(txns: &[Txn], frame_bytes: usize) -> usize {
         let mut bytes = 0;
         let overflows = |txn: &Txn| {
             bytes += txn.block_bytes();
@@ -260,7 +268,7 @@ impl Contents {
     }
 
     /// Transaction `i` of a group with these participants.
-    pub fn txn(&self, i: usize, participants: &[ShardId]) -> Txn {
+    pub(crate) fn txn(&self, i: usize, participants: &[ShardId]) -> Txn {
         match self {
             Contents::Plain(transfers) => Txn {
                 body: Body::Transfer(transfers[i]),
@@ -271,12 +279,12 @@ impl Contents {
         }
     }
 
-    pub fn key(&self, i: usize) -> Option<&Key> {
+    pub(crate) fn key(&self, i: usize) -> Option<&Key> {
         if let Contents::Txns(txns) = self { txns[i].key() } else { None }
     }
 
     /// An upper bound for the size of all blocks that [`Contents::put`] appends.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         match self {
             Contents::Plain(transfers) => command::transfers_bytes(transfers.len()),
             Contents::Txns(txns) => txns.iter().map(Txn::block_bytes).sum(),
@@ -285,7 +293,7 @@ impl Contents {
 
     /// Appends the blocks that ask `shard` to execute the transactions, or to vote on them. Returns
     /// the number of blocks.
-    pub fn put(
+    pub(crate) fn put(
         &self,
         topology: &Topology,
         range: Range,

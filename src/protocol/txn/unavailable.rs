@@ -28,7 +28,7 @@ impl Coordinator {
     }
 
     /// Why a shard cannot execute this operation at present, if the coordinator knows a reason.
-    pub fn trouble(&self, now: Time, op: &Op) -> Option<Reason> {
+    pub(crate) fn trouble(&self, now: Time, op: &Op) -> Option<Reason> {
         let accounts = op.transfers().iter().flat_map(|t| [t.from, t.to]);
         let shards: Vec<ShardId> =
             accounts.filter_map(|account| self.topology.placement().home_of(account)).collect();

@@ -120,7 +120,7 @@ impl Gateway {
     // ---- operations of programs ----
 
     /// Carries out an operation for a program without a coordinator of its own.
-    pub fn call(&mut self, now: Time, conns: &mut Conns, token: usize, call: Call) {
+    pub(crate) fn call(&mut self, now: Time, conns: &mut Conns, token: usize, call: Call) {
         let Call { tag, op } = call;
         let result = match conns.login(token).cloned() {
             Err(why) => CallResult::Denied(why),

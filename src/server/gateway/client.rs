@@ -47,12 +47,12 @@ pub(super) struct RespClient {
 }
 
 impl RespClient {
-    pub fn at(remote: Option<SocketAddr>) -> RespClient {
+    pub(crate) fn at(remote: Option<SocketAddr>) -> RespClient {
         RespClient { remote, ..RespClient::default() }
     }
 
     /// The rights of the client: those of its password, or else of its certificate.
-    pub fn present_login(
+    pub(crate) fn present_login(
         &self,
         security: Option<&Security>,
         certified: Result<Login, String>,
@@ -66,12 +66,12 @@ impl RespClient {
     }
 
     /// The number of the next request.
-    pub fn next_number(&self) -> u64 {
+    pub(crate) fn next_number(&self) -> u64 {
         self.answered + self.replies.len() as u64
     }
 
     /// Gives the reply to this request the version that is in force now.
-    pub fn answer_in_new_form(&mut self, number: u64) {
+    pub(crate) fn answer_in_new_form(&mut self, number: u64) {
         let place = number.checked_sub(self.answered).and_then(|n| self.replies.get_mut(n as usize));
         if let Some((protocol, _)) = place {
             *protocol = self.protocol;
@@ -79,12 +79,12 @@ impl RespClient {
     }
 
     /// Reserves the place of the reply to the latest request, or fills it if the reply is known.
-    pub fn queue(&mut self, reply: Option<Reply>) {
+    pub(crate) fn queue(&mut self, reply: Option<Reply>) {
         self.replies.push_back((self.protocol, reply));
     }
 
     /// Puts a reply into its place. Returns whether that place exists.
-    pub fn answer(&mut self, number: u64, reply: Reply) -> bool {
+    pub(crate) fn answer(&mut self, number: u64, reply: Reply) -> bool {
         let place = number.checked_sub(self.answered).and_then(|n| self.replies.get_mut(n as usize));
         place.map(|(_, place)| *place = Some(reply)).is_some()
     }
@@ -92,7 +92,7 @@ impl RespClient {
     /// Whether the connection may ask for a statement of so many lines. Together, they would take
     /// too much memory if the client did not read them. If many are in progress, only clients with
     /// few of them may.
-    pub fn expects(&mut self, lines: u32, are_many: bool) -> bool {
+    pub(crate) fn expects(&mut self, lines: u32, are_many: bool) -> bool {
         let all: u32 = self.statements.iter().map(|(_, lines)| lines).sum();
         let may = all + lines <= MAX_STATEMENT_LINES && (!are_many || self.statements.len() < GRANTED);
         if may {
@@ -102,13 +102,13 @@ impl RespClient {
     }
 
     /// Whether the next reply is known.
-    pub fn has_reply(&self) -> bool {
+    pub(crate) fn has_reply(&self) -> bool {
         matches!(self.replies.front(), Some((_, Some(_))))
     }
 
     /// Appends replies that have no missing reply before them to `bytes`, until these are many.
     /// Returns the number of replies.
-    pub fn take_replies(&mut self, bytes: &mut Vec<u8>) -> usize {
+    pub(crate) fn take_replies(&mut self, bytes: &mut Vec<u8>) -> usize {
         let mut count = 0;
         while let Some((protocol, Some(reply))) = self.replies.front()
             && bytes.len() < PART
@@ -128,12 +128,12 @@ impl RespClient {
     }
 
     /// Whether the connection is to close and has received all replies.
-    pub fn is_finished(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         self.is_closing && self.replies.is_empty() && self.logging_in.is_none()
     }
 
     /// Executes a command that needs neither the coordinator nor the gateway.
-    pub fn answer_locally(&mut self, token: usize, command: Command) -> Reply {
+    pub(crate) fn answer_locally(&mut self, token: usize, command: Command) -> Reply {
         let bulk = |text: &str| Reply::Bulk(text.as_bytes().to_vec());
         match command {
             Command::Ping(None) => Reply::Simple("PONG".into()),

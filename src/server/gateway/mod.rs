@@ -106,7 +106,7 @@ enum Form {
 }
 
 /// The coordinator inside a server, and the clients that use it.
-pub struct Gateway {
+pub(crate) struct Gateway {
     io: CoordinatorIo,
     settings: Settings,
     clients: HashMap<usize, RespClient>,
@@ -139,7 +139,7 @@ pub struct Gateway {
 impl Gateway {
     /// `conns` carries the connections that the gateway itself dials. `waker` wakes the server's
     /// loop.
-    pub fn new(conns: Conns, waker: Arc<Waker>, settings: Settings, now: Time) -> Gateway {
+    pub(crate) fn new(conns: Conns, waker: Arc<Waker>, settings: Settings, now: Time) -> Gateway {
         let topology = conns.context.topology;
         Gateway {
             security: conns.context.security().cloned(),
@@ -166,7 +166,7 @@ impl Gateway {
     }
 
     /// What the gateway has done so far, and what is in progress.
-    pub fn served(&self) -> Served {
+    pub(crate) fn served(&self) -> Served {
         Served {
             connections: self.clients.len() as u64,
             under_way: self.pending.len() as u64,
@@ -176,7 +176,7 @@ impl Gateway {
     }
 
     /// The error replies to RESP requests so far.
-    pub fn error_replies(&self) -> ErrorCounts {
+    pub(crate) fn error_replies(&self) -> ErrorCounts {
         self.errors
     }
 
@@ -203,27 +203,27 @@ impl Gateway {
     }
 
     /// Handles an event for one of the gateway's own connections.
-    pub fn wake(&mut self, event: &Event) {
+    pub(crate) fn wake(&mut self, event: &Event) {
         self.io.conns.wake(event);
     }
 
     /// Whether there is work that waits for no event.
-    pub fn has_more(&self) -> bool {
+    pub(crate) fn has_more(&self) -> bool {
         self.io.conns.has_more() || !self.ready.is_empty() || !self.out.answers.is_empty()
     }
 
     /// When the next turn is due if no event arrives.
-    pub fn next_deadline(&self) -> Option<Time> {
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
         self.io.coordinator.next_deadline()
     }
 
     /// Bytes received and sent on the gateway's own connections.
-    pub fn bytes(&self) -> (u64, u64) {
+    pub(crate) fn bytes(&self) -> (u64, u64) {
         self.io.conns.bytes()
     }
 
     /// Accepts no more requests. Each connection closes after the replies to its earlier requests.
-    pub fn dismiss(&mut self) {
+    pub(crate) fn dismiss(&mut self) {
         self.is_dismissed = true;
         for (token, client) in &mut self.clients {
             client.is_closing = true;
@@ -232,19 +232,19 @@ impl Gateway {
     }
 
     /// Whether a client still waits for replies.
-    pub fn has_clients(&self) -> bool {
+    pub(crate) fn has_clients(&self) -> bool {
         !self.clients.is_empty() || self.programs.wait()
     }
 
     /// Notes that a connection is closed. Its requests continue.
-    pub fn disconnected(&mut self, token: usize) {
+    pub(crate) fn disconnected(&mut self, token: usize) {
         self.clients.remove(&token);
         self.programs.disconnected(token);
     }
 
     /// Drops all clients, because an operator disconnects the server. Their requests stay
     /// unanswered.
-    pub fn cut_off(&mut self, now: Time) {
+    pub(crate) fn cut_off(&mut self, now: Time) {
         self.clients.clear();
         let mut closed = Vec::new();
         self.io.conns.close_all(&mut closed);
@@ -254,7 +254,7 @@ impl Gateway {
     }
 
     /// Handles a request, or a protocol error.
-    pub fn request(
+    pub(crate) fn request(
         &mut self,
         now: Time,
         visitor: Visitor,
@@ -419,7 +419,7 @@ impl Gateway {
 
     /// Handles the answers of servers, and passes replies to `conns`, which has the connections of
     /// clients. Returns the connections to close once these replies are sent.
-    pub fn turn(&mut self, now: Time, conns: &mut Conns, shard: &Shard) -> Vec<usize> {
+    pub(crate) fn turn(&mut self, now: Time, conns: &mut Conns, shard: &Shard) -> Vec<usize> {
         self.finish_logins(now, conns, shard);
         let mut received: Vec<Item> = Vec::new();
         self.io.conns.dial_resolved(now);

@@ -22,19 +22,19 @@ pub(super) struct Programs {
 impl Programs {
     /// Whether a connection may have this operation in progress, besides its others. All clients
     /// together have so many operations and requests for statements in progress.
-    pub fn may_begin(&self, token: usize, op: &Op, all: usize, statements: usize) -> bool {
+    pub(crate) fn may_begin(&self, token: usize, op: &Op, all: usize, statements: usize) -> bool {
         let own = self.open.get(&token).copied().unwrap_or_default();
         let is_read_in_turn = matches!(op, Op::Statement(..));
         own.all < allowance(all) && (!is_read_in_turn || own.statements < GRANTED && statements < STATEMENTS)
     }
 
-    pub fn begun(&mut self, token: usize, op: &Op) {
+    pub(crate) fn begun(&mut self, token: usize, op: &Op) {
         let count = self.open.entry(token).or_default();
         (count.all, self.all) = (count.all + 1, self.all + 1);
         count.statements += usize::from(matches!(op, Op::Statement(..)));
     }
 
-    pub fn ended(&mut self, token: usize, op: &Op) {
+    pub(crate) fn ended(&mut self, token: usize, op: &Op) {
         self.all -= 1;
         let Some(count) = self.open.get_mut(&token) else { return };
         count.all -= 1;
@@ -45,12 +45,12 @@ impl Programs {
     }
 
     /// Forgets a connection. Its operations continue.
-    pub fn disconnected(&mut self, token: usize) {
+    pub(crate) fn disconnected(&mut self, token: usize) {
         self.open.remove(&token);
     }
 
     /// Whether any program waits for an outcome.
-    pub fn wait(&self) -> bool {
+    pub(crate) fn wait(&self) -> bool {
         self.all > 0
     }
 }

@@ -35,7 +35,7 @@ pub mod request;
 
 use access::Entry;
 use pages::Answer;
-pub use pages::{Pages, describe, describe_finding, readiness};
+pub(crate) use pages::{Pages, describe, describe_finding, readiness};
 use request::{HEAD_BYTES, Request};
 
 const LISTENER: Token = Token(0);
@@ -56,7 +56,7 @@ const LINGER_BYTES: usize = 1 << 20;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The HTTP server of one bank server. Dropping it ends the thread and frees the port.
-pub struct Http {
+pub(crate) struct Http {
     address: SocketAddr,
     stop: Arc<AtomicBool>,
     waker: Arc<Waker>,
@@ -68,7 +68,7 @@ pub struct Http {
 /// # Errors
 ///
 /// The address cannot be used (the error names it), or the system has no event loop or thread left.
-pub fn serve(address: SocketAddr, pages: Pages) -> io::Result<Http> {
+pub(crate) fn serve(address: SocketAddr, pages: Pages) -> io::Result<Http> {
     serve_within(address, pages, PATIENCE)
 }
 
@@ -96,7 +96,7 @@ fn serve_within(address: SocketAddr, pages: Pages, patience: Duration) -> io::Re
 
 impl Http {
     /// The address of the pages.
-    pub fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 }

@@ -29,7 +29,7 @@ const JSON: &str = "application/json";
 const HTML: &str = "text/html; charset=utf-8";
 
 /// The source of one server's pages.
-pub struct Pages {
+pub(crate) struct Pages {
     server: NodeId,
     roster: Roster,
     status: Arc<Mutex<Status>>,
@@ -56,7 +56,7 @@ impl Pages {
     /// a long log may appear stalled.
     ///
     /// The console finds the other servers through `context`.
-    pub fn new(status: Arc<Mutex<Status>>, context: Context, clock: Clock) -> Pages {
+    pub(crate) fn new(status: Arc<Mutex<Status>>, context: Context, clock: Clock) -> Pages {
         let server = status.lock().server;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let started = now.saturating_sub(uptime(clock.now())).as_secs_f64();
@@ -66,7 +66,7 @@ impl Pages {
     }
 
     /// Lets the metrics show the space on the file system of this directory.
-    pub fn with_directory(self, dir: &Path) -> Pages {
+    pub(crate) fn with_directory(self, dir: &Path) -> Pages {
         Pages { dir: Some(dir.into()), ..self }
     }
 
@@ -156,7 +156,7 @@ pub(super) fn liveness(status: &Status, now: Duration) -> Result<String, String>
 
 /// Whether the server has a leader and can reach its own cluster. An error begins with the name of
 /// the reason.
-pub fn readiness(status: &Status, now: Duration) -> Result<String, String> {
+pub(crate) fn readiness(status: &Status, now: Duration) -> Result<String, String> {
     liveness(status, now)?;
     let led = now < status.led_until;
     let finding = status.findings.iter().find(|finding| finding.is_unready);
@@ -190,7 +190,7 @@ pub fn readiness(status: &Status, now: Duration) -> Result<String, String> {
 }
 
 /// The server as JSON, when its process has been running for `now`.
-pub fn describe(status: &Status, shard: ShardId, now: Duration) -> Value {
+pub(crate) fn describe(status: &Status, shard: ShardId, now: Duration) -> Value {
     json!({
         "server": status.server.to_string(),
         "shard": shard.to_string(),
@@ -222,7 +222,7 @@ pub fn describe(status: &Status, shard: ShardId, now: Duration) -> Value {
     })
 }
 
-pub fn describe_finding(finding: &Finding) -> Value {
+pub(crate) fn describe_finding(finding: &Finding) -> Value {
     json!({
         "kind": finding.kind,
         "severity": finding.severity.name(),

@@ -31,7 +31,7 @@ pub(super) struct Probes {
 
 impl Probes {
     /// Returns `None` if each server has one address for all purposes.
-    pub fn of(
+    pub(crate) fn of(
         me: NodeId,
         context: &Context,
         conns: impl FnOnce() -> io::Result<Conns>,

@@ -137,7 +137,7 @@ pub fn run<D: SharedDisk>(setup: Setup<D>) -> io::Result<()> {
 }
 
 /// Like [`run`]. The recorder sees every turn while it is on.
-pub fn run_recorded<D: SharedDisk>(setup: Setup<D>, recorder: Option<Recorder>) -> io::Result<()> {
+pub(crate) fn run_recorded<D: SharedDisk>(setup: Setup<D>, recorder: Option<Recorder>) -> io::Result<()> {
     let (mut node, mut poll) = Node::new(setup)?;
     node.tap = recorder.map(|recorder| ServerTap::new(node.me, recorder));
     let result = node.run(&mut poll);
@@ -409,7 +409,7 @@ impl<D: SharedDisk> Node<D> {
             }
             Received::Call(_) if self.failed => return,
             Received::Call(call) => self.gateway.call(now, &mut self.conns, token, call),
-            Received::Report(_) | Received::CallAnswer(_) | Received::Failures(_) => return,
+            Received::CallAnswer(_) | Received::Failures(_) => return,
         }
         self.publisher.turn().messages_in += 1;
     }

@@ -51,27 +51,27 @@ pub(super) struct Asked {
 }
 
 impl Asked {
-    pub fn note(&mut self, client: ClientId, request: &Request) {
+    pub(crate) fn note(&mut self, client: ClientId, request: &Request) {
         if let Request::Statement { request, account, count } = request {
             self.waiting.insert((client, *request), (*account, (*count).min(MAX_HISTORY)));
         }
     }
 
-    pub fn forget(&mut self, client: ClientId) {
+    pub(crate) fn forget(&mut self, client: ClientId) {
         if !self.waiting.is_empty() {
             self.waiting.retain(|(other, _), _| *other != client);
         }
     }
 
     /// Remembers the state of the core, whose answers are about to leave.
-    pub fn stepped(&mut self, shard: &Shard) {
+    pub(crate) fn stepped(&mut self, shard: &Shard) {
         if !self.waiting.is_empty() {
             self.state = (shard.bank().applied(), shard.unwritten_history().collect());
         }
     }
 
     /// Takes an answer of the core, unless it is for the client as it stands.
-    pub fn complete(&mut self, client: ClientId, response: Response) -> Option<Response> {
+    pub(crate) fn complete(&mut self, client: ClientId, response: Response) -> Option<Response> {
         if self.waiting.is_empty() {
             return Some(response);
         }
@@ -106,13 +106,13 @@ struct Thread<D> {
 }
 
 impl<D: SharedDisk> Statements<D> {
-    pub fn new(me: NodeId, waker: Arc<Waker>) -> Statements<D> {
+    pub(crate) fn new(me: NodeId, waker: Arc<Waker>) -> Statements<D> {
         let (answered, answers) = unbounded();
         Statements { me, waker, thread: None, answered, answers }
     }
 
     /// Gives the requests that the core has answered to the thread.
-    pub fn begin(&mut self, asked: &mut Asked, wal: &Wal<D>) {
+    pub(crate) fn begin(&mut self, asked: &mut Asked, wal: &Wal<D>) {
         for task in std::mem::take(&mut asked.answered) {
             let (client, request) = (task.client, task.request);
             if self.thread.is_none() {
@@ -129,7 +129,7 @@ impl<D: SharedDisk> Statements<D> {
     }
 
     /// The answers that are ready.
-    pub fn answers(&self) -> impl Iterator<Item = Answer> + '_ {
+    pub(crate) fn answers(&self) -> impl Iterator<Item = Answer> + '_ {
         self.answers.try_iter()
     }
 

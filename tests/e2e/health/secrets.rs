@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
-use shardpaxosbank::security::authority::Authority;
-use shardpaxosbank::security::certificate::{Certificate, Subject};
+use shardpaxosbank::internal::security::authority::Authority;
+use shardpaxosbank::internal::security::certificate::{Certificate, Subject};
 use shardpaxosbank::types::NodeId;
 
 use super::{ABOUT_THE_BANK, PAGES, Recording, Watched};

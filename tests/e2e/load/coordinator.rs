@@ -4,9 +4,9 @@
 use std::time::Instant;
 
 use crossbeam::channel::RecvTimeoutError;
-use shardpaxosbank::client::worker::{Client, Command, News, Row};
+use shardpaxosbank::internal::protocol::txn::{Op, Outcome};
+use shardpaxosbank::internal::worker::{Client, Command, News, Row};
 use shardpaxosbank::lab::workload::SplitMix64;
-use shardpaxosbank::protocol::txn::{Op, Outcome};
 
 use super::record::{Answer, Entry, Identity, Record, Request};
 use super::{POLL, Shared, draw};

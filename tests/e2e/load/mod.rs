@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::connections::Context;
+use shardpaxosbank::internal::connections::Context;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::ShardId;
 

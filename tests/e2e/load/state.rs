@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use shardpaxosbank::client::admin;
-use shardpaxosbank::connections::Context;
-use shardpaxosbank::connections::order::{Order, Report};
+use shardpaxosbank::internal::connections::Context;
+use shardpaxosbank::internal::connections::admin;
+use shardpaxosbank::internal::connections::order::{Order, Report};
 use shardpaxosbank::types::{NodeId, ShardId, Slot, Transfer};
 
 use super::connection::Connection;

@@ -6,8 +6,8 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use shardpaxosbank::security::certificate;
-use shardpaxosbank::security::users::Users;
+use shardpaxosbank::internal::security::certificate;
+use shardpaxosbank::internal::security::users::Users;
 
 use super::{Encrypted, add_user, secured, start};
 use crate::common::{Ran, Running, bank, data, eventually, run, temp};

@@ -92,7 +92,7 @@ impl<'a, D: Disk> ServerLog<'a, D> {
 }
 
 impl<'a, D: Disk> Cluster<'a, D> {
-    pub fn open<F: Fn() -> D>(topology: Topology, shard: ShardId, dirs: &[Directory<'a, F>]) -> Self {
+    pub(crate) fn open<F: Fn() -> D>(topology: Topology, shard: ShardId, dirs: &[Directory<'a, F>]) -> Self {
         let (mut disks, mut faults) = (Vec::new(), Vec::new());
         for dir in dirs {
             let named = |what: String| format!("{}/{what}", dir.1.name);
@@ -112,7 +112,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
     /// # Errors
     ///
     /// The disks contradict each other, or those that vote are no majority.
-    pub fn read(&mut self, newest: Slot) -> Result<ShardLog, CommandError> {
+    pub(crate) fn read(&mut self, newest: Slot) -> Result<ShardLog, CommandError> {
         self.check_majority(self.disks.len())?;
         let Decided { base, values: decided } = self.compare(newest)?;
         let mut members = base.members().clone();
@@ -215,7 +215,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
     /// # Errors
     ///
     /// Two disks contradict each other, or need a later release.
-    pub fn compare(&mut self, newest: Slot) -> Result<Decided, CommandError> {
+    pub(crate) fn compare(&mut self, newest: Slot) -> Result<Decided, CommandError> {
         self.compare_votes()?;
         let values = self.decided_values()?;
         self.disks.sort_by_key(|disk| std::cmp::Reverse(disk.start()));

@@ -89,7 +89,7 @@ pub fn read<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Backup, Comm
 
 /// Compares the disks of each cluster, of whichever bank, and describes those that contradict each
 /// other.
-pub fn contradictions<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Vec<CommandError> {
+pub(crate) fn contradictions<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Vec<CommandError> {
     let mut clusters: BTreeMap<_, Vec<Directory<'_, F>>> = BTreeMap::new();
     for source in sources {
         if let Ok((identity, _)) = read_identity(&(source.open)()) {

@@ -16,12 +16,12 @@ use crate::types::{AccountId, NodeId, Transfer};
 const MAX_ACCOUNTS: u64 = 10_000;
 
 /// The words in `100 501 8` or `(100, 501, 8)`.
-pub fn words(argument: &str) -> Vec<&str> {
+pub(crate) fn words(argument: &str) -> Vec<&str> {
     let inner = argument.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')).unwrap_or(argument);
     inner.split(|c: char| c == ',' || c.is_whitespace()).filter(|word| !word.is_empty()).collect()
 }
 
-pub fn is_separator(c: char) -> bool {
+pub(crate) fn is_separator(c: char) -> bool {
     c.is_whitespace() || ",;()[]{}'\"".contains(c)
 }
 
@@ -56,7 +56,7 @@ fn expand(ranges: Vec<(u64, u64)>) -> impl Iterator<Item = u64> {
 
 /// The account in `100` or `(100)`, or in the negative number that a spreadsheet makes of the
 /// latter.
-pub fn read_account(argument: &str) -> Option<AccountId> {
+pub(crate) fn read_account(argument: &str) -> Option<AccountId> {
     match cell::command(&words(argument)) {
         Ok(Some(Command::Balance(account))) => Some(account),
         _ => cell::negated(argument).ok(),
@@ -64,7 +64,7 @@ pub fn read_account(argument: &str) -> Option<AccountId> {
 }
 
 /// Accounts that the bank has, or may get while the prompt is open.
-pub fn accounts(spec: &Spec, argument: &str, topology: &Topology) -> Result<Vec<AccountId>, String> {
+pub(crate) fn accounts(spec: &Spec, argument: &str, topology: &Topology) -> Result<Vec<AccountId>, String> {
     let is_possible = |account: &AccountId| topology.placement().home_of(*account).is_some();
     if let Some(account) = read_account(argument).filter(is_possible) {
         return Ok(vec![account]);
@@ -86,7 +86,7 @@ pub fn accounts(spec: &Spec, argument: &str, topology: &Topology) -> Result<Vec<
 }
 
 /// Servers, each named by itself, by its cluster or shard, or by `all`.
-pub fn servers(spec: &Spec, argument: &str, topology: &Topology) -> Result<Vec<NodeId>, String> {
+pub(crate) fn servers(spec: &Spec, argument: &str, topology: &Topology) -> Result<Vec<NodeId>, String> {
     let number = |server: NodeId| u64::from(server.0);
     let one = |text: &str| {
         if matches!(text, "all" | "*") {
@@ -121,14 +121,14 @@ pub fn servers(spec: &Spec, argument: &str, topology: &Topology) -> Result<Vec<N
 }
 
 /// Takes an option out of an argument, and returns the rest and whether it was there.
-pub fn option(argument: &str, option: &str) -> (String, bool) {
+pub(crate) fn option(argument: &str, option: &str) -> (String, bool) {
     match argument.to_ascii_lowercase().find(option) {
         Some(at) => (format!("{} {}", &argument[..at], &argument[at + option.len()..]).trim().into(), true),
         None => (argument.into(), false),
     }
 }
 
-pub fn transfer(argument: &str) -> Result<Transfer, String> {
+pub(crate) fn transfer(argument: &str) -> Result<Transfer, String> {
     match cell::command(&words(argument))? {
         Some(Command::Transfer(transfer)) => Ok(transfer),
         _ => Err(format!("three numbers are needed, as in `transfer 100 501 8`, got {}", quoted(argument))),
@@ -136,7 +136,7 @@ pub fn transfer(argument: &str) -> Result<Transfer, String> {
 }
 
 /// The rest of the line as a path, which may contain spaces. Quotes around it are removed.
-pub fn file(argument: &str) -> Result<PathBuf, String> {
+pub(crate) fn file(argument: &str) -> Result<PathBuf, String> {
     let unquoted = ['"', '\'']
         .into_iter()
         .find_map(|quote| argument.strip_prefix(quote).and_then(|rest| rest.strip_suffix(quote)))
@@ -148,7 +148,7 @@ pub fn file(argument: &str) -> Result<PathBuf, String> {
 }
 
 /// The input in quotes, shortened, and on one line whatever it contains.
-pub fn quoted(text: &str) -> String {
+pub(crate) fn quoted(text: &str) -> String {
     const LONGEST: usize = 40;
     let start: String = text.chars().take(LONGEST).collect();
     let more = if start.len() < text.len() { "…" } else { "" };

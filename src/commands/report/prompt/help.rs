@@ -37,7 +37,7 @@ fn short_usage(spec: &Spec) -> String {
 }
 
 /// The usage of a command, what it does, examples, and its other names.
-pub fn explain(spec: &Spec) -> String {
+pub(crate) fn explain(spec: &Spec) -> String {
     let list = |title: &str, items: &[&str], between: &str| match items {
         [] => String::new(),
         _ => format!("{title}{}", items.join(between)),

@@ -6,12 +6,12 @@ use super::{Change, PromptCommand};
 use crate::types::AccountId;
 
 /// The option of `restart`.
-pub const REJOIN: &str = "--rejoin";
+pub(crate) const REJOIN: &str = "--rejoin";
 /// The option of `log` and `performance`.
-pub const ALL: &str = "--all";
+pub(crate) const ALL: &str = "--all";
 
 /// The argument of a command, and how to build the command from it.
-pub enum Takes {
+pub(crate) enum Takes {
     Nothing(PromptCommand),
     Accounts(fn(Vec<AccountId>) -> PromptCommand),
     /// The servers to change. A restart also takes [`REJOIN`].
@@ -32,7 +32,7 @@ pub enum Takes {
 
 /// Where a command works.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Where {
+pub(crate) enum Where {
     Everywhere,
     /// Only with a set file.
     Sets,
@@ -40,7 +40,7 @@ pub enum Where {
     Threads(&'static str),
 }
 
-pub struct Spec {
+pub(crate) struct Spec {
     pub name: &'static str,
     pub aliases: &'static [&'static str],
     pub takes: Takes,
@@ -72,11 +72,11 @@ impl Spec {
         self
     }
 
-    pub fn usage(&self) -> String {
+    pub(crate) fn usage(&self) -> String {
         [&[self.name], self.arguments()].concat().join(" ")
     }
 
-    pub fn arguments(&self) -> &'static [&'static str] {
+    pub(crate) fn arguments(&self) -> &'static [&'static str] {
         match self.takes {
             Takes::Nothing(_) => &[],
             Takes::Accounts(_) => &["A…"],
@@ -92,33 +92,33 @@ impl Spec {
         }
     }
 
-    pub fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
         [self.name].into_iter().chain(self.aliases.iter().copied())
     }
 
-    pub fn is_called(&self, name: &str) -> bool {
+    pub(crate) fn is_called(&self, name: &str) -> bool {
         self.names().any(|known| known.eq_ignore_ascii_case(name))
     }
 }
 
 /// The commands under one heading of the help.
-pub struct Group {
+pub(crate) struct Group {
     pub title: &'static str,
     pub commands: &'static [Spec],
 }
 
 /// The two columns of the help.
-pub static COLUMNS: [[Group; 2]; 2] = [
+pub(crate) static COLUMNS: [[Group; 2]; 2] = [
     [Group { title: "Look", commands: LOOK }, Group { title: "This prompt", commands: PROMPT }],
     [Group { title: "Move money", commands: MONEY }, Group { title: "Break and repair", commands: FAULTS }],
 ];
 
 /// All commands. Of two that begin alike, a hint shows the earlier one.
-pub fn commands() -> impl Iterator<Item = &'static Spec> {
+pub(crate) fn commands() -> impl Iterator<Item = &'static Spec> {
     [MONEY, FAULTS, LOOK, PROMPT].into_iter().flatten()
 }
 
-pub fn find(name: &str) -> Option<&'static Spec> {
+pub(crate) fn find(name: &str) -> Option<&'static Spec> {
     commands().find(|spec| spec.is_called(name))
 }
 

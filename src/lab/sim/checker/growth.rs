@@ -13,18 +13,18 @@ impl Checker {
 
     /// Whether an operation that is submitted now has all its accounts, and all earlier copies with
     /// its id had them. A name that was refused before the bank grew stays refused.
-    pub fn had_accounts(&mut self, id: Option<TxnId>, has_accounts: bool) -> bool {
+    pub(crate) fn had_accounts(&mut self, id: Option<TxnId>, has_accounts: bool) -> bool {
         self.premature.extend(id.filter(|_| !has_accounts));
         has_accounts && id.is_none_or(|id| !self.premature.contains(&id))
     }
 
     /// Whether any shard has fewer accounts than up to this one.
-    pub fn lacks(&self, account: AccountId) -> bool {
+    pub(crate) fn lacks(&self, account: AccountId) -> bool {
         self.logs.iter().any(|log| log.bank.total_accounts() < account.0)
     }
 
     /// Whether all shards follow rules that allow more accounts.
-    pub fn allows_growth(&self) -> bool {
+    pub(crate) fn allows_growth(&self) -> bool {
         self.logs.iter().all(|log| log.bank.rules().level >= GROWTH)
     }
 }

@@ -44,18 +44,18 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    pub fn sent(&mut self, client: u32, id: TxnId, key: &Keyed<'_>) {
+    pub(crate) fn sent(&mut self, client: u32, id: TxnId, key: &Keyed<'_>) {
         self.sent.entry((client, key_of(key))).or_default().insert(id);
     }
 
-    pub fn took_effect(&mut self, shard: ShardId, id: TxnId, time: ShardTime) {
+    pub(crate) fn took_effect(&mut self, shard: ShardId, id: TxnId, time: ShardTime) {
         let Some(attempt) = self.attempts.get(&id).filter(|attempt| attempt.shard == shard) else { return };
         let before = self.effects.insert(attempt.key.clone(), (id, shard, time));
         assert_eq!(before, None, "B4: {id} took effect with a key that another transaction had used");
     }
 
     /// Checks the refusals of a slot that began under these rules.
-    pub fn end_slot(&mut self, rules: Rules) {
+    pub(crate) fn end_slot(&mut self, rules: Rules) {
         for id in self.refused.drain(..).filter(|_| rules.level >= DECIDED_KEYS) {
             let key = &self.attempts[&id].key;
             let is_used = self.effects.contains_key(key) || self.reserved.contains(key);
@@ -66,17 +66,17 @@ impl Keys {
 
 impl Checker {
     /// The time of the shard to which the keys of these transfers belong.
-    pub fn shard_time(&self, transfers: &[Transfer]) -> ShardTime {
+    pub(crate) fn shard_time(&self, transfers: &[Transfer]) -> ShardTime {
         let shard = self.topology.placement().home_of(bundle::payer(transfers)).expect("a possible account");
         self.logs[shard.index()].bank.keys().clock().now
     }
 
-    pub fn asked_with_key(&mut self, client: u32, key: &[u8], transfers: &[Transfer]) {
+    pub(crate) fn asked_with_key(&mut self, client: u32, key: &[u8], transfers: &[Transfer]) {
         *self.keys.asked.entry((client, (bundle::payer(transfers), key.to_vec()))).or_default() += 1;
     }
 
     /// Whether these transfers were made under this key, and the bank still knows that.
-    pub fn has_paid(&self, key: &[u8], transfers: &[Transfer]) -> bool {
+    pub(crate) fn has_paid(&self, key: &[u8], transfers: &[Transfer]) -> bool {
         let key = (bundle::payer(transfers), key.to_vec());
         let Some((id, shard, time)) = self.keys.effects.get(&key) else { return false };
         let attempt = &self.keys.attempts[id];
@@ -121,7 +121,7 @@ impl Checker {
     }
 
     /// Checks the outcome of a transaction with a key.
-    pub fn told_keyed(
+    pub(crate) fn told_keyed(
         &mut self,
         client: u32,
         key: &[u8],

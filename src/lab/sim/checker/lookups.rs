@@ -9,14 +9,14 @@ impl Checker {
     }
 
     /// Whether every participant of a transfer with this id has decided a YES (T2).
-    pub fn has_committed(&self, id: TxnId) -> bool {
+    pub(crate) fn has_committed(&self, id: TxnId) -> bool {
         let yes = |txn: &Txn| txn.participants.iter().all(|part| txn.votes.get(part) == Some(&true));
         self.all_of(id).any(|txn| !txn.participants.is_empty() && yes(txn))
     }
 
     /// Whether the logs justify the answer to a lookup (T2). `committed` says whether a transfer
     /// with this id had committed when the lookup was submitted.
-    pub fn bears_out(&self, id: TxnId, committed: bool, found: Found) -> bool {
+    pub(crate) fn bears_out(&self, id: TxnId, committed: bool, found: Found) -> bool {
         let votes = |vote| self.all_of(id).any(|txn| txn.votes.values().any(|yes| *yes == vote));
         let closed = |shard| self.sessions.is_closed(shard, id.session);
         match found {

@@ -58,7 +58,7 @@ struct ShardLog {
 
 /// The state of the server that is compared.
 #[derive(Clone, Copy)]
-pub struct Observed {
+pub(crate) struct Observed {
     /// The server was just restored from its disk.
     pub restored: bool,
     /// Everything that the server wrote is durable, unless it is about to die of a failed disk.
@@ -146,7 +146,7 @@ impl Checker {
     }
 
     /// The transactions that committed in a shard, in log order.
-    pub fn committed_in(&self, shard: ShardId) -> &[Committed] {
+    pub(crate) fn committed_in(&self, shard: ShardId) -> &[Committed] {
         &self.logs[shard.index()].committed
     }
 
@@ -164,7 +164,12 @@ impl Checker {
     ///
     /// `read` returns a decided value from the server's log, for values that are no longer in its
     /// memory.
-    pub fn observe(&mut self, server: &Shard, observed: Observed, read: impl Fn(Slot) -> Option<Value>) {
+    pub(crate) fn observe(
+        &mut self,
+        server: &Shard,
+        observed: Observed,
+        read: impl Fn(Slot) -> Option<Value>,
+    ) {
         let Observed { restored, durable, misled, disk_damaged } = observed;
         if durable {
             self.acceptances.observe(server);
@@ -246,14 +251,14 @@ impl Checker {
     }
 
     /// Whether a server's state differs from the right one.
-    pub fn is_wrong(&self, server: &Shard) -> bool {
+    pub(crate) fn is_wrong(&self, server: &Shard) -> bool {
         let shard = self.topology.roster().shard_of(server.id());
         server.bank().digest() != self.digest(shard, server.bank().applied())
     }
 
     /// Checks that a server has a reason to stop over a differing digest. `misled` says that its
     /// state was wrong, `others` that the state of another server of its cluster ever was.
-    pub fn stops(&mut self, divergence: &Divergence, misled: bool, others: bool) {
+    pub(crate) fn stops(&mut self, divergence: &Divergence, misled: bool, others: bool) {
         assert!(misled || others, "P4: nobody's state was wrong: {divergence}");
         self.coverage.see_if(misled && divergence.outvoted, Seen::Outvoted);
         self.coverage.see_if(!divergence.outvoted, Seen::StoppedInDispute);
@@ -335,7 +340,7 @@ impl Checker {
     }
 
     /// Records the transfers that a client wants to take effect together.
-    pub fn submitted(&mut self, client: u32, transfers: &Arc<[Transfer]>, is_named: bool) {
+    pub(crate) fn submitted(&mut self, client: u32, transfers: &Arc<[Transfer]>, is_named: bool) {
         let name = bundle::name(transfers);
         self.bundles.insert((name.from.0, name.to.0, name.amount), transfers.clone());
         if !is_named {
@@ -344,7 +349,7 @@ impl Checker {
     }
 
     /// Whether every shard has forgotten the outcome of a transfer.
-    pub fn is_forgotten(&self, client: u32, transfer: Transfer) -> bool {
+    pub(crate) fn is_forgotten(&self, client: u32, transfer: Transfer) -> bool {
         let Some(id) = self.ids.get(&client_transfer(client, transfer)) else { return false };
         self.parts(transfer).into_iter().all(|part| self.sessions.is_expired(part, id.session))
     }
@@ -392,7 +397,7 @@ impl Checker {
     }
 
     /// Records the ids of the transfers that a client has sent.
-    pub fn sent(&mut self, client: u32, blocks: &Value) {
+    pub(crate) fn sent(&mut self, client: u32, blocks: &Value) {
         for block in command::blocks(&blocks.0) {
             let (range, transfers): (_, Vec<Transfer>) = match block {
                 Ok(
@@ -437,7 +442,7 @@ impl Checker {
     }
 
     /// Checks the outcome of a transfer that a client was told.
-    pub fn told(&mut self, client: u32, transfer: Transfer, outcome: &Outcome) {
+    pub(crate) fn told(&mut self, client: u32, transfer: Transfer, outcome: &Outcome) {
         let client_transfer = client_transfer(client, transfer);
         let (commit, id) = match (outcome, self.ids.get(&client_transfer)) {
             (Outcome::Committed, Some(id)) => (true, *id),
@@ -459,7 +464,7 @@ impl Checker {
     }
 
     /// Checks the outcome of a transfer whose id the client chose.
-    pub fn told_named(&mut self, client: u32, id: TxnId, transfer: Transfer, outcome: &Outcome) {
+    pub(crate) fn told_named(&mut self, client: u32, id: TxnId, transfer: Transfer, outcome: &Outcome) {
         let commit = match outcome {
             Outcome::Committed => true,
             Outcome::Aborted(_) | Outcome::Closed => false,
@@ -497,7 +502,7 @@ impl Checker {
     }
 
     /// The progress of a transfer whose client still waits for the outcome.
-    pub fn step_of(&self, client: u32, transfer: Transfer) -> Option<Seen> {
+    pub(crate) fn step_of(&self, client: u32, transfer: Transfer) -> Option<Seen> {
         if !self.ids.contains_key(&client_transfer(client, transfer)) {
             return Some(Seen::DiedUnsent);
         }
@@ -515,7 +520,7 @@ impl Checker {
     }
 
     /// Whether a transfer between shards is finished in both of them.
-    pub fn is_over(&self, client: u32, transfer: Transfer) -> bool {
+    pub(crate) fn is_over(&self, client: u32, transfer: Transfer) -> bool {
         let parts = self.parts(transfer).len();
         self.txn_of(client, transfer)
             .is_some_and(|t| parts > 1 && t.committed.len() + t.aborted.len() == parts)
@@ -534,7 +539,7 @@ impl Checker {
     }
 
     /// Records the arrival of a request at a server.
-    pub fn arrived(&mut self, server: NodeId, client: ClientId, request: &Request) {
+    pub(crate) fn arrived(&mut self, server: NodeId, client: ClientId, request: &Request) {
         self.sent_votes.arrived(server, client, request);
         if matches!(
             request,
@@ -551,7 +556,7 @@ impl Checker {
 
     /// Checks a server's answer. A server that claims to lead, or that reads a balance, must know
     /// everything that was decided when the request arrived (P5).
-    pub fn replied(&mut self, server: &Shard, client: ClientId, response: &Response) {
+    pub(crate) fn replied(&mut self, server: &Shard, client: ClientId, response: &Response) {
         self.sent_votes.replied(server, client, response);
         let me = server.id();
         let Some(decided) = self.arrivals.remove(&(me, client, response.number())) else { return };

@@ -11,7 +11,7 @@ use crate::protocol::txn::message::{Request, Response};
 use crate::types::{ClientId, NodeId, ShardId, TxnId};
 
 #[derive(Default)]
-pub struct SentVotes {
+pub(crate) struct SentVotes {
     /// Requests without an answer, by server, client and number, each with the number of votes that
     /// had been sent when it arrived.
     asked: BTreeMap<(NodeId, ClientId, u64), (Request, usize)>,
@@ -21,13 +21,13 @@ pub struct SentVotes {
 }
 
 impl SentVotes {
-    pub fn arrived(&mut self, server: NodeId, client: ClientId, request: &Request) {
+    pub(crate) fn arrived(&mut self, server: NodeId, client: ClientId, request: &Request) {
         if !matches!(request, Request::Probe { .. } | Request::Read { local: true, .. }) {
             self.asked.insert((server, client, request.number()), (request.clone(), self.sent.len()));
         }
     }
 
-    pub fn replied(&mut self, server: &Shard, client: ClientId, response: &Response) {
+    pub(crate) fn replied(&mut self, server: &Shard, client: ClientId, response: &Response) {
         let me = server.id();
         let Some((asked, before)) = self.asked.remove(&(me, client, response.number())) else { return };
         match (asked, response) {

@@ -18,7 +18,8 @@ use crate::lab::sim::{self, Coverage, Trace, Violation};
 
 mod command;
 
-pub use command::{SimArgs, command, describe, parse_range};
+pub use command::{SimArgs, command};
+pub use command::{describe, parse_range};
 
 /// The number of seeds between two checks of the time limit, and between two writes of the progress
 /// file.

@@ -13,12 +13,12 @@ use crate::types::{AccountId, ShardId};
 
 impl Bank {
     /// The number of accounts in the whole bank, as far as this shard has heard.
-    pub fn total_accounts(&self) -> u64 {
+    pub(crate) fn total_accounts(&self) -> u64 {
         self.total_accounts
     }
 
     /// The number of accounts in this shard.
-    pub fn own_accounts(&self) -> u64 {
+    pub(crate) fn own_accounts(&self) -> u64 {
         self.accounts.len() as u64
     }
 

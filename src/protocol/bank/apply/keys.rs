@@ -34,7 +34,7 @@ pub(super) enum KeyChange {
 }
 
 impl KeyChange {
-    pub fn key(self) -> u128 {
+    pub(crate) fn key(self) -> u128 {
         match self {
             KeyChange::Pay(entry) => entry.key,
             KeyChange::Reserve(reservation)
@@ -55,20 +55,20 @@ pub(super) struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    pub fn intent(&self) -> Intent {
+    pub(crate) fn intent(&self) -> Intent {
         self.keyed.intent
     }
 
     /// Makes the attempt wait for an undecided transaction with its key, whatever it asks for. Its
     /// client may know the outcome of that transaction already (T3).
-    pub fn check_decided(&self) -> Result<(), KeyAnswer> {
+    pub(crate) fn check_decided(&self) -> Result<(), KeyAnswer> {
         let is_undecided = self.entry.is_some_and(|known| !known.is_done)
             || self.reservation.is_some_and(|reservation| reservation.is_posting);
         if is_undecided && self.level >= DECIDED_KEYS { Err(KeyAnswer::Pending) } else { Ok(()) }
     }
 
     /// Returns the entry with which the attempt takes its key.
-    pub fn pay(&self) -> Result<KeyEntry, KeyAnswer> {
+    pub(crate) fn pay(&self) -> Result<KeyEntry, KeyAnswer> {
         if self.reservation.is_some() {
             return Err(KeyAnswer::Taken);
         }
@@ -84,7 +84,7 @@ impl Attempt<'_> {
     }
 
     /// Returns the reservation that the attempt makes.
-    pub fn reserve(&self, transfer: Transfer, until: ShardTime) -> Result<Reservation, KeyAnswer> {
+    pub(crate) fn reserve(&self, transfer: Transfer, until: ShardTime) -> Result<Reservation, KeyAnswer> {
         if let Some(known) = self.reservation {
             return Err(if known.transfer == transfer { KeyAnswer::Done } else { KeyAnswer::Taken });
         }
@@ -98,7 +98,7 @@ impl Attempt<'_> {
     }
 
     /// Returns the reservation that this transfer spends.
-    pub fn post(&self, transfer: &Transfer) -> Result<Reservation, Refusal> {
+    pub(crate) fn post(&self, transfer: &Transfer) -> Result<Reservation, Refusal> {
         let reservation = self.find_reservation(self.keyed.contents)?;
         check_form(transfer)?;
         if !reservation.covers(transfer) {
@@ -108,7 +108,7 @@ impl Attempt<'_> {
     }
 
     /// Returns the reservation that the attempt gives up.
-    pub fn void(&self) -> Result<Reservation, KeyAnswer> {
+    pub(crate) fn void(&self) -> Result<Reservation, KeyAnswer> {
         self.may_end(self.find_reservation(RELEASED)?)
     }
 
@@ -146,7 +146,7 @@ impl Bank {
         &self.keys
     }
 
-    pub fn reservations(&self) -> &Reservations {
+    pub(crate) fn reservations(&self) -> &Reservations {
         &self.reservations
     }
 

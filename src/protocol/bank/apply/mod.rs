@@ -43,10 +43,11 @@ use crate::protocol::bank::session_table::{ActiveSession, SessionTable};
 use crate::protocol::bank::{BlockResult, Status};
 use crate::types::{AccountId, NodeId, Reason, Rejoined, ShardId, Slot, Transfer, TxnId, Value};
 
-pub use effects::{Committed, Effects, NewerRules};
+pub(crate) use effects::NewerRules;
+pub use effects::{Committed, Effects};
 pub(super) use parts::Tables;
 use prefetch::KeyHashes;
-pub use restored::begin_anew;
+pub(crate) use restored::begin_anew;
 pub(super) use sessions::max_expired_spans;
 
 /// One shard's accounts, locks, vote registers and sessions after a prefix of its log.
@@ -112,7 +113,7 @@ struct TxnRef {
 /// of both accounts. Coordinators and shards apply the same checks, so all of them reach the same
 /// answer. Whether an account exists that the bank may have got later, only its shard can tell
 /// (B5).
-pub fn validate(topology: &Topology, transfer: &Transfer) -> Result<(ShardId, ShardId), Reason> {
+pub(crate) fn validate(topology: &Topology, transfer: &Transfer) -> Result<(ShardId, ShardId), Reason> {
     check_form(transfer)?;
     topology.placement().homes_of(transfer.from, transfer.to).ok_or(Reason::UnknownAccount)
 }

@@ -22,11 +22,11 @@ use crate::types::{ShardId, Slot, TxnId};
 
 /// Clones of all tables of a bank, for an image.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Tables(Expired, Table<Reservation>, SessionTable, LockTable, Table<KeyEntry>);
+pub(crate) struct Tables(Expired, Table<Reservation>, SessionTable, LockTable, Table<KeyEntry>);
 
 impl Tables {
     /// The tables in the order of an image.
-    pub fn each_mut(&mut self) -> [&mut dyn StateTable; 5] {
+    pub(crate) fn each_mut(&mut self) -> [&mut dyn StateTable; 5] {
         [&mut self.0, &mut self.1, &mut self.2, &mut self.3, &mut self.4]
     }
 }

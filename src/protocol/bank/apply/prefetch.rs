@@ -60,12 +60,12 @@ pub(super) struct KeyHashes<'a> {
 }
 
 impl<'a> KeyHashes<'a> {
-    pub fn new(value: &'a [u8]) -> KeyHashes<'a> {
+    pub(crate) fn new(value: &'a [u8]) -> KeyHashes<'a> {
         KeyHashes { rest: command::blocks(value), hashes: [0; DISTANCE], unread: 0..0 }
     }
 
     /// The hash of the next key of the slot.
-    pub fn next(&mut self, bank: &Bank) -> u128 {
+    pub(crate) fn next(&mut self, bank: &Bank) -> u128 {
         if self.unread.is_empty() {
             self.unread = 0..0;
             let attempts = self.rest.by_ref().filter_map(|block| block.ok()?.attempt());

@@ -38,7 +38,7 @@ const BY_THE_CLOCK: u64 = 1 << 47;
 /// # Errors
 ///
 /// A shard has too few session numbers left.
-pub fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<(), String> {
+pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<(), String> {
     for bank in banks.iter_mut() {
         let by_the_clock = seconds.saturating_mul(IN_A_SECOND).min(BY_THE_CLOCK);
         let is_ahead = by_the_clock > bank.next_session;
@@ -118,7 +118,7 @@ impl Issuer {
 impl Bank {
     /// The number below which this shard admits no new session of `issuer`. It never falls. For the
     /// shard itself it is 0 unless the bank was restored, and stays as the restoration set it.
-    pub fn session_floor(&self, issuer: ShardId) -> u64 {
+    pub(crate) fn session_floor(&self, issuer: ShardId) -> u64 {
         self.floors.get(&issuer).copied().unwrap_or(0)
     }
 

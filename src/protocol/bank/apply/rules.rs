@@ -18,7 +18,7 @@ impl Bank {
     /// # Errors
     ///
     /// A later release is needed.
-    pub fn check_rules(&self) -> Result<(), NewerRules> {
+    pub(crate) fn check_rules(&self) -> Result<(), NewerRules> {
         let level = self.rules.level;
         if level > self.highest_level { Err(NewerRules { level, release: None }) } else { Ok(()) }
     }

@@ -46,7 +46,7 @@ use crate::types::{Reason, Session, ShardId, Transfer, TxnId};
 /// The most spans of expired sessions that a shard remembers. There are fewer spans than sessions,
 /// because two of them remain apart only while a session between them is alive, or soon after it
 /// was forgotten.
-pub fn max_expired_spans(topology: &Topology, sessions: usize) -> usize {
+pub(crate) fn max_expired_spans(topology: &Topology, sessions: usize) -> usize {
     usize::from(topology.clusters) * (2 * sessions + 64)
 }
 
@@ -78,19 +78,19 @@ pub(super) fn existing_answer(session: &ActiveSession, txn: TxnRef, within_windo
 impl Bank {
     /// The sessions that this shard issued and that have not expired, in order, and whether each is
     /// closed.
-    pub fn issued(&self) -> impl Iterator<Item = (Session, bool)> + '_ {
+    pub(crate) fn issued(&self) -> impl Iterator<Item = (Session, bool)> + '_ {
         self.known_of(self.shard).map(|(session, state)| (session, state.is_closed()))
     }
 
     /// The sessions that this shard issued in the copied bank from which this one was restored.
-    pub fn restored(&self) -> impl Iterator<Item = Session> + '_ {
+    pub(crate) fn restored(&self) -> impl Iterator<Item = Session> + '_ {
         let first = self.floors.get(&self.shard).copied().unwrap_or(0);
         let number = |number| Session::new(self.shard, number);
         self.sessions.range(number(0), number(first.saturating_sub(1))).map(|(session, _)| session)
     }
 
     /// Whether this shard knows that a session was closed.
-    pub fn is_closed(&self, session: Session) -> bool {
+    pub(crate) fn is_closed(&self, session: Session) -> bool {
         self.sessions.get(session).is_some_and(SessionState::is_closed)
     }
 
@@ -100,7 +100,7 @@ impl Bank {
     }
 
     /// Whether this shard does not know a session and never will.
-    pub fn is_expired(&self, session: Session) -> bool {
+    pub(crate) fn is_expired(&self, session: Session) -> bool {
         let floor = self.floors.get(&session.shard()).copied().unwrap_or(0);
         let issuer = session.shard();
         let is_past = || issuer == self.shard || session.number() < floor || self.expired.contains(session);
@@ -108,17 +108,17 @@ impl Bank {
     }
 
     /// The known sessions of all shards.
-    pub fn known_sessions(&self) -> impl Iterator<Item = Session> + '_ {
+    pub(crate) fn known_sessions(&self) -> impl Iterator<Item = Session> + '_ {
         self.sessions.iter().map(|(session, _)| session)
     }
 
     /// Whether this shard has ever opened a session. Only its issuer can tell.
-    pub fn has_opened(&self, session: Session) -> bool {
+    pub(crate) fn has_opened(&self, session: Session) -> bool {
         session.shard() == self.shard && session.number() < self.next_session
     }
 
     /// Whether this shard issued a session in the copied bank from which this one was restored.
-    pub fn is_restored(&self, session: Session) -> bool {
+    pub(crate) fn is_restored(&self, session: Session) -> bool {
         let first = self.floors.get(&self.shard).copied().unwrap_or(0);
         session.shard() == self.shard && session.number() < first
     }
@@ -139,7 +139,7 @@ impl Bank {
     /// In a restored bank, the issuer of a session of the copied bank does not answer *closed*. The
     /// copied bank may have executed the transfer after the copy, and *aborted* would contradict
     /// what its client was told.
-    pub fn lookup(&self, id: TxnId) -> Option<Status> {
+    pub(crate) fn lookup(&self, id: TxnId) -> Option<Status> {
         if id.session.shard() == self.shard && !self.has_opened(id.session) {
             return None;
         }
@@ -160,24 +160,24 @@ impl Bank {
     }
 
     /// The number of sessions for which this shard has places.
-    pub fn session_places(&self) -> usize {
+    pub(crate) fn session_places(&self) -> usize {
         if self.more_sessions { self.more_sessions_max } else { self.sessions_max }
     }
 
     /// How many of these places are taken.
-    pub fn taken_places(&self) -> usize {
+    pub(crate) fn taken_places(&self) -> usize {
         let Totals { sessions, bytes } = self.sessions.totals(self.shard);
         sessions + if self.more_sessions { bytes / SESSION_PLACE_BYTES } else { 0 }
     }
 
     /// How many places become free when a session expires.
-    pub fn places_of(&self, session: Session) -> usize {
+    pub(crate) fn places_of(&self, session: Session) -> usize {
         let bytes = self.sessions.get(session).map_or(0, SessionState::image_bytes);
         1 + if self.more_sessions { bytes / SESSION_PLACE_BYTES } else { 0 }
     }
 
     /// Whether this shard may issue more sessions than at first. It then uses spans for expiries.
-    pub fn has_more_sessions(&self) -> bool {
+    pub(crate) fn has_more_sessions(&self) -> bool {
         self.more_sessions
     }
 
@@ -207,7 +207,7 @@ impl Bank {
     }
 
     /// Whether this shard opened a session for named transactions and still knows it.
-    pub fn is_naming(&self, session: Session) -> bool {
+    pub(crate) fn is_naming(&self, session: Session) -> bool {
         session.shard() == self.shard && self.sessions.get(session).is_some_and(|state| state.is_naming())
     }
 
@@ -327,7 +327,7 @@ impl Bank {
 
     /// The span around a session of this shard in which all others have expired. They never come
     /// back, so this stays true.
-    pub fn expired_around(&self, session: Session) -> Span {
+    pub(crate) fn expired_around(&self, session: Session) -> Span {
         let [first, last] = [0, (1 << 48) - 1].map(|number| Session::new(self.shard, number));
         let before = self.sessions.range(first, Session(session.0 - 1)).next_back();
         let after = self.sessions.range(Session(session.0 + 1), last).next();

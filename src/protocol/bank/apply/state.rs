@@ -36,7 +36,7 @@ impl Bank {
     }
 
     /// The same state in the hands of a server that supports all rules of this release.
-    pub fn with_all_rules(self) -> Bank {
+    pub(crate) fn with_all_rules(self) -> Bank {
         Bank { highest_level: HIGHEST_LEVEL, ..self }
     }
 
@@ -68,7 +68,7 @@ impl Bank {
     }
 
     /// The number of undecided transactions that lock an account.
-    pub fn locks_on(&self, account: AccountId) -> u32 {
+    pub(crate) fn locks_on(&self, account: AccountId) -> u32 {
         let locked = self.index(account).filter(|index| self.accounts.get(*index).is_locked());
         locked.map_or(0, |index| self.locked.count(index))
     }

@@ -68,7 +68,7 @@ const NOBODY: [ShardId; 2] = [ShardId(0), ShardId(0)];
 const NOTHING: Range = Range { session: Session(0), first: 0, count: 0 };
 
 /// The size in bytes of a block of `count` transfers.
-pub const fn transfers_bytes(count: usize) -> usize {
+pub(crate) const fn transfers_bytes(count: usize) -> usize {
     HEADER + count * size_of::<TransferRecord>()
 }
 
@@ -76,7 +76,7 @@ pub fn put_open(out: &mut Vec<u8>) {
     put(out, OPEN, NOBODY, NOTHING, &[]);
 }
 
-pub fn put_touch(out: &mut Vec<u8>, session: Session) {
+pub(crate) fn put_touch(out: &mut Vec<u8>, session: Session) {
     put(out, TOUCH, NOBODY, Range { session, ..NOTHING }, &[]);
 }
 
@@ -89,7 +89,7 @@ pub fn put_transfers(out: &mut Vec<u8>, range: Range, transfers: &[Transfer]) {
 }
 
 /// An upper bound for the size in bytes of a block for `count` transfers of one transaction.
-pub const fn bundle_bytes(participants: usize, count: usize) -> usize {
+pub(crate) const fn bundle_bytes(participants: usize, count: usize) -> usize {
     transfers_bytes(count + 1) + participants * size_of::<U16>() + size_of::<KeyRecord>() + MAX_KEY_BYTES
 }
 
@@ -150,24 +150,29 @@ pub mod named {
         put_block(out, Kind::named(TRANSFERS), NOBODY, range, &[], Some(transfers));
     }
 
-    pub fn put_prepare(out: &mut Vec<u8>, range: Range, participants: [ShardId; 2], transfers: &[Transfer]) {
+    pub(crate) fn put_prepare(
+        out: &mut Vec<u8>,
+        range: Range,
+        participants: [ShardId; 2],
+        transfers: &[Transfer],
+    ) {
         put_block(out, Kind::named(PREPARE), participants, range, &[], Some(transfers));
     }
 
-    pub fn put_outcome(out: &mut Vec<u8>, range: Range, commits: &[u8], transfers: &[Transfer]) {
+    pub(crate) fn put_outcome(out: &mut Vec<u8>, range: Range, commits: &[u8], transfers: &[Transfer]) {
         put_block(out, Kind::named(OUTCOME), NOBODY, range, commits, Some(transfers));
     }
 
-    pub fn put_fence(out: &mut Vec<u8>, range: Range, transfers: &[Transfer]) {
+    pub(crate) fn put_fence(out: &mut Vec<u8>, range: Range, transfers: &[Transfer]) {
         put_block(out, Kind::named(FENCE), NOBODY, range, &[], Some(transfers));
     }
 }
 
-pub fn put_close(out: &mut Vec<u8>, session: Session) {
+pub(crate) fn put_close(out: &mut Vec<u8>, session: Session) {
     put(out, CLOSE, NOBODY, Range { session, ..NOTHING }, &[]);
 }
 
-pub fn put_rejoin(out: &mut Vec<u8>, server: NodeId, incarnation: Incarnation, ballot: Ballot) {
+pub(crate) fn put_rejoin(out: &mut Vec<u8>, server: NodeId, incarnation: Incarnation, ballot: Ballot) {
     let participants = [ShardId(server.0), ShardId(ballot.server)];
     let range = Range { session: Session(0), first: ballot.round, count: 0 };
     put(out, REJOIN, participants, range, &incarnation.0.to_le_bytes());
@@ -179,28 +184,28 @@ pub fn put_level(out: &mut Vec<u8>, rules: Rules, release: &str) {
 }
 
 /// The value that readmits these servers. [`rejoined`] reads it.
-pub fn let_in(disks: &[(NodeId, Rejoined)]) -> Value {
+pub(crate) fn let_in(disks: &[(NodeId, Rejoined)]) -> Value {
     let mut out = Vec::new();
     disks.iter().for_each(|(server, disk)| put_rejoin(&mut out, *server, disk.incarnation, disk.ballot));
     Value(out.into())
 }
 
 /// `live` are older sessions of the same shard.
-pub fn put_expire(out: &mut Vec<u8>, session: Session, live: &[Session]) {
+pub(crate) fn put_expire(out: &mut Vec<u8>, session: Session, live: &[Session]) {
     let numbers: Vec<U64> = live.iter().map(|s| U64::new(s.number())).collect();
     put(out, EXPIRE, NOBODY, Range { session, first: 0, count: live.len() as u32 }, numbers.as_bytes());
 }
 
 /// `expired` is a span around the session in which all others have expired before.
-pub fn put_expire_span(out: &mut Vec<u8>, session: Session, expired: Span) {
+pub(crate) fn put_expire_span(out: &mut Vec<u8>, session: Session, expired: Span) {
     put(out, EXPIRE, NOBODY, Range { session, first: expired.first, count: 0 }, &expired.last.to_le_bytes());
 }
 
-pub fn put_clock(out: &mut Vec<u8>, now: ShardTime, forgotten: ShardTime) {
+pub(crate) fn put_clock(out: &mut Vec<u8>, now: ShardTime, forgotten: ShardTime) {
     put(out, CLOCK, NOBODY, Range { session: Session(forgotten), first: now, count: 0 }, &[]);
 }
 
-pub fn put_grow(out: &mut Vec<u8>, total: u64) {
+pub(crate) fn put_grow(out: &mut Vec<u8>, total: u64) {
     put(out, GROW, NOBODY, Range { first: total, ..NOTHING }, &[]);
 }
 

@@ -49,11 +49,11 @@ const HEADER: usize = size_of::<Header>();
 
 /// The maximum number of transactions in a block of any kind: a slot full of transfers. A fence has
 /// no body that would limit it, and every transaction costs every server a register.
-pub const MAX_COUNT: usize = VALUE_BYTES / size_of::<TransferRecord>();
+pub(crate) const MAX_COUNT: usize = VALUE_BYTES / size_of::<TransferRecord>();
 
 /// The maximum number of transactions in one slot, unless a single block has more: one window of
 /// outcomes and one of prepares. This limits the time to apply a slot.
-pub const MAX_SEQUENCES: u64 = 2 * SESSION_WINDOW;
+pub(crate) const MAX_SEQUENCES: u64 = 2 * SESSION_WINDOW;
 
 /// The highest first sequence number of a block, and the highest mark. No session ever gets near
 /// it, and it is far from an overflow.
@@ -98,11 +98,11 @@ pub struct Range {
 
 impl Range {
     /// A single transaction.
-    pub fn one(id: TxnId) -> Range {
+    pub(crate) fn one(id: TxnId) -> Range {
         Range { session: id.session, first: id.seq, count: 1 }
     }
 
-    pub fn seqs(self) -> std::ops::Range<u64> {
+    pub(crate) fn seqs(self) -> std::ops::Range<u64> {
         self.first..self.first + u64::from(self.count)
     }
 
@@ -145,7 +145,7 @@ pub struct Keyed<'a> {
 
 impl Keyed<'_> {
     /// Whether this attempt may add a key to those that its shard remembers.
-    pub fn may_take_key(&self) -> bool {
+    pub(crate) fn may_take_key(&self) -> bool {
         self.intent.takes_key() && self.until != ONLY_KNOWN
     }
 }
@@ -161,11 +161,11 @@ struct KeyRecord {
 }
 
 impl<'a> Bundle<'a> {
-    pub fn participants(&self) -> impl Iterator<Item = ShardId> + 'a {
+    pub(crate) fn participants(&self) -> impl Iterator<Item = ShardId> + 'a {
         self.participants.iter().map(|shard| ShardId(shard.get()))
     }
 
-    pub fn includes(&self, shard: ShardId) -> bool {
+    pub(crate) fn includes(&self, shard: ShardId) -> bool {
         self.participants.binary_search_by_key(&shard.0, |participant| participant.get()).is_ok()
     }
 
@@ -230,7 +230,7 @@ pub enum Command<'a> {
 
 impl<'a> Command<'a> {
     /// The key of the transaction, if this shard remembers it.
-    pub fn attempt(&self) -> Option<Keyed<'a>> {
+    pub(crate) fn attempt(&self) -> Option<Keyed<'a>> {
         if let Command::Bundle { bundle, .. } = self { bundle.key } else { None }
     }
 
@@ -310,7 +310,7 @@ const CLOCK: u8 = 14;
 const GROW: u8 = 15;
 
 /// The servers that a value readmits, in order.
-pub fn rejoined(value: &Value) -> Vec<(NodeId, Rejoined)> {
+pub(crate) fn rejoined(value: &Value) -> Vec<(NodeId, Rejoined)> {
     let rejoin = |block| match block {
         Ok(Command::Rejoin { server, incarnation, ballot }) => {
             Some((server, Rejoined { incarnation, ballot }))
@@ -321,12 +321,12 @@ pub fn rejoined(value: &Value) -> Vec<(NodeId, Rejoined)> {
 }
 
 /// Bit `i` of a little-endian bit set.
-pub fn bit(bits: &[u8], i: usize) -> bool {
+pub(crate) fn bit(bits: &[u8], i: usize) -> bool {
     bits[i / 8] & (1 << (i % 8)) != 0
 }
 
 /// Makes a bit set from booleans. The unused bits of the last byte are zero.
-pub fn bits(values: impl IntoIterator<Item = bool>) -> Vec<u8> {
+pub(crate) fn bits(values: impl IntoIterator<Item = bool>) -> Vec<u8> {
     let (mut out, mut byte, mut count) = (Vec::new(), 0, 0);
     for value in values {
         byte |= u8::from(value) << count;

@@ -150,7 +150,7 @@ impl Bank {
     }
 
     /// The size in bytes of an image of the present state.
-    pub fn image_bytes(&self) -> u64 {
+    pub(crate) fn image_bytes(&self) -> u64 {
         self.image_bytes_with(MAX_PART_BYTES)
     }
 
@@ -336,7 +336,7 @@ impl Incoming {
     }
 
     /// The number of the next piece, or `None` once the image is complete.
-    pub fn wanted(&self) -> Option<u64> {
+    pub(crate) fn wanted(&self) -> Option<u64> {
         let Verifier { cut, left, .. } = self.verifier;
         (left > 0).then(|| (cut.bytes - left) / u64::from(cut.piece_bytes))
     }

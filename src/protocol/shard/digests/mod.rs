@@ -163,7 +163,7 @@ impl std::error::Error for Divergence {}
 
 /// One server's part in comparing digests. See the module documentation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Comparison {
+pub(crate) struct Comparison {
     me: NodeId,
     /// The servers of the cluster, this one included.
     servers: Vec<NodeId>,
@@ -184,7 +184,7 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    pub fn new(me: NodeId, servers: Vec<NodeId>, timeouts: &Timeouts, every: u64) -> Comparison {
+    pub(crate) fn new(me: NodeId, servers: Vec<NodeId>, timeouts: &Timeouts, every: u64) -> Comparison {
         assert!(every > 0, "P4: some slot is an agreed one");
         Comparison {
             me,
@@ -202,28 +202,28 @@ impl Comparison {
     }
 
     /// Replaces the distance between agreed slots, before the first report.
-    pub fn with_every(self, every: u64) -> Comparison {
+    pub(crate) fn with_every(self, every: u64) -> Comparison {
         Comparison { every, ..self }
     }
 
     /// The last agreed slot at which a majority had this server's digest, and the digest.
-    pub fn confirmed(&self) -> Option<(Slot, u64)> {
+    pub(crate) fn confirmed(&self) -> Option<(Slot, u64)> {
         self.confirmed
     }
 
     /// Whether a dispute is open. Meanwhile clients are told nothing about a state that may be
     /// wrong. Every dispute ends by itself.
-    pub fn is_silent(&self) -> bool {
+    pub(crate) fn is_silent(&self) -> bool {
         self.dispute_ends.is_some()
     }
 
     /// When [`Comparison::turn_end`] should be called next.
-    pub fn next_deadline(&self) -> Option<Time> {
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
         self.repeat_due.into_iter().chain(self.dispute_ends).min()
     }
 
     /// Notes the digest of this server after a slot that it has applied.
-    pub fn applied(&mut self, slot: Slot, digest: u64) {
+    pub(crate) fn applied(&mut self, slot: Slot, digest: u64) {
         self.reached = slot;
         if slot.0.is_multiple_of(self.every) || self.views.contains_key(&slot) {
             self.report(slot, digest);
@@ -231,7 +231,7 @@ impl Comparison {
     }
 
     /// Makes the last slot that this server has applied an agreed one.
-    pub fn report(&mut self, slot: Slot, digest: u64) {
+    pub(crate) fn report(&mut self, slot: Slot, digest: u64) {
         if slot > Slot::ZERO {
             self.reached = slot;
             self.views.entry(slot).or_default().reports.insert(self.me, digest);
@@ -242,7 +242,7 @@ impl Comparison {
 
     /// Whether a report about `slot` calls for one about `applied`, where this server stands. If it
     /// has passed a slot at which others differ, only a later one can settle their dispute.
-    pub fn awaits_report(&self, slot: Slot, applied: Slot) -> bool {
+    pub(crate) fn awaits_report(&self, slot: Slot, applied: Slot) -> bool {
         let lacks = |view: &&View| !view.reports.contains_key(&self.me);
         self.views
             .get(&slot)
@@ -251,7 +251,7 @@ impl Comparison {
     }
 
     /// Handles a report from another server.
-    pub fn hear(&mut self, from: NodeId, m: &Digests, out: &mut Output) {
+    pub(crate) fn hear(&mut self, from: NodeId, m: &Digests, out: &mut Output) {
         if m.slot == Slot::ZERO || from == self.me || !self.servers.contains(&from) {
             return;
         }
@@ -287,13 +287,13 @@ impl Comparison {
 
     /// Restarts the time-outs of all disputes after a disconnection, during which no report could
     /// arrive.
-    pub fn resume(&mut self) {
+    pub(crate) fn resume(&mut self) {
         self.views.values_mut().for_each(|view| view.disputed = None);
         self.news = true;
     }
 
     /// Ends a turn: judges the views, and sends reports.
-    pub fn turn_end(&mut self, now: Time, out: &mut Output) {
+    pub(crate) fn turn_end(&mut self, now: Time, out: &mut Output) {
         let due = self.next_deadline().is_some_and(|due| due <= now);
         if !std::mem::take(&mut self.news) && !due {
             return;

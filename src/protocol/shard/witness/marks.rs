@@ -26,7 +26,7 @@ pub struct DiskMark {
 impl DiskMark {
     /// Whether a disk that started with this mark is older than one of those that a witness has
     /// seen of the same server, or poses as its first disk.
-    pub fn is_behind(&self, seen: &[DiskMark]) -> bool {
+    pub(crate) fn is_behind(&self, seen: &[DiskMark]) -> bool {
         match seen.iter().find(|mark| mark.incarnation == self.incarnation) {
             Some(own) => own.synced > self.synced,
             None => self.is_founder && seen.iter().any(|mark| mark.is_founder),
@@ -48,13 +48,13 @@ pub struct ShardMark {
 
 impl ShardMark {
     /// Whether the mark belongs to another history. An unknown founding proves nothing.
-    pub fn contradicts(&self, founding: Option<Founding>) -> bool {
+    pub(crate) fn contradicts(&self, founding: Option<Founding>) -> bool {
         self.founding.zip(founding).is_some_and(|(one, other)| one != other)
     }
 
     /// Adds what another mark of the same history says. A mark without a founding may stem from a
     /// bank of release 0.2.0 that this one was restored from, so it raises no mark that has one.
-    pub fn raise(&mut self, other: ShardMark) {
+    pub(crate) fn raise(&mut self, other: ShardMark) {
         if self.founding.is_none() || self.founding == other.founding {
             self.founding = other.founding;
             self.decided = self.decided.max(other.decided);
@@ -108,7 +108,7 @@ pub struct Memory {
 
 impl Memory {
     /// The memory of a directory whose log begins with a state of this digest.
-    pub fn founded(digest: u64) -> Memory {
+    pub(crate) fn founded(digest: u64) -> Memory {
         Memory { founding: Some(Founding(digest)), ..Memory::default() }
     }
 
@@ -123,7 +123,7 @@ impl Memory {
         Memory { reincarnation, ..codec::decode_prefix(bytes).map(|(memory, _)| memory).unwrap_or_default() }
     }
 
-    pub fn reincarnation(&self) -> Option<Incarnation> {
+    pub(crate) fn reincarnation(&self) -> Option<Incarnation> {
         self.reincarnation
     }
 

@@ -31,7 +31,8 @@ use std::time::Duration;
 use crate::config::{Timeouts, Topology};
 use crate::types::{Incarnation, NodeId, ShardId, Slot, Time};
 
-pub use marks::{Condition, DiskMark, Founding, Memory, ShardMark, Testimony};
+pub(crate) use marks::{Condition, DiskMark, Founding, ShardMark};
+pub use marks::{Memory, Testimony};
 
 /// Heartbeat intervals between two testimonies, and between two writes of the memory.
 const PACE: u32 = 10;
@@ -42,7 +43,7 @@ const MISSED: u32 = 4;
 
 /// The servers that watch `me`, and that it watches: its peers, and those of the `reach` nearest
 /// clusters on either side. The last cluster is next to the first one.
-pub fn witnesses(topology: &Topology, me: NodeId, reach: u16) -> impl Iterator<Item = NodeId> {
+pub(crate) fn witnesses(topology: &Topology, me: NodeId, reach: u16) -> impl Iterator<Item = NodeId> {
     let home = topology.roster().shard_of(me);
     let is_near = move |shard: &ShardId| {
         let distance = shard.0.abs_diff(home.0);
@@ -54,7 +55,7 @@ pub fn witnesses(topology: &Topology, me: NodeId, reach: u16) -> impl Iterator<I
 }
 
 /// What a server needs to start as a witness.
-pub struct Start {
+pub(crate) struct Start {
     pub memory: Memory,
     /// The disk as recovery found it.
     pub disk: DiskMark,
@@ -78,7 +79,7 @@ struct Other {
 
 /// One server's part in S4. See the module documentation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Witness {
+pub(crate) struct Witness {
     me: NodeId,
     topology: Topology,
     heartbeat: Duration,
@@ -103,7 +104,7 @@ pub struct Witness {
 }
 
 impl Witness {
-    pub fn new(me: NodeId, topology: Topology, timeouts: &Timeouts, start: Start) -> Witness {
+    pub(crate) fn new(me: NodeId, topology: Topology, timeouts: &Timeouts, start: Start) -> Witness {
         let Start { memory, disk, process, reach } = start;
         let heartbeat = timeouts.heartbeat();
         let rounds = (timeouts.election() * PATIENCE).as_micros() / heartbeat.as_micros().max(1);
@@ -129,32 +130,32 @@ impl Witness {
     }
 
     /// The disk as it was at the start, under its present incarnation.
-    pub fn disk(&self) -> DiskMark {
+    pub(crate) fn disk(&self) -> DiskMark {
         self.disk
     }
 
     /// The memory that is certain to survive a power failure.
-    pub fn stored(&self) -> &Memory {
+    pub(crate) fn stored(&self) -> &Memory {
         &self.stored
     }
 
     /// How far this server's own shard is known to have got.
-    pub fn mark(&self) -> ShardMark {
+    pub(crate) fn mark(&self) -> ShardMark {
         self.memory.shard(self.home())
     }
 
-    pub fn reincarnation(&self) -> Option<Incarnation> {
+    pub(crate) fn reincarnation(&self) -> Option<Incarnation> {
         self.memory.reincarnation
     }
 
     /// The last slot of this server's shard that any witness remembers, of whichever founding.
-    pub fn remembered(&self) -> Slot {
+    pub(crate) fn remembered(&self) -> Slot {
         self.others.values().map(|other| other.your_shard.decided).fold(self.mark().decided, Slot::max)
     }
 
     /// Whether this server's log belongs to another founding than its shard: more of its witnesses
     /// name another one than its own.
-    pub fn is_foreign(&self) -> bool {
+    pub(crate) fn is_foreign(&self) -> bool {
         self.is_foreign
     }
 
@@ -165,18 +166,18 @@ impl Witness {
     }
 
     /// The rounds for which this server still waits for answers, or 0 if it waits no more.
-    pub fn rounds_left(&self) -> u32 {
+    pub(crate) fn rounds_left(&self) -> u32 {
         if self.rounds > 0 && self.others.values().any(|other| !other.answered) { self.rounds } else { 0 }
     }
 
     /// Whether this server must stay out of its cluster at present. A new incarnation counts only
     /// once a restart would find it.
-    pub fn stands_aside(&self) -> bool {
+    pub(crate) fn stands_aside(&self) -> bool {
         self.rounds_left() > 0 || self.memory.reincarnation != self.stored.reincarnation || self.is_foreign()
     }
 
     /// The peers that have reported this condition lately.
-    pub fn peers_in(&self, now: Time, wanted: Condition) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn peers_in(&self, now: Time, wanted: Condition) -> impl Iterator<Item = NodeId> {
         let is_so = move |(condition, at): (Condition, Time)| {
             condition == wanted && now.since(at) < self.heartbeat * PACE * MISSED
         };
@@ -184,19 +185,19 @@ impl Witness {
         peers.filter(move |peer| self.others.get(peer).and_then(|other| other.condition).is_some_and(is_so))
     }
 
-    pub fn next_deadline(&self) -> Time {
+    pub(crate) fn next_deadline(&self) -> Time {
         self.due
     }
 
     /// Notes the digest after the first slot, which this server has just applied.
-    pub fn founded(&mut self, digest: u64) {
+    pub(crate) fn founded(&mut self, digest: u64) {
         self.memory.founding = Some(Founding(digest));
         self.weigh_foundings();
     }
 
     /// Handles a testimony. Returns whether it shows that this disk is from the past, which then
     /// has a new incarnation.
-    pub fn hear(&mut self, now: Time, m: &Testimony) -> bool {
+    pub(crate) fn hear(&mut self, now: Time, m: &Testimony) -> bool {
         let Some(other) = self.others.get_mut(&m.from) else { return false };
         other.condition = Some((m.condition, now));
         other.asks = m.asks.or(other.asks);
@@ -231,18 +232,18 @@ impl Witness {
     }
 
     /// Whether [`Witness::testify`] has anything to do.
-    pub fn has_work(&self, now: Time) -> bool {
+    pub(crate) fn has_work(&self, now: Time) -> bool {
         self.due <= now || self.others.values().any(|other| other.asks.is_some())
     }
 
     /// Testifies and stores the memory after this turn, because the server is about to stop.
-    pub fn hurry(&mut self, now: Time) {
+    pub(crate) fn hurry(&mut self, now: Time) {
         self.due = now;
     }
 
     /// Answers questions, and testifies to everybody if that is due. `led` is the decided slot of a
     /// leader that may answer reads.
-    pub fn testify(
+    pub(crate) fn testify(
         &mut self,
         now: Time,
         condition: Condition,
@@ -275,7 +276,7 @@ impl Witness {
 
     /// Ends a turn after which the log is synced up to here. Lets `store` write the memory if that
     /// is due; it returns `false` if the disk is full.
-    pub fn remember<E>(
+    pub(crate) fn remember<E>(
         &mut self,
         synced: u64,
         store: impl FnOnce(&Memory) -> Result<bool, E>,

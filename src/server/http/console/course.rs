@@ -82,7 +82,7 @@ fn growth(earlier: &Sample, later: &Sample) -> Option<Totals> {
 
 impl Course {
     /// Adds the samples that arrived at `now`. The last one shows the present.
-    pub fn add(&mut self, now: Seconds, samples: &[Sample]) {
+    pub(crate) fn add(&mut self, now: Seconds, samples: &[Sample]) {
         let Some(latest) = samples.last() else { return };
         for sample in samples {
             let at = now - latest.uptime.saturating_sub(sample.uptime).as_secs_f64();
@@ -95,34 +95,34 @@ impl Course {
     }
 
     /// Drops the samples that the first step of a curve no longer needs.
-    pub fn forget(&mut self, now: Seconds) {
+    pub(crate) fn forget(&mut self, now: Seconds) {
         let old = self.points.partition_point(|point| point.at < now - (STEPS + 1.0) * LONGEST_STEP);
         self.points.drain(..old.saturating_sub(1));
     }
 
     /// The time of the first sample.
-    pub fn begin(&self) -> Option<Seconds> {
+    pub(crate) fn begin(&self) -> Option<Seconds> {
         Some(self.points.first()?.at)
     }
 
     /// Whether all samples come from one process, and begin at about this time or earlier.
-    pub fn is_unbroken_since(&self, begin: Seconds) -> bool {
+    pub(crate) fn is_unbroken_since(&self, begin: Seconds) -> bool {
         let ends = self.points.first().zip(self.points.last());
         ends.is_some_and(|(first, last)| first.process == last.process && first.at <= begin + LONGEST_STEP)
     }
 
     /// The uptime of the last sample, after which the server has to be asked for more.
-    pub fn last_uptime(&self) -> Option<Duration> {
+    pub(crate) fn last_uptime(&self) -> Option<Duration> {
         Some(self.points.last()?.sample.uptime)
     }
 
     /// Whether the server sends tallies, which release 0.2.0 does not.
-    pub fn has_tallies(&self) -> bool {
+    pub(crate) fn has_tallies(&self) -> bool {
         self.points.last().is_some_and(|point| point.sample.tally.is_some())
     }
 
     /// Returns the change between two times, or `None` if the server did not run all the time.
-    pub fn between(&self, from: Seconds, to: Seconds) -> Option<Change> {
+    pub(crate) fn between(&self, from: Seconds, to: Seconds) -> Option<Change> {
         let ((before, first), (after, last)) = (self.at(from)?, self.at(to)?);
         let ranges = |first: [f64; RANGES], last: [f64; RANGES]| std::array::from_fn(|i| last[i] - first[i]);
         (before == after).then(|| Change {
@@ -155,7 +155,7 @@ impl Course {
     }
 
     /// The totals of all processes that the samples have seen.
-    pub fn totals(&self) -> Totals {
+    pub(crate) fn totals(&self) -> Totals {
         let mut totals = Totals::default();
         for run in self.points.chunk_by(|one, next| one.process == next.process) {
             let grown = growth(&run[0].sample, &run[run.len() - 1].sample).unwrap_or_default();
@@ -174,7 +174,7 @@ impl Course {
     }
 
     /// The transactions per second that this server has applied in the last seconds.
-    pub fn rate(&self, seconds: Seconds) -> Option<f64> {
+    pub(crate) fn rate(&self, seconds: Seconds) -> Option<f64> {
         let (last, mut earlier) = self.looking_back(seconds)?;
         let first = earlier.next()?;
         Some((last.sample.counts.committed - first.sample.counts.committed) as f64 / (last.at - first.at))
@@ -182,7 +182,7 @@ impl Course {
 
     /// The mean of some durations in the last seconds, in milliseconds. If there were none, this
     /// looks back until it finds some.
-    pub fn mean(&self, seconds: Seconds, of: impl Fn(&Sample) -> Option<Durations>) -> Option<f64> {
+    pub(crate) fn mean(&self, seconds: Seconds, of: impl Fn(&Sample) -> Option<Durations>) -> Option<f64> {
         let (last, earlier) = self.looking_back(seconds)?;
         let last = of(&last.sample)?;
         let first =
@@ -193,11 +193,11 @@ impl Course {
 }
 
 impl Change {
-    pub fn none() -> Change {
+    pub(crate) fn none() -> Change {
         Change { committed: 0.0, transfers: [0.0; RANGES], decisions: [0.0; RANGES] }
     }
 
-    pub fn add(&mut self, other: &Change) {
+    pub(crate) fn add(&mut self, other: &Change) {
         self.committed += other.committed;
         self.transfers.iter_mut().zip(other.transfers).for_each(|(mine, theirs)| *mine += theirs);
         self.decisions.iter_mut().zip(other.decisions).for_each(|(mine, theirs)| *mine += theirs);

@@ -70,11 +70,11 @@ pub(super) struct Gatherer {
 
 impl Gatherer {
     /// Starts the thread for the console of the server `me`.
-    pub fn start(me: NodeId, context: Context) -> io::Result<Gatherer> {
+    pub(crate) fn start(me: NodeId, context: Context) -> io::Result<Gatherer> {
         Gatherer::start_with(me, context, Arc::new(ask::ask))
     }
 
-    pub fn start_with(me: NodeId, context: Context, ask: Arc<Ask>) -> io::Result<Gatherer> {
+    pub(crate) fn start_with(me: NodeId, context: Context, ask: Arc<Ask>) -> io::Result<Gatherer> {
         let (events, received) = unbounded();
         let published = Arc::new(Mutex::new(Published::default()));
         let now = Instant::now();
@@ -100,7 +100,7 @@ impl Gatherer {
     }
 
     /// Notes a visit, and returns what is known so far. The bank has at least so many `accounts`.
-    pub fn show(&self, search: Search, accounts: u64) -> String {
+    pub(crate) fn show(&self, search: Search, accounts: u64) -> String {
         // This fails only if the thread has panicked.
         let _ = self.events.send(Event::Visit(search, accounts));
         let published = self.published.lock();
@@ -365,7 +365,7 @@ impl Worker {
 }
 
 impl Known {
-    pub fn new(ask_at: Instant) -> Known {
+    pub(crate) fn new(ask_at: Instant) -> Known {
         Known {
             is_asked: false,
             ask_at,
@@ -379,7 +379,7 @@ impl Known {
     }
 
     /// The status, if the server answers.
-    pub fn status(&self) -> Option<&Status> {
+    pub(crate) fn status(&self) -> Option<&Status> {
         self.said.as_ref()?.as_ref().ok()
     }
 }

@@ -36,7 +36,7 @@ struct Search {
 }
 
 impl Console {
-    pub fn new(me: NodeId, context: Context) -> Console {
+    pub(crate) fn new(me: NodeId, context: Context) -> Console {
         Console { me, context, gatherer: Mutex::new(None) }
     }
 
@@ -46,7 +46,7 @@ impl Console {
     /// # Errors
     ///
     /// The query is malformed, or the system has no thread left.
-    pub fn answer(&self, query: &str, accounts: u64) -> Result<String, (u16, String)> {
+    pub(crate) fn answer(&self, query: &str, accounts: u64) -> Result<String, (u16, String)> {
         let accounts = accounts.max(self.context.topology.accounts);
         let search = Search::parse(query, accounts).map_err(|why| (400, why))?;
         let mut gatherer = self.gatherer.lock();

@@ -7,7 +7,7 @@ const ALL: [ShardId; 3] = [ShardId(1), ShardId(2), ShardId(3)];
 const NO: Status = Status::Aborted(Reason::InsufficientBalance);
 
 impl Log {
-    pub fn bundle(
+    pub(crate) fn bundle(
         &mut self,
         session: Session,
         seq: u64,
