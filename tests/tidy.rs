@@ -276,7 +276,8 @@ fn check_imports(source: &Source) -> Vec<String> {
     for Named { line, path, .. } in paths(&source.shipped) {
         let supers = path.iter().take_while(|part| *part == "super").count();
         let around: &[&str] = match path[0].as_str() {
-            "crate" => &[],
+            // The word alone is the visibility `pub(crate)`.
+            "crate" if path.len() > 1 => &[],
             "super" => &module[..module.len().saturating_sub(supers)],
             _ => continue,
         };

@@ -1,7 +1,7 @@
 //! The assignment of accounts to shards.
 //!
 //! The *first* accounts, with which a bank begins, are cut into one range per shard. The *later*
-//! ones, which `bank grow` adds, go to the shards in turn, a block at a time. No account ever moves.
+//! ones, which `bank grow` adds, go to the shards in turn, a block at a time. No account moves.
 
 use std::fmt;
 use std::ops::RangeInclusive;

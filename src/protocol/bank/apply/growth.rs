@@ -1,8 +1,8 @@
 //! More accounts for a bank that runs (B5).
 //!
 //! The accounts with which the bank began stay where they are. Later ones go to the shards in turn,
-//! so their numbers alone tell where they are ([`crate::config::Placement`]). Each shard keeps the number
-//! of all accounts of the bank, and knows of its own ones for certain.
+//! so their numbers alone tell where they are ([`crate::config::Placement`]). Each shard keeps the
+//! number of all accounts of the bank, and knows of its own ones for certain.
 
 use super::Bank;
 use crate::config::Topology;
