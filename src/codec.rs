@@ -9,6 +9,7 @@ use bincode::config::{Configuration, Fixint, Limit, LittleEndian};
 use bincode::enc::write::SizeWriter;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
 use crate::config::{Timeouts, Topology, limits};
 use crate::types::NodeId;
@@ -80,6 +81,34 @@ pub struct Hello {
     pub opener: Opener,
 }
 
+/// How a hello differs from what its acceptor expects.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum Mismatch {
+    #[error("it does not speak this protocol")]
+    Magic,
+    #[error("it speaks wire version {0}, this is {VERSION}; {remedy}", remedy = remedy(*.0))]
+    Version(u32),
+    #[error("it belongs to the bank {theirs:032x}, this is {ours:032x}")]
+    Bank { theirs: u128, ours: u128 },
+    #[error("its topology is {theirs:?}, here it is {ours:?}")]
+    Topology { theirs: Topology, ours: Topology },
+    #[error("its configuration differs: [timeouts] {name} is {theirs}, here it is {ours}")]
+    Timeout { name: &'static str, theirs: u64, ours: u64 },
+    #[error("it looks for {wanted}, this is {me}")]
+    Server { wanted: NodeId, me: NodeId },
+    #[error("{server} is no peer of {me}")]
+    NoPeer { server: NodeId, me: NodeId },
+}
+
+/// Why bytes are not a message.
+#[derive(Debug, Error)]
+pub enum DecodeError {
+    #[error(transparent)]
+    Malformed(#[from] bincode::error::DecodeError),
+    #[error("{0} bytes follow the message")]
+    TrailingBytes(usize),
+}
+
 impl Hello {
     pub fn new(
         cluster_id: u128,
@@ -90,47 +119,27 @@ impl Hello {
         Hello { magic: MAGIC, version: OLDEST_VERSION, cluster_id, topology, timeouts, to, opener }
     }
 
-    /// Checks that this hello is meant for `me`. The error says what does not match.
-    pub fn check(
-        &self,
-        cluster_id: u128,
-        (topology, timeouts): (&Topology, &Timeouts),
-        me: NodeId,
-    ) -> Result<(), String> {
-        if self.magic != MAGIC {
-            return Err("it does not speak this protocol".into());
-        }
-        if !(OLDEST_VERSION..=VERSION).contains(&self.version) {
-            let versions = format!("it speaks wire version {}, this is {VERSION}", self.version);
-            return Err(format!("{versions}; {}", remedy(self.version)));
-        }
-        if self.cluster_id != cluster_id {
-            return Err(format!(
-                "it belongs to the bank {:032x}, this is {cluster_id:032x}",
-                self.cluster_id
-            ));
-        }
-        if self.topology != *topology {
-            return Err(format!("its topology is {:?}, here it is {topology:?}", self.topology));
-        }
-        if let Some((name, theirs, ours)) = self.timeouts.difference(timeouts) {
-            return Err(format!(
-                "its configuration differs: [timeouts] {name} is {theirs}, here it is {ours}"
-            ));
-        }
-        if self.to != me {
-            return Err(format!("it looks for {}, this is {me}", self.to));
-        }
-        match self.opener {
-            Opener::Peer { server, .. }
-                if !topology.roster().has_server(server)
-                    || server == me
-                    || !topology.roster().same_cluster(server, me) =>
-            {
-                Err(format!("{server} is no peer of {me}"))
+    /// Checks this hello against one that the acceptor would send to itself.
+    pub fn check(&self, own: &Hello) -> Result<(), Mismatch> {
+        let (me, roster) = (own.to, own.topology.roster());
+        Err(match self.opener {
+            _ if self.magic != MAGIC => Mismatch::Magic,
+            _ if !(OLDEST_VERSION..=VERSION).contains(&self.version) => Mismatch::Version(self.version),
+            _ if self.cluster_id != own.cluster_id => {
+                Mismatch::Bank { theirs: self.cluster_id, ours: own.cluster_id }
             }
-            _ => Ok(()),
-        }
+            _ if self.topology != own.topology => {
+                Mismatch::Topology { theirs: self.topology, ours: own.topology }
+            }
+            _ if let Some((name, theirs, ours)) = self.timeouts.difference(&own.timeouts) => {
+                Mismatch::Timeout { name, theirs, ours }
+            }
+            _ if self.to != me => Mismatch::Server { wanted: self.to, me },
+            Opener::Peer { server, .. } if !roster.peers_of(me).any(|peer| peer == server) => {
+                Mismatch::NoPeer { server, me }
+            }
+            _ => return Ok(()),
+        })
     }
 }
 
@@ -167,7 +176,7 @@ impl Capabilities {
 
 /// Decodes the reason for a refusal. Release 0.1.0 names only wire versions, so this adds what to
 /// do.
-pub(crate) fn decode_rejection(payload: &[u8]) -> Result<String, String> {
+pub(crate) fn decode_rejection(payload: &[u8]) -> Result<String, DecodeError> {
     let reason: String = decode(payload)?;
     let version = reason.rsplit_once(", this is ").and_then(|(said, version)| {
         let is_about_versions = said.contains("it speaks wire version");
@@ -200,18 +209,15 @@ pub(crate) fn encoded_len<T: Serialize>(message: &T) -> usize {
 }
 
 /// Decodes a message to which later releases may append fields. Returns the bytes behind it, too.
-pub fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), String> {
-    let (message, read) = bincode::serde::decode_from_slice(bytes, format()).map_err(|e| e.to_string())?;
+pub fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), DecodeError> {
+    let (message, read) = bincode::serde::decode_from_slice(bytes, format())?;
     Ok((message, &bytes[read..]))
 }
 
 /// Decodes a message that fills `bytes` exactly.
-pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let (message, rest) = decode_prefix(bytes)?;
-    if !rest.is_empty() {
-        return Err(format!("{} bytes follow the message", rest.len()));
-    }
-    Ok(message)
+    if rest.is_empty() { Ok(message) } else { Err(DecodeError::TrailingBytes(rest.len())) }
 }
 
 #[cfg(test)]
@@ -224,8 +230,7 @@ mod tests {
     }
 
     fn refusal(version: u32) -> String {
-        let (topology, timeouts) = (Topology::default(), Timeouts::default());
-        hello(version).check(7, (&topology, &timeouts), NodeId(1)).expect_err("another version")
+        hello(version).check(&hello(VERSION)).expect_err("another version").to_string()
     }
 
     /// Release 0.1.0 decodes this layout, compares the version, and refuses the connection by name.
@@ -270,9 +275,9 @@ mod tests {
         let capabilities = Capabilities::up_to_level(3);
         let mut bytes = Vec::new();
         encode(&capabilities, &mut bytes);
-        assert_eq!(decode_prefix(&bytes), Ok((capabilities, &[][..])));
+        assert_eq!(decode_prefix(&bytes).ok(), Some((capabilities, &[][..])));
         encode(&7u8, &mut bytes);
-        assert_eq!(decode_prefix(&bytes), Ok((capabilities, &[7][..])));
+        assert_eq!(decode_prefix(&bytes).ok(), Some((capabilities, &[7][..])));
         assert!(decode_prefix::<Capabilities>(&bytes[..11]).is_err());
     }
 }

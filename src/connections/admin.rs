@@ -108,18 +108,18 @@ impl OrderConnection {
         use AskError::{Refused, Unreachable};
         let limit = limits::PEER_FRAME_BYTES;
         let place = format!("{} at {}", self.server, self.address);
-        let garbled = |e: String| Refused(format!("{place} answers with garbage: {e}"));
+        let garbled = |e: &dyn fmt::Display| Refused(format!("{place} answers with garbage: {e}"));
         loop {
             if let Some(why) = turned_away(self.reader.pending()) {
                 return Err(Unreachable(format!("{place} turns this connection away: {why}")));
             }
-            let frame = self.reader.next_frame(limit).map_err(|e| garbled(e.to_string()))?;
+            let frame = self.reader.next_frame(limit).map_err(|e| garbled(&e))?;
             match frame.map(|f| (f.kind, f.payload)) {
-                Some((kind::REPORT, payload)) => return codec::decode(payload).map_err(garbled),
+                Some((kind::REPORT, payload)) => return codec::decode(payload).map_err(|e| garbled(&e)),
                 Some((kind::REJECT, payload)) => {
-                    return Err(Refused(codec::decode_rejection(payload).map_err(garbled)?));
+                    return Err(Refused(codec::decode_rejection(payload).map_err(|e| garbled(&e))?));
                 }
-                Some((kind, _)) => return Err(garbled(format!("a frame of kind {kind}"))),
+                Some((kind, _)) => return Err(garbled(&format!("a frame of kind {kind}"))),
                 None => {}
             }
             let left = self.patience.saturating_sub(self.begun.elapsed());

@@ -128,11 +128,6 @@ struct Conn {
 }
 
 impl Conn {
-    /// Leaves further requests with the client until half of the present ones are answered.
-    fn hold_back(&mut self) {
-        self.resumes_below = Some((self.unanswered / 2).max(1));
-    }
-
     /// Gives a client that does not read its replies more time than a peer.
     fn allow_pauses(&mut self) {
         if let Err(e) = self.connection.give_up_after(CLIENT_PATIENCE) {
@@ -142,18 +137,13 @@ impl Conn {
 
     /// The other end, for logs.
     fn name(&self) -> String {
-        match &self.login {
-            Some(login @ Login::User(..)) => format!("{} at {}", login.name(), self.remote),
-            _ => name(self.role, self.remote),
+        let remote = self.remote;
+        match (&self.login, self.role) {
+            (Some(Login::User(name, _)), _) => format!("{name} at {remote}"),
+            (_, Role::Dialled(server)) => format!("{server} at {remote}"),
+            (_, Role::Peer(server)) => format!("{server} at {remote} (a peer)"),
+            (_, role) => format!("{role:?} at {remote}"),
         }
-    }
-}
-
-fn name(role: Role, remote: SocketAddr) -> String {
-    match role {
-        Role::Dialled(server) => format!("{server} at {remote}"),
-        Role::Peer(server) => format!("{server} at {remote} (a peer)"),
-        role => format!("{role:?} at {remote}"),
     }
 }
 
@@ -466,8 +456,8 @@ impl Conns {
         match read {
             Ok(true) => _ = self.ready.insert(token),
             Ok(false) => {}
-            Err(why) if conn.role.is_client() => self.drain(token, &why, received),
-            Err(why) => self.close(token, &why, received),
+            Err(why) if conn.role.is_client() => self.drain(token, &why.to_string(), received),
+            Err(why) => self.close(token, &why.to_string(), received),
         }
     }
 

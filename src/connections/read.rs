@@ -1,14 +1,36 @@
 //! Decodes the bytes of one connection into messages, up to its share of the turn.
 
-use std::io::ErrorKind;
+use std::fmt::Display;
+use std::io::{self, ErrorKind};
 
-use crate::codec::{self, kind};
+use thiserror::Error;
+
+use crate::codec::{self, DecodeError, kind};
 use crate::config::limits;
-use crate::connections::{Audience, Conn, Item, Received, Role, Share, UNKNOWN_PIPELINE, name, refusals};
+use crate::connections::{Audience, Conn, Item, Received, Role, Share, UNKNOWN_PIPELINE, refusals};
+use crate::net::frame::FrameError;
 use crate::net::{Frame, Limits, ReadStatus};
 use crate::resp;
 
+/// Why nothing more can be read from a connection.
+#[derive(Debug, Error)]
+pub(super) enum ReadError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Frame(#[from] FrameError),
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    #[error("a frame of kind {0} has no place here")]
+    Misplaced(u8),
+    #[error("closed by the other end")]
+    Closed,
+    #[error("closed in the middle of a frame, after {0} bytes")]
+    Cut(usize),
+}
+
 /// Why decoding stopped.
+#[derive(PartialEq)]
 enum Taken {
     /// No complete message is left.
     All,
@@ -24,53 +46,46 @@ pub(super) fn read(
     token: usize,
     share: Share,
     received: &mut Vec<Item>,
-) -> Result<bool, String> {
+) -> Result<bool, ReadError> {
+    conn.established = conn.established || conn.connection.finish_connect()?;
     if !conn.established {
-        match conn.connection.finish_connect() {
-            Ok(true) => conn.established = true,
-            Ok(false) => return Ok(false),
-            Err(e) => return Err(e.to_string()),
-        }
+        return Ok(false);
     }
     announce(conn, token, received);
     let mut left = share.requests;
     // Data from an earlier turn comes first, so that the connection reads no more than it needs.
     if !conn.connection.pending().is_empty() {
-        match take(conn, token, share.pipeline, &mut left, received)? {
-            Taken::All => {}
-            Taken::Enough => return Ok(true),
-            Taken::Full => return Ok(false),
+        let taken = take(conn, token, share.pipeline, &mut left, received)?;
+        if taken != Taken::All {
+            return Ok(taken == Taken::Enough);
         }
     }
     let status = conn.connection.fill_up_to(share.bytes);
     announce(conn, token, received);
-    match take(conn, token, share.pipeline, &mut left, received)? {
-        Taken::All => {}
-        Taken::Enough => return Ok(true),
-        Taken::Full => return Ok(false),
-    }
+    let taken = take(conn, token, share.pipeline, &mut left, received)?;
     match status {
+        _ if taken != Taken::All => Ok(taken == Taken::Enough),
         Ok(ReadStatus::Drained) => Ok(false),
         Ok(ReadStatus::More) => Ok(true),
         Ok(ReadStatus::Eof) if conn.unanswered > 0 => {
             conn.ended = true;
             Ok(false)
         }
-        Ok(ReadStatus::Eof) => match conn.connection.unfinished_bytes() {
-            0 => Err("closed by the other end".into()),
+        Ok(ReadStatus::Eof) => match conn.connection.pending().len() {
+            0 => Err(ReadError::Closed),
             cut => {
                 refusals::CONNECTIONS.log(format_args!(
                     "{} closed the connection in the middle of a frame ({cut} bytes)",
                     conn.name()
                 ));
-                Err(format!("closed in the middle of a frame, after {cut} bytes"))
+                Err(ReadError::Cut(cut))
             }
         },
         Err(e) => {
             if e.kind() == ErrorKind::PermissionDenied {
-                report_refusal(conn, token, &e.to_string(), received);
+                report_refusal(conn, token, &e, received);
             }
-            Err(e.to_string())
+            Err(e.into())
         }
     }
 }
@@ -87,7 +102,7 @@ fn announce(conn: &mut Conn, token: usize, received: &mut Vec<Item>) {
 }
 
 /// Reports that one end has refused the certificate of the other.
-fn report_refusal(conn: &Conn, token: usize, why: &str, received: &mut Vec<Item>) {
+fn report_refusal(conn: &Conn, token: usize, why: &io::Error, received: &mut Vec<Item>) {
     match conn.role {
         // The other end may be a server that encrypts nothing yet.
         Role::Dialled(_) if conn.may_be_plain && conn.connection.is_shaking_hands() => {}
@@ -95,8 +110,12 @@ fn report_refusal(conn: &Conn, token: usize, why: &str, received: &mut Vec<Item>
             let why = format!("{server} at {}: {why}", conn.remote);
             received.push(Item { token, role: conn.role, received: Received::Reject(why) });
         }
-        _ => refusals::CONNECTIONS.log(format_args!("closing the connection with {}: {why}", conn.name())),
+        _ => log_closing(conn, why),
     }
+}
+
+fn log_closing(conn: &Conn, why: impl Display) {
+    refusals::CONNECTIONS.log(format_args!("closing the connection with {}: {why}", conn.name()));
 }
 
 /// Decodes complete messages, at most `left`.
@@ -106,7 +125,7 @@ fn take(
     pipeline: usize,
     left: &mut usize,
     received: &mut Vec<Item>,
-) -> Result<Taken, String> {
+) -> Result<Taken, ReadError> {
     if conn.role == Role::Stranger
         && conn.audience != Audience::Peers
         && speaks_resp(conn.connection.pending())
@@ -124,23 +143,11 @@ fn take(
         return Ok(take_requests(conn, token, pipeline, left, received));
     }
     while *left > 0 {
-        match conn.connection.next_frame() {
-            Ok(Some(frame)) => {
-                let decoded = decode(conn.role, frame).inspect_err(|e| {
-                    refusals::CONNECTIONS.log(format_args!(
-                        "closing the connection with {}: {e}",
-                        name(conn.role, conn.remote)
-                    ))
-                })?;
-                received.push(Item { token, role: conn.role, received: decoded });
-                *left -= 1;
-            }
-            Ok(None) => return Ok(Taken::All),
-            Err(e) => {
-                refusals::CONNECTIONS.log(format_args!("closing the connection with {}: {e}", conn.name()));
-                return Err(e.to_string());
-            }
-        }
+        let Some(message) = next_message(conn).inspect_err(|e| log_closing(conn, e))? else {
+            return Ok(Taken::All);
+        };
+        received.push(Item { token, role: conn.role, received: message });
+        *left -= 1;
         // A stranger sends only its hello. The handshake sets new limits before the rest, including
         // the end of the stream, is read.
         if conn.role == Role::Stranger {
@@ -165,7 +172,8 @@ fn take_requests(
 ) -> Taken {
     while conn.resumes_below.is_none() {
         if conn.unanswered >= if conn.is_admitted { pipeline } else { UNKNOWN_PIPELINE } {
-            conn.hold_back();
+            // Further requests stay with the client until half of the present ones are answered.
+            conn.resumes_below = Some((conn.unanswered / 2).max(1));
             break;
         }
         if *left == 0 {
@@ -181,7 +189,7 @@ fn take_requests(
                 Ok(args)
             }
             Err(e) => {
-                refusals::CONNECTIONS.log(format_args!("closing the connection with {}: {e}", conn.name()));
+                log_closing(conn, e);
                 // After a protocol error, nobody can tell where the next request begins.
                 conn.ended = true;
                 Err(e)
@@ -189,8 +197,7 @@ fn take_requests(
         };
         conn.unanswered += 1;
         *left -= 1;
-        let role = conn.role;
-        received.push(Item { token, role, received: Received::Resp(request) });
+        received.push(Item { token, role: conn.role, received: Received::Resp(request) });
         if conn.ended {
             return Taken::Full;
         }
@@ -198,26 +205,27 @@ fn take_requests(
     Taken::Full
 }
 
-fn decode(role: Role, frame: Frame<'_>) -> Result<Received, String> {
-    match (role, frame.kind) {
-        (Role::Stranger, kind::HELLO) => codec::decode(frame.payload).map(Received::Hello),
+fn next_message(conn: &mut Conn) -> Result<Option<Received>, ReadError> {
+    let Some(Frame { kind, payload }) = conn.connection.next_frame()? else { return Ok(None) };
+    Ok(Some(match (conn.role, kind) {
+        (Role::Stranger, kind::HELLO) => Received::Hello(codec::decode(payload)?),
         (Role::Peer(_) | Role::Client | Role::Caller | Role::Admin, kind::CAPABILITIES) => {
-            let (capabilities, rest) = codec::decode_prefix(frame.payload)?;
-            Ok(match codec::decode_prefix(rest) {
+            let (capabilities, rest) = codec::decode_prefix(payload)?;
+            match codec::decode_prefix(rest) {
                 Ok((Some(testimony), _)) => Received::Testimony(testimony),
                 Ok((None, rest)) if let Ok((failures, _)) = codec::decode_prefix(rest) => {
                     Received::Failures(failures)
                 }
                 _ => Received::Capabilities(capabilities),
-            })
+            }
         }
-        (Role::Peer(_), kind::PEER) => codec::decode(frame.payload).map(Received::Peer),
-        (Role::Client | Role::Caller, kind::REQUEST) => codec::decode(frame.payload).map(Received::Request),
-        (Role::Client | Role::Caller, kind::CALL) => codec::decode(frame.payload).map(Received::Call),
-        (Role::Admin, kind::ADMIN) => codec::decode(frame.payload).map(Received::Order),
-        (Role::Dialled(_), kind::RESPONSE) => codec::decode(frame.payload).map(Received::Response),
-        (Role::Dialled(_), kind::CALL_ANSWER) => codec::decode(frame.payload).map(Received::CallAnswer),
-        (Role::Dialled(_), kind::REJECT) => codec::decode_rejection(frame.payload).map(Received::Reject),
-        (_, kind) => Err(format!("a frame of kind {kind} has no place here")),
-    }
+        (Role::Peer(_), kind::PEER) => Received::Peer(codec::decode(payload)?),
+        (Role::Client | Role::Caller, kind::REQUEST) => Received::Request(codec::decode(payload)?),
+        (Role::Client | Role::Caller, kind::CALL) => Received::Call(codec::decode(payload)?),
+        (Role::Admin, kind::ADMIN) => Received::Order(codec::decode(payload)?),
+        (Role::Dialled(_), kind::RESPONSE) => Received::Response(codec::decode(payload)?),
+        (Role::Dialled(_), kind::CALL_ANSWER) => Received::CallAnswer(codec::decode(payload)?),
+        (Role::Dialled(_), kind::REJECT) => Received::Reject(codec::decode_rejection(payload)?),
+        _ => return Err(ReadError::Misplaced(kind)),
+    }))
 }

@@ -15,8 +15,7 @@
 //! After an error, the start of the next frame is unknown. The reader stays at the bad frame and
 //! repeats the error until the caller closes the connection.
 
-use std::error::Error;
-use std::fmt;
+use thiserror::Error;
 
 use super::Slack;
 
@@ -34,29 +33,18 @@ pub struct Frame<'a> {
 }
 
 /// Why the rest of a stream cannot be read.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum FrameError {
     /// The announced length exceeds the limit. Both are in bytes of kind and payload together.
+    #[error("frame of {len} bytes, where at most {limit} are accepted")]
     TooLarge { len: usize, limit: usize },
     /// The bytes were changed on the way, or the sender uses another protocol.
+    #[error("frame with a wrong checksum")]
     Checksum,
     /// A length of zero leaves no room for the kind.
+    #[error("frame of length zero")]
     Empty,
 }
-
-impl fmt::Display for FrameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            FrameError::TooLarge { len, limit } => {
-                write!(f, "frame of {len} bytes, where at most {limit} are accepted")
-            }
-            FrameError::Checksum => f.write_str("frame with a wrong checksum"),
-            FrameError::Empty => f.write_str("frame of length zero"),
-        }
-    }
-}
-
-impl Error for FrameError {}
 
 /// Appends one frame to `out`. `write` appends the payload in place, which avoids a copy.
 ///

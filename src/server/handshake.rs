@@ -58,7 +58,7 @@ impl Handshake {
         (audience, login): (Option<Audience>, &Login),
         hello: &Hello,
     ) -> Result<Role, String> {
-        hello.check(context.cluster_id, (&context.topology, &context.timeouts), self.me)?;
+        hello.check(&context.hello(self.me, hello.opener)).map_err(|e| e.to_string())?;
         match (hello.opener, audience) {
             (Opener::Peer { .. }, Some(Audience::Clients)) => {
                 Err("servers of its cluster are expected at its peer address".into())

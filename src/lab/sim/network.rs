@@ -71,7 +71,11 @@ impl Packet {
         {
             let mut bytes = Vec::new();
             codec::encode(message, &mut bytes);
-            assert_eq!(codec::decode::<T>(&bytes).as_ref(), Ok(message), "P2: the codec changed a message");
+            assert_eq!(
+                codec::decode::<T>(&bytes).ok().as_ref(),
+                Some(message),
+                "P2: the codec changed a message"
+            );
             let half = codec::decode::<T>(&bytes[..bytes.len() - 1]);
             assert!(half.is_err(), "P2: a truncated message was decoded as {half:?}");
         }

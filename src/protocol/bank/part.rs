@@ -105,7 +105,7 @@ impl Part {
         {
             return Err(ImageError::NewerRules(NewerRules { level, release: None }));
         }
-        Ok(codec::decode(bytes)?)
+        codec::decode(bytes).map_err(|e| ImageError::Invalid(e.to_string()))
     }
 
     /// The part's share of the digest.
