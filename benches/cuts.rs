@@ -148,7 +148,10 @@ fn main() {
         let (took, bank) = timed(|| bank_after(before));
         let names = before.all().count() as u64 * before.ids;
         let seconds = took.as_secs_f64();
-        println!("{names} named transfers in {} sessions, applied in {seconds:.1} s", bank.sessions());
+        println!(
+            "{names} named transfers in {} sessions, applied in {seconds:.1} s",
+            bank.sessions().count()
+        );
         measure(bank, "transfers in 3072 sessions", |bytes, run| {
             before.some().for_each(|session| put_named(bytes, session, before.ids + 1 + run, 1));
         });

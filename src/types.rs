@@ -127,9 +127,12 @@ impl Ballot {
 }
 
 impl Session {
+    /// The highest number that a session can have.
+    pub(crate) const MAX_NUMBER: u64 = (1 << 48) - 1;
+
     /// Returns the `number`-th session, from 1, that `shard` issued.
     pub fn new(shard: ShardId, number: u64) -> Session {
-        assert!(number < 1 << 48, "a shard has issued 2^48 sessions");
+        assert!(number <= Session::MAX_NUMBER, "a shard has issued 2^48 sessions");
         Session(u64::from(shard.0) << 48 | number)
     }
 
@@ -140,7 +143,7 @@ impl Session {
 
     /// The session's number among those of its shard.
     pub fn number(self) -> u64 {
-        self.0 & ((1 << 48) - 1)
+        self.0 & Session::MAX_NUMBER
     }
 }
 
@@ -302,14 +305,6 @@ impl SnapshotInfo {
     /// Number of pieces.
     pub fn pieces(&self) -> u64 {
         self.bytes.div_ceil(u64::from(self.piece_bytes))
-    }
-
-    /// Checks that a state with this digest is the one in the snapshot (P4).
-    pub fn check(&self, digest: u64) -> Result<(), String> {
-        let expected = self.digest;
-        (digest == expected).then_some(()).ok_or_else(|| {
-            format!("P4: the digest after slot {} is {digest:016x}, not {expected:016x}", self.slot)
-        })
     }
 
     /// Returns the offset and length of the `n`-th piece, counted from 0. The length is 0 behind

@@ -34,7 +34,7 @@ impl Listing {
                 Entry::Gap { from, to } => self.gap(from, to),
                 Entry::History { from, values, bytes } => {
                     let decoded = history::decode(from, &values, &bytes);
-                    self.committed.extend(decoded.map_err(|what| damaged(from, what))?);
+                    self.committed.extend(decoded.map_err(|e| damaged(from, e.to_string()))?);
                     self.keys.extend(values.iter().flat_map(keys_in));
                 }
             }
@@ -92,8 +92,8 @@ pub(crate) fn check_snapshot<D: Disk>(
     for piece in snapshot_pieces(disk, identity, info.slot)? {
         let io = |source| StorageError::Io { file: file(), doing: "read it", source };
         verifier.push(&piece.map_err(io)?).map_err(|e| match e {
-            ImageError::Invalid(what) => StorageError::Damaged { file: file(), offset: None, what },
-            ImageError::NewerRules(newer_rules) => StorageError::Unusable(newer_rules.to_string()),
+            ImageError::NewerRules(_) => StorageError::Unusable(e.to_string()),
+            _ => StorageError::Damaged { file: file(), offset: None, what: e.to_string() },
         })?;
     }
     Ok(())

@@ -295,20 +295,24 @@ pub(crate) fn load(
     wal: &mut impl StableLog,
 ) -> Result<Bank, StorageError> {
     let Some(info) = snapshot else { return Ok(Bank::new(topology, id)) };
-    let file = format!("the snapshot of slot {}", info.slot);
-    let damaged = |what: String| StorageError::Damaged { file: file.clone(), offset: None, what };
-    let refused = |e: ImageError| match e {
-        ImageError::Invalid(what) => damaged(what),
-        ImageError::NewerRules(newer_rules) => StorageError::Unusable(newer_rules.to_string()),
-    };
-    let mut incoming = Incoming::new(info, &topology, id).map_err(damaged)?;
+    let refused = |error| refused_snapshot(info.slot, error);
+    let mut incoming = Incoming::new(info, &topology, id).map_err(refused)?;
     while let Some(n) = incoming.wanted() {
         let piece = wal.read_piece(info.slot, n).map_err(io_error)?;
         if !incoming.push(&piece.unwrap_or_default()) {
-            return Err(damaged(format!("piece {n} is missing")));
+            break;
         }
     }
     incoming.finish().map_err(refused)
+}
+
+/// The error of a disk whose snapshot yields no bank.
+fn refused_snapshot(slot: Slot, error: ImageError) -> StorageError {
+    let (file, what) = (format!("the snapshot of slot {slot}"), error.to_string());
+    match error {
+        ImageError::NewerRules(_) => StorageError::Unusable(what),
+        _ => StorageError::Damaged { file, offset: None, what },
+    }
 }
 
 /// Applies every decided value in the log that the bank does not contain yet. Returns the last

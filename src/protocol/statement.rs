@@ -150,7 +150,8 @@ impl Lines<'_> {
             if from.0 + (values.len() as u64) <= last.0 {
                 return Ok(false);
             }
-            let committed = history::decode(from, &values, &bytes).map_err(|what| damaged(from, what))?;
+            let committed =
+                history::decode(from, &values, &bytes).map_err(|e| damaged(from, e.to_string()))?;
             let committed: Vec<Committed> = committed.into_iter().filter(|c| c.slot <= *last).collect();
             accounts.extend(committed.iter().flat_map(|c| [c.transfer.from, c.transfer.to]));
             self.undo(&committed).map_err(|what| damaged(from, what))?;

@@ -221,11 +221,11 @@ fn read_backup(from: &Path) -> Result<(Topology, Vec<Bank>, Vec<String>), Comman
         if content.len() as u64 != bytes {
             return Err(wrong(format!("{} bytes long instead of {bytes}", content.len())));
         }
-        let mut incoming = Incoming::new(cut, &topology, ShardId(shard)).map_err(&wrong)?;
+        let mut incoming = Incoming::new(cut, &topology, ShardId(shard)).map_err(|e| unusable(&path, e))?;
         content.chunks(limits::PIECE_BYTES as usize).for_each(|piece| _ = incoming.push(piece));
         banks.push(incoming.finish().map_err(|e| match e {
-            ImageError::Invalid(what) => wrong(what),
             ImageError::NewerRules(newer_rules) => CommandError::failure(newer_rules).about(path.display()),
+            _ => unusable(&path, e),
         })?);
     }
     Ok((topology, banks, content.left_out))

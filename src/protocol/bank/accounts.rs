@@ -27,6 +27,8 @@ pub(crate) struct Account(u64);
 const LOCKED: u64 = 1 << 63;
 
 impl Account {
+    pub(crate) const MAX_BALANCE: u64 = LOCKED - 1;
+
     #[inline]
     pub(crate) fn available(self) -> u64 {
         self.0 & !LOCKED
@@ -39,7 +41,7 @@ impl Account {
 }
 
 /// A dense array of accounts. Cloning it shares every chunk.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(crate) struct Accounts {
     chunks: Vec<Arc<[Account]>>,
     len: usize,
@@ -72,13 +74,6 @@ impl Hash for Accounts {
 }
 
 impl Accounts {
-    pub(crate) fn new(len: usize, initial: u64) -> Accounts {
-        assert!(initial < LOCKED, "B2: all money together fits");
-        let sizes = (0..len).step_by(CHUNK).map(|first| CHUNK.min(len - first));
-        let chunks = sizes.map(|size| std::iter::repeat_n(Account(initial), size).collect());
-        Accounts::of(chunks.collect(), len)
-    }
-
     fn of(chunks: Vec<Arc<[Account]>>, len: usize) -> Accounts {
         let shared = vec![!0; chunks.len().div_ceil(64)];
         Accounts { chunks, len, cloned: AtomicBool::new(false), shared }
@@ -88,16 +83,21 @@ impl Accounts {
         self.len
     }
 
-    /// Adds accounts without locks. Returns `false` if a balance exceeds the sum of all money.
-    pub(crate) fn extend(&mut self, balances: impl Iterator<Item = u64>) -> bool {
-        let mut builder = AccountsBuilder { chunks: std::mem::take(&mut self.chunks), open: Vec::new() };
-        if !self.len.is_multiple_of(CHUNK) {
-            // Clones may share the last chunk, so a longer one replaces it.
-            builder.open = builder.chunks.pop().map_or(Vec::new(), |last| last.to_vec());
+    /// Adds accounts without locks.
+    pub(crate) fn extend(&mut self, balances: impl Iterator<Item = u64>) {
+        let mut chunks = std::mem::take(&mut self.chunks);
+        // Clones may share the last chunk, so a longer one replaces it.
+        let mut open = chunks.pop_if(|last| last.len() < CHUNK).map_or(Vec::new(), |last| last.to_vec());
+        for balance in balances {
+            assert!(balance < LOCKED, "B2: all money together fits");
+            open.push(Account(balance));
+            self.len += 1;
+            if open.len() == CHUNK {
+                chunks.push(open.drain(..).collect());
+            }
         }
-        let fits = builder.push(balances);
-        *self = builder.finish();
-        fits
+        chunks.extend((!open.is_empty()).then(|| open.into()));
+        *self = Accounts::of(chunks, self.len);
     }
 
     /// # Panics
@@ -184,46 +184,17 @@ impl Accounts {
     }
 }
 
-/// Builds accounts without locks from balances that arrive piece by piece.
-#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct AccountsBuilder {
-    chunks: Vec<Arc<[Account]>>,
-    /// The accounts of the chunk that is not complete yet.
-    open: Vec<Account>,
-}
-
-impl AccountsBuilder {
-    /// Returns `false` if a balance exceeds the sum of all money.
-    pub(crate) fn push(&mut self, balances: impl Iterator<Item = u64>) -> bool {
-        for balance in balances {
-            if balance >= LOCKED {
-                return false;
-            }
-            self.open.push(Account(balance));
-            if self.open.len() == CHUNK {
-                self.close_chunk();
-            }
-        }
-        true
-    }
-
-    fn close_chunk(&mut self) {
-        self.chunks.push(Arc::from(&self.open[..]));
-        self.open.clear();
-    }
-
-    pub(crate) fn finish(mut self) -> Accounts {
-        let len = self.chunks.len() * CHUNK + self.open.len();
-        if !self.open.is_empty() {
-            self.close_chunk();
-        }
-        Accounts::of(self.chunks, len)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Accounts {
+        fn new(len: usize, initial: u64) -> Accounts {
+            let mut accounts = Accounts::default();
+            accounts.extend(std::iter::repeat_n(initial, len));
+            accounts
+        }
+    }
 
     #[test]
     fn a_clone_keeps_what_the_other_changes() {
@@ -242,10 +213,10 @@ mod tests {
                 assert!(cut.iter().eq(before), "round {round}");
             }
             assert_eq!((accounts.len(), accounts.iter().count()), (len, len));
-            let (mut builder, mut balances) =
-                (AccountsBuilder::default(), accounts.iter().map(Account::available));
-            assert!(builder.push(balances.by_ref().take(len / 3)) && builder.push(balances));
-            assert_eq!(builder.finish(), accounts);
+            let (mut again, mut balances) = (Accounts::default(), accounts.iter().map(Account::available));
+            again.extend(balances.by_ref().take(len / 3));
+            again.extend(balances);
+            assert_eq!(again, accounts);
             for at in [0, len / 2, len] {
                 let parts = accounts.clone().into_chunks(at);
                 assert_eq!(parts[1].len(), accounts.chunks_from(at), "{at} of {len}");
@@ -264,13 +235,12 @@ mod tests {
             let before = accounts.clone();
             for more in [0, 1, CHUNK, 2 * CHUNK + 3] {
                 let known = accounts.len();
-                assert!(accounts.extend(std::iter::repeat_n(0, more)));
+                accounts.extend(std::iter::repeat_n(0, more));
                 assert_eq!((accounts.len(), accounts.iter().count()), (known + more, known + more));
             }
             accounts.set_balance(len, 5);
             assert!(accounts.iter().take(len).eq(before.iter()) && accounts.get(len) == Account(5));
             assert!(accounts.get(len - 1).is_locked() && before.len() == len);
-            assert!(!accounts.extend([LOCKED].into_iter()), "nobody has so much");
         }
     }
 
@@ -291,7 +261,6 @@ mod tests {
             assert_eq!(accounts.set_balance(index, 5), LOCKED - 1);
         }
         assert_eq!(accounts, Accounts::new(130, 5));
-        assert!(!AccountsBuilder::default().push([LOCKED].into_iter()), "nobody has so much");
     }
 
     /// Such a balance would set the bit beside it.

@@ -6,7 +6,8 @@
 //! hash of a tag, a key and a value. The part that depends only on tag and key is its *stem*;
 //! elements that differ only in their value share one.
 //!
-//! Each table keeps the sum of its own shares.
+//! The balances and each table keep the sum of their own shares. The shares of the few other
+//! elements are computed whenever the digest is needed.
 
 use crate::protocol::bank::session::Register;
 use crate::types::{Incarnation, NodeId, Rejoined, Session, Transfer, TxnId};
@@ -112,13 +113,6 @@ impl Shares {
     #[inline]
     pub(crate) fn remove(&mut self, share: u64) {
         self.0 = self.0.wrapping_sub(share);
-    }
-
-    /// Accounts for an element that had one value and has another one now. `None` stands for no
-    /// element.
-    pub(crate) fn replace(&mut self, tag: u64, key: u64, before: Option<u64>, after: u64) {
-        self.remove(before.map_or(0, |before| share(tag, key, before)));
-        self.add(share(tag, key, after));
     }
 
     pub(crate) fn sum(self) -> u64 {

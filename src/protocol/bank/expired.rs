@@ -47,9 +47,7 @@ impl Expired {
     }
 
     /// Adds the sessions from `first` to `last`, and joins them with the spans that they touch.
-    /// Returns whether they touch any.
-    pub(crate) fn insert(&mut self, mut first: Session, mut last: Session) -> bool {
-        let before = self.len();
+    pub(crate) fn insert(&mut self, mut first: Session, mut last: Session) {
         // No session has the number 0, so spans of different shards never touch.
         while let Some((start, end)) = self.touched(first, last) {
             self.spans.remove(&start);
@@ -58,7 +56,6 @@ impl Expired {
         }
         self.spans.insert(first, last);
         self.shares.add(Part::Expired(first, last).share());
-        self.len() <= before
     }
 
     /// Removes all spans of one shard.
@@ -66,11 +63,6 @@ impl Expired {
         for (first, last) in self.spans.extract_if(.., |first, _| first.shard() == issuer) {
             self.shares.remove(Part::Expired(first, last).share());
         }
-    }
-
-    /// The encoded size of one span.
-    pub(crate) fn span_bytes() -> u64 {
-        Part::Expired(Session(0), Session(0)).bytes()
     }
 }
 
@@ -80,7 +72,11 @@ impl StateTable for Expired {
     }
 
     fn image_bytes(&self, _: usize) -> u64 {
-        self.len() as u64 * Expired::span_bytes()
+        self.len() as u64 * Part::Expired(Session(0), Session(0)).bytes()
+    }
+
+    fn snapshot(&self) -> Box<dyn StateTable> {
+        Box::new(self.clone())
     }
 
     fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
@@ -108,7 +104,8 @@ mod tests {
                 let session = |number| Session::new(ShardId(shard), number);
                 let touches = (first - 1..=first + more + 1).any(|number| model.contains(&session(number)));
                 model.extend((first..=first + more).map(session));
-                prop_assert_eq!(expired.insert(session(first), session(first + more)), touches);
+                prop_assert_eq!(expired.touched(session(first), session(first + more)).is_some(), touches);
+                expired.insert(session(first), session(first + more));
                 let shares = expired.iter().map(|(first, last)| Part::Expired(first, last).share());
                 prop_assert_eq!(expired.shares, shares.collect());
                 for number in 1..50 {

@@ -21,7 +21,7 @@
 use std::collections::BTreeMap;
 
 use crate::protocol::bank::apply::Committed;
-use crate::protocol::bank::command::{self, Command, bit};
+use crate::protocol::bank::command::{self, BlockError, Command, bit};
 use crate::types::{AccountId, Slot, Transfer, Value};
 
 /// The size of a number before it is shortened.
@@ -125,13 +125,26 @@ fn put_transfers(
     out.truncate(end);
 }
 
+/// Why a history does not belong to some values.
+#[derive(PartialEq, Eq, Debug, thiserror::Error)]
+pub enum HistoryError {
+    #[error(transparent)]
+    Block(#[from] BlockError),
+    #[error("the history of a slot is too long")]
+    TooLong,
+    #[error("the history of a slot is too short")]
+    TooShort,
+    #[error("a number of more than 8 bytes")]
+    WideNumber,
+}
+
 /// The committed transactions of the slots from `first` on, which have these values. A transaction
 /// of several transfers has an entry for each of those that concern this shard.
 ///
 /// # Errors
 ///
 /// The history does not belong to these values.
-pub fn decode(first: Slot, values: &[Value], bytes: &[u8]) -> Result<Vec<Committed>, String> {
+pub fn decode(first: Slot, values: &[Value], bytes: &[u8]) -> Result<Vec<Committed>, HistoryError> {
     let mut committed = Vec::new();
     let mut rest = Rest(bytes);
     for (slot, value) in (first.0..).map(Slot).zip(values) {
@@ -160,30 +173,30 @@ pub fn decode(first: Slot, values: &[Value], bytes: &[u8]) -> Result<Vec<Committ
             }
         }
     }
-    if rest.0.is_empty() { Ok(committed) } else { Err("the history of a slot is too long".into()) }
+    if rest.0.is_empty() { Ok(committed) } else { Err(HistoryError::TooLong) }
 }
 
 /// The part of a history that is still to be read.
 struct Rest<'a>(&'a [u8]);
 
 impl<'a> Rest<'a> {
-    fn take(&mut self, len: usize) -> Result<&'a [u8], String> {
-        let (taken, rest) = self.0.split_at_checked(len).ok_or("the history of a slot is too short")?;
+    fn take(&mut self, len: usize) -> Result<&'a [u8], HistoryError> {
+        let (taken, rest) = self.0.split_at_checked(len).ok_or(HistoryError::TooShort)?;
         self.0 = rest;
         Ok(taken)
     }
 
     /// The little-endian number in the next bytes.
-    fn number(&mut self, width: usize) -> Result<u64, String> {
+    fn number(&mut self, width: usize) -> Result<u64, HistoryError> {
         let mut full = [0; FULL];
         let bytes = self.take(width)?;
-        full.get_mut(..width).ok_or("a number of more than 8 bytes")?.copy_from_slice(bytes);
+        full.get_mut(..width).ok_or(HistoryError::WideNumber)?.copy_from_slice(bytes);
         Ok(u64::from_le_bytes(full))
     }
 
     /// The widths of the columns that follow, and the number of transfers of each transaction that
     /// has several, by its position.
-    fn columns(&mut self) -> Result<([u8; 3], BTreeMap<u32, u16>), String> {
+    fn columns(&mut self) -> Result<([u8; 3], BTreeMap<u32, u16>), HistoryError> {
         let mut widths = [0; 3];
         widths.copy_from_slice(self.take(3)?);
         let mut bundles = BTreeMap::new();
@@ -196,7 +209,7 @@ impl<'a> Rest<'a> {
         Ok((widths, bundles))
     }
 
-    fn transfer(&mut self, widths: [u8; 3]) -> Result<Transfer, String> {
+    fn transfer(&mut self, widths: [u8; 3]) -> Result<Transfer, HistoryError> {
         let [from, to, amount] = widths.map(usize::from);
         let (from, to) = (AccountId(self.number(from)?), AccountId(self.number(to)?));
         Ok(Transfer { from, to, amount: self.number(amount)? as i64 })
@@ -256,6 +269,6 @@ mod tests {
         bytes[0] = 9;
         bytes.insert(0, 3);
         let refused = decode(Slot(1), &[outcome(2)], &bytes);
-        assert_eq!(refused, Err("a number of more than 8 bytes".into()));
+        assert_eq!(refused, Err(HistoryError::WideNumber));
     }
 }

@@ -124,14 +124,9 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// The clock's share of the digest. Banks that never had a key have none.
+    /// The clock's share of the digest.
     pub(super) fn share(self) -> u64 {
-        let Clock { now, forgotten, ticks } = self;
-        if self == Clock::default() {
-            0
-        } else {
-            [now, forgotten, ticks].into_iter().fold(stem(CLOCK, 0), share_of)
-        }
+        [self.now, self.forgotten, self.ticks].into_iter().fold(stem(CLOCK, 0), share_of)
     }
 }
 
@@ -140,9 +135,13 @@ impl Keys {
         self.clock
     }
 
-    /// Sets the clock of a bank that is built from an image.
-    pub(crate) fn set_clock(&mut self, clock: Clock) {
-        self.clock = clock;
+    /// Reads a part of an image, if it concerns the keys.
+    pub(super) fn restore(&mut self, part: &Part) {
+        match part {
+            Part::Clock(clock) => self.clock = *clock,
+            Part::Keys(entries) => entries.iter().for_each(|entry| _ = self.table.insert(*entry)),
+            _ => {}
+        }
     }
 
     pub fn get(&self, key: u128) -> Option<&KeyEntry> {

@@ -21,7 +21,7 @@ const CHUNK: u64 = 16;
 
 /// The most bytes of an image that the locks of bundles may take. Without a limit, one client could
 /// fill the memory of every server, because a session may have thousands of transactions in doubt.
-pub(crate) const MAX_BUNDLE_LOCK_BYTES: u64 = 64 * 1024 * 1024;
+pub(super) const MAX_BUNDLE_LOCK_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The net effect of a transaction on one account of this shard.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -78,7 +78,7 @@ pub struct BundleRecord {
 
 impl PlainRecord {
     /// The encoded size of such a record.
-    pub(crate) fn image_bytes() -> u64 {
+    fn image_bytes() -> u64 {
         let transfer = Transfer { from: AccountId(0), to: AccountId(0), amount: 0 };
         let record = PlainRecord { transfer, participants: [ShardId(0); 2], named: false };
         Part::Lock(TxnId { session: Session(0), seq: 0 }, record).bytes()
@@ -329,6 +329,10 @@ impl StateTable for LockTable {
 
     fn image_bytes(&self, _: usize) -> u64 {
         self.plain_len as u64 * PlainRecord::image_bytes() + self.bundle_bytes
+    }
+
+    fn snapshot(&self) -> Box<dyn StateTable> {
+        Box::new(self.clone())
     }
 
     fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {

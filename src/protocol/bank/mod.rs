@@ -17,6 +17,7 @@
 
 mod accounts;
 mod apply;
+mod balances;
 pub(crate) mod bundle;
 mod cache;
 pub mod command;
@@ -33,6 +34,7 @@ mod part;
 pub mod reservations;
 mod session;
 mod session_table;
+mod sessions;
 pub(crate) mod statement;
 mod status;
 mod table;
@@ -44,4 +46,5 @@ pub(crate) use image::ImageError;
 pub use image::{Image, Incoming, Verifier};
 pub(crate) use locks::LockTable;
 pub use session::named_window;
+pub use sessions::Sessions;
 pub use status::{BlockResult, Status};

@@ -1,8 +1,9 @@
-//! The state of a shard, except its first balances, as a sequence of parts.
+//! The state of a shard, as a sequence of parts.
 //!
 //! The digest has one share for each part (P4), and an image has the parts one after the other.
 //! The large collections of the state are [`StateTable`]s, which account for their own parts.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -23,14 +24,17 @@ use crate::protocol::bank::session_table::session_share;
 use crate::protocol::bank::table::Entry;
 use crate::types::{NodeId, Rejoined, Session, ShardId, TxnId};
 
-/// A collection that is too large to digest, encode or free in one step. Its clones are cheap and
-/// share its memory, so an image takes a clone and empties it bit by bit.
-pub(crate) trait StateTable {
+/// A collection that is too large to digest, encode or free in one step. An image takes a
+/// snapshot of it, and empties that bit by bit.
+pub(crate) trait StateTable: Debug + Send + Sync {
     /// The sum of the shares of all its parts, which it updates with every change.
     fn share(&self) -> u64;
 
     /// The encoded size of all its parts, if none may exceed `max_part_bytes`.
     fn image_bytes(&self, max_part_bytes: usize) -> u64;
+
+    /// A copy that is cheap, because it shares the memory of this table.
+    fn snapshot(&self) -> Box<dyn StateTable>;
 
     /// Takes out the next few parts in the order of an image. Returns `None` once the table is
     /// empty. Afterwards the table serves only to take out more.
@@ -38,6 +42,12 @@ pub(crate) trait StateTable {
 
     /// Frees a few parts, in the same way.
     fn free_some(&mut self) -> Option<()>;
+}
+
+impl Clone for Box<dyn StateTable> {
+    fn clone(&self) -> Box<dyn StateTable> {
+        self.snapshot()
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -65,9 +75,10 @@ pub enum Part {
     Reservations(Vec<Reservation>),
     /// The number of accounts in the bank, if it has grown.
     TotalAccounts(u64),
-    /// The balances of accounts with which the bank did not begin, and the number by which the
-    /// digest knows the first of them. They precede everything that refers to accounts.
-    LaterAccounts(u64, Vec<u64>),
+    /// The number by which the digest knows an account, and the balances from that account on.
+    /// They precede everything that refers to accounts. Only later accounts are stored in this
+    /// form.
+    Balances(u64, Vec<u64>),
 }
 
 /// The number of [`Part::Rules`] in its encoding, which its level follows.
@@ -105,7 +116,7 @@ impl Part {
         {
             return Err(ImageError::NewerRules(NewerRules { level, release: None }));
         }
-        codec::decode(bytes).map_err(|e| ImageError::Invalid(e.to_string()))
+        codec::decode(bytes).map_err(|error| ImageError::Undecodable(error.to_string()))
     }
 
     /// The part's share of the digest.
@@ -117,8 +128,6 @@ impl Part {
             Part::Session(session, state) => session_share(*session, state),
             Part::Lock(id, record) => record.share(*id),
             Part::Member(server, member) => member_share(*server, member),
-            // The first rules have no share, so that states of old logs keep their digests.
-            Part::Rules(Rules::FIRST) => 0,
             Part::Rules(rules) => share(RULES, u64::from(rules.level), rules.locks as u64),
             Part::Expired(first, last) => share(EXPIRED, first.0, last.0),
             Part::MoreSessions => share(MORE_SESSIONS, 0, 0),
@@ -127,7 +136,7 @@ impl Part {
             Part::Keys(entries) => entries.iter().map(Entry::share).collect::<Shares>().sum(),
             Part::Reservations(all) => all.iter().map(Entry::share).collect::<Shares>().sum(),
             Part::TotalAccounts(total) => share(TOTAL, 0, *total),
-            Part::LaterAccounts(first, balances) => digest_balances(*first, balances.iter().copied()),
+            Part::Balances(first, balances) => digest_balances(*first, balances.iter().copied()),
         }
     }
 }

@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::protocol::bank::ImageError;
+use crate::protocol::bank::balances::Balances;
 use crate::protocol::bank::digest::{RESERVATION, halves, share_of, stem};
 use crate::protocol::bank::keys::ShardTime;
 use crate::protocol::bank::part::Part;
@@ -127,15 +129,24 @@ impl Reservations {
         self.table.get(key)
     }
 
-    /// Adds a reservation, and returns the one that it replaces.
-    pub(crate) fn insert(&mut self, reservation: Reservation) -> Option<Reservation> {
-        let before = self.remove(reservation.key);
+    /// Adds a reservation, or replaces the one with its key.
+    pub(crate) fn insert(&mut self, reservation: Reservation) {
+        self.remove(reservation.key);
         if !reservation.is_posting {
             self.ends.insert((reservation.until, reservation.key));
         }
         *self.sums.entry(reservation.transfer.from).or_default() += reservation.amount();
         self.table.insert(reservation);
-        before
+    }
+
+    /// Reads a part of an image, if it has reservations.
+    pub(super) fn restore(&mut self, part: &Part, balances: &Balances) -> Result<(), ImageError> {
+        let Part::Reservations(all) = part else { return Ok(()) };
+        if all.iter().any(|one| balances.index(one.transfer.from).is_none()) {
+            return Err(ImageError::Impossible("it reserves money of another shard"));
+        }
+        all.iter().for_each(|one| self.insert(*one));
+        Ok(())
     }
 
     pub(crate) fn remove(&mut self, key: u128) -> Option<Reservation> {

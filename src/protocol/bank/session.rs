@@ -40,15 +40,7 @@ pub enum Register {
 impl Register {
     #[inline]
     pub fn code(self) -> u8 {
-        match self {
-            Register::Empty => 0,
-            Register::No(reason) => reason as u8,
-            Register::Committed => 0x40,
-            Register::Yes => 0x41,
-            Register::YesCommitted => 0x42,
-            Register::YesAborted => 0x43,
-            Register::Keyed(answer) => answer as u8,
-        }
+        self.status().map_or(0, Status::code)
     }
 
     #[inline]
@@ -232,10 +224,6 @@ impl SessionState {
     /// The number of YES votes without an outcome.
     pub(crate) fn undecided(&self) -> usize {
         self.registers().filter(|(_, register)| *register == Register::Yes).count()
-    }
-
-    pub(crate) fn is_undecided(&self, seq: u64) -> bool {
-        seq >= self.mark && self.get(seq) == Register::Yes
     }
 
     /// The number of bytes that an image needs for this session, beyond those of a session without

@@ -54,11 +54,6 @@ impl SessionTable {
         self.totals.get(&issuer).copied().unwrap_or_default()
     }
 
-    /// The encoded size of a session without registers.
-    pub(crate) fn session_bytes() -> u64 {
-        Part::Session(Session(0), Arc::new(SessionState::new(0))).bytes()
-    }
-
     #[inline]
     pub(crate) fn get(&self, session: Session) -> Option<&SessionState> {
         let chunk = self.chunks.get(&chunk_of(session))?;
@@ -84,16 +79,15 @@ impl SessionTable {
         chunks.map(|(session, state)| (*session, state)).filter(move |(s, _)| (first..=last).contains(s))
     }
 
-    /// Adds a session. Returns `false` if it was known, and leaves it as it is.
-    pub(crate) fn insert(&mut self, session: Session, state: Arc<SessionState>) -> bool {
+    /// Adds a session. One that is known stays as it is.
+    pub(crate) fn insert(&mut self, session: Session, state: Arc<SessionState>) {
         let chunk = Arc::make_mut(self.chunks.entry(chunk_of(session)).or_default());
-        let Err(at) = position(chunk, session) else { return false };
+        let Err(at) = position(chunk, session) else { return };
         let totals = self.totals.entry(session.shard()).or_default();
         totals.sessions += 1;
         totals.bytes += state.image_bytes();
         self.shares.add(session_share(session, &state));
         chunk.insert(at, (session, state));
-        true
     }
 
     pub(crate) fn remove(&mut self, session: Session) -> Option<Arc<SessionState>> {
@@ -155,7 +149,8 @@ impl SessionTable {
                     change.remove(name.map_or(0, |name| name_share(id, &name)));
                 }
             });
-            change.replace(MARK, session.0, Some(before), state.mark());
+            change.remove(share(MARK, session.0, before));
+            change.add(share(MARK, session.0, state.mark()));
         });
     }
 
@@ -169,7 +164,9 @@ impl SessionTable {
     }
 
     pub(crate) fn put_back(&mut self, ActiveSession { id, state, image_bytes, change, .. }: ActiveSession) {
-        self.resize(id, image_bytes, state.image_bytes());
+        if let Some(totals) = self.totals.get_mut(&id.shard()) {
+            totals.bytes = totals.bytes - image_bytes + state.image_bytes();
+        }
         self.shares.add(change.sum());
         *self.state(id).expect("B3: the session was taken out before") = state;
     }
@@ -178,14 +175,6 @@ impl SessionTable {
         let chunk = Arc::make_mut(self.chunks.get_mut(&chunk_of(session))?);
         let at = position(chunk, session).ok()?;
         Some(Arc::make_mut(&mut chunk[at].1))
-    }
-
-    fn resize(&mut self, session: Session, before: usize, after: usize) {
-        if before != after
-            && let Some(totals) = self.totals.get_mut(&session.shard())
-        {
-            totals.bytes = totals.bytes - before + after;
-        }
     }
 }
 
@@ -196,7 +185,12 @@ impl StateTable for SessionTable {
 
     fn image_bytes(&self, _: usize) -> u64 {
         let registers: usize = self.totals.values().map(|totals| totals.bytes).sum();
-        self.len() as u64 * SessionTable::session_bytes() + registers as u64
+        let empty = Part::Session(Session(0), Arc::new(SessionState::new(0)));
+        self.len() as u64 * empty.bytes() + registers as u64
+    }
+
+    fn snapshot(&self) -> Box<dyn StateTable> {
+        Box::new(self.clone())
     }
 
     fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
@@ -306,7 +300,7 @@ mod tests {
                 let mut known = model.contains_key(&session);
                 match kind {
                     0 | 1 => {
-                        prop_assert_eq!(table.insert(session, Arc::new(SessionState::new(4))), !known);
+                        table.insert(session, Arc::new(SessionState::new(4)));
                         model.entry(session).or_insert_with(|| SessionState::new(4));
                         known = true;
                     }

@@ -6,6 +6,7 @@
 //! The hash is no secret, so a client can choose keys that all fall into one bucket. A large bucket
 //! therefore consists of chunks, and a change moves or copies the entries of one chunk only.
 
+use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use crate::protocol::bank::part::{Part, StateTable};
 const BUCKETS: usize = 1 << 14;
 const MAX_CHUNK_ENTRIES: usize = 1024;
 
-pub trait Entry: Copy {
+pub trait Entry: Copy + Debug + Send + Sync + 'static {
     /// Any entry. All entries have the same encoded size.
     const SAMPLE: Self;
 
@@ -332,6 +333,10 @@ impl<E: Entry> StateTable for Table<E> {
     fn image_bytes(&self, max_part_bytes: usize) -> u64 {
         let parts = self.parts(Self::part_capacity(max_part_bytes)) as u64;
         parts * E::part(Vec::new()).bytes() + self.len as u64 * Self::entry_bytes()
+    }
+
+    fn snapshot(&self) -> Box<dyn StateTable> {
+        Box::new(self.clone())
     }
 
     fn pop_parts(&mut self, max_part_bytes: usize, write: &mut dyn FnMut(Part)) -> Option<()> {

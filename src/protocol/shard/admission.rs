@@ -12,9 +12,9 @@ impl Shard {
     /// How many more sessions clients may open, apart from those in open slots. The remaining ones
     /// are reserved for coordinators, because no client is served without one.
     pub(super) fn free_client_sessions(&self) -> usize {
-        let places = self.bank.session_places();
+        let places = self.bank.sessions().places();
         let most = places - kept_for_coordinators(places);
-        most.saturating_sub(self.bank.taken_places() + self.requests.opens())
+        most.saturating_sub(self.bank.sessions().taken_places() + self.requests.opens())
     }
 
     /// Whether clients are told nothing about this server's state, because others contradict it
@@ -25,12 +25,11 @@ impl Shard {
 
     /// Returns the size of these blocks if they are well formed and belong to this shard.
     pub(super) fn check(&self, blocks: &Value) -> Result<command::Size, String> {
-        let size = command::check(&blocks.0)?;
+        let size = command::check(&blocks.0).map_err(|error| error.to_string())?;
         if size.blocks == 0 {
             return Err("no blocks".into());
         }
-        for block in command::blocks(&blocks.0) {
-            let block = block?;
+        for block in command::blocks(&blocks.0).flatten() {
             if let Some(session) = block.session().filter(|s| s.shard().0 > self.topology.clusters) {
                 return Err(format!("session {session} belongs to no shard of this bank"));
             }

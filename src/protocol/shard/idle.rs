@@ -124,8 +124,8 @@ impl IdleSessions {
         let Some(after) = after else { return IdleSessions::default() };
         // An expiry that has begun is completed, whatever its client does. The sessions of a copied
         // bank are closed from the beginning, and remembered as long as others.
-        let ends = |(session, closed): &(Session, bool)| *closed && !bank.is_restored(*session);
-        let issued: Vec<(Session, bool)> = bank.issued().collect();
+        let ends = |(session, closed): &(Session, bool)| *closed && !bank.sessions().is_restored(*session);
+        let issued: Vec<(Session, bool)> = bank.sessions().issued().collect();
         let (closed, open): (Vec<_>, Vec<_>) = issued.iter().copied().partition(ends);
         IdleSessions {
             used: issued.into_iter().map(|(session, _)| (session, now)).collect(),
@@ -178,14 +178,14 @@ impl IdleSessions {
                 }
                 continue;
             }
-            if bank.is_expired(*session) {
+            if bank.sessions().is_expired(*session) {
                 self.used.remove(session);
                 continue;
             }
-            if wanted(bank.taken_places(), bank.session_places()) > 0 {
+            if wanted(bank.sessions().taken_places(), bank.sessions().places()) > 0 {
                 self.crowded(now, after);
             }
-            if is_own && bank.is_naming(*session) {
+            if is_own && bank.sessions().is_naming(*session) {
                 self.unheard.insert(*session);
             } else {
                 self.queue.insert((now, *session));
@@ -211,9 +211,9 @@ impl IdleSessions {
             return Expiring::default();
         };
         self.follow_retirements(bank);
-        let leaving: usize = self.retiring.iter().map(|session| bank.places_of(*session)).sum();
-        let taken = bank.taken_places().saturating_sub(leaving);
-        let wanted = wanted(taken, bank.session_places());
+        let leaving: usize = self.retiring.iter().map(|session| bank.sessions().places_of(*session)).sum();
+        let taken = bank.sessions().taken_places().saturating_sub(leaving);
+        let wanted = wanted(taken, bank.sessions().places());
         let mut check = Check { now, after, wanted, next: now + after / USED, more: false };
 
         let mut forget = self.idle_and_unheard(&mut check, bank);
@@ -224,14 +224,14 @@ impl IdleSessions {
         }
         // An expiry without a span tells other shards which older sessions are alive. Some of these
         // may be forgotten in a moment, and the other shards would remember them for ever.
-        let names_others = !bank.has_more_sessions();
+        let names_others = !bank.sessions().issues_more();
         let mut retire = Vec::new();
         if !names_others || self.forgetting.is_empty() {
             self.retire_idle(&mut check, bank);
             retire = self.retiring.iter().take(RETIRED).map(|session| (*session, Vec::new())).collect();
         }
         if names_others && !retire.is_empty() {
-            let issued: Vec<Session> = bank.issued().map(|(session, _)| session).collect();
+            let issued: Vec<Session> = bank.sessions().issued().map(|(session, _)| session).collect();
             for (session, live) in &mut retire {
                 live.extend(issued.iter().take_while(|older| *older < session));
                 live.iter().for_each(|session| self.is_heard_of(*session));
@@ -246,9 +246,9 @@ impl IdleSessions {
     /// its session has no effect.
     fn follow_retirements(&mut self, bank: &Bank) {
         for session in std::mem::take(&mut self.retiring) {
-            if bank.is_expired(session) {
+            if bank.sessions().is_expired(session) {
                 self.used.remove(&session);
-            } else if bank.is_closed(session) {
+            } else if bank.sessions().is_closed(session) {
                 self.retiring.insert(session);
             } else {
                 self.queue.extend(self.used.get(&session).map(|used| (*used, session)));
@@ -260,7 +260,7 @@ impl IdleSessions {
     fn idle_and_unheard(&mut self, check: &mut Check, bank: &Bank) -> Vec<Session> {
         let (mut forget, mut gone) = (Vec::new(), Vec::new());
         for session in &self.unheard {
-            if bank.is_expired(*session) {
+            if bank.sessions().is_expired(*session) {
                 gone.push(*session);
                 continue;
             }
@@ -285,12 +285,12 @@ impl IdleSessions {
     /// Begins the expiry of other idle sessions.
     fn retire_idle(&mut self, check: &mut Check, bank: &Bank) {
         // The sessions of a copied bank receive no more transactions, so they make room first.
-        for session in bank.restored() {
+        for session in bank.sessions().restored() {
             if check.wanted == 0 || self.retiring.len() >= RETIRED {
                 break;
             }
             if self.retiring.insert(session) {
-                check.wanted = check.wanted.saturating_sub(bank.places_of(session));
+                check.wanted = check.wanted.saturating_sub(bank.sessions().places_of(session));
             }
         }
         // Between two signs of life, this shard does not hear what a client does in other shards.
@@ -306,12 +306,12 @@ impl IdleSessions {
             looked_up += 1;
             self.queue.pop_first();
             let Some(used) = self.used.get(&session).copied() else { continue };
-            if bank.is_expired(session) {
+            if bank.sessions().is_expired(session) {
                 self.used.remove(&session);
             } else if used > noted {
                 self.queue.insert((used, session));
             } else if self.retiring.insert(session) {
-                check.wanted = check.wanted.saturating_sub(bank.places_of(session));
+                check.wanted = check.wanted.saturating_sub(bank.sessions().places_of(session));
             }
         }
     }
@@ -479,7 +479,10 @@ mod tests {
             command::put_transfers(&mut blocks, range, &transfers);
             apply(&mut idle, &mut bank, &blocks, n as u64);
         }
-        assert_eq!((bank.taken_places(), bank.places_of(Session::new(ShardId(1), 1))), (60, 3));
+        assert_eq!(
+            (bank.sessions().taken_places(), bank.sessions().places_of(Session::new(ShardId(1), 1))),
+            (60, 3)
+        );
         let retired = |idle: &mut IdleSessions, bank: &Bank, seconds| {
             let Expiring { retire, .. } = idle.due(at(seconds), Some(AFTER), bank, |_| BTreeSet::new());
             retire.into_iter().map(|(session, _)| session.number()).collect::<Vec<_>>()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::config::Rules;
-use crate::protocol::bank::{Image, NewerRules};
+use crate::protocol::bank::{Image, ImageError, NewerRules};
 use crate::protocol::paxos::{self, Message, Purpose};
 use crate::protocol::shard::witness::Testimony;
 use crate::protocol::shard::{Divergence, ReadPiece};
@@ -162,7 +162,7 @@ pub enum Event {
     SnapshotRefused {
         from: NodeId,
         slot: Slot,
-        why: String,
+        why: ImageError,
     },
     /// A snapshot on disk cannot be read, and is no longer used (S2).
     SnapshotDamaged {

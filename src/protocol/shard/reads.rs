@@ -196,7 +196,8 @@ impl Shard {
                 Response::Clock { request, now: self.shard_time(now), is_full }
             }),
             Question::Status { id, in_full } => {
-                let (status, name) = (self.bank.lookup(id).map(Status::code), self.bank.name(id));
+                let (status, name) =
+                    (self.bank.sessions().lookup(id).map(Status::code), self.bank.sessions().name(id));
                 let participants = self.bank.locks().get(&id).map(|lock| lock.participants());
                 Some(if in_full {
                     let participants = participants.map(<[ShardId]>::to_vec);

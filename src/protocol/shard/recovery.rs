@@ -83,7 +83,8 @@ impl Shard {
         let due = idle.due(now, after, &self.bank, mentioned);
         self.idle_sessions = idle;
         for (session, live) in due.retire {
-            let expired = self.bank.has_more_sessions().then(|| self.bank.expired_around(session));
+            let expired =
+                self.bank.sessions().issues_more().then(|| self.bank.sessions().expired_around(session));
             self.recovery_step(now, txn::Input::Retire { session, live, expired }, out);
         }
         for sessions in due.forget.chunks((self.limits.batch_bytes / 128).max(1)) {

@@ -71,7 +71,7 @@ impl Shard {
     /// a leader asks the others from time to time. Its log remembers the answer for good, because
     /// levels never sink.
     pub(super) fn propose_more_sessions(&mut self, now: Time, out: &mut Output) {
-        let (rules, done) = (self.bank.rules(), self.bank.has_more_sessions());
+        let (rules, done) = (self.bank.rules(), self.bank.sessions().issues_more());
         if rules.level < SPANS || done || !self.replica.phase1_decided() {
             return;
         }

@@ -193,7 +193,8 @@ impl Shard {
         let Some(Receiving { incoming, .. }) = self.snapshots.receiving.take() else { return };
         let received = incoming.finish().and_then(|bank| {
             let bank = bank.with_limits(&self.limits);
-            bank.check_rules().map_err(ImageError::NewerRules).map(|()| bank)
+            bank.check_rules()?;
+            Ok(bank)
         });
         match received {
             Ok(bank) => {
@@ -201,7 +202,7 @@ impl Shard {
                 self.snapshots.installing = Some(bank);
             }
             Err(ImageError::NewerRules(newer_rules)) => out.newer_rules = Some(newer_rules),
-            Err(ImageError::Invalid(why)) => out.events.push(Event::SnapshotRefused { from, slot, why }),
+            Err(why) => out.events.push(Event::SnapshotRefused { from, slot, why }),
         }
     }
 

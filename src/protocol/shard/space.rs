@@ -21,7 +21,7 @@ impl Input {
 /// Whether a request starts new transactions, or only lets time pass. All other requests free locks
 /// or space.
 pub(super) fn is_new_work(blocks: &Value) -> bool {
-    let is_new = |block: Result<Command<'_>, String>| {
+    let is_new = |block: Result<Command<'_>, _>| {
         matches!(
             block,
             Ok(Command::Transfers { .. }

@@ -295,7 +295,7 @@ fn difference(
     values: &BTreeMap<Slot, Value>,
     later: &Bank,
 ) -> Option<String> {
-    if bank.session_floor(shard) != later.session_floor(shard) {
+    if bank.sessions().floor(shard) != later.sessions().floor(shard) {
         return Some("they do not stem from the same `bank restore`".into());
     }
     let mut effects = Effects::default();

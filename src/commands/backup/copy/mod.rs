@@ -170,7 +170,7 @@ fn read_logs<D: Disk, F: Fn() -> D>(
 fn state_of(topology: &Topology, logs: &[ShardLog]) -> Result<Vec<Bank>, CommandError> {
     for (log, other) in logs.iter().flat_map(|log| logs.iter().map(move |other| (log, other))) {
         // A restoration tells all shards where the session numbers of each continue.
-        if other.base.session_floor(log.shard) < log.base.session_floor(log.shard) {
+        if other.base.sessions().floor(log.shard) < log.base.sessions().floor(log.shard) {
             return Err(CommandError::failure(format!(
                 "the directories of {} stem from a `bank restore` of which those of {} know nothing; use the \
                  directories of one bank",
@@ -296,7 +296,8 @@ fn check_money(topology: &Topology, banks: &[Bank]) -> Result<(), CommandError> 
             // The other shard's register may belong to another transfer to which a client gave the
             // same id.
             let done = |other: &Bank| {
-                other.status(id) == Some(Status::YesCommitted) && other.name(id) == lock.name()
+                other.sessions().status(id) == Some(Status::YesCommitted)
+                    && other.sessions().name(id) == lock.name()
             };
             if others.any(done) {
                 for transfer in lock.transfers() {
@@ -326,8 +327,8 @@ fn contradiction(logs: &[ShardLog], states: &[State]) -> Option<(usize, Slot)> {
         // knows such a session, because a restored bank drops it.
         let missing = |other: &ShardId, id: TxnId| {
             let there = &states[other.index()].0;
-            let unopened = id.session.shard() == *other && !there.has_opened(id.session);
-            unopened || there.status(id).is_none()
+            let unopened = id.session.shard() == *other && !there.sessions().has_opened(id.session);
+            unopened || there.sessions().status(id).is_none()
         };
         if let Some((_, slot, _)) = across.iter().find(|(other, _, id)| missing(other, *id)) {
             return Some((index, Slot(slot.0 - 1)));
@@ -337,7 +338,7 @@ fn contradiction(logs: &[ShardLog], states: &[State]) -> Option<(usize, Slot)> {
         let mut passed: BTreeMap<usize, BTreeMap<Session, u64>> = BTreeMap::new();
         for (id, lock) in bank.locks().iter() {
             for other in lock.participants().iter().map(|shard| shard.index()) {
-                let status = states[other].0.status(id);
+                let status = states[other].0.sessions().status(id);
                 if other != index && matches!(status, Some(Status::Finished | Status::Expired)) {
                     let lowest = passed.entry(other).or_default().entry(id.session).or_insert(id.seq);
                     *lowest = id.seq.min(*lowest);

@@ -10,7 +10,7 @@ impl Checker {
             return;
         }
         let knows = |other: ShardId| {
-            let mut known = self.logs[other.index()].bank.known_sessions();
+            let mut known = self.logs[other.index()].bank.sessions().known();
             self.sessions.is_closed(other, session) || known.any(|known| known == session)
         };
         let mut others = self.topology.roster().shards().filter(|other| *other != shard).peekable();

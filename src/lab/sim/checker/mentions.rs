@@ -93,7 +93,7 @@ impl Checker {
             Command::Grow { .. } => return self.coverage.see(Seen::Grown),
             Command::Touch { session } => {
                 statuses.iter().for_each(|status| self.sessions.touched(shard, session, *status));
-                let known = self.logs[shard.index()].bank.known_sessions().any(|s| s == session);
+                let known = self.logs[shard.index()].bank.sessions().known().any(|s| s == session);
                 return self.coverage.see_if(known && statuses == [Status::Expired], Seen::NotForNames);
             }
             Command::Mark { session, mark } => {

@@ -356,7 +356,7 @@ impl Checker {
 
     /// The number of sessions that shards remember.
     pub fn sessions(&self) -> usize {
-        self.logs.iter().map(|log| log.bank.sessions()).sum()
+        self.logs.iter().map(|log| log.bank.sessions().count()).sum()
     }
 
     /// Checks a transaction that took effect in a shard. `transfers` are those that concern it.
@@ -368,7 +368,7 @@ impl Checker {
             !self.renamed.contains(&id),
             "B3: {id} {transfers:?} took effect in {shard} although it had got another id"
         );
-        let name = self.logs[shard.index()].bank.name(id);
+        let name = self.logs[shard.index()].bank.sessions().name(id);
         // A client and a coordinator never use the same id at the same time here.
         let txn = self.txns.entry(key(id, name)).or_default();
         assert!(txn.committed.insert(shard), "B3: {id} {transfers:?} took effect twice in {shard}");

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::keys::KeyChange;
 use super::plan::{Partner, Refusal};
-use super::sessions::existing_answer;
 use super::{Bank, Effects, TxnRef, check_form};
 use crate::config::rules::BUNDLES;
 use crate::protocol::bank::Status;
@@ -41,9 +40,9 @@ impl Bank {
     #[inline]
     fn execute(&mut self, transfer: &Transfer) -> Result<(), Reason> {
         check_form(transfer)?;
-        let from = self.index(transfer.from).ok_or(Reason::UnknownAccount)?;
-        let to = self.index(transfer.to).ok_or(Reason::UnknownAccount)?;
-        let (payer, payee) = (self.accounts.get(from), self.accounts.get(to));
+        let from = self.balances.index(transfer.from).ok_or(Reason::UnknownAccount)?;
+        let to = self.balances.index(transfer.to).ok_or(Reason::UnknownAccount)?;
+        let (payer, payee) = (self.balances.get(from), self.balances.get(to));
         if self.excludes_others(payer) || self.excludes_others(payee) {
             return Err(Reason::LockContention);
         }
@@ -51,8 +50,8 @@ impl Bank {
         let debited = payer.available().checked_sub(amount).ok_or_else(|| self.shortage(from, amount))?;
         // All money together fits into 63 bits (B2), so this sum does not overflow.
         let credited = payee.available() + amount;
-        self.set_balance(from, debited);
-        self.set_balance(to, credited);
+        self.balances.set(from, debited);
+        self.balances.set(to, credited);
         Ok(())
     }
 
@@ -123,7 +122,7 @@ impl Bank {
         // Making or voiding a reservation pays nobody, so it is no transaction of the history.
         let pays = !matches!(change, Some(KeyChange::Reserve(_) | KeyChange::Void(_)));
         if bundle.is_local() || !pays {
-            legs.iter().for_each(|leg| self.change_balance(leg.index, leg.change));
+            legs.iter().for_each(|leg| self.balances.change(leg.index, leg.change));
             change.into_iter().for_each(|change| self.commit_key(change));
             return if pays {
                 committed(session, txn, effects)
@@ -159,7 +158,7 @@ impl Bank {
         for &leg in lock.legs() {
             self.mark_locked(leg);
             if self.is_made_at_vote(leg) {
-                self.change_balance(leg.index, leg.change);
+                self.balances.change(leg.index, leg.change);
             }
         }
         self.locks.insert(txn.id, lock);
@@ -170,8 +169,8 @@ impl Bank {
 
     #[inline(always)]
     pub(super) fn mark_locked(&mut self, leg: Leg) {
-        self.locked.add(leg, self.accounts.get(leg.index).is_locked());
-        self.accounts.set_locked(leg.index, true);
+        self.locked.add(leg, self.balances.get(leg.index).is_locked());
+        self.balances.set_locked(leg.index, true);
     }
 
     /// Whether a leg changes the available balance with the vote, not with the commit. A debit
@@ -218,13 +217,13 @@ impl Bank {
     fn settle(&mut self, session: &mut ActiveSession, txn: TxnRef, commit: bool, effects: &mut Effects) {
         let lock = self.locks.remove(txn.id).expect("T5: an undecided YES has its lock");
         for &leg in lock.legs() {
-            assert!(self.accounts.get(leg.index).is_locked(), "T5: an undecided YES locks its accounts");
+            assert!(self.balances.get(leg.index).is_locked(), "T5: an undecided YES locks its accounts");
             if self.locked.remove(leg) {
-                self.accounts.set_locked(leg.index, false);
+                self.balances.set_locked(leg.index, false);
             }
             match (commit, self.is_made_at_vote(leg)) {
-                (true, false) => self.change_balance(leg.index, leg.change),
-                (false, true) => self.change_balance(leg.index, -leg.change),
+                (true, false) => self.balances.change(leg.index, leg.change),
+                (false, true) => self.balances.change(leg.index, -leg.change),
                 (true, true) | (false, false) => {}
             }
         }
@@ -276,6 +275,31 @@ impl Bank {
         effects.aborted.push(Some(reason));
         self.refusal(Status::Aborted(reason))
     }
+}
+
+/// Returns the answer to a transaction that a register, the mark or the state of its session
+/// already determines. `None` means that this request may set the register.
+///
+/// `within_window` is set for transfers and prepares. Outcomes and fences may also set registers
+/// beyond the window.
+#[inline(always)]
+fn existing_answer(session: &ActiveSession, txn: TxnRef, within_window: bool) -> Option<Status> {
+    let (id, state) = (txn.id, session.state());
+    if id.seq < state.mark() {
+        return Some(Status::Finished);
+    }
+    let register = state.get(id.seq).status();
+    if register.is_some() && state.name(id.seq) != txn.name {
+        return Some(Status::Aborted(Reason::IdReused));
+    }
+    if state.is_closed() {
+        return register.or(Some(Status::Closed));
+    }
+    let fits = state.in_window(id.seq) && (txn.name.is_none() || state.in_named_window(id.seq));
+    if within_window && !fits {
+        return Some(Status::Busy);
+    }
+    register.or_else(|| (!state.has_room(id.seq)).then_some(Status::Busy))
 }
 
 /// Records that a transaction inside this shard has taken effect.

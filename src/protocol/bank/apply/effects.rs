@@ -1,8 +1,5 @@
 //! The effects of a slot beside the new state.
 
-use std::error::Error;
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::bank::command::Range;
@@ -19,24 +16,22 @@ pub struct Committed {
 }
 
 /// A slot or an image needs rules that this server does not support.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, thiserror::Error)]
+#[error("this shard has rules of level {level}, which this server does not support: {}", self.remedy())]
 pub struct NewerRules {
     pub level: u32,
     /// The release that proposed the rules. An image does not name it.
     pub release: Option<String>,
 }
 
-impl fmt::Display for NewerRules {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "this shard has rules of level {}, which this server does not support: ", self.level)?;
+impl NewerRules {
+    fn remedy(&self) -> String {
         match &self.release {
-            Some(release) => write!(f, "run release {release} or a later one"),
-            None => f.write_str("run the release of the other servers of its cluster"),
+            Some(release) => format!("run release {release} or a later one"),
+            None => "run the release of the other servers of its cluster".into(),
         }
     }
 }
-
-impl Error for NewerRules {}
 
 /// The effects of one slot. Callers reuse the value for the next slot, so its vectors keep their
 /// memory.

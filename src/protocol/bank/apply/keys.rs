@@ -160,7 +160,7 @@ impl Bank {
     pub(super) fn commit_key(&mut self, change: KeyChange) {
         match change {
             KeyChange::Pay(entry) => self.finish_key(entry.key, entry.contents),
-            KeyChange::Reserve(reservation) => _ = self.reservations.insert(reservation),
+            KeyChange::Reserve(reservation) => self.reservations.insert(reservation),
             KeyChange::Post(reservation, transfer) => {
                 self.reservations.remove(reservation.key);
                 self.finish_key(reservation.key, hash_contents(&[transfer]));
@@ -205,16 +205,14 @@ impl Bank {
     fn release(&mut self, key: u128) {
         let Reservation { transfer, .. } =
             self.reservations.remove(key).expect("B2: reserved money leaves once");
-        let index = self.index(transfer.from).expect("T5: a reservation is of this shard");
-        self.change_balance(index, transfer.amount);
+        let index = self.balances.index(transfer.from).expect("T5: a reservation is of this shard");
+        self.balances.change(index, transfer.amount);
         self.finish_key(key, RELEASED);
     }
 
     /// Advances the time, and gives reserved money back whose time is over.
     pub(super) fn advance_clock(&mut self, now: ShardTime, forgotten: ShardTime) -> Status {
-        self.shares.remove(self.keys.clock().share());
         self.keys.tick(now, forgotten);
-        self.shares.add(self.keys.clock().share());
         for _ in 0..MAX_ENDED {
             let Some(key) = self.reservations.ended(self.keys.clock().now) else { break };
             self.release(key);

@@ -2,95 +2,70 @@
 //!
 //! [`Bank::apply`] walks the blocks of a slot. Every transaction takes the same steps:
 //!
-//! 1. It looks for an [`existing_answer`](sessions::existing_answer), so a repeated request changes
-//!    nothing (B3).
+//! 1. It looks for an existing answer in its session, so a repeated request changes nothing (B3).
 //! 2. [`plan`] turns it into *legs*, the net change of each of its accounts in this shard, and
 //!    checks that the accounts allow them.
 //! 3. [`commit`] applies the legs at once, or locks their accounts and votes YES if other shards
 //!    take part. The outcome then settles the lock.
 //!
 //! The other files of this folder serve these steps: [`keys`] uses keys and reservations up,
-//! [`sessions`] keeps the vote registers, `prefetch` hides cache misses, `parts` lists the state
-//! for snapshots, and `restored` turns a copy into a new bank.
+//! `prefetch` hides cache misses, `parts` lists the state for digests and snapshots, and `restored`
+//! turns a copy into a new bank.
 
 mod commit;
 mod effects;
-mod growth;
 mod keys;
 mod parts;
 mod plan;
 mod prefetch;
 mod restored;
 mod rules;
-mod sessions;
 mod state;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
+use crate::config::rules::GROWTH;
 use crate::config::{Rules, Topology};
-use crate::protocol::bank::accounts::Accounts;
+use crate::protocol::bank::balances::Balances;
 use crate::protocol::bank::command::{self, Command, Range};
-use crate::protocol::bank::digest::{BALANCE, Shares, TRAIL, share, share_of, stem};
-use crate::protocol::bank::expired::Expired;
+use crate::protocol::bank::digest::{TRAIL, share};
 use crate::protocol::bank::keys::Keys;
 use crate::protocol::bank::locked::LockedAccounts;
 use crate::protocol::bank::locks::LockTable;
-use crate::protocol::bank::part::Part;
 use crate::protocol::bank::reservations::Reservations;
-use crate::protocol::bank::session_table::{ActiveSession, SessionTable};
+use crate::protocol::bank::session_table::ActiveSession;
+use crate::protocol::bank::sessions::Sessions;
 use crate::protocol::bank::{BlockResult, Status};
-use crate::types::{AccountId, NodeId, Reason, Rejoined, ShardId, Slot, Transfer, TxnId, Value};
+use crate::types::{NodeId, Reason, Rejoined, ShardId, Slot, Transfer, TxnId, Value};
 
 pub(crate) use effects::NewerRules;
 pub use effects::{Committed, Effects};
-pub(super) use parts::Tables;
 use prefetch::KeyHashes;
 pub(crate) use restored::begin_anew;
-pub(super) use sessions::max_expired_spans;
 
 /// One shard's accounts, locks, vote registers and sessions after a prefix of its log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Bank {
     topology: Topology,
     shard: ShardId,
-    first_account: u64,
-    /// The number of accounts with which this shard began.
-    pub(super) first_count: usize,
-    /// The number of accounts in the whole bank, as far as this shard has heard (B5).
-    total_accounts: u64,
     rules: Rules,
     /// The highest level of rules that this server supports.
     highest_level: u32,
-    /// The accounts from `first_account` on, then later ones, with their available balances. An
-    /// account is locked exactly while a lock has a leg on it.
-    pub(super) accounts: Accounts,
-    pub(super) locks: LockTable,
+    /// The available balances. An account is locked exactly while a lock has a leg on it.
+    balances: Balances,
+    locks: LockTable,
     locked: LockedAccounts,
-    pub(super) sessions: SessionTable,
-    session_window: u64,
-    sessions_max: usize,
-    /// Whether this shard may issue `more_sessions_max` sessions, not `sessions_max`.
-    more_sessions: bool,
-    more_sessions_max: usize,
-    /// By issuing shard: an unknown session with a number below this one has expired (T7). This
-    /// shard has a floor for itself only in a restored bank, whose own session numbers begin there.
-    pub(super) floors: BTreeMap<ShardId, u64>,
-    /// Other sessions that have expired. Shards with rules of level 0 have floors only.
-    pub(super) expired: Expired,
-    /// The number of the next session that this shard issues.
-    pub(super) next_session: u64,
-    /// A hash chain over all earlier states and committed transactions: see [`Bank::digest`].
-    pub(super) trail: u64,
+    sessions: Sessions,
     /// The keys of transactions that accounts of this shard pay.
-    pub(super) keys: Keys,
+    keys: Keys,
     /// Money that has left an available balance without a transaction.
-    pub(super) reservations: Reservations,
+    reservations: Reservations,
     /// The replaced disks of this cluster's servers (S3).
-    pub(super) members: BTreeMap<NodeId, Rejoined>,
-    /// The shares of the digest that belong to no table.
-    shares: Shares,
+    members: BTreeMap<NodeId, Rejoined>,
+    /// A hash chain over all earlier states and committed transactions: see [`Bank::digest`].
+    trail: u64,
     applied: Slot,
 }
 
@@ -164,7 +139,7 @@ impl Bank {
         if let Some(session) = active {
             self.return_session(session);
         }
-        self.extend_trail(&effects.history);
+        self.trail = share(TRAIL, self.digest(), crc32c::crc32c(&effects.history).into());
         self.applied = slot;
     }
 
@@ -182,7 +157,7 @@ impl Bank {
         effects.block_commits.begin(range.count as usize);
         let session = match active {
             Some(session) => Ok(session),
-            None => self.take_session(range.session).map(|session| active.insert(session)),
+            None => self.sessions.take(range.session, self.rules.level).map(|session| active.insert(session)),
         };
         match session {
             Ok(session) => self.execute_block(command, range, key, session, &mut statuses, effects),
@@ -234,77 +209,45 @@ impl Bank {
 
     /// Carries out a block without transactions.
     fn apply_other(&mut self, command: &Command<'_>, effects: &mut Effects) -> BlockResult {
+        let level = self.rules.level;
         let status = match *command {
             Command::Open { named } => {
-                if let Some(session) = self.open(named) {
+                if let Some(session) = self.sessions.open(named) {
                     effects.used.push(session);
                     return BlockResult::Opened(session);
                 }
                 effects.crowded = true;
                 Status::Busy
             }
-            Command::Mark { session, mark } => self.advance_mark(session, mark),
-            Command::Touch { session } => self.touch(session),
-            Command::Close { session } => self.close(session),
-            Command::Expire { session, expired: Some(span), .. } => self.expire_span(session, span),
-            Command::Expire { session, live, expired: None } => {
-                self.expire(session, live.iter().map(|number| number.get()))
+            Command::Expire { expired: Some(_), .. } | Command::MoreSessions if level == 0 => Status::Invalid,
+            Command::MoreSessions => self.sessions.issue_more(),
+            Command::Mark { session, mark } => self.sessions.advance_mark(session, mark, level),
+            Command::Touch { session } if self.sessions.is_naming(session) => Status::Done,
+            Command::Touch { .. } => Status::Expired,
+            Command::Close { session } => self.sessions.close(session, &self.locks, level),
+            Command::Expire { session, live, expired } => {
+                let live = live.iter().map(|number| number.get());
+                self.sessions.expire(session, expired, live, &self.locks, level)
             }
             Command::Rejoin { server, incarnation, ballot } => {
-                self.set_member(server, Rejoined { incarnation, ballot })
+                self.members.insert(server, Rejoined { incarnation, ballot });
+                Status::Done
             }
             Command::Level { rules, release } => self.set_rules(rules, release, effects),
             Command::Clock { now, forgotten } => self.advance_clock(now, forgotten),
-            Command::MoreSessions => self.issue_more_sessions(),
-            Command::Grow { total } => self.grow(total),
-            Command::Transfers { .. }
-            | Command::Prepare { .. }
-            | Command::Bundle { .. }
-            | Command::Fence { .. }
-            | Command::Outcome { .. } => unreachable!("these blocks have transactions"),
+            Command::Grow { total } if level < GROWTH || total > Topology::MAX_ACCOUNTS => Status::Invalid,
+            Command::Grow { total } => {
+                self.balances.grow(total, 0);
+                Status::Done
+            }
+            _ => unreachable!("other blocks have transactions"),
         };
         BlockResult::pack(Status::Done, &[status])
     }
 
-    /// From now on only this disk of a server counts (S3).
-    fn set_member(&mut self, server: NodeId, member: Rejoined) -> Status {
-        self.shares.add(Part::Member(server, member).share());
-        if let Some(before) = self.members.insert(server, member) {
-            self.shares.remove(Part::Member(server, before).share());
-        }
-        Status::Done
-    }
-
-    /// Adds the state after a slot, and the transactions that committed in it, to the hash chain.
-    fn extend_trail(&mut self, history: &[u8]) {
-        let trail = share(TRAIL, self.digest(), crc32c::crc32c(history).into());
-        self.shares.replace(TRAIL, 0, Some(self.trail), trail);
-        self.trail = trail;
-    }
-
-    #[inline(always)]
-    fn set_balance(&mut self, index: usize, balance: u64) {
-        let stem = stem(BALANCE, self.digest_key(index));
-        self.shares.remove(share_of(stem, self.accounts.set_balance(index, balance)));
-        self.shares.add(share_of(stem, balance));
-    }
-
-    #[inline(always)]
-    fn change_balance(&mut self, index: usize, change: i64) {
-        let balance = self.accounts.get(index).available().checked_add_signed(change);
-        self.set_balance(index, balance.expect("B1: a debit is checked before it is made"));
-    }
-
-    #[inline]
-    fn index(&self, account: AccountId) -> Option<usize> {
-        let index = account.0.checked_sub(self.first_account)? as usize;
-        if index < self.first_count {
-            Some(index)
-        } else if account.0 <= self.topology.accounts {
-            None
-        } else {
-            self.later_index(account)
-        }
+    fn return_session(&mut self, session: ActiveSession) {
+        self.sessions.put_back(session);
+        self.locks.flush();
     }
 }
 

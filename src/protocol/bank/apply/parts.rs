@@ -1,62 +1,58 @@
 //! Lists the state of a bank as [`Part`]s and tables, and builds a bank from the parts of an image.
+//!
+//! The digest and the image both follow from these lists. A new table needs an entry in
+//! [`Bank::tables`] and a line in [`Bank::restore`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Bank;
-use crate::config::limits::{MORE_SESSIONS as MORE_SESSIONS_MAX, SESSION_WINDOW, SESSIONS};
 use crate::config::rules::HIGHEST_LEVEL;
 use crate::config::{Rules, Topology};
-use crate::protocol::bank::accounts::Accounts;
+use crate::protocol::bank::ImageError;
+use crate::protocol::bank::balances::Balances;
 use crate::protocol::bank::digest::Shares;
-use crate::protocol::bank::expired::Expired;
-use crate::protocol::bank::keys::{Clock, KeyEntry, Keys};
+use crate::protocol::bank::keys::{Clock, Keys};
 use crate::protocol::bank::locked::LockedAccounts;
 use crate::protocol::bank::locks::{BundleRecord, Lock, LockTable, PlainRecord};
 use crate::protocol::bank::part::{Part, StateTable};
-use crate::protocol::bank::reservations::{Reservation, Reservations};
-use crate::protocol::bank::session::SessionState;
-use crate::protocol::bank::session_table::SessionTable;
-use crate::protocol::bank::table::Table;
-use crate::types::{ShardId, Slot, TxnId};
-
-/// Clones of all tables of a bank, for an image.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Tables(Expired, Table<Reservation>, SessionTable, LockTable, Table<KeyEntry>);
-
-impl Tables {
-    /// The tables in the order of an image.
-    pub(crate) fn each_mut(&mut self) -> [&mut dyn StateTable; 5] {
-        [&mut self.0, &mut self.1, &mut self.2, &mut self.3, &mut self.4]
-    }
-}
+use crate::protocol::bank::reservations::Reservations;
+use crate::protocol::bank::sessions::Sessions;
+use crate::types::{ShardId, Slot, SnapshotInfo, TxnId};
 
 impl Bank {
+    /// A digest of the whole state and of all states before it. It is equal on all servers of a
+    /// shard that applied the same slots. Once two servers differed in any state or outcome, their
+    /// digests differ for ever, even if their balances become equal again. So servers that agree at
+    /// a slot agree at all slots before it.
+    pub fn digest(&self) -> u64 {
+        let mut shares: Shares = self.tables().into_iter().map(StateTable::share).collect();
+        self.first_parts().chain(self.last_parts()).for_each(|part| shares.add(part.share()));
+        shares.sum().wrapping_add(self.balances.share())
+    }
+
+    pub(in crate::protocol::bank) fn balances(&self) -> &Balances {
+        &self.balances
+    }
+
+    /// The tables in the order of an image.
     pub(in crate::protocol::bank) fn tables(&self) -> [&dyn StateTable; 5] {
-        [&self.expired, self.reservations.table(), &self.sessions, &self.locks, &self.keys.table]
+        let [expired, known] = self.sessions.tables();
+        [expired, self.reservations.table(), known, &self.locks, &self.keys.table]
     }
 
-    pub(in crate::protocol::bank) fn clone_tables(&self) -> Tables {
-        let (reservations, keys) = (self.reservations.table().clone(), self.keys.table.clone());
-        Tables(self.expired.clone(), reservations, self.sessions.clone(), self.locks.clone(), keys)
-    }
-
-    /// The sum of the shares of all tables.
-    pub(super) fn share_of_tables(&self) -> u64 {
-        self.tables().into_iter().map(StateTable::share).collect::<Shares>().sum()
-    }
-
-    /// The few parts that precede the tables.
+    /// The few parts that precede the tables. A part that has its first value is left out, so that
+    /// the states of old logs keep their digests.
     pub(in crate::protocol::bank) fn first_parts(&self) -> impl Iterator<Item = Part> + '_ {
-        let floors = self.floors.iter().map(|(issuer, floor)| Part::Floor(*issuer, *floor));
-        let rules = (self.rules != Rules::FIRST).then_some(Part::Rules(self.rules));
-        let numbers = [Part::NextSession(self.next_session), Part::Trail(self.trail)];
-        let more_sessions = self.more_sessions.then_some(Part::MoreSessions);
         let clock = self.keys.clock();
-        let clock = (clock != Clock::default()).then_some(Part::Clock(clock));
-        let total = (self.total_accounts > self.topology.accounts).then_some(self.total_accounts);
-        let total = total.map(Part::TotalAccounts);
-        numbers.into_iter().chain(rules).chain(more_sessions).chain(clock).chain(floors).chain(total)
+        let numbers = [
+            Some(Part::NextSession(self.sessions.next_number())),
+            Some(Part::Trail(self.trail)),
+            (self.rules != Rules::FIRST).then_some(Part::Rules(self.rules)),
+            self.sessions.issues_more().then_some(Part::MoreSessions),
+            (clock != Clock::default()).then_some(Part::Clock(clock)),
+        ];
+        numbers.into_iter().flatten().chain(self.sessions.floor_parts()).chain(self.balances.total_part())
     }
 
     /// The few parts that follow the tables.
@@ -64,78 +60,47 @@ impl Bank {
         self.members.iter().map(|(server, member)| Part::Member(*server, *member))
     }
 
-    /// A bank without any part. [`Bank::open_accounts`], [`Bank::put`] for each part, and
-    /// [`Bank::complete`] build the bank of an image from it.
+    /// A bank without any part. [`Bank::restore`] and [`Bank::complete`] build the bank of an image
+    /// from it.
     pub(in crate::protocol::bank) fn blank(topology: Topology, shard: ShardId) -> Bank {
-        let first = topology.placement().first_accounts(shard);
         Bank {
             topology,
             shard,
-            first_account: *first.start(),
-            first_count: (first.end() + 1 - first.start()) as usize,
-            total_accounts: topology.accounts,
             rules: Rules::FIRST,
             highest_level: HIGHEST_LEVEL,
-            accounts: Accounts::new(0, 0),
+            balances: Balances::empty(topology, shard),
             locks: LockTable::default(),
             locked: LockedAccounts::default(),
-            sessions: SessionTable::default(),
-            session_window: SESSION_WINDOW,
-            sessions_max: SESSIONS,
-            more_sessions: false,
-            more_sessions_max: MORE_SESSIONS_MAX,
-            expired: Expired::default(),
-            floors: BTreeMap::new(),
-            next_session: 0,
-            trail: 0,
+            sessions: Sessions::new(shard, topology.clusters),
             keys: Keys::default(),
             reservations: Reservations::default(),
             members: BTreeMap::new(),
-            shares: Shares::default(),
+            trail: 0,
             applied: Slot::ZERO,
         }
     }
 
-    pub(in crate::protocol::bank) fn open_accounts(&mut self, accounts: Accounts) {
-        self.accounts = accounts;
-    }
-
+    /// Offers the next part of an image to everything that has state, and each reads its own parts.
+    /// A part that comes twice, or that nobody reads, leaves a digest that [`Bank::complete`]
+    /// refuses.
+    ///
     /// # Errors
     ///
     /// No bank can have this part together with the earlier ones.
-    pub(in crate::protocol::bank) fn put(&mut self, part: Part) -> Result<(), String> {
-        let known = match part {
-            Part::NextSession(number) => std::mem::replace(&mut self.next_session, number) != 0,
-            Part::Trail(trail) => std::mem::replace(&mut self.trail, trail) != 0,
-            Part::Floor(issuer, floor) => self.floors.insert(issuer, floor).is_some(),
-            Part::Session(session, state) => !self.sessions.insert(session, state),
-            Part::Lock(id, record) => return self.put_lock(id, self.plain_lock(record)),
-            Part::BundleLock(id, record) => return self.put_lock(id, self.bundle_lock(record)),
-            Part::Rules(rules) => std::mem::replace(&mut self.rules, rules) != Rules::FIRST,
-            Part::Member(server, member) => self.members.insert(server, member).is_some(),
-            Part::MoreSessions => std::mem::replace(&mut self.more_sessions, true),
-            Part::TotalAccounts(total) => {
-                std::mem::replace(&mut self.total_accounts, total) != self.topology.accounts
-            }
-            Part::LaterAccounts(first, balances) => return self.put_accounts(first, &balances),
-            Part::Clock(clock) => {
-                let known = self.keys.clock() != Clock::default();
-                self.keys.set_clock(clock);
-                known
-            }
-            // All are inserted, whatever the first one says.
-            Part::Keys(entries) => {
-                entries.iter().filter(|entry| self.keys.table.insert(**entry).is_some()).count() > 0
-            }
-            Part::Reservations(all) => {
-                if all.iter().any(|one| self.index(one.transfer.from).is_none()) {
-                    return Err("it reserves money of another shard".into());
-                }
-                all.iter().filter(|one| self.reservations.insert(**one).is_some()).count() > 0
-            }
-            Part::Expired(first, last) => self.expired.insert(first, last),
-        };
-        if known { Err("a part of it comes twice".into()) } else { Ok(()) }
+    pub(in crate::protocol::bank) fn restore(&mut self, part: Part) -> Result<(), ImageError> {
+        self.balances.restore(&part)?;
+        self.sessions.restore(&part)?;
+        self.keys.restore(&part);
+        self.reservations.restore(&part, &self.balances)?;
+        match part {
+            Part::Trail(trail) => self.trail = trail,
+            Part::Rules(rules) => self.rules = rules,
+            Part::Member(server, member) => _ = self.members.insert(server, member),
+            Part::Lock(id, record) => self.restore_lock(id, self.plain_lock(record))?,
+            Part::BundleLock(id, record) => self.restore_lock(id, self.bundle_lock(record))?,
+            _ => {}
+        }
+        Ok(())
     }
 
     /// The lock that a record stands for. An image has no legs, so they are planned again.
@@ -155,18 +120,13 @@ impl Bank {
         Some(Lock::bundle(record, &legs))
     }
 
-    fn put_lock(&mut self, id: TxnId, lock: Option<Lock>) -> Result<(), String> {
-        let lock = lock.ok_or_else(|| format!("{} cannot have voted YES on {id}", self.shard))?;
-        let voted = |state: &SessionState| state.is_undecided(id.seq) && state.name(id.seq) == lock.name();
-        if !self.sessions.get(id.session).is_some_and(voted) {
-            return Err(format!("{id} has a lock and no vote of YES"));
-        }
-        if self.locks.get(&id).is_some() {
-            return Err(format!("the lock of {id} comes twice"));
-        }
+    fn restore_lock(&mut self, id: TxnId, lock: Option<Lock>) -> Result<(), ImageError> {
+        let is_first = self.locks.get(&id).is_none();
+        let lock = lock.filter(|lock| is_first && self.sessions.is_undecided(id, lock.name()));
+        let lock = lock.ok_or(ImageError::Lock(id))?;
         for leg in lock.legs() {
-            if !self.rules.debits_at_vote() && self.accounts.get(leg.index).is_locked() {
-                return Err(format!("{id} locks an account that another transaction has locked"));
+            if !self.rules.debits_at_vote() && self.balances.get(leg.index).is_locked() {
+                return Err(ImageError::Lock(id));
             }
             self.mark_locked(*leg);
         }
@@ -174,18 +134,16 @@ impl Bank {
         Ok(())
     }
 
-    /// Ends the construction. The caller has checked that the shares of all parts add up to
-    /// `digest`.
-    pub(in crate::protocol::bank) fn complete(&mut self, applied: Slot, digest: u64) -> Result<(), String> {
-        if self.next_session == 0 {
-            return Err("it lacks the number of the next session".into());
-        }
-        if self.accounts.len() != self.expected_accounts(self.total_accounts) {
-            return Err(format!("it has {} accounts", self.accounts.len()));
-        }
+    /// Ends the construction, and checks that it has led to the state of this snapshot (P4).
+    pub(in crate::protocol::bank) fn complete(&mut self, cut: SnapshotInfo) -> Result<(), ImageError> {
         self.locks.flush();
-        self.applied = applied;
-        self.shares = Shares::from_iter([digest.wrapping_sub(self.share_of_tables())]);
+        self.applied = cut.slot;
+        if !self.balances.is_complete() {
+            return Err(ImageError::Impossible("it has the wrong number of accounts"));
+        }
+        if self.digest() != cut.digest {
+            return Err(ImageError::Impossible("a part of it is missing, out of place, or comes twice"));
+        }
         Ok(())
     }
 }

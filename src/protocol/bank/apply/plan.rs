@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 
 use super::keys::{Attempt, KeyChange};
 use super::{Bank, check_form};
+use crate::config::rules::GROWTH;
 use crate::protocol::bank::accounts::Account;
 use crate::protocol::bank::command::Bundle;
 use crate::protocol::bank::keys::KeyAnswer;
@@ -96,10 +97,10 @@ impl Bank {
     /// Checks that the accounts allow these legs now (B1, T5).
     #[inline(always)]
     pub(super) fn check(&self, legs: &[Leg]) -> Result<(), Reason> {
-        if legs.iter().any(|leg| self.excludes_others(self.accounts.get(leg.index))) {
+        if legs.iter().any(|leg| self.excludes_others(self.balances.get(leg.index))) {
             return Err(Reason::LockContention);
         }
-        let lacks = |leg: &&Leg| leg.is_debit() && self.accounts.get(leg.index).available() < leg.amount();
+        let lacks = |leg: &&Leg| leg.is_debit() && self.balances.get(leg.index).available() < leg.amount();
         legs.iter().filter(lacks).map(|leg| self.shortage(leg.index, leg.amount())).min().map_or(Ok(()), Err)
     }
 
@@ -114,13 +115,13 @@ impl Bank {
     #[cold]
     pub(super) fn shortage(&self, index: usize, amount: u64) -> Reason {
         let Sums { debits, credits, .. } = self.undecided(index);
-        let most = u128::from(self.accounts.get(index).available()) + u128::from(debits) + credits;
+        let most = u128::from(self.balances.get(index).available()) + u128::from(debits) + credits;
         if u128::from(amount) <= most { Reason::LockContention } else { Reason::InsufficientBalance }
     }
 
     /// The effect of all undecided transactions on an account.
     pub(super) fn undecided(&self, index: usize) -> Sums {
-        if !self.accounts.get(index).is_locked() {
+        if !self.balances.get(index).is_locked() {
             return Sums::default();
         }
         self.locked.sums(index, self.locks.legs())
@@ -170,7 +171,28 @@ impl Bank {
     /// The leg for an account, if the account is in this shard.
     #[inline]
     fn leg(&self, account: AccountId, change: i64) -> Option<Leg> {
-        Some(Leg { index: self.index(account)?, change })
+        Some(Leg { index: self.balances.index(account)?, change })
+    }
+
+    /// Whether the other one of two participants has an account with which the bank did not
+    /// begin, if it exists.
+    #[cold]
+    fn is_later_account_of(&self, account: AccountId, participants: [ShardId; 2]) -> bool {
+        let home = self.topology.placement().later_place(account).filter(|_| self.rules.level >= GROWTH);
+        let other = participants.into_iter().find(|shard| *shard != self.shard);
+        participants.contains(&self.shard) && home.is_some_and(|(home, _)| Some(home) == other)
+    }
+
+    /// Whether an account is in one of these participants, as far as this shard can tell: it knows
+    /// which of its own accounts exist, and the others know theirs.
+    fn takes_part(&self, account: AccountId, includes: impl Fn(ShardId) -> bool) -> bool {
+        let home = match self.rules.level < GROWTH {
+            true => self.topology.placement().first_home_of(account),
+            false => self.topology.placement().home_of(account),
+        };
+        home.is_some_and(|home| {
+            includes(home) && (home != self.shard || self.balances.index(account).is_some())
+        })
     }
 
     pub(super) fn partner(&self, participants: [ShardId; 2]) -> Partner {

@@ -36,7 +36,9 @@ impl Bank {
     #[inline(never)]
     fn prefetch_records(&self, records: &[TransferRecord]) {
         let accounts = records.iter().flat_map(TransferRecord::accounts);
-        accounts.filter_map(|account| self.index(account)).for_each(|index| self.accounts.prefetch(index));
+        accounts
+            .filter_map(|account| self.balances.index(account))
+            .for_each(|index| self.balances.accounts().prefetch(index));
     }
 
     /// Prefetches the locked accounts of later transactions of a block of outcomes.
@@ -44,7 +46,7 @@ impl Bank {
     pub(super) fn prefetch_locks(&mut self, range: Range, index: usize) {
         for later in batch(index, range.count as usize) {
             if let Some(lock) = self.locks.peek(range.id(range.first + later as u64)) {
-                lock.legs().iter().for_each(|leg| self.accounts.prefetch(leg.index));
+                lock.legs().iter().for_each(|leg| self.balances.accounts().prefetch(leg.index));
             }
         }
     }

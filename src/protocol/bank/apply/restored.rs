@@ -11,12 +11,10 @@
 //!   two clients could share registers.
 //! * Sessions that the copied bank opened after the copy count as expired in every shard.
 
-use std::collections::BTreeSet;
-
 use super::{Bank, Effects};
-use crate::protocol::bank::Status;
 use crate::protocol::bank::command::{self, Range};
 use crate::protocol::bank::locks::Lock;
+use crate::protocol::bank::{Sessions, Status};
 use crate::types::{Session, ShardId, Slot, Transfer, TxnId, Value};
 
 /// More sessions than any shard opens in a second. Session numbers follow the clock. They are
@@ -32,36 +30,39 @@ const SINCE_THE_COPY: u64 = 1 << 32;
 /// copies.
 const BY_THE_CLOCK: u64 = 1 << 47;
 
+/// A shard cannot skip the session numbers of its copy.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}: too few session numbers are left for another bank")]
+pub(crate) struct NumbersUsedUp(ShardId);
+
 /// Turns all shards of a copy into the beginning of another bank. `seconds` is the present time
 /// since 1970.
 ///
 /// # Errors
 ///
 /// A shard has too few session numbers left.
-pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<(), String> {
+pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<(), NumbersUsedUp> {
     for bank in banks.iter_mut() {
         let by_the_clock = seconds.saturating_mul(IN_A_SECOND).min(BY_THE_CLOCK);
-        let is_ahead = by_the_clock > bank.next_session;
-        bank.next_session = if is_ahead { by_the_clock } else { bank.next_session + SINCE_THE_COPY };
-        if bank.next_session + SINCE_THE_COPY >= 1 << 48 {
-            return Err(format!("{}: too few session numbers are left for another bank", bank.shard));
+        let copied = bank.sessions.next_number();
+        let next = if by_the_clock > copied { by_the_clock } else { copied + SINCE_THE_COPY };
+        if next + SINCE_THE_COPY > Session::MAX_NUMBER {
+            return Err(NumbersUsedUp(bank.shard));
         }
+        bank.sessions.skip_to(next);
         if bank.applied == Slot::ZERO {
             // A server keeps no snapshot of a state before the first slot.
             bank.apply(Slot(1), &Value::noop(), &mut Effects::default());
         }
     }
     finish_doubts(banks);
-    let issuers: Vec<Issuer> = banks.iter().map(Issuer::new).collect();
-    for bank in banks {
-        for issuer in &issuers {
-            bank.follow(issuer);
-        }
-        for session in bank.known_sessions().collect::<Vec<_>>() {
-            let closed = bank.close(session);
+    let issuers: Vec<Sessions> = banks.iter().map(|bank| bank.sessions.clone()).collect();
+    for Bank { sessions, locks, rules, .. } in banks {
+        issuers.iter().for_each(|issuer| sessions.follow(issuer, rules.level));
+        for session in sessions.known().collect::<Vec<_>>() {
+            let closed = sessions.close(session, locks, rules.level);
             assert_eq!(closed, Status::Done, "T7: nothing of {session} is in doubt");
         }
-        bank.shares = bank.compute_shares();
     }
     Ok(())
 }
@@ -96,48 +97,6 @@ fn finish_doubts(banks: &mut [Bank]) {
             Some(transfer) => command::named::put_outcome(out, range, &bits, &[transfer]),
             None => command::put_outcome(out, range, &bits),
         });
-    }
-}
-
-/// The sessions that one shard has issued. Every shard adjusts its own records to them.
-struct Issuer {
-    shard: ShardId,
-    /// The sessions that have not expired.
-    live: BTreeSet<Session>,
-    /// The first session number of the new bank.
-    next_session: u64,
-}
-
-impl Issuer {
-    fn new(bank: &Bank) -> Issuer {
-        let live = bank.issued().map(|(session, _)| session).collect();
-        Issuer { shard: bank.shard, live, next_session: bank.next_session }
-    }
-}
-
-impl Bank {
-    /// The number below which this shard admits no new session of `issuer`. It never falls. For the
-    /// shard itself it is 0 unless the bank was restored, and stays as the restoration set it.
-    pub(crate) fn session_floor(&self, issuer: ShardId) -> u64 {
-        self.floors.get(&issuer).copied().unwrap_or(0)
-    }
-
-    /// Keeps the sessions that the issuer keeps, and takes all others of the copied bank for
-    /// expired. In the issuer itself, the floor only marks which sessions are those of the copied
-    /// bank. Otherwise, a leader would take them for closed sessions whose expiry has begun, and
-    /// their outcomes would be forgotten after 75 s.
-    fn follow(&mut self, issuer: &Issuer) {
-        // This shard was copied before it heard that these sessions expired, and nobody would tell
-        // it again.
-        let known = self.known_of(issuer.shard).map(|(session, _)| session);
-        let forgotten: Vec<Session> = known.filter(|session| !issuer.live.contains(session)).collect();
-        forgotten.into_iter().for_each(|session| _ = self.sessions.remove(session));
-        for session in &issuer.live {
-            // A session that has expired here stays expired.
-            let _ = self.admit(*session);
-        }
-        self.floors.insert(issuer.shard, issuer.next_session);
-        self.expired.remove_all(issuer.shard);
     }
 }
 
@@ -206,7 +165,7 @@ mod tests {
         for (bank, copied) in again.iter_mut().zip(&copy) {
             assert_eq!((bank.total(), bank.applied()), (copied.total(), copied.applied()));
             assert_eq!(prepare(bank, late, 1), Status::Expired, "{}", bank.shard);
-            assert!(bank.is_expired(late));
+            assert!(bank.sessions().is_expired(late));
             // The live session is known, with the record of its transactions.
             assert_eq!(prepare(bank, used, 1), Status::YesCommitted);
         }
@@ -263,12 +222,12 @@ mod tests {
         begin_anew(&mut bank, SECONDS).expect("numbers are left");
         let new = open(&mut bank[0]);
         bank.iter_mut().for_each(|bank| _ = apply(bank, |out| command::put_close(out, new)));
-        let unused = |session| bank.each_ref().map(|bank| bank.lookup(TxnId { session, seq: 1 }));
+        let unused = |session| bank.each_ref().map(|bank| bank.sessions().lookup(TxnId { session, seq: 1 }));
         assert_eq!(unused(copied), [None, Some(Status::Closed)], "its issuer can tell");
         assert_eq!(unused(new), [Some(Status::Closed); 2]);
         // A copy of this bank takes over both sessions.
         begin_anew(&mut bank, SECONDS + 1).expect("numbers are left");
-        let unused = |session| bank[0].lookup(TxnId { session, seq: 1 });
+        let unused = |session| bank[0].sessions().lookup(TxnId { session, seq: 1 });
         assert_eq!([copied, new].map(unused), [None; 2]);
     }
 
@@ -306,12 +265,12 @@ mod tests {
             copy = first.clone();
         }
         // Without a clock, each copy of a copy still gets numbers of its own.
-        let before = first[0].next_session;
+        let before = first[0].sessions.next_number();
         (0..10_000).for_each(|_| begin_anew(&mut first, 0).expect("numbers are left"));
-        assert_eq!(first[0].next_session, before + 10_000 * SINCE_THE_COPY);
+        assert_eq!(first[0].sessions.next_number(), before + 10_000 * SINCE_THE_COPY);
         begin_anew(&mut first, u64::MAX).expect("half of them are left");
         let why = (0..).find_map(|_| begin_anew(&mut first, 0).err());
-        assert!(why.is_some_and(|why| why.starts_with("D1: ")) && first[0].next_session < 1 << 48);
+        assert!(why.is_some_and(|why| why.0 == BOTH[0]) && first[0].sessions.next_number() < 1 << 48);
     }
 
     /// D2 was copied before it heard that a session of D1 had expired, and D1 after that.
@@ -325,7 +284,7 @@ mod tests {
             apply(&mut bank[0], |out| command::put_expire(out, session, &[]));
         }
         begin_anew(&mut bank, SECONDS).expect("numbers are left");
-        assert_eq!(bank[1].known_sessions().count(), 0);
+        assert_eq!(bank[1].sessions().known().count(), 0);
     }
 
     /// D1 was copied before it opened the session, or it never issued the number.
@@ -334,7 +293,7 @@ mod tests {
         let mut bank = new_bank();
         assert_eq!(prepare(&mut bank[1], Session::new(BOTH[0], 9), 1), Status::Yes);
         begin_anew(&mut bank, SECONDS).expect("numbers are left");
-        assert_eq!((bank[1].known_sessions().count(), bank[1].locks.len()), (0, 0));
+        assert_eq!((bank[1].sessions().known().count(), bank[1].locks.len()), (0, 0));
         assert_eq!(balances(&bank), [Some(10); 2]);
     }
 }

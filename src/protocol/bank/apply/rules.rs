@@ -5,7 +5,6 @@ use crate::config::Rules;
 use crate::protocol::bank::Status;
 use crate::protocol::bank::apply::effects::NewerRules;
 use crate::protocol::bank::locks::Leg;
-use crate::protocol::bank::part::Part;
 
 impl Bank {
     /// The rules for the next slot.
@@ -36,8 +35,6 @@ impl Bank {
         if rules.debits_at_vote() && !self.rules.debits_at_vote() {
             self.make_debits();
         }
-        self.shares.remove(Part::Rules(self.rules).share());
-        self.shares.add(Part::Rules(rules).share());
         self.rules = rules;
         Status::Done
     }
@@ -45,6 +42,6 @@ impl Bank {
     /// Takes the money of all prepared debits out of the available balances.
     fn make_debits(&mut self) {
         let debits: Vec<Leg> = self.locks.legs().filter(|leg| leg.is_debit()).collect();
-        debits.into_iter().for_each(|leg| self.change_balance(leg.index, leg.change));
+        debits.into_iter().for_each(|leg| self.balances.change(leg.index, leg.change));
     }
 }

@@ -9,7 +9,6 @@
 //! their shape.
 
 mod encode;
-mod leaders;
 #[cfg(test)]
 mod tests;
 
@@ -58,9 +57,6 @@ pub(crate) const MAX_SEQUENCES: u64 = 2 * SESSION_WINDOW;
 /// The highest first sequence number of a block, and the highest mark. No session ever gets near
 /// it, and it is far from an overflow.
 const MAX_SEQUENCE: u64 = 1 << 60;
-
-/// Numbers of sessions are smaller than this.
-const MAX_SESSION: u64 = (1 << 48) - 1;
 
 /// The encoding of one transfer.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -242,16 +238,7 @@ impl<'a> Command<'a> {
             | Command::Outcome { range, .. }
             | Command::Fence { range, .. } => Some(*range),
             Command::Bundle { id, .. } => Some(Range::one(*id)),
-            Command::Open { .. }
-            | Command::Touch { .. }
-            | Command::Mark { .. }
-            | Command::Close { .. }
-            | Command::Expire { .. }
-            | Command::Rejoin { .. }
-            | Command::Level { .. }
-            | Command::Clock { .. }
-            | Command::Grow { .. }
-            | Command::MoreSessions => None,
+            _ => None,
         }
     }
 
@@ -342,6 +329,33 @@ pub(crate) fn bits(values: impl IntoIterator<Item = bool>) -> Vec<u8> {
     out
 }
 
+/// Why some bytes are no block.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum BlockError {
+    #[error("{0} bytes are left, a header has {HEADER}")]
+    NoHeader(usize),
+    #[error("length {bytes} with {left} bytes left")]
+    Length { bytes: usize, left: usize },
+    #[error("unknown kind {0}")]
+    UnknownKind(u8),
+    #[error("its fields do not fit a block of kind {0}")]
+    Fields(u8),
+    #[error("session {:#x} was never issued", .0.0)]
+    Session(Session),
+    #[error("{count} transfers from sequence {first} on are out of range; a block has 1 to {max}")]
+    Range { first: u64, count: u32, max: usize },
+}
+
+/// Why a leader may not propose a value.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ValueError {
+    /// The number of the block, from 1, and its defect.
+    #[error("block {0}: {1}")]
+    Block(usize, BlockError),
+    #[error("{0} sequences in all; a slot has at most {MAX_SEQUENCES}")]
+    TooManySequences(u64),
+}
+
 /// Decodes the blocks of a value one by one, up to the first error.
 pub fn blocks(value: &[u8]) -> Blocks<'_> {
     Blocks(value)
@@ -351,7 +365,7 @@ pub fn blocks(value: &[u8]) -> Blocks<'_> {
 pub struct Blocks<'a>(&'a [u8]);
 
 impl<'a> Iterator for Blocks<'a> {
-    type Item = Result<Command<'a>, String>;
+    type Item = Result<Command<'a>, BlockError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         (!self.0.is_empty()).then(|| take(&mut self.0).inspect_err(|_| self.0 = &[]))
@@ -382,10 +396,10 @@ pub struct Size {
 }
 
 /// Checks bytes from outside, block by block, and returns their size.
-pub fn check(value: &[u8]) -> Result<Size, String> {
+pub fn check(value: &[u8]) -> Result<Size, ValueError> {
     let mut size = Size::default();
     for block in blocks(value) {
-        let block = block.map_err(|e| format!("block {}: {e}", size.blocks + 1))?;
+        let block = block.map_err(|error| ValueError::Block(size.blocks + 1, error))?;
         size.blocks += 1;
         size.sequences += block.work();
         size.opens += usize::from(matches!(block, Command::Open { named: true }));
@@ -393,40 +407,28 @@ pub fn check(value: &[u8]) -> Result<Size, String> {
         size.posts += usize::from(block.attempt().is_some_and(|attempt| attempt.intent == Intent::Post));
     }
     if size.sequences > MAX_SEQUENCES {
-        return Err(format!("{} sequences in all; a slot has at most {MAX_SEQUENCES}", size.sequences));
+        return Err(ValueError::TooManySequences(size.sequences));
     }
     Ok(size)
 }
 
 /// Decodes the first block of `rest` and removes it from there.
-fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, String> {
-    let (header, _) = Header::read_from_prefix(rest)
-        .map_err(|_| format!("{} bytes are left, a header has {HEADER}", rest.len()))?;
+fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, BlockError> {
+    let (header, _) = Header::read_from_prefix(rest).map_err(|_| BlockError::NoHeader(rest.len()))?;
     let bytes = header.bytes.get() as usize;
-    if bytes < HEADER || bytes > rest.len() {
-        return Err(format!("length {bytes} with {} bytes left", rest.len()));
-    }
-    let body = &rest[HEADER..bytes];
+    let body = rest.get(HEADER..bytes).ok_or(BlockError::Length { bytes, left: rest.len() })?;
     *rest = &rest[bytes..];
 
-    if header.named > 1 || header.zero2.get() != 0 {
-        return Err("reserved fields are not zero".into());
-    }
     let can_be_named = matches!(header.kind, OPEN | TRANSFERS | PREPARE | OUTCOME | FENCE | BUNDLE);
-    if header.is_named() && !can_be_named {
-        return Err("only transactions can be named, and sessions for them".into());
-    }
-    match header.kind {
-        OPEN => header.open(body),
-        REJOIN => header.rejoin(body),
-        LEVEL => header.level(body),
-        MORE_SESSIONS => header.more_sessions(body),
-        MARK | CLOSE | TOUCH | EXPIRE => header.session_command(body),
-        BUNDLE => header.bundle(body),
-        CLOCK => header.clock(body),
-        GROW => header.grow(body),
-        _ => header.transactions(body),
-    }
+    let command = match header.kind {
+        _ if header.named > u8::from(can_be_named) || header.zero2.get() != 0 => None,
+        TRANSFERS | PREPARE | OUTCOME | FENCE => header.batch(header.range(MAX_COUNT)?, body),
+        BUNDLE => header.bundle(header.range(Transfer::MAX_PER_TRANSACTION)?, body),
+        MARK | CLOSE | TOUCH | EXPIRE => header.session_command(header.session()?, body),
+        OPEN | REJOIN | LEVEL | MORE_SESSIONS | CLOCK | GROW => header.shard_command(body),
+        kind => return Err(BlockError::UnknownKind(kind)),
+    };
+    command.ok_or(BlockError::Fields(header.kind))
 }
 
 /// Decodes a key with a text of this length, and returns the rest.
@@ -438,135 +440,93 @@ fn take_key(body: &[u8], bytes: usize) -> Option<(Option<Keyed<'_>>, &[u8])> {
     Some((Some(Keyed { account, text, contents: record.contents.get(), until, intent }), rest))
 }
 
-/// Each of these functions decodes some kinds of blocks, and refuses fields that their kind does
-/// not use.
+/// Decodes exactly `count` transfers.
+fn records(bytes: &[u8], count: u32) -> Option<&[TransferRecord]> {
+    <[TransferRecord]>::ref_from_bytes_with_elems(bytes, count as usize).ok()
+}
+
+/// The functions that return a command decode some kinds of blocks each, and return `None` for
+/// fields that do not fit the kind.
 impl Header {
-    fn is_named(&self) -> bool {
-        self.named == 1
-    }
-
-    fn session(&self) -> Result<Session, String> {
+    fn session(&self) -> Result<Session, BlockError> {
         let session = Session(self.session.get());
-        if session.shard().0 == 0 || session.number() == 0 {
-            return Err(format!("session {:#x} was never issued", session.0));
-        }
-        Ok(session)
+        let is_possible = session.shard().0 > 0 && session.number() > 0;
+        is_possible.then_some(session).ok_or(BlockError::Session(session))
     }
 
-    fn is_bare(&self, body: &[u8]) -> bool {
-        let fields = [self.session.get(), self.first.get(), self.count.get().into()];
-        fields == [0; 3] && body.is_empty()
+    fn range(&self, max: usize) -> Result<Range, BlockError> {
+        let (session, first, count) = (self.session()?, self.first.get(), self.count.get());
+        let fits = (1..=MAX_SEQUENCE).contains(&first) && (1..=max).contains(&(count as usize));
+        fits.then_some(Range { session, first, count }).ok_or(BlockError::Range { first, count, max })
     }
 
-    fn open<'a>(&self, body: &[u8]) -> Result<Command<'a>, String> {
-        if !self.is_bare(body) {
-            return Err("an open carries no fields".into());
-        }
-        Ok(Command::Open { named: self.is_named() })
-    }
-
-    fn expire<'a>(&self, session: Session, body: &'a [u8]) -> Result<Command<'a>, String> {
-        let (first, count, number) = (self.first.get(), self.count.get() as usize, session.number());
-        match <[U64]>::ref_from_bytes(body) {
-            Ok([last]) if (1..=number).contains(&first) && count == 0 => {
-                let expired = Some(Span { first, last: last.get() });
-                let fits = (number..MAX_SESSION).contains(&last.get());
-                fits.then_some(Command::Expire { session, live: &[], expired })
+    fn shard_command<'a>(&self, body: &'a [u8]) -> Option<Command<'a>> {
+        let participants = self.participants.map(|n| n.get());
+        Some(match (self.kind, self.session.get(), self.first.get(), self.count.get(), participants, body) {
+            (OPEN, 0, 0, 0, _, []) => Command::Open { named: self.named == 1 },
+            (MORE_SESSIONS, 0, 0, 0, [0, 0], []) => Command::MoreSessions,
+            (CLOCK, forgotten, now, 0, [0, 0], []) if forgotten <= now => Command::Clock { now, forgotten },
+            (GROW, 0, total, 0, [0, 0], []) => Command::Grow { total },
+            (REJOIN, 0, round, 0, [server @ (1..), leader @ (1..)], incarnation) => Command::Rejoin {
+                server: NodeId(server),
+                incarnation: Incarnation(u128::from_le_bytes(incarnation.try_into().ok()?)),
+                ballot: Ballot { round, server: leader },
+            },
+            // Nobody applies rules of a higher level here, so their kind of locks does not matter.
+            (LEVEL, 0, locks, level @ 1.., [0, 0], release) if locks <= 1 || level > HIGHEST_LEVEL => {
+                let locks = if locks == 0 { Locks::Exclusive } else { Locks::Shared };
+                Command::Level { rules: Rules { level, locks }, release: str::from_utf8(release).ok()? }
             }
-            Ok(live) if first == 0 && live.len() == count => {
-                let are_older = live.iter().all(|live| (1..number).contains(&live.get()));
-                are_older.then_some(Command::Expire { session, live, expired: None })
-            }
-            _ => None,
-        }
-        .ok_or_else(|| "a bad expiry".into())
-    }
-
-    fn session_command<'a>(&self, body: &'a [u8]) -> Result<Command<'a>, String> {
-        let session = self.session()?;
-        let (first, count) = (self.first.get(), self.count.get());
-        if self.kind == EXPIRE {
-            return self.expire(session, body);
-        }
-        let unused = count == 0 && body.is_empty();
-        match self.kind {
-            MARK if unused && first <= MAX_SEQUENCE => Ok(Command::Mark { session, mark: first }),
-            MARK => Err("a bad mark".into()),
-            CLOSE if unused && first == 0 => Ok(Command::Close { session }),
-            TOUCH if unused && first == 0 => Ok(Command::Touch { session }),
-            _ => Err("only a session is closed, or touched".into()),
-        }
-    }
-
-    fn bundle<'a>(&self, body: &'a [u8]) -> Result<Command<'a>, String> {
-        let (session, seq) = (self.session()?, self.first.get());
-        let [shards, key_bytes] = self.participants.map(|n| usize::from(n.get()));
-        let count = self.count.get() as usize;
-        if !(1..=MAX_SEQUENCE).contains(&seq) || !(1..=Transfer::MAX_PER_TRANSACTION).contains(&count) {
-            let most = Transfer::MAX_PER_TRANSACTION;
-            return Err(format!("{count} transfers in transaction {seq}; it has 1 to {most}"));
-        }
-        let short = || format!("{} bytes for {count} transfers in {shards} shards", body.len());
-        let (participants, rest) = <[U16]>::ref_from_prefix_with_elems(body, shards).map_err(|_| short())?;
-        let (name, rest) = match self.is_named() {
-            true => TransferRecord::read_from_prefix(rest).map(|(name, rest)| (Some(name.get()), rest)),
-            false => Ok((None, rest)),
-        }
-        .map_err(|_| short())?;
-        let (key, rest) = match key_bytes {
-            0 => (None, rest),
-            _ => take_key(rest, key_bytes).ok_or_else(short)?,
-        };
-        let records = <[TransferRecord]>::ref_from_bytes(rest).ok().filter(|records| records.len() == count);
-        let records = records.ok_or_else(short)?;
-        if count != 1 && key.is_some_and(|key| key.intent != Intent::Pay) {
-            return Err("a reservation has one transfer only".into());
-        }
-        let ascends = participants.iter().map(|shard| shard.get()).is_sorted_by(|one, next| one < next);
-        if participants.first().is_none_or(|shard| shard.get() == 0) || !ascends {
-            return Err("its participants are not in ascending order".into());
-        }
-        Ok(Command::Bundle {
-            id: TxnId { session, seq },
-            bundle: Bundle { participants, records, key },
-            name,
+            _ => return None,
         })
     }
 
-    fn transactions<'a>(&self, body: &'a [u8]) -> Result<Command<'a>, String> {
-        let session = self.session()?;
-        let (first, count) = (self.first.get(), self.count.get());
-        if first == 0 || first > MAX_SEQUENCE || count == 0 || count as usize > MAX_COUNT {
-            return Err(format!(
-                "sequences {first} + {count} are out of range; a block has 1 to {MAX_COUNT}"
-            ));
+    fn session_command<'a>(&self, session: Session, body: &'a [u8]) -> Option<Command<'a>> {
+        let (number, numbers) = (session.number(), <[U64]>::ref_from_bytes(body).ok()?);
+        match (self.kind, self.first.get(), self.count.get() as usize, numbers) {
+            (MARK, mark @ ..=MAX_SEQUENCE, 0, []) => Some(Command::Mark { session, mark }),
+            (CLOSE, 0, 0, []) => Some(Command::Close { session }),
+            (TOUCH, 0, 0, []) => Some(Command::Touch { session }),
+            (EXPIRE, 0, count, live) if live.len() == count => {
+                let are_older = live.iter().all(|live| (1..number).contains(&live.get()));
+                are_older.then_some(Command::Expire { session, live, expired: None })
+            }
+            (EXPIRE, first @ 1.., 0, [last]) if first <= number => {
+                let expired = Some(Span { first, last: last.get() });
+                let fits = (number..Session::MAX_NUMBER).contains(&last.get());
+                fits.then_some(Command::Expire { session, live: &[], expired })
+            }
+            _ => None,
         }
-        let named = self.is_named();
-        let range = Range { session, first, count };
-        let records = |body: &'a [u8]| match <[TransferRecord]>::ref_from_bytes(body) {
-            Ok(records) if records.len() == count as usize => Ok(records),
-            _ => Err(format!("{} bytes for {count} transfers", body.len())),
-        };
-        let names = |body: &'a [u8]| if named { records(body) } else { Ok(&[][..]) };
-        match self.kind {
-            TRANSFERS => Ok(Command::Transfers { range, records: records(body)?, named }),
-            PREPARE => {
-                let participants = self.participants.map(|p| ShardId(p.get()));
-                if participants[0].0 == 0 || participants[0] >= participants[1] {
-                    return Err(format!("participants {participants:?} are not two ascending shards"));
-                }
-                Ok(Command::Prepare { range, participants, records: records(body)?, named })
+    }
+
+    fn bundle<'a>(&self, range: Range, body: &'a [u8]) -> Option<Command<'a>> {
+        let [shards, key_bytes] = self.participants.map(|n| usize::from(n.get()));
+        let (participants, rest) = <[U16]>::ref_from_prefix_with_elems(body, shards).ok()?;
+        let (name, rest) = <[TransferRecord]>::ref_from_prefix_with_elems(rest, self.named.into()).ok()?;
+        let (key, rest) = if key_bytes == 0 { (None, rest) } else { take_key(rest, key_bytes)? };
+        let bundle = Bundle { participants, records: records(rest, range.count)?, key };
+        let ascends = participants.first()?.get() > 0 && participants.is_sorted_by(|one, next| one < next);
+        // A reservation has one transfer only.
+        let fits = range.count == 1 || key.is_none_or(|key| key.intent == Intent::Pay);
+        let (id, name) = (range.id(range.first), name.first().map(TransferRecord::get));
+        (ascends && fits).then_some(Command::Bundle { id, bundle, name })
+    }
+
+    fn batch<'a>(&self, range: Range, body: &'a [u8]) -> Option<Command<'a>> {
+        let (named, participants) = (self.named == 1, self.participants.map(|p| ShardId(p.get())));
+        let names = |bytes| records(bytes, if named { range.count } else { 0 });
+        Some(match self.kind {
+            TRANSFERS => Command::Transfers { range, records: records(body, range.count)?, named },
+            PREPARE if participants[0].0 > 0 && participants[0] < participants[1] => {
+                Command::Prepare { range, participants, records: records(body, range.count)?, named }
             }
             OUTCOME => {
-                let (commits, rest) = body
-                    .split_at_checked((count as usize).div_ceil(8))
-                    .filter(|(_, rest)| named || rest.is_empty())
-                    .ok_or_else(|| format!("{} bytes for the decisions on {count} transfers", body.len()))?;
-                Ok(Command::Outcome { range, commits, names: names(rest)? })
+                let (commits, rest) = body.split_at_checked((range.count as usize).div_ceil(8))?;
+                Command::Outcome { range, commits, names: names(rest)? }
             }
-            FENCE if body.is_empty() || named => Ok(Command::Fence { range, names: names(body)? }),
-            FENCE => Err("a fence has no body".into()),
-            kind => Err(format!("unknown kind {kind}")),
-        }
+            FENCE => Command::Fence { range, names: names(body)? },
+            _ => return None,
+        })
     }
 }

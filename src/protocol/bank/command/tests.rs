@@ -104,7 +104,7 @@ fn what_is_cut_off_is_refused() {
     }
     let [open, mark, ..] = samples();
     let error = check(&[&open[..], &mark[..31]].concat()).expect_err("half a header");
-    assert!(error.starts_with("block 2: 31 bytes"), "{error}");
+    assert_eq!(error, ValueError::Block(2, BlockError::NoHeader(31)));
     // Nothing is decoded after an error, even if a valid block follows.
     let bad = block(|out| put_mark(out, Session(0), 1));
     assert_eq!(blocks(&[&bad[..], &open[..]].concat()).count(), 1);

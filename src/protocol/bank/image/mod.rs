@@ -19,25 +19,18 @@
 //! decoded into accounts and sessions immediately.
 
 use std::collections::VecDeque;
-use std::error::Error;
-use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use crate::config::{Limits, Topology, limits};
-use crate::protocol::bank::accounts::{Account, AccountsBuilder};
-use crate::protocol::bank::apply::{Bank, NewerRules, Tables, max_expired_spans};
-use crate::protocol::bank::digest::digest_balances;
-use crate::protocol::bank::expired::Expired;
-use crate::protocol::bank::locks::{MAX_BUNDLE_LOCK_BYTES, PlainRecord};
-use crate::protocol::bank::part::Part;
-use crate::protocol::bank::reservations::Reservation;
-use crate::protocol::bank::session_table::SessionTable;
-use crate::protocol::bank::table::Table;
-use crate::types::{ShardId, SnapshotInfo, Transfer};
+use crate::config::{Topology, limits};
+use crate::protocol::bank::accounts::Account;
+use crate::protocol::bank::apply::{Bank, NewerRules};
+use crate::protocol::bank::part::{Part, StateTable};
+use crate::types::{ShardId, Slot, SnapshotInfo, TxnId};
 
 /// The state of a shard at one slot, to be read once, piece by piece. It shares that state with the
 /// bank that it was taken from, and releases each part when the part is encoded.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Debug)]
 pub struct Image {
     cut: SnapshotInfo,
     /// The number of pieces that were read.
@@ -49,12 +42,27 @@ pub struct Image {
     later: VecDeque<Arc<[Account]>>,
     /// The number by which the digest knows the next one of the later accounts.
     next_later: u64,
-    tables: Tables,
+    tables: Vec<Box<dyn StateTable>>,
     /// The encoded parts after the tables.
     last: Vec<u8>,
     /// Bytes that are already encoded. The next piece begins at `ready_from`.
     ready: Vec<u8>,
     ready_from: usize,
+}
+
+/// The digest stands for the whole state, and equal states give equal pieces.
+impl PartialEq for Image {
+    fn eq(&self, other: &Image) -> bool {
+        (self.cut, self.given) == (other.cut, other.given)
+    }
+}
+
+impl Eq for Image {}
+
+impl Hash for Image {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.cut, self.given).hash(state);
+    }
 }
 
 /// How much one call of [`Image::free_some`] frees. It takes some tens of microseconds, and more if
@@ -89,9 +97,8 @@ impl Image {
         for chunks in [&mut self.balances, &mut self.later] {
             chunks.drain(..chunks.len().min(FREED_CHUNKS));
         }
-        let is_left =
-            self.tables.each_mut().map(|table| (0..FREED_PARTS).all(|_| table.free_some().is_some()));
-        is_left.contains(&true) || !self.balances.is_empty() || !self.later.is_empty()
+        self.tables.retain_mut(|table| (0..FREED_PARTS).all(|_| table.free_some().is_some()));
+        !(self.tables.is_empty() && self.balances.is_empty() && self.later.is_empty())
     }
 
     fn encode_more(&mut self) {
@@ -104,10 +111,10 @@ impl Image {
             let balances: Vec<u64> = chunk.iter().map(|account| account.available()).collect();
             let first = self.next_later;
             self.next_later += balances.len() as u64;
-            Part::LaterAccounts(first, balances).encode(out);
+            Part::Balances(first, balances).encode(out);
         } else {
             let mut write = |part: Part| part.encode(out);
-            let mut tables = self.tables.each_mut().into_iter();
+            let mut tables = self.tables.iter_mut();
             if tables.all(|table| table.pop_parts(self.max_part_bytes, &mut write).is_none()) {
                 assert!(!self.last.is_empty(), "P4: an image is as long as its cut says");
                 out.append(&mut self.last);
@@ -133,7 +140,7 @@ impl Bank {
             piece_bytes,
         };
         let [first, last] = self.ends();
-        let [balances, later] = self.accounts.clone().into_chunks(self.first_count);
+        let ([balances, later], next_later) = self.balances().snapshot();
         Image {
             cut,
             given: 0,
@@ -141,8 +148,8 @@ impl Bank {
             balances,
             first,
             later,
-            next_later: self.digest_key(self.first_count),
-            tables: self.clone_tables(),
+            next_later,
+            tables: self.tables().map(StateTable::snapshot).into(),
             last,
             ready: Vec::new(),
             ready_from: 0,
@@ -155,12 +162,9 @@ impl Bank {
     }
 
     fn image_bytes_with(&self, max_part_bytes: usize) -> u64 {
-        let balances = self.accounts.len() as u64 * 8;
-        let later =
-            self.accounts.chunks_from(self.first_count) as u64 * Part::LaterAccounts(0, Vec::new()).bytes();
         let ends: u64 = self.first_parts().chain(self.last_parts()).map(|part| part.bytes()).sum();
         let tables: u64 = self.tables().iter().map(|table| table.image_bytes(max_part_bytes)).sum();
-        balances + later + ends + tables
+        self.balances().image_bytes() + ends + tables
     }
 
     /// The few parts before and after the tables, encoded.
@@ -172,36 +176,28 @@ impl Bank {
     }
 }
 
-/// Why an image yields no bank.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+/// Why an image yields no bank. Every error but the first means that the image is damaged.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 pub enum ImageError {
-    /// The bytes describe no state of this shard, or one with another digest than announced (P4).
-    Invalid(String),
     /// A later release is needed to read the image.
-    NewerRules(NewerRules),
-}
-
-impl fmt::Display for ImageError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ImageError::Invalid(what) => f.write_str(what),
-            ImageError::NewerRules(newer_rules) => newer_rules.fmt(f),
-        }
-    }
-}
-
-impl Error for ImageError {}
-
-impl From<String> for ImageError {
-    fn from(what: String) -> ImageError {
-        ImageError::Invalid(what)
-    }
-}
-
-impl From<&str> for ImageError {
-    fn from(what: &str) -> ImageError {
-        ImageError::Invalid(what.into())
-    }
+    #[error(transparent)]
+    NewerRules(#[from] NewerRules),
+    #[error("an image of {bytes} bytes in pieces of {piece_bytes}, for {accounts} accounts")]
+    Size { bytes: u64, piece_bytes: u32, accounts: usize },
+    #[error("{0} bytes of it are missing")]
+    Incomplete(u64),
+    #[error("a part of {0} bytes")]
+    PartSize(usize),
+    /// The decoder refuses a part, with this message.
+    #[error("{0}")]
+    Undecodable(String),
+    #[error("P4: the digest after slot {slot} is {found:016x}, not {expected:016x}")]
+    Digest { slot: Slot, found: u64, expected: u64 },
+    #[error("the lock of {0} does not fit its vote or its accounts")]
+    Lock(TxnId),
+    /// No log leads to such a state.
+    #[error("{0}")]
+    Impossible(&'static str),
 }
 
 /// Computes the digest of an image piece by piece, without keeping its state.
@@ -221,8 +217,8 @@ pub struct Verifier {
 
 impl Verifier {
     pub fn new(cut: SnapshotInfo, topology: &Topology, shard: ShardId) -> Verifier {
-        let next_account = *topology.placement().first_accounts(shard).start();
-        let (dense, left) = (accounts(topology, shard) * 8, cut.bytes);
+        let (next_account, last) = topology.placement().first_accounts(shard).into_inner();
+        let (dense, left) = ((last + 1 - next_account) as usize * 8, cut.bytes);
         Verifier { cut, next_account, dense, left, digest: 0, part_bytes: MAX_PART_BYTES, open: Vec::new() }
     }
 
@@ -237,18 +233,20 @@ impl Verifier {
     }
 
     /// Processes the next piece. Returns the balances in it, and the parts that end in it.
-    fn decode_piece<'a>(&mut self, piece: &'a [u8]) -> Result<(&'a [u8], Vec<Part>), ImageError> {
+    fn decode_piece(&mut self, piece: &[u8]) -> Result<Vec<Part>, ImageError> {
         let (dense, rest) = piece.split_at(piece.len().min(self.dense));
-        self.digest = self.digest.wrapping_add(digest_balances(self.next_account, numbers(dense)));
+        let balances = dense.as_chunks().0.iter().map(|bytes| u64::from_le_bytes(*bytes));
+        let mut parts =
+            Vec::from_iter((self.dense > 0).then(|| Part::Balances(self.next_account, balances.collect())));
         self.next_account += dense.len() as u64 / 8;
         self.dense -= dense.len();
         self.left -= piece.len() as u64;
         self.open.extend_from_slice(rest);
-        let (mut parts, mut at) = (Vec::new(), 0);
+        let mut at = 0;
         while let Some((bytes, behind)) = self.open[at..].split_first_chunk::<4>() {
             let bytes = u32::from_le_bytes(*bytes) as usize;
             if bytes > self.part_bytes {
-                return Err(format!("a part of {bytes} bytes").into());
+                return Err(ImageError::PartSize(bytes));
             }
             let Some(part) = behind.get(..bytes) else { break };
             parts.push(Part::decode(part)?);
@@ -256,13 +254,12 @@ impl Verifier {
         }
         self.open.drain(..at);
         self.digest = parts.iter().map(Part::share).fold(self.digest, u64::wrapping_add);
-        if self.left == 0 {
-            if !self.open.is_empty() {
-                return Err("it ends in the middle of a part".into());
-            }
-            self.cut.check(self.digest)?;
+        let (SnapshotInfo { slot, digest: expected, .. }, found) = (self.cut, self.digest);
+        match self.left {
+            0 if !self.open.is_empty() => Err(ImageError::Impossible("it ends in the middle of a part")),
+            0 if found != expected => Err(ImageError::Digest { slot, found, expected }),
+            _ => Ok(parts),
         }
-        Ok((dense, parts))
     }
 }
 
@@ -270,8 +267,6 @@ impl Verifier {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Incoming {
     verifier: Verifier,
-    balances: AccountsBuilder,
-    /// This bank has no accounts until all balances have arrived.
     bank: Bank,
     /// The number of undecided YES votes so far. Each of them needs a lock.
     undecided: usize,
@@ -279,56 +274,17 @@ pub struct Incoming {
     wrong: Option<ImageError>,
 }
 
-/// An upper bound for the bytes of an image beside its balances, whatever clients do. It protects
-/// the memory of the receiver.
-fn max_session_bytes(topology: &Topology, limits: &Limits) -> u64 {
-    let sessions = u64::from(topology.clusters) * limits.sessions.max(limits.more_sessions) as u64;
-    // There may be as many registers beyond the window as in it, and each may have a name. Those in
-    // the window may be undecided.
-    let names = 2 * size_of::<(u64, Transfer)>() as u64;
-    let registers = limits.session_window * (1 + 8 + 1 + names + PlainRecord::image_bytes());
-    let servers = topology.roster().server_count() as u64;
-    let expired = max_expired_spans(topology, limits.more_sessions) as u64 * Expired::span_bytes();
-    sessions * (SessionTable::session_bytes() + registers)
-        + expired
-        + (servers + 4) * PlainRecord::image_bytes()
-}
-
-/// An upper bound for the bytes of the accounts that the bank got later: 8 for each, and a few for
-/// each part of the image.
-fn max_later_bytes(topology: &Topology) -> u64 {
-    9 * (Topology::MAX_ACCOUNTS / u64::from(topology.clusters) + 1024)
-}
-
-/// The same for undecided transactions of several transfers, and for keys. There may be more keys
-/// than configured for a moment.
-fn max_bundle_and_key_bytes() -> u64 {
-    MAX_BUNDLE_LOCK_BYTES + 2 * u64::from(limits::MAX_KEYS) * Table::<Reservation>::entry_bytes()
-}
-
 impl Incoming {
     /// # Errors
     ///
     /// The size of the image is impossible for a shard with so many accounts.
-    pub fn new(cut: SnapshotInfo, topology: &Topology, shard: ShardId) -> Result<Incoming, String> {
-        let accounts = accounts(topology, shard) as u64;
-        let max = accounts * 8
-            + max_later_bytes(topology)
-            + max_session_bytes(topology, &Limits::default())
-            + max_bundle_and_key_bytes();
-        if !(accounts * 8..=max).contains(&cut.bytes) {
-            return Err(format!("an image of {} bytes for {accounts} accounts", cut.bytes));
+    pub fn new(cut: SnapshotInfo, topology: &Topology, shard: ShardId) -> Result<Incoming, ImageError> {
+        let verifier = Verifier::new(cut, topology, shard);
+        let SnapshotInfo { bytes, piece_bytes, .. } = cut;
+        if bytes <= verifier.dense as u64 || piece_bytes == 0 || !piece_bytes.is_multiple_of(8) {
+            return Err(ImageError::Size { bytes, piece_bytes, accounts: verifier.dense / 8 });
         }
-        if cut.piece_bytes == 0 || !cut.piece_bytes.is_multiple_of(8) {
-            return Err(format!("an image in pieces of {} bytes", cut.piece_bytes));
-        }
-        Ok(Incoming {
-            verifier: Verifier::new(cut, topology, shard),
-            balances: AccountsBuilder::default(),
-            bank: Bank::blank(*topology, shard),
-            undecided: 0,
-            wrong: None,
-        })
+        Ok(Incoming { verifier, bank: Bank::blank(*topology, shard), undecided: 0, wrong: None })
     }
 
     pub fn info(&self) -> SnapshotInfo {
@@ -353,19 +309,11 @@ impl Incoming {
     }
 
     fn take(&mut self, piece: &[u8]) -> Result<(), ImageError> {
-        let before = self.verifier.dense;
-        let (balances, parts) = self.verifier.decode_piece(piece)?;
-        if !self.balances.push(numbers(balances)) {
-            return Err("a balance beyond all money".into());
-        }
-        if before > 0 && self.verifier.dense == 0 {
-            self.bank.open_accounts(std::mem::take(&mut self.balances).finish());
-        }
-        for part in parts {
+        for part in self.verifier.decode_piece(piece)? {
             if let Part::Session(_, state) = &part {
                 self.undecided += state.undecided();
             }
-            self.bank.put(part)?;
+            self.bank.restore(part)?;
         }
         Ok(())
     }
@@ -377,28 +325,15 @@ impl Incoming {
     /// The bytes describe no bank of this shard, or a bank whose digest differs from the announced
     /// one (P4).
     pub fn finish(self) -> Result<Bank, ImageError> {
-        let Incoming { verifier: Verifier { cut, left, digest, .. }, mut bank, undecided, wrong, .. } = self;
-        if left > 0 {
-            return Err(format!("{} bytes of an image of {}", cut.bytes - left, cut.bytes).into());
+        let Incoming { verifier: Verifier { cut, left, .. }, mut bank, undecided, wrong } = self;
+        if let Some(error) = (left > 0).then_some(ImageError::Incomplete(left)).or(wrong) {
+            return Err(error);
         }
-        if let Some(why) = wrong {
-            return Err(why);
+        if undecided != bank.locks().len() {
+            return Err(ImageError::Impossible("votes of YES and their locks do not fit"));
         }
-        if undecided != bank.locks.len() {
-            return Err("votes of YES and their locks do not fit".into());
-        }
-        bank.complete(cut.slot, digest)?;
-        Ok(bank)
+        bank.complete(cut).map(|()| bank)
     }
-}
-
-fn numbers(bytes: &[u8]) -> impl Iterator<Item = u64> + '_ {
-    bytes.chunks_exact(8).map(|b| u64::from_le_bytes(b.try_into().expect("chunks of eight bytes")))
-}
-
-fn accounts(topology: &Topology, shard: ShardId) -> usize {
-    let range = topology.placement().first_accounts(shard);
-    (range.end() + 1 - range.start()) as usize
 }
 
 #[cfg(test)]

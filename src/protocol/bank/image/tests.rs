@@ -3,9 +3,11 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::config::{Locks, Rules};
+use crate::config::{Limits, Locks, Rules};
 use crate::protocol::bank::keys::KeyEntry;
+use crate::protocol::bank::reservations::Reservation;
 use crate::protocol::bank::session::SessionState;
+use crate::protocol::bank::table::Table;
 use crate::protocol::bank::{Effects, Span, command};
 use crate::types::{AccountId, Session, Slot, Transfer, TxnId, Value};
 
@@ -103,7 +105,7 @@ proptest! {
         // one bank and rebuilt in the other.
         let accounts = |bank: &Bank| (1..=8).map(AccountId).map(|a| (bank.balance(a), bank.locks_on(a))).collect::<Vec<_>>();
         prop_assert_eq!(again.as_ref().map(accounts), Ok(accounts(&before)));
-        prop_assert_eq!(again.map(|bank| bank.image(piece)), Ok(image));
+        prop_assert_eq!(again.map(|bank| pieces(&bank.image(piece))), Ok(given));
     }
 
     /// Every flipped bit is detected, wherever it is.
@@ -138,11 +140,7 @@ fn pieces_of_another_size_and_unlikely_images_are_refused() {
     assert!(incoming.push(&pieces[0]) && incoming.push(&pieces[1]));
     assert_eq!(incoming.wanted(), Some(2));
     assert!(incoming.finish().is_err(), "it is not complete");
-    let most = 75_000 * 8
-        + max_later_bytes(&topology)
-        + max_session_bytes(&topology, &Limits::default())
-        + max_bundle_and_key_bytes();
-    for bytes in [0, 75_000 * 8 - 1, most + 1] {
+    for bytes in [0, 75_000 * 8 - 1] {
         assert!(Incoming::new(SnapshotInfo { bytes, ..cut }, &topology, D1).is_err(), "{bytes}");
     }
     let other = SnapshotInfo { digest: cut.digest ^ 1, ..cut };
@@ -186,12 +184,10 @@ fn the_highest_mark_fits_into_an_image() {
     assert_eq!(taken(image.info(), &pieces(&image), topology(20)), Ok(bank));
 }
 
-/// Without the right limit, a state of more than 4 GiB beside the balances is written, and refused
-/// at the next start. The limit is the most that clients can cause. This test reaches it with few
-/// sessions and narrow windows: every register is set, those in the window are in doubt, and all
-/// others are named. No register can be both, so the test comes near the limit only.
+/// Every register of every session is set. Those in the window are in doubt, and all others are
+/// named.
 #[test]
-fn no_state_is_too_large_to_be_read_back() {
+fn full_sessions_are_read_back() {
     let limits = Limits { session_window: 64, sessions: 3, more_sessions: 3, ..Limits::default() };
     let topology = topology(20);
     let mut bank = Bank::new(topology, D1).with_limits(&limits);
@@ -217,9 +213,7 @@ fn no_state_is_too_large_to_be_read_back() {
         }
         apply(bytes);
     }
-    assert_eq!((bank.sessions(), bank.locks().len()), (6, 6 * 64));
-    let (beside, most) = (bank.image_bytes() - 80, max_session_bytes(&topology, &limits));
-    assert!(beside <= most && beside > most / 2, "{beside} of {most} bytes");
+    assert_eq!((bank.sessions().count(), bank.locks().len()), (6, 6 * 64));
     let image = bank.image(64);
     assert_eq!(
         taken(image.info(), &pieces(&image), topology).map(|bank| bank.with_limits(&limits)),
@@ -243,6 +237,13 @@ fn no_part_comes_twice() {
     let cut =
         SnapshotInfo { bytes: piece.len() as u64, digest: cut.digest.wrapping_add(part.share()), ..cut };
     assert!(taken(cut, &[piece], topology(20)).is_err_and(|why| why.to_string().contains("twice")));
+}
+
+/// The highest bit of a balance would say that its account is locked.
+#[test]
+fn no_balance_exceeds_all_money() {
+    let part = Part::Balances(1, vec![1 << 63]);
+    assert!(Bank::blank(topology(20), D1).restore(part).is_err());
 }
 
 /// A later release may add fields to the rules, and parts that this release cannot decode.
@@ -274,15 +275,12 @@ fn crowded_bank(keys: usize, reservations: usize) -> Bank {
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
     let key = |n| KeyEntry { key: n as u128, contents: 7, is_done: true, since: 0 };
     let reservation = |n| Reservation { key: (keys + n) as u128, transfer, until: 9, is_posting: false };
-    let mut digest = bank.digest();
     for part in [
         Part::Keys((0..keys).map(key).collect()),
         Part::Reservations((0..reservations).map(reservation).collect()),
     ] {
-        digest = digest.wrapping_add(part.share());
-        bank.put(part).expect("new entries");
+        bank.restore(part).expect("new entries");
     }
-    bank.complete(Slot(1), digest).expect("a whole bank");
     bank
 }
 

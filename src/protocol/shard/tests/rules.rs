@@ -47,7 +47,7 @@ fn a_shard_issues_more_sessions_once_all_shards_have_the_rules_for_it() {
     let (mut shard, start) = alone();
     turn(&mut shard, start, Input::Timer { random: 1 });
     let newest = Rules { level: HIGHEST_LEVEL, ..SHARED };
-    assert_eq!((shard.bank().rules(), shard.bank().has_more_sessions()), (newest, false));
+    assert_eq!((shard.bank().rules(), shard.bank().sessions().issues_more()), (newest, false));
     let mut now = start;
     for level in [0, 1] {
         now = now + shard.timeouts.unreachable() * 8;
@@ -61,9 +61,9 @@ fn a_shard_issues_more_sessions_once_all_shards_have_the_rules_for_it() {
             turn(&mut shard, now, Input::Remote(txn::Input::Response { from: S2, response }));
         }
         turn(&mut shard, now, Input::Remote(txn::Input::Disconnected(S2)));
-        assert_eq!(shard.bank().has_more_sessions(), level == 1);
+        assert_eq!(shard.bank().sessions().issues_more(), level == 1);
     }
-    assert_eq!(shard.bank().session_places(), limits::MORE_SESSIONS);
+    assert_eq!(shard.bank().sessions().places(), limits::MORE_SESSIONS);
 }
 
 /// S3 was started with an older release, and has stopped because of the rules.

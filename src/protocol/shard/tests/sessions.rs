@@ -65,7 +65,8 @@ fn a_burst_of_sessions_leaves_room_for_coordinators_and_soon_for_others() {
     assert!(
         out.replies.iter().any(|(_, r)| *r == Response::Done { request: 5_000, results: vec![done.clone()] })
     );
-    let issued = |shard: &Shard| shard.bank().issued().map(|(session, _)| session).collect::<Vec<_>>();
+    let issued =
+        |shard: &Shard| shard.bank().sessions().issued().map(|(session, _)| session).collect::<Vec<_>>();
     let left = issued(&shard);
     assert!(left.contains(&burst[0]) && !left.contains(&burst[1]), "the others go, the oldest first");
     assert_eq!(left.len(), limits::SESSIONS - 127);
@@ -106,7 +107,7 @@ fn a_session_is_forgotten_behind_decided_slots_only() {
     decide(&mut shard, now, 3);
     assert_eq!(blocks(&shard, 4), Some(2), "a close and an expiry");
     decide(&mut shard, now, 4);
-    assert!(!shard.bank().is_naming(sessions[0]));
+    assert!(!shard.bank().sessions().is_naming(sessions[0]));
 }
 
 /// The state does not show yet what is already in the log.
@@ -120,7 +121,7 @@ fn a_session_that_is_about_to_be_used_is_not_forgotten() {
     turn(&mut shard, now, request(2, |out| command::put_touch(out, sessions[0])));
     assert_eq!(shard.replica().entry(Slot(3)), None, "nothing follows the touch");
     decide(&mut shard, now, 2);
-    assert!(shard.bank().is_naming(sessions[0]));
+    assert!(shard.bank().sessions().is_naming(sessions[0]));
 }
 
 /// S1 has just become the leader. Its election found the slot that opened a session, which other
@@ -132,7 +133,7 @@ fn a_session_that_an_election_found_expires_in_every_shard() {
     command::named::put_open(&mut open);
     let (mut shard, start) = leader_with(vec![(Ballot::ZERO, Value(open.into()))]);
     decide(&mut shard, start, 1);
-    assert_eq!(shard.bank().issued().count(), 1);
+    assert_eq!(shard.bank().sessions().issued().count(), 1);
     let later = start + after(1) + after(8);
     pass(&mut shard, start, later);
     let out = turn(&mut shard, later, request(1, command::put_open));

@@ -415,7 +415,7 @@ fn counts(sent: &[(NodeId, Request)]) -> Vec<u32> {
 fn answer_all(sent: &[(NodeId, Request)]) -> Vec<Input> {
     let answer = |(from, request): &(NodeId, Request)| {
         let Request::Submit { request, blocks } = request else { panic!("{request:?}") };
-        let result = |block: Result<Command<'_>, String>| match block.expect("blocks of our own") {
+        let result = |block: Result<Command<'_>, _>| match block.expect("blocks of our own") {
             Command::Transfers { range, .. } => {
                 BlockResult::pack(Status::Committed, &vec![Status::Committed; range.count as usize])
             }

@@ -155,7 +155,7 @@ fn frame(sent: &[(NodeId, Request)], to: NodeId) -> (u64, &Value) {
 /// The kinds of blocks in the only request for `to`.
 fn kinds(sent: &[(NodeId, Request)], to: NodeId) -> Vec<&'static str> {
     let (_, blocks) = frame(sent, to);
-    let kind = |block: Result<Command<'_>, String>| match block.expect("blocks of our own") {
+    let kind = |block: Result<Command<'_>, _>| match block.expect("blocks of our own") {
         Command::Open { named: false } => "open",
         Command::Open { named: true } => "open for names",
         Command::Touch { .. } => "touch",

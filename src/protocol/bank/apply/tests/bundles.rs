@@ -107,7 +107,7 @@ fn an_exclusive_lock_keeps_bundles_away_as_well() {
 fn older_rules_know_no_bundles() {
     let (mut log, s) = Log::new();
     assert_eq!(log.bundle(s, 1, &[D1], &[t(1, 2, 1), t(2, 3, 1)]), Status::Invalid);
-    assert_eq!(log.bank.status(TxnId { session: s, seq: 1 }), None);
+    assert_eq!(log.bank.sessions().status(TxnId { session: s, seq: 1 }), None);
 }
 
 /// One client could otherwise fill the memory of every server.
@@ -120,7 +120,11 @@ fn what_undecided_bundles_take_is_limited() {
         prepared += 1;
     }
     assert_eq!(prepared, MAX_BUNDLE_LOCK_BYTES / (24_000 + 41 + 6));
-    assert_eq!(log.bank.status(TxnId { session: s, seq: prepared + 1 }), None, "it may come again");
+    assert_eq!(
+        log.bank.sessions().status(TxnId { session: s, seq: prepared + 1 }),
+        None,
+        "it may come again"
+    );
     log.outcome(s, 1, false);
     assert_eq!(log.bundle(s, prepared + 1, &ALL, &transfers), Status::Yes);
 }

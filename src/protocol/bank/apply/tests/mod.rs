@@ -15,10 +15,11 @@ use crate::config::limits::SESSION_WINDOW;
 use crate::config::{Limits, Locks};
 use crate::protocol::bank::accounts::Account;
 use crate::protocol::bank::digest::{
-    CLOSED, EXPIRED, FLOOR, ISSUED, MARK, MORE_SESSIONS, RULES, register_share,
+    BALANCE, CLOSED, EXPIRED, FLOOR, ISSUED, MARK, MORE_SESSIONS, RULES, Shares, register_share,
 };
+use crate::protocol::bank::part::StateTable;
 use crate::protocol::bank::session::Register;
-use crate::types::Session;
+use crate::types::{AccountId, Session};
 
 const D1: ShardId = ShardId(1);
 const BOTH: [ShardId; 2] = [ShardId(1), ShardId(2)];
@@ -35,8 +36,9 @@ fn t(from: u64, to: u64, amount: i64) -> Transfer {
 impl Bank {
     /// Computes the digest from scratch, from the parts that an image would have.
     fn compute_digest(&self) -> u64 {
-        let mut shares = self.compute_shares();
-        for table in self.clone_tables().each_mut() {
+        let parts = self.first_parts().chain(self.last_parts()).map(|part| part.share());
+        let mut shares: Shares = parts.chain([digest_of_balances(self)]).collect();
+        for mut table in self.tables().map(StateTable::snapshot) {
             while table.pop_parts(1 << 20, &mut |part| shares.add(part.share())).is_some() {}
         }
         shares.sum()
@@ -285,7 +287,7 @@ fn a_session_expires_only_when_it_is_closed_and_nothing_is_in_doubt() {
     assert_eq!(log.fence(s, 1), Status::Yes);
     assert_eq!(log.outcome(s, 1, true), Status::Done);
     assert_eq!((log.expire(s, &[]), log.expire(s, &[])), (Status::Done, Status::Done));
-    assert_eq!(log.bank.sessions(), 0);
+    assert_eq!(log.bank.sessions().count(), 0);
     assert_eq!(
         (log.close(s), log.mark(s, 5), log.fence(s, 1)),
         (Status::Expired, Status::Expired, Status::Expired)
@@ -330,24 +332,28 @@ fn an_open_beyond_the_bound_is_busy_until_another_session_expires() {
     assert_eq!((log.fence(foreign(9), 1), log.outcome(foreign(9), 1, true)), (Status::Busy, Status::Busy));
 }
 
+fn digest_of_balances(bank: &Bank) -> u64 {
+    let first = *bank.topology.placement().first_accounts(bank.shard).start();
+    let balances = (first..).zip(bank.balances.accounts().iter().map(Account::available));
+    balances.map(|(account, balance)| share(BALANCE, account, balance)).fold(0, u64::wrapping_add)
+}
+
 /// The digest computed from scratch, for comparison with the incremental one.
 fn digest_anew(bank: &Bank) -> u64 {
-    let mut shares = vec![share(ISSUED, 0, bank.next_session), share(TRAIL, 0, bank.trail)];
-    for (account, balance) in (bank.first_account..).zip(bank.accounts.iter().map(Account::available)) {
-        shares.push(share(BALANCE, account, balance));
-    }
+    let mut shares = vec![share(ISSUED, 0, bank.sessions.next_number()), share(TRAIL, 0, bank.trail)];
+    shares.push(digest_of_balances(bank));
     bank.locks.iter().for_each(|(id, lock)| shares.push(lock.part(id).share()));
     if bank.rules.level > 0 {
         shares.push(share(RULES, bank.rules.level.into(), bank.rules.locks as u64));
     }
-    for (issuer, floor) in &bank.floors {
-        shares.push(share(FLOOR, u64::from(issuer.0), *floor));
+    for issuer in BOTH.into_iter().filter(|issuer| bank.sessions.floor(*issuer) > 0) {
+        shares.push(share(FLOOR, u64::from(issuer.0), bank.sessions.floor(issuer)));
     }
-    bank.expired.iter().for_each(|(first, last)| shares.push(share(EXPIRED, first.0, last.0)));
-    if bank.more_sessions {
+    bank.sessions.expired().iter().for_each(|(first, last)| shares.push(share(EXPIRED, first.0, last.0)));
+    if bank.sessions.issues_more() {
         shares.push(share(MORE_SESSIONS, 0, 0));
     }
-    for (session, state) in bank.sessions.iter() {
+    for (session, state) in bank.sessions.table().iter() {
         shares.push(share(MARK, session.0, state.mark()));
         if state.is_closed() {
             shares.push(share(CLOSED, session.0, 0));
@@ -394,7 +400,7 @@ fn states_that_have_become_equal_again_have_other_digests() {
     let (one, locked_more, turned) = (after(1, 2, 3), after(2, 2, 3), after(1, 3, 2));
     for other in [locked_more, turned] {
         assert_ne!(one.digest(), other.digest());
-        assert_eq!(one, Bank { trail: one.trail, shares: one.shares, ..other });
+        assert_eq!(one, Bank { trail: one.trail, ..other });
     }
     assert_eq!(one, after(1, 2, 3));
 }
@@ -512,7 +518,7 @@ proptest! {
                 2 => { log.prepare(s, seq, transfer); }
                 3 => {
                     let id = TxnId { session: s, seq };
-                    let here = |account, amount| if log.bank.index(account).is_some() { amount } else { 0 };
+                    let here = |account, amount| if log.bank.balances.index(account).is_some() { amount } else { 0 };
                     let transfers = log.bank.locks().get(&id).map_or(&[][..], |lock| lock.transfers());
                     let delta: i64 = transfers.iter().map(|t| here(t.to, t.amount) - here(t.from, t.amount)).sum();
                     if log.outcome(s, seq, amount % 2 == 0) == Status::Done && amount % 2 == 0 {
@@ -528,8 +534,8 @@ proptest! {
             prop_assert_eq!(expected, log.bank.total() as i128);
             prop_assert_eq!(log.bank.digest(), digest_anew(&log.bank));
             let locked = log.bank.locks.iter().flat_map(|(_, lock)| lock.accounts());
-            let locked: std::collections::BTreeSet<usize> = locked.filter_map(|a| log.bank.index(a)).collect();
-            let marked = (0..4).filter(|index| log.bank.accounts.get(*index).is_locked());
+            let locked: std::collections::BTreeSet<usize> = locked.filter_map(|a| log.bank.balances.index(a)).collect();
+            let marked = (0..4).filter(|index| log.bank.balances.get(*index).is_locked());
             prop_assert!(marked.eq(locked));
         }
     }
@@ -545,7 +551,7 @@ proptest! {
         let used = (1..6).map(foreign).collect::<Vec<_>>();
         for (kind, number, seq, commit) in steps {
             let session = foreign(number);
-            let first = log.bank.sessions.get(session).is_none_or(|s| seq >= s.mark() && s.get(seq) == Register::Empty);
+            let first = log.bank.sessions.table().get(session).is_none_or(|s| seq >= s.mark() && s.get(seq) == Register::Empty);
             let status = match kind {
                 0 => log.transfer(session, seq, t(1, 2, 1)),
                 1 | 2 => log.prepare(session, seq, t(3, 5, 1)),
@@ -573,7 +579,7 @@ proptest! {
             if kind < 6 && closed.contains(&session) {
                 prop_assert!(!(first && matches!(status, Status::Committed | Status::Yes)), "{:?}", status);
             }
-            prop_assert!(log.bank.sessions() + expired.len() <= used.len());
+            prop_assert!(log.bank.sessions().count() + expired.len() <= used.len());
             prop_assert_eq!(log.bank.digest(), digest_anew(&log.bank));
         }
     }

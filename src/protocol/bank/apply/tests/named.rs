@@ -48,7 +48,8 @@ fn another_transfer_under_the_same_id_is_a_no_and_changes_nothing() {
     for (n, set) in set.into_iter().enumerate() {
         let (mut log, s) = Log::new();
         set(&mut log, s, across);
-        let (before, locks) = (log.bank.status(TxnId { session: s, seq: 1 }), log.bank.locks().clone());
+        let (before, locks) =
+            (log.bank.sessions().status(TxnId { session: s, seq: 1 }), log.bank.locks().clone());
         assert!(before.is_some());
         let balances = [1, 2].map(|account| log.balance(account));
         assert_eq!(log.named_prepare(s, 1, other), REUSED, "{n}");
@@ -59,7 +60,7 @@ fn another_transfer_under_the_same_id_is_a_no_and_changes_nothing() {
         // The transactions of a coordinator's own session have no name.
         assert_eq!(log.prepare(s, 1, across), REUSED);
         assert_eq!(log.fence(s, 1), REUSED);
-        assert_eq!(log.bank.status(TxnId { session: s, seq: 1 }), before);
+        assert_eq!(log.bank.sessions().status(TxnId { session: s, seq: 1 }), before);
         assert_eq!((log.bank.locks(), [1, 2].map(|account| log.balance(account))), (&locks, balances));
     }
 }
@@ -102,7 +103,7 @@ fn only_what_was_opened_for_names_takes_them() {
     for session in [own, Session::new(D1, 3), elsewhere] {
         assert_eq!(touch(session), Status::Expired, "{session}");
     }
-    assert_eq!(log.bank.sessions(), 2, "nothing is taken up for that");
+    assert_eq!(log.bank.sessions().count(), 2, "nothing is taken up for that");
     assert_eq!(log.bank.digest(), log.bank.compute_digest());
     log.close(clients);
     assert_eq!(log.put(|out| command::put_touch(out, clients)), [Status::Done]);

@@ -46,7 +46,7 @@ fn below_the_floor_nothing_unknown_comes_to_life() {
     assert_eq!(log.expire(foreign(9), &[foreign(2), foreign(4)]), Status::Done);
     for number in [1, 3, 5, 8, 9] {
         assert_eq!(log.prepare(foreign(number), 1, t(1, 5, 1)), Status::Expired, "{number}");
-        assert!(log.bank.is_expired(foreign(number)));
+        assert!(log.bank.sessions().is_expired(foreign(number)));
     }
     // A known session, one that the expiry listed as live, and one that was issued later.
     for (number, account) in [(2, 1), (4, 2), (10, 3)] {
@@ -57,7 +57,7 @@ fn below_the_floor_nothing_unknown_comes_to_life() {
     assert_eq!(log.expire(foreign(4), &[]), Status::Done);
     assert_eq!((log.close(foreign(10)), log.outcome(foreign(10), 2, false)), (Status::Yes, Status::Done));
     assert_eq!(log.expire(foreign(10), &[foreign(2), foreign(4)]), Status::Done);
-    assert_eq!((log.bank.sessions(), log.fence(foreign(4), 1)), (1, Status::Expired));
+    assert_eq!((log.bank.sessions().count(), log.fence(foreign(4), 1)), (1, Status::Expired));
     assert_eq!(log.bank.digest(), digest_anew(&log.bank));
 }
 
@@ -72,7 +72,7 @@ fn what_lies_in_a_span_never_comes_to_life() {
     assert_eq!(log.expire_span(foreign(6), 4, 8), Status::Done);
     for number in 5..=8 {
         assert_eq!(log.prepare(foreign(number), 1, t(1, 5, 1)), Status::Expired, "{number}");
-        assert!(log.bank.is_expired(foreign(number)));
+        assert!(log.bank.sessions().is_expired(foreign(number)));
     }
     // A known session, and the neighbours of the span.
     for (number, account) in [(3, 1), (4, 2), (9, 3)] {
@@ -80,8 +80,8 @@ fn what_lies_in_a_span_never_comes_to_life() {
     }
     // Repetitions change nothing, whatever they say.
     assert_eq!(log.expire_span(foreign(6), 1, 20), Status::Done);
-    assert_eq!((log.bank.expired.len(), log.bank.sessions()), (1, 3));
-    assert!(!log.bank.is_expired(foreign(20)));
+    assert_eq!((log.bank.sessions.expired().len(), log.bank.sessions().count()), (1, 3));
+    assert!(!log.bank.sessions().is_expired(foreign(20)));
     assert_eq!(log.bank.digest(), digest_anew(&log.bank));
 }
 
@@ -112,14 +112,14 @@ fn sessions_take_places_by_their_number_and_by_what_they_remember() {
     let first = log.open_named().expect("a place");
     assert!(log.open_named().is_some() && log.open_named().is_none());
     assert_eq!(log.issue_more(), Status::Done);
-    assert_eq!((log.bank.taken_places(), log.bank.session_places()), (2, 6));
+    assert_eq!((log.bank.sessions().taken_places(), log.bank.sessions().places()), (2, 6));
     let transfers = vec![t(1, 2, 0); SESSION_PLACE_BYTES / 16];
     let range = Range { session: first, first: 1, count: transfers.len() as u32 };
     log.put(|out| command::named::put_transfers(out, range, &transfers));
-    assert_eq!((log.bank.taken_places(), log.bank.places_of(first)), (4, 3));
+    assert_eq!((log.bank.sessions().taken_places(), log.bank.sessions().places_of(first)), (4, 3));
     assert!(log.open_named().is_some() && log.open_named().is_some() && log.open_named().is_none());
     assert_eq!((log.close(first), log.expire_span(first, 1, 1)), (Status::Done, Status::Done));
-    assert_eq!(log.bank.taken_places(), 3);
+    assert_eq!(log.bank.sessions().taken_places(), 3);
 }
 
 /// No client is served without a coordinator's session.
@@ -131,7 +131,7 @@ fn what_clients_sessions_remember_takes_no_place_of_a_coordinator() {
     let transfers = vec![t(1, 2, 0); SESSION_PLACE_BYTES / 4];
     let range = Range { session, first: 1, count: transfers.len() as u32 };
     log.put(|out| command::named::put_transfers(out, range, &transfers));
-    assert!(log.bank.taken_places() >= 6 && log.open_named().is_none());
+    assert!(log.bank.sessions().taken_places() >= 6 && log.open_named().is_none());
     log.put(command::put_open);
     assert!(matches!(log.effects.results[0], BlockResult::Opened(_)));
 }
@@ -150,19 +150,19 @@ proptest! {
         issuer.issue_more();
         let (mut sent, mut retired) = (Vec::new(), std::collections::BTreeSet::new());
         for (kind, index) in steps {
-            let live: Vec<Session> = issuer.bank.issued().map(|(session, _)| session).collect();
+            let live: Vec<Session> = issuer.bank.sessions().issued().map(|(session, _)| session).collect();
             match kind {
                 0 | 1 => _ = issuer.open_named(),
                 _ if live.is_empty() => {}
                 // The other shard has never heard of it.
-                2 if !other.bank.sessions.contains(*index.get(&live)) => {
+                2 if !other.bank.sessions.table().contains(*index.get(&live)) => {
                     let session = *index.get(&live);
                     issuer.close(session);
                     prop_assert_eq!(issuer.expire(session, &[]), Status::Done);
                 }
                 2 | 3 => {
                     let session = *index.get(&live);
-                    sent.push((session, issuer.bank.expired_around(session)));
+                    sent.push((session, issuer.bank.sessions().expired_around(session)));
                     prop_assert_eq!((issuer.close(session), other.close(session)), (Status::Done, Status::Done));
                     let Span { first, last } = sent[sent.len() - 1].1;
                     prop_assert_eq!(other.expire_span(session, first, last), Status::Done);
@@ -176,11 +176,11 @@ proptest! {
                     prop_assert_eq!(other.expire_span(session, first, last), Status::Done);
                 }
             }
-            for (session, _) in issuer.bank.issued() {
-                prop_assert!(!other.bank.is_expired(session), "{}", session);
+            for (session, _) in issuer.bank.sessions().issued() {
+                prop_assert!(!other.bank.sessions().is_expired(session), "{}", session);
             }
-            prop_assert!(retired.iter().all(|session| other.bank.is_expired(*session)));
-            prop_assert!(other.bank.expired.len() <= 2 * 8, "{:?}", other.bank.expired);
+            prop_assert!(retired.iter().all(|session| other.bank.sessions().is_expired(*session)));
+            prop_assert!(other.bank.sessions.expired().len() <= 2 * 8, "{:?}", other.bank.sessions.expired());
             prop_assert_eq!(other.bank.digest(), digest_anew(&other.bank));
         }
     }

@@ -1,0 +1,157 @@
+//! The balances of a shard by account number, and their share of the digest.
+//!
+//! The accounts with which the bank began stay where they are. Later ones (B5) go to the shards in
+//! turn, so their numbers alone tell where they are ([`crate::config::Placement`]). Each shard
+//! keeps the number of all accounts of the bank, and knows of its own ones for certain.
+
+use std::collections::VecDeque;
+use std::iter::repeat_n;
+use std::sync::Arc;
+
+use super::ImageError;
+use super::accounts::{Account, Accounts};
+use super::digest::{BALANCE, Shares, digest_balances, share_of, stem};
+use super::part::Part;
+use crate::config::Topology;
+use crate::types::{AccountId, ShardId};
+
+/// The accounts of one shard. The *index* of an account is its position here: the first accounts
+/// come first, and later ones follow.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Balances {
+    topology: Topology,
+    shard: ShardId,
+    first_account: u64,
+    /// The number of accounts with which this shard began.
+    first_count: usize,
+    /// The number of accounts in the whole bank, as far as this shard has heard.
+    total: u64,
+    accounts: Accounts,
+    shares: Shares,
+}
+
+impl Balances {
+    /// A shard that has none of its accounts yet.
+    pub(super) fn empty(topology: Topology, shard: ShardId) -> Balances {
+        let (first_account, last) = topology.placement().first_accounts(shard).into_inner();
+        let (first_count, total) = ((last + 1 - first_account) as usize, topology.accounts);
+        let (accounts, shares) = Default::default();
+        Balances { topology, shard, first_account, first_count, total, accounts, shares }
+    }
+
+    pub(super) fn accounts(&self) -> &Accounts {
+        &self.accounts
+    }
+
+    /// The number of accounts in the whole bank, as far as this shard has heard.
+    pub(super) fn total_accounts(&self) -> u64 {
+        self.total
+    }
+
+    /// The index of an account, if it is in this shard.
+    #[inline]
+    pub(super) fn index(&self, account: AccountId) -> Option<usize> {
+        let index = account.0.checked_sub(self.first_account)? as usize;
+        if index < self.first_count {
+            Some(index)
+        } else if account.0 <= self.topology.accounts {
+            None
+        } else {
+            self.later_index(account)
+        }
+    }
+
+    #[cold]
+    fn later_index(&self, account: AccountId) -> Option<usize> {
+        let (home, place) = self.topology.placement().later_place(account)?;
+        let index = self.first_count + place as usize;
+        (home == self.shard && index < self.accounts.len()).then_some(index)
+    }
+
+    #[inline]
+    pub(super) fn get(&self, index: usize) -> Account {
+        self.accounts.get(index)
+    }
+
+    /// Sets the available balance of an account.
+    #[inline(always)]
+    pub(super) fn set(&mut self, index: usize, balance: u64) {
+        let stem = stem(BALANCE, self.digest_key(index));
+        self.shares.remove(share_of(stem, self.accounts.set_balance(index, balance)));
+        self.shares.add(share_of(stem, balance));
+    }
+
+    /// Adds to the available balance of an account.
+    #[inline(always)]
+    pub(super) fn change(&mut self, index: usize, change: i64) {
+        let balance = self.get(index).available().checked_add_signed(change);
+        self.set(index, balance.expect("B1: a debit is checked before it is made"));
+    }
+
+    #[inline]
+    pub(super) fn set_locked(&mut self, index: usize, locked: bool) {
+        self.accounts.set_locked(index, locked);
+    }
+
+    /// Gives this shard its accounts of a bank with `total`. New ones get this balance. The number
+    /// never sinks, because a leader of an earlier ballot may have proposed it.
+    pub(super) fn grow(&mut self, total: u64, balance: u64) {
+        self.total = self.total.max(total);
+        self.append(repeat_n(balance, self.expected() - self.accounts.len()));
+    }
+
+    /// Whether this shard has exactly its accounts of the bank.
+    pub(super) fn is_complete(&self) -> bool {
+        self.accounts.len() == self.expected()
+    }
+
+    fn expected(&self) -> usize {
+        self.first_count + self.topology.placement().later_accounts(self.shard, self.total) as usize
+    }
+
+    fn append(&mut self, balances: impl Iterator<Item = u64> + Clone) {
+        self.shares.add(digest_balances(self.digest_key(self.accounts.len()), balances.clone()));
+        self.accounts.extend(balances);
+    }
+
+    /// The number by which the digest knows an account.
+    #[inline]
+    fn digest_key(&self, index: usize) -> u64 {
+        self.first_account + index as u64
+    }
+
+    /// The sum of the shares of all balances.
+    pub(super) fn share(&self) -> u64 {
+        self.shares.sum()
+    }
+
+    /// The part that says that the bank has grown.
+    pub(super) fn total_part(&self) -> Option<Part> {
+        (self.total > self.topology.accounts).then_some(Part::TotalAccounts(self.total))
+    }
+
+    /// The size of all balances in an image.
+    pub(super) fn image_bytes(&self) -> u64 {
+        let later_parts = self.accounts.chunks_from(self.first_count) as u64;
+        (self.accounts.len() * size_of::<u64>()) as u64 + later_parts * Part::Balances(0, Vec::new()).bytes()
+    }
+
+    /// Shares the first and the later accounts with an image, and returns the number by which the
+    /// digest knows the first of the later ones.
+    pub(super) fn snapshot(&self) -> ([VecDeque<Arc<[Account]>>; 2], u64) {
+        (self.accounts.clone().into_chunks(self.first_count), self.digest_key(self.first_count))
+    }
+
+    /// Reads a part of an image, if it concerns the balances.
+    pub(super) fn restore(&mut self, part: &Part) -> Result<(), ImageError> {
+        match part {
+            Part::TotalAccounts(total) => self.total = *total,
+            Part::Balances(_, all) if all.iter().any(|balance| *balance > Account::MAX_BALANCE) => {
+                return Err(ImageError::Impossible("a balance exceeds all money"));
+            }
+            Part::Balances(_, all) => self.append(all.iter().copied()),
+            _ => {}
+        }
+        Ok(())
+    }
+}
