@@ -10,11 +10,44 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A server. Numbers run from 1 through the whole bank: S1, S2, …
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// Defines an enum whose variants have names, with `ALL`, `name`, `from_name` and `Display`. A
+/// variant without `=> "name"` is named like its identifier.
+macro_rules! named_enum {
+    ($(#[$meta:meta])* $vis:vis enum $type:ident {
+        $($(#[$doc:meta])* $variant:ident $(= $code:literal)? $(=> $name:literal)?,)*
+    }) => {
+        $(#[$meta])*
+        $vis enum $type { $($(#[$doc])* $variant $(= $code)?,)* }
+
+        #[allow(dead_code, reason = "few enums need all of these")]
+        impl $type {
+            /// All variants, in the order of their definition.
+            $vis const ALL: [$type; [$($type::$variant),*].len()] = [$($type::$variant),*];
+
+            /// The spelling in files, tables and JSON.
+            $vis fn name(self) -> &'static str {
+                match self { $($type::$variant => [$($name,)? stringify!($variant)][0],)* }
+            }
+
+            /// Finds a variant by its name, in any letter case and with spaces around it.
+            pub(crate) fn from_name(text: &str) -> Option<$type> {
+                $type::ALL.into_iter().find(|variant| variant.name().eq_ignore_ascii_case(text.trim()))
+            }
+        }
+
+        impl std::fmt::Display for $type {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(self.name())
+            }
+        }
+    };
+}
+pub(crate) use named_enum;
+
+/// A server. Numbers run from 1 through the whole bank: S1, S2, … The default, 0, is no server.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct NodeId(pub u16);
 
 /// Identifies a formatted data directory. The number is random and changes with each formatting
@@ -224,19 +257,7 @@ impl Serialize for Value {
 
 impl<'de> Deserialize<'de> for Value {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Value, D::Error> {
-        struct Bytes;
-        impl Visitor<'_> for Bytes {
-            type Value = Value;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a byte string")
-            }
-
-            fn visit_bytes<E: serde::de::Error>(self, bytes: &[u8]) -> Result<Value, E> {
-                Ok(Value::from_slice(bytes))
-            }
-        }
-        deserializer.deserialize_bytes(Bytes)
+        <&[u8]>::deserialize(deserializer).map(Value::from_slice)
     }
 }
 
@@ -316,33 +337,35 @@ impl SnapshotInfo {
     }
 }
 
-/// Why a transaction aborted. If several reasons apply, the first in this order is reported, except
-/// that [`Reason::IdReused`] comes before [`Reason::NoQuorum`].
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-#[repr(u8)]
-pub enum Reason {
-    /// The amount is zero or negative.
-    InvalidAmount = 1,
-    /// Sender and receiver are the same account.
-    SameAccount = 2,
-    /// An account is outside 1…N.
-    UnknownAccount = 3,
-    /// A participant lacked a majority. The transaction has no effect anywhere and never will.
-    NoQuorum = 4,
-    /// The servers of a participant have no disk space for their logs. The transaction has no
-    /// effect anywhere and never will.
-    StorageFull = 5,
-    /// Transactions in progress hold money that this one needs. With exclusive locks, any
-    /// transaction in progress on one of its accounts is enough.
-    LockContention = 6,
-    /// The sender's balance is below the amount.
-    InsufficientBalance = 7,
-    /// The client gave the transfer an id that belongs to another transfer.
-    IdReused = 8,
-    /// The client could not open a session, because the bank has as many as it keeps. Nothing was
-    /// sent.
-    NoSession = 9,
+named_enum! {
+    /// Why a transaction aborted. If several reasons apply, the first in this order is reported, except
+    /// that [`Reason::IdReused`] comes before [`Reason::NoQuorum`].
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    #[repr(u8)]
+    pub enum Reason {
+        /// The amount is zero or negative.
+        InvalidAmount = 1 => "invalid-amount",
+        /// Sender and receiver are the same account.
+        SameAccount = 2 => "same-account",
+        /// An account is outside 1…N.
+        UnknownAccount = 3 => "unknown-account",
+        /// A participant lacked a majority. The transaction has no effect anywhere and never will.
+        NoQuorum = 4 => "no-quorum",
+        /// The servers of a participant have no disk space for their logs. The transaction has no
+        /// effect anywhere and never will.
+        StorageFull = 5 => "storage-full",
+        /// Transactions in progress hold money that this one needs. With exclusive locks, any
+        /// transaction in progress on one of its accounts is enough.
+        LockContention = 6 => "lock-contention",
+        /// The sender's balance is below the amount.
+        InsufficientBalance = 7 => "insufficient-balance",
+        /// The client gave the transfer an id that belongs to another transfer.
+        IdReused = 8 => "id-reused",
+        /// The client could not open a session, because the bank has as many as it keeps. Nothing was
+        /// sent.
+        NoSession = 9 => "no-session",
+    }
 }
 
 impl Reason {
@@ -355,35 +378,8 @@ impl Reason {
         }
     }
 
-    pub const ALL: [Reason; 9] = [
-        Reason::InvalidAmount,
-        Reason::SameAccount,
-        Reason::UnknownAccount,
-        Reason::NoQuorum,
-        Reason::StorageFull,
-        Reason::LockContention,
-        Reason::InsufficientBalance,
-        Reason::IdReused,
-        Reason::NoSession,
-    ];
-
     pub fn from_code(code: u8) -> Option<Reason> {
         Reason::ALL.into_iter().find(|r| *r as u8 == code)
-    }
-
-    /// The spelling used in set files, tables and JSON.
-    pub fn name(self) -> &'static str {
-        match self {
-            Reason::InvalidAmount => "invalid-amount",
-            Reason::SameAccount => "same-account",
-            Reason::UnknownAccount => "unknown-account",
-            Reason::NoQuorum => "no-quorum",
-            Reason::StorageFull => "storage-full",
-            Reason::LockContention => "lock-contention",
-            Reason::InsufficientBalance => "insufficient-balance",
-            Reason::IdReused => "id-reused",
-            Reason::NoSession => "no-session",
-        }
     }
 }
 
@@ -407,11 +403,13 @@ impl Transfer {
     pub const MAX_PER_TRANSACTION: usize = 1000;
 }
 
+/// Gives each type the same text for `Display` and `Debug`.
 macro_rules! show {
-    ($($type:ty, $prefix:literal, $($field:tt).+;)*) => {$(
+    ($($type:ty, |$it:ident| $($text:expr),+;)*) => {$(
         impl fmt::Display for $type {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, concat!($prefix, "{}"), self.$($field).+)
+                let $it = self;
+                write!(f, $($text),+)
             }
         }
         impl fmt::Debug for $type {
@@ -423,47 +421,14 @@ macro_rules! show {
 }
 
 show! {
-    NodeId, "S", 0;
-    ShardId, "D", 0;
-    AccountId, "", 0;
-    Slot, "", 0;
-    ClientId, "client ", 0;
-}
-
-impl fmt::Display for Ballot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.S{}", self.round, self.server)
-    }
-}
-
-impl fmt::Debug for Ballot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
-impl fmt::Display for Session {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.shard(), self.number())
-    }
-}
-
-impl fmt::Debug for Session {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
-impl fmt::Display for TxnId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.session, self.seq)
-    }
-}
-
-impl fmt::Debug for TxnId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
+    NodeId, |server| "S{}", server.0;
+    ShardId, |shard| "D{}", shard.0;
+    AccountId, |account| "{}", account.0;
+    Slot, |slot| "{}", slot.0;
+    ClientId, |client| "client {}", client.0;
+    Ballot, |ballot| "{}.S{}", ballot.round, ballot.server;
+    Session, |session| "{}-{}", session.shard(), session.number();
+    TxnId, |id| "{}:{}", id.session, id.seq;
 }
 
 impl fmt::Debug for Time {
@@ -475,12 +440,6 @@ impl fmt::Debug for Time {
 impl fmt::Debug for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}B", self.0.len())
-    }
-}
-
-impl fmt::Display for Reason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

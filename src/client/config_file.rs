@@ -189,7 +189,7 @@ struct Secrets {
 
 /// Parses the address of a server.
 fn address(text: &str) -> Result<Address, String> {
-    let address: Address = text.parse()?;
+    let address = text.parse::<Address>().map_err(|e| e.to_string())?;
     if address.port() == 0 {
         return Err(format!(
             "{text:?}: must have a port from 1 to 65535; with port 0 the system chooses one, and nobody else knows which"

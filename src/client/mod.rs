@@ -177,7 +177,7 @@ impl Bank {
     /// match, and [`Error::Broken`] if the system has no threads or file descriptors left.
     pub fn connect_to(config: &ClusterConfig) -> Result<Bank, Error> {
         if let Some(security) = config.context.security() {
-            security.check().map_err(Error::Config)?;
+            security.check().map_err(|e| Error::Config(e.to_string()))?;
         }
         let mut client = Client::connect(config.context.clone(), config.settings.timeouts)
             .map_err(|e| Error::Broken(e.to_string()))?;

@@ -252,7 +252,7 @@ pub fn add_user(path: &Path, new: NewUser) -> Result<String, CommandError> {
     let bank = Bank::open(path)?;
     // Others need not wait for the lock while somebody types.
     let password = match has_password {
-        true => Some(hash_password(&ask_password(&name)?).map_err(CommandError::usage)?),
+        true => Some(hash_password(&ask_password(&name)?)),
         false => None,
     };
     let _lock = bank.lock()?;

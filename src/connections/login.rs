@@ -1,18 +1,35 @@
 //! Identifies the other end of a connection, and decides what it may do.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use thiserror::Error;
+
 use crate::connections::{Conn, Conns};
 use crate::protocol::txn::Op;
-use crate::security::Security;
 use crate::security::certificate::{Certificate, Subject};
 use crate::security::users::{User, UserRole, Users};
+use crate::security::{Security, SecurityError};
 use crate::types::{AccountId, NodeId};
 
-/// Why a connection ends.
-pub(crate) const OUTDATED: &str = "the rights of its user have changed; connect again";
+/// Why a connection is refused, or ends.
+#[derive(Debug, Error)]
+pub(crate) enum LoginError {
+    #[error("this bank takes encrypted connections only: connect with TLS (tls in cluster.toml)")]
+    Unencrypted,
+    #[error("its certificate names {0}, who is no user of this bank")]
+    NoUser(Arc<str>),
+    #[error(
+        "its certificate belongs to an earlier user named {0}; `bank cert renew {0}` makes one for the present user"
+    )]
+    EarlierUser(Arc<str>),
+    #[error("the rights of its user have changed; connect again")]
+    Outdated,
+    #[error("the connection is closed")]
+    Closed,
+    #[error(transparent)]
+    Users(#[from] Box<SecurityError>),
+}
 
 /// The identity that the other end of a connection has proved.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -30,28 +47,18 @@ pub(crate) enum Login {
 pub(crate) struct Visitor {
     pub token: usize,
     pub remote: Option<SocketAddr>,
-    /// An error says why the connection is refused; see [`Login::of`].
-    pub login: Result<Login, String>,
+    pub login: Result<Login, LoginError>,
 }
 
 /// Why a login does not allow an operation.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub(crate) enum Denied {
+    #[error("a login is needed")]
     NotLoggedIn,
-    /// The user's role does not include the operation.
+    #[error("the role of {0} does not allow this")]
     Role(Arc<str>),
-    /// The user may not debit this account.
+    #[error("{0} may not take money from account {1}")]
     Account(Arc<str>, AccountId),
-}
-
-impl fmt::Display for Denied {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Denied::NotLoggedIn => f.write_str("a login is needed"),
-            Denied::Role(name) => write!(f, "the role of {name} does not allow this"),
-            Denied::Account(name, account) => write!(f, "{name} may not take money from account {account}"),
-        }
-    }
 }
 
 impl Login {
@@ -64,31 +71,31 @@ impl Login {
         security: Option<&Security>,
         is_encrypted: bool,
         certificate: Option<&Certificate>,
-    ) -> Result<Login, String> {
+    ) -> Result<Login, LoginError> {
         let Some(security) = security else { return Ok(Login::Open) };
         match certificate.map(|shown| (&shown.subject, &shown.generation)) {
             Some((Subject::Server(server), _)) => Ok(Login::Server(*server)),
             _ if !security.is_required() => Ok(Login::Open),
-            _ if !is_encrypted => {
-                Err("this bank takes encrypted connections only: connect with TLS (tls in cluster.toml)"
-                    .into())
-            }
+            _ if !is_encrypted => Err(LoginError::Unencrypted),
             Some((Subject::User(name), generation)) => {
-                let why = match security.users()?.0.get(name) {
+                let name: Arc<str> = name.as_str().into();
+                let why = match security.users().map_err(Box::new)?.0.get(&*name) {
                     Some(user) if user.generation == *generation => {
-                        return Ok(Login::User(name.as_str().into(), user.clone().into()));
+                        return Ok(Login::User(name, user.clone().into()));
                     }
-                    Some(_) => format!(
-                        "its certificate belongs to an earlier user named {name}; `bank cert renew {name}` makes one \
-                         for the present user"
-                    ),
-                    None => format!("its certificate names {name}, who is no user of this bank"),
+                    Some(_) => LoginError::EarlierUser(name),
+                    None => LoginError::NoUser(name),
                 };
                 security.count_failed_login();
                 Err(why)
             }
             None => Ok(Login::Missing),
         }
+    }
+
+    /// Whether the other end may speak for this server.
+    pub(crate) fn may_speak_for(&self, server: NodeId) -> bool {
+        *self == Login::Open || *self == Login::Server(server)
     }
 
     /// Whether the other end may give orders to servers, and write to their logs.
@@ -147,8 +154,8 @@ impl Conns {
     /// # Errors
     ///
     /// See [`Login::of`].
-    pub(crate) fn login(&mut self, token: usize) -> Result<&Login, String> {
-        let Some(conn) = self.conns.get_mut(&token) else { return Err("the connection is closed".into()) };
+    pub(crate) fn login(&mut self, token: usize) -> Result<&Login, LoginError> {
+        let conn = self.conns.get_mut(&token).ok_or(LoginError::Closed)?;
         if conn.login.is_none() {
             let (is_encrypted, certificate) = (conn.connection.is_encrypted(), conn.connection.peer());
             conn.login = Some(Login::of(self.security.as_deref(), is_encrypted, certificate)?);

@@ -37,7 +37,7 @@ use crate::codec::{self, Capabilities, kind};
 use crate::config::limits;
 use crate::config::rules::HIGHEST_LEVEL;
 use crate::connections::connection_limit::ConnectionLimit;
-use crate::connections::login::Login;
+use crate::connections::login::{Login, LoginError};
 use crate::net::{Connection, Limits, Resolver};
 use crate::security::Security;
 use crate::types::{NodeId, Time};
@@ -249,9 +249,7 @@ impl Conns {
             return self.refuse(stream);
         }
         match Connection::accepted(stream, GREETING, self.security.as_ref()) {
-            Ok(connection) => {
-                self.insert(connection, Role::Stranger, remote, audience);
-            }
+            Ok(connection) => _ = self.insert(connection, Role::Stranger, remote, audience),
             Err(e) => log::warn!("a connection broke while it was accepted: {e}"),
         }
     }
@@ -271,25 +269,24 @@ impl Conns {
             log::warn!("a connection could not be watched: {e}");
             return None;
         }
-        self.conns.insert(
-            token,
-            Conn {
-                connection,
-                role,
-                established: role == Role::Stranger,
-                is_announced: false,
-                may_be_plain: self.security.as_ref().is_some_and(|security| !security.is_required()),
-                audience,
-                is_admitted: !self.security.as_ref().is_some_and(|security| security.is_required()),
-                witness: None,
-                unanswered: 0,
-                resumes_below: None,
-                remote,
-                login: None,
-                active: self.now,
-                ended: false,
-            },
-        );
+        let is_required = self.security.as_ref().map(|security| security.is_required());
+        let conn = Conn {
+            connection,
+            role,
+            established: role == Role::Stranger,
+            is_announced: false,
+            may_be_plain: is_required == Some(false),
+            audience,
+            is_admitted: is_required != Some(true),
+            witness: None,
+            unanswered: 0,
+            resumes_below: None,
+            remote,
+            login: None,
+            active: self.now,
+            ended: false,
+        };
+        self.conns.insert(token, conn);
         self.ready.insert(token);
         Some(token)
     }
@@ -473,16 +470,15 @@ impl Conns {
             conn.connection.release();
         }
         for token in self.outdated_logins() {
-            self.broken.push((token, std::io::Error::other(login::OUTDATED)));
+            self.broken.push((token, std::io::Error::other(LoginError::Outdated)));
         }
         self.report_limit();
     }
 
     /// Writes queued data as far as the sockets accept it. Writable events trigger the rest.
     pub(crate) fn flush(&mut self, received: &mut Vec<Item>) {
-        let mut broken = std::mem::take(&mut self.broken);
-        broken.extend(self.flush_all());
-        for (token, error) in broken {
+        self.flush_quietly();
+        for (token, error) in std::mem::take(&mut self.broken) {
             self.close(token, &error.to_string(), received);
         }
     }
@@ -490,12 +486,6 @@ impl Conns {
     /// Like [`Conns::flush`], but closes nothing. Broken connections are remembered for the next
     /// flush, because the system reports a refused connection only once.
     pub(crate) fn flush_quietly(&mut self) {
-        let broken = self.flush_all();
-        self.broken.extend(broken);
-    }
-
-    fn flush_all(&mut self) -> Vec<(usize, std::io::Error)> {
-        let mut broken = Vec::new();
         for token in std::mem::take(&mut self.dirty) {
             let Some(conn) = self.conns.get_mut(&token) else { continue };
             let (was_full, before) = (conn.connection.is_full(), conn.connection.bytes_out());
@@ -506,10 +496,9 @@ impl Conns {
             match flushed {
                 Ok(_) if was_full && !conn.connection.is_full() => _ = self.ready.insert(token),
                 Ok(_) => {}
-                Err(e) => broken.push((token, e)),
+                Err(e) => self.broken.push((token, e)),
             }
         }
-        broken
     }
 
     /// Closes a connection and reports that.

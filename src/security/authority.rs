@@ -15,7 +15,8 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use super::certificate::{
     AUTHORITY, Certificate, GENERATION, Subject, dns_name, files, read_chain, read_secret,
 };
-use super::files::{write_public, write_secret};
+use super::error::{SecurityError, invalid, io_error};
+use super::files::{PUBLIC, SECRET, write};
 
 const KEY: &str = "ca.key";
 const DAY: u64 = 24 * 3600;
@@ -36,7 +37,7 @@ impl Authority {
     /// # Errors
     ///
     /// Its files cannot be read or written, or only one of them exists.
-    pub(crate) fn open_or_create(dir: &Path, cluster_id: u128) -> Result<Authority, String> {
+    pub(crate) fn open_or_create(dir: &Path, cluster_id: u128) -> Result<Authority, SecurityError> {
         if dir.join(AUTHORITY).exists() || dir.join(KEY).exists() {
             return Authority::open(dir);
         }
@@ -47,9 +48,9 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, format!("ShardPaxosBank {cluster_id:032x}"));
         set_validity(&mut params, SystemTime::now() + AUTHORITY_LIFE);
         let key = generate_key()?;
-        let certificate = params.self_signed(&key).map_err(|e| e.to_string())?;
-        write_secret(&dir.join(KEY), &key.serialize_pem())?;
-        write_public(&dir.join(AUTHORITY), &certificate.pem())?;
+        let certificate = params.self_signed(&key)?;
+        write(&dir.join(KEY), &key.serialize_pem(), SECRET)?;
+        write(&dir.join(AUTHORITY), &certificate.pem(), PUBLIC)?;
         Ok(Authority { issuer: Issuer::new(params, key) })
     }
 
@@ -59,29 +60,21 @@ impl Authority {
     /// # Errors
     ///
     /// Its files cannot be read, or do not belong together.
-    pub fn open(dir: &Path) -> Result<Authority, String> {
+    pub fn open(dir: &Path) -> Result<Authority, SecurityError> {
         let (certificate, key) = (dir.join(AUTHORITY), dir.join(KEY));
         let trusted = read_chain(&certificate)?;
-        let key_text = read_secret(&key).map_err(|e| {
-            format!("{e}; only the machine that keeps the authority's key can issue certificates")
-        })?;
-        let named = |e: rcgen::Error| format!("{}: {e}", key.display());
-        let pair = KeyPair::from_pem(&key_text).map_err(named)?;
+        let key_text = read_secret(&key).map_err(|e| SecurityError::NoAuthorityKey(e.into()))?;
+        let pair = KeyPair::from_pem(&key_text).map_err(|e| invalid(&key, e))?;
         let has_key = |der: &&CertificateDer| {
             let parsed = X509Certificate::from_der(der);
             parsed.is_ok_and(|(_, parsed)| {
                 *parsed.public_key().subject_public_key.data == *pair.public_key_raw()
             })
         };
-        let own = trusted.iter().find(has_key).ok_or_else(|| {
-            format!(
-                "{}: belongs to no authority in {}; add its certificate there",
-                key.display(),
-                certificate.display()
-            )
-        })?;
-        let issuer = Issuer::from_ca_cert_der(own, pair).map_err(named)?;
-        Ok(Authority { issuer })
+        let foreign =
+            format!("belongs to no authority in {}; add its certificate there", certificate.display());
+        let own = trusted.iter().find(has_key).ok_or_else(|| invalid(&key, foreign))?;
+        Ok(Authority { issuer: Issuer::from_ca_cert_der(own, pair).map_err(|e| invalid(&key, e))? })
     }
 
     /// Issues a certificate with a new key, and writes both. They replace older ones.
@@ -89,7 +82,7 @@ impl Authority {
     /// # Errors
     ///
     /// A host is no valid name, or a file cannot be written.
-    pub fn issue(&self, dir: &Path, wanted: &Certificate) -> Result<(), String> {
+    pub fn issue(&self, dir: &Path, wanted: &Certificate) -> Result<(), SecurityError> {
         let Certificate { subject, hosts, generation, expires } = wanted;
         let mut names: Vec<String> = hosts.clone();
         if let Subject::Server(server) = subject {
@@ -97,7 +90,8 @@ impl Authority {
             names.retain(|name| *name != own);
             names.insert(0, own);
         }
-        let mut params = CertificateParams::new(names).map_err(|e| format!("{subject}: {e}"))?;
+        let [certificate_file, key_file] = files(dir, subject);
+        let mut params = CertificateParams::new(names).map_err(|e| invalid(&certificate_file, e))?;
         params.distinguished_name.push(DnType::CommonName, subject.to_string());
         if let Some(generation) = generation {
             params
@@ -112,10 +106,9 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params, UNIX_EPOCH + Duration::from_secs(expires.unsigned_abs()));
         let key = generate_key()?;
-        let certificate = params.signed_by(&key, &self.issuer).map_err(|e| format!("{subject}: {e}"))?;
-        let [certificate_file, key_file] = files(dir, subject);
-        write_secret(&key_file, &key.serialize_pem())?;
-        write_public(&certificate_file, &certificate.pem())
+        let certificate = params.signed_by(&key, &self.issuer)?;
+        write(&key_file, &key.serialize_pem(), SECRET)?;
+        write(&certificate_file, &certificate.pem(), PUBLIC)
     }
 }
 
@@ -129,14 +122,14 @@ pub(crate) fn usual_expiry() -> i64 {
 /// # Errors
 ///
 /// It is neither the name of a host, which may begin with `*.`, nor an IP address.
-pub(crate) fn check_host(host: &str) -> Result<(), String> {
+pub(crate) fn check_host(host: &str) -> Result<(), SecurityError> {
     let checked = ServerName::try_from(host.strip_prefix("*.").unwrap_or(host));
-    checked.map(drop).map_err(|_| format!("{host:?} is no host name or IP address; give one without a port"))
+    checked.map(drop).map_err(|_| SecurityError::Host(host.into()))
 }
 
 /// Handshakes run in the event loop, and take many times as long with the library's default, P-384.
-fn generate_key() -> Result<KeyPair, String> {
-    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|e| e.to_string())
+fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }
 
 fn set_validity(params: &mut CertificateParams, expires: SystemTime) {
@@ -149,7 +142,6 @@ fn set_validity(params: &mut CertificateParams, expires: SystemTime) {
 /// # Errors
 ///
 /// Its parent cannot be written.
-pub fn create_dir(dir: &Path) -> Result<(), String> {
-    let created = fs::DirBuilder::new().mode(0o700).recursive(true).create(dir);
-    created.map_err(|e| format!("{}: cannot be created: {e}", dir.display()))
+pub fn create_dir(dir: &Path) -> Result<(), SecurityError> {
+    fs::DirBuilder::new().mode(0o700).recursive(true).create(dir).map_err(io_error(dir, "created"))
 }

@@ -10,6 +10,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
+use super::error::{SecurityError, invalid, io_error};
 use super::files::OTHERS;
 use crate::types::NodeId;
 
@@ -45,9 +46,13 @@ pub(crate) fn files(dir: &Path, subject: &Subject) -> [PathBuf; 2] {
     ["crt", "key"].map(|kind| dir.join(format!("{subject}.{kind}")))
 }
 
-/// Whether a file is known not to exist. One in a directory that cannot be read may exist.
-pub(crate) fn is_missing(path: &Path) -> bool {
-    matches!(path.try_exists(), Ok(false))
+/// Fails if a file is known not to exist. One in a directory that cannot be read may exist.
+pub(super) fn require(path: &Path, remedy: &'static str) -> Result<(), SecurityError> {
+    if let Ok(false) = path.try_exists() {
+        Err(SecurityError::Missing { path: path.into(), remedy })
+    } else {
+        Ok(())
+    }
 }
 
 /// Reads the certificates in a file.
@@ -55,14 +60,11 @@ pub(crate) fn is_missing(path: &Path) -> bool {
 /// # Errors
 ///
 /// The file cannot be read, or holds no certificate.
-pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let text = fs::read(path).map_err(|e| format!("{}: cannot be read: {e}", path.display()))?;
+pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
+    let text = fs::read(path).map_err(io_error(path, "read"))?;
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-    match chain {
-        Ok(chain) if !chain.is_empty() => Ok(chain),
-        Ok(_) => Err(format!("{}: holds no certificate", path.display())),
-        Err(e) => Err(format!("{}: is no certificate: {e}", path.display())),
-    }
+    let chain = chain.map_err(|e| invalid(path, format!("is no certificate: {e}")))?;
+    if chain.is_empty() { Err(invalid(path, "holds no certificate")) } else { Ok(chain) }
 }
 
 /// Reads a private key.
@@ -70,9 +72,9 @@ pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, St
 /// # Errors
 ///
 /// The file cannot be read or holds no key, or other users of the machine can read it.
-pub(crate) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
+pub(crate) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, SecurityError> {
     let text = read_secret(path)?;
-    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|e| format!("{}: is no key: {e}", path.display()))
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|e| invalid(path, format!("is no key: {e}")))
 }
 
 /// Reads a file that only its owner and its group may read.
@@ -80,15 +82,11 @@ pub(crate) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
 /// # Errors
 ///
 /// The file cannot be read, or others can read it as well.
-pub(crate) fn read_secret(path: &Path) -> Result<String, String> {
-    let shown = path.display();
-    let unreadable = |e: std::io::Error| format!("{shown}: cannot be read: {e}");
-    if fs::metadata(path).map_err(unreadable)?.mode() & OTHERS != 0 {
-        return Err(format!(
-            "{shown}: every user of this machine can read it; `chmod 600 {shown}` keeps it secret"
-        ));
+pub(crate) fn read_secret(path: &Path) -> Result<String, SecurityError> {
+    if fs::metadata(path).map_err(io_error(path, "read"))?.mode() & OTHERS != 0 {
+        return Err(SecurityError::Exposed(path.into()));
     }
-    fs::read_to_string(path).map_err(unreadable)
+    fs::read_to_string(path).map_err(io_error(path, "read"))
 }
 
 /// What a certificate says.
@@ -108,10 +106,10 @@ pub struct Certificate {
 /// # Errors
 ///
 /// It names nobody, or is no certificate.
-pub fn parse(der: &[u8]) -> Result<Certificate, String> {
-    let (_, parsed) = X509Certificate::from_der(der).map_err(|e| e.to_string())?;
+pub fn parse(der: &[u8]) -> Result<Certificate, SecurityError> {
+    let (_, parsed) = X509Certificate::from_der(der)?;
     let name = parsed.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
-    let name = name.ok_or("it names nobody")?.to_string();
+    let name = name.ok_or(SecurityError::Nameless)?.to_string();
     let is_for_servers =
         parsed.extended_key_usage().ok().flatten().is_some_and(|usage| usage.value.server_auth);
     let number = name.strip_prefix('S').and_then(|digits| digits.parse().ok());
@@ -131,8 +129,8 @@ pub fn parse(der: &[u8]) -> Result<Certificate, String> {
 /// # Errors
 ///
 /// The file cannot be read, or holds no certificate that names somebody.
-pub fn read(path: &Path) -> Result<Certificate, String> {
-    parse(&read_chain(path)?[0]).map_err(|e| format!("{}: {e}", path.display()))
+pub fn read(path: &Path) -> Result<Certificate, SecurityError> {
+    parse(&read_chain(path)?[0]).map_err(|e| invalid(path, e))
 }
 
 fn host(name: &GeneralName) -> Option<String> {

@@ -12,6 +12,7 @@ use rustls::version::TLS13;
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 
 use super::certificate::{self, AUTHORITY, Certificate, Subject};
+use super::error::{SecurityError, invalid};
 use super::verifier::Direct;
 use super::{CREATE, explain};
 
@@ -33,77 +34,69 @@ impl Credentials {
         dir: &Path,
         me: &Subject,
         in_force: Option<&Credentials>,
-    ) -> Result<Credentials, String> {
+    ) -> Result<Credentials, SecurityError> {
         let new = Credentials::read(dir, me)?;
         let Some(in_force) = in_force else { return Ok(new) };
         // An authority is named after its bank, so a new one of the same bank passes.
         let is_known = |name| in_force.roots.roots.iter().any(|root| root.subject == name);
         if !new.roots.roots.iter().any(|root| is_known(root.subject.clone())) {
-            let file = dir.join(AUTHORITY);
-            return Err(format!("{}: is the authority of another bank; copy this bank's", file.display()));
+            return Err(invalid(&dir.join(AUTHORITY), "is the authority of another bank; copy this bank's"));
         }
         let [own, _] = certificate::files(dir, me);
-        new.verify(me).map_err(|why| format!("{}: {why}", own.display()))?;
-        Ok(new)
+        new.flaw(me).map_or(Ok(new), |why| Err(invalid(&own, why)))
     }
 
-    /// Judges the certificate as the other end of a connection would.
-    fn verify(&self, me: &Subject) -> Result<(), String> {
+    /// Says why the other end of a connection would refuse the certificate.
+    fn flaw(&self, me: &Subject) -> Option<String> {
         use CertificateError::{BadSignature, Expired, ExpiredContext, UnknownIssuer};
-        let remedy = format!("`bank cert renew {me}` makes a new one");
-        match self.verifier.verify_client_cert(&self.chain[0], &self.chain[1..], UnixTime::now()) {
-            Ok(_) if self.own.subject == *me => Ok(()),
-            Ok(_) => Err(format!("is the certificate of {}, not of {me}; {remedy}", self.own.subject)),
-            Err(rustls::Error::InvalidCertificate(Expired | ExpiredContext { .. })) => {
-                Err(format!("has expired; {remedy}"))
-            }
+        let flaw = match self.verifier.verify_client_cert(&self.chain[0], &self.chain[1..], UnixTime::now()) {
+            Ok(_) if self.own.subject == *me => return None,
+            Ok(_) => format!("is the certificate of {}, not of {me}", self.own.subject),
+            Err(rustls::Error::InvalidCertificate(Expired | ExpiredContext { .. })) => "has expired".into(),
             Err(rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature)) => {
-                Err(format!("does not come from an authority in {AUTHORITY}; {remedy}"))
+                format!("does not come from an authority in {AUTHORITY}")
             }
-            Err(other) => Err(explain(&other)),
-        }
+            Err(other) => return Some(explain(&other)),
+        };
+        Some(format!("{flaw}; `bank cert renew {me}` makes a new one"))
     }
 
-    fn read(dir: &Path, me: &Subject) -> Result<Credentials, String> {
+    fn read(dir: &Path, me: &Subject) -> Result<Credentials, SecurityError> {
         let authority = dir.join(AUTHORITY);
         let [own_file, key_file] = certificate::files(dir, me);
-        if certificate::is_missing(&authority) {
-            return Err(format!("{}: there is none; {CREATE}", authority.display()));
-        }
-        if certificate::is_missing(&own_file) {
-            let remedy = match me {
-                Subject::Server(_) => "copy it from where `bank cert create` made it",
-                Subject::User(_) => {
-                    "the variable BANK_USER names another user, and `bank cert renew` makes a certificate"
-                }
-            };
-            return Err(format!("{}: there is none; {remedy}", own_file.display()));
-        }
+        let remedy = match me {
+            Subject::Server(_) => "copy it from where `bank cert create` made it",
+            Subject::User(_) => {
+                "the variable BANK_USER names another user, and `bank cert renew` makes a certificate"
+            }
+        };
+        certificate::require(&authority, CREATE)?;
+        certificate::require(&own_file, remedy)?;
         let authorities = certificate::read_chain(&authority)?;
         let ends = authorities.iter().filter_map(|root| Some(certificate::parse(root).ok()?.expires));
         let authority_expires = ends.min();
         let mut roots = RootCertStore::empty();
         for root in authorities {
-            roots.add(root).map_err(|e| format!("{}: {}", authority.display(), explain(&e)))?;
+            roots.add(root).map_err(|e| invalid(&authority, explain(&e)))?;
         }
         let roots = Arc::new(roots);
         let (chain, key) = (certificate::read_chain(&own_file)?, certificate::read_key(&key_file)?);
-        let named = |e: rustls::Error| format!("{}: {}", own_file.display(), explain(&e));
+        let named = |e: rustls::Error| invalid(&own_file, explain(&e));
         #[expect(
             deprecated,
             reason = "rustls prefers providers with post-quantum key exchange, and ring has none"
         )]
         let provider = Arc::new(ring::default_provider());
-        let own = certificate::parse(&chain[0]).map_err(|e| format!("{}: {e}", own_file.display()))?;
+        let own = certificate::parse(&chain[0]).map_err(|e| invalid(&own_file, e))?;
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             // Users may log in with a password instead.
             .allow_unauthenticated()
             .build()
-            .map_err(|e| format!("{}: {e}", authority.display()))?;
+            .map_err(|e| invalid(&authority, e))?;
         let verifier: Arc<dyn ClientCertVerifier> = Arc::new(Direct(verifier));
         let issued = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()
-            .map_err(|e| format!("{}: {e}", authority.display()))?;
+            .map_err(|e| invalid(&authority, e))?;
         let mut acceptor = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
             .map_err(named)?

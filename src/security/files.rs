@@ -5,8 +5,12 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
-const SECRET: u32 = 0o600;
-const PUBLIC: u32 = 0o644;
+use super::certificate::require;
+use super::error::{SecurityError, io_error};
+
+/// The mode of a file that other users of the machine cannot read.
+pub(super) const SECRET: u32 = 0o600;
+pub(super) const PUBLIC: u32 = 0o644;
 /// The bits of a mode that apply to every user of the machine.
 pub(super) const OTHERS: u32 = 0o007;
 
@@ -22,14 +26,12 @@ pub(crate) struct Lock {
 /// # Errors
 ///
 /// The directory cannot be opened or locked.
-pub(crate) fn lock(dir: &Path) -> Result<Lock, String> {
+pub(crate) fn lock(dir: &Path) -> Result<Lock, SecurityError> {
+    require(dir, super::CREATE)?;
     // The files themselves are replaced, so a lock on one of them would not last.
-    let locked =
-        File::open(dir).and_then(|directory| directory.lock().map(|()| Lock { _directory: directory }));
-    locked.map_err(|e| match e.kind() {
-        io::ErrorKind::NotFound => format!("{}: there is none; {}", dir.display(), super::CREATE),
-        _ => format!("{}: cannot be locked: {e}", dir.display()),
-    })
+    let directory = File::open(dir).map_err(io_error(dir, "locked"))?;
+    directory.lock().map_err(io_error(dir, "locked"))?;
+    Ok(Lock { _directory: directory })
 }
 
 /// Makes a file or directory its owner's alone if every user of the machine has access to it. One
@@ -46,18 +48,9 @@ pub(crate) fn keep_private(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Writes a file that other users of the machine cannot read.
-pub(super) fn write_secret(path: &Path, text: &str) -> Result<(), String> {
-    write(path, text, SECRET)
-}
-
-pub(super) fn write_public(path: &Path, text: &str) -> Result<(), String> {
-    write(path, text, PUBLIC)
-}
-
-/// Readers see the old contents or the new ones, and whoever could read the old file can read the
-/// new one.
-fn write(path: &Path, text: &str, mode: u32) -> Result<(), String> {
+/// Writes a file, with `mode` if it is new. Readers see the old contents or the new ones, and
+/// whoever could read the old file can read the new one.
+pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<(), SecurityError> {
     let new = path.with_extension("new");
     let written = || {
         // The file of an interrupted attempt may be there.
@@ -73,10 +66,7 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), String> {
         let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
         File::open(dir)?.sync_all()
     };
-    written().map_err(|e| {
-        let _ = fs::remove_file(&new);
-        format!("{}: cannot be written: {e}", path.display())
-    })
+    written().inspect_err(|_| _ = fs::remove_file(&new)).map_err(io_error(path, "written"))
 }
 
 /// Gives a file the owner, group and mode of the one that it replaces. Root often changes the files

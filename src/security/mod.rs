@@ -18,6 +18,7 @@
 pub mod authority;
 pub mod certificate;
 mod credentials;
+mod error;
 mod files;
 mod reloaded;
 pub(crate) mod session;
@@ -33,13 +34,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, ServerConnection};
 
-use crate::types::NodeId;
+use crate::types::{NodeId, named_enum};
 
 use certificate::Subject;
 use credentials::Credentials;
 use reloaded::Reloaded;
 use users::Users;
 
+pub use error::SecurityError;
 pub(crate) use files::{Lock, keep_private, lock};
 
 /// The user whose certificate a program shows if the environment names no other.
@@ -48,37 +50,28 @@ pub(crate) const OPERATOR: &str = "operator";
 /// What to do if a bank has no certificates.
 const CREATE: &str = "`bank cert create` makes the certificates of a bank, and its first user";
 
-/// Whether connections are encrypted.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub(crate) enum Tls {
-    #[default]
-    Off,
-    /// Programs of the bank encrypt their connections if the other end can. Others are served
-    /// without encryption and without a login.
-    Optional,
-    Required,
-}
-
-impl FromStr for Tls {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Tls, String> {
-        match text.trim().to_ascii_lowercase().as_str() {
-            "off" => Ok(Tls::Off),
-            "optional" => Ok(Tls::Optional),
-            "required" => Ok(Tls::Required),
-            _ => Err(format!("{text:?}: must be \"off\", \"optional\" or \"required\"")),
-        }
+named_enum! {
+    /// Whether connections are encrypted.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+    pub(crate) enum Tls {
+        #[default]
+        Off => "off",
+        /// Programs of the bank encrypt their connections if the other end can. Others are served
+        /// without encryption and without a login.
+        Optional => "optional",
+        Required => "required",
     }
 }
 
-impl fmt::Display for Tls {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Tls::Off => "off",
-            Tls::Optional => "optional",
-            Tls::Required => "required",
-        })
+#[derive(Debug, thiserror::Error)]
+#[error("{0:?}: must be \"off\", \"optional\" or \"required\"")]
+pub(crate) struct UnknownTls(String);
+
+impl FromStr for Tls {
+    type Err = UnknownTls;
+
+    fn from_str(text: &str) -> Result<Tls, UnknownTls> {
+        Tls::from_name(text).ok_or_else(|| UnknownTls(text.into()))
     }
 }
 
@@ -135,7 +128,7 @@ impl Security {
     /// # Errors
     ///
     /// The file cannot be read or is invalid, or others can read it.
-    pub(crate) fn users(&self) -> Result<Arc<Users>, String> {
+    pub(crate) fn users(&self) -> Result<Arc<Users>, SecurityError> {
         self.users.get(|_| Users::load(&self.dir))
     }
 
@@ -144,7 +137,7 @@ impl Security {
     /// # Errors
     ///
     /// A file is missing or invalid, or others can read it. The text names the file and the remedy.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), SecurityError> {
         self.credentials().map(drop)
     }
 
@@ -153,15 +146,15 @@ impl Security {
         let (credentials, users) = (self.credentials(), self.users());
         let (certificates, rights) = (self.credentials.refusal(), self.users.refusal());
         let in_force = credentials.as_ref().ok();
+        let [no_credentials, no_users] =
+            [credentials.as_ref().err(), users.as_ref().err()].map(|e| e.map(ToString::to_string));
+        let refused = [no_credentials, certificates.0, no_users, rights.0];
         Condition {
             failed_reloads: certificates.1 + rights.1,
             failed_logins: self.failed_logins.load(Ordering::Relaxed),
             expires: in_force.map(|credentials| credentials.own.expires),
             authority_expires: in_force.and_then(|credentials| credentials.authority_expires),
-            refused: [credentials.err(), certificates.0, users.err(), rights.0]
-                .into_iter()
-                .flatten()
-                .collect(),
+            refused: refused.into_iter().flatten().collect(),
         }
     }
 
@@ -170,7 +163,7 @@ impl Security {
         self.failed_logins.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn credentials(&self) -> Result<Arc<Credentials>, String> {
+    fn credentials(&self) -> Result<Arc<Credentials>, SecurityError> {
         self.credentials.get(|in_force| Credentials::load(&self.dir, &self.me, in_force))
     }
 
@@ -179,9 +172,8 @@ impl Security {
     /// # Errors
     ///
     /// See [`Security::check`].
-    pub fn accept(&self) -> Result<rustls::Connection, String> {
-        let connection = ServerConnection::new(self.credentials()?.acceptor.clone());
-        Ok(connection.map_err(|e| e.to_string())?.into())
+    pub fn accept(&self) -> Result<rustls::Connection, SecurityError> {
+        Ok(ServerConnection::new(self.credentials()?.acceptor.clone())?.into())
     }
 
     /// Begins the handshake with a server, which must prove its name.
@@ -189,9 +181,9 @@ impl Security {
     /// # Errors
     ///
     /// See [`Security::check`].
-    pub(crate) fn dial(&self, server: NodeId) -> Result<ClientConnection, String> {
-        let name = ServerName::try_from(certificate::dns_name(server)).map_err(|e| e.to_string())?;
-        ClientConnection::new(self.credentials()?.dialler.clone(), name).map_err(|e| e.to_string())
+    pub(crate) fn dial(&self, server: NodeId) -> Result<ClientConnection, SecurityError> {
+        let name = ServerName::try_from(certificate::dns_name(server)).expect("a letter and digits");
+        Ok(ClientConnection::new(self.credentials()?.dialler.clone(), name)?)
     }
 }
 

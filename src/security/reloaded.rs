@@ -1,5 +1,6 @@
 //! A value that was read from files, and is read again when they change.
 
+use std::fmt::Display;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -40,7 +41,7 @@ impl<T> Reloaded<T> {
     /// # Errors
     ///
     /// Those of `read`, if there is no earlier value.
-    pub(crate) fn get(&self, read: impl FnOnce(Option<&T>) -> Result<T, String>) -> Result<Arc<T>, String> {
+    pub(crate) fn get<E: Display>(&self, read: impl FnOnce(Option<&T>) -> Result<T, E>) -> Result<Arc<T>, E> {
         let mut current = self.current.lock();
         let Some(current) = &mut *current else {
             let versions = self.versions();
@@ -60,7 +61,7 @@ impl<T> Reloaded<T> {
         self.current.lock().as_ref().map_or((None, 0), |current| (current.refusal.clone(), current.failures))
     }
 
-    fn reload(&self, current: &mut Current<T>, read: impl FnOnce(Option<&T>) -> Result<T, String>) {
+    fn reload<E: Display>(&self, current: &mut Current<T>, read: impl FnOnce(Option<&T>) -> Result<T, E>) {
         let versions = self.versions();
         let has_changed = versions != current.versions;
         if !has_changed && current.refusal.is_none() {

@@ -7,7 +7,7 @@ use rustls::Connection;
 use rustls::pki_types::CertificateDer;
 
 use super::certificate::{self, Certificate, Subject};
-use super::{explain, refuses_certificate};
+use super::{SecurityError, refuses_certificate};
 
 /// Bytes that one read of the socket takes at most. A record has up to 16 KiB.
 const READ_BYTES: usize = 16 * 1024 + 1024;
@@ -21,11 +21,11 @@ const READ_BYTES: usize = 16 * 1024 + 1024;
 pub(crate) fn subject(
     chain: Option<&[CertificateDer<'_>]>,
     expected: Option<&Subject>,
-) -> Result<Option<Certificate>, String> {
+) -> Result<Option<Certificate>, SecurityError> {
     let Some(certificate) = chain.and_then(|chain| chain.first()) else { return Ok(None) };
     let parsed = certificate::parse(certificate)?;
-    match expected.filter(|expected| **expected != parsed.subject) {
-        Some(expected) => Err(format!("its certificate is for {}, not for {expected}", parsed.subject)),
+    match expected.filter(|expected| **expected != parsed.subject).cloned() {
+        Some(expected) => Err(SecurityError::WrongSubject { found: parsed.subject, expected }),
         None => Ok(Some(parsed)),
     }
 }
@@ -112,11 +112,11 @@ impl Session {
             Err(e) if processed.is_ok() && e.kind() != ErrorKind::WouldBlock => return Err(e),
             _ => {}
         }
-        let refused = |why: String| io::Error::new(ErrorKind::PermissionDenied, why);
+        let refused = |why: SecurityError| io::Error::new(ErrorKind::PermissionDenied, why);
         let failed = |e: rustls::Error| match was_established && !refuses_certificate(&e) {
             // Somebody has damaged what one end sent, and earlier requests may have taken effect.
-            true => io::Error::new(ErrorKind::InvalidData, explain(&e)),
-            false => refused(explain(&e)),
+            true => io::Error::new(ErrorKind::InvalidData, SecurityError::Tls(e)),
+            false => refused(e.into()),
         };
         self.has_ended = processed.map_err(failed)?.peer_has_closed();
         if !was_established && self.is_established() {

@@ -171,7 +171,7 @@ fn changed_secrets_are_read_again() {
         assert!(began.elapsed() < PATIENCE);
     }
     std::fs::write(dir.path().join(users::FILE), "[alice]\nrole = \"king\"\n").expect("a file");
-    let e = of(&dir, Subject::Server(S1)).users().expect_err("there is no such role");
+    let e = of(&dir, Subject::Server(S1)).users().expect_err("there is no such role").to_string();
     assert!(e.ends_with("users.toml:2: \"king\" is no role; there are read, transfer and operator"), "{e}");
     assert_eq!(*security.users().expect("the earlier ones"), users);
 }
@@ -194,12 +194,12 @@ fn condition_when(security: &Security, is_wanted: impl Fn(&Condition) -> bool) -
 fn a_refused_file_is_tried_again_although_it_has_not_changed() {
     let dir = tempfile::tempdir().expect("a directory");
     let reloaded = Reloaded::new(vec![dir.path().join("file")]);
-    assert_eq!(reloaded.get(|_| Ok(1)), Ok(1.into()));
+    assert_eq!(reloaded.get(|_| Ok::<_, &str>(1)), Ok(1.into()));
     std::fs::write(dir.path().join("file"), "2").expect("a file");
     let (began, mut attempts) = (Instant::now(), 0);
     let mut read = |_: Option<&i32>| {
         attempts += 1;
-        if attempts < 3 { Err("no access".to_string()) } else { Ok(2) }
+        if attempts < 3 { Err("no access") } else { Ok(2) }
     };
     while reloaded.get(&mut read) == Ok(1.into()) {
         assert!(began.elapsed() < PATIENCE);
@@ -230,7 +230,7 @@ fn a_good_certificate_stays_in_force_until_another_good_one_comes() {
         let dir = secrets(good);
         let (server, client) = (of(&dir, s1.clone()), of(&dir, Subject::Server(S2)));
         let authority = std::fs::read(dir.path().join("ca.crt")).expect("it");
-        assert_eq!((server.condition().refused, client.check()), (Vec::new(), Ok(())));
+        assert_eq!((server.condition().refused, client.check().ok()), (Vec::new(), Some(())));
         spoil(&dir);
         let refused = condition_when(&server, |now| now.refused.iter().any(|why| why.contains(reason)));
         assert!(refused.failed_reloads > 0 && refused.expires == Some(good), "{refused:?}");
@@ -267,9 +267,9 @@ fn secrets_that_others_can_read_are_refused() {
     let dir = secrets(usual_expiry());
     let key = dir.path().join("S1.key");
     std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o644)).expect("a mode");
-    let e = of(&dir, Subject::Server(S1)).check().expect_err("others can read it");
+    let e = of(&dir, Subject::Server(S1)).check().expect_err("others can read it").to_string();
     assert!(e.contains("S1.key: every user of this machine can read it; `chmod 600"), "{e}");
-    let e = of(&dir, Subject::User("bob".into())).check().expect_err("there is none");
+    let e = of(&dir, Subject::User("bob".into())).check().expect_err("there is none").to_string();
     assert!(e.contains("bob.crt: there is none") && e.contains("BANK_USER"), "{e}");
 }
 

@@ -11,9 +11,10 @@ use argon2::password_hash::{PasswordHash, PasswordHasher, PasswordVerifier, Salt
 use serde::{Deserialize, Serialize};
 
 use super::CREATE;
-use super::certificate::{is_missing, read_secret};
-use super::files::write_secret;
-use crate::types::AccountId;
+use super::certificate::{read_secret, require};
+use super::error::{SecurityError, invalid};
+use super::files::{SECRET, write};
+use crate::types::{AccountId, named_enum};
 
 pub(crate) const FILE: &str = "users.toml";
 
@@ -26,52 +27,50 @@ const NAME_BYTES: usize = 64;
 /// The maximum length of a password, which is that of any argument of a RESP request.
 pub(crate) const PASSWORD_BYTES: usize = 256;
 
-/// What a user may do. Each role includes those before it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub enum UserRole {
-    /// See balances, transfers, and the state of the servers.
-    Read,
-    /// Move money.
-    Transfer,
-    /// Give orders to servers, and write to their logs as a coordinator.
-    Operator,
+/// Why a user, or a part of one, is invalid.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum UserError {
+    #[error("{0:?} is no name for a user: it has 1 to {NAME_BYTES} small letters, digits, - and _")]
+    Name(String),
+    #[error("a user cannot be called \"ca\", because the authority's files have this name")]
+    ReservedName,
+    #[error("{0:?} is no role; there are read, transfer and operator")]
+    Role(String),
+    #[error("{0:?} is no account or range; a list of accounts looks like \"1-1000, 2001\"")]
+    Accounts(String),
+    #[error("an operator may debit all accounts, so it cannot have a list of them")]
+    LimitedOperator,
+    #[error("a password stands here as its hash, which `bank user add --password` writes")]
+    PlainPassword,
 }
 
-impl fmt::Display for UserRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            UserRole::Read => "read",
-            UserRole::Transfer => "transfer",
-            UserRole::Operator => "operator",
-        })
+named_enum! {
+    /// What a user may do. Each role includes those before it.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+    #[serde(try_from = "String", rename_all = "lowercase")]
+    pub enum UserRole {
+        /// See balances, transfers, and the state of the servers.
+        Read => "read",
+        /// Move money.
+        Transfer => "transfer",
+        /// Give orders to servers, and write to their logs as a coordinator.
+        Operator => "operator",
     }
 }
 
 impl FromStr for UserRole {
-    type Err = String;
+    type Err = UserError;
 
-    fn from_str(text: &str) -> Result<UserRole, String> {
-        match text.trim().to_ascii_lowercase().as_str() {
-            "read" => Ok(UserRole::Read),
-            "transfer" => Ok(UserRole::Transfer),
-            "operator" => Ok(UserRole::Operator),
-            _ => Err(format!("{text:?} is no role; there are read, transfer and operator")),
-        }
+    fn from_str(text: &str) -> Result<UserRole, UserError> {
+        UserRole::from_name(text).ok_or_else(|| UserError::Role(text.into()))
     }
 }
 
 impl TryFrom<String> for UserRole {
-    type Error = String;
+    type Error = UserError;
 
-    fn try_from(text: String) -> Result<UserRole, String> {
+    fn try_from(text: String) -> Result<UserRole, UserError> {
         text.parse()
-    }
-}
-
-impl From<UserRole> for String {
-    fn from(role: UserRole) -> String {
-        role.to_string()
     }
 }
 
@@ -85,19 +84,13 @@ impl Accounts {
     pub(crate) fn are_all(&self) -> bool {
         self.0 == [1..=u64::MAX]
     }
-
-    fn contain(&self, account: AccountId) -> bool {
-        self.0.iter().any(|range| range.contains(&account.0))
-    }
 }
 
 impl FromStr for Accounts {
-    type Err = String;
+    type Err = UserError;
 
-    fn from_str(text: &str) -> Result<Accounts, String> {
-        let wrong = |part: &str| {
-            format!("{part:?} is no account or range; a list of accounts looks like \"1-1000, 2001\"")
-        };
+    fn from_str(text: &str) -> Result<Accounts, UserError> {
+        let wrong = |part: &str| UserError::Accounts(part.into());
         let number = |part: &str| part.trim().parse::<u64>().ok().filter(|number| *number > 0);
         let range = |part: &str| {
             let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -114,9 +107,9 @@ impl FromStr for Accounts {
 }
 
 impl TryFrom<String> for Accounts {
-    type Error = String;
+    type Error = UserError;
 
-    fn try_from(text: String) -> Result<Accounts, String> {
+    fn try_from(text: String) -> Result<Accounts, UserError> {
         text.parse()
     }
 }
@@ -167,21 +160,20 @@ impl User {
     /// # Errors
     ///
     /// An operator has a list of accounts, or the password is no hash.
-    pub fn check(&self) -> Result<(), String> {
-        if self.accounts.is_some() && self.role == UserRole::Operator {
-            return Err("an operator may debit all accounts, so it cannot have a list of them".into());
-        }
+    pub fn check(&self) -> Result<(), UserError> {
         match self.password.as_deref().map(PasswordHash::new) {
-            Some(Err(_)) => {
-                Err("a password stands here as its hash, which `bank user add --password` writes".into())
+            _ if self.accounts.is_some() && self.role == UserRole::Operator => {
+                Err(UserError::LimitedOperator)
             }
+            Some(Err(_)) => Err(UserError::PlainPassword),
             _ => Ok(()),
         }
     }
 
     /// Whether the user may take money from this account.
     pub(crate) fn may_debit(&self, account: AccountId) -> bool {
-        self.role >= UserRole::Transfer && self.accounts.as_ref().is_none_or(|all| all.contain(account))
+        let is_listed = |listed: &Accounts| listed.0.iter().any(|range| range.contains(&account.0));
+        self.role >= UserRole::Transfer && self.accounts.as_ref().is_none_or(is_listed)
     }
 }
 
@@ -196,22 +188,20 @@ impl Users {
     /// # Errors
     ///
     /// The file cannot be read or is invalid, or others can read it.
-    pub fn load(dir: &Path) -> Result<Users, String> {
+    pub fn load(dir: &Path) -> Result<Users, SecurityError> {
         let path = dir.join(FILE);
-        if is_missing(&path) {
-            return Err(format!("{}: there is none; {CREATE}", path.display()));
-        }
+        require(&path, CREATE)?;
         let text = read_secret(&path)?;
         let lines = text.trim_start_matches('\u{feff}').split_inclusive('\n');
         let text: String = lines.map(|line| line.trim_start().strip_prefix(NEWER).unwrap_or(line)).collect();
         let users: Users = toml::from_str(&text).map_err(|e| {
             let line =
                 e.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
-            format!("{}:{line}: {}", path.display(), e.message().replace('\n', " "))
+            SecurityError::Syntax { path: path.clone(), line, message: e.message().replace('\n', " ") }
         })?;
         for (name, user) in &users.0 {
             let checked = check_name(name).and_then(|()| user.check());
-            checked.map_err(|e| format!("{}: [{name}]: {e}", path.display()))?;
+            checked.map_err(|e| invalid(&path, format!("[{name}]: {e}")))?;
         }
         Ok(users)
     }
@@ -221,7 +211,7 @@ impl Users {
     /// # Errors
     ///
     /// The file cannot be written.
-    pub fn store(&self, dir: &Path) -> Result<(), String> {
+    pub fn store(&self, dir: &Path) -> Result<(), SecurityError> {
         let mut text = format!(
             "# The users of this bank; see `bank user --help`. Every server reads this file, and notices changes.\n\
              # Keep the lines that begin with {:?}. They are in force, and only release 0.2.0 skips them.\n",
@@ -229,13 +219,13 @@ impl Users {
         );
         for (name, user) in &self.0 {
             text += &format!("\n[{name}]\n");
-            for line in toml::to_string(user).map_err(|e| e.to_string())?.lines() {
+            for line in toml::to_string(user).expect("a table of texts").lines() {
                 let is_newer = line.starts_with("generation ")
                     || line.starts_with("accounts ") && user.role == UserRole::Read;
                 text += &format!("{}{line}\n", if is_newer { NEWER } else { "" });
             }
         }
-        write_secret(&dir.join(FILE), &text)
+        write(&dir.join(FILE), &text, SECRET)
     }
 }
 
@@ -244,29 +234,19 @@ impl Users {
 /// # Errors
 ///
 /// The name is empty, too long, has other characters than allowed, or could be taken for a server.
-pub(crate) fn check_name(name: &str) -> Result<(), String> {
+pub(crate) fn check_name(name: &str) -> Result<(), UserError> {
     let is_plain =
         |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_');
     if name.is_empty() || name.len() > NAME_BYTES || !name.bytes().all(is_plain) {
-        return Err(format!(
-            "{name:?} is no name for a user: it has 1 to {NAME_BYTES} small letters, digits, - and _"
-        ));
+        return Err(UserError::Name(name.into()));
     }
-    if name == "ca" {
-        return Err("a user cannot be called \"ca\", because the authority's files have this name".into());
-    }
-    Ok(())
+    if name == "ca" { Err(UserError::ReservedName) } else { Ok(()) }
 }
 
 /// Hashes a password with a new salt.
-///
-/// # Errors
-///
-/// The password is too long.
-pub(crate) fn hash_password(password: &str) -> Result<String, String> {
-    let salt = SaltString::encode_b64(&rand::random::<[u8; 16]>()).map_err(|e| e.to_string())?;
-    let hash = Argon2::default().hash_password(password.as_bytes(), &salt);
-    hash.map(|hash| hash.to_string()).map_err(|e| e.to_string())
+pub(crate) fn hash_password(password: &str) -> String {
+    let salt = SaltString::encode_b64(&rand::random::<[u8; 16]>()).expect("the usual size of a salt");
+    Argon2::default().hash_password(password.as_bytes(), &salt).expect("a password below 4 GiB").to_string()
 }
 
 /// Whether a password fits a hash. This takes a while on purpose.
@@ -286,8 +266,7 @@ mod tests {
             assert_eq!(accounts.to_string(), shown);
         }
         for (text, wrong) in [("", ""), ("9-7", "9-7"), ("0", "0"), ("1, all", "all"), ("1-2-3", "1-2-3")] {
-            let e = text.parse::<Accounts>().expect_err(text);
-            assert!(e.starts_with(&format!("{wrong:?} is no account or range")), "{e}");
+            assert_eq!(text.parse::<Accounts>(), Err(UserError::Accounts(wrong.into())));
         }
     }
 
@@ -303,7 +282,7 @@ mod tests {
         let bound = user(UserRole::Transfer, Some("2-4"));
         assert!(bound.check().is_ok() && !user(UserRole::Read, Some("2-4")).may_debit(AccountId(2)));
         let typed = User { password: Some("abc123".into()), ..user(UserRole::Read, None) };
-        assert!(typed.check().expect_err("no hash").contains("`bank user add --password`"));
+        assert_eq!(typed.check(), Err(UserError::PlainPassword));
         assert_eq!([1, 2, 4, 5].map(|a| bound.may_debit(AccountId(a))), [false, true, true, false]);
     }
 
@@ -316,7 +295,7 @@ mod tests {
         let paused = User { role: UserRole::Read, ..shop.clone() };
         let users = Users([("shop".into(), shop), ("7".into(), paused)].into());
         users.store(dir.path()).expect("a file");
-        assert_eq!(Users::load(dir.path()), Ok(users));
+        assert_eq!(Users::load(dir.path()).ok(), Some(users));
         let text = std::fs::read_to_string(dir.path().join(FILE)).expect("the file");
         let older = "[7]\nrole = 'read'\n[shop]\nrole = 'transfer'\naccounts = '2-4'";
         assert_eq!(text.parse::<toml::Table>(), older.parse::<toml::Table>());

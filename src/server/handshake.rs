@@ -4,13 +4,32 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::codec::{Hello, Opener};
-use crate::connections::login::Login;
+use crate::codec::{Hello, Mismatch, Opener};
+use crate::connections::login::{Login, LoginError};
 use crate::connections::{Audience, Context, Role};
 use crate::types::{NodeId, Time};
 
 /// While a peer has been silent for less than this, a second server with its name is refused.
 const TWIN_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Why a connection is turned away, in words that make sense in the logs of both ends.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Rejection {
+    #[error(transparent)]
+    Mismatch(#[from] Mismatch),
+    #[error(transparent)]
+    Login(#[from] LoginError),
+    #[error("{who} are expected at its {address} address")]
+    WrongListener { who: &'static str, address: &'static str },
+    #[error("it claims to be {claimed}, and has proved to be {}", .proved.name())]
+    Impostor { claimed: NodeId, proved: Login },
+    #[error("another {server} runs, with {} data directory", if *.is_copy { "a copy of this" } else { "another" })]
+    Twin { server: NodeId, is_copy: bool },
+    #[error("orders over the wire are not allowed here (allow_admin in the configuration)")]
+    NoOrders,
+    #[error("it shows no certificate; every user of this bank needs one")]
+    NoCertificate,
+}
 
 /// Checks each hello against the configuration, and against the peers that are connected already.
 pub(crate) struct Handshake {
@@ -46,10 +65,6 @@ impl Handshake {
     }
 
     /// The role of the other end of connection `token`, which came in at a listener for `audience`.
-    ///
-    /// # Errors
-    ///
-    /// The reason for a rejection, in words that make sense in the logs of both ends.
     pub(crate) fn admit(
         &mut self,
         now: Time,
@@ -57,47 +72,35 @@ impl Handshake {
         token: usize,
         (audience, login): (Option<Audience>, &Login),
         hello: &Hello,
-    ) -> Result<Role, String> {
-        hello.check(&context.hello(self.me, hello.opener)).map_err(|e| e.to_string())?;
+    ) -> Result<Role, Rejection> {
+        hello.check(&context.hello(self.me, hello.opener))?;
         match (hello.opener, audience) {
             (Opener::Peer { .. }, Some(Audience::Clients)) => {
-                Err("servers of its cluster are expected at its peer address".into())
+                Err(Rejection::WrongListener { who: "servers of its cluster", address: "peer" })
             }
             (Opener::Client | Opener::Admin, Some(Audience::Peers)) => {
-                Err("clients and operators are expected at its client address".into())
+                Err(Rejection::WrongListener { who: "clients and operators", address: "client" })
             }
-            (Opener::Peer { server, incarnation, process, .. }, _) => {
-                if !matches!(login, Login::Open) && *login != Login::Server(server) {
-                    return Err(format!("it claims to be {server}, and has proved to be {}", login.name()));
+            (Opener::Peer { server, .. }, _) if !login.may_speak_for(server) => {
+                Err(Rejection::Impostor { claimed: server, proved: login.clone() })
+            }
+            (Opener::Peer { server, incarnation: disk, process }, _) => {
+                // A peer is refused while another server of the same name is connected.
+                let recent = self.heard.get(&server).filter(|heard| now.since(heard.at) < TWIN_PATIENCE);
+                if let Some(heard) = recent
+                    && (heard.disk != disk || heard.from.is_some_and(|(other, _)| other != process))
+                {
+                    return Err(Rejection::Twin { server, is_copy: heard.disk == disk });
                 }
-                self.check_twin(now, server, incarnation, process)?;
-                let heard = Heard { disk: incarnation, from: Some((process, token)), at: now };
-                self.heard.insert(server, heard);
+                self.heard.insert(server, Heard { disk, from: Some((process, token)), at: now });
                 Ok(Role::Peer(server))
             }
-            (Opener::Admin, _) if !self.admin => {
-                Err("orders over the wire are not allowed here (allow_admin in the configuration)".into())
-            }
-            (_, _) if *login == Login::Missing => {
-                Err("it shows no certificate; every user of this bank needs one".into())
-            }
+            (Opener::Admin, _) if !self.admin => Err(Rejection::NoOrders),
+            _ if *login == Login::Missing => Err(Rejection::NoCertificate),
             (Opener::Admin, _) => Ok(Role::Admin),
             (Opener::Client, _) if login.is_operator() => Ok(Role::Client),
             (Opener::Client, _) => Ok(Role::Caller),
         }
-    }
-
-    /// Refuses a peer while another server of the same name is connected.
-    fn check_twin(&self, now: Time, server: NodeId, disk: u128, process: u64) -> Result<(), String> {
-        let recent = |heard: &&Heard| now.since(heard.at) < TWIN_PATIENCE;
-        let Some(heard) = self.heard.get(&server).filter(recent) else { return Ok(()) };
-        if heard.disk != disk {
-            return Err(format!("another {server} runs, with another data directory"));
-        }
-        if heard.from.is_some_and(|(other, _)| other != process) {
-            return Err(format!("another {server} runs, with a copy of this data directory"));
-        }
-        Ok(())
     }
 }
 
@@ -124,7 +127,9 @@ mod tests {
         let (topology, timeouts) = (Topology::default(), Timeouts::default());
         let context = Context { cluster_id: 7, topology, timeouts, addresses: BTreeMap::new() };
         let hello = context.hello(S1, Opener::Peer { server: S2, incarnation: disk, process });
-        handshake.admit(now, &context, token, (Some(Audience::Anybody), &Login::Open), &hello)
+        handshake
+            .admit(now, &context, token, (Some(Audience::Anybody), &Login::Open), &hello)
+            .map_err(|e| e.to_string())
     }
 
     /// Two servers that start from copies of one disk would give conflicting promises.

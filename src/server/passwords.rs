@@ -349,7 +349,7 @@ mod tests {
     #[test]
     fn a_first_password_is_checked_at_once() {
         let ((checks, waiting), (done, results)) = (unbounded(), unbounded());
-        let hash = Some(hash_password("right").expect("random numbers"));
+        let hash = Some(hash_password("right"));
         for (number, password) in ["right", "wrong", "right"].into_iter().enumerate() {
             let check = Check { number, ..from([10, 0, 0, 1], "alice", password, hash.as_ref()) };
             checks.send(check).expect("the other end");
@@ -368,7 +368,7 @@ mod tests {
     #[test]
     fn many_right_passwords_at_once_are_all_accepted() {
         let ((checks, waiting), (done, results)) = (unbounded(), unbounded());
-        let (hash, count) = (hash_password("right").expect("random numbers"), CONNECTIONS as usize);
+        let (hash, count) = (hash_password("right"), CONNECTIONS as usize);
         for number in 0..count {
             let check = Check { number, ..from([10, 0, 0, 1], "till", "right", Some(&hash)) };
             checks.send(check).expect("the other end");
@@ -385,7 +385,7 @@ mod tests {
     #[test]
     fn an_outdated_password_keeps_no_right_one_out() {
         let ((checks, waiting), (done, results)) = (unbounded(), unbounded());
-        let hash = hash_password("new").expect("random numbers");
+        let hash = hash_password("new");
         std::thread::spawn(move || {
             Checker::default().run(&waiting, |number, verdict| _ = done.send((number, verdict)))
         });
@@ -400,7 +400,7 @@ mod tests {
 
     #[test]
     fn wrong_passwords_slow_down_their_network_and_user_only() {
-        let hash = hash_password("right").expect("random numbers");
+        let hash = hash_password("right");
         let (mut checker, guesser, other) = (Checker::default(), [10, 0, 0, 1], [10, 0, 0, 2]);
         let pause = |checker: &Checker, remote, user| {
             let check = from(remote, user, "", None);

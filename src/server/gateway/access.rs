@@ -123,7 +123,7 @@ impl Gateway {
     pub(crate) fn call(&mut self, now: Time, conns: &mut Conns, token: usize, call: Call) {
         let Call { tag, op } = call;
         let result = match conns.login(token).cloned() {
-            Err(why) => CallResult::Denied(why),
+            Err(why) => CallResult::Denied(why.to_string()),
             // RESP and the library check this themselves, and the coordinator relies on it.
             Ok(_) if !is_well_formed(&op) => CallResult::Denied("no such operation exists".into()),
             Ok(login) => match login.check(&op) {

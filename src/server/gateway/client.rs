@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
-use crate::connections::login::{Login, OUTDATED};
+use crate::connections::login::{Login, LoginError};
 use crate::resp::codec::Args;
 use crate::resp::{self, Command, Protocol, ProtocolError, Reply, Transaction};
 use crate::security::Security;
@@ -55,12 +55,12 @@ impl RespClient {
     pub(crate) fn present_login(
         &self,
         security: Option<&Security>,
-        certified: Result<Login, String>,
-    ) -> Result<Login, String> {
+        certified: Result<Login, LoginError>,
+    ) -> Result<Login, LoginError> {
         let Some(own) = &self.logged_in else { return certified };
         let users = security.and_then(|security| security.users().ok());
         match users.is_some_and(|users| own.is_outdated(&users)) {
-            true => Err(OUTDATED.into()),
+            true => Err(LoginError::Outdated),
             false => Ok(own.clone()),
         }
     }

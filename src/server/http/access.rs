@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use crate::connections::login::Login;
+use crate::connections::login::{Login, LoginError};
 use crate::net::Connection;
 use crate::resp::command::Credentials;
 use crate::security::Security;
@@ -30,10 +30,10 @@ pub(super) fn judge(security: Option<&Arc<Security>>, connection: &Connection, r
     match Login::of(security.map(|security| &**security), connection.is_encrypted(), connection.peer()) {
         Ok(Login::Missing) => {}
         Ok(_) => return Entry::Granted,
-        Err(_) if !connection.is_encrypted() => {
+        Err(LoginError::Unencrypted) => {
             return Entry::Refused(Answer::new(403, "this bank encrypts its pages: use https"));
         }
-        Err(why) => return Entry::Refused(Answer::new(403, &why)),
+        Err(why) => return Entry::Refused(Answer::new(403, &why.to_string())),
     }
     match &request.credentials {
         Some(credentials) => Entry::Asked(credentials.clone()),

@@ -26,7 +26,6 @@ use crate::codec::{Capabilities, Hello, Opener, kind};
 use crate::config::Settings;
 use crate::connections::clock::{Clock, until, uptime};
 use crate::connections::coordinator_io::Refusals;
-use crate::connections::login::Login;
 use crate::connections::order::{Order, Report};
 use crate::connections::refusals;
 use crate::connections::status::Status;
@@ -36,7 +35,7 @@ use crate::protocol::shard::witness::Testimony;
 use crate::protocol::shard::{Input, Shard};
 use crate::protocol::txn;
 use crate::server::gateway::Gateway;
-use crate::server::handshake::Handshake;
+use crate::server::handshake::{Handshake, Rejection};
 use crate::server::listeners::Listeners;
 use crate::server::turn_log::{LoopState, StatusPublisher};
 use crate::storage::{SharedDisk, Wal};
@@ -422,7 +421,12 @@ impl<D: SharedDisk> Node<D> {
         m: Box<Testimony>,
         inputs: &mut Vec<Input>,
     ) {
-        if !self.is_from(token, role, m.from) {
+        // A server of another cluster connects as a client.
+        let is_remote = self.conns.context.roster().has_server(m.from) && !self.peers.contains(&m.from);
+        if role == Role::Client && is_remote && self.conns.login(token).is_ok_and(|l| l.may_speak_for(m.from))
+        {
+            self.conns.exempt_witness(token, m.from);
+        } else if role != Role::Peer(m.from) {
             return;
         }
         let mut closed = Vec::new();
@@ -431,17 +435,6 @@ impl<D: SharedDisk> Node<D> {
         }
         closed.into_iter().for_each(|item| self.take(now, item, inputs));
         inputs.push(Input::Testimony(m));
-    }
-
-    /// Whether a connection may speak for this server. One of another cluster connects as a client.
-    fn is_from(&mut self, token: usize, role: Role, server: NodeId) -> bool {
-        let is_proved = |login: &Login| matches!(login, Login::Open) || *login == Login::Server(server);
-        let is_remote = self.shard.topology().roster().has_server(server) && !self.peers.contains(&server);
-        if role == Role::Client && is_remote && self.conns.login(token).is_ok_and(is_proved) {
-            self.conns.exempt_witness(token, server);
-            return true;
-        }
-        role == Role::Peer(server)
     }
 
     fn closed(&mut self, token: usize, role: Role, inputs: &mut Vec<Input>) {
@@ -471,17 +464,14 @@ impl<D: SharedDisk> Node<D> {
     /// Admits or rejects the other end of a connection, which has sent its hello.
     fn greet(&mut self, now: Time, token: usize, hello: &Hello) {
         let audience = self.conns.audience(token);
-        let login = self.conns.login(token).cloned();
+        let login = self.conns.login(token).cloned().map_err(Rejection::from);
         let admitted = login.and_then(|login| {
             self.handshake.admit(now, &self.conns.context, token, (audience, &login), hello)
         });
-        let role = match admitted {
-            Ok(role) => role,
-            Err(why) => return self.turn_away(token, &why),
-        };
-        if self.failed && role != Role::Admin {
-            return self.conns.close(token, "the server is disconnected", &mut Vec::new());
+        match admitted {
+            Err(why) => self.turn_away(token, &why.to_string()),
+            Ok(role) if !self.failed || role == Role::Admin => self.conns.greet(token, role),
+            Ok(_) => self.conns.close(token, "the server is disconnected", &mut Vec::new()),
         }
-        self.conns.greet(token, role);
     }
 }
