@@ -23,6 +23,15 @@ const BODILESS: u64 = 1;
 /// Flag in a packed position: there may have been an unknown vote.
 const HIDDEN: u64 = 2;
 
+/// Why a log cannot be summarized.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Impossible {
+    #[error("{kind} record of slot {slot} while the log holds 1 to {present}")]
+    Record { kind: Kind, slot: Slot, present: Slot },
+    #[error("too much is lost: it may have voted for any of {0} slots")]
+    Doubts(u64),
+}
+
 #[derive(Default, Debug)]
 pub(super) struct Contents {
     pub promised: Ballot,
@@ -154,9 +163,9 @@ impl Contents {
         slot: Slot,
         ballot: Ballot,
         at: Position,
-    ) -> Result<(), String> {
+    ) -> Result<(), Impossible> {
+        self.check_slot(kind, slot)?;
         if kind.has_value() {
-            self.check_gap(slot)?;
             self.stood = self.stood.max(slot);
         }
         match kind {
@@ -178,16 +187,8 @@ impl Contents {
                     self.decided = slot;
                 }
             }
-            Kind::Decided => {
-                if slot > self.reached() {
-                    return Err(format!("slot {slot} decided while the log holds 1 to {}", self.present));
-                }
-                self.raise_decided(slot);
-            }
+            Kind::Decided => self.raise_decided(slot),
             Kind::History => {
-                if slot > self.reached() {
-                    return Err(format!("history of slot {slot} while the log holds 1 to {}", self.present));
-                }
                 self.raise_decided(slot);
                 if ballot.round <= self.noted.0 + 1 || self.lossy {
                     self.noted = self.noted.max(slot);
@@ -212,11 +213,14 @@ impl Contents {
         self.top().max(self.stood.min(Slot(self.base.0 + MAX_DOUBTS)))
     }
 
-    fn check_gap(&self, slot: Slot) -> Result<(), String> {
-        if slot == Slot::ZERO || slot.0 > self.reached().0 + MAX_GAP {
-            return Err(format!("value for slot {slot} while the log holds 1 to {}", self.present));
-        }
-        Ok(())
+    /// Checks that a record of this kind can concern this slot.
+    fn check_slot(&self, kind: Kind, slot: Slot) -> Result<(), Impossible> {
+        let fits = match kind {
+            Kind::Accept | Kind::Learn => (1..=self.reached().0 + MAX_GAP).contains(&slot.0),
+            Kind::Decided | Kind::History => slot <= self.reached(),
+            Kind::Promise | Kind::Vouch | Kind::End => true,
+        };
+        if fits { Ok(()) } else { Err(Impossible::Record { kind, slot, present: self.present }) }
     }
 
     /// S2: adds a record of which only the header is intact. An error describes an impossible
@@ -227,7 +231,7 @@ impl Contents {
         slot: Slot,
         ballot: Ballot,
         at: Position,
-    ) -> Result<(), String> {
+    ) -> Result<(), Impossible> {
         self.settle();
         self.lossy = true;
         if !kind.has_value() {
@@ -236,7 +240,7 @@ impl Contents {
         if kind == Kind::Accept {
             self.raise_promise(ballot);
         }
-        self.check_gap(slot)?;
+        self.check_slot(kind, slot)?;
         self.stood = self.stood.max(slot);
         if slot <= self.base {
             return Ok(());
@@ -256,7 +260,7 @@ impl Contents {
     /// S2: records the loss of at most `records` records at `at`. Each of them may have been a vote
     /// for any slot that was undecided at the time. A server votes in order, so it reached at most
     /// as many new slots as there were records. Returns an error if too many slots are in doubt.
-    pub(crate) fn lose(&mut self, records: u64, at: Position) -> Result<(), String> {
+    pub(crate) fn lose(&mut self, records: u64, at: Position) -> Result<(), Impossible> {
         self.settle();
         self.lossy = true;
         // A snapshot from another server advances this server without a record, so it counts. The
@@ -270,11 +274,8 @@ impl Contents {
         Ok(())
     }
 
-    fn check_doubts(&self, slots: u64) -> Result<(), String> {
-        if slots > MAX_DOUBTS {
-            return Err(format!("too much is lost: it may have voted for any of {slots} slots"));
-        }
-        Ok(())
+    fn check_doubts(&self, slots: u64) -> Result<(), Impossible> {
+        if slots > MAX_DOUBTS { Err(Impossible::Doubts(slots)) } else { Ok(()) }
     }
 
     fn hide(&mut self, from: Slot, to: Slot, at: Position) {

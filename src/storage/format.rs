@@ -19,7 +19,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::Identity;
 use crate::config::Topology;
-use crate::types::{Ballot, NodeId, Origin, Slot};
+use crate::types::{Ballot, NodeId, Origin, Slot, named_enum};
 
 /// The version of all files that this release writes. Version 8 has the layout of version 7, but
 /// its logs and snapshots may contain entries and parts that releases before 0.2.0 do not know.
@@ -29,7 +29,7 @@ pub(super) const OLDEST_VERSION: u32 = 7;
 
 /// Whether this release reads a version. A directory may contain files of several versions. Its
 /// identity has the newest one, so that earlier releases refuse the whole directory.
-pub(super) fn is_readable(version: u32) -> bool {
+fn is_readable(version: u32) -> bool {
     (OLDEST_VERSION..=VERSION).contains(&version)
 }
 
@@ -88,14 +88,10 @@ impl Position {
     }
 }
 
-/// The first bytes of a segment and of the identity file. The checksum covers the rest of the
-/// block, including its zeros.
+/// The header in the block of a segment and of the identity file.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy)]
 #[repr(C)]
 struct BlockHeader {
-    magic: [u8; 8],
-    version: U32,
-    crc: U32,
     cluster_id: U128,
     incarnation: U128,
     accounts: U64,
@@ -110,7 +106,8 @@ struct BlockHeader {
     origin: U16,
 }
 
-/// Offset of the checksummed part of a block. It follows magic, version and checksum.
+/// Offset of the checksummed part of a block. It follows magic, version and checksum, and includes
+/// the zeros behind the header.
 const BLOCK_CHECKED: usize = 16;
 
 /// The reflected polynomial of CRC-32C.
@@ -150,10 +147,35 @@ pub(super) struct Block {
     pub segment_bytes: u64,
 }
 
+/// Why a file does not begin with a valid block.
+#[derive(Debug, thiserror::Error)]
 pub(super) enum BlockError {
+    #[error("no such file of this program: wrong first bytes")]
     Magic,
+    #[error("written in format version {0}, this is {VERSION}")]
     Version(u32),
+    #[error("bad checksum of the file header")]
     Checksum,
+}
+
+/// Returns a block with these first bytes, the present version, a checksum, and `header`.
+pub(super) fn seal_block(magic: [u8; 8], header: &[u8]) -> Vec<u8> {
+    let mut checked = header.to_vec();
+    checked.resize(BLOCK as usize - BLOCK_CHECKED, 0);
+    [&magic[..], &VERSION.to_le_bytes(), &crc32c::crc32c(&checked).to_le_bytes(), &checked].concat()
+}
+
+/// Verifies a block that [`seal_block`] made, and returns its header. The version is checked before
+/// the checksum, because other versions may store that elsewhere.
+pub(super) fn open_block<H: FromBytes>(magic: [u8; 8], block: &[u8]) -> Result<H, BlockError> {
+    let rest = block.strip_prefix(&magic).ok_or(BlockError::Magic)?;
+    let ([version, crc], checked) = <[U32; 2]>::read_from_prefix(rest).map_err(|_| BlockError::Magic)?;
+    match H::read_from_prefix(checked) {
+        Err(_) => Err(BlockError::Magic),
+        _ if !is_readable(version.get()) => Err(BlockError::Version(version.get())),
+        _ if crc.get() != crc32c::crc32c(checked) => Err(BlockError::Checksum),
+        Ok((header, _)) => Ok(header),
+    }
 }
 
 impl Block {
@@ -164,10 +186,7 @@ impl Block {
             Origin::Replacement => 1,
             Origin::Provisional => 2,
         };
-        let mut header = BlockHeader {
-            magic: MAGIC,
-            version: VERSION.into(),
-            crc: 0.into(),
+        let header = BlockHeader {
             cluster_id: cluster_id.into(),
             incarnation: incarnation.into(),
             accounts: topology.accounts.into(),
@@ -179,26 +198,11 @@ impl Block {
             server: server.0.into(),
             origin: origin.into(),
         };
-        let mut bytes = vec![0; BLOCK as usize];
-        bytes[..size_of::<BlockHeader>()].copy_from_slice(header.as_bytes());
-        header.crc = crc32c::crc32c(&bytes[BLOCK_CHECKED..]).into();
-        bytes[..size_of::<BlockHeader>()].copy_from_slice(header.as_bytes());
-        bytes
+        seal_block(MAGIC, header.as_bytes())
     }
 
-    /// Decodes a block. The version is checked before the checksum, because other versions may
-    /// store that elsewhere.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Block, BlockError> {
-        let (h, _) = BlockHeader::read_from_prefix(bytes).map_err(|_| BlockError::Magic)?;
-        if h.magic != MAGIC {
-            return Err(BlockError::Magic);
-        }
-        if !is_readable(h.version.get()) {
-            return Err(BlockError::Version(h.version.get()));
-        }
-        if h.crc.get() != crc32c::crc32c(&bytes[BLOCK_CHECKED..]) {
-            return Err(BlockError::Checksum);
-        }
+        let h: BlockHeader = open_block(MAGIC, bytes)?;
         let topology = Topology {
             clusters: h.clusters.get(),
             servers_per_cluster: h.servers_per_cluster.get(),
@@ -242,39 +246,28 @@ impl Block {
     }
 }
 
-/// Kind of a record: those of [`crate::types::Record`], and *End*.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u8)]
-pub(super) enum Kind {
-    Promise = 1,
-    Accept = 2,
-    Learn = 3,
-    Decided = 4,
-    /// The last record of a segment. The group continues at the start of the next one.
-    End = 5,
-    /// A list of committed transactions. Its slot is the last of the run. The fields of the ballot
-    /// hold the first slot and the number of parts that follow.
-    History = 6,
-    /// Earlier votes for slots above this record's slot no longer matter, including lost ones.
-    Vouch = 7,
+named_enum! {
+    /// Kind of a record: those of [`crate::types::Record`], and *End*.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    #[repr(u8)]
+    pub(super) enum Kind {
+        Promise = 1 => "promise",
+        Accept = 2 => "accept",
+        Learn = 3 => "learn",
+        Decided = 4 => "decided",
+        /// The last record of a segment. The group continues at the start of the next one.
+        End = 5 => "end",
+        /// A list of committed transactions. Its slot is the last of the run. The fields of the ballot
+        /// hold the first slot and the number of parts that follow.
+        History = 6 => "history",
+        /// Earlier votes for slots above this record's slot no longer matter, including lost ones.
+        Vouch = 7 => "vouch",
+    }
 }
 
 impl Kind {
     pub(crate) fn from_code(code: u8) -> Option<Kind> {
-        use Kind::*;
-        [Promise, Accept, Learn, Decided, End, History, Vouch].into_iter().find(|kind| *kind as u8 == code)
-    }
-
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Kind::Promise => "promise",
-            Kind::Accept => "accept",
-            Kind::Learn => "learn",
-            Kind::Decided => "decided",
-            Kind::End => "end",
-            Kind::History => "history",
-            Kind::Vouch => "vouch",
-        }
+        Kind::ALL.into_iter().find(|kind| *kind as u8 == code)
     }
 
     /// Whether the record holds the value of a slot.

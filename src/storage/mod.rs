@@ -30,7 +30,6 @@
 //! Deliberately absent: clocks, because the simulator runs this code and callers measure; and
 //! threads.
 
-use std::fmt;
 use std::io;
 
 use crate::config::Topology;
@@ -125,68 +124,49 @@ pub struct Recovered {
 
 /// Why a directory cannot be used. Each message is one line with the file, the problem and the
 /// remedy.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// The operating system reported an error.
+    #[error("{}; {}", self.what(), remedy(.source))]
     Io { file: String, doing: &'static str, source: io::Error },
     /// The directory was never formatted, or the formatting was interrupted.
+    #[error(
+        "identity: missing, this directory was never formatted; if the bank is new, format it once, with \
+         bank node --format; if it stands for one that was lost, with bank node --rejoin"
+    )]
     NotFormatted,
     /// The directory already holds a log or parts of one. Such a directory is never formatted.
+    #[error("{file}: already here, and formatting would destroy a log; choose an empty directory")]
     AlreadyFormatted { file: String },
     /// The parameters do not allow a log.
+    #[error("{0}")]
     Unusable(String),
     /// A version of the format that this release does not read.
+    #[error(
+        "{file}: written in format version {found}, release {} reads versions {OLDEST_VERSION} to {VERSION}; \
+         use a release that reads version {found}",
+        env!("CARGO_PKG_VERSION")
+    )]
     WrongVersion { file: String, found: u32 },
     /// The directory belongs to another server or bank. `field` names the difference.
+    #[error(
+        "{file}: belongs to {field} {found}, but this server was started for {field} {expected}; use the \
+         directory or the configuration that fits"
+    )]
     WrongIdentity { file: String, field: &'static str, found: String, expected: String },
     /// S2: the content is not what was written.
+    #[error(
+        "{}; keep this directory for inspection and do not start from it; bank node --rejoin starts the \
+         server from an empty one",
+        self.what()
+    )]
     Damaged { file: String, offset: Option<u64>, what: String },
 }
 
-impl fmt::Display for StorageError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            StorageError::Io { source, .. } => {
-                let todo = match source.kind() {
-                    io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                        "the disk is full, free some space and start again"
-                    }
-                    _ => "check the disk and the directory's permissions",
-                };
-                write!(f, "{}; {todo}", self.what())
-            }
-            StorageError::NotFormatted => {
-                write!(
-                    f,
-                    "identity: missing, this directory was never formatted; if the bank is new, format it once, with \
-                     bank node --format; if it stands for one that was lost, with bank node --rejoin"
-                )
-            }
-            StorageError::AlreadyFormatted { file } => write!(
-                f,
-                "{file}: already here, and formatting would destroy a log; choose an empty directory"
-            ),
-            StorageError::Unusable(what) => f.write_str(what),
-            StorageError::WrongVersion { file, found } => write!(
-                f,
-                "{file}: written in format version {found}, release {} reads versions {OLDEST_VERSION} to {VERSION}; \
-                 use a release that reads version {found}",
-                env!("CARGO_PKG_VERSION")
-            ),
-            StorageError::WrongIdentity { file, field, found, expected } => write!(
-                f,
-                "{file}: belongs to {field} {found}, but this server was started for {field} {expected}; use the \
-                 directory or the configuration that fits"
-            ),
-            StorageError::Damaged { .. } => {
-                write!(
-                    f,
-                    "{}; keep this directory for inspection and do not start from it; bank node --rejoin starts the \
-                     server from an empty one",
-                    self.what()
-                )
-            }
-        }
+fn remedy(error: &io::Error) -> &'static str {
+    match wal::is_full(error) {
+        true => "the disk is full, free some space and start again",
+        false => "check the disk and the directory's permissions",
     }
 }
 
@@ -200,15 +180,6 @@ impl StorageError {
             StorageError::Damaged { file, offset: None, what } => format!("{file}: damaged (S2): {what}"),
             StorageError::Io { file, doing, source } => format!("{file}: cannot {doing}: {source}"),
             other => other.to_string(),
-        }
-    }
-}
-
-impl std::error::Error for StorageError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            StorageError::Io { source, .. } => Some(source),
-            _ => None,
         }
     }
 }

@@ -23,12 +23,8 @@ use super::{Expected, Identity, Recovered, StorageError};
 use crate::config::Topology;
 use crate::types::{Ballot, Loss, Slot, Value, Vote};
 
-pub(super) fn damaged_file(
-    file: &str,
-    offset: impl Into<Option<u64>>,
-    what: impl Into<String>,
-) -> StorageError {
-    StorageError::Damaged { file: file.to_string(), offset: offset.into(), what: what.into() }
+pub(super) fn damaged_file(file: &str, offset: impl Into<Option<u64>>, what: impl ToString) -> StorageError {
+    StorageError::Damaged { file: file.to_string(), offset: offset.into(), what: what.to_string() }
 }
 
 impl<D: Disk> Wal<D> {
@@ -52,11 +48,8 @@ impl<D: Disk> Wal<D> {
         let newest = snapshots.last().copied();
         let found = read_sync_point(&disk, identity.incarnation)?;
         if found.lost && !damaged.is_empty() {
-            return Err(damaged_file(
-                SYNC_POINT,
-                found.faults.first().and_then(|fault| fault.offset),
-                UNPROVED,
-            ));
+            let offset = found.faults.first().and_then(|fault| fault.offset);
+            return Err(damaged_file(SYNC_POINT, offset, UNPROVED));
         }
         let mut jump = found.sync_point.jump;
         if let Some(newest) = newest.filter(|newest| newest.foreign && newest.info.slot > jump.slot) {
@@ -208,8 +201,7 @@ pub(super) fn check_names(names: &[String]) -> Result<(u32, u32), StorageError> 
     if !has(SYNC_POINT) && !has(SPARE) {
         return Err(damaged_file(SYNC_POINT, None, "missing: what the log must hold cannot be proved"));
     }
-    let (first, last) = gapless(numbers).unwrap_or(1..=1).into_inner();
-    Ok((first, last))
+    Ok(gapless(numbers).unwrap_or(1..=1).into_inner())
 }
 
 /// Returns the gapless run that ends with the highest number.
@@ -220,22 +212,16 @@ pub(super) fn gapless(mut numbers: Vec<u32>) -> Option<RangeInclusive<u32>> {
     Some(last + 1 - run as u32..=last)
 }
 
-/// Reports a file whose start cannot be read as damaged.
-fn unreadable(name: &str) -> impl Fn(std::io::Error) -> StorageError {
-    move |e| damaged_file(name, 0, format!("cannot read: {e}"))
-}
-
 pub(super) fn read_block<F: DiskFile>(file: &F, name: &str) -> Result<Block, StorageError> {
     let len = file.len().map_err(io_error(name, "read"))?;
     if len < BLOCK {
         return Err(damaged_file(name, len, "file is too short"));
     }
     let mut bytes = vec![0; BLOCK as usize];
-    file.read_at(&mut bytes, 0).map_err(unreadable(name))?;
+    file.read_at(&mut bytes, 0).map_err(|e| damaged_file(name, 0, format!("cannot read: {e}")))?;
     Block::decode(&bytes).map_err(|e| match e {
-        BlockError::Magic => damaged_file(name, 0, "no such file of this program: wrong first bytes"),
         BlockError::Version(found) => StorageError::WrongVersion { file: name.to_string(), found },
-        BlockError::Checksum => damaged_file(name, 0, "bad checksum of the file header"),
+        other => damaged_file(name, 0, other),
     })
 }
 
@@ -270,17 +256,15 @@ fn expect<D: Disk>(disk: &D, expected: Expected) -> Result<FoundIdentity, Storag
     if let Some(expected) = expected.cluster_id.filter(|expected| *expected != cluster_id) {
         return wrong("cluster id", format!("{cluster_id:032x}"), format!("{expected:032x}"));
     }
-    let Topology { clusters, servers_per_cluster, accounts, initial_balance } = expected.topology;
-    for (field, found, expected) in [
-        ("a topology with clusters", u64::from(found.clusters), u64::from(clusters)),
-        (
-            "a topology with servers per cluster",
-            u64::from(found.servers_per_cluster),
-            u64::from(servers_per_cluster),
-        ),
-        ("a topology with accounts", found.accounts, accounts),
-        ("a topology with initial balance", found.initial_balance, initial_balance),
-    ] {
+    let numbers =
+        |of: Topology| [of.clusters.into(), of.servers_per_cluster.into(), of.accounts, of.initial_balance];
+    let fields = [
+        "a topology with clusters",
+        "a topology with servers per cluster",
+        "a topology with accounts",
+        "a topology with initial balance",
+    ];
+    for ((field, found), expected) in fields.into_iter().zip(numbers(found)).zip(numbers(expected.topology)) {
         if found != expected {
             return wrong(field, found.to_string(), expected.to_string());
         }

@@ -113,9 +113,8 @@ impl<D: Disk> Wal<D> {
         match writing.step(&self.disk, &self.identity, self.contents.promised) {
             Ok(None) => Ok(true),
             Ok(Some(snapshot)) => {
-                let foreign = writing.foreign;
                 self.writing = None;
-                self.retire(snapshot, foreign).map_err(|e| {
+                self.retire(snapshot).map_err(|e| {
                     self.poison(format!("{}: retiring the log before it", snapshot::name(slot)), e)
                 })?;
                 Ok(true)
@@ -128,8 +127,8 @@ impl<D: Disk> Wal<D> {
 
     /// Handles a finished snapshot: removes the oldest snapshot if there are more than two, and
     /// retires the log that neither recovery nor the audit needs.
-    fn retire(&mut self, snapshot: Snapshot, foreign: bool) -> io::Result<()> {
-        if foreign {
+    fn retire(&mut self, snapshot: Snapshot) -> io::Result<()> {
+        if snapshot.foreign {
             // The log does not lead from the older snapshots to this one. If this one is lost, the
             // server must notice. The sync point therefore names it before anybody learns that the
             // server has reached it (P1).
@@ -152,7 +151,7 @@ impl<D: Disk> Wal<D> {
         // Makes the removal durable before the log behind the removed snapshots goes.
         self.disk.sync_dir()?;
         let kept = &self.snapshots.kept;
-        if foreign || kept.len() >= 2 {
+        if snapshot.foreign || kept.len() >= 2 {
             let Snapshot { info, start, .. } = kept[0];
             self.contents.forget(info.slot);
             self.retire_segments(start.at.segment)?;

@@ -146,11 +146,8 @@ impl<'a, D: Disk> Scan<'a, D> {
                 // S1: the lost slot of the sync point may have named one more group, and a promise
                 // in it (S3).
                 None if self.sync_point_lost && self.group <= self.sync_point.group => {
-                    return Err(damaged_file(
-                        SYNC_POINT,
-                        (self.sync_point.group + 1) % 2 * SLOT_BYTES,
-                        UNPROVED,
-                    ));
+                    let offset = (self.sync_point.group + 1) % 2 * SLOT_BYTES;
+                    return Err(damaged_file(SYNC_POINT, offset, UNPROVED));
                 }
                 // If only this function has skipped to this place, no segment was ever created
                 // there.
@@ -350,11 +347,8 @@ impl<'a, D: Disk> Scan<'a, D> {
         // After a loss of records, the sync point may have a promise that the log lacks.
         let promise = promised == self.contents.promised || !self.faults.is_empty();
         if group == self.group && (end != self.end || !promise) {
-            return Err(damaged_file(
-                SYNC_POINT,
-                group % 2 * SLOT_BYTES,
-                format!("says otherwise than the log how group {group} ends"),
-            ));
+            let what = format!("says otherwise than the log how group {group} ends");
+            return Err(damaged_file(SYNC_POINT, group % 2 * SLOT_BYTES, what));
         }
         Ok(())
     }
@@ -395,11 +389,8 @@ impl<'a, D: Disk> Scan<'a, D> {
         if !self.broken.contains(&stop.at.segment) {
             self.fault(stop.at, stop.why);
         }
-        let (next, group) = match later {
-            Some((next, group)) => (next, group),
-            // Everything up to the end that the sync point names is lost.
-            None => (self.sync_point.end, self.sync_point.group + 1),
-        };
+        // Without a later record, everything up to the end that the sync point names is lost.
+        let (next, group) = later.unwrap_or((self.sync_point.end, self.sync_point.group + 1));
         if next <= stop.at {
             return Err(damaged_file(&segment_name(stop.at.segment), stop.at.offset, stop.why));
         }

@@ -17,7 +17,8 @@ use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::disk::{Disk, DiskFile};
-use super::format::{BLOCK, Position, VERSION, is_readable};
+use super::format::{BLOCK, Position, open_block, seal_block};
+use super::recover::damaged_file;
 use super::wal::{final_error, io_error, sync};
 use super::{Identity, StorageError};
 use crate::types::{Ballot, Slot, SnapshotInfo};
@@ -98,9 +99,6 @@ pub(super) struct Snapshot {
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy)]
 #[repr(C)]
 struct Header {
-    magic: [u8; 8],
-    version: U32,
-    crc: U32,
     cluster_id: U128,
     incarnation: U128,
     slot: U64,
@@ -118,15 +116,9 @@ struct Header {
     foreign: U16,
 }
 
-/// Offset of the checksummed part of the block. It follows magic, version and checksum.
-const CHECKED: usize = 16;
-
 impl Snapshot {
     fn encode(&self, identity: &Identity) -> Vec<u8> {
-        let mut header = Header {
-            magic: MAGIC,
-            version: VERSION.into(),
-            crc: 0.into(),
+        let header = Header {
             cluster_id: identity.cluster_id.into(),
             incarnation: identity.incarnation.into(),
             slot: self.info.slot.0.into(),
@@ -142,31 +134,19 @@ impl Snapshot {
             server: identity.server.0.into(),
             foreign: u16::from(self.foreign).into(),
         };
-        let mut block = vec![0; BLOCK as usize];
-        block[..size_of::<Header>()].copy_from_slice(header.as_bytes());
-        header.crc = crc32c::crc32c(&block[CHECKED..]).into();
-        block[..size_of::<Header>()].copy_from_slice(header.as_bytes());
-        block
+        seal_block(MAGIC, header.as_bytes())
     }
 
-    fn decode(block: &[u8], slot: Slot, identity: &Identity) -> Result<Snapshot, String> {
-        let (h, _) = Header::read_from_prefix(block).map_err(|_| "it is too short")?;
-        if h.magic != MAGIC {
-            return Err("no such file of this program: wrong first bytes".into());
-        }
-        if !is_readable(h.version.get()) {
-            return Err(format!("written in format version {}, this is {VERSION}", h.version));
-        }
-        if h.crc.get() != crc32c::crc32c(&block[CHECKED..]) {
-            return Err("bad checksum of the file header".into());
-        }
+    fn decode(block: &[u8], slot: Slot, identity: &Identity) -> Result<Snapshot, StorageError> {
+        let damaged = |what: &dyn ToString| damaged_file(&name(slot), 0, what.to_string());
+        let h: Header = open_block(MAGIC, block).map_err(|e| damaged(&e))?;
         let whose = (h.cluster_id.get(), h.incarnation.get(), h.server.get());
         if whose != (identity.cluster_id, identity.incarnation, identity.server.0) || h.slot.get() != slot.0 {
-            return Err("header of another directory or slot".into());
+            return Err(damaged(&"header of another directory or slot"));
         }
         let piece_bytes = h.piece_bytes.get();
         if piece_bytes == 0 || piece_bytes > MAX_PIECE || !piece_bytes.is_multiple_of(8) {
-            return Err(format!("impossible pieces of {piece_bytes} bytes"));
+            return Err(damaged(&format!("impossible pieces of {piece_bytes} bytes")));
         }
         let info = SnapshotInfo { slot, digest: h.digest.get(), bytes: h.bytes.get(), piece_bytes };
         let at = Position { segment: h.start_segment.get(), offset: h.start_offset.get() };
@@ -208,11 +188,9 @@ impl Snapshot {
     fn damage_of<F: DiskFile>(&self, file: &F, n: u64) -> Option<StorageError> {
         let (file_name, e) = (name(self.info.slot), self.read_piece_of(file, n).err()?);
         Some(match e.kind() {
-            io::ErrorKind::InvalidData => StorageError::Damaged {
-                file: file_name,
-                offset: Some(self.place(n)),
-                what: format!("bad checksum of piece {n}"),
-            },
+            io::ErrorKind::InvalidData => {
+                damaged_file(&file_name, self.place(n), format!("bad checksum of piece {n}"))
+            }
             _ => io_error(&file_name, "read")(e),
         })
     }
@@ -246,26 +224,25 @@ pub(super) fn open<D: Disk>(
     whole: bool,
 ) -> Result<Snapshot, StorageError> {
     let name = name(slot);
-    let damaged =
-        |offset: u64, what: String| StorageError::Damaged { file: name.clone(), offset: Some(offset), what };
     let file = disk.open(&name).map_err(io_error(&name, "open"))?;
     let len = file.len().map_err(io_error(&name, "read"))?;
     if len < BLOCK {
-        return Err(damaged(len, "file is too short".into()));
+        return Err(damaged_file(&name, len, "file is too short"));
     }
     let mut block = vec![0; BLOCK as usize];
     file.read_at(&mut block, 0).map_err(io_error(&name, "read"))?;
-    let snapshot = Snapshot::decode(&block, slot, identity).map_err(|what| damaged(0, what))?;
+    let snapshot = Snapshot::decode(&block, slot, identity)?;
     let pieces = snapshot.info.pieces().saturating_mul(PIECE_HEADER);
     let expected = BLOCK.saturating_add(pieces).saturating_add(snapshot.info.bytes);
     if len != expected {
-        return Err(damaged(len.min(expected), format!("{len} bytes long instead of {expected}")));
+        return Err(damaged_file(
+            &name,
+            len.min(expected),
+            format!("{len} bytes long instead of {expected}"),
+        ));
     }
     let verified = if whole { snapshot.info.pieces() } else { 0 };
-    match (0..verified).find_map(|n| snapshot.damage_of(&file, n)) {
-        Some(e) => Err(e),
-        None => Ok(snapshot),
-    }
+    (0..verified).find_map(|n| snapshot.damage_of(&file, n)).map_or(Ok(snapshot), Err)
 }
 
 /// A snapshot that is being written.
@@ -277,8 +254,8 @@ pub(super) struct Writing<F> {
     next: u64,
     unsynced: u64,
     file: Option<F>,
-    /// Whether another server sent the state. Older snapshots and the log do not lead up to it.
-    pub foreign: bool,
+    /// See [`Snapshot::foreign`].
+    foreign: bool,
 }
 
 impl<F: DiskFile> Writing<F> {
@@ -307,10 +284,8 @@ impl<F: DiskFile> Writing<F> {
         };
         if self.next < snapshot.info.pieces() {
             let piece = self.source.piece(self.next)?;
-            let mut bytes = Vec::with_capacity(PIECE_HEADER as usize + piece.len());
-            bytes.extend_from_slice(&crc32c::crc32c(&piece).to_le_bytes());
-            bytes.extend_from_slice(&(piece.len() as u32).to_le_bytes());
-            bytes.extend_from_slice(&piece);
+            let header = [crc32c::crc32c(&piece), piece.len() as u32].map(U32::new);
+            let bytes = [header.as_bytes(), &piece].concat();
             file.write_at(&bytes, snapshot.place(self.next))?;
             self.next += 1;
             self.unsynced += bytes.len() as u64;
