@@ -188,8 +188,7 @@ impl<'de> Deserialize<'de> for Latencies {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Latencies, D::Error> {
         let mut latencies = Latencies::default();
         for (value, count) in Vec::<(u64, u64)>::deserialize(deserializer)? {
-            let value = value.clamp(1, Latencies::MAX_US);
-            latencies.histogram_mut().record_n(value, count).expect("a histogram that grows holds any u64");
+            latencies.record_many(Duration::from_micros(value), count);
         }
         Ok(latencies)
     }
@@ -255,18 +254,6 @@ impl Counts {
         let mine = Reason::ALL.iter().map(|reason| reason.name()).zip(self.aborted);
         mine.chain([("other-shard", self.aborted_elsewhere)])
     }
-
-    /// Adds the counts of `other`.
-    pub fn add(&mut self, other: &Counts) {
-        self.committed += other.committed;
-        self.aborted.iter_mut().zip(other.aborted).for_each(|(mine, theirs)| *mine += theirs);
-        self.aborted_elsewhere += other.aborted_elsewhere;
-        self.elections_won += other.elections_won;
-        self.leadership_losses += other.leadership_losses;
-        self.digest_mismatches += other.digest_mismatches;
-        self.values_rewritten += other.values_rewritten;
-        self.snapshots_installed += other.snapshots_installed;
-    }
 }
 
 impl ServerMetrics {
@@ -324,21 +311,17 @@ mod tests {
 
     #[test]
     fn counts_add_up_by_reason() {
-        let (mut all, mut turn) = (Counts { committed: 1, ..Counts::default() }, Counts::default());
-        Reason::ALL.into_iter().for_each(|reason| turn.abort(Some(reason)));
-        turn.abort(Some(Reason::InsufficientBalance));
-        turn.abort(None);
-        turn.elections_won = 1;
-        all.add(&turn);
-        all.add(&turn);
+        let mut all = Counts::default();
+        Reason::ALL.into_iter().for_each(|reason| all.abort(Some(reason)));
+        all.abort(Some(Reason::InsufficientBalance));
+        all.abort(None);
         let aborted: Vec<(&str, u64)> = all.aborted().collect();
         assert_eq!(aborted.len(), Reason::ALL.len() + 1);
         assert_eq!(
             aborted[6..],
-            [("insufficient-balance", 4), ("id-reused", 2), ("no-session", 2), ("other-shard", 2)]
+            [("insufficient-balance", 2), ("id-reused", 1), ("no-session", 1), ("other-shard", 1)]
         );
-        assert!(aborted[..6].iter().all(|(_, count)| *count == 2));
-        assert_eq!((all.committed, all.elections_won), (1, 2));
+        assert!(aborted[..6].iter().all(|(_, count)| *count == 1));
     }
 
     #[test]

@@ -431,7 +431,7 @@ fn a_peer_that_closes_half_way_through_a_frame_is_an_end_with_unfinished_bytes()
         driver.wait_with(&mut connection);
     }
     assert_eq!(got, [(1, pattern(10))]);
-    assert_eq!(connection.unfinished_bytes(), HEADER_BYTES + 1 + 400);
+    assert_eq!(connection.pending().len(), HEADER_BYTES + 1 + 400);
     assert_eq!(connection.fill().expect("still at its end"), ReadStatus::Eof);
 }
 
@@ -479,7 +479,7 @@ fn one_call_reads_a_budget_and_the_buffer_stays_bounded() {
             driver.wait();
         }
     }
-    assert!(connection.unfinished_bytes() <= 150_000 + HEADER_BYTES + READ_BYTES);
+    assert!(connection.pending().len() <= 150_000 + HEADER_BYTES + READ_BYTES);
     let mut got = Vec::new();
     while got.len() < 20 {
         drain(&mut connection, &mut got);
@@ -497,7 +497,7 @@ fn garbage_ends_a_connection_with_an_error_that_says_why() {
     let mut driver = Driver::new();
     let (mut connection, mut peer) = with_raw_peer(&mut driver, LIMITS);
     peer.write_all(b"GET / HTTP/1.1\r\nHost: bank\r\n\r\n").expect("sent");
-    while connection.unfinished_bytes() == 0 {
+    while connection.pending().is_empty() {
         driver.wait();
         connection.fill().expect("readable");
     }

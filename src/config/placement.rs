@@ -3,11 +3,10 @@
 //! The *first* accounts, with which a bank begins, are cut into one range per shard. The *later*
 //! ones, which `bank grow` adds, go to the shards in turn, a block at a time. No account moves.
 
-use std::fmt;
 use std::ops::RangeInclusive;
 
 use super::Topology;
-use crate::types::{AccountId, ShardId, Transfer};
+use crate::types::{AccountId, ShardId, Transfer, named_enum};
 
 /// Answers in which shard an account lives.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -89,11 +88,13 @@ impl Placement {
     }
 }
 
-/// Whether a transfer involves one shard or two.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Scope {
-    IntraShard,
-    CrossShard,
+named_enum! {
+    /// Whether a transfer involves one shard or two.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+    pub enum Scope {
+        IntraShard => "intra-shard",
+        CrossShard => "cross-shard",
+    }
 }
 
 impl Scope {
@@ -109,20 +110,6 @@ impl Scope {
 
     fn between((from, to): (ShardId, ShardId)) -> Scope {
         if from == to { Scope::IntraShard } else { Scope::CrossShard }
-    }
-
-    /// The spelling used in tables and JSON.
-    pub fn name(self) -> &'static str {
-        match self {
-            Scope::IntraShard => "intra-shard",
-            Scope::CrossShard => "cross-shard",
-        }
-    }
-}
-
-impl fmt::Display for Scope {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

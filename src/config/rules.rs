@@ -1,10 +1,11 @@
 //! The rules by which a shard applies its log. They are part of the shard's state: its log changes
 //! them, so all servers follow the same rules at the same slot (P4).
 
-use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+
+use crate::types::named_enum;
 
 /// The highest level of rules that this release knows.
 ///
@@ -27,39 +28,29 @@ pub(crate) const GROWTH: u32 = 3;
 /// The first level at which no answer rests on an undecided transaction with the same key.
 pub(crate) const DECIDED_KEYS: u32 = 4;
 
-/// How an undecided transaction affects other transactions on its account (T5).
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Locks {
-    /// No other transaction may use the account: two-phase locking as in a textbook.
-    Exclusive,
-    /// Others may use the account as long as its available balance allows it.
-    #[default]
-    Shared,
-}
-
-impl Locks {
-    pub fn name(self) -> &'static str {
-        match self {
-            Locks::Exclusive => "exclusive",
-            Locks::Shared => "shared",
-        }
+named_enum! {
+    /// How an undecided transaction affects other transactions on its account (T5).
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum Locks {
+        /// No other transaction may use the account: two-phase locking as in a textbook.
+        Exclusive => "exclusive",
+        /// Others may use the account as long as its available balance allows it.
+        #[default]
+        Shared => "shared",
     }
 }
 
-impl fmt::Display for Locks {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
+/// A text that names no kind of [`Locks`].
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("must be \"shared\" or \"exclusive\", not {0:?}")]
+pub struct UnknownLocks(String);
 
 impl FromStr for Locks {
-    type Err = String;
+    type Err = UnknownLocks;
 
-    fn from_str(text: &str) -> Result<Locks, String> {
-        let all = [Locks::Exclusive, Locks::Shared];
-        let found = all.into_iter().find(|locks| locks.name().eq_ignore_ascii_case(text.trim()));
-        found.ok_or_else(|| format!("must be \"shared\" or \"exclusive\", not {text:?}"))
+    fn from_str(text: &str) -> Result<Locks, UnknownLocks> {
+        Locks::from_name(text).ok_or_else(|| UnknownLocks(text.into()))
     }
 }
 

@@ -71,6 +71,12 @@ impl Sample {
         let (uptime, decisions) = (status.uptime, metrics.led_durations);
         Sample { uptime, counts: metrics.counts, transfers, decisions, tally }
     }
+
+    /// This shard's part in the committed transactions, in halves. Release 0.2.0 counts a
+    /// transaction across shards as a whole one in each of them.
+    pub(crate) fn half_commits(&self) -> u64 {
+        self.tally.map_or(2 * self.counts.committed, |tally| tally.half_commits)
+    }
 }
 
 impl Samples {
@@ -93,11 +99,8 @@ impl Samples {
 
     /// The samples that were taken after this uptime.
     pub(crate) fn after(&self, uptime: Option<Duration>) -> Vec<Sample> {
-        self.ring
-            .iter()
-            .filter(|sample| uptime.is_none_or(|uptime| sample.uptime > uptime))
-            .copied()
-            .collect()
+        let is_new = |sample: &&Sample| uptime.is_none_or(|uptime| sample.uptime > uptime);
+        self.ring.iter().filter(is_new).copied().collect()
     }
 }
 

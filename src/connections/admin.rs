@@ -20,19 +20,14 @@ const STATUS_PATIENCE: Duration = Duration::from_secs(5);
 const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Why an order failed. An order to an unreachable server may still have been carried out.
-#[derive(Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum AskError {
     /// No server answers, or the connection broke. The server may be down.
+    #[error("{0}")]
     Unreachable(String),
     /// The server answered and refused.
+    #[error("{0}")]
     Refused(String),
-}
-
-impl fmt::Display for AskError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (AskError::Unreachable(what) | AskError::Refused(what)) = self;
-        f.write_str(what)
-    }
 }
 
 impl From<AskError> for String {

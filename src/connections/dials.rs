@@ -87,14 +87,6 @@ impl Conns {
         dial.waits = None;
         dial.retry_at = now + (REDIAL_PAUSE * (1 << dial.failures)).min(LONGEST_REDIAL_PAUSE);
         dial.failures = (dial.failures + 1).min(8);
-        let found = match found {
-            Ok(found) => dial.next_of(&found),
-            Err(e) => {
-                log::debug!("cannot dial {server}: {e}");
-                dial.reach.ended(now, false, &e.to_string());
-                return None;
-            }
-        };
         let limits = match opener {
             Opener::Peer { .. } => {
                 Limits { frame_bytes: GREETING.frame_bytes, send_bytes: limits::PEER_BUFFER_BYTES }
@@ -102,18 +94,15 @@ impl Conns {
             _ => Limits { frame_bytes: limits::CLIENT_FRAME_BYTES, send_bytes: limits::CLIENT_BUFFER_BYTES },
         };
         let security = address.security().filter(|security| security.is_required() || !dial.is_plain);
-        let connection = match security {
-            Some(security) => Connection::connect_encrypted(found, limits, security, server),
-            None => Connection::connect(found, limits),
+        let connected = found.map(|found| dial.next_of(&found)).and_then(|found| match security {
+            Some(security) => Ok((Connection::connect_encrypted(found, limits, security, server)?, found)),
+            None => Ok((Connection::connect(found, limits)?, found)),
+        });
+        let failed = |e: &std::io::Error| {
+            log::debug!("cannot dial {server} at {address}: {e}");
+            dial.reach.ended(now, false, &e.to_string());
         };
-        let connection = match connection {
-            Ok(connection) => connection,
-            Err(e) => {
-                log::debug!("cannot dial {server} at {address} ({found}): {e}");
-                dial.reach.ended(now, false, &e.to_string());
-                return None;
-            }
-        };
+        let (connection, found) = connected.inspect_err(failed).ok()?;
         let token = self.insert(connection, Role::Dialled(server), found, Audience::Anybody)?;
         let dial = self.dials.entry(server).or_default();
         (dial.token, dial.unheard) = (Some(token), None);

@@ -5,84 +5,55 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::NodeId;
+use crate::types::{NodeId, named_enum};
 
-/// How much a finding matters.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub enum Severity {
-    /// Something does not work as it should. `bank status` exits with 1.
-    Fault,
-    /// Something will stop working unless an operator acts.
-    Warning,
-    /// Nothing has to be done.
-    Note,
-}
-
-impl Severity {
-    pub fn name(self) -> &'static str {
-        match self {
-            Severity::Fault => "fault",
-            Severity::Warning => "warning",
-            Severity::Note => "note",
-        }
+named_enum! {
+    /// How much a finding matters.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+    pub enum Severity {
+        /// Something does not work as it should. `bank status` exits with 1.
+        Fault => "fault",
+        /// Something will stop working unless an operator acts.
+        Warning => "warning",
+        /// Nothing has to be done.
+        Note => "note",
     }
 }
 
-/// The kinds of findings that this release reports.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
-    /// Another server refuses this one's connections.
-    Refused,
-    /// This server cannot connect to another one.
-    Unreachable,
-    /// This server cannot connect to its leader, or to a majority of its cluster.
-    Isolated,
-    /// Servers of one cluster have different states after the same slot (P4).
-    StatesDiffer,
-    DiskFull,
-    /// The shard remembers as many keys as it may.
-    KeysFull,
-    /// `users.toml` or a certificate has changed and is not in force.
-    FileRefused,
-    /// This server's certificate or an authority is near its end.
-    CertificateExpires,
-    /// This server continued from a snapshot of another one, so its log lacks transactions.
-    ShortHistory,
-    /// This server's directory is older than others remember it, or of another founding (S4).
-    DiskFromThePast,
-    /// This server's shard has lost what it had decided (S4).
-    ShardFromThePast,
+named_enum! {
+    /// The kinds of findings that this release reports. Their names never change.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum Kind {
+        /// Another server refuses this one's connections.
+        Refused => "refused",
+        /// This server cannot connect to another one.
+        Unreachable => "unreachable",
+        /// This server cannot connect to its leader, or to a majority of its cluster.
+        Isolated => "isolated",
+        /// Servers of one cluster have different states after the same slot (P4).
+        StatesDiffer => "states-differ",
+        DiskFull => "disk-full",
+        /// The shard remembers as many keys as it may.
+        KeysFull => "keys-full",
+        /// `users.toml` or a certificate has changed and is not in force.
+        FileRefused => "file-refused",
+        /// This server's certificate or an authority is near its end.
+        CertificateExpires => "certificate-expires",
+        /// This server continued from a snapshot of another one, so its log lacks transactions.
+        ShortHistory => "short-history",
+        /// This server's directory is older than others remember it, or of another founding (S4).
+        DiskFromThePast => "disk-from-the-past",
+        /// This server's shard has lost what it had decided (S4).
+        ShardFromThePast => "shard-from-the-past",
+    }
 }
 
 impl Kind {
-    pub const ALL: &[Kind] = &[
-        Kind::Refused,
-        Kind::Unreachable,
-        Kind::Isolated,
-        Kind::StatesDiffer,
-        Kind::DiskFull,
-        Kind::KeysFull,
-        Kind::FileRefused,
-        Kind::CertificateExpires,
-        Kind::ShortHistory,
-        Kind::DiskFromThePast,
-        Kind::ShardFromThePast,
-    ];
-
-    /// The name, which never changes, and the severity.
-    pub fn describe(self) -> (&'static str, Severity) {
+    pub fn severity(self) -> Severity {
         match self {
-            Kind::Refused => ("refused", Severity::Fault),
-            Kind::Unreachable => ("unreachable", Severity::Fault),
-            Kind::Isolated => ("isolated", Severity::Fault),
-            Kind::StatesDiffer => ("states-differ", Severity::Fault),
-            Kind::DiskFull => ("disk-full", Severity::Fault),
-            Kind::KeysFull => ("keys-full", Severity::Fault),
-            Kind::FileRefused => ("file-refused", Severity::Fault),
-            Kind::CertificateExpires => ("certificate-expires", Severity::Warning),
-            Kind::ShortHistory => ("short-history", Severity::Note),
-            Kind::DiskFromThePast => ("disk-from-the-past", Severity::Fault),
-            Kind::ShardFromThePast => ("shard-from-the-past", Severity::Fault),
+            Kind::CertificateExpires => Severity::Warning,
+            Kind::ShortHistory => Severity::Note,
+            _ => Severity::Fault,
         }
     }
 }
@@ -104,7 +75,7 @@ pub struct Finding {
 
 impl Finding {
     pub fn new(kind: Kind, text: impl Into<String>) -> Finding {
-        let (name, severity) = kind.describe();
+        let (name, severity) = (kind.name(), kind.severity());
         Finding { kind: name.into(), severity, text: text.into(), about: None, is_unready: false }
     }
 
@@ -119,6 +90,6 @@ impl Finding {
     }
 
     pub fn is(&self, kind: Kind) -> bool {
-        self.kind == kind.describe().0
+        self.kind == kind.name()
     }
 }

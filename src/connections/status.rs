@@ -1,7 +1,6 @@
 //! The status that a server publishes once per turn, under a lock that no thread holds across a
 //! system call.
 
-use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -9,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::connections::findings::Finding;
 use crate::metrics::{Latencies, ServerMetrics};
 use crate::resp::ErrorCounts;
-use crate::types::{Ballot, NodeId, Slot};
+use crate::types::{Ballot, NodeId, Slot, named_enum};
 
 /// A server at the end of its last turn.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub struct Status {
     pub server: NodeId,
     /// How long the process had been running, by its own clock. Zero before the first turn.
@@ -98,41 +97,7 @@ pub struct Won {
 
 impl Status {
     pub fn new(server: NodeId) -> Status {
-        Status {
-            server,
-            uptime: Duration::ZERO,
-            role: Role::default(),
-            leader: None,
-            led_until: Duration::ZERO,
-            awaited: Vec::new(),
-            failed: false,
-            repairing: false,
-            disputed: false,
-            ballot: Ballot::ZERO,
-            decided: Slot::ZERO,
-            applied: Slot::ZERO,
-            lag: 0,
-            digest: 0,
-            level: 0,
-            room: None,
-            log_bytes: 0,
-            in_doubt: 0,
-            in_doubt_for: Duration::ZERO,
-            keys: 0,
-            key_limit: 0,
-            error_replies: ErrorCounts::default(),
-            accounts: 0,
-            own_accounts: 0,
-            queued: 0,
-            queued_bytes: 0,
-            in_flight: 0,
-            elections: Vec::new(),
-            metrics: ServerMetrics::default(),
-            leaving: false,
-            stopped: None,
-            findings: Vec::new(),
-            is_of_older_release: false,
-        }
+        Status { server, ..Status::default() }
     }
 
     /// A copy without the long parts, so that frequent readers hold the lock only briefly. It lacks
@@ -176,29 +141,19 @@ pub(crate) fn lost(slots: &[(Slot, Slot)], decided: bool) -> String {
     }
 }
 
-/// The role of a server in its cluster, by its own account.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
-pub enum Role {
-    /// No leader is known, but a majority answers.
-    #[default]
-    Searching,
-    Follower,
-    Leader,
-    /// No majority answered for an election time-out.
-    NoQuorum,
-    /// The server has a new disk, and does not vote until the others readmit it.
-    Learner,
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Role::Follower => "follower",
-            Role::Searching => "searching",
-            Role::NoQuorum => "no quorum",
-            Role::Learner => "learner",
-            Role::Leader => "leader",
-        })
+named_enum! {
+    /// The role of a server in its cluster, by its own account.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
+    pub enum Role {
+        /// No leader is known, but a majority answers.
+        #[default]
+        Searching => "searching",
+        Follower => "follower",
+        Leader => "leader",
+        /// No majority answered for an election time-out.
+        NoQuorum => "no quorum",
+        /// The server has a new disk, and does not vote until the others readmit it.
+        Learner => "learner",
     }
 }
 

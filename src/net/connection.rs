@@ -392,12 +392,6 @@ impl Connection {
         self.queued_bytes() >= self.limits.send_bytes
     }
 
-    /// Number of bytes that do not form a complete frame yet. If it is above zero at `Eof`, the
-    /// last frame is incomplete.
-    pub fn unfinished_bytes(&self) -> usize {
-        self.received.pending_bytes()
-    }
-
     /// Memory that both buffers occupy.
     pub fn buffer_bytes(&self) -> usize {
         let encrypted = self.channel.session().map_or(0, Session::buffer_bytes);

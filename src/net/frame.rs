@@ -137,12 +137,6 @@ impl FrameReader {
         }
     }
 
-    /// Number of bytes that wait to be taken. At the end of a stream, they belong to an incomplete
-    /// frame.
-    pub(crate) fn pending_bytes(&self) -> usize {
-        self.end - self.start
-    }
-
     /// Memory that the buffer occupies.
     pub fn capacity(&self) -> usize {
         self.bytes.capacity()
@@ -158,7 +152,7 @@ impl FrameReader {
     /// Moves the remaining bytes to the front after all complete frames were taken, and frees
     /// excess memory.
     fn settle(&mut self) {
-        let left = self.pending_bytes();
+        let left = self.pending().len();
         if self.slack.is_excessive(self.end, left, self.bytes.len()) {
             let mut smaller = vec![0; left.max(Slack::KEEP_BYTES)];
             smaller[..left].copy_from_slice(&self.bytes[self.start..self.end]);

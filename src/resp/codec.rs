@@ -6,7 +6,6 @@
 //! offer that.
 
 use std::borrow::Cow;
-use std::fmt;
 
 /// Maximum number of arguments of a request, its name included.
 pub(crate) const MAX_ARGS: usize = 16;
@@ -27,47 +26,34 @@ pub type Args = Vec<Vec<u8>>;
 
 /// Why bytes are not a request. The start of the next request is unknown, so the connection cannot
 /// continue.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 pub enum ProtocolError {
     /// The number of arguments is not a decimal number.
+    #[error("invalid multibulk length")]
     InvalidCount,
+    #[error("more than {MAX_ARGS} arguments")]
     TooManyArguments,
     /// An argument begins with this byte instead of `$`.
+    #[error("expected '$', got '{}'", char::from(*.0).escape_default())]
     ExpectedBulk(u8),
     /// The length of an argument is not a decimal number.
+    #[error("invalid bulk length")]
     InvalidLength,
+    #[error("an argument of more than {MAX_ARG_BYTES} bytes")]
     ArgumentTooLong,
     /// No line end follows an argument of the announced length.
+    #[error("an argument is longer than announced")]
     Unterminated,
+    #[error("an inline command of more than {MAX_INLINE_BYTES} bytes")]
     InlineTooLong,
     /// An inline command contains a quotation mark. Redis would interpret it, this decoder would
     /// not.
+    #[error("no quotes in inline commands, send an array")]
     Quoted,
     /// A web page made a browser send an HTTP request, whose body could contain transfers.
+    #[error("this is not a web server")]
     Http,
 }
-
-impl fmt::Display for ProtocolError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ProtocolError::InvalidCount => f.write_str("invalid multibulk length"),
-            ProtocolError::TooManyArguments => write!(f, "more than {MAX_ARGS} arguments"),
-            ProtocolError::ExpectedBulk(byte) => {
-                write!(f, "expected '$', got '{}'", char::from(*byte).escape_default())
-            }
-            ProtocolError::InvalidLength => f.write_str("invalid bulk length"),
-            ProtocolError::ArgumentTooLong => write!(f, "an argument of more than {MAX_ARG_BYTES} bytes"),
-            ProtocolError::Unterminated => f.write_str("an argument is longer than announced"),
-            ProtocolError::InlineTooLong => {
-                write!(f, "an inline command of more than {MAX_INLINE_BYTES} bytes")
-            }
-            ProtocolError::Quoted => f.write_str("no quotes in inline commands, send an array"),
-            ProtocolError::Http => f.write_str("this is not a web server"),
-        }
-    }
-}
-
-impl std::error::Error for ProtocolError {}
 
 /// The last reply on a connection.
 impl From<ProtocolError> for Reply {

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use crate::config::Topology;
 use crate::connections::findings::{Finding, Kind, Severity};
 use crate::connections::status::{Role, Status};
-use crate::server::http::readiness;
-use crate::types::{NodeId, ShardId, Slot};
+use crate::server::http::{Unready, readiness};
+use crate::types::{NodeId, ShardId};
 
 /// A verdict has at most so many lines for one kind of finding.
 const LINES_OF_A_KIND: usize = 3;
@@ -32,7 +32,7 @@ pub(crate) struct Cluster {
     /// Servers that an operator, or the list of a set, disconnected.
     pub disconnected: Vec<NodeId>,
     /// Why other servers are not ready.
-    troubles: Vec<(NodeId, String)>,
+    troubles: Vec<(NodeId, Unready)>,
     /// What its connected servers report, apart from what absent servers explain, and what a
     /// comparison of their states shows.
     pub findings: Vec<(NodeId, Finding)>,
@@ -43,51 +43,41 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(shard: ShardId, topology: &Topology, answers: &Answers<'_>) -> Cluster {
-        let mut cluster = Cluster {
-            shard,
-            leader: None,
-            lag: 0,
-            in_doubt: 0,
-            later_accounts: 0,
-            down: Vec::new(),
-            disconnected: Vec::new(),
-            troubles: Vec::new(),
-            findings: Vec::new(),
-            has_majority: false,
-            level: 0,
-        };
-        let mut connected: Vec<&Status> = Vec::new();
+        let (mut down, mut disconnected, mut connected) = (Vec::new(), Vec::new(), Vec::new());
         for server in topology.roster().servers_of(shard) {
-            let Some(status) = answers.get(&server).filter(|status| status.stopped.is_none()) else {
-                cluster.down.push(server);
-                continue;
-            };
-            if status.failed {
-                cluster.disconnected.push(server);
-                continue;
-            }
-            connected.push(status);
-            match readiness(status, status.uptime) {
-                Ok(_) if status.role == Role::Leader => cluster.leader = Some(server),
-                Ok(_) => {}
-                Err(why) => cluster.troubles.push((server, why)),
+            match answers.get(&server).filter(|status| status.stopped.is_none()) {
+                None => down.push(server),
+                Some(status) if status.failed => disconnected.push(server),
+                Some(status) => connected.push(*status),
             }
         }
+        let (mut leader, mut troubles, mut findings) = (None, Vec::new(), Vec::new());
         let is_up = |server| answers.get(&server).is_some_and(|s| s.stopped.is_none() && !s.failed);
         for status in &connected {
+            match readiness(status, status.uptime) {
+                Ok(_) if status.role == Role::Leader => leader = Some(status.server),
+                Ok(_) => {}
+                Err(why) => troubles.push((status.server, why)),
+            }
             let reported = status.findings.iter().filter(|finding| finding.about.is_none_or(is_up));
             let all = reported.cloned().chain(difference(status, &connected));
-            cluster.findings.extend(all.map(|finding| (status.server, finding)));
+            findings.extend(all.map(|finding| (status.server, finding)));
         }
-        let newest = connected.iter().map(|status| status.decided).max().unwrap_or(Slot::ZERO);
-        let slowest = connected.iter().map(|status| status.applied).min().unwrap_or(Slot::ZERO);
-        cluster.lag = newest.0.saturating_sub(slowest.0);
-        cluster.in_doubt = connected.iter().map(|status| status.in_doubt).max().unwrap_or(0);
-        let total = connected.iter().map(|status| status.accounts).max().unwrap_or(0);
-        cluster.later_accounts = topology.placement().later_accounts(shard, total);
-        cluster.level = connected.iter().map(|status| status.level).max().unwrap_or(0);
-        cluster.has_majority = connected.len() >= topology.roster().majority();
-        cluster
+        let highest = |of: fn(&Status) -> u64| connected.iter().copied().map(of).max().unwrap_or(0);
+        let slowest = connected.iter().map(|status| status.applied.0).min().unwrap_or(0);
+        Cluster {
+            shard,
+            leader,
+            lag: highest(|status| status.decided.0).saturating_sub(slowest),
+            in_doubt: highest(|status| status.in_doubt),
+            later_accounts: topology.placement().later_accounts(shard, highest(|status| status.accounts)),
+            down,
+            disconnected,
+            troubles,
+            findings,
+            has_majority: connected.len() >= topology.roster().majority(),
+            level: connected.iter().map(|status| status.level).max().unwrap_or(0),
+        }
     }
 
     /// Whether the cluster has a leader and a majority.
@@ -152,11 +142,7 @@ pub(crate) fn finding_lines(clusters: &[Cluster]) -> Vec<(Severity, String)> {
     let mut kinds: BTreeMap<(Severity, &str), BTreeMap<&str, Vec<NodeId>>> = BTreeMap::new();
     for cluster in clusters {
         for (server, finding) in &cluster.findings {
-            if !cluster
-                .troubles
-                .iter()
-                .any(|(unready, why)| unready == server && why.ends_with(&finding.text))
-            {
+            if !cluster.troubles.iter().any(|(at, why)| at == server && why.text == finding.text) {
                 let texts = kinds.entry((finding.severity, &finding.kind)).or_default();
                 texts.entry(&finding.text).or_default().push(*server);
             }

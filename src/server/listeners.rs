@@ -78,7 +78,12 @@ impl Listeners {
                 if !std::mem::replace(&mut self.is_short, true) {
                     log::warn!("{me} is out of file descriptors and refuses new connections: {e}");
                 }
-                listener.refuse_waiting(me, &mut self.spare);
+                for _ in 0..ACCEPTED_IN_A_TURN {
+                    let refused = self.spare.turn_away(&listener.socket);
+                    let refused =
+                        refused.inspect_err(|e| log::debug!("{me} could not refuse a connection: {e}"));
+                    let Ok(Some(_)) = refused else { break };
+                }
                 Some(now + ACCEPT_PAUSE)
             });
         }
@@ -104,19 +109,5 @@ impl Listener {
             }
         }
         Ok(Some(now))
-    }
-
-    /// Accepts and closes waiting connections with the help of the spare descriptor.
-    fn refuse_waiting(&self, me: NodeId, spare: &mut SpareFd) {
-        for _ in 0..ACCEPTED_IN_A_TURN {
-            match spare.turn_away(&self.socket) {
-                Ok(Some(_)) => {}
-                Ok(None) => break,
-                Err(e) => {
-                    log::debug!("{me} could not refuse a connection: {e}");
-                    break;
-                }
-            }
-        }
     }
 }

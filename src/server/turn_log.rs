@@ -26,7 +26,8 @@ const REPORTED_FAULTS: usize = 1000;
 /// The time between two looks at the transactions in doubt.
 const DOUBTS_EVERY: Duration = Duration::from_secs(1);
 
-/// What happened in one turn.
+/// What the event loop reports. Counters run from the start of the server, and each publication
+/// empties the lists.
 #[derive(Default)]
 pub(crate) struct TurnLog {
     pub messages_in: u64,
@@ -68,14 +69,13 @@ impl TurnLog {
         }
     }
 
-    fn add_to(self, metrics: &mut ServerMetrics, now: Time) {
-        metrics.counts.add(&self.counts);
-        metrics.messages_in += self.messages_in;
-        metrics.messages_out += self.messages_out;
-        metrics.wal_bytes += self.wal_bytes;
-        self.damage.iter().for_each(|what| metrics.record_damage(what));
-        self.commits.into_iter().for_each(|took| metrics.record_sync(took));
-        for (transactions, latency) in self.led {
+    fn publish(&mut self, metrics: &mut ServerMetrics, now: Time) {
+        metrics.counts = self.counts;
+        (metrics.messages_in, metrics.messages_out) = (self.messages_in, self.messages_out);
+        metrics.wal_bytes = self.wal_bytes;
+        self.damage.drain(..).for_each(|what| metrics.record_damage(&what));
+        self.commits.drain(..).for_each(|took| metrics.record_sync(took));
+        for (transactions, latency) in self.led.drain(..) {
             metrics.record_led(transactions, now.since(Time::default()), latency);
         }
     }
@@ -122,6 +122,7 @@ impl Doubts {
 }
 
 /// Publishes a server's status at the end of each turn.
+#[derive(Default)]
 pub(crate) struct StatusPublisher {
     status: Arc<Mutex<Status>>,
     turn: TurnLog,
@@ -130,23 +131,13 @@ pub(crate) struct StatusPublisher {
     /// Every fault of the disk that was reported since the start.
     damage: BTreeSet<String>,
     samples: Samples,
-    half_commits: u64,
     failures: Failures,
     doubts: Doubts,
 }
 
 impl StatusPublisher {
     pub(crate) fn new(status: Arc<Mutex<Status>>) -> StatusPublisher {
-        StatusPublisher {
-            status,
-            turn: TurnLog::default(),
-            known_decided: Slot::ZERO,
-            damage: BTreeSet::new(),
-            samples: Samples::default(),
-            half_commits: 0,
-            failures: Failures::default(),
-            doubts: Doubts::default(),
-        }
+        StatusPublisher { status, ..StatusPublisher::default() }
     }
 
     /// The log of the current turn.
@@ -167,7 +158,7 @@ impl StatusPublisher {
     /// The samples of the status that were taken after this uptime, and one of the present.
     pub(crate) fn samples(&self, after: Option<Duration>) -> Vec<Sample> {
         let mut samples = self.samples.after(after);
-        samples.push(sample(&self.status.lock(), self.half_commits, self.failures));
+        samples.push(sample(&self.status.lock(), self.turn.half_commits, self.failures));
         samples
     }
 
@@ -182,9 +173,13 @@ impl StatusPublisher {
         status.stopped = Some(error.to_string());
     }
 
-    /// Publishes the server as it is at the end of this turn, and begins the log of the next one.
+    /// Publishes the server as it is at the end of this turn.
     pub(crate) fn publish<D: Disk>(&mut self, now: Time, shard: &Shard, wal: &Wal<D>, state: LoopState) {
-        let turn = self.take_turn(shard);
+        // Every campaign and every read of the log finds the same faults again.
+        let damage = &mut self.turn.damage;
+        damage.extend(self.turn.lost.take());
+        damage.retain(|what| self.damage.len() < REPORTED_FAULTS && self.damage.insert(what.clone()));
+        damage.iter().for_each(|what| log::error!("{}: {what}", shard.id()));
         let (replica, bank) = (shard.replica(), shard.bank());
         let standing = replica.standing(now);
         let leader = match standing {
@@ -229,26 +224,15 @@ impl StatusPublisher {
         status.queued = queued as u64;
         status.queued_bytes = queued_bytes as u64;
         status.in_flight = in_flight;
-        status.elections.extend(&turn.won);
+        status.elections.append(&mut self.turn.won);
         let metrics = &mut status.metrics;
         (metrics.bytes_in, metrics.bytes_out) = state.bytes;
         metrics.dropped_messages = state.dropped;
         metrics.served = state.served;
         metrics.syncs = syncs;
-        self.half_commits += turn.half_commits;
         self.failures = state.failures;
-        turn.add_to(metrics, now);
-        self.samples.observe(state.uptime, || sample(&status, self.half_commits, self.failures));
-    }
-
-    /// Ends the log of this turn, and logs the damage that was not reported before.
-    fn take_turn(&mut self, shard: &Shard) -> TurnLog {
-        let mut turn = std::mem::take(&mut self.turn);
-        // Every campaign and every read of the log finds the same faults again.
-        turn.damage.extend(turn.lost.take());
-        turn.damage.retain(|what| self.damage.len() < REPORTED_FAULTS && self.damage.insert(what.clone()));
-        turn.damage.iter().for_each(|what| log::error!("{}: {what}", shard.id()));
-        turn
+        self.turn.publish(metrics, now);
+        self.samples.observe(state.uptime, || sample(&status, self.turn.half_commits, self.failures));
     }
 }
 

@@ -4,13 +4,13 @@ use std::fs;
 use std::mem::MaybeUninit;
 use std::time::Duration;
 
-/// The resident memory in bytes, or 0 if the system does not report it.
-pub(crate) fn resident_bytes() -> u64 {
-    let pages = fs::read_to_string("/proc/self/statm").ok();
-    let resident = pages.as_deref().and_then(|pages| pages.split_whitespace().nth(1)?.parse::<u64>().ok());
+/// The virtual and the resident memory in bytes, if the system reports them.
+pub(crate) fn memory_bytes() -> Option<(u64, u64)> {
+    let pages = fs::read_to_string("/proc/self/statm").ok()?;
     // SAFETY: the call takes no pointers.
-    let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
-    resident.unwrap_or(0) * page_bytes as u64
+    let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as u64;
+    let mut sizes = pages.split_whitespace().map(|pages| Some(pages.parse::<u64>().ok()? * page_bytes));
+    sizes.next()?.zip(sizes.next()?)
 }
 
 /// Processor time of all threads, in user code and in the system.
@@ -40,6 +40,7 @@ mod tests {
         while total(processor_time()) < total(before) + Duration::from_millis(5) {
             filled = black_box(vec![1_u8; 16 << 20]);
         }
-        assert!(resident_bytes() > filled.len() as u64);
+        let (mapped, resident) = memory_bytes().expect("Linux reports them");
+        assert!(mapped >= resident && resident > filled.len() as u64);
     }
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::background::Outage;
 use super::recorder::{LIMIT, Place, Record};
-use super::replay::{Effect, Purpose};
+use super::replay::Effect;
 use super::step::{Part, Role, Step};
 use super::story::{self, Act, RowStory, Subject};
 use crate::config::{Placement, Timeouts, Topology};
@@ -78,7 +78,7 @@ pub(crate) fn html(about: &About, sets: &[String]) -> String {
         "inDoubt": about.timeouts.in_doubt_timeout_ms,
         "simulated": about.is_simulated,
         "limit": LIMIT,
-        "roles": Role::ALL.map(|role| format!("{role:?}")),
+        "roles": Role::ALL.map(Role::name),
     });
     let data = format!("{{\"about\":{whole},\"sets\":[{}]}}", sets.join(","));
     // In a script, only this character could end it.
@@ -155,14 +155,7 @@ fn row_data(start: Time, row: &RowStory, paths: &mut Paths) -> Value {
 }
 
 fn act_data(act: &Act) -> Value {
-    let purpose = match act.purpose {
-        Purpose::Execute => "execute",
-        Purpose::Prepare => "prepare",
-        Purpose::Commit => "commit",
-        Purpose::Abort => "abort",
-        Purpose::Fence => "fence",
-        Purpose::Read => "read",
-    };
+    let purpose = act.purpose.name();
     let slot = act.slot.map_or(0, |slot| slot.0);
     let id = act.id.map(|id| id.to_string());
     match &act.effect {

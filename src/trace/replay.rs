@@ -9,21 +9,23 @@ use crate::protocol::bank::command::{self, Command, Range, TransferRecord};
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::bank::{Bank, Effects, Status, bundle};
 use crate::protocol::paxos::Message;
-use crate::types::{AccountId, Ballot, ShardId, Slot, Transfer, TxnId, Value};
+use crate::types::{AccountId, Ballot, ShardId, Slot, Transfer, TxnId, Value, named_enum};
 
-/// What a block asks a shard to do with a transaction.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) enum Purpose {
-    /// Execute a transfer inside the shard.
-    Execute,
-    /// Vote on a transfer across shards.
-    Prepare,
-    Commit,
-    Abort,
-    /// Find out the vote, or write NO where there is none (T4).
-    Fence,
-    /// Read a balance. This is no block.
-    Read,
+named_enum! {
+    /// What a block asks a shard to do with a transaction.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+    pub(crate) enum Purpose {
+        /// Execute a transfer inside the shard.
+        Execute => "execute",
+        /// Vote on a transfer across shards.
+        Prepare => "prepare",
+        Commit => "commit",
+        Abort => "abort",
+        /// Find out the vote, or write NO where there is none (T4).
+        Fence => "fence",
+        /// Read a balance. This is no block.
+        Read => "read",
+    }
 }
 
 /// What happened to an account.

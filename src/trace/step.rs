@@ -3,7 +3,7 @@
 use super::recorder::Place;
 use crate::protocol::paxos::Message;
 use crate::protocol::txn::message::{Refusal, Response};
-use crate::types::{Ballot, Time};
+use crate::types::{Ballot, Time, named_enum};
 
 /// A message, or work at one place.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,76 +28,47 @@ pub(crate) fn ballot_of(message: &Message) -> Option<Ballot> {
     }
 }
 
-/// The meaning of a step for a row. The page has a text for each.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) enum Role {
-    Request,
-    Answer,
-    /// The server refused the request and proposed nothing of it.
-    NotLeader,
-    NoQuorum,
-    Refused,
-    Unsure,
-    Accept,
-    /// The same, and the slot is decided already.
-    AcceptDecided,
-    Accepted,
-    Disk,
-    Decided,
-    Applied,
-    Heartbeat,
-    HeartbeatReply,
-    /// A server begins to finish what another coordinator left behind (T4).
-    Recovering,
-    PreVote,
-    PreVoteReply,
-    Prepare,
-    Promise,
-    Refuse,
-    Resign,
-    Leads,
-    Down,
-    Up,
-    /// A coordinator asks a server whether it leads.
-    Probe,
-    /// A read waits for the outcome of a transaction that has locked its account (T6).
-    ReadWaits,
-    /// A server sends decided slots to one that lags.
-    CatchUp,
+named_enum! {
+    /// The meaning of a step for a row. The page has a text for each.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+    pub(crate) enum Role {
+        Request,
+        Answer,
+        /// The server refused the request and proposed nothing of it.
+        NotLeader,
+        NoQuorum,
+        Refused,
+        Unsure,
+        Accept,
+        /// The same, and the slot is decided already.
+        AcceptDecided,
+        Accepted,
+        Disk,
+        Decided,
+        Applied,
+        Heartbeat,
+        HeartbeatReply,
+        /// A server begins to finish what another coordinator left behind (T4).
+        Recovering,
+        PreVote,
+        PreVoteReply,
+        Prepare,
+        Promise,
+        Refuse,
+        Resign,
+        Leads,
+        Down,
+        Up,
+        /// A coordinator asks a server whether it leads.
+        Probe,
+        /// A read waits for the outcome of a transaction that has locked its account (T6).
+        ReadWaits,
+        /// A server sends decided slots to one that lags.
+        CatchUp,
+    }
 }
 
 impl Role {
-    /// All roles, in the order of their numbers.
-    pub(crate) const ALL: [Role; 27] = [
-        Role::Request,
-        Role::Answer,
-        Role::NotLeader,
-        Role::NoQuorum,
-        Role::Refused,
-        Role::Unsure,
-        Role::Accept,
-        Role::AcceptDecided,
-        Role::Accepted,
-        Role::Disk,
-        Role::Decided,
-        Role::Applied,
-        Role::Heartbeat,
-        Role::HeartbeatReply,
-        Role::Recovering,
-        Role::PreVote,
-        Role::PreVoteReply,
-        Role::Prepare,
-        Role::Promise,
-        Role::Refuse,
-        Role::Resign,
-        Role::Leads,
-        Role::Down,
-        Role::Up,
-        Role::Probe,
-        Role::ReadWaits,
-        Role::CatchUp,
-    ];
-
     pub(crate) fn of(response: &Response) -> Role {
         match response {
             Response::Refused { why: Refusal::NotLeader(_), .. } => Role::NotLeader,

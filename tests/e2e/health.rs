@@ -179,7 +179,9 @@ fn a_healthy_bank_raises_nothing_whatever_strangers_and_clients_get_wrong() {
 
     // The kinds that are left out here have rules of their own.
     let own_rules = [Kind::Isolated, Kind::DiskFull, Kind::CertificateExpires];
-    for (name, severity) in Kind::ALL.iter().filter(|kind| !own_rules.contains(kind)).map(|k| k.describe()) {
+    for (name, severity) in
+        Kind::ALL.iter().filter(|kind| !own_rules.contains(kind)).map(|k| (k.name(), k.severity()))
+    {
         let reported = recording.clone().with(&format!("kind=\"{name}\""), 1.0);
         match severity {
             Severity::Fault if name == "unreachable" => reported.fires("BankServerUnreachable", ""),
@@ -353,7 +355,7 @@ fn every_alert_has_a_test_and_every_kind_of_finding_is_documented() {
     for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         assert!(tests.iter().any(|test| test.contains(&format!("fires(\"{alert}\""))), "{alert}");
     }
-    for (name, severity) in Kind::ALL.iter().map(|kind| kind.describe()) {
+    for (name, severity) in Kind::ALL.iter().map(|kind| (kind.name(), kind.severity())) {
         let row = format!("| `{name}` | {} |", severity.name());
         assert!(include_str!("../../docs/monitoring.md").contains(&row), "{row}");
     }

@@ -44,7 +44,7 @@ pub(super) fn wait_for_all(context: &Context) -> Vec<String> {
 /// Why a server is not ready. `None` if it is, or if it neither takes orders nor has pages.
 fn why_unready(context: &Context, server: NodeId) -> Option<String> {
     match admin::ask(context, server, &Order::Status) {
-        Ok(Report::Status(status)) => readiness(&status, status.uptime).err(),
+        Ok(Report::Status(status)) => readiness(&status, status.uptime).err().map(|why| why.to_string()),
         Err(AskError::Unreachable(why)) => Some(why),
         _ => match read_readyz(context.addresses.get(&server)?.admin.as_ref()?) {
             Ok(page) if page.starts_with("HTTP/1.1 200") => None,

@@ -14,6 +14,7 @@ use crate::commands::status::settled;
 use crate::config::Topology;
 use crate::config::rules::GROWTH;
 use crate::connections::Context;
+use crate::connections::activity::Sample;
 use crate::connections::order::{Order, Report};
 use crate::connections::status::Status;
 use crate::protocol::audit::Listing;
@@ -191,15 +192,15 @@ impl Servers {
     }
 
     /// Each server's part in the commits since its start. Over all shards, these add up to two for
-    /// each transaction. Release 0.2.0 counts one across shards as a whole one in each of them.
+    /// each transaction.
     pub(crate) fn half_commits(&mut self) -> BTreeMap<NodeId, u64> {
         let statuses = self.statuses();
         let mut halves = |status: Status| {
-            let tally = match self.fleet.ask(status.server, Order::Activity { after: Some(status.uptime) }) {
-                Ok(Report::Activity(activity)) => activity.samples.last().and_then(|sample| sample.tally),
+            let last = match self.fleet.ask(status.server, Order::Activity { after: Some(status.uptime) }) {
+                Ok(Report::Activity(activity)) => activity.samples.last().copied(),
                 _ => None,
             };
-            tally.map_or(2 * status.metrics.counts.committed, |tally| tally.half_commits)
+            last.unwrap_or_else(|| Sample::of(&status, None)).half_commits()
         };
         statuses.into_iter().map(|(server, status)| (server, status.map_or(0, &mut halves))).collect()
     }

@@ -115,7 +115,7 @@ impl Packet {
                 bytes.len()
             );
         }
-        assert_eq!(reader.pending_bytes(), cut, "P2: of {cut} bytes of a frame some are missing");
+        assert_eq!(reader.pending().len(), cut, "P2: of {cut} bytes of a frame some are missing");
     }
 }
 

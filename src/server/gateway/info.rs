@@ -81,7 +81,7 @@ fn clients(load: &Load) -> Fields {
 
 /// The memory of the whole process, which may run several servers.
 fn memory() -> Fields {
-    let resident = usage::resident_bytes().to_string();
+    let resident = usage::memory_bytes().map_or(0, |(_, resident)| resident).to_string();
     vec![
         ("used_memory", resident.clone()),
         ("used_memory_rss", resident),

@@ -15,6 +15,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
+use rustix::process::{Resource, getrlimit};
 
 use crate::config::Roster;
 use crate::connections::findings::{Finding, Kind};
@@ -24,8 +25,6 @@ use crate::metrics::Durations;
 use crate::security::Condition;
 use crate::server::http::pages::{VERSION, name, readiness};
 use crate::server::usage;
-
-const ROLES: [Role; 5] = [Role::Searching, Role::Follower, Role::Leader, Role::NoQuorum, Role::Learner];
 
 /// The facts that the metrics show besides the status.
 #[derive(Clone, Debug)]
@@ -126,9 +125,8 @@ impl Server {
         let help = "What the server reports as wrong at present; its page /status has the texts";
         let mut family = page.0.encode_descriptor("findings", help, None, MetricType::Gauge)?;
         for kind in Kind::ALL {
-            let (name, severity) = kind.describe();
-            let count = self.status.findings.iter().filter(|finding| finding.is(*kind)).count();
-            let labels = [("kind", name), ("severity", severity.name())];
+            let count = self.status.findings.iter().filter(|finding| finding.is(kind)).count();
+            let labels = [("kind", kind.name()), ("severity", kind.severity().name())];
             ConstGauge::new(count as u64).encode(family.encode_family(&labels)?)?;
         }
         Ok(())
@@ -140,7 +138,7 @@ impl Server {
             "role",
             "1 for the role that this server has in its cluster",
             "role",
-            ROLES.map(|role| (name(role), ConstGauge::new(u64::from(role == self.status.role)))),
+            Role::ALL.map(|role| (name(role), ConstGauge::new(u64::from(role == self.status.role)))),
         )?;
         page.gauge("ballot_round", "Round of the highest ballot promised", self.status.ballot.round)?;
         page.gauge("decided_slot", "The last slot that this server knows as decided", self.status.decided.0)?;
@@ -263,14 +261,14 @@ impl Server {
 
     fn served(&self, page: &mut Page<'_>) -> fmt::Result {
         let served = &self.status.metrics.served;
-        page.labelled_histogram(
+        page.labelled(
             "client_request_duration_seconds",
             "From reading a RESP client's request to knowing the reply, on the server that received it",
             "request",
             [
-                ("transfer-within-shard", &served.within),
-                ("transfer-across-shards", &served.across),
-                ("balance", &served.reads),
+                ("transfer-within-shard", served.within),
+                ("transfer-across-shards", served.across),
+                ("balance", served.reads),
             ],
         )?;
         page.counter(
@@ -329,29 +327,24 @@ impl Page<'_> {
     }
 
     fn histogram(&mut self, name: &str, help: &str, durations: &Durations) -> fmt::Result {
-        put(self.0.encode_descriptor(name, help, None, MetricType::Histogram)?, durations)
-    }
-
-    fn labelled_histogram<'a>(
-        &mut self,
-        name: &str,
-        help: &str,
-        label: &str,
-        values: impl IntoIterator<Item = (&'static str, &'a Durations)>,
-    ) -> fmt::Result {
-        let mut family = self.0.encode_descriptor(name, help, None, MetricType::Histogram)?;
-        for (which, durations) in values {
-            put(family.encode_family(&[(label, which)])?, durations)?;
-        }
-        Ok(())
+        durations.encode(self.0.encode_descriptor(name, help, None, Durations::TYPE)?)
     }
 }
 
-/// Writes one histogram, in seconds.
-fn put(mut metric: MetricEncoder, durations: &Durations) -> fmt::Result {
-    let ranges: Vec<(f64, u64)> =
-        durations.ranges().map(|(bound, count)| (bound.as_secs_f64(), count)).collect();
-    metric.encode_histogram::<NoLabelSet>(durations.sum().as_secs_f64(), durations.count(), &ranges, None)
+impl TypedMetric for Durations {
+    const TYPE: MetricType = MetricType::Histogram;
+}
+
+/// Writes a histogram, in seconds.
+impl EncodeMetric for Durations {
+    fn encode(&self, mut metric: MetricEncoder) -> fmt::Result {
+        let ranges: Vec<_> = self.ranges().map(|(bound, count)| (bound.as_secs_f64(), count)).collect();
+        metric.encode_histogram::<NoLabelSet>(self.sum().as_secs_f64(), self.count(), &ranges, None)
+    }
+
+    fn metric_type(&self) -> MetricType {
+        Self::TYPE
+    }
 }
 
 /// Figures that the system reports about this process. Figures that it does not report are left
@@ -371,31 +364,19 @@ impl Collector for Process {
             "Processor time that the process has used, in its own code and in the system",
             (user + system).as_secs_f64(),
         )?;
-        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-        for (name, help, key) in [
-            ("resident_memory_bytes", "Resident memory", "VmRSS:"),
-            ("virtual_memory_bytes", "Virtual memory", "VmSize:"),
-        ] {
-            if let Some(kib) = number_behind(&status, key) {
-                page.gauge(name, help, kib * 1024)?;
-            }
+        if let Some((mapped, resident)) = usage::memory_bytes() {
+            page.gauge("resident_memory_bytes", "Resident memory", resident)?;
+            page.gauge("virtual_memory_bytes", "Virtual memory", mapped)?;
         }
         if let Ok(open) = fs::read_dir("/proc/self/fd") {
             // Reading the directory opens one descriptor itself.
             page.gauge("open_fds", "Open file descriptors", (open.count() as u64).saturating_sub(1))?;
         }
-        let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
-        if let Some(most) = number_behind(&limits, "Max open files") {
+        if let Some(most) = getrlimit(Resource::Nofile).current {
             page.gauge("max_fds", "File descriptors that the process may open", most)?;
         }
         Ok(())
     }
-}
-
-/// The number after `key`, which begins a line.
-fn number_behind(text: &str, key: &str) -> Option<u64> {
-    let rest = text.lines().find_map(|line| line.strip_prefix(key))?;
-    rest.split_whitespace().next()?.parse().ok()
 }
 
 #[cfg(test)]

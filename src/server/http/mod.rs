@@ -35,7 +35,7 @@ pub mod request;
 
 use access::Entry;
 use pages::Answer;
-pub(crate) use pages::{Pages, describe, describe_finding, readiness};
+pub(crate) use pages::{Pages, Unready, describe, describe_finding, readiness};
 use request::{HEAD_BYTES, Request};
 
 const LISTENER: Token = Token(0);
@@ -174,49 +174,43 @@ impl Server {
             }
             self.finish_logins(now);
             if self.accept_at.is_some_and(|at| at <= now) {
-                self.accept(now);
+                self.accept_at = self.accept(now);
             }
         }
     }
 
-    fn accept(&mut self, now: Instant) {
+    /// Accepts waiting connections. Returns when to continue if more may be waiting.
+    fn accept(&mut self, now: Instant) -> Option<Instant> {
         for _ in 0..CONNECTIONS {
             match accept(&self.listener) {
-                Accepted::Stream(stream, remote) => self.insert(stream, remote, now),
-                Accepted::Lost(e) => log::debug!("a connection was lost before it was accepted: {e}"),
-                Accepted::Drained => {
-                    self.accept_at = None;
-                    return;
+                Accepted::Stream(stream, remote) => {
+                    self.insert(stream, remote, now)
+                        .unwrap_or_else(|e| log::debug!("a connection could not be watched: {e}"));
                 }
+                Accepted::Lost(e) => log::debug!("a connection was lost before it was accepted: {e}"),
+                Accepted::Drained => return None,
                 Accepted::Pause(e) => {
                     log::debug!("out of file descriptors, accepting pauses: {e}");
-                    self.accept_at = Some(now + ACCEPT_PAUSE);
-                    return;
+                    return Some(now + ACCEPT_PAUSE);
                 }
             }
         }
         // More connections may be waiting. Serve those that are open first.
-        self.accept_at = Some(now);
+        Some(now)
     }
 
-    fn insert(&mut self, stream: TcpStream, remote: SocketAddr, now: Instant) {
+    fn insert(&mut self, stream: TcpStream, remote: SocketAddr, now: Instant) -> io::Result<()> {
         let token = self.next_token;
         self.next_token += 1;
-        let connection =
-            Connection::accepted(stream, LIMITS, self.pages.security()).and_then(|mut connection| {
-                connection.register(&self.registry, Token(token))?;
-                Ok(connection)
-            });
-        let connection = match connection {
-            Ok(connection) => connection,
-            Err(e) => return log::debug!("a connection could not be watched: {e}"),
-        };
+        let mut connection = Connection::accepted(stream, LIMITS, self.pages.security())?;
+        connection.register(&self.registry, Token(token))?;
         if self.conns.len() >= CONNECTIONS {
             self.conns.pop_first();
         }
         let deadline = now + self.patience;
         self.conns.insert(token, Conn { connection, remote, deadline, stage: Stage::Asking });
         self.step(token, now);
+        Ok(())
     }
 
     /// Continues one connection as far as its socket allows, and closes it when it is done or
@@ -236,7 +230,7 @@ impl Server {
                 Ok(None) if status == ReadStatus::Eof => return Ok(false),
                 Ok(None) => {}
                 Ok(Some(request)) => self.admit(token, now, request)?,
-                Err(refused) => conn.answer(&encode(&refused, false), now + self.patience),
+                Err(refused) => conn.answer(&refused, false, now + self.patience),
             }
         }
         let Some(conn) = self.conns.get_mut(&token) else { return Ok(false) };
@@ -258,8 +252,8 @@ impl Server {
         let Some(conn) = self.conns.get_mut(&token) else { return Ok(()) };
         let security = self.pages.security();
         let answer = match access::judge(security, &conn.connection, &request) {
-            Entry::Granted => page(&self.pages, &request),
-            Entry::Refused(answer) => encode(&answer, request.method == "HEAD"),
+            Entry::Granted => self.pages.answer(&request.method, &request.target),
+            Entry::Refused(answer) => answer,
             Entry::Asked(credentials) => {
                 let hash = access::hash_of(security, &credentials.user);
                 self.passwords.check(token, conn.remote.ip(), credentials, hash.clone())?;
@@ -268,7 +262,7 @@ impl Server {
                 return Ok(());
             }
         };
-        conn.answer(&answer, now + self.patience);
+        conn.answer(&answer, request.method == "HEAD", now + self.patience);
         Ok(())
     }
 
@@ -285,27 +279,22 @@ impl Server {
                 security.count_failed_login();
             }
             let answer = match verdict {
-                _ if is_granted => page(&self.pages, request),
-                Verdict::Right | Verdict::Wrong => encode(&access::no_login(), request.method == "HEAD"),
-                Verdict::Unchecked => encode(&Answer::new(429, UNCHECKED), request.method == "HEAD"),
+                _ if is_granted => self.pages.answer(&request.method, &request.target),
+                Verdict::Right | Verdict::Wrong => access::no_login(),
+                Verdict::Unchecked => Answer::new(429, UNCHECKED),
             };
-            conn.answer(&answer, now + self.patience);
+            conn.answer(&answer, request.method == "HEAD", now + self.patience);
             self.step(token, now);
         }
     }
 }
 
 impl Conn {
-    fn answer(&mut self, answer: &[u8], deadline: Instant) {
+    fn answer(&mut self, answer: &Answer, head_only: bool, deadline: Instant) {
         // The buffer is empty, and takes one answer of any size.
-        let _ = self.connection.queue_encoded(answer);
+        let _ = self.connection.queue_encoded(&encode(answer, head_only));
         (self.stage, self.deadline) = (Stage::Answering, deadline);
     }
-}
-
-/// The encoded response to a request whose client may see the page.
-fn page(pages: &Pages, request: &Request) -> Vec<u8> {
-    encode(&pages.answer(&request.method, &request.target), request.method == "HEAD")
 }
 
 fn encode(answer: &Answer, head_only: bool) -> Vec<u8> {

@@ -50,6 +50,19 @@ pub struct Answer {
     pub body: String,
 }
 
+/// Why a server should get no clients.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{kind}: {text}")]
+pub(crate) struct Unready {
+    /// One word for programs, such as the kind of a finding.
+    pub kind: String,
+    pub text: String,
+}
+
+fn unready(kind: &str, text: impl Into<String>) -> Result<String, Unready> {
+    Err(Unready { kind: kind.into(), text: text.into() })
+}
+
 impl Pages {
     /// `status` is published by the server's loop, which must use the same `clock`. Before the
     /// first turn, the age of the status counts from the start of the clock, so a server that reads
@@ -97,33 +110,21 @@ impl Pages {
         if !matches!(method, "GET" | "HEAD") {
             return Answer::new(405, "these pages can only be read: GET or HEAD");
         }
-        match path {
-            "/" => return Answer { code: 200, content_type: HTML, body: console::PAGE.to_string() },
-            "/console.json" => {
-                let accounts = self.status.lock().accounts;
-                return match self.console.answer(query, accounts) {
-                    Ok(body) => Answer { code: 200, content_type: JSON, body },
-                    Err((code, why)) => Answer::new(code, &why),
-                };
-            }
-            _ => {}
-        }
         let status = self.status.lock().brief();
         // Read after the status, so that the status is never newer than `now`.
         let now = uptime(self.clock.now());
-        match path {
-            "/livez" => Answer::verdict(liveness(&status, now)),
-            "/readyz" => Answer::verdict(readiness(&status, now)),
-            "/status" => Answer {
-                code: 200,
-                content_type: JSON,
-                body: format!("{:#}\n", describe(&status, self.roster.shard_of(self.server), now)),
+        let (content_type, body) = match path {
+            "/livez" => return Answer::verdict(liveness(&status, now)),
+            "/readyz" => return Answer::verdict(readiness(&status, now)),
+            "/" => (HTML, console::PAGE.to_string()),
+            "/console.json" => match self.console.answer(query, status.accounts) {
+                Ok(body) => (JSON, body),
+                Err(refusal) => return refusal,
             },
-            _ => {
-                let body = exposition::page(status, now, self.surroundings());
-                Answer { code: 200, content_type: METRICS, body }
-            }
-        }
+            "/status" => (JSON, format!("{:#}\n", describe(&status, self.roster.shard_of(self.server), now))),
+            _ => (METRICS, exposition::page(status, now, self.surroundings())),
+        };
+        Answer { code: 200, content_type, body }
     }
 }
 
@@ -134,59 +135,52 @@ impl Answer {
         Answer { code, content_type: TEXT, body: line.replace(['\r', '\n'], " ") + "\n" }
     }
 
-    fn verdict(verdict: Result<String, String>) -> Answer {
+    fn verdict(verdict: Result<String, Unready>) -> Answer {
         match verdict {
             Ok(how) => Answer::new(200, &format!("ok: {how}")),
-            Err(why) => Answer::new(503, &why),
+            Err(why) => Answer::new(503, &why.to_string()),
         }
     }
 }
 
 /// Whether the server's loop runs, with an explanation.
-pub(super) fn liveness(status: &Status, now: Duration) -> Result<String, String> {
-    if let Some(why) = &status.stopped {
-        return Err(format!("stopped: {why}"));
-    }
+pub(super) fn liveness(status: &Status, now: Duration) -> Result<String, Unready> {
     let age = now.saturating_sub(status.uptime);
-    match age < STALLED {
-        true => Ok(format!("the loop turned {} ms ago", age.as_millis())),
-        false => Err(format!("stalled: the loop has not turned for {} s", age.as_secs())),
+    match &status.stopped {
+        Some(why) => unready("stopped", why),
+        None if age < STALLED => Ok(format!("the loop turned {} ms ago", age.as_millis())),
+        None => unready("stalled", format!("the loop has not turned for {} s", age.as_secs())),
     }
 }
 
-/// Whether the server has a leader and can reach its own cluster. An error begins with the name of
-/// the reason.
-pub(crate) fn readiness(status: &Status, now: Duration) -> Result<String, String> {
+/// Whether the server has a leader and can reach its own cluster, with an explanation.
+pub(crate) fn readiness(status: &Status, now: Duration) -> Result<String, Unready> {
     liveness(status, now)?;
     let led = now < status.led_until;
     let finding = status.findings.iter().find(|finding| finding.is_unready);
-    let why = match status.role {
-        _ if status.leaving => "leaving: it is about to stop",
-        _ if status.failed => "failed: an operator has disconnected it",
-        _ if !status.awaited.is_empty() => {
-            return Err(format!("founding: {}", awaits(&status.awaited)));
-        }
+    let (kind, text) = match status.role {
+        _ if status.leaving => ("leaving", "it is about to stop"),
+        _ if status.failed => ("failed", "an operator has disconnected it"),
+        _ if !status.awaited.is_empty() => return unready("founding", awaits(&status.awaited)),
         Role::Learner if finding.is_none() => {
-            "learner: its disk is new or from the past, and it does not vote until the others readmit it"
+            ("learner", "its disk is new or from the past, and it does not vote until the others readmit it")
         }
         _ if status.repairing && finding.is_none() => {
-            "repairing: damage destroyed some of its votes, and the others do not all count"
+            ("repairing", "damage destroyed some of its votes, and the others do not all count")
         }
         _ if status.disputed => {
-            "disputed: other servers report a different state, and no majority has settled whose is right"
+            ("disputed", "other servers report a different state, and no majority has settled whose is right")
         }
-        Role::NoQuorum => "no-quorum: no majority of its cluster answers",
-        Role::Searching => "no-leader: it knows no leader",
-        Role::Leader if !led => "unconfirmed: it leads, but no majority has confirmed that lately",
-        Role::Follower if !led => "leader-silent: its leader has been silent for an election time-out",
-        _ if let Some(Finding { kind, text, .. }) = finding => return Err(format!("{kind}: {text}")),
+        Role::NoQuorum => ("no-quorum", "no majority of its cluster answers"),
+        Role::Searching => ("no-leader", "it knows no leader"),
+        Role::Leader if !led => ("unconfirmed", "it leads, but no majority has confirmed that lately"),
+        Role::Follower if !led => ("leader-silent", "its leader has been silent for an election time-out"),
+        _ if let Some(Finding { kind, text, .. }) = finding => return unready(kind, text),
         Role::Leader => return Ok(format!("leads in ballot {}", status.ballot)),
-        Role::Follower | Role::Learner => {
-            let leader = status.leader.map_or("its leader".to_string(), |leader| leader.to_string());
-            return Ok(format!("follows {leader}"));
-        }
+        _ if let Some(leader) = status.leader => return Ok(format!("follows {leader}")),
+        Role::Follower | Role::Learner => return Ok("follows its leader".into()),
     };
-    Err(why.to_string())
+    unready(kind, text)
 }
 
 /// The server as JSON, when its process has been running for `now`.
@@ -232,12 +226,6 @@ pub(crate) fn describe_finding(finding: &Finding) -> Value {
 }
 
 /// A role as one word.
-pub(super) fn name(role: Role) -> &'static str {
-    match role {
-        Role::Searching => "searching",
-        Role::Follower => "follower",
-        Role::Leader => "leader",
-        Role::NoQuorum => "no-quorum",
-        Role::Learner => "learner",
-    }
+pub(super) fn name(role: Role) -> String {
+    role.name().replace(' ', "-")
 }

@@ -267,10 +267,10 @@ fn the_process_is_described_as_others_describe_theirs() {
 #[test]
 fn a_server_lives_while_its_loop_turns() {
     assert!(liveness(&leader(), s(104.9)).is_ok());
-    let stalled = liveness(&leader(), s(105.0)).expect_err("five seconds");
+    let stalled = liveness(&leader(), s(105.0)).expect_err("five seconds").to_string();
     assert_eq!(stalled, "stalled: the loop has not turned for 5 s");
     let stopped = Status { stopped: Some("no disk".into()), ..leader() };
-    assert_eq!(liveness(&stopped, s(100.1)), Err("stopped: no disk".into()));
+    assert_eq!(liveness(&stopped, s(100.1)).expect_err("stopped").to_string(), "stopped: no disk");
     assert!(liveness(&Status::new(NodeId(1)), s(0.1)).is_ok(), "it has just started");
 }
 
@@ -301,7 +301,7 @@ fn what_keeps_a_server_from_being_ready_is_named() {
         ("no-leader", soon, Status { uptime: soon, ..Status::new(NodeId(4)) }),
     ];
     for (name, now, status) in cases {
-        let why = readiness(&status, now).expect_err(name);
+        let why = readiness(&status, now).expect_err(name).to_string();
         assert!(why.starts_with(&format!("{name}: ")), "{why} is not {name}");
         assert!(!why.contains('\n'));
     }

@@ -58,12 +58,13 @@ impl Probes {
 impl<D: SharedDisk> Node<D> {
     /// Keeps the findings up to date. Called in every turn.
     pub(super) fn inspect_when_due(&mut self, now: Time) {
-        if !self.failed {
-            for refusal in self.probes.as_mut().map(|probes| probes.turn(now)).unwrap_or_default() {
-                self.take(now, refusal, &mut Vec::new());
-            }
+        let is_due = self.inspect_at <= now;
+        // Probes need a turn after an event of theirs, and now and then to dial again.
+        if let Some(probes) = self.probes.as_mut().filter(|p| !self.failed && (is_due || p.conns.has_more()))
+        {
+            probes.turn(now).into_iter().for_each(|refusal| self.take(now, refusal, &mut Vec::new()));
         }
-        if self.inspect_at <= now {
+        if is_due {
             self.inspect_at = now + INSPECT_EVERY;
             self.redial(now);
             self.inspect(now);

@@ -81,21 +81,16 @@ impl<D: SharedDisk> Node<D> {
         token: usize,
         inputs: &mut Vec<Input>,
     ) {
-        let may_order = order.is_question() || self.conns.login(token).is_ok_and(Login::is_operator);
-        let has_effect = matches!(order, Order::Fail | Order::Recover | Order::Accounts { at_least: 1.. });
-        let who = self.conns.name(token);
-        if !may_order {
+        let (who, reply) = (self.conns.name(token), ReplyTo::Connection(token));
+        if !order.is_question() && !self.conns.login(token).is_ok_and(Login::is_operator) {
             refusals::LOGINS.log(format_args!("{}: {who} may not order {order:?}", self.me));
-        } else if has_effect {
+            let why = format!("{}: this order needs a user with the role operator", self.me);
+            return self.report(reply, Report::Failed(why));
+        }
+        if matches!(order, Order::Fail | Order::Recover | Order::Accounts { at_least: 1.. }) {
             log::info!("{}: {who} orders {order:?}", self.me);
         }
-        match may_order {
-            true => self.order(now, order, ReplyTo::Connection(token), inputs),
-            false => {
-                let why = format!("{}: this order needs a user with the role operator", self.me);
-                self.report(ReplyTo::Connection(token), Report::Failed(why));
-            }
-        }
+        self.order(now, order, reply, inputs);
     }
 
     pub(super) fn order(&mut self, now: Time, order: Order, reply: ReplyTo, inputs: &mut Vec<Input>) {
@@ -175,16 +170,11 @@ impl<D: SharedDisk> Node<D> {
     /// Answers the pending orders that this turn has fulfilled.
     pub(super) fn answer_pending_orders(&mut self) {
         let applied = self.shard.bank().applied();
-        let awaited = &mut self.pending.awaited_slots;
-        let reached: Vec<_> = awaited.extract_if(.., |(slot, _)| *slot <= applied).collect();
-        for (_, reply) in reached {
-            self.report(reply, Report::Done);
-        }
-        if !self.shard.replica().has_space() {
-            // Without space on the disk, these slots may never be applied.
-            for (_, reply) in std::mem::take(&mut self.pending.awaited_slots) {
-                self.report(reply, Report::Behind { applied });
-            }
+        // Without space on the disk, the other slots may never be applied.
+        let is_over = |slot: Slot| slot <= applied || !self.shard.replica().has_space();
+        let over: Vec<_> = self.pending.awaited_slots.extract_if(.., |(slot, _)| is_over(*slot)).collect();
+        for (slot, reply) in over {
+            self.report(reply, if slot <= applied { Report::Done } else { Report::Behind { applied } });
         }
         if let Some(report) = self.continue_listing() {
             let ListingJob { reply, .. } = self.pending.listings.remove(0);

@@ -26,7 +26,7 @@ pub(super) struct Answers {
     pub status: Box<Status>,
     pub activity: Activity,
     /// For each account that was asked for, its balance, or the reason why the server tells none.
-    pub balances: Vec<(AccountId, Result<u64, String>)>,
+    pub balances: Vec<(AccountId, Result<u64, AskError>)>,
 }
 
 /// Asks a server for its status, for balances of its shard, and for what happened after an uptime.
@@ -41,11 +41,10 @@ pub(super) fn ask(
     let Report::Status(status) = connection.ask(&Order::Status)? else { return Err(odd()) };
     let mut balances = Vec::new();
     if !accounts.is_empty() {
-        let held: Vec<Result<u64, String>> = match connection.ask(&Order::Balances(accounts.to_vec()))? {
-            Report::Balances(held) => {
-                held.into_iter().map(|held| held.ok_or_else(|| "does not hold this account".into())).collect()
-            }
-            Report::Failed(why) => vec![Err(why); accounts.len()],
+        let foreign = || AskError::Refused("does not hold this account".into());
+        let held = match connection.ask(&Order::Balances(accounts.to_vec()))? {
+            Report::Balances(held) => held.into_iter().map(|held| held.ok_or_else(foreign)).collect(),
+            Report::Failed(why) => vec![Err(AskError::Refused(why)); accounts.len()],
             _ => return Err(odd()),
         };
         balances = accounts.iter().copied().zip(held).collect();
@@ -66,19 +65,19 @@ pub(super) fn ask(
 
 /// Asks the first of these servers that answers what became of a transaction, as Redis clients do.
 /// Returns the reply, or an error for people.
-pub(super) fn look_up(context: &Context, servers: &[NodeId], id: TxnId) -> Result<String, String> {
+pub(super) fn look_up(context: &Context, servers: &[NodeId], id: TxnId) -> Result<String, AskError> {
     let mut why = "no server answers".to_string();
     for server in servers {
         match request(context, *server, &format!("TXN {id}\r\n")) {
             Ok(reply) => match reply.split_at_checked(1) {
                 Some(("+" | "$", found)) => return Ok(found.to_string()),
-                Some(("-", refusal)) => return Err(refusal.to_string()),
+                Some(("-", refusal)) => return Err(AskError::Refused(refusal.into())),
                 _ => why = format!("{server} sent no reply that makes sense"),
             },
             Err(e) => why = format!("{server}: {e}"),
         }
     }
-    Err(why)
+    Err(AskError::Unreachable(why))
 }
 
 /// Sends a request to the gateway of a server, and returns the type of the reply and its text.

@@ -44,7 +44,7 @@ struct Point {
 }
 
 /// The change of the counters in one step.
-#[derive(Clone, Copy, PartialEq, Debug)]
+#[derive(Clone, Copy, Default, PartialEq, Debug)]
 pub(super) struct Change {
     /// This shard's part in the committed transactions of the whole bank.
     pub committed: f64,
@@ -61,12 +61,6 @@ pub(super) struct Totals {
     pub failures: Failures,
 }
 
-/// This shard's part in the committed transactions, in halves. Release 0.2.0 counts a transaction
-/// across shards as a whole one in each of them.
-fn half_commits(sample: &Sample) -> u64 {
-    sample.tally.map_or(2 * sample.counts.committed, |tally| tally.half_commits)
-}
-
 /// Returns the totals between two samples, or `None` if the server has restarted between them.
 /// Threads of one process keep its uptime, so only their counters show a restart.
 fn growth(earlier: &Sample, later: &Sample) -> Option<Totals> {
@@ -75,7 +69,7 @@ fn growth(earlier: &Sample, later: &Sample) -> Option<Totals> {
     let (before, after) = (earlier.tally.unwrap_or_default(), later.tally.unwrap_or_default());
     after.syncs.count().checked_sub(before.syncs.count())?;
     Some(Totals {
-        half_commits: half_commits(later).checked_sub(half_commits(earlier))?,
+        half_commits: later.half_commits().checked_sub(earlier.half_commits())?,
         failures: after.failures.since(&before.failures)?,
     })
 }
@@ -147,7 +141,7 @@ impl Course {
         };
         let (first, last) = (&before.sample, &after.sample);
         let change = Change {
-            committed: mix(half_commits(first), half_commits(last)) / 2.0,
+            committed: mix(first.half_commits(), last.half_commits()) / 2.0,
             transfers: ranges(&first.transfers, &last.transfers),
             decisions: ranges(&first.decisions, &last.decisions),
         };
@@ -193,10 +187,6 @@ impl Course {
 }
 
 impl Change {
-    pub(crate) fn none() -> Change {
-        Change { committed: 0.0, transfers: [0.0; RANGES], decisions: [0.0; RANGES] }
-    }
-
     pub(crate) fn add(&mut self, other: &Change) {
         self.committed += other.committed;
         self.transfers.iter_mut().zip(other.transfers).for_each(|(mine, theirs)| *mine += theirs);

@@ -15,7 +15,7 @@ use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use parking_lot::Mutex;
 
 use super::Search;
-use super::ask::{self, Answers, look_up};
+use super::ask::{Answers, look_up};
 use super::course::{Course, Seconds};
 use super::overview;
 use crate::connections::Context;
@@ -41,7 +41,7 @@ const LOOKUPS: usize = 4;
 /// the first servers, and the cluster of the server that serves the page.
 pub(super) const SERVERS: usize = 60;
 
-/// Asks one server; see [`ask::ask`]. Tests replace it.
+/// Asks one server; see [`ask`](super::ask::ask). Tests replace it.
 pub(super) type Ask =
     dyn Fn(&Context, NodeId, &[AccountId], Option<Duration>) -> Result<Answers, AskError> + Send + Sync;
 
@@ -49,7 +49,7 @@ enum Event {
     /// With the number of accounts in the bank.
     Visit(Search, u64),
     Answered(NodeId, Result<Answers, AskError>),
-    Found(TxnId, Result<String, String>),
+    Found(TxnId, Result<String, AskError>),
     End,
 }
 
@@ -70,14 +70,9 @@ pub(super) struct Gatherer {
 
 impl Gatherer {
     /// Starts the thread for the console of the server `me`.
-    pub(crate) fn start(me: NodeId, context: Context) -> io::Result<Gatherer> {
-        Gatherer::start_with(me, context, Arc::new(ask::ask))
-    }
-
-    pub(crate) fn start_with(me: NodeId, context: Context, ask: Arc<Ask>) -> io::Result<Gatherer> {
+    pub(crate) fn start(me: NodeId, context: Context, ask: Arc<Ask>) -> io::Result<Gatherer> {
         let (events, received) = unbounded();
-        let published = Arc::new(Mutex::new(Published::default()));
-        let now = Instant::now();
+        let (published, now) = (Arc::<Mutex<Published>>::default(), Instant::now());
         let worker = Worker {
             me,
             shown: shown(me, &context),
@@ -133,10 +128,12 @@ fn shown(me: NodeId, context: &Context) -> Vec<ShardId> {
 }
 
 /// What the console knows about one server.
+#[derive(Default)]
 pub(super) struct Known {
     /// A thread waits for its answers.
     is_asked: bool,
-    ask_at: Instant,
+    /// When to ask again after it did not answer.
+    retry_at: Option<Instant>,
     /// `None` before its first answer.
     pub said: Option<Result<Status, AskError>>,
     /// When it gave its last answer.
@@ -145,7 +142,7 @@ pub(super) struct Known {
     pub won: Option<Won>,
     pub course: Course,
     pub in_doubt: BTreeMap<TxnId, Doubt>,
-    pub balances: BTreeMap<AccountId, Result<u64, String>>,
+    pub balances: BTreeMap<AccountId, Result<u64, AskError>>,
 }
 
 /// A transaction in doubt.
@@ -268,8 +265,8 @@ impl Worker {
 
     /// Asks a server on another thread, unless one asks it already.
     fn ask(&mut self, now: Instant, server: NodeId, accounts: Vec<AccountId>) {
-        let known = self.servers.entry(server).or_insert_with(|| Known::new(now));
-        if known.is_asked || now < known.ask_at {
+        let known = self.servers.entry(server).or_default();
+        if known.is_asked || known.retry_at.is_some_and(|at| now < at) {
             return;
         }
         let (ask, context, sender) = (self.ask.clone(), self.context.clone(), self.sender.clone());
@@ -310,7 +307,7 @@ impl Worker {
                 known.said = Some(Ok(status.brief()));
             }
             Err(e) => {
-                known.ask_at = now + RETRY;
+                known.retry_at = Some(now + RETRY);
                 known.course.forget(heard);
                 known.in_doubt.clear();
                 known.said = Some(Err(e));
@@ -339,7 +336,7 @@ impl Worker {
         }
     }
 
-    fn found(&mut self, id: TxnId, found: Result<String, String>) {
+    fn found(&mut self, id: TxnId, found: Result<String, AskError>) {
         let Some(lookup) = self.lookups.get_mut(&id) else { return };
         lookup.is_running = false;
         lookup.ask_at = Instant::now() + RETRY;
@@ -365,19 +362,6 @@ impl Worker {
 }
 
 impl Known {
-    pub(crate) fn new(ask_at: Instant) -> Known {
-        Known {
-            is_asked: false,
-            ask_at,
-            said: None,
-            heard: 0.0,
-            won: None,
-            course: Course::default(),
-            in_doubt: BTreeMap::new(),
-            balances: BTreeMap::new(),
-        }
-    }
-
     /// The status, if the server answers.
     pub(crate) fn status(&self) -> Option<&Status> {
         self.said.as_ref()?.as_ref().ok()

@@ -12,9 +12,12 @@ mod course;
 mod gatherer;
 mod overview;
 
+use std::sync::Arc;
+
 use parking_lot::Mutex;
 
 use crate::connections::Context;
+use crate::server::http::pages::Answer;
 use crate::types::{AccountId, NodeId, TxnId};
 use gatherer::Gatherer;
 
@@ -46,13 +49,14 @@ impl Console {
     /// # Errors
     ///
     /// The query is malformed, or the system has no thread left.
-    pub(crate) fn answer(&self, query: &str, accounts: u64) -> Result<String, (u16, String)> {
+    pub(crate) fn answer(&self, query: &str, accounts: u64) -> Result<String, Answer> {
         let accounts = accounts.max(self.context.topology.accounts);
-        let search = Search::parse(query, accounts).map_err(|why| (400, why))?;
+        let search = Search::parse(query, accounts)?;
         let mut gatherer = self.gatherer.lock();
         if gatherer.is_none() {
-            let started = Gatherer::start(self.me, self.context.clone());
-            *gatherer = Some(started.map_err(|e| (503, format!("no thread for the console: {e}")))?);
+            let started = Gatherer::start(self.me, self.context.clone(), Arc::new(ask::ask));
+            *gatherer =
+                Some(started.map_err(|e| Answer::new(503, &format!("no thread for the console: {e}")))?);
         }
         Ok(gatherer.as_ref().map(|gatherer| gatherer.show(search, accounts)).unwrap_or_default())
     }
@@ -60,21 +64,22 @@ impl Console {
 
 impl Search {
     /// Parses the part of an address after the question mark.
-    fn parse(query: &str, accounts: u64) -> Result<Search, String> {
+    fn parse(query: &str, accounts: u64) -> Result<Search, Answer> {
         let mut search = Search::default();
         for (name, value) in query.split('&').filter_map(|part| part.split_once('=')) {
             let value = decode(value);
             match name {
                 "account" => {
                     let account = value.parse().ok().filter(|account| (1..=accounts).contains(account));
-                    let wrong = || format!("an account is a whole number from 1 to {accounts}");
+                    let wrong =
+                        || Answer::new(400, &format!("an account is a whole number from 1 to {accounts}"));
                     search.account = Some(AccountId(account.ok_or_else(wrong)?));
                 }
                 "txn" => {
                     let wrong = "a transaction is SESSION:NUMBER, as in D1-2:7, with a number from 1";
-                    search.txn = Some(value.parse().map_err(|()| wrong)?);
+                    search.txn = Some(value.parse().map_err(|()| Answer::new(400, wrong))?);
                 }
-                _ => return Err("only an account and a txn can be looked for".into()),
+                _ => return Err(Answer::new(400, "only an account and a txn can be looked for")),
             }
         }
         Ok(search)

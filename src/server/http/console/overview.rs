@@ -13,7 +13,7 @@ use crate::connections::failures::Failures;
 use crate::connections::findings::Severity;
 use crate::connections::status::{Role, Status};
 use crate::server::health::{self, Cluster};
-use crate::server::http::pages::{VERSION, name, readiness};
+use crate::server::http::pages::{VERSION, readiness};
 use crate::types::{AccountId, NodeId, ShardId, TxnId};
 
 /// Transfers in doubt that the page lists, the oldest first.
@@ -26,6 +26,15 @@ const LATELY: Seconds = 2.0;
 const DELAY: Seconds = 0.5;
 
 type Servers = BTreeMap<NodeId, Known>;
+
+/// The servers of a shard that the console knows.
+fn members<'a>(
+    context: &Context,
+    shard: ShardId,
+    servers: &'a Servers,
+) -> impl Iterator<Item = (NodeId, &'a Known)> {
+    context.roster().servers_of(shard).filter_map(|server| Some((server, servers.get(&server)?)))
+}
 
 /// The whole bank, as far as it is known.
 pub(super) fn bank(
@@ -59,14 +68,12 @@ pub(super) fn bank(
 
 /// One line for everything that is wrong, or one that nothing is.
 fn verdict(clusters: &[Cluster], servers: &Servers) -> Value {
-    let names = |wanted: &dyn Fn(&Known) -> bool| -> Vec<String> {
-        servers.iter().filter(|(_, known)| wanted(known)).map(|(server, _)| server.to_string()).collect()
-    };
     let refusal = servers.values().find_map(|known| match &known.said {
         Some(Err(AskError::Refused(why))) => Some(why),
         _ => None,
     });
-    let silent = names(&|known| known.said.is_none());
+    let silent = servers.iter().filter(|(_, known)| known.said.is_none());
+    let silent: Vec<String> = silent.map(|(server, _)| server.to_string()).collect();
     if let Some(why) = refusal {
         return json!({"state": "bad", "lines": [format!("The console cannot ask every server. {why}")]});
     }
@@ -92,7 +99,7 @@ fn verdict(clusters: &[Cluster], servers: &Servers) -> Value {
 fn describe(context: &Context, cluster: &Cluster, servers: &Servers, total: u64, now: Seconds) -> Value {
     let topology = &context.topology;
     let accounts = topology.placement().first_accounts(cluster.shard);
-    let members = || topology.roster().servers_of(cluster.shard).filter_map(|s| Some((s, servers.get(&s)?)));
+    let members = || members(context, cluster.shard, servers);
     let newest = members().filter_map(|(_, known)| known.status()).map(|status| status.decided.0).max();
     // Ballots grow with each election.
     let won = members().filter_map(|(server, known)| Some((known.won?, server, known)));
@@ -128,7 +135,7 @@ fn describe_server(server: NodeId, known: &Known, newest: u64) -> Value {
     json!({
         "name": server.to_string(),
         "role": role(status),
-        "trouble": readiness(status, status.uptime).err(),
+        "trouble": readiness(status, status.uptime).err().map(|why| why.to_string()),
         "rate": known.course.rate(LATELY),
         "latency_ms": known.course.mean(LATELY, durations),
         "latency_of": latency_of,
@@ -143,8 +150,7 @@ fn role(status: &Status) -> &'static str {
     match status.role {
         _ if status.stopped.is_some() => "stopped",
         _ if status.failed => "disconnected",
-        Role::NoQuorum => "no quorum",
-        role => name(role),
+        role => role.name(),
     }
 }
 
@@ -152,11 +158,7 @@ fn role(status: &Status) -> &'static str {
 /// server counts them all, but one that catches up counts them late. Servers of release 0.2.0 are
 /// left out if there are others.
 fn best<'a>(context: &Context, cluster: &Cluster, servers: &'a Servers) -> Vec<&'a Known> {
-    let mut members: Vec<(NodeId, &Known)> = context
-        .roster()
-        .servers_of(cluster.shard)
-        .filter_map(|server| Some((server, servers.get(&server)?)))
-        .collect();
+    let mut members: Vec<(NodeId, &Known)> = members(context, cluster.shard, servers).collect();
     if members.iter().any(|(_, known)| known.course.has_tallies()) {
         members.retain(|(_, known)| known.course.has_tallies());
     }
@@ -187,7 +189,7 @@ pub(super) fn is_mostly_redis(changes: &[Change]) -> bool {
 /// The latency in each step: that of Redis clients' transfers, or else that of decisions.
 fn latencies(servers: &Servers, steps: &[Seconds]) -> Value {
     let in_step = |step: &[Seconds]| {
-        let mut sum = Change::none();
+        let mut sum = Change::default();
         servers.values().filter_map(|known| known.course.between(step[0], step[1])).for_each(|c| sum.add(&c));
         sum
     };
@@ -231,8 +233,8 @@ fn outcomes(context: &Context, clusters: &[Cluster], servers: &Servers, seconds:
 fn in_doubt(context: &Context, clusters: &[Cluster], servers: &Servers, now: Seconds) -> Value {
     // A server that is behind has doubts that its cluster has resolved.
     let newest = |cluster: &Cluster| {
-        let members = || context.roster().servers_of(cluster.shard).filter_map(|server| servers.get(&server));
-        let answering = || members().filter_map(|known| Some((known, known.status()?)));
+        let answering =
+            || members(context, cluster.shard, servers).filter_map(|(_, k)| Some((k, k.status()?)));
         let leader = answering().find(|(_, status)| Some(status.server) == cluster.leader);
         leader.or_else(|| answering().max_by_key(|(_, status)| status.applied))
     };
@@ -263,7 +265,7 @@ fn in_doubt(context: &Context, clusters: &[Cluster], servers: &Servers, now: Sec
 /// The balance of an account on every server of its shard. `None` before the first answer.
 pub(super) fn account(context: &Context, account: AccountId, servers: &Servers) -> Option<Value> {
     let shard = context.placement().home_of(account)?;
-    let members = || context.roster().servers_of(shard).filter_map(|s| Some((s, servers.get(&s)?)));
+    let members = || members(context, shard, servers);
     let is_answered =
         |known: &Known| known.balances.contains_key(&account) || matches!(known.said, Some(Err(_)));
     members().any(|(_, known)| is_answered(known)).then_some(())?;
@@ -276,8 +278,7 @@ pub(super) fn account(context: &Context, account: AccountId, servers: &Servers) 
         let stale = held.and_then(|held| staleness(held, current));
         let (balance, why) = match (known.balances.get(&account), &known.said) {
             (Some(Ok(balance)), _) => (Some(*balance), None),
-            (Some(Err(why)), _) => (None, Some(why.clone())),
-            (None, Some(Err(why))) => (None, Some(why.to_string())),
+            (Some(Err(why)), _) | (None, Some(Err(why))) => (None, Some(why.to_string())),
             (None, _) => (None, Some("has not answered yet".into())),
         };
         json!({"name": server.to_string(), "balance": balance, "trouble": why, "stale": stale})
@@ -309,6 +310,6 @@ fn staleness((status, balance): (&Status, u64), current: Option<(&Status, u64)>)
 }
 
 /// What became of a transaction.
-pub(super) fn transaction(id: TxnId, found: &Result<String, String>) -> Value {
-    json!({"id": id.to_string(), "found": found.as_ref().ok(), "trouble": found.as_ref().err()})
+pub(super) fn transaction(id: TxnId, found: &Result<String, AskError>) -> Value {
+    json!({"id": id.to_string(), "found": found.as_ref().ok(), "trouble": found.as_ref().err().map(AskError::to_string)})
 }

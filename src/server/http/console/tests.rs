@@ -81,7 +81,7 @@ fn silent_servers_delay_nobody_and_are_named() {
         }
         Ok(answers(server, accounts))
     });
-    let gatherer = Gatherer::start_with(NodeId(1), context(3), ask).expect("a thread");
+    let gatherer = Gatherer::start(NodeId(1), context(3), ask).expect("a thread");
     let search = Search { account: Some(AccountId(2500)), txn: None };
     let is_waiting = |page: &Value| {
         let waits = verdict(page).is_some_and(|line| line == "Waiting for the answer of S4, S5, S6");
@@ -107,7 +107,7 @@ fn silent_servers_delay_nobody_and_are_named() {
 #[test]
 fn a_refusal_is_not_taken_for_a_failure() {
     let ask: Arc<Ask> = Arc::new(|_, _, _, _| Err(AskError::Refused("No orders here".into())));
-    let gatherer = Gatherer::start_with(NodeId(1), context(1), ask).expect("a thread");
+    let gatherer = Gatherer::start(NodeId(1), context(1), ask).expect("a thread");
     let line = until(&gatherer, Search::default(), verdict);
     assert_eq!(line, "The console cannot ask every server. No orders here");
 }
@@ -115,7 +115,7 @@ fn a_refusal_is_not_taken_for_a_failure() {
 #[test]
 fn a_large_bank_is_shown_in_part() {
     let ask: Arc<Ask> = Arc::new(|_, server, accounts, _| Ok(answers(server, accounts)));
-    let gatherer = Gatherer::start_with(NodeId(300), context(100), ask).expect("a thread");
+    let gatherer = Gatherer::start(NodeId(300), context(100), ask).expect("a thread");
     let search = Search { account: Some(AccountId(50_001)), txn: None };
     let page = until(&gatherer, search, |page| (!page["account"].is_null()).then(|| page.clone()));
     let clusters = page["bank"]["clusters"].as_array().expect("clusters");
@@ -129,7 +129,7 @@ fn a_large_bank_is_shown_in_part() {
 
 #[test]
 fn a_search_names_an_account_or_a_transaction() {
-    let parse = |query| Search::parse(query, 3000);
+    let parse = |query| Search::parse(query, 3000).map_err(|refusal| refusal.body);
     assert_eq!(parse(""), Ok(Search::default()));
     assert_eq!(parse("account=3000"), Ok(Search { account: Some(AccountId(3000)), txn: None }));
     let txn = "D1-2:7".parse().ok();
@@ -159,7 +159,7 @@ fn stale_balances_are_marked() {
         answers.status.failed = matches!(server.0, 2 | 5 | 6);
         Ok(answers)
     });
-    let gatherer = Gatherer::start_with(NodeId(1), context(3), ask).expect("a thread");
+    let gatherer = Gatherer::start(NodeId(1), context(3), ask).expect("a thread");
     let marks = |account| {
         until(&gatherer, Search { account: Some(AccountId(account)), txn: None }, |page| {
             let servers = page["account"]["servers"].as_array()?;
@@ -182,7 +182,7 @@ fn doubts_of_a_server_that_is_behind_do_not_count() {
         answers.status.in_doubt = if answers.status.failed { 5 } else { 1 };
         Ok(answers)
     });
-    let gatherer = Gatherer::start_with(NodeId(1), context(1), ask).expect("a thread");
+    let gatherer = Gatherer::start(NodeId(1), context(1), ask).expect("a thread");
     let page = page_with(&gatherer, "C1 works");
     assert_eq!(page["bank"]["in_doubt"]["count"], 1);
 }
@@ -194,7 +194,7 @@ fn an_outage_is_the_first_line_of_the_verdict() {
         2 | 4 => Err(AskError::Unreachable(format!("{server} is gone"))),
         _ => Ok(answers(server, accounts)),
     });
-    let gatherer = Gatherer::start_with(NodeId(1), context(2), ask).expect("a thread");
+    let gatherer = Gatherer::start(NodeId(1), context(2), ask).expect("a thread");
     let page = page_with(&gatherer, "C");
     let lines = ["C2 has no leader (S4 is down)", "C1 works, but S2 is down"];
     assert_eq!(page["bank"]["verdict"], json!({"state": "bad", "lines": lines}));
@@ -228,7 +228,7 @@ fn totals_take_commits_from_one_server_of_a_cluster_and_aborts_from_all() {
             after.is_none().then(|| sample(0)).into_iter().chain([sample(10)]).collect();
         Ok(answers)
     });
-    let gatherer = Gatherer::start_with(NodeId(1), context(3), ask).expect("a thread");
+    let gatherer = Gatherer::start(NodeId(1), context(3), ask).expect("a thread");
     let page = page_with(&gatherer, "All 3");
     let outcomes = &page["bank"]["outcomes"];
     assert_eq!(outcomes["committed"], 100 + 100 + 200);
@@ -245,7 +245,7 @@ fn commits_that_a_server_applies_again_count_once() {
         answers.activity.samples = [busy(0), busy(10)].repeat(if after.is_none() { processes } else { 0 });
         Ok(answers)
     });
-    let gatherer = Gatherer::start_with(NodeId(1), context(1), ask).expect("a thread");
+    let gatherer = Gatherer::start(NodeId(1), context(1), ask).expect("a thread");
     let page = page_with(&gatherer, "The cluster works");
     assert_eq!(page["bank"]["outcomes"]["committed"], 100);
 }
@@ -297,13 +297,13 @@ fn curves_fit_the_time_that_has_passed() {
 
 #[test]
 fn a_single_redis_transfer_does_not_hide_the_latency_of_other_clients() {
-    let mut others = Change::none();
+    let mut others = Change::default();
     others.decisions[3] = 200.0;
     let mut redis = others;
     redis.transfers[3] = 1.0;
     assert!(!overview::is_mostly_redis(&[others, redis, others, others]));
-    assert!(overview::is_mostly_redis(&[Change::none(), redis, Change::none(), Change::none()]));
-    assert!(!overview::is_mostly_redis(&[Change::none()]));
+    assert!(overview::is_mostly_redis(&[Change::default(), redis, Change::default(), Change::default()]));
+    assert!(!overview::is_mostly_redis(&[Change::default()]));
 }
 
 #[test]
