@@ -9,7 +9,7 @@ use crate::commands::configuration::{self, advise_start};
 use crate::commands::exit::CommandError;
 use crate::commands::status;
 use crate::config::Topology;
-use crate::config::rules::GROWTH;
+use crate::config::rules::EXTENDED;
 use crate::connections::Context;
 use crate::connections::admin::{self, AskError};
 use crate::connections::order::{Order, Report};
@@ -86,7 +86,7 @@ fn check_rules(context: &Context, path: &Path) -> Result<u64, CommandError> {
                 }
             }
             let level = level.ok_or_else(|| CommandError::failure(advise_start(context, path)))?;
-            older = older.or((level < GROWTH).then_some((shard, down)));
+            older = older.or((level < EXTENDED).then_some((shard, down)));
         }
         match older {
             None => return Ok(most),

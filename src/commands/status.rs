@@ -12,7 +12,7 @@ use crate::commands::exit::{Exit, deliver};
 use crate::commands::report::health::Health;
 use crate::commands::report::layout::{Entry, Grid, Tone, fold};
 use crate::commands::signals;
-use crate::config::rules::GROWTH;
+use crate::config::rules::EXTENDED;
 use crate::connections::Context;
 use crate::connections::admin::{self, AskError};
 use crate::connections::order::{Order, Report};
@@ -106,7 +106,7 @@ pub(super) fn health(said: &BTreeMap<NodeId, Said>, context: &Context) -> Health
 fn with_accounts(context: &Context, status: Status) -> Status {
     let topology = &context.topology;
     let question = Order::Accounts { at_least: 0 };
-    let accounts = match (status.level >= GROWTH).then(|| admin::ask(context, status.server, &question)) {
+    let accounts = match (status.level >= EXTENDED).then(|| admin::ask(context, status.server, &question)) {
         Some(Ok(Report::Accounts(accounts))) => accounts,
         _ => topology.accounts,
     };

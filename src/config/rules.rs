@@ -11,22 +11,15 @@ use crate::types::named_enum;
 ///
 /// * **0**: the rules of log format 7. Every shard begins with them, so old logs keep their
 ///   meaning.
-/// * **1**: a prepared debit leaves the available balance at once, and [`Locks`] decide whether an
-///   account takes part in several transactions at the same time. Expired sessions are remembered
-///   in spans, so a shard may issue more of them.
-/// * **2**: a transaction may consist of several transfers, and clients may give it a key.
-/// * **3**: the bank may get more accounts.
-/// * **4**: while a transaction with a key is undecided, every other request with that key waits.
+/// * **4**: [`EXTENDED`].
+///
+/// No release ended at one of the levels between them. Logs may contain them all the same, so the
+/// bank applies them, and everything else treats them like level 0.
 pub const HIGHEST_LEVEL: u32 = 4;
 
-/// The first level with transactions of several transfers.
-pub(crate) const BUNDLES: u32 = 2;
-
-/// The first level at which a bank can get more accounts.
-pub(crate) const GROWTH: u32 = 3;
-
-/// The first level at which no answer rests on an undecided transaction with the same key.
-pub(crate) const DECIDED_KEYS: u32 = 4;
+/// The level of release 0.2.0. It adds the choice of [`Locks`], more sessions, transactions of
+/// several transfers, keys, reservations, and more accounts.
+pub(crate) const EXTENDED: u32 = 4;
 
 named_enum! {
     /// How an undecided transaction affects other transactions on its account (T5).

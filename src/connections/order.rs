@@ -35,7 +35,7 @@ pub enum Order {
     },
     /// The number of accounts in the bank, as far as this server has heard. If it leads, it lets
     /// the bank grow to `at_least` so many. Only servers whose shard has rules of level
-    /// [`GROWTH`](crate::config::rules::GROWTH) are sure to know this order.
+    /// [`EXTENDED`](crate::config::rules::EXTENDED) are sure to know this order.
     Accounts {
         at_least: u64,
     },

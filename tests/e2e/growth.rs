@@ -109,7 +109,7 @@ fn new_accounts_work_for_everybody_and_stay() {
 
 #[test]
 fn a_bank_with_older_rules_grows_after_its_upgrade() {
-    let mut all = Processes::start_with_level(1, 2, |text| text);
+    let mut all = Processes::start_with_level(1, 0, |text| text);
     let said = grow(&all, 1100, 1);
     assert!(said.contains("upgrade all of its servers first"), "{said}");
     let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);

@@ -12,7 +12,7 @@ use crate::commands::report::{
 };
 use crate::commands::status::settled;
 use crate::config::Topology;
-use crate::config::rules::GROWTH;
+use crate::config::rules::EXTENDED;
 use crate::connections::Context;
 use crate::connections::activity::Sample;
 use crate::connections::order::{Order, Report};
@@ -125,7 +125,7 @@ impl Servers {
     fn count_in(&mut self, statuses: &[(NodeId, Option<Status>)]) -> u64 {
         for status in statuses.iter().filter_map(|(_, status)| status.as_ref()) {
             // Only threads of this process tell it with their status.
-            let has_to_ask = status.accounts == 0 && status.level >= GROWTH;
+            let has_to_ask = status.accounts == 0 && status.level >= EXTENDED;
             let question = Order::Accounts { at_least: 0 };
             let accounts = match has_to_ask.then(|| self.ask(status.server, question)) {
                 Some(Ok(Some(Report::Accounts(accounts)))) => accounts,
@@ -266,7 +266,7 @@ impl Servers {
 
     /// The committed transactions of one server, in log order.
     pub fn log(&mut self, server: NodeId) -> Result<Log, CommandError> {
-        let knows_keys = matches!(self.fleet.ask(server, Order::Status)?, Report::Status(status) if status.level >= GROWTH);
+        let knows_keys = matches!(self.fleet.ask(server, Order::Status)?, Report::Status(status) if status.level >= EXTENDED);
         let order = if knows_keys { Order::KeyedLog } else { Order::Log };
         let (Listing { committed, gaps, .. }, keys) = match self.fleet.ask(server, order)? {
             Report::Log(listing) => (listing, BTreeMap::new()),

@@ -12,10 +12,8 @@ use crate::types::{NodeId, Time};
 /// runs the newest release as it ships.
 #[derive(Clone, Default, Debug)]
 pub struct Releases {
-    /// The servers that begin with an older release.
+    /// The servers that begin with an older release, which knows only level 0.
     old: BTreeSet<NodeId>,
-    /// The highest level that this release knows.
-    old_level: u32,
     /// From this time on, servers start with the newest release.
     upgrade_at: Time,
     /// Whether all servers are configured to stay at level 0.
@@ -41,9 +39,8 @@ impl Releases {
         let upgrade_at = Time(rng.below(4_000_000));
         let mut some = |all: bool| servers.iter().copied().filter(|_| all && rng.one_in(2)).collect();
         let (old, differing) = (some(upgrades), some(differs));
-        let old_level = rng.below(u64::from(HIGHEST_LEVEL)) as u32;
         let (keeps_first_rules, locks) = (locks.is_none(), locks.unwrap_or_default());
-        Releases { old, old_level, upgrade_at, keeps_first_rules, locks, differing, witnesses: false }
+        Releases { old, upgrade_at, keeps_first_rules, locks, differing, witnesses: false }
     }
 
     /// Lets the newest release have witnesses.
@@ -61,11 +58,8 @@ impl Releases {
 
     /// The limits with which a server starts.
     pub fn limits(&self, server: NodeId, now: Time, limits: Limits) -> Limits {
-        let highest_level = match self.is_old(server, now) {
-            _ if self.keeps_first_rules => 0,
-            true => self.old_level,
-            false => HIGHEST_LEVEL,
-        };
+        let highest_level =
+            if self.keeps_first_rules || self.is_old(server, now) { 0 } else { HIGHEST_LEVEL };
         let locks = match self.locks {
             Locks::Shared if self.differing.contains(&server) => Locks::Exclusive,
             Locks::Exclusive if self.differing.contains(&server) => Locks::Shared,

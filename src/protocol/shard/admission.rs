@@ -1,7 +1,7 @@
 //! Checks what clients ask for: their blocks must be well formed, belong to this shard, and be
 //! theirs to propose, and there must be a place for each new session.
 
-use crate::config::rules::BUNDLES;
+use crate::config::rules::EXTENDED;
 use crate::protocol::bank::command::{self, Bundle, Command};
 use crate::protocol::bank::validate;
 use crate::protocol::shard::Shard;
@@ -80,7 +80,7 @@ impl Shard {
     /// Checks that the transfers of one transaction belong to its participants, each at least
     /// partly to this shard.
     fn check_bundle(&self, bundle: &Bundle<'_>) -> Result<(), String> {
-        if self.bank.rules().level < BUNDLES {
+        if self.bank.rules().level < EXTENDED {
             return Err(format!("{} has rules of level {}", self.shard, self.bank.rules().level));
         }
         let is_last = |shard: ShardId| shard.0 > self.topology.clusters;

@@ -1,6 +1,6 @@
 //! Lets the bank get more accounts (B5).
 
-use crate::config::rules::GROWTH;
+use crate::config::rules::EXTENDED;
 use crate::protocol::bank::command;
 use crate::protocol::shard::Shard;
 
@@ -13,7 +13,7 @@ impl Shard {
     pub(super) fn propose_growth(&mut self, total: u64) {
         let known = self.bank.total_accounts();
         let leads = self.leading.is_some() && self.replica.phase1_decided();
-        if leads && total > known && self.bank.rules().level >= GROWTH {
+        if leads && total > known && self.bank.rules().level >= EXTENDED {
             let mut bytes = Vec::new();
             command::put_grow(&mut bytes, total.min(known + AT_ONCE));
             self.requests.push_own(bytes);

@@ -6,14 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::Rules;
+use crate::config::rules::{EXTENDED, Rules};
 use crate::protocol::bank::command;
 use crate::protocol::shard::{Event, Output, Shard};
 use crate::protocol::txn::{self, Op};
 use crate::types::{NodeId, Time};
-
-/// Shards with rules of this level remember expired sessions in spans.
-const SPANS: u32 = 1;
 
 /// What a server knows about the levels of its cluster, and what it has proposed.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
@@ -45,7 +42,7 @@ impl Shard {
         let lowest = supported.map_or(present.level, |all| all.into_iter().fold(u32::MAX, u32::min));
         let level = lowest.min(self.limits.highest_level).max(present.level);
         let wanted = Rules { level, locks };
-        (level > 0 && wanted != present).then_some(wanted)
+        (level >= EXTENDED && wanted != present).then_some(wanted)
     }
 
     /// Queues a proposal for other rules if there is reason to.
@@ -72,10 +69,10 @@ impl Shard {
     /// levels never sink.
     pub(super) fn propose_more_sessions(&mut self, now: Time, out: &mut Output) {
         let (rules, done) = (self.bank.rules(), self.bank.sessions().issues_more());
-        if rules.level < SPANS || done || !self.replica.phase1_decided() {
+        if rules.level < EXTENDED || done || !self.replica.phase1_decided() {
             return;
         }
-        let is_ready = self.recoverer.others_have_level(self.shard, SPANS);
+        let is_ready = self.recoverer.others_have_level(self.shard, EXTENDED);
         let (last, pause) = match is_ready {
             true => (&mut self.levels.more_sessions, self.timeouts.election()),
             false => (&mut self.levels.asked, self.timeouts.unreachable() * 8),

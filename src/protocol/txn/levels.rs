@@ -7,7 +7,7 @@
 
 use std::slice;
 
-use crate::config::rules::{BUNDLES, GROWTH};
+use crate::config::rules::EXTENDED;
 use crate::protocol::txn::admission::{Stop, Unsent, Work};
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::io::{Outcome, Output};
@@ -57,13 +57,13 @@ impl Requirement<'_> {
     fn of(unsent: &Unsent) -> Requirement<'_> {
         let (shards, level, is_optional) = match (&unsent.check, &unsent.work) {
             // A shard with older rules has no new accounts.
-            (Some(check), _) => (slice::from_ref(&check.shard), GROWTH, true),
+            (Some(check), _) => (slice::from_ref(&check.shard), EXTENDED, true),
             (None, Work::Txn(txn)) => (&txn.participants()[..], txn.level(), false),
             (None, Work::Read { shard, question: Question::Statement(..), .. }) => {
-                (slice::from_ref(shard), GROWTH, false)
+                (slice::from_ref(shard), EXTENDED, false)
             }
             // Where nothing can be reserved, an ordinary read tells the full balance.
-            (None, Work::Read { shard, .. }) => (slice::from_ref(shard), BUNDLES, true),
+            (None, Work::Read { shard, .. }) => (slice::from_ref(shard), EXTENDED, true),
         };
         Requirement { shards, level, is_optional }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config::rules::BUNDLES;
+use crate::config::rules::EXTENDED;
 use crate::protocol::bank::command;
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::group::Group;
@@ -104,7 +104,7 @@ impl Coordinator {
     ) {
         let request = self.request_number();
         let message = match question {
-            Question::FullBalance(account) if self.links[index].level.reaches(BUNDLES) => {
+            Question::FullBalance(account) if self.links[index].level.reaches(EXTENDED) => {
                 Request::ReadFull { request, account }
             }
             Question::Exists { account, local } => Request::Read { request, account, local },
@@ -113,7 +113,7 @@ impl Coordinator {
             }
             Question::Statement(account, count) => Request::Statement { request, account, count },
             // Leaders with older rules do not know this request.
-            Question::Status(id) if self.links[index].level.reaches(BUNDLES) => {
+            Question::Status(id) if self.links[index].level.reaches(EXTENDED) => {
                 Request::Inquire { request, id }
             }
             Question::Status(id) => Request::Status { request, id },

@@ -7,7 +7,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::config::Topology;
-use crate::config::rules::BUNDLES;
+use crate::config::rules::EXTENDED;
 use crate::protocol::bank::command::{self, Range};
 use crate::protocol::bank::keys::ShardTime;
 use crate::protocol::bank::reservations::Intent;
@@ -209,7 +209,7 @@ impl Txn {
 
     /// The level of rules that all participants need.
     pub(crate) fn level(&self) -> u32 {
-        if matches!(self.body, Body::Transfer(_)) && self.key().is_none() { 0 } else { BUNDLES }
+        if matches!(self.body, Body::Transfer(_)) && self.key().is_none() { 0 } else { EXTENDED }
     }
 
     /// The answer if this coordinator gives up before any shard has proposed its copy (T8). An

@@ -1,6 +1,6 @@
 //! The number of accounts according to the logs (B5).
 
-use crate::config::rules::GROWTH;
+use crate::config::rules::EXTENDED;
 use crate::lab::sim::checker::Checker;
 use crate::types::{AccountId, TxnId};
 
@@ -25,6 +25,6 @@ impl Checker {
 
     /// Whether all shards follow rules that allow more accounts.
     pub(crate) fn allows_growth(&self) -> bool {
-        self.logs.iter().all(|log| log.bank.rules().level >= GROWTH)
+        self.logs.iter().all(|log| log.bank.rules().level >= EXTENDED)
     }
 }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::config::rules::{DECIDED_KEYS, Rules};
 use crate::lab::sim::checker::Checker;
 use crate::lab::sim::coverage::Seen;
 use crate::protocol::bank::command::Keyed;
@@ -54,9 +53,9 @@ impl Keys {
         assert_eq!(before, None, "B4: {id} took effect with a key that another transaction had used");
     }
 
-    /// Checks the refusals of a slot that began under these rules.
-    pub(crate) fn end_slot(&mut self, rules: Rules) {
-        for id in self.refused.drain(..).filter(|_| rules.level >= DECIDED_KEYS) {
+    /// Checks the refusals of a slot.
+    pub(crate) fn end_slot(&mut self) {
+        for id in self.refused.drain(..) {
             let key = &self.attempts[&id].key;
             let is_used = self.effects.contains_key(key) || self.reserved.contains(key);
             assert!(is_used, "B4: {id} was refused for good, although nothing took effect under its key");

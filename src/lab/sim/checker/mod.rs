@@ -316,7 +316,7 @@ impl Checker {
             let transfers: Vec<Transfer> = done.iter().map(|done| done.transfer).collect();
             self.took_effect(shard, done[0].id, &transfers);
         }
-        self.keys.end_slot(rules);
+        self.keys.end_slot();
         let sum: i128 = self.logs.iter().map(|l| l.bank.total() as i128).sum();
         let opened = i128::from(self.topology.accounts) * i128::from(self.topology.initial_balance);
         assert_eq!(sum + self.in_transit, opened, "B2: money after slot {slot} of {shard}");

@@ -10,8 +10,8 @@
 
 use super::plan::Refusal;
 use super::{Bank, check_form};
-use crate::config::rules::{DECIDED_KEYS, GROWTH};
 use crate::protocol::bank::Status;
+use crate::protocol::bank::apply::rules::{DECIDED_KEYS, GROWTH};
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, KeyEntry, Keys, ShardTime, hash_contents};
 use crate::protocol::bank::reservations::{Intent, Reservation, Reservations};

@@ -26,8 +26,8 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use crate::config::rules::GROWTH;
 use crate::config::{Rules, Topology};
+use crate::protocol::bank::apply::rules::GROWTH;
 use crate::protocol::bank::balances::Balances;
 use crate::protocol::bank::command::{self, Command, Range};
 use crate::protocol::bank::digest::{TRAIL, share};

@@ -8,8 +8,8 @@ use std::ops::RangeInclusive;
 
 use super::keys::{Attempt, KeyChange};
 use super::{Bank, check_form};
-use crate::config::rules::GROWTH;
 use crate::protocol::bank::accounts::Account;
+use crate::protocol::bank::apply::rules::GROWTH;
 use crate::protocol::bank::command::Bundle;
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::bank::locked::Sums;

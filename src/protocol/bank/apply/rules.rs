@@ -6,6 +6,16 @@ use crate::protocol::bank::Status;
 use crate::protocol::bank::apply::effects::NewerRules;
 use crate::protocol::bank::locks::Leg;
 
+// Levels 1 to 3 have only a part of what level 4 adds, and stored logs may contain them. Level 1
+// has the choice of locks and more sessions.
+
+/// The first level with keys, and with transactions of several transfers.
+pub(super) const BUNDLES: u32 = 2;
+/// The first level at which a bank can get more accounts.
+pub(super) const GROWTH: u32 = 3;
+/// The first level at which no answer rests on an undecided transaction with the same key.
+pub(super) const DECIDED_KEYS: u32 = 4;
+
 impl Bank {
     /// The rules for the next slot.
     pub fn rules(&self) -> Rules {

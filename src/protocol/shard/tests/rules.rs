@@ -5,19 +5,20 @@ use crate::config::rules::HIGHEST_LEVEL;
 use crate::config::{Locks, Rules};
 use crate::protocol::bank::{Effects, NewerRules};
 
-const SHARED: Rules = Rules { level: 1, locks: Locks::Shared };
+const SHARED: Rules = Rules { level: HIGHEST_LEVEL, locks: Locks::Shared };
 
 #[test]
 fn a_leader_proposes_rules_once_every_server_supports_them() {
     let (mut shard, now) = leader_of_three();
     let mut proposes = |server, level| {
         let out = turn(&mut shard, now, Input::Supports { server: NodeId(server), level });
-        out.events.contains(&Event::RulesProposed(SHARED))
+        out.events.iter().any(|event| matches!(event, Event::RulesProposed(_)))
     };
-    assert!(!proposes(2, 1), "S3 is silent");
+    assert!(!proposes(2, HIGHEST_LEVEL), "S3 is silent");
     assert!(!proposes(3, 0), "S3 is an old one");
-    assert!(proposes(3, 1), "S3 was upgraded");
-    assert!(!proposes(3, 1), "the proposal is under way");
+    assert!(!proposes(3, 3), "no release ends at this level");
+    assert!(proposes(3, HIGHEST_LEVEL), "S3 was upgraded");
+    assert!(!proposes(3, HIGHEST_LEVEL), "the proposal is under way");
 }
 
 #[test]
@@ -27,7 +28,7 @@ fn a_snapshot_under_newer_rules_stops_the_server() {
     let mut bytes = Vec::new();
     command::put_level(&mut bytes, SHARED, "0.2.0");
     ahead.apply(Slot(1), &Value(bytes.into()), &mut Effects::default());
-    for highest_level in [0, 1] {
+    for highest_level in [0, HIGHEST_LEVEL] {
         let replica = Replica::new(S1, vec![S1, S2], shard.timeouts, now, 1, DurableState::default());
         let bank = Bank::new(shard.topology, ShardId(1));
         let lagging = Shard::new(S1, shard.topology, shard.timeouts, now, replica, bank);
@@ -36,7 +37,7 @@ fn a_snapshot_under_newer_rules_stops_the_server() {
         lagging.step(now, from_s2(Message::Snapshot(image.info())), &mut out);
         let piece = Message::Piece { slot: Slot(1), n: 0, bytes: Value(image.next_piece().into()) };
         lagging.step(now, from_s2(piece), &mut out);
-        let needed = (highest_level == 0).then_some(NewerRules { level: 1, release: None });
+        let needed = (highest_level == 0).then_some(NewerRules { level: HIGHEST_LEVEL, release: None });
         assert_eq!((out.snapshot.is_none(), out.newer_rules), (needed.is_some(), needed));
     }
 }
@@ -46,10 +47,9 @@ fn a_snapshot_under_newer_rules_stops_the_server() {
 fn a_shard_issues_more_sessions_once_all_shards_have_the_rules_for_it() {
     let (mut shard, start) = alone();
     turn(&mut shard, start, Input::Timer { random: 1 });
-    let newest = Rules { level: HIGHEST_LEVEL, ..SHARED };
-    assert_eq!((shard.bank().rules(), shard.bank().sessions().issues_more()), (newest, false));
+    assert_eq!((shard.bank().rules(), shard.bank().sessions().issues_more()), (SHARED, false));
     let mut now = start;
-    for level in [0, 1] {
+    for level in [0, HIGHEST_LEVEL] {
         now = now + shard.timeouts.unreachable() * 8;
         let out = turn(&mut shard, now, Input::Timer { random: 1 });
         assert_eq!(out.connect, [S2], "the leader of the other shard");
@@ -61,7 +61,7 @@ fn a_shard_issues_more_sessions_once_all_shards_have_the_rules_for_it() {
             turn(&mut shard, now, Input::Remote(txn::Input::Response { from: S2, response }));
         }
         turn(&mut shard, now, Input::Remote(txn::Input::Disconnected(S2)));
-        assert_eq!(shard.bank().sessions().issues_more(), level == 1);
+        assert_eq!(shard.bank().sessions().issues_more(), level > 0);
     }
     assert_eq!(shard.bank().sessions().places(), limits::MORE_SESSIONS);
 }
@@ -73,7 +73,7 @@ fn an_outdated_server_prevents_no_change_of_the_locks() {
     command::put_level(&mut bytes, SHARED, "0.2.0");
     let (shard, now) = leader_with(vec![(Ballot::new(0, S2), Value(bytes.into()))]);
     let mut shard = shard.with_limits(Limits { locks: Locks::Exclusive, ..Limits::default() });
-    turn(&mut shard, now, Input::Supports { server: S2, level: 1 });
+    turn(&mut shard, now, Input::Supports { server: S2, level: HIGHEST_LEVEL });
     turn(&mut shard, now, Input::Supports { server: NodeId(3), level: 0 });
     let exclusive = Rules { locks: Locks::Exclusive, ..SHARED };
     assert!(decide(&mut shard, now, 1).events.contains(&Event::RulesProposed(exclusive)));

@@ -1,6 +1,7 @@
 //! Accounts that the bank may have got after the coordinator began (B5).
 
 use super::*;
+use crate::config::rules::HIGHEST_LEVEL;
 
 /// In S1, which gets the first ones.
 const NEW: AccountId = AccountId(5);
@@ -8,7 +9,7 @@ const NEW: AccountId = AccountId(5);
 /// All leaders report rules with which the bank may grow.
 fn client() -> World {
     let mut world = World::client();
-    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, 3));
+    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, HIGHEST_LEVEL));
     world
 }
 

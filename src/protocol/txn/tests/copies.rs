@@ -1,6 +1,7 @@
 //! Copies of one request that go through several coordinators, with banks behind them.
 
 use super::*;
+use crate::config::rules::HIGHEST_LEVEL;
 use crate::config::{Locks, Rules};
 use crate::protocol::bank::Effects;
 use crate::protocol::bank::reservations::Intent;
@@ -10,7 +11,9 @@ struct Banks([Bank; 2]);
 impl Banks {
     fn new(level: u32) -> Banks {
         let mut banks = Banks([1, 2].map(|shard| Bank::new(TOPOLOGY, ShardId(shard)).with_all_rules()));
-        banks.set_level(level);
+        if level > 0 {
+            banks.set_level(level);
+        }
         banks
     }
 
@@ -96,14 +99,14 @@ fn with_key(tag: u64, transfers: &[Transfer]) -> Input {
 
 /// Banks in which the first copy of an order has committed, through a gateway of its own.
 fn paid(order: &[Transfer]) -> Banks {
-    let mut banks = Banks::new(3);
-    assert_eq!(banks.run(&mut world(3), vec![with_key(1, order)]), [(1, Outcome::Committed)]);
+    let mut banks = Banks::new(HIGHEST_LEVEL);
+    assert_eq!(banks.run(&mut world(HIGHEST_LEVEL), vec![with_key(1, order)]), [(1, Outcome::Committed)]);
     banks
 }
 
 /// Another gateway, which has been used and has an open session.
 fn gateway(banks: &mut Banks) -> World {
-    let mut world = world(3);
+    let mut world = world(HIGHEST_LEVEL);
     assert_eq!(banks.run(&mut world, vec![submit(2, 2, 1)]), [(2, Outcome::Committed)]);
     world
 }
@@ -165,7 +168,7 @@ fn a_copy_does_not_hear_that_the_money_is_missing_which_it_moved() {
 #[test]
 fn a_question_about_the_time_finds_the_next_leader() {
     let mut world = World::client();
-    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, 3));
+    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, HIGHEST_LEVEL));
     world.leading.clear();
     let mut answers = Vec::new();
     for tag in 0..20 {
@@ -182,8 +185,8 @@ fn a_question_about_the_time_finds_the_next_leader() {
 /// same request arrives.
 #[test]
 fn a_name_refused_under_old_rules_stays_refused() {
-    let mut banks = Banks::new(2);
-    let mut first = world(2);
+    let mut banks = Banks::new(0);
+    let mut first = world(0);
     let Some((1, Outcome::Opened(session))) =
         banks.run(&mut first, vec![Input::Submit { tag: 1, op: Op::Open }]).pop()
     else {
@@ -192,9 +195,9 @@ fn a_name_refused_under_old_rules_stays_refused() {
     let op = Op::Named { id: TxnId { session, seq: 1 }, transfer: transfer(1, 5, 1) };
     let refused = |tag| vec![(tag, Outcome::Aborted(Reason::UnknownAccount))];
     assert_eq!(banks.run(&mut first, vec![Input::Submit { tag: 2, op: op.clone() }]), refused(2));
-    banks.set_level(3);
+    banks.set_level(HIGHEST_LEVEL);
     banks.grow(6);
-    let mut second = world(3);
+    let mut second = world(HIGHEST_LEVEL);
     assert_eq!(banks.run(&mut second, vec![Input::Submit { tag: 3, op }]), refused(3));
 }
 
@@ -202,9 +205,9 @@ fn a_name_refused_under_old_rules_stays_refused() {
 /// copy moves the money through another server, and its key is forgotten.
 #[test]
 fn a_key_is_protected_while_an_account_is_looked_for() {
-    let mut banks = Banks::new(3);
+    let mut banks = Banks::new(HIGHEST_LEVEL);
     banks.grow(6);
-    let (mut first, mut second) = (world(3), world(3));
+    let (mut first, mut second) = (world(HIGHEST_LEVEL), world(HIGHEST_LEVEL));
     // Its session is open.
     assert_eq!(banks.run(&mut first, vec![submit(1, 2, 1)]), [(1, Outcome::Committed)]);
     let order = [transfer(3, 5, 4)];
@@ -228,11 +231,11 @@ fn a_key_is_protected_while_an_account_is_looked_for() {
 /// S2 has got its later accounts, and S1 has not. What one shard tells says nothing about another.
 #[test]
 fn each_shard_speaks_for_its_own_accounts() {
-    let mut banks = Banks::new(3);
+    let mut banks = Banks::new(HIGHEST_LEVEL);
     let mut bytes = Vec::new();
     command::put_grow(&mut bytes, 2048);
     banks.apply(1, &Value::from_slice(&bytes));
-    let mut world = world(3);
+    let mut world = world(HIGHEST_LEVEL);
     let (ours, theirs) = (AccountId(5), AccountId(5 + crate::config::Placement::BLOCK));
     let read = Input::Submit { tag: 1, op: Op::Read(theirs) };
     assert_eq!(banks.run(&mut world, vec![read]), [(1, Outcome::Balance(0))]);
@@ -250,8 +253,8 @@ fn each_shard_speaks_for_its_own_accounts() {
 /// A leader answers every question, but takes three seconds. It is slow, not gone.
 #[test]
 fn a_slow_leader_carries_out_transfers_with_keys() {
-    let mut banks = Banks::new(3);
-    let mut world = world(3);
+    let mut banks = Banks::new(HIGHEST_LEVEL);
+    let mut world = world(HIGHEST_LEVEL);
     let (mut inputs, mut answers) = (vec![with_key(1, &[transfer(1, 2, 4)])], Vec::new());
     let mut late = std::collections::VecDeque::new();
     for _ in 0..150 {

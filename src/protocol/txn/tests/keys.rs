@@ -1,6 +1,7 @@
 //! Transactions with keys.
 
 use super::*;
+use crate::config::rules::HIGHEST_LEVEL;
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::bank::reservations::Intent;
 
@@ -15,7 +16,7 @@ fn keyed(tag: u64) -> Input {
 /// The leaders report rules with keys, and S1 its time.
 fn client() -> World {
     let mut world = World::client();
-    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, 2));
+    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, HIGHEST_LEVEL));
     world
 }
 
@@ -258,7 +259,7 @@ fn a_read_of_reserved_money_waits_for_the_present_rules() {
     let first = world.turn([Input::Submit { tag: 7, op: Op::ReadFull(AccountId(1)) }]);
     let later = world.later(Duration::from_secs(1), []);
     assert_eq!([first.send, later.send], [vec![], vec![]]);
-    world.coordinator.links[0].level.reported(0, 2);
+    world.coordinator.links[0].level.reported(0, HIGHEST_LEVEL);
     let out = world.turn([]);
     let reads = out.send.iter().filter(|(_, request)| !matches!(request, Request::Submit { .. }));
     let reads: Vec<_> = reads.collect();

@@ -1,6 +1,7 @@
 //! Requests for statements, of which a leader reads one after the other.
 
 use super::*;
+use crate::config::rules::HIGHEST_LEVEL;
 
 fn asked(out: &Output) -> Vec<u64> {
     let statements = out.send.iter().filter_map(|(_, request)| match request {
@@ -18,7 +19,7 @@ fn a_statement_waits_for_new_rules() {
     assert_eq!((&out.answers[..], asked(&out).len()), (&[][..], 0));
     let out = world.later(Timeouts::default().election(), []);
     assert_eq!((&out.answers[..], asked(&out).len()), (&[][..], 0));
-    world.coordinator.links[0].level.reported(0, crate::config::rules::GROWTH);
+    world.coordinator.links[0].level.reported(0, HIGHEST_LEVEL);
     assert_eq!(asked(&world.turn([])).len(), 1);
 }
 
@@ -41,7 +42,7 @@ fn a_statement_is_refused_if_the_rules_stay_old() {
 #[test]
 fn a_leader_gets_a_few_at_a_time() {
     let mut world = World::client();
-    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, 3));
+    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, HIGHEST_LEVEL));
     let op = Op::Statement(AccountId(1), 10);
     let out = world.turn((0..40).map(|tag| Input::Submit { tag, op: op.clone() }));
     let first = asked(&out);

@@ -1,7 +1,8 @@
 //! Reservations.
 
 use super::*;
-use crate::config::rules::{GROWTH, HIGHEST_LEVEL};
+use crate::config::rules::HIGHEST_LEVEL;
+use crate::protocol::bank::apply::rules::GROWTH;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, hash_contents};
 use crate::protocol::bank::reservations::Intent;
