@@ -323,8 +323,7 @@ impl goldenscript::Runner for Runner {
     }
 }
 
-/// A cluster stays at level 0 until its leader has heard from all of its servers. A script in which
-/// that never happens would show rules that no new bank has.
+/// A cluster begins at level 0. A script that ends there would show rules that no new bank has.
 fn assert_newest_rules(world: &World) {
     let topology = world.options.topology;
     for shard in topology.roster().shards() {

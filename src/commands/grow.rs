@@ -96,8 +96,7 @@ fn check_rules(context: &Context, path: &Path) -> Result<u64, CommandError> {
     }
 }
 
-/// Says why a cluster still has rules without new accounts. A new cluster has them, too, until all
-/// of its servers have run together.
+/// Says why a cluster still has rules without new accounts.
 fn advise_new_rules(ShardId(cluster): ShardId, down: &[NodeId]) -> String {
     let remedy = match down {
         [] => "upgrade all of its servers first".to_string(),

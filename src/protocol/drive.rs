@@ -405,6 +405,7 @@ pub fn restore(
     let replica = Replica::new(me, servers, timeouts, now, random, restored).with_loss(recovered.loss);
     let replica = replica.with_membership(disk, members);
     let shard = Shard::new(me, topology, timeouts, now, replica, bank).with_limits(limits);
+    let shard = shard.with_founding_level(recovered.founding_level);
     let mut shard = shard.with_log(recovered.snapshot, snapshot_schedule, history);
     if let Some((slot, digest)) = agreed {
         shard.remember_digest(slot, digest);

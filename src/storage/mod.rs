@@ -41,6 +41,7 @@ mod contents;
 mod direct;
 mod disk;
 mod format;
+mod founding_level;
 mod memdisk;
 mod next_group;
 mod overlay;
@@ -104,6 +105,8 @@ pub struct Recovered {
     /// Identifies the disk (S3).
     pub incarnation: Incarnation,
     pub origin: Origin,
+    /// The highest level of rules of the release that formatted all directories together, or 0.
+    pub founding_level: u32,
     /// The highest promise, either explicit or implied by a vote.
     pub promised: Ballot,
     /// Every slot up to this one is decided, and [`Wal::read`] returns its value.

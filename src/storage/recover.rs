@@ -14,6 +14,7 @@ use super::disk::{Disk, DiskFile};
 use super::format::{
     BLOCK, Block, BlockError, IDENTITY, IDENTITY_NEW, Position, segment_name, segment_number,
 };
+use super::founding_level::founding_level;
 use super::scan::Scan;
 use super::snapshot::{self, Snapshot, Start};
 use super::spare::{FoundIdentity, SPARE, SPARE_NEW, find_identity, raise_version, restore_identity};
@@ -97,7 +98,7 @@ impl<D: Disk> Wal<D> {
         let mut wal = Wal::new(disk, identity, segment_bytes, contents, tail);
         wal.load_memory();
 
-        let recovered = recovered(&wal, torn, damaged)?;
+        let recovered = recovered(&wal, &names, torn, damaged)?;
         Ok((wal, recovered))
     }
 }
@@ -110,6 +111,7 @@ fn open_segments<D: Disk>(disk: &D, numbers: RangeInclusive<u32>) -> Result<VecD
 /// Describes the content of an opened log.
 fn recovered<D: Disk>(
     wal: &Wal<D>,
+    names: &[String],
     torn: Option<String>,
     damaged: Vec<String>,
 ) -> Result<Recovered, StorageError> {
@@ -118,6 +120,7 @@ fn recovered<D: Disk>(
     Ok(Recovered {
         incarnation,
         origin,
+        founding_level: founding_level(origin, names),
         promised: wal.promised(),
         decided: wal.decided(),
         noted: wal.contents.noted,

@@ -59,7 +59,7 @@ fn disks() -> (BTreeMap<NodeId, MemDisk>, Slot) {
     disks.iter().for_each(|(id, disk)| drop(wal(disk, *id)));
     let mut world = start(&disks).expect("they are new");
     world.elect();
-    for _ in 0..6 {
+    for _ in 0..4 {
         assert!(matches!(world.open()[..], [Response::Done { .. }]));
     }
     let decided = world.servers[&S1].0.replica().decided();

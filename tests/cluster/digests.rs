@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::world::{CLIENT, S1, S2, S3, TOPOLOGY, World, wal};
+use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Limits, Timeouts, Topology};
 use shardpaxosbank::internal::protocol::bank::Bank;
 use shardpaxosbank::internal::protocol::paxos::{DurableState, Replica};
@@ -11,7 +12,8 @@ use shardpaxosbank::internal::protocol::txn::message::{Refusal, Request, Respons
 use shardpaxosbank::internal::storage::MemDisk;
 use shardpaxosbank::types::{AccountId, NodeId, ShardId, Slot, Time};
 
-/// Starts a world with these servers, one of which opened its accounts with one unit more.
+/// Starts a world with these servers, one of which opened its accounts with one unit more. The
+/// first two slots change the rules.
 fn world(up: &[NodeId], wrong: NodeId) -> World {
     let now = Time(1_000_000);
     let mut servers = BTreeMap::new();
@@ -23,7 +25,7 @@ fn world(up: &[NodeId], wrong: NodeId) -> World {
         let replica = Replica::new(*id, all, timeouts, now, u64::from(id.0), DurableState::default());
         let limits = Limits { digest_slots: 4, ..Limits::default() };
         let shard = Shard::new(*id, TOPOLOGY, timeouts, now, replica, bank).with_limits(limits);
-        servers.insert(*id, (shard, wal(&MemDisk::new(), *id)));
+        servers.insert(*id, (shard.with_founding_level(HIGHEST_LEVEL), wal(&MemDisk::new(), *id)));
     }
     let mut world = World::new(now, servers);
     world.elect();
@@ -33,7 +35,7 @@ fn world(up: &[NodeId], wrong: NodeId) -> World {
 #[test]
 fn one_that_differs_from_two_stops_and_the_two_go_on() {
     let mut world = world(&[S1, S2, S3], S3);
-    for slot in 1..=10 {
+    for slot in 3..=10 {
         assert!(matches!(world.open()[..], [Response::Done { .. }]), "slot {slot}");
         assert_eq!(world.stopped.contains_key(&S3), slot >= 4, "after slot {slot}");
     }
@@ -52,7 +54,7 @@ fn one_that_differs_from_two_stops_and_the_two_go_on() {
 #[test]
 fn two_that_differ_and_hear_no_third_tell_clients_nothing_more_and_stop() {
     let mut world = world(&[S1, S2], S2);
-    for slot in 1..=4 {
+    for slot in 3..=4 {
         assert!(matches!(world.open()[..], [Response::Done { .. }]), "slot {slot}");
     }
     let busy = |replies: &[Response]| matches!(replies, [Response::Refused { why: Refusal::Busy, .. }]);

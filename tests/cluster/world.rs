@@ -6,6 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use shardpaxosbank::config::Topology;
+use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::internal::protocol::bank::command;
 use shardpaxosbank::internal::protocol::drive;
 use shardpaxosbank::internal::protocol::paxos::{self, Message};
@@ -24,11 +25,12 @@ pub const S3: NodeId = NodeId(3);
 
 pub const SEGMENT_BYTES: u64 = 8192;
 
-/// Formats a new log for a server.
+/// Formats a new log for a server, as `bank init` does.
 pub fn wal(disk: &MemDisk, id: NodeId) -> Wal<MemDisk> {
     let identity =
         Identity { cluster_id: 1, topology: TOPOLOGY, server: id, incarnation: 1, origin: Origin::Founder };
-    Wal::format(disk.clone(), identity, SEGMENT_BYTES).expect("a new disk takes a log");
+    let wal = Wal::format(disk.clone(), identity, SEGMENT_BYTES).expect("a new disk takes a log");
+    wal.record_founding_level(HIGHEST_LEVEL).expect("a sound disk");
     Wal::open(disk.clone(), expected(id)).expect("it was just formatted").0
 }
 
@@ -65,6 +67,7 @@ impl World {
         self.turn(S1, Input::Request { client: CLIENT, request });
         self.pass(Duration::from_millis(200));
         assert!(self.servers[&S1].0.replica().is_leader());
+        assert_eq!(self.servers[&S1].0.bank().rules().level, HIGHEST_LEVEL, "the rules that ship");
         self.replies.clear();
     }
 

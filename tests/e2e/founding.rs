@@ -1,9 +1,11 @@
-//! Servers whose start commands always contain `--format`, as those of containers do.
+//! How a bank begins: on the directories of `bank init`, or with servers whose start commands
+//! always contain `--format`, as those of containers do.
 
 use shardpaxosbank::internal::connections::status::Role;
 
-use crate::common::{eventually, put, set_text};
-use crate::process::Processes;
+use crate::common::{eventually, put, run, set_text, temp};
+use crate::local::base_port;
+use crate::process::{Guest, Processes};
 
 /// S3 is down while S1 and S2 move money. Then S2 loses its volume, and S1 is down. If the disk
 /// that S2 formats at its start counted as a voter, it would form a majority with S3 that knows
@@ -67,4 +69,42 @@ fn a_new_bank_begins_when_all_servers_are_there() {
     all.kill(3);
     let told = all.run(&row).with_code(0).sets()[0]["results"].to_string();
     assert!(told.contains("committed"), "{told}");
+}
+
+/// Prepares two clusters on the directories of `bank init`, and starts all servers but S3 and S6.
+fn initialized_majorities() -> Processes {
+    let dir = temp();
+    let (place, port) = (dir.path().display().to_string(), base_port(6).to_string());
+    let size = ["--clusters", "2", "--accounts", "20", "--balance", "100"];
+    run(&[&["init", &place, "--base-port", &port], &size[..]].concat()).with_code(0);
+    let config = std::fs::read_to_string(dir.path().join("cluster.toml")).expect("a configuration");
+    let mut all = Processes::of(&config);
+    for server in 1..=6 {
+        std::fs::rename(dir.path().join(format!("S{server}")), all.place(server)).expect("a directory");
+    }
+    all.launch_all(&[1, 2, 4, 5]);
+    all.begins();
+    all
+}
+
+#[test]
+fn an_initialized_bank_has_all_features_with_a_majority() {
+    let mut all = initialized_majorities();
+    let mut guest = Guest::of(&all, 1);
+    for request in ["TRANSFER 1 11 5 KEY a", "HOLD 1 11 7 KEY b TTL 600", "POST 1 11 7 KEY b"] {
+        // Each request is safe to repeat, and takes effect once.
+        (0..2).for_each(|_| eventually(request, || (guest.ask(request) == "+OK").then_some(())));
+    }
+    let queued = ["MULTI", "TRANSFER 1 11 1", "TRANSFER 12 2 1"].map(|request| guest.ask(request));
+    assert_eq!(queued, ["+OK", "+QUEUED", "+QUEUED"]);
+    assert_eq!([guest.ask("EXEC"), guest.line(), guest.line()], ["*2", "+OK", "+OK"]);
+    assert_eq!([guest.ask("BALANCE 1"), guest.ask("BALANCE 11")], [":87", ":113"]);
+
+    // A server that comes late with an older release stops, and joins once it is upgraded.
+    all.launch_with_level(3, 0);
+    all.listens(3);
+    let why = all.running[2].take().expect("it was launched").finish().with_code(1).err;
+    assert!(why.contains("which this server does not support"), "{why}");
+    all.launch_all(&[3, 6]);
+    all.agree();
 }

@@ -124,7 +124,7 @@ impl Processes {
         all
     }
 
-    fn launch_all(&mut self, servers: &[usize]) {
+    pub fn launch_all(&mut self, servers: &[usize]) {
         servers.iter().for_each(|server| self.launch(*server));
         servers.iter().for_each(|server| self.listens(*server));
     }

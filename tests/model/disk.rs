@@ -7,6 +7,7 @@
 
 use std::io;
 
+use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::internal::storage::{CommitStats, Pieces, Recovered, StableLog};
 use shardpaxosbank::types::{Ballot, Incarnation, Origin, Record, Slot, SnapshotInfo, Value};
 
@@ -74,6 +75,7 @@ impl Kept {
         Recovered {
             incarnation: Incarnation(1),
             origin: Origin::Founder,
+            founding_level: HIGHEST_LEVEL,
             promised: self.promised,
             decided: self.decided,
             noted: self.noted,

@@ -23,6 +23,7 @@ use crate::commands::capacity::{affordable, check_descriptors, check_memory, wit
 use crate::commands::cores;
 use crate::commands::exit::CommandError;
 use crate::commands::report::ServerState;
+use crate::config::rules::HIGHEST_LEVEL;
 use crate::config::{Limits, Settings, Timeouts, Topology, limits};
 use crate::connections::clock::Clock;
 use crate::connections::order::{Order, Report};
@@ -168,9 +169,15 @@ pub(crate) fn open_log(
         && !is_formatted(&disk).map_err(|e| CommandError::usage(format!("{}: {e}", dir.display())))?
     {
         let identity = Identity { cluster_id, topology, server, incarnation: rand::random(), origin };
-        drop(Wal::format(disk.clone(), identity, limits::SEGMENT_BYTES).map_err(named)?);
+        format_log(disk.clone(), identity).map_err(named)?;
     }
     Wal::open(disk, Expected { cluster_id, topology, server }).map_err(named)
+}
+
+/// Formats a directory with an empty log. Founders begin with the rules of this release.
+pub(crate) fn format_log(disk: FileDisk, identity: Identity) -> Result<(), StorageError> {
+    let wal = Wal::format(disk, identity, limits::SEGMENT_BYTES)?;
+    if identity.origin == Origin::Founder { wal.record_founding_level(HIGHEST_LEVEL) } else { Ok(()) }
 }
 
 struct Server {

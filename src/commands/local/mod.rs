@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 
 use crate::client::config_file;
 use crate::commands::access::create_certificates;
-use crate::commands::cluster::server_dir;
+use crate::commands::cluster::{format_log, server_dir};
 use crate::commands::configuration;
 use crate::commands::exit::CommandError;
 use crate::commands::side_by_side::side_by_side;
-use crate::config::{Locks, Topology, limits};
+use crate::config::{Locks, Topology};
 use crate::security::Tls;
-use crate::storage::{FileDisk, Identity, Wal};
+use crate::storage::{FileDisk, Identity};
 use crate::types::{NodeId, Origin};
 
 mod cut_off;
@@ -78,8 +78,7 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
         let incarnation = rand::random();
         let identity =
             Identity { cluster_id, topology: args.topology, server, incarnation, origin: Origin::Founder };
-        let formatted = Wal::format(disk, identity, limits::SEGMENT_BYTES);
-        formatted.map(drop).map_err(|e| CommandError::usage(e).about(dir.display()))
+        format_log(disk, identity).map_err(|e| CommandError::usage(e).about(dir.display()))
     })?;
     let is_reachable =
         args.hosts.iter().any(|host| !matches!(host.as_str(), "127.0.0.1" | "localhost" | "::1"));

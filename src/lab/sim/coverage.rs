@@ -89,6 +89,7 @@ situations! {
     OldDiskBack "a disk that was believed lost returned when the new one was about to be admitted (S3)",
     Rejoined "a server with a new disk was readmitted and voted (S3)",
     Founded "a bank was founded when all servers of a cluster had promised (S3)",
+    RulesAtMajority "a leader proposed the rules of a new bank although a server had never run",
     ProvisionalRejoined "a server that had formatted its new disk itself was readmitted (S3)",
     RolledBack "a server found out that its disk had come back from an older image (S4)",
     ExposedFromAfar "a server of another cluster exposed a disk from the past (S4)",

@@ -16,6 +16,8 @@ pub struct Releases {
     old: BTreeSet<NodeId>,
     /// From this time on, servers start with the newest release.
     upgrade_at: Time,
+    /// A server that is down at first, so nobody knows its release.
+    late: Option<NodeId>,
     /// Whether all servers are configured to stay at level 0.
     keeps_first_rules: bool,
     /// The kind of locks in the configuration.
@@ -39,8 +41,9 @@ impl Releases {
         let upgrade_at = Time(rng.below(4_000_000));
         let mut some = |all: bool| servers.iter().copied().filter(|_| all && rng.one_in(2)).collect();
         let (old, differing) = (some(upgrades), some(differs));
+        let late = servers.iter().copied().nth(rng.below(2 * servers.len() as u64) as usize);
         let (keeps_first_rules, locks) = (locks.is_none(), locks.unwrap_or_default());
-        Releases { old, upgrade_at, keeps_first_rules, locks, differing, witnesses: false }
+        Releases { old, upgrade_at, late, keeps_first_rules, locks, differing, witnesses: false }
     }
 
     /// Lets the newest release have witnesses.
@@ -50,6 +53,16 @@ impl Releases {
 
     pub(crate) fn is_witness(&self, server: NodeId, now: Time) -> bool {
         self.witnesses && !self.is_old(server, now)
+    }
+
+    pub(crate) fn starts_late(&self, server: NodeId) -> bool {
+        self.late == Some(server)
+    }
+
+    /// The highest level of the release that formats the first disks, which is the oldest one that
+    /// any server runs.
+    pub(crate) fn founding_level(&self) -> u32 {
+        if self.old.is_empty() { HIGHEST_LEVEL } else { 0 }
     }
 
     fn is_old(&self, server: NodeId, now: Time) -> bool {

@@ -138,7 +138,7 @@ pub struct Server {
     pub rejoining: bool,
     /// The log was damaged, and some votes are still in doubt (S2).
     pub healing: bool,
-    /// The highest level of rules that the server's release knows.
+    /// The highest level of rules that the server's release knows, or 0 until its first start.
     pub highest_level: u32,
     /// How often the disk was replaced.
     pub disks: u64,

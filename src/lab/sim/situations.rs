@@ -162,6 +162,11 @@ impl World {
                     all.remove(&id);
                 }
             }
+            shard::Event::RulesProposed(rules) => {
+                let mut peers = self.options.topology.roster().peers_of(id);
+                let is_early = peers.any(|peer| self.servers[&peer].highest_level < rules.level);
+                self.coverage.see_if(is_early, Seen::RulesAtMajority);
+            }
             shard::Event::ReadWaits { .. } => self.coverage.see(Seen::ReadWaited),
             shard::Event::Draining { .. } => self.coverage.see(Seen::Draining),
             shard::Event::SnapshotBegun { .. } => self.server(id).was_sent_snapshot = true,

@@ -88,7 +88,7 @@ pub struct World {
 }
 
 impl World {
-    /// Formats all disks and starts all servers.
+    /// Formats all disks, and starts all servers but a late one.
     pub fn new(options: Options) -> World {
         let Options { topology, limits, weather, seed, segment_bytes, odd_clocks, .. } = options;
         let mut world = World {
@@ -121,14 +121,19 @@ impl World {
             let is_provisional = world.options.provisional.contains(&id);
             let origin = if is_provisional { Origin::Provisional } else { Origin::Founder };
             let identity = Identity { cluster_id: 1, topology, server: id, incarnation, origin };
-            Wal::format(server.disk.clone(), identity, segment_bytes).expect("S3: a new disk takes a log");
+            Wal::format(server.disk.clone(), identity, segment_bytes)
+                .and_then(|wal| wal.record_founding_level(world.options.releases.founding_level()))
+                .expect("S3: a new disk takes a log");
             world.servers.insert(id, server);
             if is_provisional && world.is_founded(topology.roster().shard_of(id)) {
                 // The bank counts the disk that it was created with, which was lost before its
                 // first use.
                 world.insert_disk(id, Origin::Provisional);
             }
-            world.start(id);
+            // A founding needs every server, so it would only begin later.
+            if !world.options.releases.starts_late(id) || !world.options.provisional.is_empty() {
+                world.start(id);
+            }
         }
         world
     }

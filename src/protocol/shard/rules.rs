@@ -3,6 +3,9 @@
 //! A leader proposes the highest level that all servers of its cluster support, once each of them
 //! has said so. A server that does not know the rules in its log has to stop, because it would
 //! compute another state than the others.
+//!
+//! A new bank need not wait for a silent server if one command formatted all directories. No server
+//! of such a bank is meant to run an older release than that command.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +20,9 @@ use crate::types::{NodeId, Time};
 pub(super) struct Levels {
     /// The highest level that each other server has reported.
     supported: BTreeMap<NodeId, u32>,
+    /// The level that is assumed for a server until it reports one: that of the release which
+    /// formatted all directories, or else 0.
+    founding: u32,
     /// When this server last proposed rules.
     proposed: Option<Time>,
     /// When this server last asked the leaders of other shards for their levels, and when it last
@@ -29,19 +35,26 @@ impl Levels {
     pub(crate) fn reported(&mut self, server: NodeId, level: u32) {
         self.supported.insert(server, level);
     }
+
+    fn supported_by(&self, server: NodeId) -> u32 {
+        self.supported.get(&server).copied().unwrap_or(self.founding)
+    }
 }
 
 impl Shard {
-    /// The rules that this server would propose as a leader. `None` if they are in force already,
-    /// or if some server has not reported its level yet.
+    /// Sets the highest level of the release that formatted the directories of all servers.
+    pub fn with_founding_level(mut self, level: u32) -> Shard {
+        self.levels.founding = level;
+        self
+    }
+
+    /// The rules that this server would propose as a leader. `None` if they are in force already.
     fn wanted_rules(&self) -> Option<Rules> {
-        let (locks, present) = (self.limits.locks, self.bank.rules());
-        let others = self.topology.roster().servers_of(self.shard).filter(|server| *server != self.me);
-        let supported: Option<Vec<u32>> = others.map(|s| self.levels.supported.get(&s).copied()).collect();
+        let present = self.bank.rules();
+        let others = self.topology.roster().peers_of(self.me).map(|peer| self.levels.supported_by(peer));
         // The kind of locks may change although a server is away or outdated.
-        let lowest = supported.map_or(present.level, |all| all.into_iter().fold(u32::MAX, u32::min));
-        let level = lowest.min(self.limits.highest_level).max(present.level);
-        let wanted = Rules { level, locks };
+        let level = others.fold(self.limits.highest_level, u32::min).max(present.level);
+        let wanted = Rules { level, locks: self.limits.locks };
         (level >= EXTENDED && wanted != present).then_some(wanted)
     }
 

@@ -21,6 +21,27 @@ fn a_leader_proposes_rules_once_every_server_supports_them() {
     assert!(!proposes(3, HIGHEST_LEVEL), "the proposal is under way");
 }
 
+/// The leader runs a later release than the one that formatted the bank.
+#[test]
+fn a_silent_server_counts_with_the_founding_level() {
+    let later = HIGHEST_LEVEL + 1;
+    let proposal = |founding, reports: &[u32]| {
+        let (shard, now) = leader_of_three();
+        let limits = Limits { highest_level: later, ..Limits::default() };
+        let mut shard = shard.with_limits(limits).with_founding_level(founding);
+        let report = |(server, level): (u16, &u32)| Input::Supports { server: NodeId(server), level: *level };
+        let out = turn_of_many(&mut shard, now, (2..).zip(reports).map(report).collect());
+        out.events
+            .iter()
+            .find_map(|e| if let Event::RulesProposed(rules) = e { Some(rules.level) } else { None })
+    };
+    assert_eq!(proposal(0, &[later]), None, "nothing is known about S3");
+    assert_eq!(proposal(HIGHEST_LEVEL, &[later]), Some(HIGHEST_LEVEL), "the upgrade waits for S3");
+    assert_eq!(proposal(HIGHEST_LEVEL, &[later, later]), Some(later));
+    assert_eq!(proposal(HIGHEST_LEVEL, &[0]), None, "S2 runs an older release after all");
+    assert_eq!(proposal(later + 1, &[]), Some(later), "the leader proposes only what it knows");
+}
+
 #[test]
 fn a_snapshot_under_newer_rules_stops_the_server() {
     let (shard, now) = alone();
