@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use shardpaxosbank::internal::commands::client::ClientRequest;
-use shardpaxosbank::internal::protocol::bank::reservations::Intent;
+use shardpaxosbank::internal::protocol::bank::reservations::{Intent, Ttl};
 use shardpaxosbank::testset;
 use shardpaxosbank::types::{
     AccountId, MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer, TxnId,
@@ -129,7 +129,7 @@ impl Request {
             Request::Transaction { transfers, id, .. } => ClientRequest::Transaction(transfers, id),
             Request::Hold { from, to, amount, key, ttl } => {
                 let transfer = Transfer { from: AccountId(from), to: AccountId(to), amount };
-                ClientRequest::Keyed(vec![transfer], key, Intent::Hold { ms: ttl * 1000 })
+                ClientRequest::Keyed(vec![transfer], key, Intent::Hold(Ttl(ttl * 1000)))
             }
             Request::Post { from, to, amount, key } => {
                 let transfer = Transfer { from: AccountId(from), to: AccountId(to), amount };

@@ -42,7 +42,7 @@ use std::str::FromStr;
 use goldenscript::{ArgumentConsumer, Command, Context};
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Limits, Locks, Timeouts, Topology};
-use shardpaxosbank::internal::protocol::bank::reservations::Intent;
+use shardpaxosbank::internal::protocol::bank::reservations::{Intent, Ttl};
 use shardpaxosbank::internal::protocol::txn::Op;
 use shardpaxosbank::internal::sim::releases::Releases;
 use shardpaxosbank::internal::sim::{Harm, Options, Place, Trace, Weather, World};
@@ -247,7 +247,7 @@ fn operation(name: &str, args: &mut Arguments) -> Result<Op, Box<dyn Error>> {
                 Op::Transfer(transfer)
             }
         }
-        "reserve" => keyed(args.transfer()?, args.word()?, Intent::Hold { ms: args.micros()? / 1000 }),
+        "reserve" => keyed(args.transfer()?, args.word()?, Intent::Hold(Ttl(args.micros()? / 1000))),
         "post" => keyed(args.transfer()?, args.word()?, Intent::Post),
         "void" => {
             let payer = args.account()?;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::client::{Bank, Error};
-use crate::protocol::bank::reservations::Intent;
+use crate::protocol::bank::reservations::{Intent, Ttl};
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::{AccountId, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 
@@ -56,7 +56,7 @@ impl Bank {
     pub fn hold(&self, key: impl AsRef<[u8]>, transfer: Transfer, time: Duration) -> Result<(), Error> {
         let most = Duration::from_secs(MAX_RESERVATION_SECONDS);
         let ms = time.min(most).as_millis().max(1) as u64;
-        self.ask_with_key(key.as_ref(), &[transfer], Intent::Hold { ms })
+        self.ask_with_key(key.as_ref(), &[transfer], Intent::Hold(Ttl(ms)))
     }
 
     /// Makes a transfer with the money that [`Bank::hold`] reserved under this key. A lower amount

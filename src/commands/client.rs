@@ -195,7 +195,7 @@ fn describe(op: Op, reply: Reply) -> Result<String, CommandError> {
     }
     match outcome {
         Outcome::Committed => Ok(match op {
-            Op::Keyed { intent: Intent::Hold { .. }, .. } => "reserved".into(),
+            Op::Keyed { intent: Intent::Hold(_), .. } => "reserved".into(),
             Op::Keyed { intent: Intent::Void, .. } => "released".into(),
             _ => "committed".into(),
         }),

@@ -256,7 +256,7 @@ fn blocks(value: &[u8]) -> Vec<String> {
             let shards: Vec<String> = bundle.participants().map(|shard| shard.to_string()).collect();
             let transfers = count(bundle.transfers().len() as u64, "transfer");
             let what = match bundle.key.map(|key| key.intent) {
-                Some(Intent::Hold { .. }) => "hold for ".to_string() + &transfers,
+                Some(Intent::Hold(_)) => "hold for ".to_string() + &transfers,
                 Some(Intent::Post) => "post of ".to_string() + &transfers,
                 Some(Intent::Void) => "void".to_string(),
                 Some(Intent::Pay) | None => transfers,

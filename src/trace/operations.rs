@@ -62,7 +62,7 @@ fn described(topology: &Topology, op: &Op) -> Option<Value> {
     let fields = |t: &Transfer| json!({"from": t.from.0, "to": t.to.0, "amount": t.amount});
     let (kind, mut row) = match (key, transfers) {
         (Some((_, Intent::Void)), [one, ..]) => ("void", json!({"from": one.from.0})),
-        (Some((_, Intent::Hold { .. })), [one, ..]) => ("hold", fields(one)),
+        (Some((_, Intent::Hold(_))), [one, ..]) => ("hold", fields(one)),
         (Some((_, Intent::Post)), [one, ..]) => ("post", fields(one)),
         (_, [one]) => ("transfer", fields(one)),
         _ => ("transaction", json!({"transfers": transfers.iter().map(fields).collect::<Vec<_>>()})),

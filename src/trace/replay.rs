@@ -7,7 +7,7 @@ use super::recorder::{Event, Packet, Place, What};
 use crate::config::Topology;
 use crate::protocol::bank::command::{self, Command, Range, TransferRecord};
 use crate::protocol::bank::keys::KeyAnswer;
-use crate::protocol::bank::{Bank, Effects, Status, bundle};
+use crate::protocol::bank::{Bank, Effects, Status};
 use crate::protocol::paxos::Message;
 use crate::types::{AccountId, Ballot, ShardId, Slot, Transfer, TxnId, Value, named_enum};
 
@@ -251,36 +251,30 @@ fn transfers(command: &Command<'_>, i: usize) -> Vec<Transfer> {
             records.get(i).map(TransferRecord::get).into_iter().collect()
         }
         Command::Bundle { bundle, .. } => bundle.transfers().collect(),
-        other => other.name(i).into_iter().filter(|name| !bundle::is_name(name)).collect(),
+        other => other.name(i).and_then(|name| name.transfer()).into_iter().collect(),
     }
 }
 
 /// A block with transaction `i` of this one only.
 fn alone(command: &Command<'_>, i: usize, id: TxnId) -> Vec<u8> {
     let (mut out, range) = (Vec::new(), Range::one(id));
-    let names: Vec<Transfer> = match command.name(i) {
-        Some(name) => vec![name],
-        None => transfers(command, i),
-    };
-    let is_named = command.name(i).is_some();
-    match command {
-        Command::Transfers { .. } if is_named => command::named::put_transfers(&mut out, range, &names),
-        Command::Transfers { .. } => command::put_transfers(&mut out, range, &names),
-        Command::Prepare { participants, .. } if is_named => {
-            command::named::put_prepare(&mut out, range, *participants, &names);
+    let (name, transfers) = (command.name(i), transfers(command, i));
+    let commit = |commits| command::bits([command::bit(commits, i)]);
+    match (*command, name) {
+        (Command::Transfers { .. }, Some(_)) => command::named::put_transfers(&mut out, range, &transfers),
+        (Command::Transfers { .. }, None) => command::put_transfers(&mut out, range, &transfers),
+        (Command::Prepare { participants, .. }, Some(_)) => {
+            command::named::put_prepare(&mut out, range, participants, &transfers);
         }
-        Command::Prepare { participants, .. } => {
-            command::put_prepare(&mut out, range, *participants, &names);
+        (Command::Prepare { participants, .. }, None) => {
+            command::put_prepare(&mut out, range, participants, &transfers);
         }
-        Command::Outcome { commits, .. } => {
-            let commits = command::bits([command::bit(commits, i)]);
-            match is_named {
-                true => command::named::put_outcome(&mut out, range, &commits, &names),
-                false => command::put_outcome(&mut out, range, &commits),
-            }
+        (Command::Outcome { commits, .. }, Some(name)) => {
+            command::named::put_outcome(&mut out, range, &commit(commits), &[name]);
         }
-        _ if is_named => command::named::put_fence(&mut out, range, &names),
-        _ => command::put_fence(&mut out, range),
+        (Command::Outcome { commits, .. }, None) => command::put_outcome(&mut out, range, &commit(commits)),
+        (_, Some(name)) => command::named::put_fence(&mut out, range, &[name]),
+        (_, None) => command::put_fence(&mut out, range),
     }
     out
 }

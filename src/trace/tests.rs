@@ -15,7 +15,7 @@ use crate::lab::sim::releases::Releases;
 use crate::lab::sim::{self, Options, Trace, Weather, World};
 use crate::protocol::bank::Status;
 use crate::protocol::bank::keys::KeyAnswer;
-use crate::protocol::bank::reservations::Intent;
+use crate::protocol::bank::reservations::{Intent, Ttl};
 use crate::protocol::txn::{Op, Outcome};
 use crate::storage::Retention;
 use crate::types::{AccountId, NodeId, Reason, ShardId, Time, Transfer};
@@ -161,7 +161,7 @@ fn balances_follow_reserved_money_until_its_time_is_over() {
         let transfers = [Transfer { from: AccountId(from), to: AccountId(to), amount }].into();
         Op::Keyed { key: key.as_bytes().into(), transfers, intent }
     };
-    let hold = |key, transfer| keyed(key, transfer, Intent::Hold { ms: 60_000 });
+    let hold = |key, transfer| keyed(key, transfer, Intent::Hold(Ttl(60_000)));
     let ops = [
         hold("a", (1, 2, 5)),
         transfer(1, 3, 7),
@@ -171,7 +171,7 @@ fn balances_follow_reserved_money_until_its_time_is_over() {
         keyed("b", (1, 5, 4), Intent::Post),
         hold("c", (1, 2, 2)),
         keyed("c", (1, 1, 0), Intent::Void),
-        keyed("d", (1, 2, 1), Intent::Hold { ms: 1000 }),
+        keyed("d", (1, 2, 1), Intent::Hold(Ttl(1000))),
     ];
     let mut tags: Vec<u64> =
         ops.iter().flat_map(|op| run(&mut world, client, std::slice::from_ref(op))).collect();

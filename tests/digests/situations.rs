@@ -61,7 +61,7 @@ pub fn kind(block: &Command<'_>) -> &'static str {
             (None, false) => by_id("transaction across shards", "transaction across shards with an id"),
             (Some(Intent::Pay), true) => "key",
             (Some(Intent::Pay), false) => "key across shards",
-            (Some(Intent::Hold { .. }), _) => "reservation",
+            (Some(Intent::Hold(_)), _) => "reservation",
             (Some(Intent::Post), true) => "post",
             (Some(Intent::Post), false) => "post across shards",
             (Some(Intent::Void), _) => "void",

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use shardpaxosbank::internal::protocol::bank::reservations::Intent;
+use shardpaxosbank::internal::protocol::bank::reservations::{Intent, Ttl};
 use shardpaxosbank::internal::protocol::txn::Outcome::{Aborted, Committed, NotReserved};
 use shardpaxosbank::internal::protocol::txn::{Op, Outcome};
 use shardpaxosbank::types::Reason::IdReused;
@@ -145,7 +145,7 @@ fn pay(amount: i64) -> Op {
 }
 
 fn reserve(amount: i64) -> Op {
-    keyed("order", Intent::Hold { ms: 60_000 }, transfer(amount))
+    keyed("order", Intent::Hold(Ttl(60_000)), transfer(amount))
 }
 
 fn post(amount: i64) -> Op {

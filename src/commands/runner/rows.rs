@@ -2,7 +2,7 @@
 
 use crate::client::worker::{Row, Segment};
 use crate::commands::report::{Performance, Refusal, RowOutcome, RowReport};
-use crate::protocol::bank::reservations::Intent;
+use crate::protocol::bank::reservations::{Intent, Ttl};
 use crate::protocol::txn::{Op, Outcome};
 use crate::testset::{Action, Command, Keyed};
 
@@ -20,7 +20,7 @@ fn op_of(row: &RowReport) -> Op {
     if let (Some(Keyed { key, action }), Some(transfers)) = (&row.keyed, row.transfers()) {
         let intent = match action {
             Action::Pay => Intent::Pay,
-            Action::Hold { seconds } => Intent::Hold { ms: seconds * 1000 },
+            Action::Hold { seconds } => Intent::Hold(Ttl(seconds * 1000)),
             Action::Post => Intent::Post,
             Action::Void => Intent::Void,
         };

@@ -8,12 +8,12 @@ use crate::lab::sim::coverage::Seen;
 use crate::lab::sim::network::{Packet, Place};
 use crate::lab::sim::text;
 use crate::lab::sim::world::{Options, SPIN_LIMIT, World};
-use crate::protocol::bank::bundle;
+use crate::protocol::bank::Fingerprint;
 use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::message::Request;
 use crate::protocol::txn::{self, Coordinator, Found, Op, Outcome};
 use crate::trace;
-use crate::types::{AccountId, NodeId, Reason, Slot, Time, Transfer, TxnId};
+use crate::types::{AccountId, NodeId, Reason, Slot, Time, TxnId};
 
 /// A client's operation and its outcomes so far.
 #[derive(Debug)]
@@ -33,11 +33,11 @@ pub struct Asked {
     pub answered: Option<u64>,
 }
 
-/// The transfer that an operation asks for, or the name of several that belong together.
-pub(crate) fn name_of(op: &Op) -> Option<Transfer> {
+/// The fingerprint of the transfers that an operation asks for.
+pub(crate) fn name_of(op: &Op) -> Option<Fingerprint> {
     match op {
-        Op::Transfer(transfer) | Op::Named { transfer, .. } => Some(*transfer),
-        Op::Bundle { transfers, .. } | Op::Keyed { transfers, .. } => Some(bundle::name(transfers)),
+        Op::Transfer(transfer) | Op::Named { transfer, .. } => Some((*transfer).into()),
+        Op::Bundle { transfers, .. } | Op::Keyed { transfers, .. } => Some(Fingerprint::of(transfers)),
         Op::Read(_)
         | Op::ReadFull(_)
         | Op::Statement(..)
@@ -67,12 +67,12 @@ pub(crate) fn id_of(op: &Op) -> Option<TxnId> {
 
 impl Asked {
     /// See [`name_of`].
-    pub fn name(&self) -> Option<Transfer> {
+    pub fn name(&self) -> Option<Fingerprint> {
         name_of(&self.op)
     }
 
     /// The same for a transaction whose id its coordinator chooses, and that nobody repeats.
-    fn unnamed(&self) -> Option<Transfer> {
+    fn unnamed(&self) -> Option<Fingerprint> {
         self.name().filter(|_| id_of(&self.op).is_none() && !self.is_keyed())
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::lab::sim::chaos::Run;
 use crate::protocol::bank::keys::ShardTime;
-use crate::protocol::bank::reservations::Intent;
+use crate::protocol::bank::reservations::{Intent, Ttl};
 use crate::protocol::txn::Op;
 use crate::types::Transfer;
 
@@ -70,7 +70,7 @@ impl Run {
         let part = Transfer { amount: 1 + transfer.amount / 2, ..transfer };
         let mut is_new = || self.used.insert((client, part.from.0, part.to.0, part.amount));
         let (intent, transfer) = match self.world.rng.below(100) {
-            0..25 => (Intent::Hold { ms: ttl_ms }, transfer),
+            0..25 => (Intent::Hold(Ttl(ttl_ms)), transfer),
             25..40 if part.amount < transfer.amount && is_new() => (Intent::Post, part),
             25..80 => (Intent::Post, transfer),
             _ => (Intent::Void, Transfer { to: transfer.from, amount: 0, ..transfer }),
@@ -91,7 +91,7 @@ impl Run {
         let is_pending = transfers.len() == 1 && self.world.rng.one_in(2);
         let ttl_ms = is_pending.then(|| 100 + self.below(5_000));
         self.keyed.push(KeyedOp { key: key.clone(), transfers: transfers.clone(), since, clients, ttl_ms });
-        let intent = ttl_ms.map_or(Intent::Pay, |ttl_ms| Intent::Hold { ms: ttl_ms });
+        let intent = ttl_ms.map_or(Intent::Pay, |ttl_ms| Intent::Hold(Ttl(ttl_ms)));
         Some(Op::Keyed { key, transfers, intent })
     }
 }

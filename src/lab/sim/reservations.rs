@@ -42,7 +42,7 @@ impl Reservations {
         let sink = AccountId(later.last().map_or(topology.accounts, |last| last.0) + 1);
         let mut all: BTreeMap<(AccountId, Arc<[u8]>), Reserved> = BTreeMap::new();
         for asked in asked {
-            let Op::Keyed { key, transfers, intent: Intent::Hold { .. } } = &asked.op else { continue };
+            let Op::Keyed { key, transfers, intent: Intent::Hold(_) } = &asked.op else { continue };
             let account = AccountId(sink.0 + 1 + all.len() as u64);
             let new = Reserved { account, transfer: transfers[0], invoked: asked.invoked };
             let known = all.entry((transfers[0].from, key.clone())).or_insert(new);
@@ -64,7 +64,7 @@ impl Reservations {
         let reserved = || self.all.get(&(transfer.from, key.clone()));
         Some(match intent {
             Intent::Pay => Call::Together(transfers.clone()),
-            Intent::Hold { .. } => Call::Transfer(Transfer { to: reserved()?.account, ..transfer }),
+            Intent::Hold(_) => Call::Transfer(Transfer { to: reserved()?.account, ..transfer }),
             Intent::Void => Call::Transfer(reserved()?.back()),
             Intent::Post => {
                 let Reserved { account, transfer: held, .. } = *reserved()?;

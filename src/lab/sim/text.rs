@@ -2,10 +2,10 @@
 
 use crate::config::Rules;
 use crate::protocol::bank::command::{self, Command, Range};
-use crate::protocol::bank::{BlockResult, Span, Status};
+use crate::protocol::bank::{BlockResult, Fingerprint, Span, Status};
 use crate::protocol::paxos::Message;
 use crate::protocol::txn::message::{Refusal, Request, Response};
-use crate::types::{ShardId, Slot, Transfer, TxnId, Value, Vote};
+use crate::types::{ShardId, Slot, TxnId, Value, Vote};
 
 /// Describes the blocks of a slot's value.
 pub(crate) fn value(value: &Value) -> String {
@@ -166,7 +166,7 @@ pub(crate) fn result(result: &BlockResult) -> String {
     }
 }
 
-fn found(code: Option<u8>, name: Option<Transfer>, participants: Option<&[ShardId]>) -> String {
+fn found(code: Option<u8>, name: Option<Fingerprint>, participants: Option<&[ShardId]>) -> String {
     let text = code.and_then(Status::from_code).map_or("nothing".into(), |s| status(&s));
     let name = name.map_or(String::new(), |name| format!(" {name}"));
     format!("Status {text}{name} {participants:?}")

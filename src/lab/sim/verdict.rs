@@ -10,8 +10,9 @@ use crate::lab::sim::clients::Asked;
 use crate::lab::sim::reservations::Reservations;
 use crate::lab::sim::world::World;
 use crate::protocol::bank::bundle;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::{Op, Outcome};
-use crate::types::{AccountId, Reason, Transfer, TxnId};
+use crate::types::{AccountId, Reason, TxnId};
 
 /// The steps that the search may take for one run; nearly all runs need far fewer.
 const BUDGET: u64 = 200_000_000;
@@ -56,7 +57,7 @@ fn operation(client: u32, asked: &Asked, reservations: &Reservations) -> Option<
 #[derive(PartialEq, Eq, Hash)]
 enum Joint {
     Id(TxnId),
-    Key(AccountId, Arc<[u8]>, [u64; 2]),
+    Key(AccountId, Arc<[u8]>, Intent),
 }
 
 /// What a client asked for under an id that it chose, or with a key.
@@ -65,7 +66,7 @@ fn joint_call(asked: &Asked, reservations: &Reservations) -> Option<(Joint, Call
         Op::Named { id, transfer } => Some((Joint::Id(*id), Call::Transfer(*transfer))),
         Op::Bundle { id: Some(id), transfers } => Some((Joint::Id(*id), Call::Together(transfers.clone()))),
         Op::Keyed { key, transfers, intent } if !asked.was_refused() => {
-            let joint = Joint::Key(bundle::payer(transfers), key.clone(), intent.encode());
+            let joint = Joint::Key(bundle::payer(transfers), key.clone(), *intent);
             Some((joint, reservations.call(key, transfers, *intent)?))
         }
         _ => None,
@@ -101,7 +102,7 @@ impl World {
         let departed = self.departed.iter().map(|(id, asked)| (*id, asked));
         let asked: Vec<(u32, &Asked)> = living.chain(departed).collect();
         let reservations = Reservations::of(self.options.topology, asked.iter().map(|(_, asked)| *asked));
-        let mut joint: HashMap<(Joint, Transfer), Requests<'_>> = HashMap::new();
+        let mut joint: HashMap<(Joint, _), Requests<'_>> = HashMap::new();
         for (client, asked) in &asked {
             if let Some((id, call)) = joint_call(asked, &reservations)
                 && let Some(name) = asked.name()

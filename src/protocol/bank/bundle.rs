@@ -5,7 +5,6 @@
 //! moment: money that comes in with one of them can pay another one.
 
 use crate::config::Topology;
-use crate::protocol::bank::keys::hash_contents;
 use crate::protocol::bank::validate;
 use crate::types::{AccountId, Reason, ShardId, Transfer};
 
@@ -35,25 +34,6 @@ pub(crate) fn payer(transfers: &[Transfer]) -> AccountId {
     transfers.iter().map(|transfer| transfer.from).min().expect("at least one transfer")
 }
 
-/// The name of a bundle whose id a client chose (T1). Names are transfers, and a single transfer is
-/// its own name. That of several pays from account 0, which no bank has, and the rest is a hash of
-/// all transfers.
-///
-/// The hash is a cryptographic one. If a client could make two lists with one name, D1 might vote
-/// YES for the first of them and D2 for the second.
-pub(crate) fn name(transfers: &[Transfer]) -> Transfer {
-    if let [single] = transfers {
-        return *single;
-    }
-    let hash = hash_contents(transfers);
-    Transfer { from: AccountId(0), to: AccountId(hash as u64), amount: (hash >> 64) as i64 }
-}
-
-/// Whether this is the name of a bundle, and no transfer.
-pub(crate) fn is_name(name: &Transfer) -> bool {
-    name.from == AccountId(0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -71,15 +51,5 @@ mod tests {
             |transfers: &[Transfer]| participants(&topology, transfers).expect_err("an invalid one");
         assert_eq!(refused(&[t(1, 2, 1), t(1, 9, 1), t(3, 3, 1)]), Reason::SameAccount);
         assert_eq!(refused(&[t(1, 9, 1), t(1, 2, 0), t(3, 3, 1)]), Reason::InvalidAmount);
-    }
-
-    #[test]
-    fn a_name_belongs_to_one_list() {
-        let (one, other) = (t(1, 2, 3), t(4, 5, 6));
-        let names = [name(&[one, other]), name(&[other, one]), name(&[one]), name(&[one, one])];
-        assert_eq!(names.map(|name| is_name(&name)), [true, true, false, true]);
-        assert!((1..names.len()).all(|i| !names[..i].contains(&names[i])), "{names:?}");
-        // Banks have stored this name, so it never changes.
-        assert_eq!(names[0], t(0, 16_396_025_095_359_648_863, -673_083_928_214_714_683));
     }
 }

@@ -9,8 +9,9 @@
 //! The balances and each table keep the sum of their own shares. The shares of the few other
 //! elements are computed whenever the digest is needed.
 
+use crate::protocol::bank::Fingerprint;
 use crate::protocol::bank::session::Register;
-use crate::types::{Incarnation, NodeId, Rejoined, Session, Transfer, TxnId};
+use crate::types::{Incarnation, NodeId, Rejoined, Session, TxnId};
 
 pub(crate) const BALANCE: u64 = 1;
 /// An undecided YES to a plain transfer.
@@ -95,9 +96,9 @@ pub(crate) fn register_stem(session: Session, register: Register) -> u64 {
     stem(REGISTER | u64::from(register.code()) << 8, session.0)
 }
 
-pub(crate) fn name_share(id: TxnId, name: &Transfer) -> u64 {
+pub(crate) fn name_share(id: TxnId, Fingerprint([a, b, c]): Fingerprint) -> u64 {
     let whose = share(NAME, id.session.0, id.seq);
-    share(whose, share(NAME, name.from.0, name.to.0), name.amount as u64)
+    share(whose, share(NAME, a, b), c)
 }
 
 /// The wrapping sum of some shares.

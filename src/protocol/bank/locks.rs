@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::protocol::bank::Fingerprint;
 use crate::protocol::bank::digest::{BUNDLE, LOCK, Shares, fold, halves, share, share_of, stem};
 use crate::protocol::bank::part::{Part, StateTable};
 use crate::types::{AccountId, Session, ShardId, Transfer, TxnId};
@@ -71,7 +72,7 @@ pub struct BundleRecord {
     pub transfers: Vec<Transfer>,
     pub participants: Vec<ShardId>,
     /// The name of the whole transaction, if a client chose the id.
-    pub name: Option<Transfer>,
+    pub name: Option<Fingerprint>,
     /// The hash of its key, if this shard remembers that.
     pub key: Option<u128>,
 }
@@ -102,12 +103,11 @@ impl PlainRecord {
 impl BundleRecord {
     pub(crate) fn share(&self, id: TxnId) -> u64 {
         let BundleRecord { transfers, participants, name, key } = self;
-        let numbers = |t: &Transfer| [t.from.0, t.to.0, t.amount as u64];
+        let numbers = transfers.iter().map(|t| Fingerprint::from(*t)).chain(*name).flat_map(|three| three.0);
         let sizes = [transfers.len() as u64, participants.len() as u64];
         let key = key.iter().flat_map(|key| halves(*key));
         let shards = participants.iter().map(|shard| u64::from(shard.0));
-        let fields =
-            sizes.into_iter().chain(key).chain(shards).chain(transfers.iter().chain(name).flat_map(numbers));
+        let fields = sizes.into_iter().chain(key).chain(shards).chain(numbers);
         fields.fold(share(BUNDLE, id.session.0, id.seq), share_of)
     }
 }
@@ -158,9 +158,9 @@ impl Lock {
     }
 
     /// The name of the transaction, if a client chose its id.
-    pub fn name(&self) -> Option<Transfer> {
+    pub fn name(&self) -> Option<Fingerprint> {
         match &self.0 {
-            Form::Plain(record, _) => record.named.then_some(record.transfer),
+            Form::Plain(record, _) => record.named.then_some(record.transfer.into()),
             Form::Bundle(record, _) => record.name,
         }
     }

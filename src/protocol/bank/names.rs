@@ -1,15 +1,15 @@
-//! The transfers whose ids clients chose, by sequence number, for one session.
+//! The names of transactions whose ids clients chose, by sequence number, for one session.
 //!
 //! A session may have thousands of them, and the slots after a snapshot must not wait for copies.
-//! All clones therefore share one table. Each transfer is written there once and never changed, and
-//! each clone has one bit per sequence number for the transfers that belong to it.
+//! All clones therefore share one table. Each name is written there once and never changed, and
+//! each clone has one bit per sequence number for the names that belong to it.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
-use crate::types::{AccountId, Transfer};
+use super::Fingerprint;
 
 /// The number of places in a table: one for each sequence number that a client may choose, unless a
 /// mark has moved.
@@ -18,35 +18,33 @@ const PLACES: u64 = 4096;
 /// row twice as many as the one before.
 const FIRST_ROW: usize = 32;
 
-/// A map from sequence numbers to transfers. A clone costs little and is independent of the
+/// A map from sequence numbers to names. A clone costs little and is independent of the
 /// original.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Names {
     len: usize,
-    /// `None` until the first transfer.
+    /// `None` until the first name.
     listed: Option<Box<Listed>>,
 }
 
 #[derive(Clone, Default, Debug)]
 struct Listed {
-    /// One bit for each place of the table whose transfer belongs to this clone.
+    /// One bit for each place of the table whose name belongs to this clone.
     own: Vec<u64>,
     table: Arc<Table>,
-    /// Transfers whose sequence numbers have no place in a table.
-    beyond: BTreeMap<u64, Transfer>,
+    /// Names whose sequence numbers have no place in a table.
+    beyond: BTreeMap<u64, Fingerprint>,
 }
 
 #[derive(Default, Debug)]
 struct Table([OnceLock<Box<[Place]>>; 8]);
 
-/// The clone that takes a place writes its transfer. Only that clone and its later clones read the
+/// The clone that takes a place writes its name. Only that clone and its later clones read the
 /// place, so relaxed accesses are enough.
 #[derive(Default, Debug)]
 struct Place {
     taken: AtomicBool,
-    from: AtomicU64,
-    to: AtomicU64,
-    amount: AtomicI64,
+    numbers: [AtomicU64; 3],
 }
 
 impl Table {
@@ -59,7 +57,7 @@ impl Table {
     }
 
     /// Returns `false` if another clone has taken the place.
-    fn write(&self, at: u64, name: Transfer) -> bool {
+    fn write(&self, at: u64, name: Fingerprint) -> bool {
         let (row, column) = Table::row(at);
         let size = FIRST_ROW << row.saturating_sub(1);
         let places = self.0[row].get_or_init(|| (0..size).map(|_| Place::default()).collect());
@@ -67,20 +65,14 @@ impl Table {
         if place.taken.swap(true, Relaxed) {
             return false;
         }
-        place.from.store(name.from.0, Relaxed);
-        place.to.store(name.to.0, Relaxed);
-        place.amount.store(name.amount, Relaxed);
+        place.numbers.iter().zip(name.0).for_each(|(place, number)| place.store(number, Relaxed));
         true
     }
 
-    fn read(&self, at: u64) -> Transfer {
+    fn read(&self, at: u64) -> Fingerprint {
         let (row, column) = Table::row(at);
-        let place = &self.0[row].get().expect("a row exists before its first transfer")[column];
-        Transfer {
-            from: AccountId(place.from.load(Relaxed)),
-            to: AccountId(place.to.load(Relaxed)),
-            amount: place.amount.load(Relaxed),
-        }
+        let place = &self.0[row].get().expect("a row exists before its first name")[column];
+        Fingerprint(place.numbers.each_ref().map(|number| number.load(Relaxed)))
     }
 }
 
@@ -99,9 +91,9 @@ impl Listed {
         (0..self.own.len()).flat_map(bits_of).filter(|at| self.owns(*at))
     }
 
-    fn write(&mut self, at: u64, name: Transfer) {
+    fn write(&mut self, at: u64, name: Fingerprint) {
         if !self.table.write(at, name) {
-            // A clone has written another transfer here, or this sequence number had another one
+            // A clone has written another name here, or this sequence number had another one
             // before. This clone needs a table of its own.
             let table = Table::default();
             self.places().filter(|own| *own != at).for_each(|own| _ = table.write(own, self.table.read(own)));
@@ -125,7 +117,7 @@ impl Names {
         self.len == 0
     }
 
-    pub(crate) fn get(&self, seq: u64) -> Option<Transfer> {
+    pub(crate) fn get(&self, seq: u64) -> Option<Fingerprint> {
         let listed = self.listed.as_ref()?;
         match place(seq) {
             Some(at) => listed.owns(at).then(|| listed.table.read(at)),
@@ -133,8 +125,8 @@ impl Names {
         }
     }
 
-    /// Replaces the transfer that the sequence had before.
-    pub(crate) fn insert(&mut self, seq: u64, name: Transfer) {
+    /// Replaces the name that the sequence had before.
+    pub(crate) fn insert(&mut self, seq: u64, name: Fingerprint) {
         let listed = self.listed.get_or_insert_default();
         let known = match place(seq) {
             Some(at) => {
@@ -147,7 +139,7 @@ impl Names {
         self.len += usize::from(!known);
     }
 
-    pub(crate) fn remove(&mut self, seq: u64) -> Option<Transfer> {
+    pub(crate) fn remove(&mut self, seq: u64) -> Option<Fingerprint> {
         let name = self.get(seq)?;
         let listed = self.listed.as_mut()?;
         match place(seq) {
@@ -158,8 +150,8 @@ impl Names {
         Some(name)
     }
 
-    /// All transfers, in order of sequence numbers.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, Transfer)> + '_ {
+    /// All names, in order of sequence numbers.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, Fingerprint)> + '_ {
         self.listed.iter().flat_map(|listed| {
             let in_table = listed.places().map(|at| (at + 1, listed.table.read(at)));
             in_table.chain(listed.beyond.iter().map(|(seq, name)| (*seq, *name)))
@@ -182,8 +174,8 @@ impl Hash for Names {
     }
 }
 
-impl FromIterator<(u64, Transfer)> for Names {
-    fn from_iter<I: IntoIterator<Item = (u64, Transfer)>>(names: I) -> Names {
+impl FromIterator<(u64, Fingerprint)> for Names {
+    fn from_iter<I: IntoIterator<Item = (u64, Fingerprint)>>(names: I) -> Names {
         let mut all = Names::default();
         names.into_iter().for_each(|(seq, name)| all.insert(seq, name));
         all
@@ -214,9 +206,9 @@ mod tests {
         /// other.
         #[test]
         fn names_are_a_map(
-            steps in prop::collection::vec((0usize..3, seq(), prop::option::weighted(0.7, 1i64..9)), 0..300),
+            steps in prop::collection::vec((0usize..3, seq(), prop::option::weighted(0.7, 1u64..9)), 0..300),
         ) {
-            let name = |amount| Transfer { from: AccountId(1), to: AccountId(2), amount };
+            let name = |amount| Fingerprint([1, 2, amount]);
             let mut maps = vec![(Names::default(), BTreeMap::new())];
             for (step, (which, seq, amount)) in steps.into_iter().enumerate() {
                 if step % 50 == 0 {

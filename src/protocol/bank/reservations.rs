@@ -17,48 +17,58 @@ use crate::protocol::bank::part::Part;
 use crate::protocol::bank::table::{Entry, Table};
 use crate::types::{AccountId, Transfer};
 
-/// The purpose of an attempt with a key.
+/// How long a reservation lasts, in milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub enum Intent {
+pub struct Ttl(pub u64);
+
+/// The time of its shard at which a reservation ends, and its money comes back.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Deadline(pub ShardTime);
+
+/// The purpose of an attempt with a key. Clients ask with a [`Ttl`], and the log has a
+/// [`Deadline`].
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum Intent<End = Ttl> {
     /// Make the transfers.
     Pay,
-    /// Reserve the money of the only transfer. In a client's request `ms` is a duration, and in the
-    /// log it is the time of the shard at which the money comes back.
-    Hold { ms: u64 },
+    /// Reserve the money of the only transfer.
+    Hold(End),
     /// Make the only transfer with money that was reserved, and release the rest.
     Post,
     /// Release what was reserved.
     Void,
 }
 
-impl Intent {
-    pub fn encode(self) -> [u64; 2] {
+impl Intent<Deadline> {
+    pub(super) fn encode(self) -> [u64; 2] {
         match self {
             Intent::Pay => [0, 0],
-            Intent::Hold { ms } => [1, ms],
+            Intent::Hold(Deadline(until)) => [1, until],
             Intent::Post => [2, 0],
             Intent::Void => [3, 0],
         }
     }
 
-    pub fn decode(numbers: [u64; 2]) -> Option<Intent> {
+    pub(super) fn decode(numbers: [u64; 2]) -> Option<Intent<Deadline>> {
         Some(match numbers {
             [0, 0] => Intent::Pay,
-            [1, ms] => Intent::Hold { ms },
+            [1, until] => Intent::Hold(Deadline(until)),
             [2, 0] => Intent::Post,
             [3, 0] => Intent::Void,
             _ => return None,
         })
     }
+}
 
+impl<End> Intent<End> {
     /// Whether the attempt begins something under its key. The others need a reservation.
     pub(crate) fn takes_key(self) -> bool {
-        matches!(self, Intent::Pay | Intent::Hold { .. })
+        matches!(self, Intent::Pay | Intent::Hold(_))
     }
 
     /// Whether only the payer's shard takes part, wherever the receiver is.
     pub fn is_local(self) -> bool {
-        matches!(self, Intent::Hold { .. } | Intent::Void)
+        matches!(self, Intent::Hold(_) | Intent::Void)
     }
 }
 

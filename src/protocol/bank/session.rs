@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::config::limits::SESSION_WINDOW;
-use crate::protocol::bank::Status;
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::bank::names::Names;
-use crate::types::{Reason, Transfer, Value};
+use crate::protocol::bank::{Fingerprint, Status};
+use crate::types::{Reason, Value};
 
 /// How many sequence numbers of a session clients may choose themselves, for a session window of
 /// `window`. These transactions stay remembered as long as the session, because only the client
@@ -88,8 +88,8 @@ pub struct SessionState {
     /// Registers of the sequence numbers from `mark` on. Registers beyond the end of the ring are
     /// empty.
     ring: VecDeque<u8>,
-    /// The transfers whose ids a client chose. Such a register belongs to the id together with this
-    /// transfer.
+    /// The transactions whose ids a client chose. Such a register belongs to the id together with
+    /// this fingerprint.
     names: Names,
     /// Registers beyond the window, at most as many as in it. Only fences and outcomes may set
     /// them.
@@ -161,18 +161,18 @@ impl SessionState {
         seq < self.mark + named_window(self.window)
     }
 
-    /// The transfer to which a register belongs, if a client chose its id.
-    pub fn name(&self, seq: u64) -> Option<Transfer> {
+    /// The transaction to which a register belongs, if a client chose its id.
+    pub fn name(&self, seq: u64) -> Option<Fingerprint> {
         self.names.get(seq)
     }
 
-    pub(crate) fn names(&self) -> impl Iterator<Item = (u64, Transfer)> + '_ {
+    pub(crate) fn names(&self) -> impl Iterator<Item = (u64, Fingerprint)> + '_ {
         self.names.iter()
     }
 
-    /// Binds the register of a sequence number to a transfer.
-    pub(crate) fn set_name(&mut self, seq: u64, transfer: Transfer) {
-        self.names.insert(seq, transfer);
+    /// Binds the register of a sequence number to a transaction.
+    pub(crate) fn set_name(&mut self, seq: u64, name: Fingerprint) {
+        self.names.insert(seq, name);
     }
 
     /// Whether a fence or an outcome may set the register of this sequence number. No request waits
@@ -229,13 +229,13 @@ impl SessionState {
     /// The number of bytes that an image needs for this session, beyond those of a session without
     /// registers.
     pub(crate) fn image_bytes(&self) -> usize {
-        let (name, overflow) = (size_of::<(u64, Transfer)>(), size_of::<u64>() + 1);
+        let (name, overflow) = (size_of::<(u64, Fingerprint)>(), size_of::<u64>() + 1);
         self.ring.len() + name * self.names.len() + overflow * self.overflow.len()
     }
 
     /// Moves the mark up to `mark`, but never past an undecided YES (T7). Passes every register
     /// that is forgotten to `forget`.
-    pub fn advance(&mut self, mark: u64, mut forget: impl FnMut(u64, Register, Option<Transfer>)) {
+    pub fn advance(&mut self, mark: u64, mut forget: impl FnMut(u64, Register, Option<Fingerprint>)) {
         while self.mark < mark && !self.ring.is_empty() {
             // A slice is much faster to walk than the ring. The next round gets what wraps around.
             let (codes, _) = self.ring.as_slices();
@@ -299,7 +299,7 @@ impl SessionState {
 struct SessionImage {
     mark: u64,
     ring: Value,
-    names: Vec<(u64, Transfer)>,
+    names: Vec<(u64, Fingerprint)>,
     overflow: Vec<(u64, u8)>,
     closed: bool,
     naming: bool,

@@ -7,12 +7,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::Fingerprint;
 use super::digest::{
     CLOSED, MARK, NAMING, Shares, name_share, register_share, register_stem, share, share_of,
 };
 use super::part::{Part, StateTable};
 use super::session::{Register, SessionState};
-use crate::types::{Session, ShardId, Transfer, TxnId};
+use crate::types::{Session, ShardId, TxnId};
 
 /// Sessions whose numbers differ in their last bits only are in one chunk.
 const CHUNK_BITS: u32 = 4;
@@ -146,7 +147,7 @@ impl SessionTable {
                 if register != Register::Empty {
                     let id = TxnId { session, seq };
                     change.remove(stems.register_share(id, register));
-                    change.remove(name.map_or(0, |name| name_share(id, &name)));
+                    change.remove(name.map_or(0, |name| name_share(id, name)));
                 }
             });
             change.remove(share(MARK, session.0, before));
@@ -208,7 +209,7 @@ pub(crate) fn session_share(session: Session, state: &SessionState) -> u64 {
     let flags = [(CLOSED, state.is_closed()), (NAMING, state.is_naming())];
     let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(tag, _)| share(tag, session.0, 0));
     let registers = state.registers().map(|(seq, register)| stems.register_share(id(seq), register));
-    let names = state.names().map(|(seq, name)| name_share(id(seq), &name));
+    let names = state.names().map(|(seq, name)| name_share(id(seq), name));
     flags
         .chain([share(MARK, session.0, state.mark())])
         .chain(registers)
@@ -241,13 +242,13 @@ impl ActiveSession {
     /// Sets an empty register, or turns an undecided YES into its outcome. Nothing else is ever
     /// written (T1).
     #[inline(always)]
-    pub(crate) fn record(&mut self, id: TxnId, name: Option<Transfer>, register: Register) {
+    pub(crate) fn record(&mut self, id: TxnId, name: Option<Fingerprint>, register: Register) {
         let before = self.state.set(id.seq, register);
         match (before, register) {
             (Register::Empty, _) => {
                 if let Some(name) = name {
                     self.state.set_name(id.seq, name);
-                    self.change.add(name_share(id, &name));
+                    self.change.add(name_share(id, name));
                 }
             }
             (Register::Yes, Register::YesCommitted | Register::YesAborted) => {

@@ -37,10 +37,10 @@ use super::expired::{Expired, Span};
 use super::part::{Part, StateTable};
 use super::session::SessionState;
 use super::session_table::{ActiveSession, SessionTable, Totals};
-use super::{ImageError, LockTable, Status};
+use super::{Fingerprint, ImageError, LockTable, Status};
 use crate::config::Limits;
 use crate::config::limits::{MORE_SESSIONS, SESSION_PLACE_BYTES, SESSION_WINDOW, SESSIONS};
-use crate::types::{Session, ShardId, Transfer, TxnId};
+use crate::types::{Session, ShardId, TxnId};
 
 /// Everything that one shard remembers of sessions, except their locks. Methods with a `level` get
 /// that of the shard's rules.
@@ -150,14 +150,14 @@ impl Sessions {
         self.status(id).or((closed && !self.is_restored(id.session)).then_some(Status::Closed))
     }
 
-    /// The transfer of a transaction, if a client chose its id and this shard remembers it.
-    pub fn name(&self, id: TxnId) -> Option<Transfer> {
+    /// The fingerprint of a transaction, if a client chose its id and this shard remembers it.
+    pub fn name(&self, id: TxnId) -> Option<Fingerprint> {
         self.known.get(id.session).and_then(|state| state.name(id.seq))
     }
 
     /// Whether this shard has voted YES on the transaction with this id and name, and knows no
     /// outcome.
-    pub(super) fn is_undecided(&self, id: TxnId, name: Option<Transfer>) -> bool {
+    pub(super) fn is_undecided(&self, id: TxnId, name: Option<Fingerprint>) -> bool {
         self.status(id) == Some(Status::Yes) && self.name(id) == name
     }
 

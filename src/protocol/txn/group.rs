@@ -3,12 +3,12 @@
 //! one of them is unknown, the others usually are, too.
 
 use crate::config::Topology;
-use crate::protocol::bank::Status;
 use crate::protocol::bank::command::{self, Range};
 use crate::protocol::bank::keys::KeyAnswer;
+use crate::protocol::bank::{Fingerprint, Status};
 use crate::protocol::txn::io::{Answer, Outcome, Output};
 use crate::protocol::txn::transaction::{Contents, Txn};
-use crate::types::{Reason, ShardId, Time, Transfer};
+use crate::types::{Reason, ShardId, Time};
 
 /// The decision on one transaction of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -37,7 +37,7 @@ pub(super) struct Group {
     /// Empty if this group recovers a transaction, because fences and outcomes do not need it.
     pub contents: Contents,
     /// What the id stands for, if a client chose it. The group then has one transaction.
-    pub name: Option<Transfer>,
+    pub name: Option<Fingerprint>,
     pub tags: Vec<u64>,
     pub told: Vec<Told>,
     /// The votes, by participant.

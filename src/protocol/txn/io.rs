@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::protocol::bank::Span;
 use crate::protocol::bank::reservations::Intent;
 use crate::protocol::bank::statement::Statement;
+use crate::protocol::bank::{Fingerprint, Span};
 use crate::protocol::txn::message::{Request, Response};
 use crate::protocol::txn::servers::Reach;
 use crate::types::{AccountId, Ballot, NodeId, Reason, Session, ShardId, Time, Transfer, TxnId};
@@ -91,7 +91,7 @@ pub enum Input {
     Recover {
         id: TxnId,
         /// What the id stands for, if a client chose it.
-        name: Option<Transfer>,
+        name: Option<Fingerprint>,
         participants: Vec<ShardId>,
         home: ShardId,
     },

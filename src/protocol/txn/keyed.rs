@@ -18,7 +18,7 @@ use std::time::Duration;
 use crate::config::Topology;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, ONLY_KNOWN, ShardTime, hash_contents};
-use crate::protocol::bank::reservations::Intent;
+use crate::protocol::bank::reservations::{Deadline, Intent};
 use crate::protocol::bank::{Status, bundle};
 use crate::protocol::txn::admission::{Stop, Unsent, Work};
 use crate::protocol::txn::clock::{ClockAges, KnownClock};
@@ -35,8 +35,7 @@ use crate::types::{AccountId, Reason, ShardId, Time, Transfer};
 struct Terms {
     /// The shard's time after which an attempt is refused.
     until: ShardTime,
-    /// In the form of the log, where a reservation has a deadline instead of a duration.
-    intent: Intent,
+    intent: Intent<Deadline>,
 }
 
 /// A key, and the state of the attempts with it.
@@ -98,7 +97,7 @@ impl Key {
             return Ok(());
         };
         self.was_late = false;
-        let has_ended = matches!(intent, Intent::Hold { ms: end } if end <= clock.now);
+        let has_ended = matches!(intent, Intent::Hold(Deadline(end)) if end <= clock.now);
         if until <= clock.now || has_ended {
             Err(TOO_LATE)
         } else if clock.is_full {

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::protocol::bank::Status;
+use crate::protocol::bank::{Fingerprint, Status};
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::io::{Found, Outcome, Output};
 use crate::protocol::txn::link::{Question, TaskKind};
 use crate::protocol::txn::servers::Reach;
-use crate::types::{ShardId, Time, Transfer, TxnId};
+use crate::types::{ShardId, Time, TxnId};
 
 /// A question about an id, and the answers that have arrived.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -20,14 +20,14 @@ pub(super) struct Lookup {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Remembered {
     status: Option<Status>,
-    name: Option<Transfer>,
+    name: Option<Fingerprint>,
     participants: Option<Vec<ShardId>>,
 }
 
 impl Remembered {
     pub(super) fn new(
         code: Option<u8>,
-        name: Option<Transfer>,
+        name: Option<Fingerprint>,
         participants: Option<Vec<ShardId>>,
     ) -> Remembered {
         Remembered { status: code.and_then(Status::from_code), name, participants }
@@ -112,7 +112,7 @@ impl Lookup {
     }
 
     /// The answer for one of the transfers, `None` if no shard has a register for it.
-    fn found_of(&self, name: Option<Transfer>) -> Option<Found> {
+    fn found_of(&self, name: Option<Fingerprint>) -> Option<Found> {
         let votes = || self.answers.iter().filter(|(_, answer)| answer.name == name);
         let statuses = || votes().filter_map(|(_, answer)| answer.status);
         let votes_yes = |shard: &ShardId| votes().any(|(s, a)| s == shard && a.status == Some(Status::Yes));

@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::protocol::bank::BlockResult;
 use crate::protocol::bank::keys::ShardTime;
 use crate::protocol::bank::statement::Statement;
-use crate::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Transfer, TxnId, Value};
+use crate::protocol::bank::{BlockResult, Fingerprint};
+use crate::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, TxnId, Value};
 
 /// A message from a client to a server. The client numbers its requests, and each response repeats
 /// the number.
@@ -61,7 +61,7 @@ pub enum Response {
     /// [`crate::protocol::bank::Status`], or `None` if no block ever referred to it; its transfer,
     /// if a client chose the id; and its participants while it is in doubt, unless there may be
     /// more than two.
-    Status { request: u64, status: Option<u8>, name: Option<Transfer>, participants: Option<[ShardId; 2]> },
+    Status { request: u64, status: Option<u8>, name: Option<Fingerprint>, participants: Option<[ShardId; 2]> },
     /// This server leads, and a majority confirmed it after the probe arrived. Its shard has rules
     /// of this level, or of a higher one by now.
     Leading { request: u64, ballot: Ballot, decided: Slot, level: u32 },
@@ -71,7 +71,7 @@ pub enum Response {
     /// or other servers contradicted its state (P4).
     Unsure { request: u64 },
     /// The answer to [`Request::Inquire`], in the form of [`Response::Status`].
-    Found { request: u64, status: Option<u8>, name: Option<Transfer>, participants: Option<Vec<ShardId>> },
+    Found { request: u64, status: Option<u8>, name: Option<Fingerprint>, participants: Option<Vec<ShardId>> },
     /// The time of the shard, and whether it remembers as many keys as it may.
     Clock { request: u64, now: ShardTime, is_full: bool },
     /// The balance of an account, and the money that is reserved beside it.

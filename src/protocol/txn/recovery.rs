@@ -10,14 +10,14 @@
 //! Any answer other than an undecided YES shows the outcome, so the recoverer waits for no further
 //! ones. The limit on recoveries applies to each shard separately.
 
-use crate::protocol::bank::Status;
 use crate::protocol::bank::command::Range;
+use crate::protocol::bank::{Fingerprint, Status};
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::group::Group;
 use crate::protocol::txn::io::{Event, Output};
 use crate::protocol::txn::link::TaskKind;
 use crate::protocol::txn::transaction::Contents;
-use crate::types::{ShardId, Time, Transfer, TxnId};
+use crate::types::{ShardId, Time, TxnId};
 
 impl Group {
     /// Whether the transaction commits, provided that `home` still has it in doubt after these
@@ -45,7 +45,7 @@ impl Coordinator {
         &mut self,
         now: Time,
         id: TxnId,
-        name: Option<Transfer>,
+        name: Option<Fingerprint>,
         participants: Vec<ShardId>,
         home: ShardId,
     ) {

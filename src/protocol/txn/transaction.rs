@@ -10,8 +10,8 @@ use crate::config::Topology;
 use crate::config::rules::EXTENDED;
 use crate::protocol::bank::command::{self, Range};
 use crate::protocol::bank::keys::ShardTime;
-use crate::protocol::bank::reservations::Intent;
-use crate::protocol::bank::{bundle, validate};
+use crate::protocol::bank::reservations::{Deadline, Intent, Ttl};
+use crate::protocol::bank::{Fingerprint, bundle, validate};
 use crate::protocol::txn::io::Outcome;
 use crate::protocol::txn::keyed::Key;
 use crate::types::{AccountId, Reason, ShardId, Transfer, TxnId};
@@ -59,7 +59,7 @@ pub(super) enum Body {
     /// Reserves the money of a transfer for a limited time.
     Hold {
         transfer: Transfer,
-        ttl_ms: u64,
+        ttl: Ttl,
     },
     /// Makes a transfer with reserved money, and releases the rest.
     Post(Transfer),
@@ -74,7 +74,7 @@ impl Body {
             (Intent::Pay, all) if (2..=Transfer::MAX_PER_TRANSACTION).contains(&all.len()) => {
                 Body::Transfers(transfers)
             }
-            (Intent::Hold { ms }, &[transfer]) => Body::Hold { transfer, ttl_ms: ms },
+            (Intent::Hold(ttl), &[transfer]) => Body::Hold { transfer, ttl },
             (Intent::Post, &[transfer]) => Body::Post(transfer),
             (Intent::Void, &[transfer]) => Body::Void(transfer),
             (_, all) => panic!("callers limit the number of transfers, but {intent:?} has {}", all.len()),
@@ -91,10 +91,10 @@ impl Body {
     }
 
     /// The form in the log, for a transaction that begins at this time of the payer's shard.
-    pub(crate) fn intent(&self, now: ShardTime) -> Intent {
+    pub(crate) fn intent(&self, now: ShardTime) -> Intent<Deadline> {
         match self {
             Body::Transfer(_) | Body::Transfers(_) => Intent::Pay,
-            Body::Hold { ttl_ms, .. } => Intent::Hold { ms: now + ttl_ms },
+            Body::Hold { ttl, .. } => Intent::Hold(Deadline(now + ttl.0)),
             Body::Post(_) => Intent::Post,
             Body::Void(_) => Intent::Void,
         }
@@ -186,8 +186,8 @@ impl Txn {
     }
 
     /// The name for which the id stands, if the client chose it (T1).
-    pub(crate) fn name(&self) -> Option<Transfer> {
-        self.id().map(|_| bundle::name(self.body.transfers()))
+    pub(crate) fn name(&self) -> Option<Fingerprint> {
+        self.id().map(|_| Fingerprint::of(self.body.transfers()))
     }
 
     pub(crate) fn key(&self) -> Option<&Key> {

@@ -8,7 +8,7 @@ use crate::connections::Conns;
 use crate::connections::call::{Call, CallAnswer, CallResult};
 use crate::connections::login::{Denied, Login};
 use crate::connections::refusals;
-use crate::protocol::bank::reservations::Intent;
+use crate::protocol::bank::reservations::{Intent, Ttl};
 use crate::protocol::shard::Shard;
 use crate::protocol::txn::{Input, Op, Outcome};
 use crate::resp::codec::MAX_ARG_BYTES;
@@ -183,7 +183,7 @@ fn is_well_formed(op: &Op) -> bool {
         Op::Keyed { key, transfers, intent } => {
             let most = if *intent == Intent::Pay { Transfer::MAX_PER_TRANSACTION } else { 1 };
             let lasts = match intent {
-                Intent::Hold { ms } => (1..=MAX_RESERVATION_SECONDS * 1000).contains(ms),
+                Intent::Hold(Ttl(ms)) => (1..=MAX_RESERVATION_SECONDS * 1000).contains(ms),
                 _ => true,
             };
             lasts && (1..=MAX_KEY_BYTES).contains(&key.len()) && (1..=most).contains(&transfers.len())
@@ -209,7 +209,7 @@ mod tests {
             transfers: transfers(count).into(),
             intent,
         };
-        let hold = |ms| Intent::Hold { ms };
+        let hold = |ms| Intent::Hold(Ttl(ms));
         for op in [bundle(1), bundle(1000), keyed(128, 1000, Intent::Pay), keyed(1, 1, hold(5))] {
             assert!(is_well_formed(&op), "{op:?}");
         }

@@ -20,7 +20,7 @@ use crate::connections::failures::Failures;
 use crate::connections::login::Visitor;
 use crate::connections::{Conns, Item, Role};
 use crate::metrics::{Durations, Served};
-use crate::protocol::bank::reservations::Intent;
+use crate::protocol::bank::reservations::{Intent, Ttl};
 use crate::protocol::bank::validate;
 use crate::protocol::shard::Shard;
 use crate::protocol::txn::{Coordinator, Input, Op, Output};
@@ -340,7 +340,7 @@ impl Gateway {
                 self.submit(now, from, op, Form::One)
             }
             Command::Hold { transfer, key, seconds } => {
-                let hold = Intent::Hold { ms: seconds * 1000 };
+                let hold = Intent::Hold(Ttl(seconds * 1000));
                 self.submit(now, from, keyed(key, transfer, hold), Form::One)
             }
             Command::Post { transfer, key } => {

@@ -90,9 +90,7 @@ impl Checker {
         let is_first = self.keys.attempts.insert(id, attempt).is_none();
         match (statuses, key.intent) {
             ([Status::Keyed(KeyAnswer::Taken)], _) if is_first => self.keys.refused.push(id),
-            ([Status::Keyed(KeyAnswer::Done)], Intent::Hold { .. }) => {
-                _ = self.keys.reserved.insert(key_of(key))
-            }
+            ([Status::Keyed(KeyAnswer::Done)], Intent::Hold(_)) => _ = self.keys.reserved.insert(key_of(key)),
             _ => {}
         }
         for status in statuses {
@@ -101,7 +99,7 @@ impl Checker {
             let has_rest = reservation.is_some_and(|r| hash_contents(&[r.transfer]) != key.contents);
             self.coverage.see_if(*status == Status::Yes && has_rest, Seen::PostedInPart);
             let Status::Keyed(answer) = status else { continue };
-            let is_new = matches!(key.intent, Intent::Hold { .. }) && reservation.is_some();
+            let is_new = matches!(key.intent, Intent::Hold(_)) && reservation.is_some();
             self.coverage.see_if(is_new && *answer == KeyAnswer::Done, Seen::Reserved);
             self.coverage.see(match answer {
                 KeyAnswer::Done => Seen::KeyDone,

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::lab::sim::checker::{Checker, key};
+use crate::lab::sim::checker::Checker;
 use crate::lab::sim::coverage::{Coverage, Seen};
 use crate::protocol::bank::Status;
 use crate::protocol::bank::command::{self, Command, Range};
@@ -125,7 +125,7 @@ impl Checker {
             let id = TxnId { session: range.session, seq };
             let name = block.name(i);
             self.named.extend(name.map(|_| id));
-            let txn = self.txns.entry(key(id, name)).or_default();
+            let txn = self.txns.entry((id, name)).or_default();
             if txn.participants.is_empty() {
                 txn.participants = participants.clone();
             }

@@ -22,28 +22,20 @@ use crate::lab::sim::checker::votes::SentVotes;
 use crate::lab::sim::coverage::{Coverage, Seen};
 use crate::lab::sim::sessions::Sessions;
 use crate::lab::sim::text;
-use crate::protocol::bank::command::{self, Command, Range, TransferRecord};
-use crate::protocol::bank::{Bank, BlockResult, Committed, Effects, Status, bundle};
+use crate::protocol::bank::command::{self, Command, Range};
+use crate::protocol::bank::{Bank, BlockResult, Committed, Effects, Fingerprint, Status};
 use crate::protocol::shard::{Divergence, Shard};
 use crate::protocol::txn::Outcome;
 use crate::protocol::txn::message::{Request, Response};
 use crate::types::{AccountId, ClientId, NodeId, Session, ShardId, Slot, Transfer, TxnId, Value};
 
-/// A transfer as its client knows it: the client's number, and a transfer that this client never
+/// A transaction as its client knows it: the client's number, and transfers that this client never
 /// repeats.
-type ClientTransfer = (u32, (u64, u64, i64));
+type ClientTransfer = (u32, Fingerprint);
 
-fn client_transfer(client: u32, t: Transfer) -> ClientTransfer {
-    (client, (t.from.0, t.to.0, t.amount))
-}
-
-/// A transaction: its id, and its transfer if a client gave the id. Clients may use one id for
+/// A transaction: its id, and its fingerprint if a client gave the id. Clients may use one id for
 /// several transfers.
-type Key = (TxnId, Option<(u64, u64, i64)>);
-
-fn key(id: TxnId, name: Option<Transfer>) -> Key {
-    (id, name.map(|t| (t.from.0, t.to.0, t.amount)))
-}
+type Key = (TxnId, Option<Fingerprint>);
 
 /// The log that all servers of a shard must have.
 struct ShardLog {
@@ -82,9 +74,9 @@ pub struct Checker {
     /// Those that were submitted before the bank had all accounts of their transfers.
     premature: BTreeSet<TxnId>,
     /// The transfers of each bundle, by its name.
-    bundles: BTreeMap<(u64, u64, i64), Arc<[Transfer]>>,
+    bundles: BTreeMap<Fingerprint, Arc<[Transfer]>>,
     /// The name of the bundle to which a client's transfer belongs.
-    bundled: BTreeMap<ClientTransfer, Transfer>,
+    bundled: BTreeMap<ClientTransfer, Fingerprint>,
     ids: BTreeMap<ClientTransfer, TxnId>,
     keys: Keys,
     /// Ids that were replaced, because their session was lost.
@@ -323,35 +315,35 @@ impl Checker {
     }
 
     /// Whether a shard can never commit this transfer any more, so that it has no effect anywhere.
-    fn is_dead(&self, id: TxnId, transfer: Transfer) -> bool {
+    fn is_dead(&self, id: TxnId, fingerprint: Fingerprint) -> bool {
         let votes = self.txns.get(&(id, None)).map(|txn| &txn.votes);
-        self.parts(transfer).into_iter().any(|part| match votes.and_then(|votes| votes.get(&part)) {
+        self.parts(fingerprint).into_iter().any(|part| match votes.and_then(|votes| votes.get(&part)) {
             Some(yes) => !yes,
             None => self.sessions.is_closed(part, id.session),
         })
     }
 
-    /// The shards of a transfer, or of all transfers with this name.
-    fn parts(&self, transfer: Transfer) -> BTreeSet<ShardId> {
-        let name = (transfer.from.0, transfer.to.0, transfer.amount);
-        let transfers = self.bundles.get(&name).cloned().unwrap_or_else(|| Arc::from([transfer]));
+    /// The shards that take part in a transaction.
+    fn parts(&self, fingerprint: Fingerprint) -> BTreeSet<ShardId> {
+        let transfers = self.bundles.get(&fingerprint).cloned();
+        let transfers = transfers.unwrap_or_else(|| fingerprint.transfer().into_iter().collect());
         let accounts = transfers.iter().flat_map(|t| [t.from, t.to]);
         accounts.filter_map(|account| self.topology.placement().home_of(account)).collect()
     }
 
     /// Records the transfers that a client wants to take effect together.
     pub(crate) fn submitted(&mut self, client: u32, transfers: &Arc<[Transfer]>, is_named: bool) {
-        let name = bundle::name(transfers);
-        self.bundles.insert((name.from.0, name.to.0, name.amount), transfers.clone());
+        let name = Fingerprint::of(transfers);
+        self.bundles.insert(name, transfers.clone());
         if !is_named {
-            self.bundled.extend(transfers.iter().map(|transfer| (client_transfer(client, *transfer), name)));
+            self.bundled.extend(transfers.iter().map(|transfer| ((client, (*transfer).into()), name)));
         }
     }
 
     /// Whether every shard has forgotten the outcome of a transfer.
-    pub(crate) fn is_forgotten(&self, client: u32, transfer: Transfer) -> bool {
-        let Some(id) = self.ids.get(&client_transfer(client, transfer)) else { return false };
-        self.parts(transfer).into_iter().all(|part| self.sessions.is_expired(part, id.session))
+    pub(crate) fn is_forgotten(&self, client: u32, fingerprint: Fingerprint) -> bool {
+        let Some(id) = self.ids.get(&(client, fingerprint)) else { return false };
+        self.parts(fingerprint).into_iter().all(|part| self.sessions.is_expired(part, id.session))
     }
 
     /// The number of sessions that shards remember.
@@ -370,7 +362,7 @@ impl Checker {
         );
         let name = self.logs[shard.index()].bank.sessions().name(id);
         // A client and a coordinator never use the same id at the same time here.
-        let txn = self.txns.entry(key(id, name)).or_default();
+        let txn = self.txns.entry((id, name)).or_default();
         assert!(txn.committed.insert(shard), "B3: {id} {transfers:?} took effect twice in {shard}");
         assert!(txn.aborted.is_empty(), "T2: {id} {transfers:?} was aborted elsewhere: {txn:?}");
         assert_ne!(
@@ -399,25 +391,25 @@ impl Checker {
     /// Records the ids of the transfers that a client has sent.
     pub(crate) fn sent(&mut self, client: u32, blocks: &Value) {
         for block in command::blocks(&blocks.0) {
-            let (range, transfers): (_, Vec<Transfer>) = match block {
+            let (range, fingerprints): (_, Vec<Fingerprint>) = match block {
                 Ok(
                     Command::Transfers { range, records, named: false }
                     | Command::Prepare { range, records, named: false, .. },
-                ) => (range, records.iter().map(TransferRecord::get).collect()),
+                ) => (range, records.iter().map(|record| record.get().into()).collect()),
                 Ok(Command::Bundle { id, bundle, name: None }) => {
                     let one = bundle.transfers().next().expect("a bundle has transfers");
                     if let Some(key) = &bundle.key {
                         self.keys.sent(client, id, key);
                     }
                     // Transfers with keys are not bundled.
-                    let name = self.bundled.get(&client_transfer(client, one));
+                    let name = self.bundled.get(&(client, one.into()));
                     (Range::one(id), name.copied().into_iter().collect())
                 }
                 _ => continue,
             };
-            for (seq, transfer) in range.seqs().zip(transfers) {
+            for (seq, fingerprint) in range.seqs().zip(fingerprints) {
                 let id = TxnId { session: range.session, seq };
-                let client_transfer = client_transfer(client, transfer);
+                let client_transfer = (client, fingerprint);
                 assert!(
                     !self.never_sent.contains(&client_transfer),
                     "T8: {id} was sent after its client was told that it was aborted"
@@ -428,7 +420,7 @@ impl Checker {
                 );
                 let known = self.ids.insert(client_transfer, id).unwrap_or(id);
                 if known != id {
-                    let dead = self.is_dead(known, transfer);
+                    let dead = self.is_dead(known, fingerprint);
                     assert!(dead, "B3: one transfer of K{client} was sent with two ids, {known} and {id}");
                     self.renamed.insert(known);
                     self.coverage.see(Seen::Renamed);
@@ -442,12 +434,12 @@ impl Checker {
     }
 
     /// Checks the outcome of a transfer that a client was told.
-    pub(crate) fn told(&mut self, client: u32, transfer: Transfer, outcome: &Outcome) {
-        let client_transfer = client_transfer(client, transfer);
+    pub(crate) fn told(&mut self, client: u32, fingerprint: Fingerprint, outcome: &Outcome) {
+        let client_transfer = (client, fingerprint);
         let (commit, id) = match (outcome, self.ids.get(&client_transfer)) {
             (Outcome::Committed, Some(id)) => (true, *id),
             (Outcome::Committed, None) => {
-                panic!("T2: K{client} was told that {transfer} committed, but it was never sent")
+                panic!("T2: K{client} was told that {fingerprint} committed, but it was never sent")
             }
             (Outcome::Aborted(_), Some(id)) => (false, *id),
             (Outcome::Aborted(_) | Outcome::Unsupported, None) => {
@@ -460,22 +452,22 @@ impl Checker {
             }
             _ => return,
         };
-        self.told_of(client, id, None, transfer, commit);
+        self.told_of(client, id, false, fingerprint, commit);
     }
 
     /// Checks the outcome of a transfer whose id the client chose.
-    pub(crate) fn told_named(&mut self, client: u32, id: TxnId, transfer: Transfer, outcome: &Outcome) {
+    pub(crate) fn told_named(&mut self, client: u32, id: TxnId, fingerprint: Fingerprint, outcome: &Outcome) {
         let commit = match outcome {
             Outcome::Committed => true,
             Outcome::Aborted(_) | Outcome::Closed => false,
             _ => return,
         };
-        self.told_of(client, id, Some(transfer), transfer, commit);
+        self.told_of(client, id, true, fingerprint, commit);
     }
 
-    fn told_of(&mut self, client: u32, id: TxnId, name: Option<Transfer>, transfer: Transfer, commit: bool) {
-        let parts = self.parts(transfer);
-        let txn = self.txns.entry(key(id, name)).or_default();
+    fn told_of(&mut self, client: u32, id: TxnId, named: bool, fingerprint: Fingerprint, commit: bool) {
+        let parts = self.parts(fingerprint);
+        let txn = self.txns.entry((id, named.then_some(fingerprint))).or_default();
         assert!(txn.told.is_none_or(|t| t == commit), "T2: K{client} was told two outcomes of {id}: {txn:?}");
         txn.told = Some(commit);
         if commit {
@@ -497,19 +489,19 @@ impl Checker {
         self.logs[shard.index()].bank.balance(account).expect("its shard holds it")
     }
 
-    fn txn_of(&self, client: u32, transfer: Transfer) -> Option<&Txn> {
-        self.txns.get(&(*self.ids.get(&client_transfer(client, transfer))?, None))
+    fn txn_of(&self, client: u32, fingerprint: Fingerprint) -> Option<&Txn> {
+        self.txns.get(&(*self.ids.get(&(client, fingerprint))?, None))
     }
 
     /// The progress of a transfer whose client still waits for the outcome.
-    pub(crate) fn step_of(&self, client: u32, transfer: Transfer) -> Option<Seen> {
-        if !self.ids.contains_key(&client_transfer(client, transfer)) {
+    pub(crate) fn step_of(&self, client: u32, fingerprint: Fingerprint) -> Option<Seen> {
+        if !self.ids.contains_key(&(client, fingerprint)) {
             return Some(Seen::DiedUnsent);
         }
-        let Some(txn) = self.txn_of(client, transfer).filter(|t| !t.votes.is_empty()) else {
+        let Some(txn) = self.txn_of(client, fingerprint).filter(|t| !t.votes.is_empty()) else {
             return Some(Seen::DiedUnvoted);
         };
-        let crosses = self.parts(transfer).len() > 1;
+        let crosses = self.parts(fingerprint).len() > 1;
         match (txn.votes.len(), txn.committed.len() + txn.aborted.len()) {
             _ if !crosses => None,
             (1, _) => Some(Seen::DiedBetweenVotes),
@@ -520,9 +512,9 @@ impl Checker {
     }
 
     /// Whether a transfer between shards is finished in both of them.
-    pub(crate) fn is_over(&self, client: u32, transfer: Transfer) -> bool {
-        let parts = self.parts(transfer).len();
-        self.txn_of(client, transfer)
+    pub(crate) fn is_over(&self, client: u32, fingerprint: Fingerprint) -> bool {
+        let parts = self.parts(fingerprint).len();
+        self.txn_of(client, fingerprint)
             .is_some_and(|t| parts > 1 && t.committed.len() + t.aborted.len() == parts)
     }
 

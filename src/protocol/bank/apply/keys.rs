@@ -14,7 +14,7 @@ use crate::protocol::bank::Status;
 use crate::protocol::bank::apply::rules::{DECIDED_KEYS, GROWTH};
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, KeyEntry, Keys, ShardTime, hash_contents};
-use crate::protocol::bank::reservations::{Intent, Reservation, Reservations};
+use crate::protocol::bank::reservations::{Deadline, Intent, Reservation, Reservations};
 use crate::types::Transfer;
 
 /// The contents of a key whose reservation was given up.
@@ -55,7 +55,7 @@ pub(super) struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    pub(crate) fn intent(&self) -> Intent {
+    pub(crate) fn intent(&self) -> Intent<Deadline> {
         self.keyed.intent
     }
 

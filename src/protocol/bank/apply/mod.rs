@@ -37,7 +37,7 @@ use crate::protocol::bank::locks::LockTable;
 use crate::protocol::bank::reservations::Reservations;
 use crate::protocol::bank::session_table::ActiveSession;
 use crate::protocol::bank::sessions::Sessions;
-use crate::protocol::bank::{BlockResult, Status};
+use crate::protocol::bank::{BlockResult, Fingerprint, Status};
 use crate::types::{NodeId, Reason, Rejoined, ShardId, Slot, Transfer, TxnId, Value};
 
 pub(crate) use effects::NewerRules;
@@ -80,8 +80,8 @@ struct TxnRef {
     /// Position in the block.
     index: usize,
     id: TxnId,
-    /// The transfer, if a client chose the id.
-    name: Option<Transfer>,
+    /// The fingerprint, if a client chose the id.
+    name: Option<Fingerprint>,
 }
 
 /// Checks a transfer without looking at the state, in order of precedence, and returns the shards

@@ -14,7 +14,7 @@ use crate::protocol::bank::command::Bundle;
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::bank::locked::Sums;
 use crate::protocol::bank::locks::Leg;
-use crate::protocol::bank::reservations::{Intent, Reservation};
+use crate::protocol::bank::reservations::{Deadline, Intent, Reservation};
 use crate::types::{AccountId, Reason, ShardId, Transfer};
 
 /// Why a transaction changes nothing.
@@ -63,7 +63,7 @@ impl Bank {
                 self.net_legs(bundle.transfers(), takes_part, legs)?;
                 KeyChange::Pay(entry)
             }
-            Intent::Hold { ms: until } => {
+            Intent::Hold(Deadline(until)) => {
                 let reservation = attempt.reserve(transfer, until)?;
                 check_form(&transfer)?;
                 legs.push(self.leg(transfer.from, -transfer.amount).ok_or(Reason::UnknownAccount)?);

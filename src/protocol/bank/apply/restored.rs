@@ -14,8 +14,8 @@
 use super::{Bank, Effects};
 use crate::protocol::bank::command::{self, Range};
 use crate::protocol::bank::locks::Lock;
-use crate::protocol::bank::{Sessions, Status};
-use crate::types::{Session, ShardId, Slot, Transfer, TxnId, Value};
+use crate::protocol::bank::{Fingerprint, Sessions, Status};
+use crate::types::{Session, ShardId, Slot, TxnId, Value};
 
 /// More sessions than any shard opens in a second. Session numbers follow the clock. They are
 /// therefore above those of the copied bank and of other banks that were restored from the same
@@ -72,7 +72,7 @@ pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<(), Numbers
 fn finish_doubts(banks: &mut [Bank]) {
     // One id may stand for two transfers, each in doubt in another shard. A transfer that is in
     // doubt in both of its shards is finished twice, which changes nothing.
-    type Doubt = (TxnId, Vec<ShardId>, Option<Transfer>);
+    type Doubt = (TxnId, Vec<ShardId>, Option<Fingerprint>);
     let doubt = |(id, lock): (TxnId, &Lock)| (id, lock.participants().to_vec(), lock.name());
     let in_doubt: Vec<Doubt> = banks.iter().flat_map(|bank| bank.locks.iter().map(doubt)).collect();
     for (id, participants, name) in in_doubt {
@@ -88,13 +88,13 @@ fn finish_doubts(banks: &mut [Bank]) {
             participants.iter().map(one).collect()
         };
         let votes = apply(&|out| match name {
-            Some(transfer) => command::named::put_fence(out, range, &[transfer]),
+            Some(name) => command::named::put_fence(out, range, &[name]),
             None => command::put_fence(out, range),
         });
         let commits = votes.iter().all(|vote| matches!(vote, Status::Yes | Status::YesCommitted));
         let bits = command::bits([commits]);
         apply(&|out| match name {
-            Some(transfer) => command::named::put_outcome(out, range, &bits, &[transfer]),
+            Some(name) => command::named::put_outcome(out, range, &bits, &[name]),
             None => command::put_outcome(out, range, &bits),
         });
     }

@@ -23,24 +23,24 @@ impl Kind {
 }
 
 fn put(out: &mut Vec<u8>, kind: u8, participants: [ShardId; 2], range: Range, body: &[u8]) {
-    put_block(out, Kind::plain(kind), participants, range, body, None);
+    put_header(out, Kind::plain(kind), participants, range, body.len());
+    out.extend_from_slice(body);
 }
 
-/// Appends a block with this body, followed by the transfers if its kind has any: one for each
-/// sequence number.
+/// Appends a block with this body, followed by a transfer or a fingerprint for each sequence
+/// number.
 fn put_block(
     out: &mut Vec<u8>,
     kind: Kind,
     participants: [ShardId; 2],
     range: Range,
     body: &[u8],
-    transfers: Option<&[Transfer]>,
+    records: &[impl Copy + Into<TransferRecord>],
 ) {
-    assert!(transfers.is_none_or(|transfers| transfers.len() == range.count as usize));
-    let transfers = transfers.unwrap_or_default();
-    put_header(out, kind, participants, range, body.len() + transfers.len() * size_of::<TransferRecord>());
+    assert_eq!(records.len(), range.count as usize);
+    put_header(out, kind, participants, range, body.len() + records.len() * size_of::<TransferRecord>());
     out.extend_from_slice(body);
-    put_records(out, transfers);
+    put_records(out, records);
 }
 
 /// Begins a block, and reserves memory for the `body_bytes` that the caller appends.
@@ -60,8 +60,8 @@ fn put_header(out: &mut Vec<u8>, kind: Kind, participants: [ShardId; 2], range: 
     out.extend_from_slice(header.as_bytes());
 }
 
-fn put_records(out: &mut Vec<u8>, transfers: &[Transfer]) {
-    transfers.iter().for_each(|t| out.extend_from_slice(TransferRecord::from(*t).as_bytes()));
+fn put_records(out: &mut Vec<u8>, records: &[impl Copy + Into<TransferRecord>]) {
+    records.iter().for_each(|&record| out.extend_from_slice(record.into().as_bytes()));
 }
 
 const NOBODY: [ShardId; 2] = [ShardId(0), ShardId(0)];
@@ -85,7 +85,7 @@ pub fn put_mark(out: &mut Vec<u8>, session: Session, mark: u64) {
 }
 
 pub fn put_transfers(out: &mut Vec<u8>, range: Range, transfers: &[Transfer]) {
-    put_block(out, Kind::plain(TRANSFERS), NOBODY, range, &[], Some(transfers));
+    put_block(out, Kind::plain(TRANSFERS), NOBODY, range, &[], transfers);
 }
 
 /// An upper bound for the size in bytes of a block for `count` transfers of one transaction.
@@ -101,7 +101,7 @@ pub fn put_bundle(
     id: TxnId,
     participants: &[ShardId],
     transfers: &[Transfer],
-    name: Option<Transfer>,
+    name: Option<Fingerprint>,
     key: Option<Keyed<'_>>,
 ) {
     let key_record = key.map(|key| KeyRecord {
@@ -126,7 +126,7 @@ pub fn put_bundle(
 
 /// `participants` are in ascending order.
 pub fn put_prepare(out: &mut Vec<u8>, range: Range, participants: [ShardId; 2], transfers: &[Transfer]) {
-    put_block(out, Kind::plain(PREPARE), participants, range, &[], Some(transfers));
+    put_block(out, Kind::plain(PREPARE), participants, range, &[], transfers);
 }
 
 /// `commits` has one bit for each sequence number of the range.
@@ -138,16 +138,16 @@ pub fn put_fence(out: &mut Vec<u8>, range: Range) {
     put(out, FENCE, NOBODY, range, &[]);
 }
 
-/// Blocks of named transactions, which include the transfers.
+/// Blocks of named transactions, which include their fingerprints.
 pub mod named {
     use super::*;
 
     pub fn put_open(out: &mut Vec<u8>) {
-        put_block(out, Kind::named(OPEN), NOBODY, NOTHING, &[], None);
+        put_header(out, Kind::named(OPEN), NOBODY, NOTHING, 0);
     }
 
     pub fn put_transfers(out: &mut Vec<u8>, range: Range, transfers: &[Transfer]) {
-        put_block(out, Kind::named(TRANSFERS), NOBODY, range, &[], Some(transfers));
+        put_block(out, Kind::named(TRANSFERS), NOBODY, range, &[], transfers);
     }
 
     pub(crate) fn put_prepare(
@@ -156,15 +156,15 @@ pub mod named {
         participants: [ShardId; 2],
         transfers: &[Transfer],
     ) {
-        put_block(out, Kind::named(PREPARE), participants, range, &[], Some(transfers));
+        put_block(out, Kind::named(PREPARE), participants, range, &[], transfers);
     }
 
-    pub(crate) fn put_outcome(out: &mut Vec<u8>, range: Range, commits: &[u8], transfers: &[Transfer]) {
-        put_block(out, Kind::named(OUTCOME), NOBODY, range, commits, Some(transfers));
+    pub(crate) fn put_outcome(out: &mut Vec<u8>, range: Range, commits: &[u8], names: &[Fingerprint]) {
+        put_block(out, Kind::named(OUTCOME), NOBODY, range, commits, names);
     }
 
-    pub(crate) fn put_fence(out: &mut Vec<u8>, range: Range, transfers: &[Transfer]) {
-        put_block(out, Kind::named(FENCE), NOBODY, range, &[], Some(transfers));
+    pub(crate) fn put_fence(out: &mut Vec<u8>, range: Range, names: &[Fingerprint]) {
+        put_block(out, Kind::named(FENCE), NOBODY, range, &[], names);
     }
 }
 

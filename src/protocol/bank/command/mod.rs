@@ -17,9 +17,10 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::config::limits::{SESSION_WINDOW, VALUE_BYTES};
 use crate::config::rules::{HIGHEST_LEVEL, Locks, Rules};
+use crate::protocol::bank::Fingerprint;
 use crate::protocol::bank::expired::Span;
 use crate::protocol::bank::keys::{ONLY_KNOWN, ShardTime};
-use crate::protocol::bank::reservations::Intent;
+use crate::protocol::bank::reservations::{Deadline, Intent};
 use crate::types::{
     AccountId, Ballot, Incarnation, MAX_KEY_BYTES, NodeId, Rejoined, Session, ShardId, Transfer, TxnId, Value,
 };
@@ -70,6 +71,12 @@ pub struct TransferRecord {
 impl From<Transfer> for TransferRecord {
     fn from(t: Transfer) -> TransferRecord {
         TransferRecord { from: U64::new(t.from.0), to: U64::new(t.to.0), amount: I64::new(t.amount) }
+    }
+}
+
+impl From<Fingerprint> for TransferRecord {
+    fn from(name: Fingerprint) -> TransferRecord {
+        zerocopy::transmute!(name.0.map(U64::new))
     }
 }
 
@@ -136,7 +143,7 @@ pub struct Keyed<'a> {
     pub contents: u128,
     /// The shard's time after which the answer is NO.
     pub until: ShardTime,
-    pub intent: Intent,
+    pub intent: Intent<Deadline>,
 }
 
 impl Keyed<'_> {
@@ -194,9 +201,9 @@ pub enum Command<'a> {
     Prepare { range: Range, participants: [ShardId; 2], records: &'a [TransferRecord], named: bool },
     /// Executes several transfers as one transaction, or asks for this shard's vote on it if others
     /// take part, too (T1). `name` stands for the whole transaction if a client chose its id.
-    Bundle { id: TxnId, bundle: Bundle<'a>, name: Option<Transfer> },
+    Bundle { id: TxnId, bundle: Bundle<'a>, name: Option<Fingerprint> },
     /// The decision on prepared transfers. Bit i of `commits` belongs to sequence number `first +
-    /// i`. `names` has the transfers if the transactions are named.
+    /// i`. `names` has the fingerprints if the transactions are named.
     Outcome { range: Range, commits: &'a [u8], names: &'a [TransferRecord] },
     /// Sets every empty vote register of the range to NO (T1, T4).
     Fence { range: Range, names: &'a [TransferRecord] },
@@ -242,8 +249,8 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// The transfer of transaction `i`, if the transaction is named.
-    pub fn name(&self, i: usize) -> Option<Transfer> {
+    /// The fingerprint of transaction `i`, if the transaction is named.
+    pub fn name(&self, i: usize) -> Option<Fingerprint> {
         let names: &[TransferRecord] = match self {
             Command::Transfers { records, named: true, .. }
             | Command::Prepare { records, named: true, .. } => records,
@@ -251,7 +258,7 @@ impl<'a> Command<'a> {
             Command::Bundle { name, .. } => return *name,
             _ => &[],
         };
-        names.get(i).map(TransferRecord::get)
+        names.get(i).map(|name| name.get().into())
     }
 
     /// The number of transfers and registers that this block concerns.
@@ -509,7 +516,7 @@ impl Header {
         let ascends = participants.first()?.get() > 0 && participants.is_sorted_by(|one, next| one < next);
         // A reservation has one transfer only.
         let fits = range.count == 1 || key.is_none_or(|key| key.intent == Intent::Pay);
-        let (id, name) = (range.id(range.first), name.first().map(TransferRecord::get));
+        let (id, name) = (range.id(range.first), name.first().map(|name| name.get().into()));
         (ascends && fits).then_some(Command::Bundle { id, bundle, name })
     }
 

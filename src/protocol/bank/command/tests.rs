@@ -213,16 +213,17 @@ fn sequences_and_marks_have_the_same_bound() {
 #[test]
 fn named_blocks_carry_their_transfers() {
     let two = transfers(2);
+    let names = [two[0].into(), two[1].into()];
     let samples = [
         block(|out| named::put_transfers(out, range(1, 2), &two)),
         block(|out| named::put_prepare(out, range(1, 2), BOTH, &two)),
-        block(|out| named::put_outcome(out, range(1, 2), &[0b10], &two)),
-        block(|out| named::put_fence(out, range(1, 2), &two)),
+        block(|out| named::put_outcome(out, range(1, 2), &[0b10], &names)),
+        block(|out| named::put_fence(out, range(1, 2), &names)),
     ];
     for sample in &samples {
         assert_eq!(check(sample).map(|size| (size.blocks, size.sequences)), Ok((1, 2)));
         let command = blocks(sample).next().expect("a block").expect("what was put");
-        assert_eq!([0, 1, 2].map(|i| command.name(i)), [Some(two[0]), Some(two[1]), None]);
+        assert_eq!([0, 1, 2].map(|i| command.name(i)), [Some(names[0]), Some(names[1]), None]);
         for len in 1..sample.len() {
             assert!(check(&sample[..len]).is_err(), "{len} of {} bytes", sample.len());
         }

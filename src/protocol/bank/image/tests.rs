@@ -42,7 +42,7 @@ fn apply(bank: &mut Bank, accounts: u64, session: Session, (kind, seq, n): (u8, 
             command::put_more_sessions(&mut bytes);
         }
         8 => {
-            let (id, name) = (TxnId { session, seq }, n.is_multiple_of(2).then_some(across));
+            let (id, name) = (TxnId { session, seq }, n.is_multiple_of(2).then_some(across.into()));
             let back = Transfer { from: across.to, to: from, amount: n as i64 + 1 };
             command::put_bundle(&mut bytes, id, &BOTH, &[across, back], name, None);
         }
@@ -208,7 +208,7 @@ fn full_sessions_are_read_back() {
             let transfer = Transfer { from: AccountId(11), to: AccountId(1), amount: 1 };
             match seq {
                 ..=64 => command::put_prepare(&mut bytes, range, BOTH, &[transfer]),
-                _ => command::named::put_fence(&mut bytes, range, &[transfer]),
+                _ => command::named::put_fence(&mut bytes, range, &[transfer.into()]),
             }
         }
         apply(bytes);

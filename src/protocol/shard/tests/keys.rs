@@ -4,7 +4,7 @@ use super::*;
 use crate::protocol::bank::Status;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, ShardTime, hash_contents};
-use crate::protocol::bank::reservations::Intent;
+use crate::protocol::bank::reservations::{Deadline, Intent};
 use crate::protocol::paxos::message::Digests;
 
 const SESSION: Session = Session(2 << 48 | 1);
@@ -60,7 +60,7 @@ impl Leader {
     }
 
     /// A request with an attempt for each key, each for one unit from account 1 to this one.
-    fn request(&mut self, keys: impl IntoIterator<Item = u32>, to: u64, intent: Intent) -> Input {
+    fn request(&mut self, keys: impl IntoIterator<Item = u32>, to: u64, intent: Intent<Deadline>) -> Input {
         let transfers = [Transfer { from: AccountId(1), to: AccountId(to), amount: 1 }];
         let shards = &[ShardId(1), ShardId(2)][..if to <= 2 || intent.is_local() { 1 } else { 2 }];
         let (contents, mut blocks) = (hash_contents(&transfers), Vec::new());
@@ -81,7 +81,7 @@ impl Leader {
         results.flat_map(|result| result.unpack().expect("statuses")).collect()
     }
 
-    fn attempt(&mut self, key: u32, intent: Intent) -> Status {
+    fn attempt(&mut self, key: u32, intent: Intent<Deadline>) -> Status {
         let request = self.request([key], 2, intent);
         self.statuses(vec![request])[0]
     }
@@ -89,7 +89,7 @@ impl Leader {
     /// Makes 20,000 reservations that end at this time.
     fn reserve_many(&mut self, end: ShardTime) {
         for first in (1_000..21_000).step_by(1_000) {
-            let request = self.request(first..first + 1_000, 2, Intent::Hold { ms: end });
+            let request = self.request(first..first + 1_000, 2, Intent::Hold(Deadline(end)));
             assert_eq!(self.statuses(vec![request]), [DONE; 1_000]);
         }
     }
@@ -130,7 +130,7 @@ fn a_reservation_can_be_posted_until_its_end_and_no_longer() {
     let mut leader = Leader::new(usize::MAX);
     // These end first, so one tick does not reach the others.
     leader.reserve_many(2_100);
-    assert_eq!([1, 2].map(|key| leader.attempt(key, Intent::Hold { ms: 2_200 })), [DONE; 2]);
+    assert_eq!([1, 2].map(|key| leader.attempt(key, Intent::Hold(Deadline(2_200)))), [DONE; 2]);
     leader.wait(2_199);
     assert_eq!(leader.attempt(1, Intent::Post), Status::Committed);
     leader.wait(1);
@@ -141,7 +141,7 @@ fn a_reservation_can_be_posted_until_its_end_and_no_longer() {
 #[test]
 fn an_aborted_post_does_not_prolong_its_reservation() {
     let mut leader = Leader::new(usize::MAX);
-    let requests = [Intent::Hold { ms: 200 }, Intent::Post].map(|intent| leader.request([1], 3, intent));
+    let requests = [Intent::Hold(Deadline(200)), Intent::Post].map(|intent| leader.request([1], 3, intent));
     assert_eq!(leader.statuses(requests.into()), [DONE, Status::Yes]);
     leader.wait(200);
     let mut abort = Vec::new();
@@ -153,7 +153,7 @@ fn an_aborted_post_does_not_prolong_its_reservation() {
 #[test]
 fn a_leader_that_fails_takes_little_time_with_it() {
     let mut leader = Leader::new(usize::MAX);
-    leader.attempt(1, Intent::Hold { ms: 60_000 });
+    leader.attempt(1, Intent::Hold(Deadline(60_000)));
     for tenths in 1..100 {
         leader.wait(100);
         assert!((tenths * 100 - leader.logged()) <= 500, "{} after {tenths}", leader.logged());
@@ -163,7 +163,7 @@ fn a_leader_that_fails_takes_little_time_with_it() {
 #[test]
 fn a_leader_that_stops_in_good_order_takes_no_time_with_it() {
     let mut leader = Leader::new(usize::MAX);
-    leader.attempt(1, Intent::Hold { ms: 6_000 });
+    leader.attempt(1, Intent::Hold(Deadline(6_000)));
     leader.wait(2_345);
     leader.turn(vec![Input::Leave]);
     assert_eq!((leader.logged(), leader.shard.has_left(leader.now)), (2_345, true));
@@ -203,7 +203,7 @@ fn a_leader_without_disk_space_tells_the_time_all_the_same() {
 #[test]
 fn the_time_keeps_pace_with_the_clock_of_its_leader() {
     let mut leader = Leader::new(usize::MAX);
-    leader.attempt(1, Intent::Hold { ms: u64::MAX });
+    leader.attempt(1, Intent::Hold(Deadline(u64::MAX)));
     let start = leader.now;
     leader.latency = Duration::from_micros(20_700);
     leader.wait(600_000);
@@ -213,14 +213,14 @@ fn the_time_keeps_pace_with_the_clock_of_its_leader() {
 #[test]
 fn a_leader_admits_no_more_keys_than_its_limit() {
     let (mut leader, late) = (Leader::new(5), Status::Keyed(KeyAnswer::Late));
-    assert_eq!(leader.attempt(1, Intent::Hold { ms: 60_000 }), DONE);
+    assert_eq!(leader.attempt(1, Intent::Hold(Deadline(60_000))), DONE);
     // The first request is in an open slot when the others arrive.
     let (first, mut out) = (leader.request(2..4, 2, Intent::Pay), Output::default());
     leader.shard.step_all(leader.now, vec![first, Input::TurnEnd], &mut out);
     let others = vec![leader.request([4], 2, Intent::Pay), leader.request(5..8, 2, Intent::Pay)];
     let statuses = leader.statuses(others);
     assert_eq!(statuses, [&[Status::Committed; 4][..], &[late; 2]].concat());
-    assert_eq!(leader.attempt(8, Intent::Hold { ms: 60_000 }), late);
+    assert_eq!(leader.attempt(8, Intent::Hold(Deadline(60_000))), late);
     // What needs no new key goes on.
     assert_eq!((leader.attempt(2, Intent::Pay), leader.attempt(1, Intent::Post)), (DONE, Status::Committed));
     assert_eq!(leader.shard.keys_in_use(), 5);
@@ -249,7 +249,7 @@ fn a_new_leader_counts_the_keys_in_the_slots_of_its_election() {
 #[test]
 fn a_dispute_about_digests_does_not_speed_up_the_time() {
     let mut leader = Leader::new(10);
-    assert_eq!(leader.attempt(1, Intent::Hold { ms: 100_000 }), DONE);
+    assert_eq!(leader.attempt(1, Intent::Hold(Deadline(100_000))), DONE);
     let mut disputed = Comparison::new(S1, vec![S1, S2, NodeId(3)], &Timeouts::default(), 64);
     disputed.report(Slot(1), 11);
     let digests = Digests { slot: Slot(1), reports: [(S2, 22)].into(), asks: false };
@@ -267,7 +267,7 @@ fn a_transaction_with_both_a_name_and_a_key_is_refused() {
     let contents = hash_contents(&transfers);
     let key = Keyed { account: AccountId(1), text: b"a", contents, until: 60_000, intent: Intent::Post };
     let (id, shards) = (TxnId { session: SESSION, seq: 1 }, [ShardId(1), ShardId(2)]);
-    for name in [None, Some(transfers[0])] {
+    for name in [None, Some(transfers[0].into())] {
         let mut blocks = Vec::new();
         command::put_bundle(&mut blocks, id, &shards, &transfers, name, Some(key));
         let request = Request::Submit { request: 1, blocks: Value::from_slice(&blocks) };

@@ -4,7 +4,7 @@ use super::*;
 use crate::config::rules::HIGHEST_LEVEL;
 use crate::config::{Locks, Rules};
 use crate::protocol::bank::Effects;
-use crate::protocol::bank::reservations::Intent;
+use crate::protocol::bank::reservations::{Intent, Ttl};
 
 struct Banks([Bank; 2]);
 
@@ -240,7 +240,7 @@ fn each_shard_speaks_for_its_own_accounts() {
     let read = Input::Submit { tag: 1, op: Op::Read(theirs) };
     assert_eq!(banks.run(&mut world, vec![read]), [(1, Outcome::Balance(0))]);
     let refused = |tag| vec![(tag, Outcome::Aborted(Reason::UnknownAccount))];
-    for (tag, intent) in [(2, Intent::Pay), (3, Intent::Hold { ms: 1000 })] {
+    for (tag, intent) in [(2, Intent::Pay), (3, Intent::Hold(Ttl(1000)))] {
         let transfers = [Transfer { from: AccountId(3), to: ours, amount: 1 }].into();
         let op = Op::Keyed { key: b"order-1"[..].into(), transfers, intent };
         assert_eq!(banks.run(&mut world, vec![Input::Submit { tag, op }]), refused(tag));

@@ -3,7 +3,7 @@
 use super::*;
 use crate::config::rules::HIGHEST_LEVEL;
 use crate::protocol::bank::keys::KeyAnswer;
-use crate::protocol::bank::reservations::Intent;
+use crate::protocol::bank::reservations::{Deadline, Intent, Ttl};
 
 fn keyed(tag: u64) -> Input {
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
@@ -211,7 +211,7 @@ fn the_time_of_a_reservation_begins_with_the_question() {
     let mut world = client();
     let out = world.turn([hold(7, 60_000)]);
     let out = world.later(Duration::from_secs(100), [clock(&out, 5_000, false)]);
-    assert_eq!(intent(&out), Some(Intent::Hold { ms: 5_000 + 100_000 + 60_000 }));
+    assert_eq!(intent(&out), Some(Intent::Hold(Deadline(5_000 + 100_000 + 60_000))));
 }
 
 /// The earlier leader had measured 45 s that never reached the log.
@@ -223,17 +223,17 @@ fn a_reservation_is_counted_from_the_time_of_the_present_leader() {
     earlier.answered(0, NodeId(9), 50_000, false);
     let out = world.turn([hold(7, 2_000)]);
     let out = world.turn([clock(&out, 5_000, false)]);
-    assert_eq!(intent(&out), Some(Intent::Hold { ms: 7_000 }));
+    assert_eq!(intent(&out), Some(Intent::Hold(Deadline(7_000))));
 }
 
 fn hold(tag: u64, ms: u64) -> Input {
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
-    let (key, intent) = (b"table"[..].into(), Intent::Hold { ms });
+    let (key, intent) = (b"table"[..].into(), Intent::Hold(Ttl(ms)));
     Input::Submit { tag, op: Op::Keyed { key, transfers: [transfer].into(), intent } }
 }
 
 /// What the first attempt in the only frame for S1 is for.
-fn intent(out: &Output) -> Option<Intent> {
+fn intent(out: &Output) -> Option<Intent<Deadline>> {
     let (_, blocks) = frame(&out.send, S1);
     command::blocks(&blocks.0).flatten().find_map(|block| block.attempt()).map(|attempt| attempt.intent)
 }

@@ -1,6 +1,7 @@
 //! Transfers whose ids clients choose, sessions for them, and questions about ids.
 
 use super::*;
+use crate::protocol::bank::Fingerprint;
 
 const NAMED: Transfer = Transfer { from: AccountId(1), to: AccountId(3), amount: 1 };
 
@@ -23,7 +24,7 @@ fn look_up(tag: u64, seq: u64) -> Input {
 /// Answers all questions about ids in `sent`, by server.
 fn statuses(
     sent: &[(NodeId, Request)],
-    of: impl Fn(NodeId) -> (Option<Status>, Option<Transfer>),
+    of: impl Fn(NodeId) -> (Option<Status>, Option<Fingerprint>),
 ) -> Vec<Input> {
     let answer = |(to, request): &(NodeId, Request)| {
         let Request::Status { request, .. } = request else { return None };
@@ -182,8 +183,8 @@ fn what_is_said_of_two_transfers_is_not_added_up() {
     ] {
         let mut world = world();
         let out = world.turn([look_up(5, 1)]);
-        let another = Transfer { amount: 2, ..NAMED };
-        let of = |server| if server == S1 { (Some(one), Some(NAMED)) } else { (Some(other), Some(another)) };
+        let [name, another] = [NAMED, Transfer { amount: 2, ..NAMED }].map(Fingerprint::from);
+        let of = |server| if server == S1 { (Some(one), Some(name)) } else { (Some(other), Some(another)) };
         let out = world.turn(statuses(&out.send, of));
         assert_eq!(outcomes(&out), [(5, Outcome::Found(found))], "{one:?} {other:?}");
     }

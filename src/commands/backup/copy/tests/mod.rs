@@ -120,7 +120,7 @@ fn another_transfer_with_the_same_id_is_no_half_of_this_one() {
     let prepare = |shards: [u16; 2], transfer| {
         value(|out| command::named::put_prepare(out, one(1, 1), shards.map(ShardId), &[transfer]))
     };
-    let commit = || value(|out| command::named::put_outcome(out, one(1, 1), &[1], &[done]));
+    let commit = || value(|out| command::named::put_outcome(out, one(1, 1), &[1], &[done.into()]));
     let open = value(command::named::put_open);
     let (one, others) = ([open, prepare([1, 2], held)], [prepare([2, 3], done), commit()]);
     let logs = [log_of(topology, 1, &one), log_of(topology, 2, &others), log_of(topology, 3, &others)];

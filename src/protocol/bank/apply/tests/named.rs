@@ -16,11 +16,11 @@ impl Log {
     }
 
     fn named_outcome(&mut self, session: Session, seq: u64, transfer: Transfer, commit: bool) -> Status {
-        self.put(|out| named::put_outcome(out, one(session, seq), &[u8::from(commit)], &[transfer]))[0]
+        self.put(|out| named::put_outcome(out, one(session, seq), &[u8::from(commit)], &[transfer.into()]))[0]
     }
 
     fn named_fence(&mut self, session: Session, seq: u64, transfer: Transfer) -> Status {
-        self.put(|out| named::put_fence(out, one(session, seq), &[transfer]))[0]
+        self.put(|out| named::put_fence(out, one(session, seq), &[transfer.into()]))[0]
     }
 }
 

@@ -5,12 +5,12 @@ use crate::config::rules::HIGHEST_LEVEL;
 use crate::protocol::bank::apply::rules::GROWTH;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, hash_contents};
-use crate::protocol::bank::reservations::Intent;
+use crate::protocol::bank::reservations::{Deadline, Intent};
 
 const DONE: Status = Status::Keyed(KeyAnswer::Done);
 const TAKEN: Status = Status::Keyed(KeyAnswer::Taken);
 const GONE: Status = Status::Keyed(KeyAnswer::Gone);
-const HOLD: Intent = Intent::Hold { ms: 1000 };
+const HOLD: Intent<Deadline> = Intent::Hold(Deadline(1000));
 const BACK: Transfer = Transfer { from: AccountId(1), to: AccountId(1), amount: 0 };
 
 struct Reserver {
@@ -28,7 +28,7 @@ impl Reserver {
     }
 
     /// One more attempt under the only key.
-    fn attempt(&mut self, intent: Intent, transfer: Transfer) -> Status {
+    fn attempt(&mut self, intent: Intent<Deadline>, transfer: Transfer) -> Status {
         self.seq += 1;
         let (account, contents) = (transfer.from, hash_contents(&[transfer]));
         let key = Keyed { account, text: b"a", contents, until: self.until, intent };
