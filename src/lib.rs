@@ -116,7 +116,7 @@ pub mod internal {
         };
     }
     expose!(codec, commands, connections, metrics, print, protocol, resp, security, server, storage, trace);
-    expose!(bench in lab, sim in lab, worker in client);
+    expose!(bench in lab, sim in lab, relay in client);
     pub mod net {
         pub use crate::net::{address::*, connection::*, frame::*, line::*, listen::*};
     }

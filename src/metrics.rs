@@ -66,7 +66,7 @@ pub struct Counts {
     pub snapshots_installed: u64,
 }
 
-/// Requests that a server carried out for its RESP clients.
+/// Requests that a server carried out for the clients of its gateway.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Served {
     /// Times from reading a request to knowing its reply, for transfers within a shard, transfers

@@ -1,23 +1,20 @@
-//! Executes one call: passes its operations to the coordinator thread, and repeats those with an
-//! unknown outcome until all have an answer or the time-out has passed.
+//! Executes one call: passes its operations to the relay, and repeats those with an unknown
+//! outcome until all have an answer or the time-out has passed.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use crossbeam::channel::unbounded;
 
-use crate::client::worker::{Command, Reply};
+use crate::client::relay::{MAX_IN_FLIGHT, Reply};
 use crate::client::{Bank, Error, Receipt};
 use crate::protocol::txn::{Op, Outcome};
 use crate::testset::Scheduler;
 use crate::types::{Reason, Transfer, TxnId};
 
-/// Pause before an operation is repeated. The coordinator looks for a majority at about the same
+/// Pause before an operation is repeated. A gateway looks for a majority at about the same
 /// pace.
 const PAUSE: Duration = Duration::from_millis(100);
-
-/// The maximum number of transfers of one call that are in progress at the same time.
-const IN_FLIGHT: usize = 8192;
 
 /// A transfer under an id, or several that take effect together.
 pub(super) struct Order {
@@ -99,12 +96,11 @@ impl Bank {
         may_send: impl Fn() -> bool,
         mut judge: impl FnMut(Outcome) -> Option<T>,
     ) -> Result<T, Unanswered> {
-        let (to, replies) = unbounded();
+        let left = || deadline.saturating_duration_since(Instant::now());
         let mut last = Unanswered::default();
         let mut is_first = true;
         while may_send() {
-            self.shared.client.send(Command::Ask { ops: vec![(0, op.clone())], to: to.clone() });
-            let Ok(reply) = replies.recv_deadline(deadline) else { break };
+            let Ok(reply) = self.shared.relay.ask(op.clone(), left()) else { break };
             match reply.denied {
                 Some(why) if is_first => {
                     last.denied = Some(why);
@@ -120,14 +116,12 @@ impl Bank {
             if let Some(answer) = judge(reply.outcome) {
                 return Ok(answer);
             }
-            last.refusal = reply.refusal.map(|why| why.to_string()).or(last.refusal);
+            last.refusal = reply.refusal.or(last.refusal);
             last.trouble = reply.trouble;
-            let again = Instant::now() + PAUSE;
-            if again >= deadline {
+            if left() <= PAUSE {
                 break;
             }
-            // Waits for `PAUSE`. No reply is outstanding.
-            let _ = replies.recv_deadline(again);
+            std::thread::sleep(PAUSE);
         }
         Err(last)
     }
@@ -137,16 +131,12 @@ impl Bank {
         if let Err(e) = self.check() {
             return vec![Err(e); orders.len()];
         }
-        let mut scheduler = Scheduler::new(IN_FLIGHT, false);
+        let mut scheduler = Scheduler::new(MAX_IN_FLIGHT, false);
+        let mut accounts = Vec::new();
         for (number, order) in orders.iter().enumerate() {
-            match &order.op {
-                Op::Named { transfer, .. } => scheduler.push(number, &[transfer.from, transfer.to]),
-                Op::Bundle { transfers, .. } => {
-                    let accounts: Vec<_> = transfers.iter().flat_map(|t| [t.from, t.to]).collect();
-                    scheduler.push(number, &accounts);
-                }
-                other => unreachable!("{other:?} moves no money"),
-            }
+            accounts.clear();
+            accounts.extend(order.op.transfers().iter().flat_map(|t| [t.from, t.to]));
+            scheduler.push(number, &accounts);
         }
         let op = |number: usize| (number, orders[number].op.clone());
         let mut results: Vec<Option<Result<Receipt, Error>>> = vec![None; orders.len()];
@@ -166,14 +156,14 @@ impl Bank {
                 ops.push(op(number));
             }
             if !ops.is_empty() {
-                self.shared.client.send(Command::Ask { ops, to: to.clone() });
+                self.shared.relay.submit(ops, &to);
             }
             let until = paused.front().map_or(deadline, |(until, _)| deadline.min(*until));
             let first = replies.recv_deadline(until);
             if first.is_err() && Instant::now() >= deadline {
                 break;
             }
-            for reply in first.into_iter().chain(replies.try_iter()) {
+            for reply in first.into_iter().chain(replies.try_iter()).flatten() {
                 let Reply { number, outcome, refusal: why, denied, .. } = reply;
                 let id = orders[number].id;
                 let denied = denied.map(|why| match is_unsure[number] {
@@ -195,14 +185,13 @@ impl Bank {
                 }
             }
         }
-        let refusal = refusal.map(|why| why.to_string());
         let unknown = |number: usize| Err(Error::Unknown { id: orders[number].id, refusal: refusal.clone() });
         results.into_iter().enumerate().map(|(n, result)| result.unwrap_or_else(|| unknown(n))).collect()
     }
 
     pub(super) fn check(&self) -> Result<(), Error> {
-        if self.shared.client.has_ended() {
-            return Err(Error::Broken("the coordinator thread has ended".into()));
+        if self.shared.relay.has_ended() {
+            return Err(Error::Broken("its thread has ended".into()));
         }
         Ok(())
     }
@@ -218,6 +207,6 @@ fn result_of(id: TxnId, outcome: Outcome) -> Option<Result<Receipt, Error>> {
         Outcome::Unsupported => Err(Error::Unsupported { id }),
         Outcome::Closed => Err(Error::SessionExpired { id, ruled_out: true }),
         Outcome::Forgotten => Err(Error::SessionExpired { id, ruled_out: false }),
-        other => unreachable!("the coordinator answers a transfer with {other:?}"),
+        other => unreachable!("a gateway answers a transfer with {other:?}"),
     })
 }

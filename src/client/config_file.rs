@@ -4,6 +4,7 @@
 //! where possible, the line.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -134,50 +135,66 @@ pub fn parse_server(name: &str, topology: &Topology) -> Result<NodeId, String> {
     })
 }
 
+/// Why a configuration cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConfigError {
+    #[error("{0}: cannot be read: {1}")]
+    Unreadable(PathBuf, std::io::Error),
+    #[error("{0}{line}: {1}", line = .1.line.map_or(String::new(), |line| format!(":{line}")))]
+    Invalid(PathBuf, Fault),
+    #[error("{USER}: {0}")]
+    User(Fault),
+}
+
+/// A mistake in a configuration.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct Fault {
+    line: Option<usize>,
+    message: String,
+}
+
+impl Fault {
+    fn new(message: impl Display) -> Fault {
+        Fault { line: None, message: message.to_string() }
+    }
+
+    /// A mistake in this table or setting.
+    fn within(place: impl Display, message: impl Display) -> Fault {
+        Fault::new(format_args!("{place} {message}"))
+    }
+}
+
 /// Reads and checks a configuration file.
 pub fn load(path: &Path) -> Result<ClusterConfig, String> {
-    load_with_certificates(path).map(|(config, _)| config)
+    load_with_certificates(path).map(|(config, _)| config).map_err(|e| e.to_string())
 }
 
 /// Like [`load`]. Also returns the directory for certificates, which an open bank has not created
 /// yet.
-///
-/// # Errors
-///
-/// See [`load`].
-pub fn load_with_certificates(path: &Path) -> Result<(ClusterConfig, PathBuf), String> {
-    let name = path.display();
-    let text = std::fs::read_to_string(path).map_err(|e| format!("{name}: cannot be read: {e}"))?;
+pub fn load_with_certificates(path: &Path) -> Result<(ClusterConfig, PathBuf), ConfigError> {
+    let text = std::fs::read_to_string(path).map_err(|e| ConfigError::Unreadable(path.into(), e))?;
     check_with_certificates(path, &text)
 }
 
 /// Checks the text of a configuration file. `path` only appears in errors.
 pub fn check(path: &Path, text: &str) -> Result<ClusterConfig, String> {
-    check_with_certificates(path, text).map(|(config, _)| config)
+    check_with_certificates(path, text).map(|(config, _)| config).map_err(|e| e.to_string())
 }
 
-fn check_with_certificates(path: &Path, text: &str) -> Result<(ClusterConfig, PathBuf), String> {
-    let name = path.display();
-    let (mut config, Secrets { tls, dir }) = parse(text).map_err(|(line, what)| match line {
-        Some(line) => format!("{name}:{line}: {what}"),
-        None => format!("{name}: {what}"),
-    })?;
+fn check_with_certificates(path: &Path, text: &str) -> Result<(ClusterConfig, PathBuf), ConfigError> {
+    let (mut config, Secrets { tls, dir }) = parse(text).map_err(|e| ConfigError::Invalid(path.into(), e))?;
     let named = dir.unwrap_or_else(|| DEFAULT_CERTIFICATES.into());
     let beside = path.parent().map_or_else(|| named.clone(), |parent| parent.join(&named));
     let dir = std::env::var_os(CERTIFICATES).map_or(beside, PathBuf::from);
     if tls != Tls::Off {
-        let me = Subject::User(user()?);
+        let user = std::env::var(USER).unwrap_or_else(|_| OPERATOR.into());
+        check_name(&user).map_err(|e| ConfigError::User(Fault::new(e)))?;
+        let me = Subject::User(user);
         config.context.secure(&Arc::new(Security::new(dir.clone(), tls == Tls::Required, me)));
     }
     Ok((config, dir))
-}
-
-/// The user as whom this program connects to a secured bank.
-fn user() -> Result<String, String> {
-    match std::env::var(USER) {
-        Ok(name) => check_name(&name).map(|()| name).map_err(|e| format!("{USER}: {e}")),
-        Err(_) => Ok(OPERATOR.into()),
-    }
 }
 
 /// How the configuration protects connections.
@@ -188,30 +205,30 @@ struct Secrets {
 }
 
 /// Parses the address of a server.
-fn address(text: &str) -> Result<Address, String> {
-    let address = text.parse::<Address>().map_err(|e| e.to_string())?;
+fn address(value: &toml::Value) -> Result<Address, Fault> {
+    let text = value.as_str().ok_or_else(|| Fault::new("must be text"))?;
+    let address: Address = text.parse().map_err(Fault::new)?;
     if address.port() == 0 {
-        return Err(format!(
-            "{text:?}: must have a port from 1 to 65535; with port 0 the system chooses one, and nobody else knows which"
-        ));
+        let why = "with port 0 the system chooses one, and nobody else knows which";
+        return Err(Fault::new(format!("{text:?}: must have a port from 1 to 65535; {why}")));
     }
     Ok(address)
 }
 
 /// Parses one address for everything, or a table of addresses.
-fn endpoints(entry: &toml::Value) -> Result<Endpoints, String> {
-    let Some(table) = entry.as_table() else {
-        let text = entry.as_str().ok_or("must be an address, or a table of addresses")?;
-        return address(text).map(Endpoints::from);
+fn endpoints(entry: &toml::Value) -> Result<Endpoints, Fault> {
+    let table = match entry {
+        toml::Value::Table(table) => table,
+        toml::Value::String(_) => return address(entry).map(Endpoints::from),
+        _ => return Err(Fault::new("must be an address, or a table of addresses")),
     };
     if let Some(name) = table.keys().find(|name| !["peer", "client", "admin"].contains(&name.as_str())) {
-        return Err(format!("unknown field `{name}`; there are `peer`, `client` and `admin`"));
+        return Err(Fault::new(format!("unknown field `{name}`; there are `peer`, `client` and `admin`")));
     }
     let given = |name: &str| {
-        let text = |value: &toml::Value| value.as_str().ok_or("must be text".to_string()).and_then(address);
-        table.get(name).map(text).transpose().map_err(|e| format!("{name}: {e}"))
+        table.get(name).map(address).transpose().map_err(|e| Fault::within(format!("{name}:"), e))
     };
-    let needed = |name: &str| given(name)?.ok_or_else(|| format!("{name} is missing"));
+    let needed = |name: &str| given(name)?.ok_or_else(|| Fault::within(name, "is missing"));
     Ok(Endpoints { peer: needed("peer")?, client: needed("client")?, admin: given("admin")? })
 }
 
@@ -219,60 +236,59 @@ fn endpoints(entry: &toml::Value) -> Result<Endpoints, String> {
 fn addresses(
     servers: &BTreeMap<String, toml::Value>,
     topology: &Topology,
-) -> Result<BTreeMap<NodeId, Endpoints>, String> {
+) -> Result<BTreeMap<NodeId, Endpoints>, Fault> {
     let mut addresses = BTreeMap::new();
     let mut taken = BTreeMap::new();
     for (name, entry) in servers {
-        let server = parse_server(name, topology)?;
-        let endpoints = endpoints(entry).map_err(|e| format!("{name}: {e}"))?;
+        let server = parse_server(name, topology).map_err(Fault::new)?;
+        let endpoints = endpoints(entry).map_err(|e| Fault::within(format!("{name}:"), e))?;
         let client = (endpoints.client != endpoints.peer).then_some(&endpoints.client);
         for address in [Some(&endpoints.peer), client, endpoints.admin.as_ref()].into_iter().flatten() {
             if let Some(other) = taken.insert(address.to_string(), server) {
                 let who = if other == server { "has twice".into() } else { format!("and {other} have") };
-                return Err(format!("{name} {who} the same address {address}"));
+                return Err(Fault::new(format!("{name} {who} the same address {address}")));
             }
         }
         if addresses.insert(server, endpoints).is_some() {
-            return Err(format!("{server} is given twice"));
+            return Err(Fault::within(server, "is given twice"));
         }
     }
     match topology.roster().servers().find(|server| !addresses.contains_key(server)) {
-        Some(missing) => Err(format!("has no address for {missing}")),
+        Some(missing) => Err(Fault::new(format!("has no address for {missing}"))),
         None => Ok(addresses),
     }
 }
 
-fn parse(text: &str) -> Result<(ClusterConfig, Secrets), (Option<usize>, String)> {
+fn parse(text: &str) -> Result<(ClusterConfig, Secrets), Fault> {
     let file: File = toml::from_str(text).map_err(|e| {
         let line = e.span().map(|span| text[..span.start.min(text.len())].matches('\n').count() + 1);
-        (line, e.message().replace('\n', " "))
+        Fault { line, message: e.message().replace('\n', " ") }
     })?;
-    let whole = |what: String| (None, what);
     let topology = Topology {
         clusters: file.clusters,
         servers_per_cluster: file.servers_per_cluster,
         accounts: file.accounts,
         initial_balance: file.initial_balance,
     };
-    topology.validate().map_err(whole)?;
+    topology.validate().map_err(Fault::new)?;
     let timeouts = file.timeouts.with_defaults();
-    timeouts.validate().map_err(|e| whole(format!("[timeouts] {e}")))?;
+    timeouts.validate().map_err(|e| Fault::within("[timeouts]", e))?;
     let keep = file.keep.with_defaults();
-    keep.validate().map_err(|e| whole(format!("[keep] {e}")))?;
+    keep.validate().map_err(|e| Fault::within("[keep]", e))?;
     let connections = file.limits.connections.unwrap_or(limits::CONNECTIONS);
     let (least, most) = (limits::CONNECTIONS_LEAST, limits::MAX_CONNECTIONS);
     if !(least..=most).contains(&connections) {
-        return Err(whole(format!("[limits] connections {connections}: must be {least} to {most}")));
+        return Err(Fault::new(format!("[limits] connections {connections}: must be {least} to {most}")));
     }
     let locks = file.locks.as_deref().map_or(Ok(Locks::default()), Locks::from_str);
-    let locks = locks.map_err(|e| whole(format!("locks: {e}")))?;
+    let locks = locks.map_err(|e| Fault::within("locks:", e))?;
     let tls = file.tls.as_deref().map_or(Ok(Tls::default()), Tls::from_str);
-    let tls = tls.map_err(|e| whole(format!("tls {e}")))?;
-    let cluster_id = u128::from_str_radix(&file.cluster_id, 16)
-        .ok()
-        .filter(|_| file.cluster_id.len() == 32)
-        .ok_or_else(|| whole(format!("cluster_id {:?}: must be 32 hexadecimal digits", file.cluster_id)))?;
-    let addresses = addresses(&file.servers, &topology).map_err(|e| whole(format!("[servers] {e}")))?;
+    let tls = tls.map_err(|e| Fault::within("tls", e))?;
+    let cluster_id =
+        u128::from_str_radix(&file.cluster_id, 16).ok().filter(|_| file.cluster_id.len() == 32).ok_or_else(
+            || Fault::new(format!("cluster_id {:?}: must be 32 hexadecimal digits", file.cluster_id)),
+        )?;
+    let addresses = addresses(&file.servers, &topology).map_err(|e| Fault::within("[servers]", e))?;
     let context = Context { cluster_id, topology, timeouts, addresses };
     let config = ClusterConfig {
         context,
@@ -313,7 +329,9 @@ mod tests {
 
     /// Replaces a part of a sound file. Returns the line and the text of the error.
     fn error_with(from: &str, to: &str) -> (Option<usize>, String) {
-        let Err((line, what)) = parse(&GOOD.replacen(from, to, 1)) else { panic!("it is unsound") };
+        let Err(Fault { line, message: what }) = parse(&GOOD.replacen(from, to, 1)) else {
+            panic!("it is unsound")
+        };
         assert!(!what.contains('\n'), "{what}");
         (line, what)
     }

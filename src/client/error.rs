@@ -51,7 +51,7 @@ pub enum Error {
     Refused(String),
     /// The configuration cannot be read, or is invalid. The text names the file and the fault.
     Config(String),
-    /// The coordinator thread could not be started, or has ended. The log has the reason. This call
+    /// The library's thread could not be started, or has ended. The log has the reason. This call
     /// sent no transfer.
     Broken(String),
 }
@@ -129,7 +129,7 @@ impl fmt::Display for Error {
             }
             Error::Refused(why) | Error::Config(why) | Error::KeyRefused(why) => f.write_str(why),
             Error::Denied(why) => write!(f, "not allowed: {why}"),
-            Error::Broken(why) => write!(f, "no coordinator: {why}"),
+            Error::Broken(why) => write!(f, "the client library has failed: {why}"),
         }
     }
 }

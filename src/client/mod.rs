@@ -21,7 +21,7 @@
 //!
 //! Each transfer has an id, which consists of its session's name and a sequence number. The id is
 //! fixed before the transfer is sent. While its outcome is unknown, the library keeps sending the
-//! transfer under this id to the current leaders, until the call's time-out. However often and by
+//! transfer under this id, to any server, until the call's time-out. However often and by
 //! whomever it is sent, the same transfer under the same id takes effect at most once (B3, T1). If
 //! the outcome is still unknown at the time-out, the error carries the id. The program can then ask
 //! with [`Bank::look_up`], which changes nothing, or call [`Bank::repeat`], which sends the
@@ -82,7 +82,7 @@
 //! # Threads and time-outs
 //!
 //! [`Bank`] and [`Session`] are handles. They are cheap to clone, and any number of threads may use
-//! them at the same time. All clones share one coordinator thread and its connections. A call gives
+//! them at the same time. All clones share one thread, and its connection to a server. A call gives
 //! up after the time-out of its handle, which is [`TIMEOUT`] unless [`Bank::with_timeout`] changed
 //! it.
 //!
@@ -93,18 +93,16 @@ mod call;
 pub mod config_file;
 mod error;
 pub(crate) mod keyed;
+pub(crate) mod relay;
 mod session;
-pub(crate) mod worker;
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crossbeam::channel::never;
-
 use crate::client::call::Order;
-use crate::client::worker::Client;
-use crate::protocol::txn::{Op, Outcome, Reach};
+use crate::client::relay::{Relay, Reply};
+use crate::protocol::txn::{Op, Outcome};
 use crate::types::MAX_HISTORY;
 
 pub use crate::client::config_file::ClusterConfig;
@@ -142,9 +140,6 @@ pub struct FullBalance {
 }
 
 /// A connection to a bank; see the [module documentation](self).
-///
-/// Dropping the last handle, sessions included, takes up to two seconds if transfers are in
-/// progress, because the library releases the locks that they hold.
 #[derive(Clone)]
 pub struct Bank {
     shared: Arc<Shared>,
@@ -152,7 +147,7 @@ pub struct Bank {
 }
 
 struct Shared {
-    client: Client,
+    relay: Relay,
     config: ClusterConfig,
 }
 
@@ -167,30 +162,24 @@ impl Bank {
         Bank::connect_to(&config_file::load(config.as_ref()).map_err(Error::Config)?)
     }
 
-    /// Starts the coordinator thread and looks for the leader of each shard. Connecting succeeds
-    /// even if no server runs yet, because each call waits for the servers that it needs.
+    /// Starts the library's thread and connects to a server. Connecting succeeds even if no server
+    /// runs yet, because each call waits for the servers that it needs.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] if the user's certificate cannot be read, [`Error::Refused`] if a shard
-    /// cannot be reached and a server reported that the configuration or the certificate does not
-    /// match, and [`Error::Broken`] if the system has no threads or file descriptors left.
+    /// [`Error::Config`] if the user's certificate cannot be read, [`Error::Refused`] if no
+    /// server accepts the program and one reported that the configuration or the certificate does
+    /// not match, and [`Error::Broken`] if the system has no threads or file descriptors left.
     pub fn connect_to(config: &ClusterConfig) -> Result<Bank, Error> {
         if let Some(security) = config.context.security() {
             security.check().map_err(|e| Error::Config(e.to_string()))?;
         }
-        let mut client = Client::connect(config.context.clone(), config.settings.timeouts)
-            .map_err(|e| Error::Broken(e.to_string()))?;
-        // Nobody reads the thread's unsolicited reports, so they are not kept.
-        client.news = never();
-        let bank = Bank { shared: Arc::new(Shared { client, config: config.clone() }), timeout: TIMEOUT };
-        if let Ok(reply) = bank.shared.client.ask(Op::Confirm { anew: false }, bank.timeout)
-            && let (Outcome::Confirmed(reaches), Some(why)) = (&reply.outcome, &reply.refusal)
-            && reaches.contains(&Reach::NoQuorum)
-        {
-            return Err(Error::Refused(why.to_string()));
+        let relay = Relay::start(&config.context).map_err(|e| Error::Broken(e.to_string()))?;
+        let reply = relay.ask(Op::Confirm { anew: false }, config.context.timeouts.read());
+        if let Ok(Reply { refusal: Some(why), .. }) = reply {
+            return Err(Error::Refused(why));
         }
-        Ok(bank)
+        Ok(Bank { shared: Arc::new(Shared { relay, config: config.clone() }), timeout: TIMEOUT })
     }
 
     /// Returns a handle to this bank with another time-out for each call. The longest time-out is
@@ -227,7 +216,7 @@ impl Bank {
     pub fn balance(&self, account: AccountId) -> Result<u64, Error> {
         match self.ask(Op::Read(account), self.deadline())? {
             Outcome::Balance(balance) => Ok(balance),
-            other => unreachable!("the coordinator answers a read with {other:?}"),
+            other => unreachable!("a gateway answers a read with {other:?}"),
         }
     }
 
@@ -239,7 +228,7 @@ impl Bank {
     pub fn full_balance(&self, account: AccountId) -> Result<FullBalance, Error> {
         match self.ask(Op::ReadFull(account), self.deadline())? {
             Outcome::FullBalance { balance, reserved } => Ok(FullBalance { balance, reserved }),
-            other => unreachable!("the coordinator answers a read with {other:?}"),
+            other => unreachable!("a gateway answers a read with {other:?}"),
         }
     }
 
@@ -254,7 +243,7 @@ impl Bank {
         match self.ask(Op::Statement(account, count.min(MAX_HISTORY)), self.deadline())? {
             Outcome::Statement(statement) => Ok(statement),
             Outcome::Unsupported => Err(Error::Refused(keyed::UNSUPPORTED.into())),
-            other => unreachable!("the coordinator answers a question with {other:?}"),
+            other => unreachable!("a gateway answers a question with {other:?}"),
         }
     }
 
@@ -269,7 +258,7 @@ impl Bank {
     pub fn look_up(&self, id: TxnId) -> Result<Found, Error> {
         match self.ask(Op::Lookup(id), self.deadline())? {
             Outcome::Found(found) => Ok(found),
-            other => unreachable!("the coordinator answers a question with {other:?}"),
+            other => unreachable!("a gateway answers a question with {other:?}"),
         }
     }
 
@@ -302,11 +291,5 @@ impl Bank {
 
     fn deadline(&self) -> Instant {
         Instant::now() + self.timeout
-    }
-}
-
-impl Drop for Shared {
-    fn drop(&mut self) {
-        self.client.settle();
     }
 }

@@ -40,8 +40,9 @@ struct Ids {
     last: u64,
     /// When the session was last used, or opened.
     used_at: Time,
-    /// The bank has reported that the session expired.
-    expired: bool,
+    /// The bank has reported that the session expired, or may be unable to confirm it: a server
+    /// that does not know a session asks the shard that issued it, which may have no majority.
+    is_unusable: bool,
 }
 
 impl Session {
@@ -146,13 +147,13 @@ impl Session {
     fn carry_out(&self, orders: &[Order], deadline: Instant) -> Vec<Result<Receipt, Error>> {
         let begun = self.clock.now();
         let results = self.bank.carry_out(orders, deadline);
-        let expired = results.iter().find_map(|result| match result {
-            Err(Error::SessionExpired { id, .. }) => Some(id.session),
+        let failed = results.iter().find_map(|result| match result {
+            Err(Error::SessionExpired { id, .. } | Error::Unknown { id, .. }) => Some(id.session),
             _ => None,
         });
-        if let Some(expired) = expired {
+        if let Some(failed) = failed {
             if let Some(mut ids) = self.ids.try_lock_until(deadline) {
-                ids.expired |= ids.session == expired;
+                ids.is_unusable |= ids.session == failed;
             }
         } else if let Some(mut ids) = self.ids.try_lock()
             && orders.last().is_some_and(|order| order.id.session == ids.session)
@@ -191,9 +192,9 @@ impl Ids {
                 next: 1,
                 last: named_window(Limits::default().session_window),
                 used_at,
-                expired: false,
+                is_unusable: false,
             }),
-            other => unreachable!("the coordinator answers an opening with {other:?}"),
+            other => unreachable!("a gateway answers an opening with {other:?}"),
         }
     }
 
@@ -202,13 +203,13 @@ impl Ids {
     fn lives(&self, bank: &Bank, now: Time) -> bool {
         let Some(idle) = bank.shared.config.settings.timeouts.session_idle() else { return true };
         let unused = now.since(self.used_at);
-        if self.expired || unused >= idle * 7 / 16 {
+        if self.is_unusable || unused >= idle * 7 / 16 {
             return false;
         }
         // The bank may have expired the session early to make room for others.
         unused < idle / 16 || {
             let next = TxnId { session: self.session, seq: self.next };
-            let reply = bank.shared.client.ask(Op::Lookup(next), PATIENCE);
+            let reply = bank.shared.relay.ask(Op::Lookup(next), PATIENCE);
             !matches!(
                 reply.map(|reply| reply.outcome),
                 Ok(Outcome::Found(Found::Finished | Found::Aborted(_)))

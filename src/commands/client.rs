@@ -8,7 +8,7 @@ use crossbeam::channel::RecvTimeoutError;
 
 use crate::client::config_file::ClusterConfig;
 use crate::client::keyed::{KEYS_FULL, NOT_RESERVED, UNSUPPORTED};
-use crate::client::worker::{Client, Reply};
+use crate::client::relay::{Relay, Reply, is_unreached, may_repeat, shuffled_servers};
 use crate::commands::configuration::{self, advise_start};
 use crate::commands::exit::{CommandError, Exit, deliver};
 use crate::commands::interactive::lacks;
@@ -118,11 +118,7 @@ fn is_down(context: &Context) -> bool {
 /// Executes an operation and describes its outcome. If no server runs, the error says so.
 fn ask(config: &ClusterConfig, path: &Path, op: Op) -> Result<String, CommandError> {
     let reply = submit(config, op.clone())?;
-    let unreached = matches!(
-        reply.outcome,
-        Outcome::Unknown | Outcome::NoAnswer | Outcome::Aborted(Reason::NoQuorum | Reason::NoSession)
-    );
-    let hint = if unreached && reply.refusal.is_none() && is_down(&config.context) {
+    let hint = if is_unreached(&reply.outcome) && reply.refusal.is_none() && is_down(&config.context) {
         format!("\n{}", advise_start(&config.context, path))
     } else {
         explain(config, &op, &reply.outcome).map_or(String::new(), |why| format!("\n{why}"))
@@ -153,24 +149,36 @@ fn explain(config: &ClusterConfig, op: &Op, outcome: &Outcome) -> Option<String>
     }
 }
 
+/// Executes an operation at one server, and again at another if the first cannot reach a shard.
 fn submit(config: &ClusterConfig, op: Op) -> Result<Reply, CommandError> {
-    let client = Client::connect(config.context.clone(), config.settings.timeouts)
-        .map_err(|e| CommandError::failure(format!("error: no coordinator: {e}")))?;
-    let moves_money = matches!(op, Op::Transfer(_) | Op::Named { .. } | Op::Bundle { .. } | Op::Keyed { .. });
-    let reply = client.ask(op, PATIENCE).map_err(|e| {
+    let servers = shuffled_servers(&config.context);
+    let reversed = servers.iter().rev().copied().collect();
+    let first = submit_at(config, servers, &op)?;
+    let may_repeat = first.outcome != Outcome::Unknown || may_repeat(&op, &first.outcome);
+    if is_unreached(&first.outcome) && first.denied.is_none() && may_repeat {
+        let second = submit_at(config, reversed, &op)?;
+        // After an attempt with an unknown outcome, only a success says how that one ended.
+        if first.outcome != Outcome::Unknown || second.outcome == Outcome::Committed {
+            return Ok(second);
+        }
+    }
+    Ok(first)
+}
+
+/// Executes an operation at the first of these servers that answers.
+fn submit_at(config: &ClusterConfig, servers: Vec<NodeId>, op: &Op) -> Result<Reply, CommandError> {
+    let relay = Relay::start_at(&config.context, servers)
+        .map_err(|e| CommandError::failure(format!("error: the client cannot start: {e}")))?;
+    relay.ask(op.clone(), PATIENCE).map_err(|e| {
         let what = match e {
             RecvTimeoutError::Timeout => format!("nothing happened for {} s", PATIENCE.as_secs()),
-            RecvTimeoutError::Disconnected => "the coordinator has stopped; see the log above".into(),
+            RecvTimeoutError::Disconnected => "the client has stopped; see the log above".into(),
         };
-        match moves_money {
-            true => unknown(format!("it may or may not take effect; {what}")),
-            false => CommandError::failure(format!("error: {what}")),
+        match op.transfers() {
+            [] => CommandError::failure(format!("error: {what}")),
+            _ => unknown(format!("it may or may not take effect; {what}")),
         }
-    })?;
-    if moves_money {
-        client.settle();
-    }
-    Ok(reply)
+    })
 }
 
 fn unknown(what: impl std::fmt::Display) -> CommandError {
@@ -187,8 +195,6 @@ fn describe(op: Op, reply: Reply) -> Result<String, CommandError> {
     if let Some(why) = denied {
         return Err(CommandError::failure(format!("not allowed: {why}")));
     }
-    // The worker only sets `refusal` if the operation failed. Other servers may still accept this
-    // client.
     if let Some(why) = refusal {
         let exit = if outcome == Outcome::Unknown { Exit::Unknown } else { Exit::Usage };
         return Err(CommandError::new(exit, format!("error: {why}")));

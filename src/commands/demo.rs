@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crossbeam::channel::{RecvTimeoutError, Sender, bounded, never, unbounded};
+use crossbeam::channel::{RecvTimeoutError, Sender, bounded, unbounded};
 use rand::seq::SliceRandom;
 
-use crate::client::worker::{Client, Command};
+use crate::client::relay::Relay;
 use crate::commands::exit::CommandError;
 use crate::commands::runner::Runner;
 use crate::config::Topology;
@@ -80,18 +80,17 @@ pub(super) struct Load {
 
 impl Load {
     fn start(context: &Context, transfers: Vec<Transfer>) -> std::io::Result<Load> {
-        let mut client = Client::start(context.clone(), context.timeouts)?;
-        client.news = never();
+        let relay = Relay::start(context)?;
         let (stop, stopped) = bounded(1);
         let thread = std::thread::Builder::new().name("load".into()).spawn(move || {
             let ((to, replies), mut unanswered) = (unbounded(), 0);
             let mut transfers = transfers.into_iter().cycle();
             while stopped.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
-                unanswered -= replies.try_iter().count();
+                unanswered -= replies.try_iter().flatten().count();
                 if unanswered < MAX_UNANSWERED
                     && let Some(transfer) = transfers.next()
                 {
-                    client.send(Command::Ask { ops: vec![(0, Op::Transfer(transfer))], to: to.clone() });
+                    relay.submit(vec![(0, Op::Transfer(transfer))], &to);
                     unanswered += 1;
                 }
             }

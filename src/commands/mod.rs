@@ -20,6 +20,7 @@ pub(crate) mod capacity;
 pub mod client;
 pub mod cluster;
 pub mod configuration;
+pub mod coordinator;
 pub(crate) mod cores;
 mod demo;
 pub mod exit;

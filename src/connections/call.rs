@@ -1,4 +1,4 @@
-//! Operations that a program lets a server carry out, in place of a coordinator of its own.
+//! The operations that a program asks the gateway of a server to carry out, and their answers.
 
 use serde::{Deserialize, Serialize};
 

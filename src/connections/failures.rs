@@ -2,7 +2,7 @@
 //!
 //! Logs cannot tell that. A transaction without a quorum reaches no log, and one that a coordinator
 //! repeats stands there several times. So each coordinator counts its own answers. A gateway keeps
-//! the counts in its server, and a program passes them to a server through a [`Reporter`].
+//! the counts in its server, and `bank run` passes them to a server through a [`Reporter`].
 
 use std::time::Duration;
 
@@ -75,7 +75,7 @@ impl Failures {
     }
 }
 
-/// Passes the failures of a program's own coordinator to a server.
+/// Passes the failures of the coordinator thread to a server.
 #[derive(Default)]
 pub(crate) struct Reporter {
     /// The failures since the last report.

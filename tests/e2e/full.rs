@@ -16,6 +16,7 @@ use mio::Waker;
 use parking_lot::Mutex;
 use shardpaxosbank::config::{Timeouts, Topology};
 use shardpaxosbank::internal::commands::cluster::{EventLoop, prepare};
+use shardpaxosbank::internal::commands::coordinator::{Command, CoordinatorThread, News, Row};
 use shardpaxosbank::internal::connections::clock::Clock;
 use shardpaxosbank::internal::connections::order::{Order, Report};
 use shardpaxosbank::internal::connections::status::Role;
@@ -27,7 +28,6 @@ use shardpaxosbank::internal::server::node::{self, Control, poll_and_waker};
 use shardpaxosbank::internal::storage::{
     Disk, DiskFile, Expected, FileDisk, Identity, RealFile, WITNESS, Wal,
 };
-use shardpaxosbank::internal::worker::{Client, Command, News, Row};
 use shardpaxosbank::types::{AccountId, NodeId, Origin, Reason, Transfer};
 use tempfile::TempDir;
 
@@ -142,7 +142,7 @@ struct Server {
 /// A cluster of three servers with a client, all of which stop when it is dropped.
 struct Bank {
     servers: BTreeMap<NodeId, Server>,
-    client: Client,
+    client: CoordinatorThread,
     next_tag: u64,
     _dir: TempDir,
 }
@@ -187,7 +187,7 @@ impl Bank {
             let thread = Some(std::thread::spawn(move || node::run(setup)));
             servers.insert(id, Server { full, growths, control, waker, thread });
         }
-        let client = Client::start(context, timeouts).expect("a coordinator");
+        let client = CoordinatorThread::start(context).expect("a coordinator");
         Bank { servers, client, next_tag: 1, _dir: dir }
     }
 

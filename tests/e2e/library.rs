@@ -2,7 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use shardpaxosbank::client::{AccountId, Bank, Error, Found, Reason, Receipt, Transfer, TxnId};
+use shardpaxosbank::client::{AccountId, Bank, Error, Found, Reason, Receipt, Transfer, TxnId, config_file};
+use shardpaxosbank::internal::protocol::txn::{self, Op};
+use shardpaxosbank::internal::relay::Relay;
+use shardpaxosbank::types::NodeId;
 
 use crate::common::{LIMIT, eventually, put, run, temp};
 use crate::process::{Processes, config_text, free_ports};
@@ -279,6 +282,65 @@ fn a_batch_outlives_its_leaders() {
     let again: Vec<Outcome> = later.repeat_all(&ids.into_iter().zip(orders).collect::<Vec<_>>());
     assert!(again == outcomes, "a definite answer stays");
     assert_eq!(balances(&later), after);
+}
+
+/// The program's gateway is killed in the middle of a batch, and the next one hangs. Each transfer
+/// shares an account with the one before it, so it would abort if that one's locks remained.
+#[test]
+fn a_batch_outlives_its_gateways() {
+    let mut all = Processes::start(|text| text.replace("[servers]", "locks = \"exclusive\"\n[servers]"));
+    let bank = connect(&all);
+    let session = bank.session().expect("a session");
+    let orders: Vec<Transfer> = (0..150).map(|n| transfer(1 + n % 3 * 10, 1 + (n + 1) % 3 * 10, 1)).collect();
+    // Finds the server that has carried out a transfer.
+    let gateway = |all: &Processes, except| {
+        let serves = |s: &usize| all.status(*s).is_some_and(|s| s.metrics.served.across.count() > 0);
+        eventually("a gateway", || (1..=9).filter(|s| *s != except).find(serves))
+    };
+    let signal = |all: &Processes, server: usize, signal| {
+        all.running[server - 1].as_ref().expect("it runs").signal(signal);
+    };
+    let outcomes = std::thread::scope(|scope| {
+        let batch = scope.spawn(|| session.batch(&orders).expect("ids"));
+        let first = gateway(&all, 0);
+        all.kill(first);
+        // If the batch has ended by now, this transfer reveals the next gateway.
+        session.transfer(AccountId(2), AccountId(12), 101).expect_err("there are 100 units");
+        let second = gateway(&all, first);
+        all.launch(first);
+        all.listens(first);
+        signal(&all, second, libc::SIGSTOP);
+        // This call finds the gateway silent even if the batch has ended by now.
+        bank.balance(AccountId(1)).expect("another server answers");
+        let outcomes = batch.join().expect("no panic");
+        signal(&all, second, libc::SIGCONT);
+        outcomes
+    });
+    for outcome in &outcomes {
+        // The recoverers may fence a transfer that a gateway has left half done.
+        assert!(
+            matches!(outcome, Ok(_) | Err(Error::Aborted { reason: Reason::NoQuorum, .. })),
+            "{outcome:?}"
+        );
+    }
+    let done = || orders.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_ok()).map(|(t, _)| *t);
+    assert_eq!(balances(&bank), (1..=30).map(|account| expected(account, done())).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_program_leaves_a_server_that_is_cut_off_from_the_others() {
+    let mut all = Processes::start_clusters(1, |text| text);
+    let context = config_file::load(all.path.as_ref()).expect("a sound configuration").context;
+    // S1 starts again with wrong addresses of the other servers.
+    let mut ports = free_ports(3);
+    ports[0] = context.addresses[&NodeId(1)].client.port();
+    all.kill(1);
+    all.path = put(all.dir.path(), "wrong.toml", &config_text(1, &ports));
+    all.launch(1);
+    all.listens(1);
+    let relay = Relay::start_at(&context, [1, 2, 3].map(NodeId).into()).expect("a thread");
+    let open = || relay.ask(Op::Open, LIMIT).expect("a reply").outcome;
+    eventually("another server answers", || matches!(open(), txn::Outcome::Opened(_)).then_some(()));
 }
 
 #[test]

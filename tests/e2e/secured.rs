@@ -10,11 +10,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use shardpaxosbank::client::config_file::{self, ClusterConfig};
 use shardpaxosbank::client::{AccountId, Bank, Error, Transfer};
+use shardpaxosbank::internal::commands::coordinator::{Command, CoordinatorThread, News};
 use shardpaxosbank::internal::connections::Endpoints;
 use shardpaxosbank::internal::net::{Address, Line};
 use shardpaxosbank::internal::protocol::txn::{Op, Outcome};
+use shardpaxosbank::internal::relay::Relay;
 use shardpaxosbank::internal::security::certificate::Subject;
-use shardpaxosbank::internal::worker::Client;
 use shardpaxosbank::types::NodeId;
 
 use crate::browser::Browser;
@@ -125,16 +126,20 @@ fn a_coordinator_needs_the_rights_of_an_operator() {
     let all = start(&[("shop", "transfer", "", None)]);
     let pay = || Op::Transfer(Transfer { from: AccountId(1), to: AccountId(2), amount: 5 });
     let outcome = |user: &str| {
-        let config = config_of(&all, user);
-        let coordinator = Client::start(config.context, config.settings.timeouts).expect("a thread");
-        coordinator.ask(pay(), LIMIT).expect("an outcome").outcome
+        let coordinator = CoordinatorThread::start(config_of(&all, user).context).expect("a thread");
+        coordinator.send(Command::Op(pay()));
+        loop {
+            if let News::Op(outcome) = coordinator.news.recv_timeout(LIMIT).expect("an outcome") {
+                break outcome;
+            }
+        }
     };
     assert_eq!(outcome("operator"), Outcome::Committed);
     assert_ne!(outcome("shop"), Outcome::Committed);
     assert_eq!(connect(&all, "shop").balance(AccountId(2)), Ok(105));
     // Its server forgets for nobody which leaders the others use.
     let config = config_of(&all, "shop");
-    let program = Client::connect(config.context, config.settings.timeouts).expect("a thread");
+    let program = Relay::start(&config.context).expect("a thread");
     let told = program.ask(Op::Confirm { anew: true }, LIMIT).expect("an answer").outcome;
     assert_eq!(told, Outcome::Settled);
     // A set file and the prompt need one as well.
@@ -358,7 +363,7 @@ fn a_transfer_whose_answer_is_damaged_is_made_once() {
             config.context.addresses.insert(NodeId(server as u16), Endpoints::from(address));
         }
         config.context.secure(&security);
-        let client = Client::connect(config.context, config.settings.timeouts).expect("a thread");
+        let client = Relay::start(&config.context).expect("a thread");
         let pay = Op::Transfer(Transfer { from: AccountId(1), to: AccountId(2), amount: 1 });
         let outcome = client.ask(pay, LIMIT).expect("an outcome").outcome;
         let paid = honest.balance(AccountId(2)).expect("a balance") - balance;

@@ -25,11 +25,6 @@ fn command(arguments: &[String]) -> Command {
     bank(&arguments.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-fn signal(server: &Running, signal: i32) {
-    // SAFETY: this is a plain system call. Nobody has waited for the child yet.
-    assert_eq!(unsafe { libc::kill(server.id() as i32, signal) }, 0);
-}
-
 /// A supervisor has to know when starting a server again can help.
 #[test]
 fn a_name_or_an_address_that_may_come_later_has_an_exit_code_of_its_own() {
@@ -60,7 +55,7 @@ fn a_hangup_that_was_ignored_stays_so() {
     };
     let mut server = Running::start(heeding);
     listens(&mut server);
-    signal(&server, libc::SIGHUP);
+    server.signal(libc::SIGHUP);
     server.finish().with_code(0);
 
     let plain = command(&arguments);
@@ -69,11 +64,11 @@ fn a_hangup_that_was_ignored_stays_so() {
     ignoring.args(["-c", "trap '' HUP; exec \"$0\" \"$@\""]).arg(plain.get_program()).args(plain.get_args());
     let mut server = Running::start(ignoring);
     listens(&mut server);
-    signal(&server, libc::SIGHUP);
-    signal(&server, libc::SIGHUP);
-    signal(&server, libc::SIGHUP);
+    server.signal(libc::SIGHUP);
+    server.signal(libc::SIGHUP);
+    server.signal(libc::SIGHUP);
     assert!(!server.has_ended());
-    signal(&server, libc::SIGTERM);
+    server.signal(libc::SIGTERM);
     let ran = server.finish().with_code(0);
     // One signal begins an orderly stop. A second one would end the server at once, without this
     // message.

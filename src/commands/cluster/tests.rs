@@ -1,7 +1,7 @@
 //! Refused starts, and a bank of one server.
 
 use super::*;
-use crate::client::worker::Client;
+use crate::client::relay::Relay;
 use crate::protocol::txn::{Op, Outcome};
 
 /// The directory of three servers, each the only one of its cluster.
@@ -53,8 +53,8 @@ fn a_server_without_peers_tells_how_long_its_slots_take() {
     let topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 10 };
     let data = DataDir::temporary().expect("a directory");
     let mut cluster = Cluster::start(topology, Settings::default(), data).expect("it starts");
-    let client = Client::start(cluster.context().clone(), cluster.timeouts()).expect("a coordinator");
-    let reply = client.ask(Op::Open, PATIENCE).expect("an answer");
+    let relay = Relay::start(cluster.context()).expect("a thread");
+    let reply = relay.ask(Op::Open, PATIENCE).expect("an answer");
     assert!(matches!(reply.outcome, Outcome::Opened(_)), "{:?}", reply.outcome);
     let Ok(Report::Status(status)) = cluster.ask(NodeId(1), Order::Status) else { panic!("no status") };
     let metrics = status.metrics;

@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::RecvTimeoutError;
 
 use crate::client::config_file::{self, ClusterConfig};
-use crate::client::worker::{self, Client, News};
 use crate::commands::cluster::server_dir;
 use crate::commands::configuration;
+use crate::commands::coordinator::{self, CoordinatorThread, News};
 use crate::commands::exit::CommandError;
 use crate::commands::local::{cut_off, directions};
 use crate::commands::node::{NOTIFY_SOCKET, socket_of};
@@ -301,9 +301,9 @@ pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
 /// Waits until all started servers listen and all clusters with a majority have a leader, or for
 /// `PATIENCE`.
 fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) -> Result<(), CommandError> {
-    let client = Client::start(config.context.clone(), config.settings.timeouts)
+    let client = CoordinatorThread::start(config.context.clone())
         .map_err(|e| CommandError::failure(format!("no coordinator: {e}")))?;
-    let ask = || client.send(worker::Command::Op(Op::Confirm { anew: true }));
+    let ask = || client.send(coordinator::Command::Op(Op::Confirm { anew: true }));
     ask();
     let mut told = false;
     loop {

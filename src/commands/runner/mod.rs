@@ -17,8 +17,8 @@ use crossbeam::channel::{Receiver, after, never};
 use crossbeam::select;
 
 use crate::client::keyed::UNSUPPORTED;
-use crate::client::worker::{Client, Command as Ask, News};
 use crate::commands::cluster::Fleet;
+use crate::commands::coordinator::{Command as Ask, CoordinatorThread, News};
 use crate::commands::exit::{CommandError, Exit};
 use crate::commands::report::reshard::Plan;
 use crate::commands::report::{
@@ -96,7 +96,7 @@ impl<'a> SetRun<'a> {
 pub struct Runner {
     pub servers: Servers,
     factory: Factory,
-    client: Client,
+    client: CoordinatorThread,
     /// The number of the present coordinator, from 1.
     coordinator: u32,
     options: Options,
@@ -501,11 +501,11 @@ impl Runner {
     }
 }
 
-fn start_client(fleet: &dyn Fleet, number: u32) -> Result<Client, CommandError> {
-    let (context, timeouts) = (fleet.context().clone(), fleet.timeouts());
+fn start_client(fleet: &dyn Fleet, number: u32) -> Result<CoordinatorThread, CommandError> {
+    let context = fleet.context().clone();
     let client = match fleet.are_threads() {
-        true => Client::start_alone(context, timeouts, fleet.recorder().cloned(), number),
-        false => Client::start(context, timeouts),
+        true => CoordinatorThread::start_alone(context, fleet.recorder().cloned(), number),
+        false => CoordinatorThread::start(context),
     };
     client.map_err(|e| CommandError::failure(format!("the coordinator cannot start: {e}")))
 }

@@ -1,6 +1,6 @@
 //! Translates between the rows of a report and those of the coordinator thread.
 
-use crate::client::worker::{Row, Segment};
+use crate::commands::coordinator::{Row, Segment};
 use crate::commands::report::{Performance, Refusal, RowOutcome, RowReport};
 use crate::protocol::bank::reservations::{Intent, Ttl};
 use crate::protocol::txn::{Op, Outcome};

@@ -56,15 +56,6 @@ pub(crate) fn accounts_of(op: &Op) -> Vec<AccountId> {
     }
 }
 
-/// The id that a client gave to what it asks for.
-pub(crate) fn id_of(op: &Op) -> Option<TxnId> {
-    match op {
-        Op::Named { id, .. } => Some(*id),
-        Op::Bundle { id, .. } => *id,
-        _ => None,
-    }
-}
-
 impl Asked {
     /// See [`name_of`].
     pub fn name(&self) -> Option<Fingerprint> {
@@ -73,7 +64,7 @@ impl Asked {
 
     /// The same for a transaction whose id its coordinator chooses, and that nobody repeats.
     fn unnamed(&self) -> Option<Fingerprint> {
-        self.name().filter(|_| id_of(&self.op).is_none() && !self.is_keyed())
+        self.name().filter(|_| self.op.id().is_none() && !self.is_keyed())
     }
 
     pub(crate) fn is_keyed(&self) -> bool {
@@ -174,7 +165,7 @@ impl World {
         let unknown = asked.outcomes.last() == Some(&Outcome::Unknown);
         // The coordinator of a named transfer cannot exclude that another one has sent it, so
         // "unknown" is final. The client submits the transfer again.
-        let named = (id_of(&asked.op).is_some() || asked.is_keyed()) && unknown;
+        let named = (asked.op.id().is_some() || asked.is_keyed()) && unknown;
         !asked.is_answered() && !named && (!forgotten || !unknown)
     }
 
@@ -199,7 +190,7 @@ impl World {
             self.checker.asked_with_key(id, key, transfers);
         }
         let has_accounts = accounts_of(&op).into_iter().all(|account| self.checker.exists(account));
-        let had_accounts = self.checker.had_accounts(id_of(&op), has_accounts);
+        let had_accounts = self.checker.had_accounts(op.id(), has_accounts);
         let tag = self.next_tag;
         self.next_tag += 1;
         let client = self.clients.get_mut(&id).expect("only living clients are asked");
@@ -341,7 +332,7 @@ impl World {
             }
             (Op::Transfer(_) | Op::Named { .. } | Op::Bundle { .. }, outcome) => {
                 let transfer = name_of(&op).expect("all of these move money");
-                match id_of(&op) {
+                match op.id() {
                     None => self.checker.told(id, transfer, &outcome),
                     Some(txn) => self.checker.told_named(id, txn, transfer, &outcome),
                 }

@@ -2,7 +2,6 @@
 //! look up their outcomes. Sometimes a client uses an id for a second, different one.
 
 use crate::lab::sim::chaos::Run;
-use crate::lab::sim::clients::id_of;
 use crate::protocol::txn::Op;
 use crate::types::{AccountId, Session, ShardId, Transfer, TxnId};
 
@@ -34,7 +33,7 @@ impl Run {
                 self.something_under(id)
             }
         };
-        if let Some(id) = id_of(&op)
+        if let Some(id) = op.id()
             && !self.named.contains(&(id, op.clone()))
         {
             self.named.push((id, op.clone()));

@@ -98,12 +98,6 @@ impl Coordinator {
         Coordinator { lazy: true, dormant: true, ..Coordinator::new(topology, timeouts, now) }
     }
 
-    /// Reports each session that it opens for a client as used at once. Where room is needed,
-    /// unused sessions expire first, and these clients may take long before they use theirs.
-    pub(crate) fn claiming(self) -> Coordinator {
-        Coordinator { sessions: self.sessions.claiming(), ..self }
-    }
-
     /// Nobody lets this bank grow while the coordinator runs, so an account that it does not know
     /// is unknown to a shard without a majority, too.
     pub(crate) fn alone(self) -> Coordinator {
@@ -171,6 +165,7 @@ impl Coordinator {
             Input::Connected(server) => self.link_of(server).connected(server, true),
             Input::Disconnected(server) => self.on_disconnected(now, server, out),
             Input::Hint(server) => self.link_of(server).servers.hint = server,
+            Input::Claim(session) => self.touch_anew(now, session, out),
             Input::Recover { id, name, participants, home } => {
                 self.recover(now, id, name, participants, home);
             }

@@ -59,6 +59,15 @@ pub enum Op {
 }
 
 impl Op {
+    /// The id that the client gave to its transaction, if it gave one.
+    pub(crate) fn id(&self) -> Option<TxnId> {
+        match self {
+            Op::Named { id, .. } => Some(*id),
+            Op::Bundle { id, .. } => *id,
+            _ => None,
+        }
+    }
+
     /// The transfers that it asks for. Requests for reserved money name them as well.
     pub fn transfers(&self) -> &[Transfer] {
         match self {
@@ -87,6 +96,9 @@ pub enum Input {
     Disconnected(NodeId),
     /// The server to ask first in its shard. If the shard has no leader, this server campaigns.
     Hint(NodeId),
+    /// Report a session that was just opened as used. Where room is needed, unused sessions expire
+    /// first, and a program may take long before it uses its own.
+    Claim(Session),
     /// Finish a transaction that is in doubt in its participant `home` (T4).
     Recover {
         id: TxnId,

@@ -78,14 +78,18 @@ impl Coordinator {
     /// first transfer.
     pub(super) fn opened_for(&mut self, now: Time, tag: u64, session: Session, out: &mut Output) {
         self.sessions.end_opening(tag);
-        let guessed = self.sessions.is_touching(session);
-        if self.sessions.claims() || guessed {
-            // If a client used this number before it was issued, the issuer may have answered that
-            // there is no such session. It has to be asked again.
-            self.links[session.shard().index()].remove_all(TaskKind::Touch { session });
-            self.touch(now, session, out);
+        if self.sessions.is_touching(session) {
+            // A client used this number before it was issued, so the issuer may have answered that
+            // there is no such session.
+            self.touch_anew(now, session, out);
         }
         self.answer(tag, Outcome::Opened(session), None, out);
+    }
+
+    /// Tells the issuer of a session that it is in use, and ignores the answers to earlier reports.
+    pub(super) fn touch_anew(&mut self, now: Time, session: Session, out: &mut Output) {
+        self.links[session.shard().index()].remove_all(TaskKind::Touch { session });
+        self.touch(now, session, out);
     }
 
     /// Takes out the task of a refused request whose only task was to open a session for a client,

@@ -39,8 +39,6 @@ pub(super) struct SessionPool {
     ask_after: Time,
     /// Since when no shard has had room for a session that transfers wait for.
     no_room_since: Option<Time>,
-    /// Whether sessions of clients count as used from the beginning.
-    claims: bool,
     /// For each client that wants a session, by tag: the shards that could not open one.
     opening: BTreeMap<u64, BTreeSet<ShardId>>,
     /// Existing sessions of clients, and when this coordinator last told the issuer that they are
@@ -58,7 +56,6 @@ impl SessionPool {
             ask_first: 0,
             ask_after: Time::default(),
             no_room_since: None,
-            claims: false,
             opening: BTreeMap::new(),
             known: BTreeMap::new(),
             touching: BTreeSet::new(),
@@ -67,10 +64,6 @@ impl SessionPool {
 
     pub(crate) fn for_recoverer() -> SessionPool {
         SessionPool { own: OwnSession::NotNeeded, ..SessionPool::new() }
-    }
-
-    pub(crate) fn claiming(self) -> SessionPool {
-        SessionPool { claims: true, ..self }
     }
 
     // ---- the coordinator's own session ----
@@ -142,10 +135,6 @@ impl SessionPool {
     /// Ends the search for a session. Returns whether any shard was tried.
     pub(crate) fn end_opening(&mut self, tag: u64) -> bool {
         self.opening.remove(&tag).is_some_and(|tried| !tried.is_empty())
-    }
-
-    pub(crate) fn claims(&self) -> bool {
-        self.claims
     }
 
     pub(crate) fn remember(&mut self, now: Time, session: Session) {

@@ -119,7 +119,7 @@ impl Gateway {
 
     // ---- operations of programs ----
 
-    /// Carries out an operation for a program without a coordinator of its own.
+    /// Carries out an operation for a program.
     pub(crate) fn call(&mut self, now: Time, conns: &mut Conns, token: usize, call: Call) {
         let Call { tag, op } = call;
         let result = match conns.login(token).cloned() {
@@ -131,9 +131,8 @@ impl Gateway {
                     refusals::LOGINS.log(format_args!("refused {}: {denied}", conns.name(token)));
                     CallResult::Denied(denied.to_string())
                 }
-                // A program asks the first when it connects. To look for all leaders would hold up
-                // the transfers of others, and it only needs to know that this server serves it.
-                // When it asks the second, its own requests are answered already.
+                // Programs send these two only to learn that this server serves them. A search for
+                // all leaders would hold up the transfers of others.
                 Ok(()) if matches!(op, Op::Confirm { .. } | Op::Settle) => {
                     CallResult::Done(Outcome::Settled, None)
                 }
@@ -166,6 +165,9 @@ impl Gateway {
         (op, outcome): (&Op, Outcome),
     ) {
         self.programs.ended(token, op);
+        if let Outcome::Opened(session) = outcome {
+            self.io.coordinator.step(now, Input::Claim(session), &mut self.out);
+        }
         let is_unknown = outcome == Outcome::Unknown;
         let trouble = is_unknown.then(|| self.io.coordinator.trouble(now, op)).flatten();
         let result = CallResult::Done(outcome, trouble);

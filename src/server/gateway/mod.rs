@@ -29,7 +29,7 @@ use crate::resp::transaction::Step;
 use crate::resp::{self, Command, ErrorCounts, ProtocolError, Reply};
 use crate::security::Security;
 use crate::server::passwords::Passwords;
-use crate::types::{Time, Transfer, TxnId};
+use crate::types::{Time, Transfer};
 
 mod access;
 mod client;
@@ -54,15 +54,6 @@ const STATEMENTS: usize = 1024;
 
 fn keyed(key: Arc<[u8]>, transfer: Transfer, intent: Intent) -> Op {
     Op::Keyed { key, transfers: Arc::from([transfer]), intent }
-}
-
-/// The id that a client gave to its transfer, if it gave one.
-fn id_of(op: &Op) -> Option<TxnId> {
-    match op {
-        Op::Named { id, .. } => Some(*id),
-        Op::Bundle { id, .. } => *id,
-        _ => None,
-    }
 }
 
 /// How many requests each connection may have in progress while all connections together have
@@ -398,7 +389,7 @@ impl Gateway {
         let client = self.clients.entry(from.token).or_default();
         if client.under_way >= GRANTED && self.pending.len() >= MAX_PENDING {
             self.served.refused += 1;
-            return Some(resp::outcome::overloaded(id_of(&op)));
+            return Some(resp::outcome::overloaded(op.id()));
         }
         client.under_way += 1;
         self.statements += usize::from(matches!(op, Op::Statement(..)));

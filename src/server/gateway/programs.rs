@@ -1,5 +1,4 @@
-//! Counts the operations that programs of a secured bank have in progress, so that none of them
-//! keeps the others out.
+//! Counts the operations that programs have in progress, so that none of them keeps the others out.
 
 use std::collections::HashMap;
 

@@ -5,7 +5,7 @@ use crate::protocol::bank::statement::{End, Movement, Statement};
 use crate::protocol::shard::Shard;
 use crate::protocol::txn::{Coordinator, Op, Outcome};
 use crate::resp::{self, Reply};
-use crate::server::gateway::{Form, id_of};
+use crate::server::gateway::Form;
 use crate::types::{AccountId, Reason, Time};
 
 /// The reply that reports this outcome.
@@ -39,7 +39,7 @@ pub(super) fn to_outcome(
         Outcome::Aborted(reason) => resp::outcome::refused(reason),
         Outcome::Unknown => {
             let trouble = coordinator.trouble(now, op);
-            resp::outcome::unknown(id_of(op), matches!(op, Op::Keyed { .. }), trouble)
+            resp::outcome::unknown(op.id(), matches!(op, Op::Keyed { .. }), trouble)
         }
         Outcome::NoAnswer => resp::outcome::no_answer(),
         Outcome::Opened(session) => resp::outcome::opened(session),

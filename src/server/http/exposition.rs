@@ -263,7 +263,7 @@ impl Server {
         let served = &self.status.metrics.served;
         page.labelled(
             "client_request_duration_seconds",
-            "From reading a RESP client's request to knowing the reply, on the server that received it",
+            "From reading a client's request to knowing the reply, on the server that received it",
             "request",
             [
                 ("transfer-within-shard", served.within),
@@ -284,10 +284,10 @@ impl Server {
         )?;
         page.counter(
             "client_transfers_repeated",
-            "Repetitions of RESP clients' transfers that others in progress had prevented",
+            "Repetitions of clients' transfers that others in progress had prevented",
             served.repeated,
         )?;
-        page.gauge("client_requests_in_flight", "Requests of RESP clients in progress", served.under_way)?;
+        page.gauge("client_requests_in_flight", "Requests of clients in progress", served.under_way)?;
         page.gauge("client_connections", "RESP clients that have sent a request", served.connections)
     }
 }

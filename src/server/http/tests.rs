@@ -11,8 +11,8 @@ use prometheus_parse::{Sample, Scrape, Value};
 use super::pages::{describe, liveness, readiness};
 use super::request::HEADERS;
 use super::*;
-use crate::client::worker::{Client, Command, News, Row};
 use crate::commands::cluster::{Blank, EventLoop, open_log, prepare};
+use crate::commands::coordinator::{Command, CoordinatorThread, News, Row};
 use crate::config::{Timeouts, Topology};
 use crate::connections::clock::Clock;
 use crate::connections::order::Order;
@@ -487,7 +487,7 @@ struct Alone {
     waker: Arc<Waker>,
     thread: Option<JoinHandle<io::Result<()>>>,
     http: Http,
-    client: Client,
+    client: CoordinatorThread,
     _dir: tempfile::TempDir,
 }
 
@@ -514,7 +514,7 @@ impl Alone {
         let setup = prepare(me, context.clone(), timeouts.into(), clock, log, event_loop).expect("restore");
         let thread = Some(std::thread::spawn(move || node::run(setup)));
         let http = serve(local, pages).expect("a port and a thread");
-        let client = Client::start(context, timeouts).expect("a coordinator");
+        let client = CoordinatorThread::start(context).expect("a coordinator");
         Alone { control, waker, thread, http, client, _dir: dir }
     }
 

@@ -4,8 +4,8 @@
 use std::time::Instant;
 
 use crossbeam::channel::RecvTimeoutError;
+use shardpaxosbank::internal::commands::coordinator::{Command, CoordinatorThread, News, Row};
 use shardpaxosbank::internal::protocol::txn::{Op, Outcome};
-use shardpaxosbank::internal::worker::{Client, Command, News, Row};
 use shardpaxosbank::lab::workload::SplitMix64;
 
 use super::record::{Answer, Entry, Identity, Record, Request};
@@ -16,7 +16,7 @@ const MAX_BATCH: u64 = 256;
 
 /// Sends one batch of rows after the other until the load ends.
 pub fn run(shared: &Shared, mut rng: SplitMix64) -> Record {
-    let client = Client::start(shared.context.clone(), shared.context.timeouts).expect("a thread");
+    let client = CoordinatorThread::start(shared.context.clone()).expect("a thread");
     let mut record = Record::default();
     let (mut is_running, mut unresolved, mut next_at) = (false, 0, Instant::now());
     while (is_running || unresolved > 0 || !shared.is_ending()) && !shared.is_past_deadline() {

@@ -297,13 +297,12 @@ fn a_session_that_is_refused_is_opened_elsewhere_and_holds_up_nobody() {
 /// A program may take long before it uses its session.
 #[test]
 fn a_claimed_session_counts_as_used_from_the_beginning() {
-    let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START).claiming());
+    let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
     let out = world.turn([Input::Submit { tag: 1, op: Op::Open }]);
     let out = world.turn([done(&out.send, S1, vec![BlockResult::Opened(id(1).session)])]);
-    assert_eq!(
-        (outcomes(&out), kinds(&out.send, S1)),
-        (vec![(1, Outcome::Opened(id(1).session))], vec!["touch"])
-    );
+    assert_eq!(outcomes(&out), [(1, Outcome::Opened(id(1).session))]);
+    let out = world.turn([Input::Claim(id(1).session)]);
+    assert_eq!(kinds(&out.send, S1), ["touch"]);
     let begun = world.turn([named(2, 1)]);
     assert_eq!(begun.send, [], "it waits for the answer");
     let out = world.turn([done(&out.send, S1, vec![one(Status::Done)])]);
@@ -314,14 +313,13 @@ fn a_claimed_session_counts_as_used_from_the_beginning() {
 /// answered once the session exists, or gets the issuer's earlier answer.
 #[test]
 fn whoever_guesses_the_number_of_a_session_is_answered() {
-    let hosted = Coordinator::hosted(TOPOLOGY, Timeouts::default(), START);
-    for coordinator in [hosted.clone().claiming(), hosted] {
-        let mut world = World::new(coordinator);
+    for claim in [None, Some(Input::Claim(id(1).session))] {
+        let mut world = World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START));
         let guess = world.turn([named(1, 1)]);
         let open = world.turn([Input::Submit { tag: 2, op: Op::Open }]);
         let out = world.turn([done(&open.send, S1, vec![BlockResult::Opened(id(1).session)])]);
         assert_eq!(outcomes(&out), [(2, Outcome::Opened(id(1).session))]);
-        let again = out.send;
+        let again = claim.map_or(out.send, |claim| world.turn([claim]).send);
         let out = world.turn([done(&guess.send, S1, vec![one(Status::Expired)]), named(3, 2)]);
         assert_eq!((outcomes(&out), out.send), (vec![], vec![]), "that was true before it was issued");
         let out = world.turn([done(&again, S1, vec![one(Status::Done)])]);

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::*;
 use crate::codec::{self, kind};
-use crate::config::Topology;
+use crate::config::{Timeouts, Topology};
 use crate::net::{Address, FrameReader, encode};
 use crate::protocol::bank::{BlockResult, Status};
 use crate::protocol::txn::message::{Request, Response};
@@ -54,15 +54,11 @@ fn an_answer_that_arrives_with_the_end_of_its_connection_counts() {
     let address = Address::from(listener.local_addr().expect("an address"));
     let addresses = [(S1, address.into())].into();
     let context = Context { cluster_id: 1, topology: TOPOLOGY, timeouts: Timeouts::default(), addresses };
-    let mut poll = Poll::new().expect("a poll");
-    let waker = Arc::new(Waker::new(poll.registry(), WAKER).expect("a waker"));
-    let conns = Conns::new(context, poll.registry().try_clone().expect("a registry"), waker, FIRST_CONN);
-    let (clock, timeouts) = (Clock::start(), Timeouts::default());
-    let (commands, orders) = unbounded();
+    let (mut poller, conns) = Poller::new(context).expect("a poll");
+    let (commands, received) = unbounded();
     let (reports, news) = unbounded();
-    let coordinator = Coordinator::new(TOPOLOGY, timeouts, clock.now());
-    let mut worker = Worker::new(CoordinatorIo { conns, coordinator }, clock, orders, reports);
-    let (mut events, mut received) = (Events::with_capacity(16), Vec::new());
+    let coordinator = Coordinator::new(TOPOLOGY, Timeouts::default(), poller.now());
+    let mut event_loop = CoordinatorLoop::new(CoordinatorIo { conns, coordinator }, received, reports, None);
 
     let accounts = vec![AccountId(1), AccountId(2)];
     let op = Op::Transfer(Transfer { from: accounts[0], to: accounts[1], amount: 1 });
@@ -70,7 +66,7 @@ fn an_answer_that_arrives_with_the_end_of_its_connection_counts() {
     commands.send(Command::Rows { rows, in_flight: 1, race: false }).expect("the loop is there");
     // Each poll waits for the next deadline at most, and there is one while an operation is in
     // progress.
-    let mut turn = || assert!(worker.step(&mut poll, &mut events, &mut received));
+    let mut turn = || assert!(event_loop.step(&mut poller));
     turn();
     let (mut stream, _) = listener.accept().expect("the coordinator dials");
     stream.set_nonblocking(true).expect("a socket");

@@ -1,0 +1,411 @@
+//! The thread that passes the operations of a program to the gateway of a server.
+//!
+//! A program has no coordinator of its own. It would have to write to the logs of shards, and a
+//! program that does so could prepare only the receiving half of a transfer, report it as
+//! committed, and so create money.
+//!
+//! The relay uses one gateway at a time, because a gateway sends the outcome of a transaction ahead
+//! of the next request that needs the same accounts (T3). All calls of a turn leave in one write,
+//! without waiting for earlier answers. The relay turns to another server in four cases:
+//!
+//! * The connection breaks.
+//! * The server does not answer a ping. A new connection carries no call before its first ping is
+//!   answered, so a server that hangs or rejects the program leaves no outcome in doubt.
+//! * The server is stopping.
+//! * The server cannot reach a shard, and the next server can. The relay finds that out with a
+//!   *probe*, a copy of the failed call. It does not move on without this evidence: only the
+//!   present gateway may know that the program's session exists.
+//!
+//! A transaction that a former gateway has left unanswered is *unknown* (T8). Only its caller sends
+//! it again.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::time::Duration;
+
+use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, unbounded};
+use rand::seq::SliceRandom;
+
+use crate::codec::{Opener, kind};
+use crate::connections::call::{Call, CallAnswer, CallResult};
+use crate::connections::client_loop::{ClientThread, Poller};
+use crate::connections::{Conns, Context, Item, Received, Role};
+use crate::protocol::txn::{Op, Outcome};
+use crate::types::{NodeId, Reason, Time};
+
+/// The number of calls in progress that a gateway accepts from its only client.
+pub(super) const MAX_IN_FLIGHT: usize = 8192;
+
+/// The pause after a server had too much to do.
+const BUSY_PAUSE: Duration = Duration::from_millis(50);
+
+/// How often the relay looks at the time while it has work, and while it has none.
+const TICK: Duration = Duration::from_millis(10);
+const IDLE_TICK: Duration = Duration::from_secs(60);
+
+/// The tags of the relay's own calls. Those of operations follow.
+const PING: u64 = 0;
+const PROBE: u64 = 1;
+
+/// The answer to one operation.
+pub struct Reply {
+    /// The caller's number for the operation.
+    pub number: usize,
+    pub outcome: Outcome,
+    /// Why a server rejected this program, if none has served it since.
+    pub refusal: Option<String>,
+    /// Why a shard cannot answer, if the outcome is unknown and the reason is known.
+    pub trouble: Option<Reason>,
+    /// Why the user may not do that. Nothing was done, and `outcome` means nothing.
+    pub denied: Option<String>,
+}
+
+/// Takes the replies of each turn together.
+type ReplyTo = Sender<Vec<Reply>>;
+
+/// Operations with their callers' numbers, and the channel for the replies.
+type Batch = (Vec<(usize, Op)>, ReplyTo);
+
+/// A handle for the relay's thread. Dropping it stops the thread, and the gateway finishes the
+/// transactions in progress.
+pub struct Relay(ClientThread<Batch>);
+
+impl Relay {
+    /// Starts a relay that tries the servers in random order, so that programs spread over them.
+    pub fn start(context: &Context) -> io::Result<Relay> {
+        Relay::start_at(context, shuffled_servers(context))
+    }
+
+    /// Starts a relay that tries these servers in turn.
+    pub fn start_at(context: &Context, servers: Vec<NodeId>) -> io::Result<Relay> {
+        let run = |mut poller, conns, batches| {
+            let mut relay = RelayLoop::new(conns, servers);
+            while relay.turn(&mut poller, &batches).is_some() {}
+        };
+        ClientThread::spawn("relay", context.clone(), run).map(Relay)
+    }
+
+    /// Submits operations. Each gets one reply, under the number that comes with it.
+    pub(crate) fn submit(&self, ops: Vec<(usize, Op)>, to: &ReplyTo) {
+        self.0.send((ops, to.clone()));
+    }
+
+    /// Submits one operation and waits for the reply.
+    ///
+    /// # Errors
+    ///
+    /// There was no reply within `patience`, or the thread has ended.
+    pub fn ask(&self, op: Op, patience: Duration) -> Result<Reply, RecvTimeoutError> {
+        let (to, replies) = unbounded();
+        self.0.send((vec![(0, op)], to));
+        replies.recv_timeout(patience).map(|mut replies| replies.remove(0))
+    }
+
+    /// Whether the thread has ended, which happens only after a failure.
+    pub(super) fn has_ended(&self) -> bool {
+        self.0.has_ended()
+    }
+}
+
+/// All servers of the bank in random order.
+pub(crate) fn shuffled_servers(context: &Context) -> Vec<NodeId> {
+    let mut servers: Vec<NodeId> = context.roster().servers().collect();
+    servers.shuffle(&mut rand::rng());
+    servers
+}
+
+/// Whether the outcome may be due to a shard that could not be reached.
+pub(crate) fn is_unreached(outcome: &Outcome) -> bool {
+    matches!(
+        outcome,
+        Outcome::Unknown | Outcome::NoAnswer | Outcome::Aborted(Reason::NoQuorum | Reason::NoSession)
+    )
+}
+
+/// Whether another copy of the operation does no harm after this outcome. It would if the outcome
+/// was an abort, or if nothing identifies the transaction.
+pub(crate) fn may_repeat(op: &Op, outcome: &Outcome) -> bool {
+    !moves_money(op) || is_identified(op) && *outcome == Outcome::Unknown
+}
+
+fn moves_money(op: &Op) -> bool {
+    !op.transfers().is_empty()
+}
+
+fn is_identified(op: &Op) -> bool {
+    op.id().is_some() || matches!(op, Op::Keyed { .. })
+}
+
+/// The outcome of an operation that no server has received.
+fn unsent_outcome(op: &Op) -> Outcome {
+    match op {
+        // An earlier copy may be under way.
+        _ if is_identified(op) => Outcome::Unknown,
+        Op::Lookup(_) => Outcome::NoAnswer,
+        Op::Open => Outcome::Aborted(Reason::NoSession),
+        _ => Outcome::Aborted(Reason::NoQuorum),
+    }
+}
+
+/// An operation without an answer.
+struct Pending {
+    op: Op,
+    /// `None` for a [replay](RelayLoop::decided).
+    caller: Option<(usize, ReplyTo)>,
+}
+
+/// What the relay knows of the server that it uses.
+#[derive(Default)]
+struct Gateway {
+    /// When it last answered, or was pinged, or had nothing to answer.
+    silent_since: Time,
+    is_pinged: bool,
+    /// Whether it has answered its first ping.
+    is_ready: bool,
+    /// It gets no more calls, and has until then to answer the transactions in progress.
+    leave_by: Option<Time>,
+}
+
+struct RelayLoop {
+    conns: Conns,
+    /// The first one is the gateway, and the second one gets the probes.
+    servers: Vec<NodeId>,
+    gateway: Gateway,
+    /// Replays come first.
+    unsent: VecDeque<Pending>,
+    sent: BTreeMap<u64, Pending>,
+    next_tag: u64,
+    /// When calls may be sent again.
+    resume_at: Time,
+    /// The latest transactions with ids that were decided, and when. A gateway that fails may not
+    /// have told the shards their outcomes. The relay then *replays* them at the next gateway,
+    /// which moves no money but frees their locks. Other calls wait for that, because the locks
+    /// could abort them.
+    decided: VecDeque<(Time, Op)>,
+    /// When the last probe is given up, and its operation.
+    probe: Option<(Time, Op)>,
+    /// Since when operations have waited for any server to be ready, and how many have failed.
+    search: Option<(Time, usize)>,
+    refusal: Option<String>,
+    /// The replies of this turn.
+    replies: Vec<(ReplyTo, Vec<Reply>)>,
+}
+
+impl RelayLoop {
+    fn new(conns: Conns, servers: Vec<NodeId>) -> RelayLoop {
+        RelayLoop {
+            conns,
+            servers,
+            gateway: Gateway::default(),
+            unsent: VecDeque::new(),
+            sent: BTreeMap::new(),
+            next_tag: PROBE + 1,
+            resume_at: Time::default(),
+            decided: VecDeque::new(),
+            probe: None,
+            search: None,
+            refusal: None,
+            replies: Vec::new(),
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.unsent.is_empty() && self.sent.is_empty()
+    }
+
+    /// Waits, then runs one turn. Returns `None` to stop.
+    fn turn(&mut self, poller: &mut Poller, batches: &Receiver<Batch>) -> Option<()> {
+        let timeout = if self.is_idle() { IDLE_TICK } else { TICK };
+        let (now, mut received) = poller.receive(&mut self.conns, timeout)?;
+        self.conns.close_silent_peers(now, &self.servers[..1], &mut received);
+        received.into_iter().for_each(|item| self.take(now, item));
+        if self.is_idle() {
+            (self.gateway.silent_since, self.search) = (now, None);
+        }
+        if self.must_leave(now) {
+            self.change_gateway(now);
+        }
+        for (to, replies) in self.replies.drain(..) {
+            // The caller may have stopped waiting.
+            let _ = to.send(replies);
+        }
+        loop {
+            match batches.try_recv() {
+                Ok((ops, to)) => self.unsent.extend(
+                    ops.into_iter().map(|(number, op)| Pending { op, caller: Some((number, to.clone())) }),
+                ),
+                Err(TryRecvError::Empty) => break,
+                Err(TryRecvError::Disconnected) => return None,
+            }
+        }
+        self.send(now);
+        poller.flush(&mut self.conns);
+        Some(())
+    }
+
+    fn take(&mut self, now: Time, item: Item) {
+        let Role::Dialled(server) = item.role else { return };
+        match item.received {
+            received if self.servers.get(1) == Some(&server) => {
+                self.on_probe_event(now, item.token, received)
+            }
+            _ if server != self.servers[0] => {}
+            Received::CallAnswer(answer) => self.on_answer(now, answer),
+            Received::Reject(why) => self.refusal = Some(why),
+            Received::Closed => self.change_gateway(now),
+            _ => {}
+        }
+    }
+
+    fn on_answer(&mut self, now: Time, CallAnswer { tag, result }: CallAnswer) {
+        self.gateway.silent_since = now;
+        if tag == PING {
+            (self.gateway.is_pinged, self.gateway.is_ready) = (false, true);
+            (self.search, self.refusal) = (None, None);
+        }
+        let Some(pending) = self.sent.remove(&tag) else { return };
+        match result {
+            CallResult::Done(outcome, trouble) => {
+                if is_unreached(&outcome) && may_repeat(&pending.op, &outcome) {
+                    self.begin_probe(now, &pending.op);
+                }
+                self.remember(now, &pending, &outcome);
+                self.reply(pending, outcome, trouble, None);
+            }
+            CallResult::Denied(why) => self.reply(pending, Outcome::Unknown, None, Some(why)),
+            CallResult::Busy => {
+                self.resume_at = now + BUSY_PAUSE;
+                self.unsent.push_front(pending);
+                // A server takes a few calls of every client, unless it is stopping.
+                if self.sent.is_empty() {
+                    self.gateway.leave_by = Some(now);
+                }
+            }
+        }
+    }
+
+    /// Notes a transaction whose locks may still be in place. After these outcomes, the shards have
+    /// recorded their votes, so a replay cannot change anything.
+    fn remember(&mut self, now: Time, pending: &Pending, outcome: &Outcome) {
+        let has_votes = matches!(outcome, Outcome::Committed | Outcome::Aborted(Reason::InsufficientBalance));
+        if has_votes && pending.op.id().is_some() && pending.caller.is_some() {
+            if self.decided.len() == MAX_IN_FLIGHT {
+                self.decided.pop_front();
+            }
+            self.decided.push_back((now, pending.op.clone()));
+        }
+    }
+
+    fn reply(&mut self, pending: Pending, outcome: Outcome, trouble: Option<Reason>, denied: Option<String>) {
+        let Some((number, to)) = pending.caller else { return };
+        let reply = Reply { number, outcome, refusal: self.refusal.clone(), trouble, denied };
+        match self.replies.last_mut() {
+            Some((last, replies)) if last.same_channel(&to) => replies.push(reply),
+            _ => self.replies.push((to, vec![reply])),
+        }
+    }
+
+    /// Dials the next server, to ask it for an operation that failed at the gateway.
+    fn begin_probe(&mut self, now: Time, op: &Op) {
+        let is_probing = self.probe.as_ref().is_some_and(|(until, _)| now < *until);
+        if is_probing || self.gateway.leave_by.is_some() || self.servers.len() == 1 {
+            return;
+        }
+        self.hang_up(self.servers[1]);
+        if self.probe.is_some() {
+            self.servers[1..].rotate_left(1);
+        }
+        self.probe = Some((now + self.conns.context.timeouts.unreachable(), op.clone()));
+        self.conns.dial(now, self.servers[1], Opener::Client);
+    }
+
+    fn on_probe_event(&mut self, now: Time, token: usize, received: Received) {
+        let Some((until, op)) = self.probe.as_mut().filter(|(until, _)| now < *until) else { return };
+        match received {
+            Received::Established(_) => {
+                self.conns.send(token, kind::CALL, &Call { tag: PROBE, op: op.clone() });
+            }
+            Received::CallAnswer(CallAnswer { result: CallResult::Done(outcome, _), .. })
+                if !is_unreached(&outcome) =>
+            {
+                self.gateway.leave_by = Some(now + self.conns.context.timeouts.unreachable());
+            }
+            Received::Closed => *until = now,
+            _ => {}
+        }
+    }
+
+    fn hang_up(&mut self, server: NodeId) {
+        if let Some(token) = self.conns.dialled(server) {
+            self.conns.close(token, "another server is asked", &mut Vec::new());
+        }
+    }
+
+    fn must_leave(&self, now: Time) -> bool {
+        let Gateway { silent_since, is_pinged, is_ready, leave_by } = self.gateway;
+        let is_silent = now.since(silent_since) >= self.conns.context.timeouts.unreachable();
+        let has_transactions = || self.sent.values().any(|pending| moves_money(&pending.op));
+        is_silent && (is_pinged || !is_ready) || leave_by.is_some_and(|by| now >= by || !has_transactions())
+    }
+
+    /// Turns to the next server. Operations that move no money are sent there again.
+    fn change_gateway(&mut self, now: Time) {
+        self.hang_up(self.servers[0]);
+        self.servers.rotate_left(1);
+        (self.gateway, self.probe) = (Gateway { silent_since: now, ..Gateway::default() }, None);
+        for pending in std::mem::take(&mut self.sent).into_values() {
+            match pending.caller {
+                None => self.unsent.push_front(pending),
+                Some(_) if moves_money(&pending.op) => self.reply(pending, Outcome::Unknown, None, None),
+                Some(_) => self.unsent.push_back(pending),
+            }
+        }
+        // The recoverers have had time to free the locks of older transactions (T4).
+        let timeouts = self.conns.context.timeouts;
+        let recovery = timeouts.in_doubt() + timeouts.unreachable() * 2;
+        for (_, op) in self.decided.drain(..).filter(|(at, _)| now.since(*at) < recovery) {
+            self.unsent.push_front(Pending { op, caller: None });
+        }
+        // Each server gets two attempts, because the second one may do without encryption.
+        let (since, failures) = self.search.get_or_insert((now, 0));
+        *failures += 1;
+        if *failures > 2 * self.servers.len() || now.since(*since) >= timeouts.read() {
+            self.search = None;
+            for pending in std::mem::take(&mut self.unsent) {
+                let outcome = unsent_outcome(&pending.op);
+                self.reply(pending, outcome, None, None);
+            }
+        }
+    }
+
+    /// Dials the gateway, pings it, and sends the calls that wait, as far as each is due.
+    fn send(&mut self, now: Time) {
+        if self.is_idle() {
+            return;
+        }
+        let Some(token) = self.conns.dial(now, self.servers[0], Opener::Client) else { return };
+        let gateway = &mut self.gateway;
+        let is_quiet = now.since(gateway.silent_since) >= self.conns.context.timeouts.election();
+        if !gateway.is_pinged && (is_quiet || !gateway.is_ready) {
+            // A gateway answers this operation itself.
+            self.conns.send(token, kind::CALL, &Call { tag: PING, op: Op::Settle });
+            (gateway.is_pinged, gateway.silent_since) = (true, now);
+        }
+        if !gateway.is_ready || gateway.leave_by.is_some() || now < self.resume_at {
+            return;
+        }
+        let mut is_replaying = self.sent.values().next().is_some_and(|pending| pending.caller.is_none());
+        while self.sent.len() < MAX_IN_FLIGHT
+            && let Some(next) = self.unsent.front()
+            && (next.caller.is_none() || !is_replaying)
+            && self.conns.send(token, kind::CALL, &Call { tag: self.next_tag, op: next.op.clone() })
+        {
+            is_replaying = next.caller.is_none();
+            self.sent.extend(self.unsent.pop_front().map(|pending| (self.next_tag, pending)));
+            self.next_tag += 1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

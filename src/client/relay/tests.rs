@@ -1,0 +1,207 @@
+//! Runs a relay against servers whose part the test plays.
+
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+
+use super::*;
+use crate::codec;
+use crate::config::{Timeouts, Topology};
+use crate::net::{Address, FrameReader, encode};
+use crate::protocol::bank::reservations::Intent;
+use crate::types::{AccountId, Transfer};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+const PAYMENT: Transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 3 };
+const READ: Op = Op::Read(AccountId(1));
+const NO_QUORUM: Outcome = Outcome::Aborted(Reason::NoQuorum);
+
+fn named(seq: u64) -> Op {
+    Op::Named { id: format!("D1-1:{seq}").parse().expect("an id"), transfer: PAYMENT }
+}
+
+fn keyed() -> Op {
+    Op::Keyed { key: b"rent"[..].into(), transfers: [PAYMENT].into(), intent: Intent::Pay }
+}
+
+/// A relay and the listeners of its servers. No time-out passes during a test.
+struct Program {
+    relay: Relay,
+    listeners: [TcpListener; 3],
+    replies: (ReplyTo, Receiver<Vec<Reply>>),
+}
+
+impl Program {
+    fn start() -> Program {
+        let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
+        let address = |listener: &TcpListener| Address::from(listener.local_addr().expect("an address"));
+        let servers: Vec<NodeId> = (1..=3).map(NodeId).collect();
+        let addresses = servers.iter().zip(&listeners).map(|(s, l)| (*s, address(l).into())).collect();
+        let hour = 3_600_000;
+        let timeouts =
+            Timeouts { election_timeout_ms: hour, unreachable_timeout_ms: hour, ..Timeouts::default() };
+        let topology = Topology { clusters: 1, ..Topology::default() };
+        let context = Context { cluster_id: 1, topology, timeouts, addresses };
+        let relay = Relay::start_at(&context, servers).expect("a thread");
+        Program { relay, listeners, replies: unbounded() }
+    }
+
+    fn submit(&self, ops: &[Op]) {
+        self.relay.submit(ops.iter().cloned().enumerate().collect(), &self.replies.0);
+    }
+
+    /// The outcomes that the relay reports next.
+    fn outcomes(&self) -> Vec<Outcome> {
+        let replies = self.replies.1.recv_timeout(PATIENCE).expect("replies");
+        replies.into_iter().map(|reply| reply.outcome).collect()
+    }
+
+    /// Submits an operation, and lets the gateway answer it.
+    fn carry_out(&self, gateway: &mut Server, op: Op, outcome: Outcome) {
+        self.submit(std::slice::from_ref(&op));
+        gateway.serve(op, outcome.clone());
+        assert_eq!(self.outcomes(), [outcome]);
+    }
+
+    fn accept(&self, server: usize) -> Server {
+        let (stream, _) = self.listeners[server - 1].accept().expect("the relay dials");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+        Server { stream, reader: FrameReader::new() }
+    }
+
+    /// Accepts a connection and answers its ping.
+    fn gateway(&self, server: usize) -> Server {
+        let mut gateway = self.accept(server);
+        gateway.serve(Op::Settle, Outcome::Settled);
+        gateway
+    }
+
+    /// Starts a program that S1 has served once.
+    fn connected() -> (Program, Server) {
+        let program = Program::start();
+        program.submit(&[READ]);
+        let mut first = program.gateway(1);
+        first.serve(READ, Outcome::Balance(1));
+        program.outcomes();
+        (program, first)
+    }
+}
+
+/// A server's end of a connection.
+struct Server {
+    stream: TcpStream,
+    reader: FrameReader,
+}
+
+impl Server {
+    /// The next call, or `None` if the relay has closed the connection.
+    fn call(&mut self) -> Option<Call> {
+        loop {
+            while let Some(frame) = self.reader.next_frame(1 << 20).expect("frames of our own") {
+                if frame.kind == kind::CALL {
+                    return Some(codec::decode(frame.payload).expect("a call"));
+                }
+            }
+            match self.stream.read(self.reader.space(1 << 20)).expect("a call") {
+                0 => return None,
+                count => self.reader.filled(count),
+            }
+        }
+    }
+
+    /// Returns the tag of the next call, which must be for this operation.
+    fn expect(&mut self, op: Op) -> u64 {
+        let call = self.call().expect("an open connection");
+        assert_eq!(call.op, op);
+        call.tag
+    }
+
+    fn answer(&mut self, tag: u64, result: CallResult) {
+        let mut bytes = Vec::new();
+        encode(kind::CALL_ANSWER, &mut bytes, |out| codec::encode(&CallAnswer { tag, result }, out));
+        self.stream.write_all(&bytes).expect("room for an answer");
+    }
+
+    fn serve(&mut self, op: Op, outcome: Outcome) {
+        let tag = self.expect(op);
+        self.answer(tag, CallResult::Done(outcome, None));
+    }
+}
+
+#[test]
+fn transactions_at_a_lost_gateway_are_unknown_and_only_reads_are_sent_again() {
+    let (program, mut first) = Program::connected();
+    let ops = [Op::Transfer(PAYMENT), named(1), keyed(), READ];
+    program.submit(&ops);
+    for op in ops {
+        first.expect(op);
+    }
+    drop(first);
+    assert_eq!(program.outcomes(), vec![Outcome::Unknown; 3]);
+    let mut second = program.gateway(2);
+    second.serve(READ, Outcome::Balance(7));
+    assert_eq!(program.outcomes(), [Outcome::Balance(7)]);
+    drop(program);
+    assert!(second.call().is_none());
+}
+
+#[test]
+fn a_server_that_leaves_its_ping_unanswered_puts_no_transfer_in_doubt() {
+    let program = Program::start();
+    program.submit(&[Op::Transfer(PAYMENT)]);
+    program.accept(1).expect(Op::Settle);
+    program.gateway(2).serve(Op::Transfer(PAYMENT), Outcome::Committed);
+    assert_eq!(program.outcomes(), [Outcome::Committed]);
+}
+
+/// The locks of the first transfer could abort the last one. The aborted transfer with an unknown
+/// account has no votes, so a replay could carry it out after the bank has grown.
+#[test]
+fn the_next_gateway_finishes_decided_transactions_before_it_gets_new_ones() {
+    let (program, mut first) = Program::connected();
+    program.carry_out(&mut first, named(1), Outcome::Committed);
+    program.carry_out(&mut first, named(2), Outcome::Aborted(Reason::UnknownAccount));
+    program.carry_out(&mut first, Op::Transfer(PAYMENT), Outcome::Committed);
+    program.carry_out(&mut first, keyed(), Outcome::Aborted(Reason::InsufficientBalance));
+    drop(first);
+    let mut second = program.accept(2);
+    program.submit(&[named(3)]);
+    second.serve(Op::Settle, Outcome::Settled);
+    second.expect(named(1));
+    drop(second);
+    // The new transfer would be unknown if the second server had received it.
+    let mut third = program.gateway(3);
+    third.serve(named(1), Outcome::Aborted(Reason::IdReused));
+    third.serve(named(3), Outcome::Committed);
+    assert_eq!(program.outcomes(), [Outcome::Committed], "nobody hears of a replay");
+}
+
+#[test]
+fn a_gateway_without_a_majority_is_left_only_for_a_server_that_has_one() {
+    let (program, mut first) = Program::connected();
+    // A copy of either would be a payment that the caller does not expect.
+    program.carry_out(&mut first, Op::Transfer(PAYMENT), Outcome::Unknown);
+    program.carry_out(&mut first, keyed(), NO_QUORUM);
+    program.carry_out(&mut first, READ, NO_QUORUM);
+    let mut second = program.accept(2);
+    second.serve(READ, NO_QUORUM);
+    second.stream.shutdown(std::net::Shutdown::Write).expect("a socket");
+    assert!(second.call().is_none());
+
+    program.carry_out(&mut first, named(1), Outcome::Unknown);
+    let mut third = program.accept(3);
+    third.serve(named(1), Outcome::Committed);
+    assert!(first.call().is_none());
+    program.submit(&[named(1)]);
+    third.serve(Op::Settle, Outcome::Settled);
+    third.expect(named(1));
+}
+
+#[test]
+fn a_call_that_a_stopping_server_refuses_goes_to_the_next_one() {
+    let (program, mut first) = Program::connected();
+    program.submit(&[Op::Transfer(PAYMENT)]);
+    let tag = first.expect(Op::Transfer(PAYMENT));
+    first.answer(tag, CallResult::Busy);
+    program.gateway(2).serve(Op::Transfer(PAYMENT), Outcome::Committed);
+    assert_eq!(program.outcomes(), [Outcome::Committed]);
+}
