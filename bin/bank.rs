@@ -8,6 +8,7 @@ mod request;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -26,8 +27,8 @@ use shardpaxosbank::internal::commands::run::{self, RunArgs};
 use shardpaxosbank::internal::commands::runner::Options;
 use shardpaxosbank::internal::commands::status::{self, Form};
 use shardpaxosbank::internal::print;
-use shardpaxosbank::internal::sim::soak::{self, SimArgs};
-use shardpaxosbank::types::AccountId;
+use shardpaxosbank::internal::sim::soak::{self, Plan};
+use shardpaxosbank::types::{AccountId, MAX_KEY_BYTES};
 
 use crate::request::Request;
 
@@ -226,17 +227,28 @@ enum WalCommand {
     },
 }
 
-fn cluster_id(text: &str) -> Result<u128, String> {
+/// Why the value of an argument is refused. Clap names the argument and the value.
+#[derive(Debug, thiserror::Error)]
+enum BadValue {
+    #[error("must be {0}")]
+    MustBe(&'static str),
+    #[error("a key has 1 to {MAX_KEY_BYTES} bytes, not {0}")]
+    KeyLength(usize),
+    #[error("an id is SESSION:SEQUENCE as in D1-2:7, with a sequence from 1")]
+    Id,
+}
+
+fn cluster_id(text: &str) -> Result<u128, BadValue> {
     let id = u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32);
-    id.ok_or_else(|| "must be 32 hexadecimal digits".into())
+    id.ok_or(BadValue::MustBe("32 hexadecimal digits"))
 }
 
 /// Parses `A..B`, with both ends included, or a single slot.
-fn slots(text: &str) -> Result<(u64, u64), String> {
+fn slots(text: &str) -> Result<(u64, u64), BadValue> {
     let (from, to) = text.split_once("..").unwrap_or((text, text));
     match (from.parse(), to.parse()) {
         (Ok(from), Ok(to)) if from <= to => Ok((from, to)),
-        _ => Err("must be slots such as 5..9, or 5".into()),
+        _ => Err(BadValue::MustBe("slots such as 5..9, or 5")),
     }
 }
 
@@ -436,15 +448,10 @@ struct Local {
     data_dir: Option<PathBuf>,
 }
 
-/// Prints what a command did, or why it failed.
-fn finish(result: Result<String, CommandError>) -> Exit {
-    match result {
-        Ok(text) => {
-            print::remark(text);
-            Exit::Success
-        }
-        Err(e) => e.report(),
-    }
+/// Prints what a command did.
+fn done(text: String) -> Exit {
+    print::remark(text);
+    Exit::Success
 }
 
 #[derive(Args)]
@@ -475,33 +482,28 @@ struct Sim {
     progress: Option<PathBuf>,
 }
 
-fn minutes(text: &str) -> Result<f64, String> {
+fn minutes(text: &str) -> Result<f64, BadValue> {
     match text.parse::<f64>() {
         Ok(minutes) if minutes > 0.0 && minutes <= 100_000.0 => Ok(minutes),
-        _ => Err("must be a number of minutes above 0, at most 100000".into()),
+        _ => Err(BadValue::MustBe("a number of minutes above 0, at most 100000")),
     }
 }
 
 impl Sim {
     fn run(self) -> Exit {
-        let args = match self.seed {
-            Some(seed) => SimArgs::Seed { seed, log: self.log, trace: self.trace },
-            None => SimArgs::Seeds {
-                range: self.seeds,
-                minutes: self.minutes,
+        let exit = match self.seed {
+            Some(seed) => soak::run_seed(seed, self.log, self.trace.as_deref()),
+            None => soak::run_seeds(&Plan {
+                first: self.seeds.0,
+                end: self.seeds.1,
+                limit: self.minutes.map(|minutes| Duration::from_secs_f64(minutes * 60.0)),
                 jobs: self.jobs.map(usize::from),
                 keep_going: self.keep_going,
                 progress: self.progress,
-            },
+                bar: true,
+            }),
         };
-        match soak::command(args) {
-            Ok(true) => Exit::Success,
-            Ok(false) => Exit::Failure,
-            Err(e) => {
-                print::note(e);
-                Exit::Usage
-            }
-        }
+        exit.unwrap_or_else(|e| e.report_plain())
     }
 }
 
@@ -515,12 +517,16 @@ fn main() -> ExitCode {
     };
     let default = if matches!(cli.command, Command::Node(_)) { "info" } else { "error" };
     shardpaxosbank::internal::commands::logs::begin(default);
-    let exit = match cli.command {
+    ExitCode::from(execute(cli.command).unwrap_or_else(|e| e.report()) as u8)
+}
+
+fn execute(command: Command) -> Result<Exit, CommandError> {
+    Ok(match command {
         Command::Demo(Demo { load, mode }) => {
             let args = RunArgs::demo(mode.is_interactive(), mode.json);
-            run::run(RunArgs { trace: mode.trace, load, ..args })
+            run::run(RunArgs { trace: mode.trace, load, ..args })?
         }
-        Command::Run(run) => run::run(run.into_args()),
+        Command::Run(run) => run::run(run.into_args())?,
         Command::Node(node) => node::node(NodeArgs {
             config: node.config.path,
             server: node.server,
@@ -530,7 +536,7 @@ fn main() -> ExitCode {
             listen: node.listen,
             pid_file: node.pid_file,
             highest_level: node.highest_level,
-        }),
+        })?,
         Command::Init(init) => {
             let topology = Topology {
                 clusters: init.clusters,
@@ -539,21 +545,21 @@ fn main() -> ExitCode {
                 initial_balance: init.balance,
             };
             let Init { dir, hosts, base_port, locks, tls, config_only, .. } = init;
-            finish(local::init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only }))
+            done(local::init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only })?)
         }
         Command::Status { bank, json, watch } => {
             let form = if watch { Form::Watch } else { Form::Text };
-            status::status(&bank.path(), if json { Form::Json } else { form })
+            status::status(&bank.path(), if json { Form::Json } else { form })?
         }
-        Command::Grow { config, accounts } => finish(grow::grow(&config.path, accounts)),
+        Command::Grow { config, accounts } => done(grow::grow(&config.path, accounts)?),
         Command::Client { config, request: Some(request) } => {
             client::client(&config.path, &request.into_request())
         }
-        Command::Client { config, request: None } => run::prompt(&config.path),
-        Command::Up(Local { bank, data_dir }) => finish(local::up(&bank.path(), data_dir)),
-        Command::Down(Local { bank, data_dir }) => finish(local::down(&bank.path(), data_dir)),
-        Command::Cert(cert) => finish(cert.run()),
-        Command::User(user) => finish(user.run()),
+        Command::Client { config, request: None } => run::prompt(&config.path)?,
+        Command::Up(Local { bank, data_dir }) => done(local::up(&bank.path(), data_dir)?),
+        Command::Down(Local { bank, data_dir }) => done(local::down(&bank.path(), data_dir)?),
+        Command::Cert(cert) => done(cert.run()?),
+        Command::User(user) => done(user.run()?),
         Command::Wal(WalCommand::Verify { dir }) => inspect::command(&dir, &Look::Verify),
         Command::Wal(WalCommand::Dump { dir, slot, json }) => {
             inspect::command(&dir, &Look::Dump { slots: slot, json })
@@ -561,12 +567,11 @@ fn main() -> ExitCode {
         Command::Log { dir, json, account } => {
             inspect::command(&dir, &Look::Log { json, account: account.map(AccountId) })
         }
-        Command::Backup { dirs, to, salvage } => backup::backup(&dirs, &to, salvage),
-        Command::Restore { backup: from, to, cluster_id } => backup::restore(&from, &to, cluster_id),
+        Command::Backup { dirs, to, salvage } => backup::backup(&dirs, &to, salvage)?,
+        Command::Restore { backup: from, to, cluster_id } => backup::restore(&from, &to, cluster_id)?,
         Command::Sim(sim) => sim.run(),
-        Command::Bench(bench) => shardpaxosbank::internal::bench::run(&bench.args()),
+        Command::Bench(bench) => shardpaxosbank::internal::bench::run(&bench.args())?,
         Command::Completions { shell } => manual::completions(Cli::command(), shell),
-        Command::Man { dir } => manual::man(Cli::command(), dir.as_deref()),
-    };
-    ExitCode::from(exit as u8)
+        Command::Man { dir } => manual::man(Cli::command(), dir.as_deref())?,
+    })
 }

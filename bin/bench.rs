@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::{LOCKS_HELP, config_file};
+use crate::{BadValue, LOCKS_HELP, config_file};
 use shardpaxosbank::config::{Locks, Topology};
 use shardpaxosbank::internal::bench::{BenchArgs, End, Load, MAX_BATCH, Mix, Place};
 
@@ -120,19 +120,19 @@ enum Kind {
     Smallbank,
 }
 
-fn share(text: &str) -> Result<f64, String> {
+fn share(text: &str) -> Result<f64, BadValue> {
     let number = text.parse::<f64>().ok().filter(|number| (0.0..=1.0).contains(number));
-    number.ok_or_else(|| "must be a number from 0 to 1".into())
+    number.ok_or(BadValue::MustBe("a number from 0 to 1"))
 }
 
-fn positive(text: &str) -> Result<f64, String> {
+fn positive(text: &str) -> Result<f64, BadValue> {
     let number = text.parse::<f64>().ok().filter(|number| *number > 0.0 && *number <= 1e9);
-    number.ok_or_else(|| "must be a number above 0, at most 1000000000".into())
+    number.ok_or(BadValue::MustBe("a number above 0, at most 1000000000"))
 }
 
-fn seconds(text: &str) -> Result<f64, String> {
+fn seconds(text: &str) -> Result<f64, BadValue> {
     let number = text.parse::<f64>().ok().filter(|number| (0.0..=3600.0).contains(number));
-    number.ok_or_else(|| "must be a number of seconds, 0 to 3600".into())
+    number.ok_or(BadValue::MustBe("a number of seconds, 0 to 3600"))
 }
 
 impl Bench {

@@ -6,7 +6,7 @@ use clap::error::{ContextKind, ErrorKind};
 use clap_complete::Shell;
 use clap_mangen::Man;
 use shardpaxosbank::internal::commands::configuration;
-use shardpaxosbank::internal::commands::exit::{CommandError, Exit, deliver};
+use shardpaxosbank::internal::commands::exit::{CommandError, Exit, ResultExt, deliver};
 use shardpaxosbank::internal::print;
 
 /// The commands by purpose. The help has one line for each, so that it fits 24 rows.
@@ -72,18 +72,13 @@ pub fn completions(mut command: clap::Command, shell: Shell) -> Exit {
 }
 
 /// Prints the man page of `bank`, or writes that of each command to a directory.
-pub fn man(command: clap::Command, dir: Option<&Path>) -> Exit {
+pub fn man(command: clap::Command, dir: Option<&Path>) -> Result<Exit, CommandError> {
     if let Some(dir) = dir {
-        return match clap_mangen::generate_to(command, dir) {
-            Ok(()) => Exit::Success,
-            Err(e) => CommandError::usage(e).about(dir.display()).report(),
-        };
+        return clap_mangen::generate_to(command, dir).map(|()| Exit::Success).or_usage(dir.display());
     }
     let mut page = Vec::new();
-    match Man::new(command).render(&mut page) {
-        Ok(()) => deliver(String::from_utf8_lossy(&page).trim_end(), Exit::Success),
-        Err(e) => CommandError::failure(e).report(),
-    }
+    Man::new(command).render(&mut page).map_err(CommandError::failure)?;
+    Ok(deliver(String::from_utf8_lossy(&page).trim_end(), Exit::Success))
 }
 
 #[cfg(test)]

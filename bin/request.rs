@@ -3,10 +3,13 @@
 use clap::Subcommand;
 use shardpaxosbank::internal::commands::client::ClientRequest;
 use shardpaxosbank::internal::protocol::bank::reservations::{Intent, Ttl};
+use shardpaxosbank::internal::protocol::txn::Op;
 use shardpaxosbank::testset;
 use shardpaxosbank::types::{
     AccountId, MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer, TxnId,
 };
+
+use crate::BadValue;
 
 const KEY_HELP: &str = "A text of your own, such as the number of an order. Under the same key money moves at most once, \
     however often this is repeated within 24 hours";
@@ -102,55 +105,48 @@ pub enum Consistency {
     Local,
 }
 
-fn key(text: &str) -> Result<String, String> {
+fn key(text: &str) -> Result<String, BadValue> {
     match text.len() {
         1..=MAX_KEY_BYTES => Ok(text.into()),
-        length => Err(format!("a key has 1 to {MAX_KEY_BYTES} bytes, not {length}")),
+        length => Err(BadValue::KeyLength(length)),
     }
 }
 
-fn transaction(text: &str) -> Result<TxnId, String> {
-    text.parse().map_err(|()| "an id is SESSION:SEQUENCE as in D1-2:7, with a sequence from 1".to_string())
+fn transaction(text: &str) -> Result<TxnId, BadValue> {
+    text.parse().map_err(|()| BadValue::Id)
 }
 
 impl Request {
     pub fn into_request(self) -> ClientRequest {
-        match self {
-            Request::Transfer { from, to, amount, id, key } => {
-                let transfer = Transfer { from: AccountId(from), to: AccountId(to), amount };
-                match key {
-                    Some(key) => ClientRequest::Keyed(vec![transfer], key, Intent::Pay),
-                    None => ClientRequest::Transfer(transfer, id),
-                }
-            }
-            Request::Transaction { transfers, key: Some(key), .. } => {
-                ClientRequest::Keyed(transfers, key, Intent::Pay)
-            }
-            Request::Transaction { transfers, id, .. } => ClientRequest::Transaction(transfers, id),
+        let transfer = |from, to, amount| Transfer { from: AccountId(from), to: AccountId(to), amount };
+        let keyed = |transfers: &[Transfer], key: String, intent| Op::Keyed {
+            key: key.as_bytes().into(),
+            transfers: transfers.into(),
+            intent,
+        };
+        ClientRequest::Op(match self {
+            Request::Transfer { from, to, amount, id, key } => match (transfer(from, to, amount), id, key) {
+                (transfer, _, Some(key)) => keyed(&[transfer], key, Intent::Pay),
+                (transfer, Some(id), None) => Op::Named { id, transfer },
+                (transfer, None, None) => Op::Transfer(transfer),
+            },
+            Request::Transaction { transfers, key: Some(key), .. } => keyed(&transfers, key, Intent::Pay),
+            Request::Transaction { transfers, id, .. } => Op::Bundle { id, transfers: transfers.into() },
             Request::Hold { from, to, amount, key, ttl } => {
-                let transfer = Transfer { from: AccountId(from), to: AccountId(to), amount };
-                ClientRequest::Keyed(vec![transfer], key, Intent::Hold(Ttl(ttl * 1000)))
+                keyed(&[transfer(from, to, amount)], key, Intent::Hold(Ttl(ttl * 1000)))
             }
             Request::Post { from, to, amount, key } => {
-                let transfer = Transfer { from: AccountId(from), to: AccountId(to), amount };
-                ClientRequest::Keyed(vec![transfer], key, Intent::Post)
+                keyed(&[transfer(from, to, amount)], key, Intent::Post)
             }
-            Request::Void { from, key } => {
-                let transfer = Transfer { from: AccountId(from), to: AccountId(from), amount: 0 };
-                ClientRequest::Keyed(vec![transfer], key, Intent::Void)
-            }
-            Request::History { account, count } => ClientRequest::History(AccountId(account), count),
-            Request::Session => ClientRequest::Session,
-            Request::Txn { id } => ClientRequest::Txn(id),
-            Request::Balance { account, reserved: true, .. } => {
-                ClientRequest::FullBalance(AccountId(account))
-            }
-            Request::Balance { account, consistency: Consistency::Linearizable, .. } => {
-                ClientRequest::Balance(AccountId(account))
-            }
-            Request::Balance { account, consistency: Consistency::Local, .. } => {
-                ClientRequest::LocalBalances(AccountId(account))
-            }
-        }
+            Request::Void { from, key } => keyed(&[transfer(from, from, 0)], key, Intent::Void),
+            Request::History { account, count } => Op::Statement(AccountId(account), count),
+            Request::Session => Op::Open,
+            Request::Txn { id } => Op::Lookup(id),
+            Request::Balance { account, reserved: true, .. } => Op::ReadFull(AccountId(account)),
+            Request::Balance { account, consistency, .. } => match consistency {
+                Consistency::Linearizable => Op::Read(AccountId(account)),
+                Consistency::Local => return ClientRequest::LocalBalances(AccountId(account)),
+            },
+        })
     }
 }

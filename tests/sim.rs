@@ -35,8 +35,7 @@ fn good(totals: &Totals) {
 }
 
 fn plan(first: u64, end: u64) -> Plan {
-    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
-    Plan { first, end, limit: None, jobs, keep_going: true, progress: None, bar: false }
+    Plan { first, end, limit: None, jobs: None, keep_going: true, progress: None, bar: false }
 }
 
 #[test]

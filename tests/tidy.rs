@@ -122,7 +122,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     // It runs many simulations, and has a clock and threads.
-    ("lab::sim::soak", &["print", "trace", "commands::report", "lab::sim"]),
+    ("lab::sim::soak", &["print", "trace", "commands::exit", "commands::report", "lab::sim"]),
     // It measures the bank from outside.
     (
         "lab::bench",

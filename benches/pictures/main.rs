@@ -17,6 +17,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::json;
 use shardpaxosbank::config::{Settings, Topology};
 use shardpaxosbank::internal::commands::cluster::{Cluster, DataDir, Fleet};
+use shardpaxosbank::internal::commands::report::Change;
 use shardpaxosbank::internal::connections::order::{Order, Report};
 use shardpaxosbank::internal::connections::status::{Role, Status};
 use shardpaxosbank::types::{AccountId, NodeId, ShardId, Transfer};
@@ -105,7 +106,7 @@ fn console() -> Vec<u8> {
         let _ends_the_load = Ends(&is_over);
         browser.until(&after(20));
         let leader = leader(&mut bank, ShardId(2)).server;
-        bank.fail(leader).expect("the leader obeys");
+        bank.change(leader, Change::Fail).expect("the leader obeys");
         browser.until(&after(32));
         photograph(&mut browser)
     })

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use crate::client::config_file::{self, ClusterConfig};
-use crate::commands::exit::CommandError;
+use crate::commands::exit::{CommandError, ResultExt};
 use crate::commands::report::layout::{Entry, Grid, Tone, count};
 use crate::connections::Context;
 use crate::print;
@@ -94,15 +94,9 @@ impl Bank {
 fn hosts(context: &Context, server: NodeId) -> Vec<String> {
     let Some(endpoints) = context.addresses.get(&server) else { return Vec::new() };
     let addresses = [Some(&endpoints.peer), Some(&endpoints.client), endpoints.admin.as_ref()];
-    let mut hosts: Vec<String> = Vec::new();
-    for address in addresses.into_iter().flatten() {
-        let host = address.host().trim_matches(['[', ']']);
-        hosts.push(host.into());
-        if matches!(host, "127.0.0.1" | "::1") {
-            hosts.push("localhost".into());
-        }
-    }
-    hosts
+    let hosts = addresses.into_iter().flatten().map(|address| address.host().trim_matches(['[', ']']));
+    let has_loopback = hosts.clone().any(|host| matches!(host, "127.0.0.1" | "::1"));
+    hosts.chain(has_loopback.then_some("localhost")).map(String::from).collect()
 }
 
 // ---- certificates ----
@@ -151,8 +145,7 @@ pub fn create_certificates(path: &Path) -> Result<String, CommandError> {
 ///
 /// A name has no certificate yet, a host is invalid, or the authority's key is not here.
 pub fn renew_certificates(path: &Path, names: &[String], hosts: &[String]) -> Result<String, CommandError> {
-    let checked = hosts.iter().try_for_each(|host| authority::check_host(host));
-    checked.map_err(|e| CommandError::usage(e).about("--host"))?;
+    hosts.iter().try_for_each(|host| authority::check_host(host)).or_usage("--host")?;
     let bank = Bank::open(path)?;
     let _lock = bank.lock()?;
     let (authority, users) = (bank.authority()?, bank.users()?);
@@ -181,18 +174,17 @@ pub fn renew_certificates(path: &Path, names: &[String], hosts: &[String]) -> Re
 /// All certificates in a directory, each with the seconds until it expires. Authorities have no
 /// subject.
 fn certificates(dir: &Path) -> Result<Vec<(Option<Subject>, i64)>, CommandError> {
-    let unreadable = |e: io::Error| CommandError::usage(e).about(dir.display());
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as i64;
     let mut found = Vec::new();
-    for entry in fs::read_dir(dir).map_err(unreadable)? {
-        let path = entry.map_err(unreadable)?.path();
+    for entry in fs::read_dir(dir).or_usage(dir.display())? {
+        let path = entry.or_usage(dir.display())?.path();
         if path.extension().is_none_or(|kind| kind != "crt") {
             continue;
         }
         let chain = certificate::read_chain(&path).map_err(CommandError::usage)?;
         let is_authority = path.file_name().is_some_and(|name| name == AUTHORITY);
         for der in chain.iter().take(if is_authority { chain.len() } else { 1 }) {
-            let parsed = certificate::parse(der).map_err(|e| CommandError::usage(e).about(path.display()))?;
+            let parsed = certificate::parse(der).or_usage(path.display())?;
             found.push(((!is_authority).then_some(parsed.subject), parsed.expires - now));
         }
     }
@@ -258,13 +250,12 @@ pub fn add_user(path: &Path, new: NewUser) -> Result<String, CommandError> {
     let _lock = bank.lock()?;
     let mut users = bank.users()?;
     let before = users.0.get(&name).cloned();
+    let generation = before.as_ref().map_or(Some(User::new_generation()), |user| user.generation.clone());
     let user = User {
         role,
-        accounts: choose_accounts(&name, role, accounts, before.as_ref()).map_err(CommandError::usage)?,
+        accounts: choose_accounts(&name, role, accounts, before.as_ref())?,
         password: password.or_else(|| before.as_ref()?.password.clone()),
-        generation: before
-            .as_ref()
-            .map_or_else(|| Some(User::new_generation()), |user| user.generation.clone()),
+        generation,
     };
     users.0.insert(name.clone(), user.clone());
     let subject = Subject::User(name.clone());
@@ -295,16 +286,16 @@ fn choose_accounts(
     role: UserRole,
     given: Option<Accounts>,
     before: Option<&User>,
-) -> Result<Option<Accounts>, String> {
+) -> Result<Option<Accounts>, CommandError> {
     match (given, before.and_then(|user| user.accounts.clone())) {
         (Some(given), _) if given.are_all() => Ok(None),
         (Some(given), _) if role == UserRole::Transfer => Ok(Some(given)),
-        (Some(_), _) => Err(format!(
+        (Some(_), _) => Err(CommandError::usage(format!(
             "a list of accounts limits what a user with the role transfer may debit; the role {role} has none"
-        )),
-        (None, Some(kept)) if role == UserRole::Operator => Err(format!(
+        ))),
+        (None, Some(kept)) if role == UserRole::Operator => Err(CommandError::usage(format!(
             "{name} may debit only {kept}, but an operator may debit all accounts; `--accounts all` lifts the limit"
-        )),
+        ))),
         (None, kept) => Ok(kept),
     }
 }
@@ -366,7 +357,7 @@ fn ask_password(name: &str) -> Result<String, CommandError> {
     if let Some(shown) = &hidden {
         let _ = tcsetattr(input.as_fd(), OptionalActions::Now, shown);
     }
-    read.map_err(|e| CommandError::usage(format!("the password cannot be read: {e}")))?;
+    read.or_usage("the password cannot be read")?;
     let password = line.trim_end_matches(['\r', '\n']);
     match password.len() {
         0 => Err(CommandError::usage("an empty password protects nothing; type one, or pipe it in")),

@@ -128,7 +128,8 @@ fn available(text: &str) -> Option<u64> {
 ///
 /// There is too little. The error says how much is needed.
 pub(crate) fn check_space(place: &Path, topology: &Topology) -> Result<(), CommandError> {
-    let needed = topology.roster().server_count() as u64 * SEGMENT_BYTES;
+    let servers = topology.roster().server_count() as u64;
+    let needed = servers * SEGMENT_BYTES;
     // The directory may not exist yet, so this asks its nearest ancestor. If no answer is
     // available, the first failing write will tell.
     let there = |dir: &Path| statvfs(if dir == Path::new("") { Path::new(".") } else { dir }).ok();
@@ -137,13 +138,9 @@ pub(crate) fn check_space(place: &Path, topology: &Topology) -> Result<(), Comma
     if needed <= free {
         return Ok(());
     }
-    Err(CommandError::usage(format!(
-        "{}: {} servers need {} MiB for their logs, and {} MiB are free",
-        place.display(),
-        topology.roster().server_count(),
-        needed >> 20,
-        free >> 20
-    )))
+    let (needed, free) = (needed >> 20, free >> 20);
+    let what = format!("{servers} servers need {needed} MiB for their logs, and {free} MiB are free");
+    Err(CommandError::usage(what).about(place.display()))
 }
 
 /// The time-outs for servers that share this machine. With very many servers, heartbeats would take
@@ -151,13 +148,11 @@ pub(crate) fn check_space(place: &Path, topology: &Topology) -> Result<(), Comma
 /// number of servers.
 pub(crate) fn shared_timeouts(topology: &Topology) -> Timeouts {
     let cores = available_parallelism().map_or(1, usize::from);
-    stretched(
-        Timeouts::default(),
-        topology.roster().server_count().div_ceil(SERVERS_ON_A_CORE * cores) as u64,
-    )
+    stretched(topology.roster().server_count().div_ceil(SERVERS_ON_A_CORE * cores) as u64)
 }
 
-fn stretched(usual: Timeouts, times: u64) -> Timeouts {
+fn stretched(times: u64) -> Timeouts {
+    let usual = Timeouts::default();
     Timeouts {
         heartbeat_interval_ms: usual.heartbeat_interval_ms * times,
         election_timeout_ms: usual.election_timeout_ms * times,
@@ -190,7 +185,7 @@ mod tests {
         let said = check_space(Path::new("/proc/none"), &bank(100)).expect_err("too little space");
         assert_eq!(said.message, "/proc/none: 300 servers need 1200 MiB for their logs, and 0 MiB are free");
         for times in [1, 5, 45] {
-            assert_eq!(stretched(Timeouts::default(), times).validate(), Ok(()), "{times}");
+            assert_eq!(stretched(times).validate(), Ok(()), "{times}");
         }
     }
 }

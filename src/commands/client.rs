@@ -10,7 +10,7 @@ use crate::client::config_file::ClusterConfig;
 use crate::client::keyed::{KEYS_FULL, NOT_RESERVED, UNSUPPORTED};
 use crate::client::relay::{Relay, Reply, is_unreached, may_repeat, shuffled_servers};
 use crate::commands::configuration::{self, advise_start};
-use crate::commands::exit::{CommandError, Exit, deliver};
+use crate::commands::exit::{CommandError, Exit, ResultExt, deliver};
 use crate::commands::interactive::lacks;
 use crate::commands::report::layout::{Tone, key_text};
 use crate::commands::report::tables;
@@ -20,7 +20,7 @@ use crate::connections::order::{Order, Report};
 use crate::print;
 use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::{Op, Outcome};
-use crate::types::{AccountId, NodeId, Reason, ShardId, Transfer, TxnId};
+use crate::types::{AccountId, NodeId, Reason, ShardId, Transfer};
 
 /// Longer than the bank's own time-outs together.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -28,49 +28,17 @@ const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
 
 /// A request of `bank client`.
 pub enum ClientRequest {
-    /// Move money, under an id if one is given.
-    Transfer(Transfer, Option<TxnId>),
-    /// Make several transfers together or not at all.
-    Transaction(Vec<Transfer>, Option<TxnId>),
-    /// Do this with these transfers, at most once with this key.
-    Keyed(Vec<Transfer>, String, Intent),
-    /// Read a balance. The read is linearizable.
-    Balance(AccountId),
-    /// The same, with the money that is reserved.
-    FullBalance(AccountId),
-    /// List the last transfers of an account, at most so many.
-    History(AccountId, u32),
-    /// Open a session, whose ids can name transfers.
-    Session,
-    /// Look up the outcome of a transfer.
-    Txn(TxnId),
+    Op(Op),
     /// Show the balance that each server of the account's cluster has applied, which may be stale.
     /// This needs `allow_admin`.
     LocalBalances(AccountId),
-}
-
-impl ClientRequest {
-    fn moves_money(&self) -> bool {
-        matches!(
-            self,
-            ClientRequest::Transfer(..) | ClientRequest::Transaction(..) | ClientRequest::Keyed(..)
-        )
-    }
-
-    /// The number of transfers that the request makes together.
-    fn transfers(&self) -> usize {
-        match self {
-            ClientRequest::Transaction(transfers, _) | ClientRequest::Keyed(transfers, ..) => transfers.len(),
-            _ => 1,
-        }
-    }
 }
 
 /// Executes a request, and prints its result or error.
 pub fn client(path: &Path, request: &ClientRequest) -> Exit {
     match execute(path, request) {
         // The exit code reports the transfer. A failure to print must not suggest that it failed.
-        Ok(text) if request.moves_money() => {
+        Ok(text) if matches!(request, ClientRequest::Op(op) if !op.transfers().is_empty()) => {
             print::remark(Tone::Good.paint(text));
             Exit::Success
         }
@@ -85,27 +53,15 @@ pub fn client(path: &Path, request: &ClientRequest) -> Exit {
 
 fn execute(path: &Path, request: &ClientRequest) -> Result<String, CommandError> {
     let config = configuration::load(path)?;
-    if request.transfers() > Transfer::MAX_PER_TRANSACTION {
-        let what = format!("{} transfers; a transaction has at most", request.transfers());
-        return Err(CommandError::usage(format!("error: {what} {}", Transfer::MAX_PER_TRANSACTION)));
+    let max = Transfer::MAX_PER_TRANSACTION;
+    match request {
+        ClientRequest::Op(op) if op.transfers().len() > max => {
+            let count = op.transfers().len();
+            Err(CommandError::usage(format!("error: {count} transfers; a transaction has at most {max}")))
+        }
+        ClientRequest::Op(op) => ask(&config, path, op.clone()),
+        ClientRequest::LocalBalances(account) => local_balances(&config, path, *account),
     }
-    let op = match *request {
-        ClientRequest::Transfer(transfer, None) => Op::Transfer(transfer),
-        ClientRequest::Transfer(transfer, Some(id)) => Op::Named { id, transfer },
-        ClientRequest::Transaction(ref transfers, id) => {
-            Op::Bundle { id, transfers: transfers.as_slice().into() }
-        }
-        ClientRequest::Keyed(ref transfers, ref key, intent) => {
-            Op::Keyed { key: key.as_bytes().into(), transfers: transfers.as_slice().into(), intent }
-        }
-        ClientRequest::Balance(account) => Op::Read(account),
-        ClientRequest::FullBalance(account) => Op::ReadFull(account),
-        ClientRequest::History(account, count) => Op::Statement(account, count),
-        ClientRequest::Session => Op::Open,
-        ClientRequest::Txn(id) => Op::Lookup(id),
-        ClientRequest::LocalBalances(account) => return local_balances(&config, path, account),
-    };
-    ask(&config, path, op)
 }
 
 /// Whether no server of the first cluster accepts a connection, as before the bank is started.
@@ -167,8 +123,7 @@ fn submit(config: &ClusterConfig, op: Op) -> Result<Reply, CommandError> {
 
 /// Executes an operation at the first of these servers that answers.
 fn submit_at(config: &ClusterConfig, servers: Vec<NodeId>, op: &Op) -> Result<Reply, CommandError> {
-    let relay = Relay::start_at(&config.context, servers)
-        .map_err(|e| CommandError::failure(format!("error: the client cannot start: {e}")))?;
+    let relay = Relay::start_at(&config.context, servers).or_failure("error: the client cannot start")?;
     relay.ask(op.clone(), PATIENCE).map_err(|e| {
         let what = match e {
             RecvTimeoutError::Timeout => format!("nothing happened for {} s", PATIENCE.as_secs()),
@@ -230,9 +185,7 @@ fn describe(op: Op, reply: Reply) -> Result<String, CommandError> {
                 Op::Named { id, .. } | Op::Bundle { id: Some(id), .. } => {
                     format!("send it again under the id {id}, or ask with txn {id}")
                 }
-                Op::Keyed { key, .. } => {
-                    format!("send it again with the key {}", key_text(&key))
-                }
+                Op::Keyed { key, .. } => format!("send it again with the key {}", key_text(&key)),
                 _ => "look at the balances before you send it again".into(),
             };
             let why = trouble.map_or(String::new(), |why| format!(" while {}", why.obstacle()));
@@ -250,20 +203,17 @@ fn describe(op: Op, reply: Reply) -> Result<String, CommandError> {
 fn local_balances(config: &ClusterConfig, path: &Path, account: AccountId) -> Result<String, CommandError> {
     let topology = &config.context.topology;
     let shard = topology.placement().home_of(account).ok_or_else(|| aborted("unknown-account"))?;
-    let servers: Vec<NodeId> = topology.roster().servers_of(shard).collect();
     let mut lines = Vec::new();
     let (mut answered, mut absent) = (false, 0);
-    for server in servers {
+    for server in topology.roster().servers_of(shard) {
         let report = admin::ask(&config.context, server, &Order::Balances(vec![account]));
         answered |= report.is_ok();
         let line = match report {
-            Ok(Report::Balances(balances)) => match balances.first() {
-                Some(Some(balance)) => balance.to_string(),
-                _ => {
-                    absent += 1;
-                    "unknown".into()
-                }
-            },
+            Ok(Report::Balances(balances)) if let [Some(balance), ..] = balances[..] => balance.to_string(),
+            Ok(Report::Balances(_)) => {
+                absent += 1;
+                "unknown".into()
+            }
             Ok(Report::Failed(why)) => why,
             Ok(_) => "an answer to another question".into(),
             Err(e @ admin::AskError::Refused(_)) => return Err(CommandError::usage(format!("error: {e}"))),

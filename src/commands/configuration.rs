@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::client::config_file::{self, ClusterConfig};
 use crate::commands::exit::CommandError;
+use crate::commands::report::layout::joined;
 use crate::connections::Context;
 
 /// The environment variable that names the configuration.
@@ -28,8 +29,12 @@ pub(crate) fn argument(config: &Path) -> String {
 /// A path as one word of a shell.
 pub fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
-    let text = if text.starts_with('-') { format!("./{text}") } else { text };
-    match text.chars().all(|c| c.is_alphanumeric() || "/._-+,:@".contains(c)) {
+    shell_word(if text.starts_with('-') { format!("./{text}") } else { text })
+}
+
+/// A text as one would type it in a shell.
+pub(crate) fn shell_word(text: String) -> String {
+    match !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/._-+,:@=%".contains(c)) {
         true => text,
         false => format!("'{}'", text.replace('\'', r"'\''")),
     }
@@ -56,16 +61,13 @@ pub fn load(path: &Path) -> Result<ClusterConfig, CommandError> {
 
 /// Advice for a user whose bank does not answer at all.
 pub(super) fn advise_start(context: &Context, config: &Path) -> String {
-    let mut addresses: Vec<String> =
-        context.addresses.values().take(SHOWN).map(|endpoints| endpoints.client.to_string()).collect();
-    if context.addresses.len() > SHOWN {
-        addresses.push("…".into());
-    }
+    let shown = joined(context.addresses.values().take(SHOWN).map(|endpoints| &endpoints.client));
+    let more = if context.addresses.len() > SHOWN { ", …" } else { "" };
     let command = match config == Path::new(DEFAULT) {
         true => "bank up".to_string(),
         false => format!("bank up {}", argument(config)),
     };
-    format!("no server answers at {}; start them with `{command}`", addresses.join(", "))
+    format!("no server answers at {shown}{more}; start them with `{command}`")
 }
 
 #[cfg(test)]
@@ -78,5 +80,7 @@ mod tests {
             ["my/cluster.toml", "cluster.toml", "my/a.toml", "Bob's bank/cluster.toml", "-x/cluster.toml"];
         let expected = ["my", "cluster.toml", "my/a.toml", r"'Bob'\''s bank'", "./-x"];
         assert_eq!(paths.map(|path| argument(Path::new(path))), expected);
+        let typed = ["--cross=0.5", "my dir", ""].map(|word| shell_word(word.into()));
+        assert_eq!(typed, ["--cross=0.5", "'my dir'", "''"]);
     }
 }

@@ -1,7 +1,6 @@
 //! The parts of `bank demo` that run beside its sets: the addresses for a browser and for Redis
 //! clients, and the transfers of `--load`.
 
-use std::collections::BTreeSet;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -9,7 +8,7 @@ use crossbeam::channel::{RecvTimeoutError, Sender, bounded, unbounded};
 use rand::seq::SliceRandom;
 
 use crate::client::relay::Relay;
-use crate::commands::exit::CommandError;
+use crate::commands::exit::{CommandError, ResultExt};
 use crate::commands::runner::Runner;
 use crate::config::Topology;
 use crate::connections::Context;
@@ -52,21 +51,16 @@ pub(super) fn open(
         "load:           a transfer every {} ms, among the last {ACCOUNTS_PER_SHARD} accounts of each shard",
         PAUSE.as_millis()
     ));
-    let load = Load::start(context, ring(&context.topology, file));
-    load.map(Some).map_err(|e| CommandError::failure(format!("--load: cannot be started: {e}")))
+    Load::start(context, ring(&context.topology, file)).map(Some).or_failure("--load: cannot be started")
 }
 
 /// Returns transfers in which each account pays one unit and receives one, so that they can be
 /// repeated for ever. They leave out the accounts of the set file, whose outcomes so stay the same.
 fn ring(topology: &Topology, file: &SetFile) -> Vec<Transfer> {
-    let rows = file.sets.iter().flat_map(|set| &set.rows);
-    let named: BTreeSet<AccountId> = rows.flat_map(|row| file.accounts(row)).collect();
-    let last = topology
-        .roster()
-        .shards()
-        .flat_map(|shard| topology.placement().first_accounts(shard).rev().take(ACCOUNTS_PER_SHARD));
-    let mut accounts: Vec<AccountId> =
-        last.map(AccountId).filter(|account| !named.contains(account)).collect();
+    let (named, shards) = (file.all_accounts(), topology.roster().shards());
+    let last =
+        shards.flat_map(|shard| topology.placement().first_accounts(shard).rev().take(ACCOUNTS_PER_SHARD));
+    let mut accounts: Vec<_> = last.map(AccountId).filter(|account| !named.contains(account)).collect();
     accounts.shuffle(&mut rand::rng());
     let receivers = accounts.iter().cycle().skip(1);
     accounts.iter().zip(receivers).map(|(from, to)| Transfer { from: *from, to: *to, amount: 1 }).collect()

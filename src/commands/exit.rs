@@ -1,6 +1,8 @@
 //! How commands end: exit codes, and errors that carry one.
 
-use std::fmt::{self, Display};
+use std::fmt::Display;
+use std::io;
+use std::path::Path;
 
 use crate::commands::report::layout::Tone;
 use crate::print;
@@ -21,7 +23,8 @@ pub enum Exit {
 }
 
 /// Why a command ended before its work was done.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{message}")]
 pub struct CommandError {
     pub exit: Exit,
     pub message: String,
@@ -47,6 +50,12 @@ impl CommandError {
         CommandError { message: format!("{subject}: {}", self.message), ..self }
     }
 
+    /// Like [`CommandError::report`], for messages that need no `error:` before them.
+    pub fn report_plain(&self) -> Exit {
+        print::note(self);
+        self.exit
+    }
+
     /// Prints the error on standard error, and returns the exit code.
     pub fn report(&self) -> Exit {
         print::note(format_args!("{} {}", Tone::Bad.paint("error:"), self.message));
@@ -54,22 +63,34 @@ impl CommandError {
     }
 }
 
-impl Display for CommandError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
+/// Turns any error into that of a command, with `subject: ` before its message.
+pub trait ResultExt<T> {
+    fn or_usage(self, subject: impl Display) -> Result<T, CommandError>;
+    fn or_failure(self, subject: impl Display) -> Result<T, CommandError>;
+}
+
+impl<T, E: Display> ResultExt<T> for Result<T, E> {
+    fn or_usage(self, subject: impl Display) -> Result<T, CommandError> {
+        self.map_err(|e| CommandError::usage(e).about(subject))
+    }
+
+    fn or_failure(self, subject: impl Display) -> Result<T, CommandError> {
+        self.map_err(|e| CommandError::failure(e).about(subject))
     }
 }
 
-impl std::error::Error for CommandError {}
-
-impl From<CommandError> for String {
-    fn from(error: CommandError) -> String {
-        error.message
-    }
+/// The subject of an error about a file, such as `a.csv: cannot be read`.
+pub(crate) fn cannot_be(done: &str, path: &Path) -> String {
+    format!("{}: cannot be {done}", path.display())
 }
 
 /// Prints the result of a command, which then ends with `exit`, or with [`Exit::Failure`] if the
 /// result cannot be written.
 pub fn deliver(result: impl Display, exit: Exit) -> Exit {
-    if print::delivered(print::line(result)) { exit } else { Exit::Failure }
+    after_output(print::line(result), exit)
+}
+
+/// Like [`deliver`], for a command that has tried to write its result itself.
+pub(crate) fn after_output(written: io::Result<()>, exit: Exit) -> Exit {
+    if print::delivered(written) { exit } else { Exit::Failure }
 }

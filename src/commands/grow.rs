@@ -52,7 +52,7 @@ pub fn grow(path: &Path, accounts: u64) -> Result<String, CommandError> {
         )));
     }
     if accounts > before {
-        let ((), health) = status::settled(|| ((), status::health(&status::ask_all(context), context)));
+        let (_, health) = status::settled(|| status::look(context));
         if let Some(outage) = health.outages().first() {
             return Err(CommandError::failure(format!("no cluster got more accounts: {outage}")));
         }

@@ -6,11 +6,13 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
+use serde_json::json;
 
 use crate::commands::backup::copy::{contradictions, slots};
 use crate::commands::backup::sources;
-use crate::commands::exit::{CommandError, Exit};
-use crate::commands::report::layout::{count, key_text};
+use crate::commands::cluster::is_server_dir;
+use crate::commands::exit::{CommandError, Exit, ResultExt, after_output, cannot_be};
+use crate::commands::report::layout::{count, joined, key_text};
 use crate::config::Scope;
 use crate::print;
 use crate::protocol::audit::{self, Listing, Replay};
@@ -43,10 +45,7 @@ pub enum Look {
 pub fn command(dir: &Path, look: &Look) -> Exit {
     let dirs = match servers(dir) {
         Ok(dirs) => dirs,
-        Err(CommandError { exit, message }) => {
-            print::note(message);
-            return exit;
-        }
+        Err(e) => return e.report_plain(),
     };
     let mut out = print::buffered();
     let mut exit = Exit::Success;
@@ -64,9 +63,7 @@ pub fn command(dir: &Path, look: &Look) -> Exit {
         match done.and_then(|sound| out.flush().map(|()| sound).map_err(Problem::from)) {
             Ok(true) => {}
             Ok(false) => exit = Exit::Failure,
-            Err(Problem::Output(e)) => {
-                return if print::delivered(Err(e)) { exit } else { Exit::Failure };
-            }
+            Err(Problem::Output(e)) => return after_output(Err(e), exit),
             Err(Problem::Storage(e)) => {
                 print::note(format_args!("{place}/{}", e.what()));
                 exit = Exit::Failure;
@@ -82,21 +79,12 @@ pub fn command(dir: &Path, look: &Look) -> Exit {
     exit
 }
 
+#[derive(Debug, thiserror::Error)]
 enum Problem {
-    Output(io::Error),
-    Storage(StorageError),
-}
-
-impl From<io::Error> for Problem {
-    fn from(e: io::Error) -> Problem {
-        Problem::Output(e)
-    }
-}
-
-impl From<StorageError> for Problem {
-    fn from(e: StorageError) -> Problem {
-        Problem::Storage(e)
-    }
+    #[error(transparent)]
+    Output(#[from] io::Error),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
 }
 
 /// Returns `dir` if it belongs to a server, or else the servers' directories in it, in order of
@@ -105,18 +93,14 @@ pub(super) fn servers(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
     if holds_log(&FileDisk::look(dir)).unwrap_or(false) {
         return Ok(vec![dir.to_path_buf()]);
     }
-    let named = |what: String| CommandError::usage(what).about(dir.display());
-    let entries = std::fs::read_dir(dir).map_err(|e| named(format!("cannot be read: {e}")))?;
+    let entries = std::fs::read_dir(dir).or_usage(cannot_be("read", dir))?;
     // A directory with a server's name that cannot be read is a fault, which must not go unnoticed.
-    let is_named = |dir: &Path| {
-        let number = dir.file_name().and_then(|name| name.to_str()?.strip_prefix('S'));
-        number.is_some_and(|number| number.parse::<u16>().is_ok()) && dir.is_dir()
-    };
-    let is_one = |dir: &Path| holds_log(&FileDisk::look(dir)).unwrap_or_else(|_| is_named(dir));
+    let is_one = |dir: &Path| holds_log(&FileDisk::look(dir)).unwrap_or_else(|_| is_server_dir(dir));
     let mut dirs: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).filter(|p| is_one(p)).collect();
     dirs.sort_by_key(|dir| (dir.as_os_str().len(), dir.clone()));
     if dirs.is_empty() {
-        return Err(named("neither a server's data directory nor one that holds some".into()));
+        let what = "neither a server's data directory nor one that holds some";
+        return Err(CommandError::usage(what).about(dir.display()));
     }
     Ok(dirs)
 }
@@ -140,11 +124,10 @@ fn verify(disk: &FileDisk, place: &str, out: &mut impl Write) -> Result<bool, Pr
     if let Some(torn) = torn {
         writeln!(out, "{place}/{torn} (a write that was interrupted; the next start cuts it off)")?;
     }
-    let slots: Vec<String> = snapshots.iter().map(|cut| cut.slot.to_string()).collect();
-    let snapshots = match &slots[..] {
+    let snapshots = match &snapshots[..] {
         [] => "no snapshot".to_string(),
-        [slot] => format!("a snapshot of slot {slot}"),
-        _ => format!("snapshots of slots {}", slots.join(", ")),
+        [cut] => format!("a snapshot of slot {}", cut.slot),
+        cuts => format!("snapshots of slots {}", joined(cuts.iter().map(|cut| cut.slot))),
     };
     let (segments, records, groups) =
         (count(segments.into(), "segment"), count(records, "record"), count(groups, "group"));
@@ -164,21 +147,6 @@ fn check_history(disk: &FileDisk) -> Result<(), StorageError> {
     Ok(())
 }
 
-#[derive(Serialize)]
-struct Record<'a> {
-    file: u32,
-    offset: u64,
-    kind: &'a str,
-    group: u64,
-    last: bool,
-    slot: u64,
-    ballot: String,
-    promised: String,
-    decided: Option<u64>,
-    bytes: usize,
-    blocks: Vec<String>,
-}
-
 fn dump(
     disk: &FileDisk,
     place: &str,
@@ -186,16 +154,13 @@ fn dump(
     json: bool,
     out: &mut impl Write,
 ) -> Result<bool, Problem> {
-    let mut failed = None;
+    let mut written = Ok(());
     let survey = survey(disk, |seen| {
-        let wanted = slots.is_none_or(|(from, to)| (from..=to).contains(&seen.slot.0));
-        if wanted && failed.is_none() {
-            failed = print(&seen, json, out).err();
+        if written.is_ok() && slots.is_none_or(|(from, to)| (from..=to).contains(&seen.slot.0)) {
+            written = print(&seen, json, out);
         }
     })?;
-    if let Some(e) = failed {
-        return Err(e.into());
-    }
+    written?;
     // Faults go to standard error after the complete records on standard output.
     out.flush()?;
     survey.faults.iter().chain(&survey.torn).for_each(|fault| print::note(format_args!("{place}/{fault}")));
@@ -205,20 +170,20 @@ fn dump(
 fn print(seen: &Seen<'_>, json: bool, out: &mut impl Write) -> io::Result<()> {
     let value = matches!(seen.kind, "accept" | "learn");
     let blocks: Vec<String> = if value { blocks(seen.payload) } else { Vec::new() };
-    let record = Record {
-        file: seen.segment,
-        offset: seen.offset,
-        kind: seen.kind,
-        group: seen.group,
-        last: seen.last,
-        slot: seen.slot.0,
-        ballot: seen.ballot.to_string(),
-        promised: seen.promised.to_string(),
-        decided: seen.decided.map(|slot| slot.0),
-        bytes: seen.payload.len(),
-        blocks,
-    };
     if json {
+        let record = json!({
+            "file": seen.segment,
+            "offset": seen.offset,
+            "kind": seen.kind,
+            "group": seen.group,
+            "last": seen.last,
+            "slot": seen.slot.0,
+            "ballot": seen.ballot.to_string(),
+            "promised": seen.promised.to_string(),
+            "decided": seen.decided.map(|slot| slot.0),
+            "bytes": seen.payload.len(),
+            "blocks": blocks,
+        });
         return print::json_line(out, &record);
     }
     write!(out, "{}:{} group {} {}", seen.segment, seen.offset, seen.group, seen.kind)?;
@@ -232,7 +197,7 @@ fn print(seen: &Seen<'_>, json: bool, out: &mut impl Write) -> io::Result<()> {
     if !seen.payload.is_empty() {
         write!(out, " {}", count(seen.payload.len() as u64, "byte"))?;
     }
-    for block in &record.blocks {
+    for block in &blocks {
         write!(out, "; {}", print::escape_hidden(block))?;
     }
     writeln!(out)
@@ -348,13 +313,8 @@ fn log(disk: &FileDisk, place: &str, form: Form, out: &mut impl Write) -> Result
             }
             let lost =
                 loss.as_ref().filter(|loss| loss.known > applied).map(|loss| (applied.next(), loss.known));
-            list(
-                Listing { gaps: lost.into_iter().collect(), ..Listing::default() },
-                &mut keys,
-                &identity,
-                form,
-                out,
-            )?;
+            let lost = Listing { gaps: lost.into_iter().collect(), ..Listing::default() };
+            list(lost, &mut keys, &identity, form, out)?;
             out.flush()?;
             let damage = replay.damage().filter(|_| !is_damaged);
             damage.iter().for_each(|damage| print::note(format_args!("{place}/{damage}")));
@@ -381,19 +341,15 @@ fn explain(place: &str, gaps: &[(Slot, Slot)], met_damage: bool, loss: Option<&L
     let say = |what: String| print::note(format_args!("{place}: {what}"));
     let others = "the other servers of the cluster may list";
     for (from, to) in gaps {
+        let lacks = format!("the list lacks {}", slots(*from, *to));
         say(match (met_damage, from.0) {
-            (true, _) => {
-                format!("the list lacks {}, and the log is damaged (S2); {others} more", slots(*from, *to))
-            }
+            (true, _) => format!("{lacks}, and the log is damaged (S2); {others} more"),
             (false, 1) => format!(
                 "the list reaches back only to slot {}: the older log was removed, or the directory began with a \
                  snapshot because it replaces a lost one or was restored",
                 to.next()
             ),
-            (false, _) => format!(
-                "the list lacks {}, which the server got as a snapshot; {others} more",
-                slots(*from, *to)
-            ),
+            (false, _) => format!("{lacks}, which the server got as a snapshot; {others} more"),
         });
     }
     if let Some(loss) = loss {

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use crate::client::config_file::{self, ClusterConfig};
 use crate::commands::capacity::affordable;
 use crate::commands::cluster::{Blank, EventLoop, open_log, prepare};
-use crate::commands::exit::{CommandError, Exit};
+use crate::commands::exit::{CommandError, Exit, ResultExt};
 use crate::commands::signals;
 use crate::config::{Settings, limits};
 use crate::connections::clock::Clock;
@@ -26,7 +26,7 @@ use crate::net::{Address, listen};
 use crate::print;
 use crate::security::certificate::Subject;
 use crate::security::keep_private;
-use crate::server::http::{self, Http, Pages};
+use crate::server::http::{self, Pages};
 use crate::server::node::{self, Control, poll_and_waker};
 use crate::storage::FileDisk;
 use crate::types::{NodeId, Origin};
@@ -54,18 +54,12 @@ pub struct NodeArgs {
     pub highest_level: Option<u32>,
 }
 
-/// Runs one server until it is told to stop. Prints errors.
-pub fn node(args: NodeArgs) -> Exit {
-    match run(args) {
-        Ok(Ok(())) => Exit::Success,
-        Ok(Err(e)) => CommandError::failure(format!("the server has stopped for good: {e}")).report(),
-        Err(e) => e.report(),
-    }
-}
-
-/// The outer error says why the server did not start, and the inner one why it stopped.
-fn run(args: NodeArgs) -> Result<io::Result<()>, CommandError> {
-    let usage = |what: String| CommandError::usage(what);
+/// Runs one server until it is told to stop.
+///
+/// # Errors
+///
+/// The server cannot start, or it has stopped for good.
+pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let (server, config) = configure(&args)?;
     let topology = config.context.topology;
     let named = |e: CommandError| e.about(server);
@@ -82,11 +76,10 @@ fn run(args: NodeArgs) -> Result<io::Result<()>, CommandError> {
         // lock again.
         let _ = when_free(|| FileDisk::open(&args.data_dir));
     }
-    let log =
-        open_log(&args.data_dir, server, topology, Some(id), blank).map_err(|e| e.about("--data-dir"))?;
+    let log = open_log(&args.data_dir, server, topology, Some(id), blank).or_usage("--data-dir")?;
     protect(&args.data_dir, &config.context);
     let (control, orders) = crossbeam::channel::unbounded();
-    let (poll, waker) = poll_and_waker().map_err(|e| usage(format!("{server}: no event loop: {e}")))?;
+    let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
     let (stop, wake) = (control.clone(), waker.clone());
     let mut told = false;
     signals::on_termination(move || {
@@ -96,52 +89,43 @@ fn run(args: NodeArgs) -> Result<io::Result<()>, CommandError> {
         let _ = stop.send(if again { Control::Stop } else { Control::Leave });
         let _ = wake.wake();
     })?;
-    let event_loop = EventLoop {
-        poll,
-        waker,
-        listeners,
-        control: orders,
-        status: Arc::new(Mutex::new(Status::new(server))),
-        admin: config.allow_admin,
-        reach: limits::WITNESS_REACH,
-    };
-    let (status, clock) = (event_loop.status.clone(), Clock::start());
+    let (status, clock) = (Arc::new(Mutex::new(Status::new(server))), Clock::start());
+    let (admin, reach) = (config.allow_admin, limits::WITNESS_REACH);
+    let event_loop =
+        EventLoop { poll, waker, listeners, control: orders, status: status.clone(), admin, reach };
     let connections = affordable(config.settings.connections, 1, &topology);
     let own_level = config.settings.highest_level;
     let highest_level = args.highest_level.map_or(own_level, |level| level.min(own_level));
     let settings = Settings { connections, highest_level, ..config.settings };
     let context = config.context;
-    let admin = context.addresses[&server].admin.clone();
     let setup = prepare(server, context.clone(), settings, clock, log, event_loop)?;
     // Serves the pages until this function returns.
     let pages = || Pages::new(status.clone(), context.clone(), clock).with_directory(&args.data_dir);
-    let _http = serve_pages(admin.as_ref(), host, pages).map_err(named)?;
+    let serve = |address| bind(address, host, |found| http::serve(found, pages()));
+    let _http = context.addresses[&server].admin.as_ref().map(serve).transpose().map_err(named)?;
     // The lock on the directory guarantees that no running server's file is overwritten.
     if let Some(path) = &args.pid_file {
         write_pid(path)?;
     }
     tell_supervisor();
     print::remark(format_args!("{server} listens on {place}"));
-    let thread = std::thread::Builder::new()
-        .name(server.to_string())
-        .spawn(move || node::run(setup))
-        .map_err(|e| usage(format!("{server}: no thread: {e}")))?;
+    let thread = std::thread::Builder::new().name(server.to_string()).spawn(move || node::run(setup));
+    let thread = thread.or_usage(format_args!("{server}: no thread"))?;
     let ended =
         thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread panicked; see the message above")));
     // A closed channel would have stopped the loop.
     drop(control);
-    Ok(ended)
+    ended.map(|()| Exit::Success).or_failure("the server has stopped for good")
 }
 
 /// Reads the configuration from the view of the server that these arguments name.
 fn configure(args: &NodeArgs) -> Result<(NodeId, ClusterConfig), CommandError> {
     let mut config = config_file::load(&args.config).map_err(CommandError::usage)?;
-    let server = config_file::parse_server(&args.server, &config.context.topology)
-        .map_err(|e| CommandError::usage(format!("--server: {e}")))?;
+    let server = config_file::parse_server(&args.server, &config.context.topology).or_usage("--server")?;
     config.context.act_as(Subject::Server(server));
     if let Some(security) = config.context.security() {
-        let checked = security.check().and_then(|()| security.users());
-        checked.map_err(|e| CommandError::usage(e).about(server))?;
+        security.check().or_usage(server)?;
+        security.users().or_usage(server)?;
     }
     Ok((server, config))
 }
@@ -234,16 +218,6 @@ fn is_taken(e: &io::Error) -> bool {
     matches!(e.kind(), ErrorKind::AddrInUse | ErrorKind::ResourceBusy)
 }
 
-/// Serves the HTTP pages of a server, if it has an address for them.
-fn serve_pages(
-    address: Option<&Address>,
-    host: Option<&str>,
-    pages: impl Fn() -> Pages,
-) -> Result<Option<Http>, CommandError> {
-    let Some(address) = address else { return Ok(None) };
-    bind(address, host, |found| http::serve(found, pages())).map(Some)
-}
-
 // ---- notifications ----
 
 /// Writes the process id. A full disk does not keep the server from running.
@@ -253,7 +227,7 @@ fn write_pid(path: &Path) -> Result<(), CommandError> {
             log::warn!("--pid-file {}: {e}", path.display());
             Ok(())
         }
-        written => written.map_err(|e| CommandError::usage(format!("--pid-file {}: {e}", path.display()))),
+        written => written.or_usage(format_args!("--pid-file {}", path.display())),
     }
 }
 

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 
 use crossbeam::channel::Receiver;
 
+use crate::client::config_file::ClusterConfig;
 use crate::commands::capacity::shared_timeouts;
 use crate::commands::cluster::{Cluster, DataDir, Fleet, Processes, remove_server_dirs};
 use crate::commands::configuration::{self, advise_start};
-use crate::commands::exit::CommandError;
+use crate::commands::exit::{CommandError, Exit, ResultExt, after_output};
 use crate::commands::interactive::interact;
 use crate::commands::report::json::Json;
 use crate::commands::report::{RowOutcome, RowReport, ServerState, SetReport, layout, tables};
@@ -21,12 +22,11 @@ use crate::print;
 use crate::storage::{FileDisk, read_identity};
 use crate::testset::{self, Note, Set, SetFile, parse, shape};
 
-pub use crate::commands::exit::{Exit, deliver};
-
 /// How many transactions are in progress at the same time by default.
 pub const IN_FLIGHT: u32 = 8192;
 
 /// Arguments of `bank run`.
+#[derive(Default)]
 pub struct RunArgs {
     /// Run the demo if there is none.
     pub file: Option<PathBuf>,
@@ -52,40 +52,16 @@ pub struct RunArgs {
 impl RunArgs {
     /// Arguments of `bank demo`.
     pub fn demo(interactive: bool, json: bool) -> RunArgs {
-        let in_flight = IN_FLIGHT as usize;
-        RunArgs {
-            file: None,
-            topology: Topology::default(),
-            is_shape_open: false,
-            options: Options { in_flight, race: false, reset_each_set: false, progress: !json },
-            keep: Keep::default(),
-            locks: Locks::default(),
-            data_dir: None,
-            fresh: false,
-            config: None,
-            interactive,
-            json,
-            trace: None,
-            load: false,
-        }
+        let options = Options { in_flight: IN_FLIGHT as usize, progress: !json, ..Options::default() };
+        RunArgs { options, interactive, json, ..RunArgs::default() }
     }
 }
 
-/// Runs a set file. Prints errors.
-pub fn run(args: RunArgs) -> Exit {
-    let interrupt = match signals::interrupt() {
-        Ok(interrupt) => interrupt,
-        Err(e) => return e.report(),
-    };
-    let (mut runner, file, _page_dir) = match prepare_run(&args, interrupt) {
-        Ok(prepared) => prepared,
-        Err(e) => return e.report(),
-    };
+/// Runs a set file.
+pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
+    let (mut runner, file, _page_dir) = prepare_run(&args, signals::interrupt()?)?;
     let has_addresses = args.file.is_none() && args.config.is_none() && (args.interactive || args.load);
-    let _load = match has_addresses.then(|| demo::open(&mut runner, &file, args.load)).transpose() {
-        Ok(load) => load,
-        Err(e) => return e.report(),
-    };
+    let _load = has_addresses.then(|| demo::open(&mut runner, &file, args.load)).transpose()?;
     if args.interactive {
         let result = interact(&mut runner, &file);
         return conclude(&runner, result);
@@ -104,60 +80,37 @@ pub fn run(args: RunArgs) -> Exit {
 }
 
 /// Runs a prompt for servers that run elsewhere, and leaves them as they are.
-pub fn prompt(config: &Path) -> Exit {
-    let attached = || {
-        let path = config.to_path_buf();
-        let config = configuration::load(config)?;
-        let interrupt = signals::interrupt()?;
-        let options = Options { in_flight: 1, race: false, reset_each_set: false, progress: false };
-        let factory: Factory = Box::new(move || reached(Processes::attach(config.clone())?, &path));
-        begin(factory, options, interrupt)
-    };
-    match attached() {
-        Err(e) => e.report(),
-        Ok(mut runner) => {
-            let result = interact(&mut runner, &SetFile::default());
-            conclude(&runner, result)
-        }
-    }
+pub fn prompt(path: &Path) -> Result<Exit, CommandError> {
+    let (config, path) = (configuration::load(path)?, path.to_path_buf());
+    let factory: Factory = Box::new(move || reached(Processes::attach(&config.context)?, &path));
+    let mut runner = begin(factory, Options { in_flight: 1, ..Options::default() }, signals::interrupt()?)?;
+    let result = interact(&mut runner, &SetFile::default());
+    conclude(&runner, result)
 }
 
 /// Creates a runner. Every failure is a usage error, because nothing has run yet.
 fn begin(factory: Factory, options: Options, interrupt: Receiver<()>) -> Result<Runner, CommandError> {
-    Runner::new(factory, options, Some(interrupt)).map_err(|e| CommandError { exit: Exit::Usage, ..e })
+    Runner::new(factory, options, Some(interrupt)).map_err(CommandError::usage)
 }
 
-fn conclude(runner: &Runner, result: Result<(), Ended>) -> Exit {
+fn conclude(runner: &Runner, result: Result<(), Ended>) -> Result<Exit, CommandError> {
     let written = match result {
         Ok(()) => Ok(()),
         Err(Ended::Output(e)) => Err(e),
-        Err(Ended::Failed(e)) if e.exit == Exit::Interrupted => return e.exit,
+        Err(Ended::Failed(e)) if e.exit == Exit::Interrupted => return Ok(e.exit),
         // Transactions may have run, so this is no usage error, whatever caused it.
-        Err(Ended::Failed(e)) => return CommandError::failure(e).report(),
+        Err(Ended::Failed(e)) => return Err(CommandError::failure(e)),
     };
-    match print::delivered(written) {
-        false => Exit::Failure,
-        true if runner.has_unknown() => Exit::Unknown,
-        true => Exit::Success,
-    }
+    Ok(after_output(written, if runner.has_unknown() { Exit::Unknown } else { Exit::Success }))
 }
 
 /// Why a run ended early.
+#[derive(Debug, thiserror::Error)]
 pub(super) enum Ended {
-    Failed(CommandError),
-    Output(io::Error),
-}
-
-impl From<CommandError> for Ended {
-    fn from(e: CommandError) -> Ended {
-        Ended::Failed(e)
-    }
-}
-
-impl From<io::Error> for Ended {
-    fn from(e: io::Error) -> Ended {
-        Ended::Output(e)
-    }
+    #[error(transparent)]
+    Failed(#[from] CommandError),
+    #[error(transparent)]
+    Output(#[from] io::Error),
 }
 
 /// Checks all arguments and the set file before anything is started or changed. The tour is
@@ -166,24 +119,29 @@ fn prepare_run(
     args: &RunArgs,
     interrupt: Receiver<()>,
 ) -> Result<(Runner, SetFile, Option<PageDir>), CommandError> {
-    let usage = |what: String| CommandError::usage(what);
     let name = args.file.as_ref().map_or("demo".into(), |path| path.display().to_string());
     let config = args.config.as_deref().map(configuration::load).transpose()?;
-    let unread = |e| CommandError::usage(format!("{name}: cannot be read: {e}"));
-    let bytes = args.file.as_deref().map_or(Ok(tour::FILE.into()), testset::read).map_err(unread)?;
-    let needs_page_dir = bytes == tour::FILE.as_bytes() && args.trace.is_none() && config.is_none();
-    let (topology, file) =
-        parse_file(args, &name, bytes, config.as_ref().map(|config| config.context.topology))?;
+    let bytes = args.file.as_deref().map_or(Ok(tour::FILE.into()), testset::read);
+    let bytes = bytes.or_usage(format_args!("{name}: cannot be read"))?;
+    let is_tour = bytes == tour::FILE.as_bytes();
+    let needs_page_dir = is_tour && args.trace.is_none() && config.is_none();
+    let (topology, reason) = choose_bank(args, &bytes, config.as_ref().map(|c| c.context.topology))?;
+    let file = if is_tour { tour::parse(&name, &topology) } else { parse(&name, &bytes, &topology) };
+    let file = file.map_err(|e| {
+        let is_too_small = config.is_none() && e.message.starts_with("unknown server");
+        let advice = if is_too_small { "; --clusters and --servers choose another bank" } else { "" };
+        CommandError::usage(format!("{e}{advice}"))
+    })?;
+    file.warnings.iter().for_each(|warning| print::note(format_args!("warning: {name}:{warning}")));
+    reason.iter().for_each(|why| announce_bank(&name, &topology, why));
     if args.options.reset_each_set && (args.data_dir.is_some() || args.config.is_some()) {
-        return Err(usage(
-            "--reset-each-set: goes with servers in temporary directories only, neither with \
-             --data-dir nor with --config"
-                .into(),
-        ));
+        let what =
+            "goes with servers in temporary directories only, neither with --data-dir nor with --config";
+        return Err(CommandError::usage(what).about("--reset-each-set"));
     }
     if let Some(dir) = &args.trace {
         if config.is_some() {
-            return Err(usage(format!("--trace: {}", tracing::ELSEWHERE)));
+            return Err(CommandError::usage(tracing::ELSEWHERE).about("--trace"));
         }
         tracing::create(dir).map_err(|e| e.about("--trace"))?;
     }
@@ -192,27 +150,8 @@ fn prepare_run(
     {
         remove_server_dirs(dir).map_err(|e| e.about("--data-dir"))?;
     }
-    args.keep.validate().map_err(|e| usage(format!("--{}", e.replacen('_', "-", 1))))?;
-    let timeouts = shared_timeouts(&topology);
-    let settings = Settings { keep: args.keep, locks: args.locks, timeouts, ..Settings::default() };
-    let data_dir = args.data_dir.clone();
-    let factory: Factory = match config {
-        Some(config) => {
-            let path = args.config.clone().unwrap_or_default();
-            Box::new(move || reached(Processes::connect(config.clone())?, &path))
-        }
-        None => Box::new(move || {
-            let data = match &data_dir {
-                Some(dir) => DataDir::Kept(dir.clone()),
-                None => DataDir::temporary()?,
-            };
-            let place = place_of(&data);
-            let cluster = Cluster::start(topology, settings, data)?;
-            print::note(format_args!("data directory: {place}"));
-            Ok(Box::new(cluster) as Box<dyn Fleet>)
-        }),
-    };
-    let mut runner = begin(factory, args.options, interrupt)?;
+    args.keep.validate().map_err(|e| CommandError::usage(format!("--{}", e.replacen('_', "-", 1))))?;
+    let mut runner = begin(factory(args, config, topology), args.options, interrupt)?;
     warn_of_unknown(&name, &file, &mut runner);
     let page_dir = needs_page_dir.then(PageDir::create).transpose()?;
     if let Some(dir) = args.trace.as_deref().or(page_dir.as_ref().map(PageDir::path)) {
@@ -221,60 +160,53 @@ fn prepare_run(
     Ok((runner, file, page_dir))
 }
 
-/// Parses the set file, and returns the bank on which it runs: that of the configuration, of the
-/// flags, of the data directory, or the one that the file suggests.
-fn parse_file(
+/// Connects to the servers of a configuration, or else starts some in this process.
+fn factory(args: &RunArgs, config: Option<ClusterConfig>, topology: Topology) -> Factory {
+    if let Some((config, path)) = config.zip(args.config.clone()) {
+        return Box::new(move || reached(Processes::connect(&config.context)?, &path));
+    }
+    let (timeouts, data_dir) = (shared_timeouts(&topology), args.data_dir.clone());
+    let settings = Settings { keep: args.keep, locks: args.locks, timeouts, ..Settings::default() };
+    Box::new(move || {
+        let data = data_dir.clone().map_or_else(DataDir::temporary, |dir| Ok(DataDir::Kept(dir)))?;
+        let place = place_of(&data);
+        let cluster = Cluster::start(topology, settings, data)?;
+        print::note(format_args!("data directory: {place}"));
+        Ok(Box::new(cluster))
+    })
+}
+
+/// Returns the bank of the configuration or of the flags. If they leave it open, it is that of the
+/// data directory or the one that the file suggests, which comes with the reason.
+fn choose_bank(
     args: &RunArgs,
-    name: &str,
-    bytes: Vec<u8>,
+    bytes: &[u8],
     configured: Option<Topology>,
-) -> Result<(Topology, SetFile), CommandError> {
-    let mut topology = configured.unwrap_or(args.topology);
-    topology.validate().map_err(CommandError::usage)?;
-    let mut reason = None;
-    if args.is_shape_open && configured.is_none() {
-        let kept = args.data_dir.as_deref().filter(|_| !args.fresh).and_then(kept_topology);
-        let found = match kept {
-            Some(kept) => Some((kept, "the data directory holds it".to_string())),
-            None => shape::guess(&bytes, &topology).map(|guess| (guess.topology, guess.evidence)),
-        };
-        if let Some((found, why)) = found {
-            let found = Topology { initial_balance: topology.initial_balance, ..found };
-            found.validate().map_err(CommandError::usage)?;
-            (reason, topology) = ((found != topology).then_some(why), found);
-        }
-    }
-    let parsed = if bytes == tour::FILE.as_bytes() {
-        tour::parse(name, &topology)
-    } else {
-        parse(name, &bytes, &topology)
+) -> Result<(Topology, Option<String>), CommandError> {
+    let given = configured.unwrap_or(args.topology);
+    given.validate().map_err(CommandError::usage)?;
+    let found = || match args.data_dir.as_deref().filter(|_| !args.fresh).and_then(kept_topology) {
+        Some(kept) => Some((kept, "the data directory holds it".to_string())),
+        None => shape::guess(bytes, &given).map(|guess| (guess.topology, guess.evidence)),
     };
-    let file = parsed.map_err(|e| {
-        let is_too_small = configured.is_none() && e.message.starts_with("unknown server");
-        let advice = if is_too_small { "; --clusters and --servers choose another bank" } else { "" };
-        CommandError::usage(format!("{e}{advice}"))
-    })?;
-    for warning in &file.warnings {
-        print::note(format_args!("warning: {name}:{warning}"));
-    }
-    if let Some(why) = reason {
-        let Topology { clusters, servers_per_cluster, accounts, .. } = topology;
-        print::note(format_args!(
-            "{name} runs on {} of {} with {accounts} accounts, because {why} (--clusters {clusters} --servers \
-             {servers_per_cluster} --accounts {accounts})",
-            layout::count(clusters.into(), "cluster"),
-            layout::count(servers_per_cluster.into(), "server"),
-        ));
-    }
-    Ok((topology, file))
+    let is_open = args.is_shape_open && configured.is_none();
+    let Some((found, why)) = is_open.then(found).flatten() else { return Ok((given, None)) };
+    let found = Topology { initial_balance: given.initial_balance, ..found };
+    found.validate().map_err(CommandError::usage)?;
+    Ok((found, (found != given).then_some(why)))
+}
+
+fn announce_bank(name: &str, topology: &Topology, why: &str) {
+    let Topology { clusters, servers_per_cluster: servers, accounts, .. } = topology;
+    let flags = format!("--clusters {clusters} --servers {servers} --accounts {accounts}");
+    let bank = layout::shape(topology);
+    print::note(format_args!("{name} runs on {bank} with {accounts} accounts, because {why} ({flags})"));
 }
 
 /// The topology of the bank in a data directory, if it holds one.
 fn kept_topology(data: &Path) -> Option<Topology> {
-    let dirs = inspect::servers(data).ok()?;
-    dirs.iter()
-        .find_map(|dir| read_identity(&FileDisk::look(dir)).ok())
-        .map(|(identity, _)| identity.topology)
+    let topology = |dir: &PathBuf| Some(read_identity(&FileDisk::look(dir)).ok()?.0.topology);
+    inspect::servers(data).ok()?.iter().find_map(topology)
 }
 
 /// Names accounts that the bank does not have. It may have more than it began with.
@@ -308,22 +240,11 @@ fn place_of(data: &DataDir) -> String {
     match data {
         DataDir::Kept(_) => path.to_string(),
         DataDir::Temporary(dir) => {
-            let kind = if is_tmpfs(dir.path()) { "a tmpfs, so syncs cost nothing" } else { "on disk" };
+            let is_tmpfs =
+                rustix::fs::statfs(dir.path()).is_ok_and(|system| system.f_type == libc::TMPFS_MAGIC);
+            let kind = if is_tmpfs { "a tmpfs, so syncs cost nothing" } else { "on disk" };
             format!("{path} (temporary, {kind}, removed at the end)")
         }
-    }
-}
-
-/// Whether a path lies on a tmpfs, where syncs cost nothing.
-fn is_tmpfs(path: &Path) -> bool {
-    use std::os::unix::ffi::OsStrExt;
-    let Ok(path) = std::ffi::CString::new(path.as_os_str().as_bytes()) else { return false };
-    let mut info = std::mem::MaybeUninit::<libc::statfs>::uninit();
-    // SAFETY: the path is a terminated string, and statfs fills the whole structure when it returns
-    // 0.
-    unsafe {
-        libc::statfs(path.as_ptr(), info.as_mut_ptr()) == 0
-            && info.assume_init().f_type == libc::TMPFS_MAGIC as libc::__fsword_t
     }
 }
 
@@ -364,15 +285,11 @@ pub(super) fn comment(file: &SetFile, set: &Set) -> String {
 
 /// The output after each set of a run without a prompt.
 fn after_set(report: &SetReport, with_balances: bool) -> String {
-    let mut parts = vec![
-        layout::fold(&tables::summary(report)),
-        tables::results(report, tables::Rows::Abridged),
-        tables::resolved(report),
-    ];
+    let mut parts = vec![tables::outcomes(report)];
     let may_change = |row: &&RowReport| matches!(row.outcome, RowOutcome::Committed | RowOutcome::Unknown);
     let mut accounts = BTreeSet::new();
     for transfers in report.results.iter().filter(may_change).filter_map(RowReport::transfers) {
-        accounts.extend(transfers.iter().flat_map(|transfer| [transfer.from, transfer.to]));
+        accounts.extend(testset::accounts_of(&transfers));
     }
     let mut changed = report.modified.clone();
     changed.retain(|account, _| accounts.contains(account));

@@ -1,6 +1,5 @@
 //! Signals that ask this process to end: Ctrl-C, `kill`, and a terminal that closes.
 
-use std::io;
 use std::mem::MaybeUninit;
 use std::ptr::null;
 
@@ -8,7 +7,7 @@ use crossbeam::channel::{Receiver, bounded};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::commands::exit::CommandError;
+use crate::commands::exit::{CommandError, ResultExt};
 
 /// Calls `react` for each such signal, on a separate thread. If SIGHUP is ignored, as under
 /// `nohup`, it stays ignored.
@@ -23,7 +22,7 @@ pub(crate) fn on_termination(mut react: impl FnMut() + Send + 'static) -> Result
         let watch = move || signals.forever().for_each(|_| react());
         std::thread::Builder::new().name("signals".into()).spawn(watch).map(drop)
     });
-    watched.map_err(|e: io::Error| CommandError::usage(format!("signals cannot be handled: {e}")))
+    watched.or_usage("signals cannot be handled")
 }
 
 /// Returns a channel that receives a message when somebody asks this process to end.

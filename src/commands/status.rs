@@ -8,7 +8,7 @@ use crossbeam::channel::Receiver;
 use serde_json::{Value, json};
 
 use crate::commands::configuration::{self, advise_start};
-use crate::commands::exit::{Exit, deliver};
+use crate::commands::exit::{CommandError, Exit, after_output, deliver};
 use crate::commands::report::health::Health;
 use crate::commands::report::layout::{Entry, Grid, Tone, fold};
 use crate::commands::signals;
@@ -19,7 +19,7 @@ use crate::connections::order::{Order, Report};
 use crate::connections::status::{Role, Status};
 use crate::print;
 use crate::server::http;
-use crate::types::{NodeId, ShardId, Slot};
+use crate::types::{NodeId, Slot};
 
 /// The status of a server, or the reason why there is none.
 type Said = Result<Status, AskError>;
@@ -41,28 +41,17 @@ pub enum Form {
 }
 
 /// Asks all servers and prints their answers. Exit code 1 unless the bank is well.
-pub fn status(path: &Path, form: Form) -> Exit {
-    let config = match configuration::load(path) {
-        Ok(config) => config,
-        Err(e) => return e.report(),
-    };
-    let context = &config.context;
+pub fn status(path: &Path, form: Form) -> Result<Exit, CommandError> {
+    let context = &configuration::load(path)?.context;
     if form == Form::Watch {
-        return signals::interrupt()
-            .map_or_else(|e| e.report(), |interrupt| watch(context, path, &interrupt));
+        return Ok(watch(context, path, &signals::interrupt()?));
     }
-    let (said, health) = settled(|| {
-        let said = ask_all(context);
-        let health = health(&said, context);
-        (said, health)
-    });
+    let (said, health) = settled(|| look(context));
     let text = match form {
-        Form::Json => {
-            format!("{:#}", to_json(&said, &health, |server| context.roster().shard_of(server)))
-        }
+        Form::Json => format!("{:#}", to_json(&said, &health, context)),
         _ => to_text(&said, &health, context, path),
     };
-    deliver(text, exit(&health))
+    Ok(deliver(text, exit(&health)))
 }
 
 fn exit(health: &Health) -> Exit {
@@ -72,15 +61,12 @@ fn exit(health: &Health) -> Exit {
 /// Prints an overview every second. The exit code is that of the last one.
 fn watch(context: &Context, path: &Path, interrupt: &Receiver<()>) -> Exit {
     loop {
-        let said = ask_all(context);
-        let health = health(&said, context);
+        let (said, health) = look(context);
         // Clears the terminal, so that the new overview replaces the old one.
-        let clear = if print::out_is_terminal() { "\x1b[H\x1b[2J\x1b[3J" } else { "" };
-        if let Err(e) = print::line(format_args!("{clear}{}", to_text(&said, &health, context, path))) {
-            return if print::delivered(Err(e)) { exit(&health) } else { Exit::Failure };
-        }
-        if interrupt.recv_timeout(WATCH_PAUSE).is_ok() {
-            return exit(&health);
+        let clear = if print::out_is_terminal() { print::CLEAR } else { "" };
+        let written = print::line(format_args!("{clear}{}", to_text(&said, &health, context, path)));
+        if written.is_err() || interrupt.recv_timeout(WATCH_PAUSE).is_ok() {
+            return after_output(written, exit(&health));
         }
     }
 }
@@ -97,18 +83,20 @@ pub(super) fn settled<T>(mut look: impl FnMut() -> (T, Health)) -> (T, Health) {
     }
 }
 
-pub(super) fn health(said: &BTreeMap<NodeId, Said>, context: &Context) -> Health {
+/// Asks all servers, and judges their answers.
+pub(super) fn look(context: &Context) -> (BTreeMap<NodeId, Said>, Health) {
+    let said = ask_all(context);
     let answers = said.iter().filter_map(|(server, said)| Some((*server, said.as_ref().ok()?)));
-    Health::new(context.topology, &answers.collect())
+    let health = Health::new(context.topology, &answers.collect());
+    (said, health)
 }
 
 /// Adds the number of accounts, which servers tell only if they are asked for it.
 fn with_accounts(context: &Context, status: Status) -> Status {
-    let topology = &context.topology;
     let question = Order::Accounts { at_least: 0 };
     let accounts = match (status.level >= EXTENDED).then(|| admin::ask(context, status.server, &question)) {
         Some(Ok(Report::Accounts(accounts))) => accounts,
-        _ => topology.accounts,
+        _ => context.topology.accounts,
     };
     Status { accounts, ..status }
 }
@@ -137,7 +125,8 @@ fn to_text(said: &BTreeMap<NodeId, Said>, health: &Health, context: &Context, pa
     [fold(&health.verdict()), health.table(), servers].join("\n")
 }
 
-fn to_json(said: &BTreeMap<NodeId, Said>, health: &Health, shard: impl Fn(NodeId) -> ShardId) -> Value {
+fn to_json(said: &BTreeMap<NodeId, Said>, health: &Health, context: &Context) -> Value {
+    let shard = |server| context.roster().shard_of(server);
     let one = |(server, said): (&NodeId, &Said)| match said {
         Ok(status) => {
             let findings = health.findings().filter(|(reporter, _)| reporter == server);
@@ -172,12 +161,8 @@ fn to_table(said: &BTreeMap<NodeId, Said>, cluster: impl Fn(NodeId) -> u16) -> S
                     _ => Tone::Plain,
                 };
                 states.add(state_of(*server, status, lag).map(|text| Entry::new(text, tone)));
-                logs.add([
-                    server.to_string(),
-                    status.decided.to_string(),
-                    status.applied.to_string(),
-                    format!("{:016x}", status.digest),
-                ]);
+                let digest = format!("{:016x}", status.digest);
+                logs.add([Entry::from(server), status.decided.into(), status.applied.into(), digest.into()]);
                 notes.extend(status.stopped.iter().map(|why| format!("{server} has stopped: {why}")));
                 notes.extend(status.metrics.damage.iter().map(|what| format!("{server}: {what}")));
             }

@@ -12,7 +12,7 @@ use crate::commands::report::{SetReport, tables};
 use crate::commands::runner::Runner;
 use crate::config::Topology;
 use crate::print;
-use crate::testset::{self, Note, ParseError, Set, SetFile};
+use crate::testset::{self, Note, ParseError, SetFile};
 
 /// The set file of `bank demo`.
 pub(super) const FILE: &str = include_str!("../../data/demo.csv");
@@ -41,11 +41,9 @@ impl PageDir {
         let private = Permissions::from_mode(0o700);
         let dir = tempfile::Builder::new().prefix("bank-trace-").permissions(private).tempdir();
         dir.map(|dir| PageDir(dir.keep())).map_err(|e| {
-            let place = std::env::temp_dir();
-            CommandError::usage(format!(
-                "cannot create a directory for the trace page in {}: {e}; --trace DIR chooses another place",
-                place.display()
-            ))
+            let what =
+                format!("cannot create a directory for the trace page in {}", std::env::temp_dir().display());
+            CommandError::usage(format!("{what}: {e}; --trace DIR chooses another place"))
         })
     }
 
@@ -61,17 +59,8 @@ impl Drop for PageDir {
     }
 }
 
-/// The reports that the file asks for after a set. Each begins with an empty line.
-pub(super) fn reports(
-    runner: &mut Runner,
-    file: &SetFile,
-    set: &Set,
-    report: &SetReport,
-) -> Result<Vec<String>, CommandError> {
-    file.notes(set).map(|note| answer(runner, file, note, report)).collect()
-}
-
-/// One report, under a title that names the prompt's command for it.
+/// A report that the file asks for after a set. It begins with an empty line, and a title that
+/// names the prompt's command for it.
 pub(super) fn answer(
     runner: &mut Runner,
     file: &SetFile,
@@ -97,6 +86,12 @@ fn titled(title: &str, note: Note, text: String) -> String {
     format!("\n{}\n{text}", Tone::Title.paint(format_args!("{title} (`{}` at the prompt):", note.word())))
 }
 
+/// A line for each command to type, with what it does.
+pub(super) fn examples(examples: &[(&str, &str)]) -> String {
+    let typed = |text| Tone::Leader.paint(format!("{text:20}"));
+    stack(examples.iter().map(|(text, what)| format!("  {}{what}", typed(text))))
+}
+
 /// Says where the trace page is, and what to try next.
 pub(super) fn ending(page: &Path, has_prompt: bool) -> String {
     const AT_PROMPT: [(&str, &str); 4] = [
@@ -111,17 +106,12 @@ pub(super) fn ending(page: &Path, has_prompt: bool) -> String {
         ("bank init mybank", "create a bank of your own, and then"),
         ("bank up mybank", "start its nine servers as processes"),
     ];
+    let open = Tone::Title.paint("Open this page in a browser. It draws the messages of each transfer:");
     let mut lines = vec![
-        format!(
-            "\n{}",
-            Tone::Title.paint("Open this page in a browser. It draws the messages of each transfer:")
-        ),
-        format!("trace: {}", std::path::absolute(page).as_deref().unwrap_or(page).display()),
+        format!("\n{open}\ntrace: {}", std::path::absolute(page).as_deref().unwrap_or(page).display()),
         format!("\n{}", Tone::Title.paint("Try next:")),
+        examples(if has_prompt { &AT_PROMPT } else { &IN_SHELL }),
     ];
-    for (typed, what) in if has_prompt { AT_PROMPT } else { IN_SHELL } {
-        lines.push(format!("  {}{what}", Tone::Leader.paint(format_args!("{typed:20}"))));
-    }
     // After `make run`, the program is not installed.
     let program = std::env::args_os().next().map(|name| name.to_string_lossy().into_owned());
     if let Some(program) = program.filter(|program| program != "bank") {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use crate::commands::cluster::Fleet;
-use crate::commands::exit::CommandError;
+use crate::commands::exit::{CommandError, ResultExt, cannot_be};
 use crate::commands::report::{SetReport, json};
 use crate::testset::{Set, SetFile};
 use crate::trace::page::{self, About};
@@ -35,12 +35,12 @@ impl Tracing {
         title: &str,
         file: &SetFile,
         fleet: &dyn Fleet,
-    ) -> Result<Tracing, CommandError> {
+    ) -> Result<Self, CommandError> {
         if fleet.recorder().is_none() {
             return Err(CommandError::usage(ELSEWHERE));
         }
         create(dir)?;
-        let (topology, timeouts) = (fleet.context().topology, fleet.timeouts());
+        let (topology, timeouts) = (fleet.context().topology, fleet.context().timeouts);
         let about = About { title: title.into(), topology, timeouts, is_simulated: false };
         let comments = file.sets.iter().map(|set| (set.line, file.comment(set).to_string())).collect();
         Ok(Tracing { file: dir.join("index.html"), about, comments, sets: Vec::new(), left: LIMIT })
@@ -60,10 +60,7 @@ impl Tracing {
         down: Vec<NodeId>,
     ) {
         let record = recorder.end();
-        self.left = self.left.saturating_sub(record.events.len());
-        if record.is_cut {
-            self.left = 0;
-        }
+        self.left = if record.is_cut { 0 } else { self.left.saturating_sub(record.events.len()) };
         let rows = report.results.iter().map(json::row).zip(subjects).collect();
         let comment = self.comments.get(&set.line).cloned().unwrap_or_default();
         let set = page::Set { name: report.set.to_string(), comment, down, rows };
@@ -72,8 +69,8 @@ impl Tracing {
 
     /// Writes the page and returns its path.
     pub(crate) fn write(&self) -> Result<&Path, CommandError> {
-        write(&self.file, &page::html(&self.about, &self.sets))?;
-        Ok(&self.file)
+        let written = std::fs::write(&self.file, page::html(&self.about, &self.sets));
+        written.map(|()| &*self.file).or_failure(cannot_be("written", &self.file))
     }
 }
 
@@ -83,11 +80,5 @@ pub(crate) const ELSEWHERE: &str =
 
 /// Creates the directory for a page.
 pub(crate) fn create(dir: &Path) -> Result<(), CommandError> {
-    std::fs::create_dir_all(dir)
-        .map_err(|e| CommandError::usage(format!("{}: cannot be created: {e}", dir.display())))
-}
-
-fn write(file: &Path, page: &str) -> Result<(), CommandError> {
-    std::fs::write(file, page)
-        .map_err(|e| CommandError::failure(format!("{}: cannot be written: {e}", file.display())))
+    std::fs::create_dir_all(dir).or_usage(cannot_be("created", dir))
 }

@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 
 use super::text::plain;
-use super::{Command, Keyed, coordinator, keyed, together};
+use super::{Command, Keyed, Mistake, coordinator, invalid, keyed, malformed, together};
 use crate::config::Topology;
 use crate::types::{AccountId, NodeId, Transfer};
 
-pub(super) const COMMANDS: &str = "accepted: \"(from, to, amount)\", (account), F(server), R(server), LF, \
+pub(super) const COMMANDS: &str = "\"(from, to, amount)\", (account), F(server), R(server), LF, \
                                    \"CF (from, to, amount)\", and transfers with KEY, HOLD, POST or VOID";
-const LIST: &str = "accepted: a list such as \"[S1, S2, n3]\"";
+const LIST: &str = "a list such as \"[S1, S2, n3]\"";
 
 /// Levels of consistency for a read or a transfer, from files for banks that offer a choice. Every
 /// answer of this bank satisfies the strictest one.
@@ -35,31 +35,28 @@ pub(super) enum Said {
 }
 
 /// Parses a transaction as written in a set file.
-pub(super) fn transaction(text: &str, topology: &Topology) -> Result<Said, String> {
+pub(super) fn transaction(text: &str, topology: &Topology) -> Result<Said, Mistake> {
     let cleaned = plain(text);
     let cleaned = cleaned.trim_matches(['\'', '"']);
     let Some(rest) = coordinator::strip_word(cleaned) else { return ordinary(text, topology) };
-    if !rest.starts_with('(') {
-        return Err(coordinator::misplaced(cleaned));
-    }
-    match ordinary(rest, topology)? {
-        Said::Command(Command::Transfer(one)) | Said::Grouped(Command::Transfer(one)) => {
+    match rest.starts_with('(').then(|| ordinary(rest, topology)).transpose()? {
+        Some(Said::Command(Command::Transfer(one)) | Said::Grouped(Command::Transfer(one))) => {
             Ok(Said::CoordinatorFails(vec![one]))
         }
-        Said::Together(transfers) => Ok(Said::CoordinatorFails(transfers)),
+        Some(Said::Together(transfers)) => Ok(Said::CoordinatorFails(transfers)),
         _ => Err(coordinator::misplaced(cleaned)),
     }
 }
 
 /// Parses a transaction without `CF`.
-fn ordinary(text: &str, topology: &Topology) -> Result<Said, String> {
+fn ordinary(text: &str, topology: &Topology) -> Result<Said, Mistake> {
     if let Some(parsed) = keyed::parse(text) {
         return parsed.map(|(transfers, keyed)| Said::Keyed(transfers, keyed));
     }
     let text = &*plain(text);
     // An apostrophe marks a cell as text in spreadsheets.
     let text = text.trim_matches(['\'', '"']);
-    let malformed = || format!("malformed transaction {}{}; {COMMANDS}", excerpt(text), broken_formula(text));
+    let malformed = || malformed("transaction", text, COMMANDS);
     if text.strip_prefix('-').is_some_and(|number| number.starts_with(|c: char| c.is_ascii_digit())) {
         return negated(text).map(Said::Negated);
     }
@@ -69,16 +66,15 @@ fn ordinary(text: &str, topology: &Topology) -> Result<Said, String> {
     if let Some(transfers) = together::parse(text) {
         return transfers.map(Said::Together);
     }
-    let (name, inside) = text.split_once('(').ok_or_else(malformed)?;
-    let inside = inside.strip_suffix(')').ok_or_else(malformed)?;
+    let (name, inside) =
+        text.strip_suffix(')').and_then(|text| text.split_once('(')).ok_or_else(malformed)?;
     match name.trim_end() {
         "" => {}
         "F" | "f" => return Ok(Said::Command(Command::Fail(server(inside, topology)?))),
         "R" | "r" => return Ok(Said::Command(Command::Recover(server(inside, topology)?))),
         _ => return Err(malformed()),
     }
-    let parts: Vec<&str> = inside.split([',', ';']).map(str::trim).collect();
-    let command = command(&parts)?.ok_or_else(malformed)?;
+    let command = separated(inside)?.ok_or_else(malformed)?;
     let is_group = |part: &str| part.len() == 3 && is_digits(part);
     let is_grouped = match inside.split(',').collect::<Vec<_>>()[..] {
         [first, second, third] => first.len() <= 3 && is_digits(first) && is_group(second) && is_group(third),
@@ -87,9 +83,14 @@ fn ordinary(text: &str, topology: &Topology) -> Result<Said, String> {
     Ok(if is_grouped { Said::Grouped(command) } else { Said::Command(command) })
 }
 
+/// Like [`command`], for numbers with commas or semicolons between them.
+pub(super) fn separated(inside: &str) -> Result<Option<Command>, Mistake> {
+    command(&inside.split([',', ';']).map(str::trim).collect::<Vec<_>>())
+}
+
 /// Interprets the numbers between two parentheses. Returns `None` if they form neither a transfer
 /// nor a read.
-pub(crate) fn command(parts: &[&str]) -> Result<Option<Command>, String> {
+pub(crate) fn command(parts: &[&str]) -> Result<Option<Command>, Mistake> {
     let parts = match parts {
         // Python writes a list with one element as `(44,)`.
         [rest @ .., ""] if !rest.is_empty() => rest,
@@ -102,8 +103,7 @@ pub(crate) fn command(parts: &[&str]) -> Result<Option<Command>, String> {
     Ok(match *parts {
         [one] => Some(Command::Balance(account(one)?)),
         [from, to, sum] => {
-            let (from, to) = (account(from)?, account(to)?);
-            Some(Command::Transfer(Transfer { from, to, amount: amount(sum)? }))
+            Some(Command::Transfer(Transfer { from: account(from)?, to: account(to)?, amount: amount(sum)? }))
         }
         _ => None,
     })
@@ -114,47 +114,43 @@ pub(crate) fn command(parts: &[&str]) -> Result<Option<Command>, String> {
 /// Spreadsheets do this to transfers, too, and drop the commas: `(100,501,800)` becomes -100501800.
 /// Such a number has at least five digits, because a spreadsheet drops commas only before groups of
 /// three.
-pub(crate) fn negated(text: &str) -> Result<AccountId, String> {
+pub(crate) fn negated(text: &str) -> Result<AccountId, Mistake> {
     let digits = text.strip_prefix('-').unwrap_or(text);
     let number = if is_digits(digits) && digits.len() <= 4 { digits.parse().ok() } else { None };
     number.map(AccountId).ok_or_else(|| {
-        format!(
-            "{} is what a spreadsheet makes of a transaction in parentheses, and may have been a transfer; accepted: the \
-             transaction itself, in a column that is formatted as text",
-            excerpt(text)
-        )
+        let what =
+            "is what a spreadsheet makes of a transaction in parentheses, and may have been a transfer";
+        let accepted = "the transaction itself, in a column that is formatted as text";
+        invalid(format!("{} {what}", excerpt(text)), accepted)
     })
 }
 
 /// Parses an account: a number, or one of the letters A to J for accounts 1 to 10. Numbers outside
 /// of the bank and 0 are accepted here, because the servers abort transactions with them.
-pub(crate) fn account(text: &str) -> Result<AccountId, String> {
+pub(crate) fn account(text: &str) -> Result<AccountId, Mistake> {
     let number = match text.as_bytes() {
         [letter @ (b'A'..=b'J' | b'a'..=b'j')] => Some(u64::from(letter.to_ascii_uppercase() - b'A') + 1),
         _ if is_digits(text) => text.parse().ok(),
         _ => None,
     };
-    number.map(AccountId).ok_or_else(|| {
-        format!("malformed account {}; accepted: an integer from 0 to {}, or A to J", excerpt(text), u64::MAX)
-    })
+    let wrong = || malformed("account", text, format!("an integer from 0 to {}, or A to J", u64::MAX));
+    number.map(AccountId).ok_or_else(wrong)
 }
 
-fn amount(text: &str) -> Result<i64, String> {
-    text.parse().map_err(|_| {
-        format!("malformed amount {}; accepted: an integer from {} to {}", excerpt(text), i64::MIN, i64::MAX)
-    })
+fn amount(text: &str) -> Result<i64, Mistake> {
+    text.parse()
+        .map_err(|_| malformed("amount", text, format!("an integer from {} to {}", i64::MIN, i64::MAX)))
 }
 
 /// Parses a server of this topology, written as `S3`, `n3`, `n_3`, `N-3` or `S 3`.
-pub(crate) fn server(text: &str, topology: &Topology) -> Result<NodeId, String> {
+pub(crate) fn server(text: &str, topology: &Topology) -> Result<NodeId, Mistake> {
     let name = &*plain(text);
     let name = name.trim().trim_matches(['\'', '"']);
-    let count = topology.roster().server_count();
-    let digits = server_number(name)
-        .ok_or_else(|| format!("malformed server {}; accepted: S1…S{count} or n1…n{count}", excerpt(name)))?;
+    let accepted = || format!("S1…S{0} or n1…n{0}", topology.roster().server_count());
+    let digits = server_number(name).ok_or_else(|| malformed("server", name, accepted()))?;
     // A number that overflows the type is reported like one that is too large for the topology.
     let server = digits.parse().ok().map(NodeId).filter(|server| topology.roster().has_server(*server));
-    server.ok_or_else(|| format!("unknown server {}; accepted: S1…S{count} or n1…n{count}", excerpt(name)))
+    server.ok_or_else(|| invalid(format!("unknown server {}", excerpt(name)), accepted()))
 }
 
 /// Returns the digits in the name of a server.
@@ -165,26 +161,19 @@ fn server_number(name: &str) -> Option<&str> {
 
 /// Parses a list of servers and sorts it. Returns `None` for an empty cell, whereas `[]` is a list
 /// of no servers.
-pub(super) fn servers(text: &str, what: &str, topology: &Topology) -> Result<Option<Vec<NodeId>>, String> {
+pub(super) fn servers(text: &str, what: &str, topology: &Topology) -> Result<Option<Vec<NodeId>>, Mistake> {
     if text.is_empty() {
         return Ok(None);
     }
     let text = &*plain(text);
-    let inside = text
-        .strip_prefix('[')
-        .and_then(|t| t.strip_suffix(']'))
-        .ok_or_else(|| format!("malformed list of {what} {}{}; {LIST}", excerpt(text), broken_formula(text)))?
-        .trim();
+    let inside = text.strip_prefix('[').and_then(|t| t.strip_suffix(']'));
+    let inside = inside.ok_or_else(|| malformed(&format!("list of {what}"), text, LIST))?.trim();
     let inside = inside.strip_suffix([',', ';']).unwrap_or(inside);
     let mut servers = BTreeSet::new();
-    if !inside.is_empty() {
-        for name in inside.split([',', ';']) {
-            let server = server(name, topology)?;
-            if !servers.insert(server) {
-                return Err(format!(
-                    "{server} stands twice in the list of {what}; accepted: each server once"
-                ));
-            }
+    for name in inside.split([',', ';']).filter(|_| !inside.is_empty()) {
+        let server = server(name, topology)?;
+        if !servers.insert(server) {
+            return Err(invalid(format!("{server} stands twice in the list of {what}"), "each server once"));
         }
     }
     Ok(Some(servers.into_iter().collect()))
@@ -192,19 +181,13 @@ pub(super) fn servers(text: &str, what: &str, topology: &Topology) -> Result<Opt
 
 /// Parses a set number. The flag reports the form `12.0`, which programs write if they take the
 /// column for measurements.
-pub(super) fn set_number(text: &str) -> Result<(u64, bool), String> {
+pub(super) fn set_number(text: &str) -> Result<(u64, bool), Mistake> {
     let text = &*plain(text);
     let (digits, zeros) = text.split_once('.').unwrap_or((text, ""));
     let is_whole = digits.len() == text.len() || !zeros.is_empty() && zeros.bytes().all(|b| b == b'0');
     let number = if is_whole && is_digits(digits) { digits.parse().ok() } else { None };
-    number.map(|number| (number, digits.len() < text.len())).ok_or_else(|| {
-        format!(
-            "malformed set number {}{}; accepted: 0 to {} in the first column",
-            excerpt(text),
-            broken_formula(text),
-            u64::MAX
-        )
-    })
+    let wrong = || malformed("set number", text, format!("0 to {} in the first column", u64::MAX));
+    Ok((number.ok_or_else(wrong)?, digits.len() < text.len()))
 }
 
 /// Whether a cell holds a transaction or a list, even a malformed one. Its row is then no title or
@@ -247,10 +230,6 @@ pub(super) fn is_formula_error(text: &str) -> bool {
     matches!(name, "N/A" | "NV") || name.len() > 1 && name.ends_with(['!', '?']) && !name.contains(' ')
 }
 
-fn broken_formula(text: &str) -> &'static str {
-    if is_formula_error(text) { ", the error of a formula in a spreadsheet" } else { "" }
-}
-
 fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit())
 }
@@ -258,8 +237,7 @@ fn is_digits(text: &str) -> bool {
 /// Quotes text of the file for a message, on one line and with a limited length.
 pub(super) fn excerpt(text: &str) -> String {
     const LONGEST: usize = 40;
-    let mut chars = text.chars();
-    let start: String = chars.by_ref().take(LONGEST).collect();
-    let more = if chars.next().is_some() { "…" } else { "" };
+    let start: String = text.chars().take(LONGEST).collect();
+    let more = if start.len() < text.len() { "…" } else { "" };
     format!("{start:?}{more}")
 }

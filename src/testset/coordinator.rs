@@ -3,16 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::cell::excerpt;
-use super::{Command, Row, SetFile, accounts_of};
+use super::{Command, Mistake, Row, SetFile, accounts_of, invalid};
 use crate::config::Topology;
 use crate::types::{ShardId, Transfer};
 
-/// The lines of the rows whose coordinator dies. Their commands are transfers, which have the same
-/// outcomes in programs that do not know such rows.
-pub(crate) type CoordinatorFailures = BTreeSet<usize>;
-
-const ACCEPTED: &str =
-    "accepted: CF before transfers across shards that have no key, such as \"CF (1, 3000, 8)\"";
+const ACCEPTED: &str = "CF before transfers across shards that have no key, such as \"CF (1, 3000, 8)\"";
 
 /// Returns the text behind the word `CF`, if the text begins with it.
 pub(super) fn strip_word(text: &str) -> Option<&str> {
@@ -22,26 +17,22 @@ pub(super) fn strip_word(text: &str) -> Option<&str> {
 }
 
 /// The error for a cell in which `CF` stands before anything but transfers.
-pub(super) fn misplaced(text: &str) -> String {
-    format!("the coordinator cannot die between two phases in {}; {ACCEPTED}", excerpt(text))
+pub(super) fn misplaced(text: &str) -> Mistake {
+    invalid(format!("the coordinator cannot die between two phases in {}", excerpt(text)), ACCEPTED)
 }
 
 /// Refuses transfers within one shard. Accounts that the bank lacks are accepted, as in other rows.
-pub(super) fn check(transfers: &[Transfer], topology: &Topology) -> Result<(), String> {
+pub(super) fn check(transfers: &[Transfer], topology: &Topology) -> Result<(), Mistake> {
     let shards: Option<BTreeSet<ShardId>> =
         accounts_of(transfers).map(|a| topology.placement().first_home_of(a)).collect();
-    let Some(shard) = shards.filter(|shards| shards.len() == 1).and_then(|mut shards| shards.pop_first())
-    else {
-        return Ok(());
-    };
+    let Some(&[shard]) = shards.map(Vec::from_iter).as_deref() else { return Ok(()) };
     let remedy = match topology.clusters {
         1 => "a bank of several clusters".to_string(),
         _ => format!("accounts of different shards, such as 1 and {}", topology.accounts),
     };
-    Err(format!(
-        "all accounts behind CF are in shard {shard}, so there is no two-phase commit in which the coordinator \
-         could die; accepted: {remedy}, or the row without CF"
-    ))
+    let why = "so there is no two-phase commit in which the coordinator could die";
+    let what = format!("all accounts behind CF are in shard {shard}, {why}");
+    Err(invalid(what, format!("{remedy}, or the row without CF")))
 }
 
 impl SetFile {

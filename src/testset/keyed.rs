@@ -1,13 +1,12 @@
 //! Transactions with a key, and reservations: `(100, 501, 8) KEY rent`, `HOLD (100, 501, 8)
 //! KEY table-4 TTL 60`, `POST (100, 501, 5) KEY table-4` and `VOID (100) KEY table-4`.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use super::cell::{self, excerpt};
 use super::text::{is_visible, plain};
-use super::{Command, together};
-use crate::types::{AccountId, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
+use super::{Command, Mistake, invalid, together, written};
+use crate::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 
 /// What a row does under its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,15 +28,11 @@ pub struct Keyed {
     pub action: Action,
 }
 
-/// The rows with keys, by line. The row's command is a transfer, for programs that do not know such
-/// rows.
-pub(crate) type KeyedRows = BTreeMap<usize, Keyed>;
-
 /// The quotes that people and word processors put around a text.
 pub(super) const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('„', '“'), ('‘', '’')];
 
-pub(super) const ACCEPTED: &str = "accepted: \"(100, 501, 8) KEY rent\", \"HOLD (100, 501, 8) KEY table-4 TTL 60\", \
-                                   \"POST (100, 501, 5) KEY table-4\", \"VOID (100) KEY table-4\"";
+const ACCEPTED: &str = "\"(100, 501, 8) KEY rent\", \"HOLD (100, 501, 8) KEY table-4 TTL 60\", \
+                        \"POST (100, 501, 5) KEY table-4\", \"VOID (100) KEY table-4\"";
 
 /// Whether people separate the parts of a row with this character.
 fn is_separator(c: char) -> bool {
@@ -92,7 +87,7 @@ fn split_quoted(text: &str) -> Result<(&str, &str), &'static str> {
 ///
 /// The key is the user's own text, so it stays as it is. Around it, typographic characters are
 /// replaced.
-pub(crate) fn parse(text: &str) -> Option<Result<(Vec<Transfer>, Keyed), String>> {
+pub(crate) fn parse(text: &str) -> Option<Result<(Vec<Transfer>, Keyed), Mistake>> {
     let text = text.trim();
     let inside = QUOTES.iter().find_map(|(open, close)| text.strip_prefix(*open)?.strip_suffix(*close));
     // An apostrophe marks a cell as text in spreadsheets.
@@ -105,21 +100,19 @@ pub(crate) fn parse(text: &str) -> Option<Result<(Vec<Transfer>, Keyed), String>
     let front = format!("{front}{}", if is_inside { ")" } else { "" });
     let (verb, transfers) =
         split_verb(front.trim()).map_or((None, front.trim()), |(verb, rest)| (Some(verb), rest));
-    let malformed = |why: &str| format!("{why} in {}; {ACCEPTED}", excerpt(text));
+    let malformed = |why: &str| invalid(format!("{why} in {}", excerpt(text)), ACCEPTED);
     let Some(behind) = behind else { return verb.map(|_| Err(malformed("no KEY"))) };
     let key = if is_inside { behind.trim_end().strip_suffix([')', '）']) } else { Some(behind) };
-    Some(match key {
-        Some(key) => with_key(verb, transfers, key, malformed),
-        None => Err(malformed("a parenthesis that is not closed")),
-    })
+    let key = key.ok_or_else(|| malformed("a parenthesis that is not closed"));
+    Some(key.and_then(|key| with_key(verb, transfers, key, malformed)))
 }
 
 fn with_key(
     verb: Option<&str>,
     transfers: &str,
     behind: &str,
-    malformed: impl Fn(&str) -> String,
-) -> Result<(Vec<Transfer>, Keyed), String> {
+    malformed: impl Fn(&str) -> Mistake,
+) -> Result<(Vec<Transfer>, Keyed), Mistake> {
     let (key, rest) = split_quoted(behind).map_err(&malformed)?;
     let key: String = key.chars().filter(is_visible).collect();
     if key.is_empty() || key.contains(char::is_control) {
@@ -133,19 +126,19 @@ fn with_key(
         _ => return Err(malformed("more than a TTL behind the key, which needs quotes if it has spaces,")),
     };
     if key.len() > MAX_KEY_BYTES {
-        return Err(format!("a key of {} bytes; accepted: at most {MAX_KEY_BYTES}", key.len()));
+        return Err(invalid(format!("a key of {} bytes", key.len()), format!("at most {MAX_KEY_BYTES}")));
     }
     let action = match (verb.map(str::to_ascii_lowercase).as_deref(), seconds) {
         (None, None) => Action::Pay,
         (Some("post"), None) => Action::Post,
         (Some("void"), None) => Action::Void,
-        (Some("hold"), Some(seconds)) => {
-            let known =
-                seconds.parse().ok().filter(|seconds| (1..=MAX_RESERVATION_SECONDS).contains(seconds));
-            let wrong =
-                || format!("a TTL of {}; accepted: 1 to {MAX_RESERVATION_SECONDS} seconds", excerpt(seconds));
-            Action::Hold { seconds: known.ok_or_else(wrong)? }
-        }
+        (Some("hold"), Some(ttl)) => match ttl.parse() {
+            Ok(seconds @ 1..=MAX_RESERVATION_SECONDS) => Action::Hold { seconds },
+            _ => {
+                let accepted = format!("1 to {MAX_RESERVATION_SECONDS} seconds");
+                return Err(invalid(format!("a TTL of {}", excerpt(ttl)), accepted));
+            }
+        },
         (Some("hold"), None) => return Err(malformed("no TTL behind the key")),
         _ => return Err(malformed("a TTL without HOLD")),
     };
@@ -158,24 +151,19 @@ fn with_key(
     let is_break = |c: char| matches!(c, ',' | ';') || c.is_whitespace();
     let parts: Vec<&str> = inside.split(is_break).filter(|part| !part.is_empty()).collect();
     match (cell::command(&parts)?, action) {
-        (Some(Command::Balance(account)), Action::Void) => Ok((vec![of_account(account)], keyed)),
-        (Some(Command::Transfer(transfer)), Action::Pay | Action::Hold { .. } | Action::Post) => {
-            Ok((vec![transfer], keyed))
+        (Some(Command::Balance(from)), Action::Void) => {
+            Ok((vec![Transfer { from, to: from, amount: 0 }], keyed))
         }
+        (Some(Command::Transfer(transfer)), _) if action != Action::Void => Ok((vec![transfer], keyed)),
         (_, Action::Void) => Err(malformed("more or less than an account before the key")),
         _ => Err(malformed("more or less than a transfer before the key")),
     }
 }
 
-/// The form in which `VOID` names its account.
-fn of_account(account: AccountId) -> Transfer {
-    Transfer { from: account, to: account, amount: 0 }
-}
-
 impl Keyed {
     /// The row as it stands in a set file.
     pub fn written(&self, transfers: &[Transfer]) -> String {
-        let all = transfers.iter().map(Transfer::to_string).collect::<Vec<_>>().join(" ");
+        let all = written(transfers);
         match self.action {
             Action::Pay => format!("{all} {self}"),
             Action::Hold { seconds } => format!("HOLD {all} {self} TTL {seconds}"),

@@ -28,7 +28,9 @@ impl Model {
         let known = self.keys.0.get(&name).cloned();
         let reused = Outcome::Aborted(Reason::IdReused);
         let (outcome, next) = match (keyed.action, known) {
-            (Action::Void, _) if !self.knows(payer) => return Outcome::Aborted(Reason::UnknownAccount),
+            (Action::Void, _) if self.home_of(payer).is_none() => {
+                return Outcome::Aborted(Reason::UnknownAccount);
+            }
             (Action::Void, _) if !self.reaches(&[payer]) => return Outcome::Unknown,
             (Action::Void, Some(Known::Reserved(held))) => {
                 self.add(payer, held.amount);

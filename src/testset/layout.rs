@@ -8,9 +8,9 @@ use std::borrow::Cow;
 
 use super::cell::{excerpt, is_formula_error, looks_like_data, looks_like_number, set_number, transaction};
 use super::columns::Columns;
-use super::rows::{Fault, Row, Rows, is_comment};
+use super::rows::{Row, Rows, is_comment};
 use super::semicolons::{self, begins_row};
-use super::{Kind, Warnings};
+use super::{Fault, Kind, Warnings, invalid};
 use crate::config::Topology;
 
 const SEPARATORS: [char; 3] = [',', ';', '\t'];
@@ -169,16 +169,9 @@ fn are_transactions(cell: &str, topology: &Topology) -> bool {
 fn check_lines(row: &Row<'_>) -> Result<(), Fault> {
     let holds_rows =
         |field: &&Cow<'_, str>| field.contains('\n') && field.contains(|c: char| c.is_ascii_digit());
-    match row.fields.iter().find(holds_rows) {
-        Some(field) => Err((
-            row.line,
-            format!(
-                "a quote in a header or comment is not closed on its line: {}; accepted: a header or comment of one line",
-                excerpt(field)
-            ),
-        )),
-        None => Ok(()),
-    }
+    let Some(field) = row.fields.iter().find(holds_rows) else { return Ok(()) };
+    let what = format!("a quote in a header or comment is not closed on its line: {}", excerpt(field));
+    Err((row.line, invalid(what, "a header or comment of one line")))
 }
 
 /// Whether the row is `sep=;`, which tells Excel the separator.

@@ -10,12 +10,13 @@ use super::{Command, Set};
 use crate::config::Topology;
 use crate::types::{AccountId, NodeId, ShardId};
 
-/// The cluster of each row that fails a leader, by the row's line.
-pub(crate) type LeaderFailures = BTreeMap<usize, ShardId>;
-
 /// Finds the clusters of the rows at these lines, and writes the expected leaders into the rows.
-pub(super) fn resolve(set: &mut Set, lines: &BTreeSet<usize>, topology: &Topology) -> LeaderFailures {
-    let mut found = LeaderFailures::new();
+pub(super) fn resolve(
+    set: &mut Set,
+    lines: &BTreeSet<usize>,
+    topology: &Topology,
+) -> BTreeMap<usize, ShardId> {
+    let mut found = BTreeMap::new();
     let mut up: BTreeSet<NodeId> = set.live.iter().copied().collect();
     for at in 0..set.rows.len() {
         let line = set.rows[at].line;
@@ -50,7 +51,5 @@ fn expected_leader(set: &Set, cluster: ShardId, up: &BTreeSet<NodeId>, topology:
     let contact = live.iter().find(|server| set.contacts.contains(server));
     let leader =
         if live.len() < topology.roster().majority() { down.first() } else { contact.or(live.first()) };
-    *leader.expect(
-        "a cluster without a majority has servers that are down, and one with it has some that are up",
-    )
+    *leader.expect("a cluster has servers that are down, or a majority that is up")
 }

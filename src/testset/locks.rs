@@ -37,12 +37,8 @@ impl Model {
         let mut changes = if self.is_sent(transfers) { net_changes(transfers) } else { BTreeMap::new() };
         let is_short =
             |(account, change): &(&AccountId, &i128)| i128::from(self.balance(**account)) + **change < 0;
-        let refusing: BTreeSet<_> = changes
-            .iter()
-            .filter(is_short)
-            .map(|(a, _)| self.topology.placement().first_home_of(*a))
-            .collect();
-        changes.retain(|account, _| !refusing.contains(&self.topology.placement().first_home_of(*account)));
+        let refusing: BTreeSet<_> = changes.iter().filter(is_short).map(|(a, _)| self.home_of(*a)).collect();
+        changes.retain(|account, _| !refusing.contains(&self.home_of(*account)));
         changes
     }
 

@@ -25,6 +25,7 @@ mod keys;
 mod layout;
 mod leaders;
 mod locks;
+mod mistake;
 pub mod model;
 mod notes;
 pub mod parse;
@@ -37,35 +38,38 @@ pub(crate) mod together;
 mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-pub(crate) use coordinator::CoordinatorFailures;
-pub(crate) use keyed::KeyedRows;
 pub use keyed::{Action, Keyed};
-pub(crate) use leaders::{LeaderFailures, cluster_of};
+pub(crate) use leaders::cluster_of;
+pub use mistake::Mistake;
+use mistake::{Fault, invalid, malformed};
 pub use notes::Note;
 pub use parse::{ParseError, parse};
 pub(crate) use schedule::Scheduler;
 pub use text::read;
-pub(crate) use together::Together;
 pub use together::transfer;
 pub(crate) use warnings::Warning;
 use warnings::{Kind, Warnings};
 
 use crate::config::Topology;
-use crate::types::{AccountId, NodeId, Transfer};
+use crate::types::{AccountId, NodeId, ShardId, Transfer};
 
 /// A parsed file: at least one set, in file order.
+///
+/// A [`Command`] cannot express every row. The maps say more about such rows, by their lines, and
+/// the command is the nearest equivalent, for programs that do not know the maps.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct SetFile {
     pub sets: Vec<Set>,
-    /// Rows that fail the leader of a cluster. Their commands name the expected leaders.
-    pub leader_failures: LeaderFailures,
-    /// Rows whose coordinator dies between the phases.
-    pub coordinator_failures: CoordinatorFailures,
-    /// Rows with several transfers.
-    pub together: Together,
-    /// Rows with keys, among them all reservations.
-    pub keyed: KeyedRows,
+    /// The clusters of the rows that fail a leader. Their commands name the expected leaders.
+    pub leader_failures: BTreeMap<usize, ShardId>,
+    /// Rows whose coordinator dies between the phases. Their commands are the transfers.
+    pub coordinator_failures: BTreeSet<usize>,
+    /// The transfers of the rows that have several. Their commands are the first ones.
+    pub together: BTreeMap<usize, Arc<[Transfer]>>,
+    /// Rows with keys, among them all reservations. Their commands are transfers.
+    pub keyed: BTreeMap<usize, Keyed>,
     /// What the parser repaired, skipped or assumed, for the author of the file.
     pub warnings: Vec<Warning>,
     /// The comments above the sets, by the line of each set's first row.
@@ -126,17 +130,18 @@ impl Command {
 impl Set {
     /// Returns the accounts of this topology that occur in transfers, whatever their outcomes.
     pub fn transfer_accounts(&self, topology: &Topology) -> BTreeSet<AccountId> {
-        let transfers = self.rows.iter().filter(|row| matches!(row.command, Command::Transfer(_)));
-        transfers
-            .flat_map(|row| row.command.accounts())
-            .filter(|a| topology.placement().first_home_of(*a).is_some())
-            .collect()
+        SetFile::default().transfer_accounts(self, topology)
     }
 }
 
 /// The accounts of several transfers.
-fn accounts_of(transfers: &[Transfer]) -> impl Iterator<Item = AccountId> {
+pub(crate) fn accounts_of(transfers: &[Transfer]) -> impl Iterator<Item = AccountId> {
     transfers.iter().flat_map(|transfer| [transfer.from, transfer.to])
+}
+
+/// Transfers as they stand in a set file.
+pub(crate) fn written(transfers: &[Transfer]) -> String {
+    transfers.iter().map(Transfer::to_string).collect::<Vec<_>>().join(" ")
 }
 
 impl SetFile {
@@ -146,6 +151,11 @@ impl SetFile {
             Some(transfers) => accounts_of(transfers).collect(),
             None => row.command.accounts().collect(),
         }
+    }
+
+    /// The accounts that occur anywhere in the file, whether the bank has them or not.
+    pub(crate) fn all_accounts(&self) -> BTreeSet<AccountId> {
+        self.sets.iter().flat_map(|set| &set.rows).flat_map(|row| self.accounts(row)).collect()
     }
 
     /// The accounts that occur in transfers of a set, whether the bank has them or not.
@@ -174,8 +184,6 @@ impl SetFile {
     /// Returns the accounts in the file that the bank does not have, ascending and unique. They
     /// deserve a warning at the start, because the file was usually written for a larger bank.
     pub fn unknown_accounts(&self, topology: &Topology) -> Vec<AccountId> {
-        let rows = self.sets.iter().flat_map(|set| &set.rows);
-        let named: BTreeSet<AccountId> = rows.flat_map(|row| self.accounts(row)).collect();
-        named.into_iter().filter(|a| topology.placement().first_home_of(*a).is_none()).collect()
+        self.all_accounts().into_iter().filter(|a| topology.placement().first_home_of(*a).is_none()).collect()
     }
 }

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::keys::Keys;
-use super::{Action, Command, Set, SetFile};
+use super::{Action, Command, Row, Set, SetFile, accounts_of};
 use crate::config::Topology;
 use crate::types::{AccountId, NodeId, Reason, ShardId, Transfer};
 
@@ -50,7 +50,7 @@ pub struct SetOutcome {
 /// The whole bank as a single machine.
 #[derive(Clone, Debug)]
 pub struct Model {
-    pub(super) topology: Topology,
+    topology: Topology,
     up: BTreeSet<NodeId>,
     /// Balances of the accounts that differ from the initial balance.
     changed: BTreeMap<AccountId, u64>,
@@ -60,26 +60,20 @@ pub struct Model {
 /// Runs a whole file on a new bank, or each set on a bank of its own.
 pub fn run(topology: &Topology, file: &SetFile, reset_each_set: bool) -> Vec<SetOutcome> {
     let mut model = Model::new(*topology);
-    file.sets
-        .iter()
-        .map(|set| {
-            if reset_each_set {
-                model = Model::new(*topology);
-            }
-            model.run_set_of(file, set)
-        })
-        .collect()
+    let run_set = |set| {
+        if reset_each_set {
+            model = Model::new(*topology);
+        }
+        model.run_set_of(file, set)
+    };
+    file.sets.iter().map(run_set).collect()
 }
 
 impl Model {
     /// Creates a bank with all servers up.
     pub fn new(topology: Topology) -> Model {
-        Model {
-            topology,
-            up: topology.roster().servers().collect(),
-            changed: BTreeMap::new(),
-            keys: Keys::default(),
-        }
+        let up = topology.roster().servers().collect();
+        Model { topology, up, changed: BTreeMap::new(), keys: Keys::default() }
     }
 
     pub fn run_set(&mut self, set: &Set) -> SetOutcome {
@@ -112,7 +106,7 @@ impl Model {
     pub fn run_command(&mut self, command: &Command) -> Outcome {
         match *command {
             Command::Transfer(transfer) => self.run_transfers(&[transfer]),
-            Command::Balance(account) => match self.topology.placement().first_home_of(account) {
+            Command::Balance(account) => match self.home_of(account) {
                 None => Outcome::Aborted(Reason::UnknownAccount),
                 Some(shard) if !self.has_quorum(shard) => Outcome::Aborted(Reason::NoQuorum),
                 Some(_) => Outcome::Balance(self.balance(account)),
@@ -144,10 +138,7 @@ impl Model {
     }
 
     pub(super) fn run_transfers(&mut self, transfers: &[Transfer]) -> Outcome {
-        match self.transfer(transfers) {
-            Ok(()) => Outcome::Committed,
-            Err(reason) => Outcome::Aborted(reason),
-        }
+        self.transfer(transfers).map_or_else(Outcome::Aborted, |()| Outcome::Committed)
     }
 
     /// The accounts of some transfers, unless one of these is invalid whatever the balances are.
@@ -159,21 +150,19 @@ impl Model {
         if transfers.iter().any(|transfer| transfer.from == transfer.to) {
             return Err(Reason::SameAccount);
         }
-        let accounts: Vec<AccountId> = transfers.iter().flat_map(|t| [t.from, t.to]).collect();
-        let is_known = accounts.iter().all(|account| self.knows(*account));
+        let accounts: Vec<AccountId> = accounts_of(transfers).collect();
+        let is_known = accounts.iter().all(|account| self.home_of(*account).is_some());
         if is_known { Ok(accounts) } else { Err(Reason::UnknownAccount) }
     }
 
-    pub(super) fn knows(&self, account: AccountId) -> bool {
-        self.topology.placement().first_home_of(account).is_some()
+    /// The shard of an account, or `None` if the bank has no such account.
+    pub(super) fn home_of(&self, account: AccountId) -> Option<ShardId> {
+        self.topology.placement().first_home_of(account)
     }
 
     /// Whether the shards of these accounts have a majority.
     pub(super) fn reaches(&self, accounts: &[AccountId]) -> bool {
-        accounts
-            .iter()
-            .filter_map(|account| self.topology.placement().first_home_of(*account))
-            .all(|shard| self.has_quorum(shard))
+        accounts.iter().filter_map(|account| self.home_of(*account)).all(|shard| self.has_quorum(shard))
     }
 
     pub(super) fn add(&mut self, account: AccountId, amount: i64) {
@@ -213,19 +202,8 @@ pub fn to_json(file: &SetFile, outcomes: &[SetOutcome]) -> Value {
     assert_eq!(file.sets.len(), outcomes.len(), "outcomes of another file");
     let sets = file.sets.iter().zip(outcomes).map(|(set, outcome)| {
         let rows = set.rows.iter().zip(&outcome.rows).enumerate();
-        let results: Vec<Value> = rows
-            .map(|(i, (row, o))| {
-                let mut result = row_json(i + 1, &row.command, o);
-                match file.keyed.get(&row.line).map(|keyed| keyed.action) {
-                    Some(Action::Hold { .. }) => result["kind"] = json!("hold"),
-                    Some(Action::Post) => result["kind"] = json!("post"),
-                    Some(Action::Void) => result["kind"] = json!("void"),
-                    _ if file.together.contains_key(&row.line) => result["kind"] = json!("transaction"),
-                    _ => {}
-                }
-                result
-            })
-            .collect();
+        let results: Vec<Value> =
+            rows.map(|(i, (row, outcome))| row_json(i + 1, kind(file, row), outcome)).collect();
         let balances: BTreeMap<String, u64> =
             outcome.balances.iter().map(|(account, balance)| (account.to_string(), *balance)).collect();
         json!({"set": outcome.number, "results": results, "balances": balances})
@@ -233,22 +211,26 @@ pub fn to_json(file: &SetFile, outcomes: &[SetOutcome]) -> Value {
     Value::Array(sets.collect())
 }
 
-fn row_json(n: usize, command: &Command, outcome: &Outcome) -> Value {
-    let kind = match command {
-        Command::Transfer(_) => "transfer",
-        Command::Balance(_) => "balance",
-        Command::Fail(_) => "fail",
-        Command::Recover(_) => "recover",
-    };
+fn kind(file: &SetFile, row: &Row) -> &'static str {
+    match (row.command, file.keyed.get(&row.line).map(|keyed| keyed.action)) {
+        (_, Some(Action::Hold { .. })) => "hold",
+        (_, Some(Action::Post)) => "post",
+        (_, Some(Action::Void)) => "void",
+        _ if file.together.contains_key(&row.line) => "transaction",
+        (Command::Transfer(_), _) => "transfer",
+        (Command::Balance(_), _) => "balance",
+        (Command::Fail(_), _) => "fail",
+        (Command::Recover(_), _) => "recover",
+    }
+}
+
+fn row_json(n: usize, kind: &str, outcome: &Outcome) -> Value {
+    let aborted = |reason: &str| json!({"n": n, "kind": kind, "outcome": "aborted", "reason": reason});
     match outcome {
         Outcome::Committed => json!({"n": n, "kind": kind, "outcome": "committed"}),
-        Outcome::Aborted(reason) => {
-            json!({"n": n, "kind": kind, "outcome": "aborted", "reason": reason.name()})
-        }
+        Outcome::Aborted(reason) => aborted(reason.name()),
         Outcome::Balance(balance) => json!({"n": n, "kind": kind, "outcome": "ok", "balance": balance}),
-        Outcome::NotReserved => {
-            json!({"n": n, "kind": kind, "outcome": "aborted", "reason": "not-reserved"})
-        }
+        Outcome::NotReserved => aborted("not-reserved"),
         Outcome::Unknown => json!({"n": n, "kind": kind, "outcome": "unknown"}),
         Outcome::Done => json!({"n": n, "kind": kind}),
     }

@@ -8,21 +8,20 @@
 //! Every field is either understood or an error, because a dropped row would make every later
 //! balance wrong without a hint. The parser repairs unambiguous mistakes, with a warning.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+use std::collections::BTreeSet;
 
 use super::cell::{self, Said, excerpt};
 use super::layout::{DataRow, Layout};
-use super::leaders::{self, LeaderFailures};
 use super::notes::{VIEW, is_note};
-use super::rows::Fault;
-use super::{Command, CoordinatorFailures, KeyedRows, Kind, Note, Row, Set, SetFile, Together, Warnings};
-use super::{coordinator, semicolons, text};
+use super::{Command, Fault, Kind, Mistake, Note, Row, Set, SetFile, Warnings};
+use super::{coordinator, invalid, leaders, semicolons, text};
 use crate::config::Topology;
 use crate::types::{NodeId, Transfer};
 
 /// An error in a file. Its text is one line: `FILE:LINE: what is wrong; what is accepted`.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+// A file name may contain a line break, which must not split the message.
+#[error("{}:{line}: {message}", file.replace(char::is_control, "?"))]
 pub struct ParseError {
     pub file: String,
     /// The line, from 1.
@@ -30,32 +29,24 @@ pub struct ParseError {
     pub message: String,
 }
 
-impl fmt::Display for ParseError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A file name may contain a line break, which must not split the message.
-        let file: String = self.file.chars().map(|c| if c.is_control() { '?' } else { c }).collect();
-        write!(f, "{file}:{}: {}", self.line, self.message)
-    }
-}
-
-impl std::error::Error for ParseError {}
-
 /// Parses a whole file. Servers must belong to `topology`, but accounts need not (see
 /// [`SetFile::unknown_accounts`]).
 pub fn parse(file_name: &str, bytes: &[u8], topology: &Topology) -> Result<SetFile, ParseError> {
-    let fail = |(line, message)| ParseError { file: file_name.to_string(), line, message };
-    let text = text::decode(bytes).map_err(|what| fail((1, what.to_string())))?;
+    let fail =
+        |(line, mistake): Fault| ParseError { file: file_name.into(), line, message: mistake.to_string() };
+    let text = text::decode(bytes).map_err(|mistake| fail((1, mistake)))?;
     if let Some(before) = lone_carriage_return(&text) {
-        let line = before.matches('\n').count() + 1;
-        let what =
-            "a line ends in a lone carriage return, as on old Macs; accepted: LF or CRLF at the end of lines";
-        return Err(fail((line, what.to_string())));
+        let mistake = invalid(
+            "a line ends in a lone carriage return, as on old Macs",
+            "LF or CRLF at the end of lines",
+        );
+        return Err(fail((before.matches('\n').count() + 1, mistake)));
     }
-    let mut sets = Sets::new(topology);
+    let mut sets = Sets { topology: *topology, ..Sets::default() };
     let mut layout = Layout::new(&text, topology);
     while let Some(row) = layout.next_row(&mut sets.warnings).map_err(fail)? {
         sets.check_comments(&row).map_err(fail)?;
-        sets.add_row(&row).map_err(|message| fail((row.line, message)))?;
+        sets.add_row(&row).map_err(|mistake| fail((row.line, mistake)))?;
     }
     sets.finish().map_err(fail)
 }
@@ -70,89 +61,67 @@ fn lone_carriage_return(text: &str) -> Option<&str> {
 
 /// The sets so far. The last one is open: rows without a number, or with the same one, belong to
 /// it.
-struct Sets<'a> {
-    topology: &'a Topology,
-    done: Vec<Set>,
+#[derive(Default)]
+struct Sets {
+    topology: Topology,
+    file: SetFile,
     /// Indexes of the sets without a list of live servers.
     without_list: BTreeSet<usize>,
     /// Lines of the rows that fail a leader.
     leaders: BTreeSet<usize>,
-    coordinator_failures: CoordinatorFailures,
-    together: Together,
-    keyed: KeyedRows,
     warnings: Warnings,
-    comments: BTreeMap<usize, String>,
-    notes: BTreeMap<usize, BTreeSet<Note>>,
     /// [`Row::line`] of the last row.
     last_line: usize,
 }
 
-impl<'a> Sets<'a> {
-    fn new(topology: &'a Topology) -> Sets<'a> {
-        Sets {
-            topology,
-            done: Vec::new(),
-            without_list: BTreeSet::new(),
-            leaders: BTreeSet::new(),
-            coordinator_failures: CoordinatorFailures::new(),
-            together: Together::new(),
-            keyed: KeyedRows::new(),
-            warnings: Warnings::default(),
-            comments: BTreeMap::new(),
-            notes: BTreeMap::new(),
-            last_line: 0,
-        }
-    }
-
+impl Sets {
     /// Refuses a comment that hides the first row of a set, because the set's other rows would join
     /// the previous set.
     fn check_comments(&self, row: &DataRow<'_>) -> Result<(), Fault> {
         let Some((line, number)) = row.commented_out else { return Ok(()) };
-        if !row.field(0).is_empty() || self.done.last().is_some_and(|set| set.number == number) {
+        if !row.field(0).is_empty() || self.file.sets.last().is_some_and(|set| set.number == number) {
             return Ok(());
         }
         let what = format!(
-            "this comment holds the start of set {number}, and line {} has no set number of its own; accepted: a number and a \
-             list of live servers there, or a # before every row of the set",
+            "this comment holds the start of set {number}, and line {} has no set number of its own",
             row.line
         );
-        Err((line, what))
+        let accepted = "a number and a list of live servers there, or a # before every row of the set";
+        Err((line, invalid(what, accepted)))
     }
 
-    fn add_row(&mut self, row: &DataRow<'_>) -> Result<(), String> {
+    fn add_row(&mut self, row: &DataRow<'_>) -> Result<(), Mistake> {
         let number = self.number(row)?;
         // If the file lists no contact servers, a note may stand in their column.
         let has_list = row.field(3).starts_with(['[', '［']);
         let notes = self.read_notes(row, if has_list { 4 } else { 3 })?;
         if row.field(1).is_empty() {
-            return Err(format!("the row has no transaction; {}", cell::COMMANDS));
+            return Err(invalid("the row has no transaction", cell::COMMANDS));
         }
         let rows = self.rows(row)?;
-        let live = cell::servers(row.field(2), "live servers", self.topology)?;
+        let live = cell::servers(row.field(2), "live servers", &self.topology)?;
         let contacts = if has_list { row.field(3) } else { "" };
-        let contacts = cell::servers(contacts, "contact servers", self.topology)?;
+        let contacts = cell::servers(contacts, "contact servers", &self.topology)?;
         self.check_contacts(contacts.as_deref().unwrap_or_default())?;
-        let open = self.done.last().is_some_and(|set| number.is_none_or(|number| number == set.number));
+        let open = self.file.sets.last().is_some_and(|set| number.is_none_or(|number| number == set.number));
         match number {
             _ if open => self.continue_set(row.line, number, live, contacts)?,
             Some(number) => {
                 if live.is_none() {
-                    self.without_list.insert(self.done.len());
+                    self.without_list.insert(self.file.sets.len());
                 }
                 if !row.comment.is_empty() {
-                    self.comments.insert(row.line, row.comment.clone());
+                    self.file.comments.insert(row.line, row.comment.clone());
                 }
                 let (live, contacts) = (live.unwrap_or_default(), contacts.unwrap_or_default());
-                self.done.push(Set { number, line: row.line, live, contacts, rows: Vec::new() });
+                self.file.sets.push(Set { number, line: row.line, live, contacts, rows: Vec::new() });
             }
-            None => {
-                return Err("a row before the first set; accepted: a set number in the first field".into());
-            }
+            None => return Err(invalid("a row before the first set", "a set number in the first field")),
         }
-        let set = self.done.last_mut().expect("a set is open");
+        let set = self.file.sets.last_mut().expect("a set is open");
         set.rows.extend(rows);
         for note in notes {
-            self.notes.entry(set.line).or_default().insert(note);
+            self.file.notes.entry(set.line).or_default().insert(note);
         }
         Ok(())
     }
@@ -164,33 +133,22 @@ impl<'a> Sets<'a> {
         number: Option<u64>,
         live: Option<Vec<NodeId>>,
         contacts: Option<Vec<NodeId>>,
-    ) -> Result<(), String> {
-        let has_list = !self.without_list.contains(&(self.done.len() - 1));
-        let set = self.done.last_mut().expect("a set is open");
-        if let Some(live) = &live
-            && (!has_list || *live != set.live)
-        {
-            return Err(format!(
-                "set {} began with other live servers in line {}; accepted: the same list, an empty field, or another set \
-                 number",
-                set.number, set.line
-            ));
+    ) -> Result<(), Mistake> {
+        let has_list = !self.without_list.contains(&(self.file.sets.len() - 1));
+        let set = self.file.sets.last_mut().expect("a set is open");
+        if live.as_ref().is_some_and(|live| !has_list || *live != set.live) {
+            let what = format!("set {} began with other live servers in line {}", set.number, set.line);
+            return Err(invalid(what, "the same list, an empty field, or another set number"));
         }
         if live.is_some() && number.is_none() {
-            self.warnings.add(Kind::ListWithoutNumber, line, || {
-                format!(
-                    "the row has a list of live servers but no set number, and belongs to set {}",
-                    set.number
-                )
-            });
+            let what = "the row has a list of live servers but no set number, and belongs to set";
+            self.warnings.add(Kind::ListWithoutNumber, line, || format!("{what} {}", set.number));
         }
         match contacts {
             Some(contacts) if set.contacts.is_empty() => set.contacts = contacts,
             Some(contacts) if contacts != set.contacts => {
-                return Err(format!(
-                    "set {} has other contact servers above; accepted: the same list or an empty field",
-                    set.number
-                ));
+                let what = format!("set {} has other contact servers above", set.number);
+                return Err(invalid(what, "the same list or an empty field"));
             }
             _ => {}
         }
@@ -198,32 +156,27 @@ impl<'a> Sets<'a> {
     }
 
     /// Returns the notes from a column on that have an effect.
-    fn read_notes(&mut self, row: &DataRow<'_>, from: usize) -> Result<Vec<Note>, String> {
+    fn read_notes(&mut self, row: &DataRow<'_>, from: usize) -> Result<Vec<Note>, Mistake> {
         let mut notes = Vec::new();
         for note in row.fields_from(from) {
-            if !is_note(note) {
-                return Err(format!(
-                    "unexpected field {}; accepted: set number, transaction, live servers, contact servers, and the notes {} and {VIEW}; a \
-                     remark stands on a line of its own that starts with #, or in a column that the header names",
-                    excerpt(note),
-                    Note::ALL.map(Note::word).join(", ")
-                ));
-            }
             if let Some(known) = Note::parse(note) {
                 notes.push(known);
-                continue;
+            } else if is_note(note) {
+                let why = "is passed over; the prompt and --json show what became of a set";
+                self.warnings.add(Kind::Note, row.line, || format!("the note {} {why}", excerpt(note)));
+            } else {
+                let accepted = format!(
+                    "set number, transaction, live servers, contact servers, and the notes {} and {VIEW}; a remark \
+                     stands on a line of its own that starts with #, or in a column that the header names",
+                    Note::ALL.map(Note::word).join(", ")
+                );
+                return Err(invalid(format!("unexpected field {}", excerpt(note)), accepted));
             }
-            self.warnings.add(Kind::Note, row.line, || {
-                format!(
-                    "the note {} is passed over; the prompt and --json show what became of a set",
-                    excerpt(note)
-                )
-            });
         }
         Ok(notes)
     }
 
-    fn number(&mut self, row: &DataRow<'_>) -> Result<Option<u64>, String> {
+    fn number(&mut self, row: &DataRow<'_>) -> Result<Option<u64>, Mistake> {
         let text = row.field(0);
         if text.is_empty() {
             return Ok(None);
@@ -238,7 +191,7 @@ impl<'a> Sets<'a> {
     }
 
     /// The rows in the cell of a transaction.
-    fn rows(&mut self, row: &DataRow<'_>) -> Result<Vec<Row>, String> {
+    fn rows(&mut self, row: &DataRow<'_>) -> Result<Vec<Row>, Mistake> {
         let texts = semicolons::split(row.field(1));
         if texts.len() > 1 {
             self.warnings.add(Kind::Semicolons, row.line, || {
@@ -253,17 +206,17 @@ impl<'a> Sets<'a> {
         texts.into_iter().map(one).collect()
     }
 
-    fn command(&mut self, text: &str, row: &DataRow<'_>) -> Result<Command, String> {
-        Ok(match cell::transaction(text, self.topology)? {
+    fn command(&mut self, text: &str, row: &DataRow<'_>) -> Result<Command, Mistake> {
+        Ok(match cell::transaction(text, &self.topology)? {
             Said::Command(command) => command,
             Said::Together(transfers) => self.transfers(transfers),
             Said::Keyed(transfers, keyed) => {
-                self.keyed.insert(self.last_line, keyed);
+                self.file.keyed.insert(self.last_line, keyed);
                 self.transfers(transfers)
             }
             Said::CoordinatorFails(transfers) => {
-                coordinator::check(&transfers, self.topology)?;
-                self.coordinator_failures.insert(self.last_line);
+                coordinator::check(&transfers, &self.topology)?;
+                self.file.coordinator_failures.insert(self.last_line);
                 self.transfers(transfers)
             }
             Said::LeaderFails => {
@@ -272,19 +225,15 @@ impl<'a> Sets<'a> {
                 Command::Fail(NodeId(1))
             }
             Said::Negated(account) => {
-                self.warnings.add(Kind::NegatedRead, row.line, || {
-                    format!(
-                        "a spreadsheet made {text} of ({account}), and it is read as that; format the column as text"
-                    )
-                });
+                let advice = "and it is read as that; format the column as text";
+                let warning = || format!("a spreadsheet made {text} of ({account}), {advice}");
+                self.warnings.add(Kind::NegatedRead, row.line, warning);
                 Command::Balance(account)
             }
             Said::Grouped(command) => {
-                self.warnings.add(Kind::GroupedNumber, row.line, || {
-                    format!(
-                        "{text} is read as a transfer with three numbers; if it is one number, write it without commas"
-                    )
-                });
+                let advice = "if it is one number, write it without commas";
+                let warning = || format!("{text} is read as a transfer with three numbers; {advice}");
+                self.warnings.add(Kind::GroupedNumber, row.line, warning);
                 command
             }
         })
@@ -294,60 +243,42 @@ impl<'a> Sets<'a> {
     fn transfers(&mut self, transfers: Vec<Transfer>) -> Command {
         let first = transfers[0];
         if transfers.len() > 1 {
-            self.together.insert(self.last_line, transfers.into());
+            self.file.together.insert(self.last_line, transfers.into());
         }
         Command::Transfer(first)
     }
 
-    fn check_contacts(&self, contacts: &[NodeId]) -> Result<(), String> {
+    fn check_contacts(&self, contacts: &[NodeId]) -> Result<(), Mistake> {
         // The list is sorted and clusters are ranges of numbers, so two servers of one cluster are
         // neighbours.
-        for pair in contacts.windows(2) {
-            if self.topology.roster().shard_of(pair[0]) == self.topology.roster().shard_of(pair[1]) {
-                return Err(format!(
-                    "the contact servers {} and {} are of one cluster; accepted: at most one of each",
-                    pair[0], pair[1]
-                ));
-            }
-        }
-        Ok(())
+        let shard = |server: &NodeId| self.topology.roster().shard_of(*server);
+        let Some([one, other]) = contacts.array_windows().find(|[a, b]| shard(a) == shard(b)) else {
+            return Ok(());
+        };
+        let what = format!("the contact servers {one} and {other} are of one cluster");
+        Err(invalid(what, "at most one of each"))
     }
 
     fn finish(mut self) -> Result<SetFile, Fault> {
-        let Some(first) = self.done.first() else {
-            let example = "accepted: rows such as 1,\"(100, 501, 8)\",\"[S1, S2, S3]\"";
-            return Err((1, format!("no set in this file; {example}")));
+        let Some(first) = self.file.sets.first() else {
+            let example = "rows such as 1,\"(100, 501, 8)\",\"[S1, S2, S3]\"";
+            return Err((1, invalid("no set in this file", example)));
         };
-        if let Some(set) = self.without_list.first().map(|at| &self.done[*at]) {
-            if self.without_list.len() < self.done.len() {
-                let what = "has no list of live servers, though others have one";
-                let list = "accepted: one in the third field, such as \"[S1, S2, n3]\"";
-                return Err((set.line, format!("set {} {what}; {list}", set.number)));
+        if let Some(set) = self.without_list.first().map(|at| &self.file.sets[*at]) {
+            if self.without_list.len() < self.file.sets.len() {
+                let what = format!("set {} has no list of live servers, though others have one", set.number);
+                return Err((set.line, invalid(what, "one in the third field, such as \"[S1, S2, n3]\"")));
             }
             if !self.warnings.has(Kind::NoNumbers) {
                 self.warnings.add(Kind::NoLists, first.line, || {
                     "no set has a list of live servers: all servers are live in each".to_string()
                 });
             }
-            self.done.iter_mut().for_each(|set| set.live = self.topology.roster().servers().collect());
+            self.file.sets.iter_mut().for_each(|set| set.live = self.topology.roster().servers().collect());
         }
-        let mut leader_failures = LeaderFailures::new();
-        if !self.leaders.is_empty() {
-            for set in &mut self.done {
-                leader_failures.extend(leaders::resolve(set, &self.leaders, self.topology));
-            }
+        for set in self.file.sets.iter_mut().filter(|_| !self.leaders.is_empty()) {
+            self.file.leader_failures.extend(leaders::resolve(set, &self.leaders, &self.topology));
         }
-        let warnings = self.warnings.finish();
-        let Sets { done: sets, coordinator_failures, together, keyed, comments, notes, .. } = self;
-        Ok(SetFile {
-            sets,
-            leader_failures,
-            coordinator_failures,
-            together,
-            keyed,
-            warnings,
-            comments,
-            notes,
-        })
+        Ok(SetFile { warnings: self.warnings.finish(), ..self.file })
     }
 }

@@ -4,11 +4,10 @@
 //! and splits transactions and lists without quotes.
 
 use std::borrow::Cow;
-use std::fmt;
 
 use super::cell::excerpt;
 use super::semicolons::begins_row;
-use super::{coordinator, keyed};
+use super::{Fault, Mistake, coordinator, invalid, keyed};
 
 /// Maximum size of a row or of an unfinished quote. A list of 9,000 servers takes a tenth of it.
 pub(super) const ROW_BYTES: usize = 1 << 20;
@@ -27,9 +26,6 @@ pub(super) struct Row<'a> {
     pub text: &'a str,
 }
 
-/// Why a row cannot be split, with its line.
-pub(super) type Fault = (usize, String);
-
 /// Iterates over all rows of a text, including blank ones. It ends at the first error.
 #[derive(Clone)]
 pub(super) struct Rows<'a> {
@@ -43,8 +39,8 @@ impl<'a> Rows<'a> {
         Rows { rest: text, line: 1, separator }
     }
 
-    fn split_next(&mut self) -> Result<Row<'a>, String> {
-        let within = begin_of(self.rest);
+    fn split_next(&mut self) -> Result<Row<'a>, Mistake> {
+        let within = &self.rest[..self.rest.floor_char_boundary(ROW_BYTES)];
         let is_whole = within.len() == self.rest.len();
         let start = within.trim_start_matches(' ');
         let comment = is_comment(start) || start.starts_with("```");
@@ -53,10 +49,9 @@ impl<'a> Rows<'a> {
             let text = &within[..within.find('\n').map_or(within.len(), |at| at + 1)];
             split(text, self.separator).unwrap_or_else(|_| (vec![Cow::Borrowed(text.trim())], text.len()))
         } else {
-            split(within, self.separator).map_err(|open| match open.ends && !is_whole {
-                true => too_long(),
-                false => open.to_string(),
-            })?
+            let explain =
+                |open: Unclosed<'_>| if open.ends && !is_whole { too_long() } else { open.mistake() };
+            split(within, self.separator).map_err(explain)?
         };
         if length == within.len() && !is_whole && !within.ends_with('\n') {
             return Err(too_long());
@@ -77,7 +72,7 @@ impl<'a> Iterator for Rows<'a> {
         if self.rest.is_empty() {
             return None;
         }
-        let row = self.split_next().map_err(|message| (self.line, message));
+        let row = self.split_next().map_err(|mistake| (self.line, mistake));
         if row.is_err() {
             self.rest = "";
         }
@@ -102,17 +97,8 @@ fn unwrapped<'a>(fields: &[Cow<'_, str>], separator: char) -> Option<Vec<Cow<'a,
     (length == whole.len()).then_some(owned)
 }
 
-/// Returns the part of a text that a row may occupy.
-fn begin_of(text: &str) -> &str {
-    let mut end = text.len().min(ROW_BYTES);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    &text[..end]
-}
-
-fn too_long() -> String {
-    format!("a row does not end within {ROW_BYTES} bytes; accepted: shorter rows, with every quote closed")
+fn too_long() -> Mistake {
+    invalid(format!("a row does not end within {ROW_BYTES} bytes"), "shorter rows, with every quote closed")
 }
 
 /// Why a quoted field is malformed.
@@ -122,11 +108,11 @@ struct Unclosed<'a> {
     ends: bool,
 }
 
-impl fmt::Display for Unclosed<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Unclosed<'_> {
+    fn mistake(&self) -> Mistake {
         let what = if self.ends { "has no closing quote" } else { "goes on behind its closing quote" };
         let line = excerpt(self.text.lines().next().unwrap_or(""));
-        write!(f, "the quoted field {line} {what}; accepted: fields such as \"(100, 501, 8)\"")
+        invalid(format!("the quoted field {line} {what}"), "fields such as \"(100, 501, 8)\"")
     }
 }
 

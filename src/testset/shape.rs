@@ -76,11 +76,9 @@ impl Named {
             for text in semicolons::split(row.field(1)) {
                 let commands = match cell::transaction(text, &any) {
                     Ok(Said::Command(command) | Said::Grouped(command)) => vec![command],
-                    Ok(
-                        Said::Together(transfers)
-                        | Said::Keyed(transfers, _)
-                        | Said::CoordinatorFails(transfers),
-                    ) => transfers.into_iter().map(Command::Transfer).collect(),
+                    Ok(Said::Together(all) | Said::Keyed(all, _) | Said::CoordinatorFails(all)) => {
+                        all.into_iter().map(Command::Transfer).collect()
+                    }
                     Ok(Said::Negated(account)) => vec![Command::Balance(account)],
                     Ok(Said::LeaderFails) | Err(_) => continue,
                 };

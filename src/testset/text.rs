@@ -5,22 +5,21 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use super::{Mistake, invalid};
+
 /// Maximum size of a set file in bytes.
 const FILE_BYTES: u64 = 1 << 30;
 
 /// First bytes of other formats that users mistake for set files, with the advice for each. HTML is
 /// recognized in any letter case.
-const NOT_TEXT: &[(&[u8], &str)] = &[
-    (
-        b"PK\x03\x04",
-        "an Excel workbook, or another zip archive; accepted: text, so save the sheet as CSV UTF-8",
-    ),
-    (b"\xD0\xCF\x11\xE0", "an old Excel workbook; accepted: text, so save the sheet as CSV UTF-8"),
-    (b"{\\rtf", "rich text; accepted: plain text, so save it as such"),
-    (b"%PDF", "a PDF document; accepted: text, so copy the rows into a text file"),
-    (b"\x1F\x8B", "a gzip archive; accepted: text, so unpack it first"),
-    (b"<!doctype", "a web page; accepted: text, so download the file itself"),
-    (b"<html", "a web page; accepted: text, so download the file itself"),
+const NOT_TEXT: &[(&[u8], &str, &str)] = &[
+    (b"PK\x03\x04", "an Excel workbook, or another zip archive", "text, so save the sheet as CSV UTF-8"),
+    (b"\xD0\xCF\x11\xE0", "an old Excel workbook", "text, so save the sheet as CSV UTF-8"),
+    (b"{\\rtf", "rich text", "plain text, so save it as such"),
+    (b"%PDF", "a PDF document", "text, so copy the rows into a text file"),
+    (b"\x1F\x8B", "a gzip archive", "text, so unpack it first"),
+    (b"<!doctype", "a web page", "text, so download the file itself"),
+    (b"<html", "a web page", "text, so download the file itself"),
 ];
 
 /// The characters 0x80 to 0x9F of Windows-1252. All others equal Latin-1, whose numbers are those
@@ -54,10 +53,10 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
 /// # Errors
 ///
 /// The file is not text. The message says what it is.
-pub(super) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, &'static str> {
+pub(super) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Mistake> {
     let begins = |start: &[u8]| bytes.get(..start.len()).is_some_and(|b| b.eq_ignore_ascii_case(start));
-    if let Some((_, what)) = NOT_TEXT.iter().find(|(start, _)| begins(start)) {
-        return Err(what);
+    if let Some((_, what, accepted)) = NOT_TEXT.iter().find(|(start, ..)| begins(start)) {
+        return Err(invalid(what, accepted));
     }
     let text = match bytes {
         [0xFF, 0xFE, rest @ ..] => Cow::Owned(utf16(rest, u16::from_le_bytes)),

@@ -1,17 +1,10 @@
 //! Cells with several transfers, which take effect together or not at all.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
-use super::cell::excerpt;
-use super::{Command, cell};
+use super::cell::{excerpt, separated};
+use super::{Command, Mistake, invalid};
 use crate::types::Transfer;
 
-/// The transfers of each row that has several, by the row's line. The row's command is the first of
-/// them, for programs that do not know such rows.
-pub(crate) type Together = BTreeMap<usize, Arc<[Transfer]>>;
-
-const ACCEPTED: &str = "accepted: several transfers such as \"(100, 501, 8) (100, 1501, 3)\"";
+const ACCEPTED: &str = "several transfers such as \"(100, 501, 8) (100, 1501, 3)\"";
 
 /// Splits `(100, 501, 8) (100, 1501, 3)` into the contents of its parentheses. Commas, semicolons
 /// and plus signs may stand between them. Returns `None` for any other text.
@@ -34,34 +27,32 @@ fn split(text: &str) -> Option<Vec<&str>> {
 /// # Errors
 ///
 /// The text is anything else.
-pub fn transfer(text: &str) -> Result<Transfer, String> {
-    let inside = text.trim().trim_start_matches('(').trim_end_matches(')');
-    let parts: Vec<&str> = inside.split([',', ';']).map(str::trim).collect();
-    match cell::command(&parts)? {
+pub fn transfer(text: &str) -> Result<Transfer, Mistake> {
+    match separated(text.trim().trim_start_matches('(').trim_end_matches(')'))? {
         Some(Command::Transfer(transfer)) => Ok(transfer),
-        _ => Err("a transfer is FROM,TO,AMOUNT, as in 100,501,8".into()),
+        _ => Err(Mistake::NoTransfer),
     }
 }
 
 /// Parses a cell with several transfers. Returns `None` for a cell with anything else.
-pub(crate) fn parse(text: &str) -> Option<Result<Vec<Transfer>, String>> {
+pub(crate) fn parse(text: &str) -> Option<Result<Vec<Transfer>, Mistake>> {
     let Some(groups) = split(text) else {
         let inside = text.strip_prefix('(')?.strip_suffix(')')?;
-        let refused = format!("{} has more than transfers; {ACCEPTED}", excerpt(text));
-        return inside.contains(')').then_some(Err(refused));
+        let refused = || Err(invalid(format!("{} has more than transfers", excerpt(text)), ACCEPTED));
+        return inside.contains(')').then(refused);
     };
     let most = Transfer::MAX_PER_TRANSACTION;
     if groups.len() > most {
-        return Some(Err(format!("{} transfers in one cell; accepted: at most {most}", groups.len())));
+        return Some(Err(invalid(
+            format!("{} transfers in one cell", groups.len()),
+            format!("at most {most}"),
+        )));
     }
-    let transfer = |inside: &&str| {
-        let parts: Vec<&str> = inside.split([',', ';']).map(str::trim).collect();
-        match cell::command(&parts)? {
-            Some(Command::Transfer(transfer)) => Ok(transfer),
-            _ => {
-                let other = excerpt(&format!("({inside})"));
-                Err(format!("{other} stands beside other transactions; {ACCEPTED}"))
-            }
+    let transfer = |inside: &&str| match separated(inside)? {
+        Some(Command::Transfer(transfer)) => Ok(transfer),
+        _ => {
+            let other = excerpt(&format!("({inside})"));
+            Err(invalid(format!("{other} stands beside other transactions"), ACCEPTED))
         }
     };
     Some(groups.iter().map(transfer).collect())

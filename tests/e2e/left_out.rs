@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use shardpaxosbank::config::{Settings, Topology};
 use shardpaxosbank::internal::commands::cluster::{Cluster, DataDir, Fleet};
-use shardpaxosbank::internal::commands::report::{RowOutcome, ServerState};
+use shardpaxosbank::internal::commands::report::{Change, RowOutcome, ServerState};
 use shardpaxosbank::internal::commands::runner::{Options, Runner};
 use shardpaxosbank::testset::parse;
 use shardpaxosbank::types::NodeId;
@@ -108,26 +108,25 @@ fn a_server_whose_directory_is_damaged_rejoins_with_an_empty_one() {
     let bank = Kept::new();
     bank.damage_identity();
     let mut runner = bank.runner();
-    let state = |runner: &Runner| {
-        runner.servers.states().into_iter().find(|(server, _)| *server == S4).expect("S4").1
-    };
-    let sets = parse("sets.csv", bank.text.as_bytes(), &SMALL).expect("a sound file").sets;
+    let state = |runner: &Runner| runner.servers.state(S4);
+    let file = parse("sets.csv", bank.text.as_bytes(), &SMALL).expect("a sound file");
+    let sets = &file.sets;
     assert_eq!(runner.servers.changes(&sets[0].live), [], "no set can bring S4 up");
-    runner.run_set(&sets[0]).expect("it runs without S4");
+    runner.run_set_of(&file, &sets[0]).expect("it runs without S4");
     assert_eq!(state(&runner), ServerState::Crashed);
-    assert!(runner.restart(S4).is_err(), "its directory is as damaged as before");
-    let old = runner.rejoin(S4).expect("it starts on an empty directory");
+    assert!(runner.change(S4, Change::Restart).is_err(), "its directory is as damaged as before");
+    let old = runner.change(S4, Change::Rejoin).expect("it starts on an empty directory");
     assert_eq!((old, state(&runner)), (Some(bank.kept.join("old/S4-1")), ServerState::Live));
     assert_eq!(names(&bank.kept), ["S1", "S2", "S3", "S4", "S5", "S6", "old"]);
-    assert!(runner.rejoin(S4).is_err(), "it runs");
+    assert!(runner.change(S4, Change::Rejoin).is_err(), "it runs");
 
     // S4 votes once the others have readmitted it, which takes both of them. After that, the
     // cluster can spare another server.
     let mut without_s5 = sets[0].clone();
     without_s5.live.retain(|server| *server != NodeId(5));
     eventually("S4 and S6 are a majority", || {
-        runner.run_set(&sets[0]).expect("it runs with all");
-        let report = runner.run_set(&without_s5).expect("it runs");
+        runner.run_set_of(&file, &sets[0]).expect("it runs with all");
+        let report = runner.run_set_of(&file, &without_s5).expect("it runs");
         report.results.iter().all(|row| row.outcome == RowOutcome::Committed).then_some(())
     });
     drop(runner);

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
-use shardpaxosbank::config::{Settings, Timeouts, Topology};
-use shardpaxosbank::internal::commands::cluster::{Cluster, DataDir, Fleet};
+use shardpaxosbank::config::{Settings, Topology};
+use shardpaxosbank::internal::commands::cluster::{Changed, Cluster, DataDir, Fleet};
 use shardpaxosbank::internal::commands::exit::CommandError;
-use shardpaxosbank::internal::commands::report::{Refusal, Role, RowOutcome, ServerState, SetReport};
+use shardpaxosbank::internal::commands::report::{Change, Refusal, Role, RowOutcome, ServerState, SetReport};
 use shardpaxosbank::internal::commands::runner::{Options, Runner};
 use shardpaxosbank::internal::connections::Context;
 use shardpaxosbank::internal::connections::order::{Order, Report};
 use shardpaxosbank::internal::connections::status::Status;
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
 use shardpaxosbank::testset::model::{Model, Outcome};
-use shardpaxosbank::testset::{Set, parse};
+use shardpaxosbank::testset::{Set, SetFile, parse};
 use shardpaxosbank::types::{AccountId, NodeId, ShardId};
 
 use crate::common::eventually;
@@ -66,11 +66,11 @@ impl Shared {
     }
 
     fn crash(&self, server: NodeId) {
-        self.cluster.lock().crash(server).expect("a crash succeeds");
+        self.cluster.lock().change(server, Change::Crash).expect("a crash succeeds");
     }
 
     fn restart(&self, server: NodeId) {
-        self.cluster.lock().restart(server).unwrap_or_else(|e| panic!("{e}"));
+        self.cluster.lock().change(server, Change::Restart).unwrap_or_else(|e| panic!("{e}"));
     }
 
     fn up(&self, shard: ShardId) -> Vec<NodeId> {
@@ -114,10 +114,6 @@ impl Fleet for Shared {
         &self.context
     }
 
-    fn timeouts(&self) -> Timeouts {
-        Timeouts::default()
-    }
-
     fn state(&self, server: NodeId) -> ServerState {
         self.cluster.lock().state(server)
     }
@@ -140,20 +136,8 @@ impl Fleet for Shared {
         })
     }
 
-    fn crash(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.cluster.lock().crash(server)
-    }
-
-    fn restart(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.cluster.lock().restart(server)
-    }
-
-    fn fail(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.cluster.lock().fail(server)
-    }
-
-    fn recover(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.cluster.lock().recover(server)
+    fn change(&mut self, server: NodeId, change: Change) -> Changed {
+        self.cluster.lock().change(server, change)
     }
 }
 
@@ -202,7 +186,7 @@ fn a_minority_crashes_while_rows_run() {
     let mut runner = shared.runner(4);
     let mut model = Model::new(TOPOLOGY);
     let first = random_set(1, 20);
-    assert_as_model(&mut model, &first, runner.run_set(&first));
+    assert_as_model(&mut model, &first, runner.run_set_of(&SetFile::default(), &first));
 
     let elections = runner.servers.views().len();
     let set = random_set(2, 4000);
@@ -223,7 +207,7 @@ fn a_minority_crashes_while_rows_run() {
     };
     let thread = std::thread::Builder::new().name("saboteur".into()).spawn(work).expect("a thread");
     *shared.saboteur.lock() = Some(thread);
-    assert_as_model(&mut model, &set, runner.run_set(&set));
+    assert_as_model(&mut model, &set, runner.run_set_of(&SetFile::default(), &set));
     assert_balances(&model, &mut runner);
     shared.assert_digests_agree();
     // The crashes happened while rows ran, and leaders were among the crashed servers.
@@ -243,7 +227,7 @@ fn all_nine_crash_and_restart_from_disk() {
     let mut model = Model::new(TOPOLOGY);
     for round in 0..2 {
         let set = random_set(10 + round, 300);
-        assert_as_model(&mut model, &set, runner.run_set(&set));
+        assert_as_model(&mut model, &set, runner.run_set_of(&SetFile::default(), &set));
         let before: Vec<Status> = TOPOLOGY.roster().servers().map(|s| shared.status(s)).collect();
         for server in TOPOLOGY.roster().servers() {
             shared.crash(server);
@@ -252,7 +236,7 @@ fn all_nine_crash_and_restart_from_disk() {
         let none = runner.servers.balances([account]).unwrap_or_else(|e| panic!("{e:?}"));
         assert!(none[&account].values().all(Option::is_none), "a crashed server shows a balance: {none:?}");
         for server in TOPOLOGY.roster().servers() {
-            runner.restart(server).unwrap_or_else(|e| panic!("{e:?}"));
+            runner.change(server, Change::Restart).unwrap_or_else(|e| panic!("{e:?}"));
         }
         assert_balances(&model, &mut runner);
         shared.assert_digests_agree();
@@ -268,7 +252,7 @@ fn all_nine_crash_and_restart_from_disk() {
         }
     }
     let set = random_set(20, 300);
-    assert_as_model(&mut model, &set, runner.run_set(&set));
+    assert_as_model(&mut model, &set, runner.run_set_of(&SetFile::default(), &set));
 }
 
 /// A server crashes between two sets, and the next set needs it. It restarts and catches up.
@@ -278,18 +262,18 @@ fn crashed_servers_restart_at_the_start_of_a_set() {
     let mut runner = shared.runner(64);
     let mut model = Model::new(TOPOLOGY);
     let mut set = random_set(30, 100);
-    assert_as_model(&mut model, &set, runner.run_set(&set));
+    assert_as_model(&mut model, &set, runner.run_set_of(&SetFile::default(), &set));
     for server in [1, 5, 9].map(NodeId) {
-        runner.crash(server).unwrap_or_else(|e| panic!("{e:?}"));
+        runner.change(server, Change::Crash).unwrap_or_else(|e| panic!("{e:?}"));
     }
     set = random_set(31, 100);
     set.live.retain(|s| ![1, 5, 9].map(NodeId).contains(s));
-    assert_as_model(&mut model, &set, runner.run_set(&set));
-    let states: Vec<ServerState> = runner.servers.states().into_iter().map(|(_, state)| state).collect();
+    assert_as_model(&mut model, &set, runner.run_set_of(&SetFile::default(), &set));
+    let states: Vec<ServerState> = TOPOLOGY.roster().servers().map(|s| runner.servers.state(s)).collect();
     let (live, crashed) = (ServerState::Live, ServerState::Crashed);
     assert_eq!(states, [crashed, live, live, live, crashed, live, live, live, crashed]);
     set = random_set(32, 100);
-    assert_as_model(&mut model, &set, runner.run_set(&set));
+    assert_as_model(&mut model, &set, runner.run_set_of(&SetFile::default(), &set));
     assert_balances(&model, &mut runner);
     shared.assert_digests_agree();
 

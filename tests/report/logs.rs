@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use shardpaxosbank::config::Topology;
+use shardpaxosbank::internal::commands::exit::CommandError;
 use shardpaxosbank::internal::commands::report::logs::{self, ClusterLog, Replica};
 use shardpaxosbank::internal::commands::report::tables::Rows;
 use shardpaxosbank::internal::commands::report::{Log, LogLine, Scope, ServerState};
@@ -49,8 +50,11 @@ fn clusters_stand_side_by_side_with_the_share_of_each_server() {
     let first = [line(3, 1, 2), line(5, 1, 1001), line(7, 2, 3), line(7, 2, 4)];
     let failed = Replica { state: ServerState::Failed, ..live(2, log(&first[..2], &[])) };
     let one = [live(1, log(&first[1..], &[(1, 4)])), failed, live(3, log(&first, &[]))];
-    let silent =
-        |server, state| Replica { server: NodeId(server), state, log: Err(format!("S{server}: why")) };
+    let silent = |server, state| Replica {
+        server: NodeId(server),
+        state,
+        log: Err(CommandError::failure(format!("S{server}: why"))),
+    };
     let other = [
         live(4, log(&[line(2, 1, 1001)], &[])),
         silent(5, ServerState::Crashed),

@@ -86,7 +86,7 @@ fn performance(results: &[RowReport]) -> Performance {
     results.iter().for_each(|row| performance.count(row));
     // The coordinator records the latencies as it gets the replies.
     results.iter().filter_map(|row| row.latency).for_each(|latency| performance.latency.record(latency));
-    performance.set_span(Duration::from_millis(12));
+    performance.span = Duration::from_millis(12);
     performance.syncs = 40;
     performance.peak_in_flight = 5;
     performance.held_back.record(us(77));
@@ -203,17 +203,17 @@ fn transfers_are_counted_by_outcome_and_scope() {
     assert_eq!((performance.cross.aborted, performance.cross.unknown), (1, 1));
     assert_eq!(performance.latency.summary().count, 4);
     assert_eq!(performance.intra.latency.summary().count, 1, "a read is no transfer");
-    assert_eq!(performance.throughput_tps, 1.0 / 0.012, "aborts are no throughput");
+    assert_eq!(performance.throughput(), 1.0 / 0.012, "aborts are no throughput");
 
     let mut run = performance.clone();
     run.merge(&performance);
     assert_eq!((run.committed, run.aborted_total(), run.unknown, run.syncs), (2, 4, 2, 80));
     assert_eq!((run.latency.summary().count, run.cross.aborted, run.peak_in_flight), (8, 2, 5));
-    assert_eq!(run.throughput_tps, performance.throughput_tps);
+    assert_eq!(run.throughput(), performance.throughput());
 
     run.resolve(&Resolved { scope: Some(Scope::CrossShard), ..report().resolved.remove(0) });
     assert_eq!((run.committed, run.unknown, run.cross.committed, run.cross.unknown), (3, 1, 1, 1));
-    assert_eq!(run.throughput_tps, 3.0 / 0.024);
+    assert_eq!(run.throughput(), 3.0 / 0.024);
 }
 
 // ---- JSON --------------------------------------------------------------------------------------

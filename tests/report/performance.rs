@@ -33,7 +33,7 @@ fn committed(latencies: &[u64]) -> Performance {
         let transfer = transfer(1, if n % 2 == 0 { 2 } else { 1001 }, 1);
         run.count(&row(n, Command::Transfer(transfer), RowOutcome::Committed, *latency));
     }
-    run.set_span(us(latencies.iter().sum()));
+    run.span = us(latencies.iter().sum());
     run
 }
 
@@ -158,7 +158,7 @@ proptest! {
     ) {
         let mut run = committed(&latencies);
         (run.committed, run.intra.committed, run.unknown) = (commits, commits, 1);
-        run.set_span(us(commits / 5 + 1));
+        run.span = us(commits / 5 + 1);
         run.failovers = vec![failover(1234); failovers];
         let busy = |n| {
             let mut row = ServerRow { disk_full: n == 2, ..server(n, ServerState::Live) };

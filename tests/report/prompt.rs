@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use proptest::prelude::*;
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::commands::report::prompt::{Change, Language, PromptCommand};
+use shardpaxosbank::internal::commands::report::Change;
+use shardpaxosbank::internal::commands::report::prompt::{Language, PromptCommand};
 use shardpaxosbank::internal::commands::report::tables::Rows;
 use shardpaxosbank::types::{AccountId, NodeId};
 
@@ -16,7 +17,7 @@ fn language() -> Language {
 }
 
 fn parse(line: &str) -> Result<Option<PromptCommand>, String> {
-    language().parse(line)
+    language().parse(line).map_err(|e| e.to_string())
 }
 
 fn accounts(numbers: &[u64]) -> Vec<AccountId> {
@@ -272,7 +273,7 @@ fn only_commands_that_work_are_offered() {
         assert!(elsewhere.parse(&format!("help {name}")).is_err());
         assert_eq!(elsewhere.completions(name).1, Vec::<String>::new());
         assert_eq!(elsewhere.hint(name), None);
-        assert!(elsewhere.parse(name).expect_err(name).starts_with(&format!("{name}: the")));
+        assert!(elsewhere.parse(name).expect_err(name).to_string().starts_with(&format!("{name}: the")));
     }
     assert_eq!(elsewhere.parse("fail S1"), Ok(Some(change(Change::Fail, &[1]))));
 }

@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 use shardpaxosbank::config::Topology;
+use shardpaxosbank::internal::commands::exit::CommandError;
 use shardpaxosbank::internal::commands::report::ServerState;
 use shardpaxosbank::internal::commands::report::total::{Holding, ShardMoney, Total};
 use shardpaxosbank::internal::protocol::bank::command::{self, Range};
@@ -23,9 +24,9 @@ fn apply(bank: &mut Bank, encode: impl FnOnce(&mut Vec<u8>)) {
 }
 
 /// Two shards with a leader each, whose servers answer like this.
-fn total(answers: [Vec<Result<Money, String>>; 2]) -> Total {
+fn total(answers: [Vec<Result<Money, CommandError>>; 2]) -> Total {
     let mut numbers = 1..;
-    let mut shard = |(shard, answers): (ShardId, Vec<Result<Money, String>>)| {
+    let mut shard = |(shard, answers): (ShardId, Vec<Result<Money, CommandError>>)| {
         let holding = |(money, n)| Holding { server: NodeId(n), state: ServerState::Live, money };
         ShardMoney {
             shard,
@@ -40,7 +41,7 @@ fn total(answers: [Vec<Result<Money, String>>; 2]) -> Total {
     }
 }
 
-fn after(slot: u64, total: u128) -> Result<Money, String> {
+fn after(slot: u64, total: u128) -> Result<Money, CommandError> {
     Ok(Money { applied: Slot(slot), total, ..Money::default() })
 }
 
@@ -81,8 +82,10 @@ fn stale_servers_are_marked_and_do_not_count() {
     let id = TxnId { session: Session::new(ShardId(1), 1), seq: 1 };
     let paid = Money { applied: Slot(9), total: 93, reserved: 4, committed: vec![id], ..Money::default() };
     let waiting = Money { applied: Slot(5), total: 100, in_doubt: vec![(id, 7)], ..Money::default() };
-    let mut total =
-        total([vec![after(8, 100), Ok(paid)], vec![Ok(waiting), Err("gone".into()), Err("S5: why".into())]]);
+    let mut total = total([
+        vec![after(8, 100), Ok(paid)],
+        vec![Ok(waiting), Err(CommandError::failure("gone")), Err(CommandError::failure("S5: why"))],
+    ]);
     total.shards[1].servers[1].state = ServerState::Crashed;
     assert_text(
         &total.text(),
@@ -116,7 +119,7 @@ fn money_counts_as_lost_only_if_nothing_else_explains_it() {
     let mut leaderless = short.clone();
     leaderless.shards[1].has_leader = false;
     let mut silent = leaderless.clone();
-    silent.shards[1].servers[0].money = Err("gone".into());
+    silent.shards[1].servers[0].money = Err(CommandError::failure("gone"));
     for (total, start) in [
         (busy, "The total is not known now: the clusters cannot be added up while transfers flow"),
         (leaderless, "The total is not known now: without a leader, the servers of C2"),

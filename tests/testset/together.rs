@@ -53,5 +53,5 @@ fn the_command_line_takes_transfers_with_or_without_parentheses() {
     for text in ["100,501,8", "(100, 501, 8)", " 100 ; 501;8 "] {
         assert_eq!(testset::transfer(text), Ok(t(100, 501, 8)), "{text}");
     }
-    assert!(testset::transfer("100,501").is_err_and(|why| why.contains("FROM,TO,AMOUNT")));
+    assert!(testset::transfer("100,501").is_err_and(|why| why.to_string().contains("FROM,TO,AMOUNT")));
 }

@@ -20,8 +20,9 @@ use serde::{Deserialize, Serialize};
 use crate::commands::backup::copy::{Backup, Source};
 use crate::commands::backup::target::fill;
 use crate::commands::cluster::server_dir;
-use crate::commands::exit::{CommandError, Exit};
+use crate::commands::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::commands::inspect::servers;
+use crate::commands::report::layout::joined;
 use crate::config::{Topology, limits};
 use crate::print;
 use crate::protocol::bank::{self, Bank, ImageError, Incoming};
@@ -67,61 +68,40 @@ struct Manifest {
 }
 
 impl Content {
-    fn crc(&self) -> Result<u32, CommandError> {
-        Ok(crc32c::crc32c(&serde_json::to_vec(self).map_err(CommandError::failure)?))
+    fn crc(&self) -> u32 {
+        crc32c::crc32c(&serde_json::to_vec(self).expect("the content has only numbers, texts and lists"))
     }
-}
-
-/// The result of a command.
-struct Done {
-    text: String,
-    /// The gaps in the copy.
-    left_out: Vec<String>,
 }
 
 /// `bank backup`: copies a bank to a new directory. `dirs` are the servers' directories, or contain
 /// them. A copy that lacks decided slots is written only with `salvage`, and is still a failure.
-pub fn backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Exit {
-    let found: Result<Vec<_>, CommandError> = dirs.iter().map(|dir| servers(dir)).collect();
-    match found {
-        Ok(dirs) => finish(write_backup(&dirs.concat(), to, salvage)),
-        Err(e) => e.report(),
-    }
+pub fn backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, CommandError> {
+    let dirs: Vec<_> = dirs.iter().map(|dir| servers(dir)).collect::<Result<_, _>>()?;
+    Ok(write_backup(&dirs.concat(), to, salvage).unwrap_or_else(|e| e.report_plain()))
 }
 
 /// `bank restore`: creates directories for all servers of the bank whose copy is in `from`.
-pub fn restore(from: &Path, to: &Path, cluster_id: Option<u128>) -> Exit {
+pub fn restore(from: &Path, to: &Path, cluster_id: Option<u128>) -> Result<Exit, CommandError> {
     let manifest = from.join(MANIFEST);
-    if let Err(e) = File::open(&manifest) {
-        return CommandError::usage(format!("{}: cannot be read: {e}", manifest.display())).report();
+    File::open(&manifest).or_usage(cannot_be("read", &manifest))?;
+    Ok(write_servers(from, to, cluster_id.unwrap_or_else(rand::random)).unwrap_or_else(|e| e.report_plain()))
+}
+
+/// Prints what was done. It is a failure if the copy has gaps.
+fn finish(text: &str, left_out: &[String]) -> Exit {
+    print::remark(text.trim_end());
+    if left_out.is_empty() {
+        return Exit::Success;
     }
-    finish(write_servers(from, to, cluster_id.unwrap_or_else(rand::random)))
+    print::note(left_out.join("\n"));
+    print::note("the copy is incomplete: it may lack transfers that were acknowledged to clients");
+    Exit::Failure
 }
 
-fn finish(done: Result<Done, CommandError>) -> Exit {
-    match done {
-        Ok(Done { text, left_out }) => {
-            print::remark(text.trim_end());
-            if left_out.is_empty() {
-                return Exit::Success;
-            }
-            print::note(left_out.join("\n"));
-            print::note("the copy is incomplete: it may lack transfers that were acknowledged to clients");
-            Exit::Failure
-        }
-        Err(CommandError { exit, message }) => {
-            print::note(message);
-            exit
-        }
-    }
-}
-
-fn not_written(path: &Path, e: &io::Error) -> CommandError {
-    CommandError::failure(format!("{}: cannot be written: {e}", path.display()))
-}
-
-fn not_read(path: &Path, e: &io::Error) -> CommandError {
-    CommandError::failure(format!("{}: cannot be read: {e}", path.display()))
+/// Writes a new file, and syncs it.
+fn create(path: &Path, write: impl FnOnce(&File) -> io::Result<()>) -> Result<(), CommandError> {
+    let written = File::create_new(path).and_then(|file| write(&file).and_then(|()| file.sync_all()));
+    written.or_failure(cannot_be("written", path))
 }
 
 /// The error for a file of a copy with wrong content.
@@ -138,7 +118,7 @@ pub(super) fn sources(dirs: &[PathBuf]) -> Vec<Source<impl Fn() -> Overlay>> {
     dirs.iter().map(source).collect()
 }
 
-fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Done, CommandError> {
+fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, CommandError> {
     let Backup { cluster_id, topology, banks, left_out, faults } = copy::read(&sources(dirs))?;
     faults.iter().for_each(|fault| print::note(format_args!("warning: {fault}")));
     if !left_out.is_empty() && !salvage {
@@ -148,50 +128,34 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Done, Comm
             left_out.join("\n")
         )));
     }
-    fill(to, |to| {
+    let text = fill(to, |to| {
         let mut shards = Vec::new();
         let mut text = String::new();
         for (shard, bank) in topology.roster().shards().zip(&banks) {
             let mut image = bank.image(limits::PIECE_BYTES);
             let SnapshotInfo { slot, digest, bytes, .. } = image.info();
             let name = format!("shard-{}.image", shard.0);
-            let path = to.join(&name);
-            let written = File::create_new(&path).and_then(|mut file| {
-                (0..image.info().pieces()).try_for_each(|_| file.write_all(&image.next_piece()))?;
-                file.sync_all()
-            });
-            written.map_err(|e| not_written(&path, &e))?;
-            text += &format!(
-                "{shard}: slot {slot}, digest {digest:016x}, {bytes} bytes, {} units\n",
-                bank.total()
-            );
-            let digest = format!("{digest:016x}");
+            let mut pieces = 0..image.info().pieces();
+            create(&to.join(&name), |mut file| pieces.try_for_each(|_| file.write_all(&image.next_piece())))?;
+            let (digest, units) = (format!("{digest:016x}"), bank.total());
+            text += &format!("{shard}: slot {slot}, digest {digest}, {bytes} bytes, {units} units\n");
             shards.push(ShardFile { shard: shard.0, slot: slot.0, digest, bytes, file: name });
         }
         let cluster_id = format!("{cluster_id:032x}");
         let content = Content { format: FORMAT, cluster_id, topology, shards, left_out: left_out.clone() };
-        let manifest = Manifest { crc32c: content.crc()?, content };
-        let path = to.join(MANIFEST);
-        let written = File::create_new(&path).and_then(|mut file| {
-            serde_json::to_writer_pretty(&mut file, &manifest)?;
-            file.write_all(b"\n")?;
-            file.sync_all()
-        });
-        written.map_err(|e| not_written(&path, &e))?;
-        Ok(Done { text, left_out })
-    })
+        let manifest = Manifest { crc32c: content.crc(), content };
+        create(&to.join(MANIFEST), |mut file| {
+            writeln!(file, "{}", serde_json::to_string_pretty(&manifest)?)
+        })?;
+        Ok(text)
+    })?;
+    Ok(finish(&text, &left_out))
 }
 
 /// Reads a copy and verifies its checksums and digests (P4). Returns what it lacks, too.
 fn read_backup(from: &Path) -> Result<(Topology, Vec<Bank>, Vec<String>), CommandError> {
     let path = from.join(MANIFEST);
-    let text = fs::read(&path).map_err(|e| match e.kind() {
-        io::ErrorKind::NotFound => {
-            let what = format!("no copy of a bank: it has no {MANIFEST}; `bank backup` makes copies");
-            CommandError::usage(what).about(from.display())
-        }
-        _ => not_read(&path, &e),
-    })?;
+    let text = fs::read(&path).or_failure(cannot_be("read", &path))?;
     let Manifest { crc32c, content } = serde_json::from_slice(&text)
         .map_err(|e| unusable(&path, format_args!("damaged, or no copy of a bank: {e}")))?;
     let format = content.format;
@@ -203,7 +167,7 @@ fn read_backup(from: &Path) -> Result<(Topology, Vec<Bank>, Vec<String>), Comman
             env!("CARGO_PKG_VERSION")
         )));
     }
-    if content.crc()? != crc32c {
+    if content.crc() != crc32c {
         return Err(unusable(&path, "damaged: bad checksum"));
     }
     let topology = content.topology;
@@ -217,7 +181,7 @@ fn read_backup(from: &Path) -> Result<(Topology, Vec<Bank>, Vec<String>), Comman
         let wrong = |what: String| unusable(&path, what);
         let digest = u64::from_str_radix(&digest, 16).map_err(|e| wrong(format!("digest: {e}")))?;
         let cut = SnapshotInfo { slot: Slot(slot), digest, bytes, piece_bytes: limits::PIECE_BYTES };
-        let content = fs::read(&path).map_err(|e| not_read(&path, &e))?;
+        let content = fs::read(&path).or_failure(cannot_be("read", &path))?;
         if content.len() as u64 != bytes {
             return Err(wrong(format!("{} bytes long instead of {bytes}", content.len())));
         }
@@ -231,12 +195,12 @@ fn read_backup(from: &Path) -> Result<(Topology, Vec<Bank>, Vec<String>), Comman
     Ok((topology, banks, content.left_out))
 }
 
-fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Done, CommandError> {
+fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Exit, CommandError> {
     let (topology, mut banks, left_out) = read_backup(from)?;
     let copied: Vec<(Slot, u64)> = banks.iter().map(|bank| (bank.applied(), bank.digest())).collect();
     // The clock only has to advance between two restores of the same copy.
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    bank::begin_anew(&mut banks, seconds).map_err(|e| CommandError::failure(e).about(from.display()))?;
+    bank::begin_anew(&mut banks, seconds).or_failure(from.display())?;
     let text = fill(to, |to| {
         for (shard, bank) in topology.roster().shards().zip(&banks) {
             for server in topology.roster().servers_of(shard) {
@@ -262,16 +226,13 @@ fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Done, Comma
                     return Err(CommandError::failure(message));
                 }
             }
-            let servers: Vec<String> = topology.roster().servers_of(shard).map(|s| s.to_string()).collect();
-            text += &format!(
-                "{shard}: slot {slot}, digest {before:016x}, with new session numbers {:016x}, equal at {}\n",
-                bank.digest(),
-                servers.join(", ")
-            );
+            let (now, servers) = (bank.digest(), joined(topology.roster().servers_of(shard)));
+            let digests = format!("digest {before:016x}, with new session numbers {now:016x}");
+            text += &format!("{shard}: slot {slot}, {digests}, equal at {servers}\n");
         }
         Ok(text)
     })?;
-    Ok(Done { text: format!("{text}cluster id {cluster_id:032x}\n"), left_out })
+    Ok(finish(&format!("{text}cluster id {cluster_id:032x}"), &left_out))
 }
 
 /// The error for a file in a server's directory. `what` begins with its name.

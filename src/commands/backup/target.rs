@@ -7,7 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use super::MANIFEST;
-use crate::commands::exit::CommandError;
+use crate::commands::exit::{CommandError, ResultExt, cannot_be};
 
 /// Ends the name of a directory that is being filled.
 const PARTIAL: &str = ".partial";
@@ -22,8 +22,6 @@ pub(super) fn fill<T>(
     to: &Path,
     fill: impl FnOnce(&Path) -> Result<T, CommandError>,
 ) -> Result<T, CommandError> {
-    let named =
-        |path: &Path, what: &str, e: io::Error| CommandError::failure(e).about(what).about(path.display());
     let exists = to.is_dir();
     let partial = if exists {
         to.join(PARTIAL)
@@ -39,17 +37,17 @@ pub(super) fn fill<T>(
         return Err(CommandError::failure(message).about(partial.display()));
     }
     let is_used = || names(to).map(|names| names.iter().any(|name| name != Path::new(LOST_AND_FOUND)));
-    if to.is_file() || exists && is_used().map_err(|e| named(to, "cannot be read", e))? {
+    if to.is_file() || exists && is_used().or_failure(cannot_be("read", to))? {
         return Err(CommandError::failure("already there; name a new or empty directory").about(to.display()));
     }
     let parent = partial.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let made = fs::create_dir_all(parent).and_then(|()| DirBuilder::new().mode(0o700).create(&partial));
-    made.map_err(|e| named(&partial, "cannot be made", e))?;
+    made.or_failure(cannot_be("made", &partial))?;
     let done = fill(&partial).and_then(|done| {
-        seal(&partial).map_err(|e| named(&partial, "cannot be synced", e))?;
+        seal(&partial).or_failure(cannot_be("synced", &partial))?;
         let moved = if exists { move_up(&partial, to) } else { fs::rename(&partial, to) };
-        moved.map_err(|e| named(to, "cannot be renamed", e))?;
-        sync(parent).map_err(|e| named(parent, "cannot be synced", e))?;
+        moved.or_failure(cannot_be("renamed", to))?;
+        sync(parent).or_failure(cannot_be("synced", parent))?;
         Ok(done)
     });
     if done.is_err() {

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::{Blank, open_log, server_dir};
+use super::{Blank, open_log, server_dir, unusable};
 use crate::commands::capacity::check_space;
-use crate::commands::exit::CommandError;
+use crate::commands::exit::{CommandError, ResultExt};
 use crate::commands::side_by_side::side_by_side;
 use crate::config::Topology;
 use crate::storage::{
@@ -37,13 +37,12 @@ pub(super) fn open_logs(topology: Topology, data: &Path) -> Result<Found, Comman
     let (mut missing, mut empty, mut excluded) = (None, Vec::new(), BTreeMap::new());
     for server in topology.roster().servers() {
         let dir = server_dir(data, server);
-        let named = |e: StorageError| CommandError::usage(format!("{}/{e}", dir.display()));
         if !dir.exists() {
             missing = missing.or(Some(server));
             continue;
         }
         let disk = FileDisk::open(&dir).map_err(CommandError::usage)?;
-        if !holds_log(&disk).map_err(|e| CommandError::usage(e).about(dir.display()))? {
+        if !holds_log(&disk).or_usage(dir.display())? {
             empty.push(server);
             continue;
         }
@@ -54,7 +53,7 @@ pub(super) fn open_logs(topology: Topology, data: &Path) -> Result<Found, Comman
                 excluded.insert(server, format!("{}: there is a log in it, but no identity", dir.display()));
             }
             Err(e @ StorageError::Damaged { .. }) => _ = excluded.insert(server, damaged(&dir, &e)),
-            Err(e) => return Err(named(e)),
+            Err(e) => return Err(unusable(&dir, e)),
         }
     }
     let Some((there, Identity { cluster_id, .. })) = identities.first() else {
@@ -80,7 +79,7 @@ pub(super) fn open_logs(topology: Topology, data: &Path) -> Result<Found, Comman
         match Wal::open(disk, Expected { cluster_id: Some(*cluster_id), topology, server }) {
             Ok(log) => Ok((server, Ok(log))),
             Err(e @ StorageError::Damaged { .. }) => Ok((server, Err(damaged(&dir, &e)))),
-            Err(e) => Err(CommandError::usage(format!("{}/{e}", dir.display()))),
+            Err(e) => Err(unusable(&dir, e)),
         }
     };
     let mut logs = BTreeMap::new();
@@ -111,17 +110,12 @@ fn damaged(dir: &Path, e: &StorageError) -> String {
 
 fn check_majorities(topology: &Topology, excluded: &BTreeMap<NodeId, String>) -> Result<(), CommandError> {
     for shard in topology.roster().shards() {
-        let why: Vec<&str> = topology
-            .roster()
-            .servers_of(shard)
-            .filter_map(|server| excluded.get(&server))
-            .map(String::as_str)
-            .collect();
+        let servers = topology.roster().servers_of(shard);
+        let why: Vec<&str> = servers.filter_map(|server| Some(excluded.get(&server)?.as_str())).collect();
         if topology.roster().cluster_size() - why.len() < topology.roster().majority() {
-            let why = why.join("; ");
-            return Err(CommandError::usage(format!(
-                "{why}; without that {shard} has no majority; keep it for inspection"
-            )));
+            let what =
+                format!("{}; without that {shard} has no majority; keep it for inspection", why.join("; "));
+            return Err(CommandError::usage(what));
         }
     }
     Ok(())
@@ -134,19 +128,17 @@ const OLD: &str = "old";
 /// Moves a server's directory away if it holds a log. Returns the new path.
 pub(super) fn set_aside(data: &Path, server: NodeId) -> Result<Option<PathBuf>, CommandError> {
     let dir = &server_dir(data, server);
-    let named = |e: std::io::Error| CommandError::usage(e).about(dir.display());
     if !dir.exists() {
         return Ok(None);
     }
     // Taking the lock ensures that no server uses the directory.
     let disk = FileDisk::open(dir).map_err(CommandError::usage)?;
-    if !holds_log(&disk).map_err(named)? {
+    if !holds_log(&disk).or_usage(dir.display())? {
         return Ok(None);
     }
     let mut numbered = (1..).map(|n| data.join(OLD).join(format!("{server}-{n}")));
     let aside = numbered.find(|path| !path.exists()).expect("some number is free");
-    std::fs::create_dir_all(data.join(OLD)).and_then(|()| std::fs::rename(dir, &aside)).map_err(|e| {
-        CommandError::usage(format!("{}: cannot be moved to {}: {e}", dir.display(), aside.display()))
-    })?;
+    let moved = std::fs::create_dir_all(data.join(OLD)).and_then(|()| std::fs::rename(dir, &aside));
+    moved.or_usage(format_args!("{}: cannot be moved to {}", dir.display(), aside.display()))?;
     Ok(Some(aside))
 }

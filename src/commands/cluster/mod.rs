@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -21,10 +21,10 @@ use tempfile::TempDir;
 
 use crate::commands::capacity::{affordable, check_descriptors, check_memory, witness_reach};
 use crate::commands::cores;
-use crate::commands::exit::CommandError;
-use crate::commands::report::ServerState;
+use crate::commands::exit::{CommandError, ResultExt, cannot_be};
+use crate::commands::report::{Change, ServerState};
 use crate::config::rules::HIGHEST_LEVEL;
-use crate::config::{Limits, Settings, Timeouts, Topology, limits};
+use crate::config::{Limits, Settings, Topology, limits};
 use crate::connections::clock::Clock;
 use crate::connections::order::{Order, Report};
 use crate::connections::status::Status;
@@ -33,48 +33,49 @@ use crate::net::{Address, listen};
 use crate::protocol::drive::{self, ServerConfig};
 use crate::server::http::{self, Http, Pages};
 use crate::server::node::{self, Control, Setup, poll_and_waker};
-use crate::storage::{Expected, FileDisk, Identity, Retention, SharedDisk, StorageError, Wal, is_formatted};
+use crate::storage::{
+    Expected, FileDisk, Identity, Recovered, Retention, SharedDisk, StorageError, Wal, is_formatted,
+};
 use crate::trace::{Place, Recorder, What};
 use crate::types::{NodeId, Origin};
 
 mod directories;
 mod processes;
 
-use directories::{Found, open_logs, set_aside};
+use directories::{Found, Log, open_logs, set_aside};
 pub(crate) use processes::Processes;
 
+/// This machine, with a port that the system chooses.
+const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 /// Longer than any catch-up takes. A server that takes longer is reported as an error.
 const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The result of a change: the new path of the server's old directory, if [`Change::Rejoin`] has
+/// set one aside.
+pub type Changed = Result<Option<PathBuf>, CommandError>;
 
 /// The servers of a bank as a runner sees them: threads of this process, or processes elsewhere.
 pub trait Fleet {
     fn context(&self) -> &Context;
-    fn timeouts(&self) -> Timeouts;
     fn state(&self, server: NodeId) -> ServerState;
     /// Gives one order and waits for its report.
     fn ask(&mut self, server: NodeId, order: Order) -> Result<Report, CommandError>;
-    /// Ends the server's thread and drops its memory. Only its disk stays.
-    fn crash(&mut self, server: NodeId) -> Result<(), CommandError>;
-    /// Starts a crashed server from its directory alone.
-    fn restart(&mut self, server: NodeId) -> Result<(), CommandError>;
-    /// Starts a crashed server on an empty directory. It votes once the others have readmitted it
-    /// (S3). Returns the new path of the old directory if it held a log.
-    fn rejoin(&mut self, server: NodeId) -> Result<Option<PathBuf>, CommandError> {
-        Err(CommandError::failure(format!(
-            "{server} is a process of its own; start it where it runs, with bank node --rejoin"
-        )))
+    /// Like [`Fleet::ask`], but returns `None` if the server turns out to be down.
+    fn ask_unless_down(&mut self, server: NodeId, order: Order) -> Result<Option<Report>, CommandError> {
+        match self.ask(server, order) {
+            Err(e) if self.state(server) == ServerState::Crashed => {
+                log::warn!("{e}; it counts as down");
+                Ok(None)
+            }
+            report => report.map(Some),
+        }
     }
-    /// Whether the servers are threads of this process, and end with it.
-    fn are_threads(&self) -> bool {
-        false
-    }
+    /// Changes the state of a server.
+    fn change(&mut self, server: NodeId, change: Change) -> Changed;
     /// Whether the server was left out because it cannot start from its directory.
     fn is_excluded(&self, _server: NodeId) -> bool {
         false
     }
-
-    fn fail(&mut self, server: NodeId) -> Result<(), CommandError>;
-    fn recover(&mut self, server: NodeId) -> Result<(), CommandError>;
 
     /// Pauses or resumes the recovery of transactions in doubt (T4). Servers in other processes
     /// never pause.
@@ -91,6 +92,14 @@ pub trait Fleet {
     }
 }
 
+/// The error for a report that is not the one which an order asked for.
+pub(crate) fn unexpected(server: NodeId, report: Report) -> CommandError {
+    match report {
+        Report::Failed(why) => CommandError::failure(why),
+        _ => CommandError::failure(format!("{server} answered another question")),
+    }
+}
+
 /// The parent of the servers' directories.
 pub enum DataDir {
     /// Removed when the servers are dropped.
@@ -100,10 +109,11 @@ pub enum DataDir {
 
 impl DataDir {
     pub fn temporary() -> Result<DataDir, CommandError> {
-        tempfile::Builder::new().prefix("bank-").tempdir().map(DataDir::Temporary).map_err(|e| {
-            let place = std::env::temp_dir();
-            CommandError::usage(format!("cannot create a temporary directory in {}: {e}", place.display()))
-        })
+        let dir = tempfile::Builder::new().prefix("bank-").tempdir().map(DataDir::Temporary);
+        dir.or_usage(format_args!(
+            "cannot create a temporary directory in {}",
+            std::env::temp_dir().display()
+        ))
     }
 
     pub fn path(&self) -> &Path {
@@ -121,25 +131,27 @@ pub(super) fn server_dir(data: &Path, server: NodeId) -> PathBuf {
 /// Removes the servers' directories in `data`, and nothing else, for `--fresh`.
 pub(crate) fn remove_server_dirs(data: &Path) -> Result<(), CommandError> {
     let entries = match std::fs::read_dir(data) {
-        Ok(entries) => entries,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(e) => return Err(CommandError::usage(format!("{}: cannot be read: {e}", data.display()))),
+        entries => entries.or_usage(cannot_be("read", data))?,
     };
     // Takes all locks before removing anything. If one server is running, all files stay.
     let mut disks = Vec::new();
-    for entry in entries.flatten() {
-        let name = entry.file_name();
-        let digits = name.to_str().and_then(|n| n.strip_prefix('S')).unwrap_or("");
-        if digits.parse::<u16>().is_ok() && entry.path().is_dir() {
-            disks.push(FileDisk::open(entry.path()).map_err(CommandError::usage)?);
-        }
+    for dir in entries.flatten().map(|entry| entry.path()).filter(|dir| is_server_dir(dir)) {
+        disks.push(FileDisk::open(dir).map_err(CommandError::usage)?);
     }
-    for disk in disks {
-        let path = disk.dir();
-        std::fs::remove_dir_all(path)
-            .map_err(|e| CommandError::usage(format!("{}: cannot be removed: {e}", path.display())))?;
-    }
-    Ok(())
+    let remove = |dir: &Path| std::fs::remove_dir_all(dir).or_usage(cannot_be("removed", dir));
+    disks.iter().try_for_each(|disk| remove(disk.dir()))
+}
+
+/// Whether this is a directory with the name of a server.
+pub(super) fn is_server_dir(dir: &Path) -> bool {
+    let number = dir.file_name().and_then(|name| name.to_str()?.strip_prefix('S'));
+    number.is_some_and(|number| number.parse::<u16>().is_ok()) && dir.is_dir()
+}
+
+/// The error for a server's directory. That of the storage begins with the name of a file in it.
+fn unusable(dir: &Path, e: StorageError) -> CommandError {
+    CommandError::usage(format!("{}/{e}", dir.display()))
 }
 
 /// What to do with a directory that holds no server yet.
@@ -158,15 +170,15 @@ pub(crate) fn open_log(
     topology: Topology,
     cluster_id: Option<u128>,
     blank: Blank,
-) -> Result<(Wal<FileDisk>, crate::storage::Recovered), CommandError> {
-    let named = |e: StorageError| CommandError::usage(format!("{}/{e}", dir.display()));
+) -> Result<(Wal<FileDisk>, Recovered), CommandError> {
+    let named = |e| unusable(dir, e);
     if blank == Blank::Refuse && !dir.exists() {
         // A refused start must not create anything.
         return Err(named(StorageError::NotFormatted));
     }
     let disk = FileDisk::open(dir).map_err(CommandError::usage)?;
     if let Blank::Format(cluster_id, origin) = blank
-        && !is_formatted(&disk).map_err(|e| CommandError::usage(format!("{}: {e}", dir.display())))?
+        && !is_formatted(&disk).or_usage(dir.display())?
     {
         let identity = Identity { cluster_id, topology, server, incarnation: rand::random(), origin };
         format_log(disk.clone(), identity).map_err(named)?;
@@ -192,6 +204,21 @@ struct Running {
     control: Sender<Control>,
     waker: Arc<Waker>,
     thread: JoinHandle<Option<io::Result<()>>>,
+}
+
+impl Running {
+    /// Sends a message to the server's loop, unless that has ended.
+    fn tell(&self, message: Control) {
+        let _ = self.control.send(message);
+        let _ = self.waker.wake();
+    }
+
+    fn stop(self) {
+        self.tell(Control::Stop);
+        if self.thread.join().is_err() {
+            log::error!("a server's thread has panicked; see its message above");
+        }
+    }
 }
 
 /// The servers of a bank as threads of this process.
@@ -225,75 +252,48 @@ impl Cluster {
                 "{server} is left out; `restart {server} --rejoin` at the prompt starts it on an empty directory"
             );
         }
-        let mut listeners = BTreeMap::new();
-        let mut addresses = BTreeMap::new();
+        let (mut listeners, mut servers) = (BTreeMap::new(), BTreeMap::new());
         for server in topology.roster().servers() {
-            let (listener, address) =
-                listen(SocketAddr::from(([127, 0, 0, 1], 0))).map_err(CommandError::usage)?;
+            let (listener, address) = listen(ANY_PORT).map_err(CommandError::usage)?;
+            let status = Arc::new(Mutex::new(Status::new(server)));
             listeners.insert(server, listener);
-            addresses.insert(server, address);
+            servers.insert(server, Server { address, state: ServerState::Crashed, status, running: None });
         }
-        let endpoints = addresses.iter().map(|(id, address)| (*id, Endpoints::from(Address::from(*address))));
-        let (timeouts, endpoints) = (settings.timeouts, endpoints.collect());
-        let context = Context { cluster_id, topology, timeouts, addresses: endpoints };
-        let servers = addresses
-            .into_iter()
-            .map(|(id, address)| {
-                let status = Arc::new(Mutex::new(Status::new(id)));
-                (id, Server { address, state: ServerState::Crashed, status, running: None })
-            })
-            .collect();
+        let addresses =
+            servers.iter().map(|(id, s)| (*id, Endpoints::from(Address::from(s.address)))).collect();
+        let context = Context { cluster_id, topology, timeouts: settings.timeouts, addresses };
         let excluded = excluded.into_keys().collect();
-        let (clock, recorder) = (Clock::start(), Recorder::default());
-        let console = None;
+        let (clock, recorder, console) = (Clock::start(), Recorder::default(), None);
         let mut cluster = Cluster { context, settings, data, servers, excluded, clock, recorder, console };
-        for (server, (wal, recovered)) in logs {
+        for (server, log) in logs {
             let listener = listeners.remove(&server).expect("every server has one");
-            cluster.spawn(server, listener, wal, recovered)?;
+            cluster.spawn(server, listener, log)?;
         }
         Ok(cluster)
     }
 
-    fn spawn(
-        &mut self,
-        server: NodeId,
-        listener: TcpListener,
-        wal: Wal<FileDisk>,
-        recovered: crate::storage::Recovered,
-    ) -> Result<(), CommandError> {
+    fn spawn(&mut self, server: NodeId, listener: TcpListener, log: Log) -> Result<(), CommandError> {
         let (control, orders) = unbounded();
-        let (poll, waker) =
-            poll_and_waker().map_err(|e| CommandError::usage(format!("{server}: no event loop: {e}")))?;
+        let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
         let status = self.servers[&server].status.clone();
         *status.lock() = Status::new(server);
-        let setup = prepare(
-            server,
-            self.context.clone(),
-            self.settings,
-            self.clock,
-            (wal, recovered),
-            EventLoop {
-                poll,
-                waker: waker.clone(),
-                listeners: vec![(listener, Audience::Anybody)],
-                control: orders,
-                status,
-                // The console asks the servers like an operator. They listen on this machine only,
-                // whose users could move money as well.
-                admin: true,
-                reach: witness_reach(&self.context.topology),
-            },
-        )?;
+        let listeners = vec![(listener, Audience::Anybody)];
+        // The console asks the servers like an operator. They listen on this machine only, whose
+        // users could move money as well.
+        let (admin, reach) = (true, witness_reach(&self.context.topology));
+        let event_loop =
+            EventLoop { poll, waker: waker.clone(), listeners, control: orders, status, admin, reach };
+        let setup = prepare(server, self.context.clone(), self.settings, self.clock, log, event_loop)?;
         // Usually the first server of each cluster leads. This assigns the first servers to
         // different cores.
         let topology = &self.context.topology;
         let within = server.index() % topology.roster().cluster_size();
         let recorder = self.recorder.clone();
         let turn = self.settings.pinned.then(|| topology.roster().shard_of(server).index() + within);
+        let run = move || node::run_recorded(setup, Some(recorder));
         let thread =
-            cores::spawn(&server.to_string(), turn, move || node::run_recorded(setup, Some(recorder)))
-                .map_err(|e| CommandError::usage(format!("{server}: no thread: {e}")))?;
-        let slot = self.servers.get_mut(&server).expect("the topology names every server");
+            cores::spawn(&server.to_string(), turn, run).or_usage(format_args!("{server}: no thread"))?;
+        let slot = self.server_mut(server);
         slot.state = ServerState::Live;
         slot.running = Some(Running { control, waker, thread });
         self.recorder.add_one(self.recorder.now(), Place::Server(server), What::Up);
@@ -301,30 +301,31 @@ impl Cluster {
         Ok(())
     }
 
+    fn server_mut(&mut self, server: NodeId) -> &mut Server {
+        self.servers.get_mut(&server).expect("the topology names every server")
+    }
+
     fn start_again(&mut self, server: NodeId, blank: Blank) -> Result<(), CommandError> {
-        let named = |e: io::Error| CommandError::usage(e).about(server);
         let dir = server_dir(self.data.path(), server);
-        let id = Some(self.context.cluster_id);
-        let (wal, recovered) = open_log(&dir, server, self.context.topology, id, blank)?;
-        let (listener, _) = listen(self.servers[&server].address).map_err(named)?;
-        self.spawn(server, listener, wal, recovered)
+        let log = open_log(&dir, server, self.context.topology, Some(self.context.cluster_id), blank)?;
+        let (listener, _) = listen(self.servers[&server].address).or_usage(server)?;
+        self.spawn(server, listener, log)
     }
 
-    fn expect_stopped(&self, server: NodeId) -> Result<(), CommandError> {
-        match self.servers[&server].running {
-            Some(_) => Err(CommandError::failure(format!("{server} is running; crash it first"))),
-            None => Ok(()),
+    /// Gives an order that brings a running server into `state`.
+    fn switch(&mut self, server: NodeId, order: Order, state: ServerState) -> Result<(), CommandError> {
+        self.ask(server, order)?;
+        self.server_mut(server).state = state;
+        Ok(())
+    }
+
+    fn crash(&mut self, server: NodeId) {
+        self.server_mut(server).state = ServerState::Crashed;
+        if let Some(running) = self.server_mut(server).running.take() {
+            running.stop();
+            self.recorder.add_one(self.recorder.now(), Place::Server(server), What::Down);
+            log::info!("{server} has crashed");
         }
-    }
-
-    /// Sends an order, and returns the channel for its report.
-    fn give(&self, server: NodeId, order: Order) -> Result<Receiver<Report>, CommandError> {
-        let running = self.servers[&server].running.as_ref();
-        let running = running.ok_or_else(|| CommandError::failure(format!("{server} has crashed")))?;
-        let (reply, report) = bounded(1);
-        running.control.send(Control::Order(order, reply)).map_err(|_| self.why_stopped(server))?;
-        running.waker.wake().map_err(|e| CommandError::failure(format!("{server} cannot be woken: {e}")))?;
-        Ok(report)
     }
 
     fn why_stopped(&self, server: NodeId) -> CommandError {
@@ -353,7 +354,7 @@ pub fn prepare<D: SharedDisk>(
     context: Context,
     settings: Settings,
     clock: Clock,
-    (mut wal, recovered): (Wal<D>, crate::storage::Recovered),
+    (mut wal, recovered): (Wal<D>, Recovered),
     event_loop: EventLoop,
 ) -> Result<Setup<D>, CommandError> {
     if let Some(torn) = &recovered.torn {
@@ -374,16 +375,14 @@ pub fn prepare<D: SharedDisk>(
             loss.hidden.max(loss.votes.keys().next_back().copied().unwrap_or_default()).max(loss.known)
         ),
     }
-    let named = |e: StorageError| CommandError::usage(e).about(server);
-    let now = clock.now();
     let Settings { timeouts, keep, locks, highest_level, .. } = settings;
     let snapshot_bytes = keep.snapshot_bytes();
     let (keys, key_ms) = (keep.keys as usize, keep.key_ms());
     let limits = Limits { snapshot_bytes, keys, key_ms, highest_level, locks, ..Limits::default() };
     let config = ServerConfig { server, topology: context.topology, timeouts, limits };
-    let shard = drive::restore(config, now, rand::random(), &mut wal, recovered).map_err(named)?;
+    let shard = drive::restore(config, clock.now(), rand::random(), &mut wal, recovered).or_usage(server)?;
     let retention = Retention { audit_bytes: keep.audit_bytes(), audit_age: keep.audit_age() };
-    let wal = wal.with_retention(retention).map_err(|e| CommandError::usage(e).about(server))?;
+    let wal = wal.with_retention(retention).or_usage(server)?;
     let EventLoop { poll, waker, listeners, control, status, admin, reach } = event_loop;
     let shard = drive::watch(shard, rand::random(), &wal, reach);
     Ok(Setup { context, shard, wal, clock, poll, waker, listeners, settings, control, status, admin })
@@ -398,54 +397,47 @@ impl Fleet for Cluster {
         Some(&self.recorder)
     }
 
-    fn timeouts(&self) -> Timeouts {
-        self.settings.timeouts
-    }
-
     fn state(&self, server: NodeId) -> ServerState {
         self.servers[&server].state
     }
 
     fn ask(&mut self, server: NodeId, order: Order) -> Result<Report, CommandError> {
-        match self.give(server, order)?.recv_timeout(PATIENCE) {
+        let running = self.servers[&server].running.as_ref();
+        let running = running.ok_or_else(|| CommandError::failure(format!("{server} has crashed")))?;
+        let (reply, report) = bounded(1);
+        // A loop that has ended drops the order, and so closes the channel for the report.
+        running.tell(Control::Order(order, reply));
+        match report.recv_timeout(PATIENCE) {
             Ok(report) => Ok(report),
             Err(RecvTimeoutError::Timeout) => Err(CommandError::failure(format!("{server} does not answer"))),
             Err(RecvTimeoutError::Disconnected) => Err(self.why_stopped(server)),
         }
     }
 
-    fn crash(&mut self, server: NodeId) -> Result<(), CommandError> {
-        let slot = self.servers.get_mut(&server).expect("the topology names every server");
-        if let Some(running) = slot.running.take() {
-            stop(running);
-            self.recorder.add_one(self.recorder.now(), Place::Server(server), What::Down);
-            log::info!("{server} has crashed");
+    fn change(&mut self, server: NodeId, change: Change) -> Changed {
+        use ServerState::{Crashed, Failed, Live};
+        match (change, self.state(server)) {
+            (Change::Fail, Failed | Crashed) | (Change::Recover, Live) => {}
+            (Change::Fail, Live) => self.switch(server, Order::Fail, Failed)?,
+            (Change::Recover, Failed) => self.switch(server, Order::Recover, Live)?,
+            (Change::Crash, _) => self.crash(server),
+            (Change::Recover | Change::Restart, Crashed) => self.start_again(server, Blank::Refuse)?,
+            (Change::Rejoin, Crashed) => {
+                let aside = set_aside(self.data.path(), server)?;
+                self.start_again(server, Blank::Format(self.context.cluster_id, Origin::Replacement))?;
+                return Ok(aside);
+            }
+            (Change::Restart | Change::Rejoin, Live | Failed) => {
+                return Err(CommandError::failure(format!("{server} is running; crash it first")));
+            }
         }
-        slot.state = ServerState::Crashed;
-        Ok(())
-    }
-
-    fn restart(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.expect_stopped(server)?;
-        self.start_again(server, Blank::Refuse)
-    }
-
-    fn rejoin(&mut self, server: NodeId) -> Result<Option<PathBuf>, CommandError> {
-        self.expect_stopped(server)?;
-        let aside = set_aside(self.data.path(), server)?;
-        self.start_again(server, Blank::Format(self.context.cluster_id, Origin::Replacement))?;
-        Ok(aside)
-    }
-
-    fn are_threads(&self) -> bool {
-        true
+        Ok(None)
     }
 
     fn pause_recovery(&mut self, is_paused: bool) {
         for running in self.servers.values().filter_map(|server| server.running.as_ref()) {
-            // This fails only if the server has stopped, which the next order reports.
-            let _ = running.control.send(Control::PauseRecovery(is_paused));
-            let _ = running.waker.wake();
+            // If the server has stopped, the next order reports that.
+            running.tell(Control::PauseRecovery(is_paused));
         }
     }
 
@@ -453,8 +445,7 @@ impl Fleet for Cluster {
         if self.console.is_none() {
             let (_, first) = self.servers.first_key_value().expect("a bank has servers");
             let pages = Pages::new(first.status.clone(), self.context.clone(), self.clock);
-            let http = http::serve(SocketAddr::from(([127, 0, 0, 1], 0)), pages);
-            self.console = Some(http.map_err(CommandError::failure)?);
+            self.console = Some(http::serve(ANY_PORT, pages).map_err(CommandError::failure)?);
         }
         let address = self.console.as_ref().map(Http::address).expect("it was just opened");
         Ok(format!("http://{address}/"))
@@ -463,44 +454,11 @@ impl Fleet for Cluster {
     fn is_excluded(&self, server: NodeId) -> bool {
         self.excluded.contains(&server)
     }
-
-    fn fail(&mut self, server: NodeId) -> Result<(), CommandError> {
-        if self.state(server) == ServerState::Live {
-            self.ask(server, Order::Fail)?;
-            self.servers.get_mut(&server).expect("its state was just read").state = ServerState::Failed;
-        }
-        Ok(())
-    }
-
-    fn recover(&mut self, server: NodeId) -> Result<(), CommandError> {
-        match self.state(server) {
-            ServerState::Live => Ok(()),
-            ServerState::Crashed => self.restart(server),
-            ServerState::Failed => {
-                self.ask(server, Order::Recover)?;
-                self.servers.get_mut(&server).expect("its state was just read").state = ServerState::Live;
-                Ok(())
-            }
-        }
-    }
-}
-
-fn stop(running: Running) {
-    // This fails only if the loop has ended by itself.
-    let _ = running.control.send(Control::Stop);
-    let _ = running.waker.wake();
-    if running.thread.join().is_err() {
-        log::error!("a server's thread has panicked; see its message above");
-    }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for server in self.servers.values_mut() {
-            if let Some(running) = server.running.take() {
-                stop(running);
-            }
-        }
+        self.servers.values_mut().filter_map(|server| server.running.take()).for_each(Running::stop);
     }
 }
 

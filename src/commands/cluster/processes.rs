@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::client::config_file::ClusterConfig;
-use crate::commands::cluster::Fleet;
+use crate::commands::cluster::{Changed, Fleet};
 use crate::commands::exit::CommandError;
-use crate::commands::report::ServerState;
-use crate::config::Timeouts;
+use crate::commands::report::{Change, ServerState};
 use crate::connections::Context;
 use crate::connections::admin::{self, AskError};
 use crate::connections::order::{Order, Report};
@@ -17,40 +15,35 @@ use crate::types::{NodeId, Slot};
 /// A process that cannot be reached counts as crashed until a later set finds it up again. Whether
 /// its cluster can work without it shows in the outcomes.
 pub(crate) struct Processes {
-    config: ClusterConfig,
+    context: Context,
     states: BTreeMap<NodeId, ServerState>,
 }
 
 impl Processes {
+    fn new(context: &Context) -> Processes {
+        let states = context.roster().servers().map(|server| (server, ServerState::Crashed)).collect();
+        Processes { context: context.clone(), states }
+    }
+
     /// Contacts all servers, so that each is known to be up or down, and recovers those that an
     /// earlier run left disconnected. Fails if a server refuses because of another bank, another
     /// topology, or forbidden orders.
-    pub(crate) fn connect(config: ClusterConfig) -> Result<Processes, CommandError> {
-        let servers: Vec<NodeId> = config.context.roster().servers().collect();
-        let mut fleet = Processes { config, states: BTreeMap::new() };
-        for server in servers {
-            fleet.states.insert(server, ServerState::Crashed);
-            fleet.recover(server)?;
+    pub(crate) fn connect(context: &Context) -> Result<Processes, CommandError> {
+        let mut fleet = Processes::new(context);
+        for server in context.roster().servers() {
+            fleet.change(server, Change::Recover)?;
         }
         Ok(fleet)
     }
 
     /// Contacts all servers and leaves them as they are. Fails like [`Processes::connect`].
-    pub(crate) fn attach(config: ClusterConfig) -> Result<Processes, CommandError> {
-        let servers: Vec<NodeId> = config.context.roster().servers().collect();
-        let mut fleet = Processes { config, states: BTreeMap::new() };
-        for server in servers {
-            let state = match fleet.ask(server, Order::Status) {
-                Ok(Report::Status(status)) if status.failed => ServerState::Failed,
-                Ok(_) => {
-                    fleet.check_rights(server)?;
-                    ServerState::Live
-                }
-                Err(e) if fleet.state(server) == ServerState::Crashed => {
-                    log::warn!("{e}; it counts as down");
-                    ServerState::Crashed
-                }
-                Err(e) => return Err(e),
+    pub(crate) fn attach(context: &Context) -> Result<Processes, CommandError> {
+        let mut fleet = Processes::new(context);
+        for server in context.roster().servers() {
+            let state = match fleet.ask_unless_down(server, Order::Status)? {
+                Some(Report::Status(status)) if status.failed => ServerState::Failed,
+                Some(_) => fleet.check_rights(server).map(|()| ServerState::Live)?,
+                None => ServerState::Crashed,
             };
             fleet.states.insert(server, state);
         }
@@ -60,7 +53,7 @@ impl Processes {
     /// Fails if the user of a secured bank may not give orders. Without this, the user would only
     /// learn that transfers abort.
     fn check_rights(&mut self, server: NodeId) -> Result<(), CommandError> {
-        if self.config.context.security().is_none() {
+        if self.context.security().is_none() {
             return Ok(());
         }
         match self.ask(server, Order::AwaitApplied(Slot(0)))? {
@@ -68,26 +61,11 @@ impl Processes {
             _ => Ok(()),
         }
     }
-
-    /// Gives an order that brings a server into `state`. A server that is down is skipped.
-    fn change(&mut self, server: NodeId, order: Order, state: ServerState) -> Result<(), CommandError> {
-        match self.ask(server, order) {
-            Ok(Report::Failed(why)) => return Err(CommandError::failure(why)),
-            Ok(_) => _ = self.states.insert(server, state),
-            Err(e) if self.state(server) == ServerState::Crashed => log::warn!("{e}; it counts as down"),
-            Err(e) => return Err(e),
-        }
-        Ok(())
-    }
 }
 
 impl Fleet for Processes {
     fn context(&self) -> &Context {
-        &self.config.context
-    }
-
-    fn timeouts(&self) -> Timeouts {
-        self.config.settings.timeouts
+        &self.context
     }
 
     fn state(&self, server: NodeId) -> ServerState {
@@ -95,7 +73,7 @@ impl Fleet for Processes {
     }
 
     fn ask(&mut self, server: NodeId, order: Order) -> Result<Report, CommandError> {
-        admin::ask(&self.config.context, server, &order).map_err(|e| {
+        admin::ask(&self.context, server, &order).map_err(|e| {
             let away = matches!(e, AskError::Unreachable(_));
             self.states.insert(server, if away { ServerState::Crashed } else { ServerState::Live });
             CommandError::failure(e)
@@ -103,27 +81,28 @@ impl Fleet for Processes {
     }
 
     fn console(&mut self) -> Result<String, CommandError> {
-        let servers = self.config.context.roster().servers();
+        let servers = self.context.roster().servers();
         let mut live = servers.filter(|server| self.states[server] != ServerState::Crashed);
-        let page = live.find_map(|server| self.config.context.console(server));
-        let none =
-            || CommandError::failure("no server that is up has an `admin` address in the configuration");
-        page.ok_or_else(none)
+        let page = live.find_map(|server| self.context.console(server));
+        let none = "no server that is up has an `admin` address in the configuration";
+        page.ok_or_else(|| CommandError::failure(none))
     }
 
-    fn crash(&mut self, server: NodeId) -> Result<(), CommandError> {
-        Err(CommandError::failure(format!("{server} is a process of its own; kill it where it runs")))
-    }
-
-    fn restart(&mut self, server: NodeId) -> Result<(), CommandError> {
-        Err(CommandError::failure(format!("{server} is a process of its own; start it where it runs")))
-    }
-
-    fn fail(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.change(server, Order::Fail, ServerState::Failed)
-    }
-
-    fn recover(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.change(server, Order::Recover, ServerState::Live)
+    fn change(&mut self, server: NodeId, change: Change) -> Changed {
+        let refuse =
+            |advice| Err(CommandError::failure(format!("{server} is a process of its own; {advice}")));
+        let (order, state) = match change {
+            Change::Fail => (Order::Fail, ServerState::Failed),
+            Change::Recover => (Order::Recover, ServerState::Live),
+            Change::Crash => return refuse("kill it where it runs"),
+            Change::Restart => return refuse("start it where it runs"),
+            Change::Rejoin => return refuse("start it where it runs, with bank node --rejoin"),
+        };
+        match self.ask_unless_down(server, order)? {
+            Some(Report::Failed(why)) => return Err(CommandError::failure(why)),
+            Some(_) => _ = self.states.insert(server, state),
+            None => {}
+        }
+        Ok(None)
     }
 }

@@ -1,12 +1,8 @@
 //! The commands of the prompt that fail, recover, crash and restart servers.
 
-use std::path::PathBuf;
-
-use crate::commands::cluster::Fleet;
 use crate::commands::exit::CommandError;
 use crate::commands::report::layout::{fold, stack};
-use crate::commands::report::prompt::Change;
-use crate::commands::report::{ServerState, tables};
+use crate::commands::report::{Change, ServerState, tables};
 use crate::commands::runner::Runner;
 use crate::connections::order::{Order, Report};
 use crate::server::health::list;
@@ -20,27 +16,20 @@ pub(crate) fn apply(runner: &mut Runner, change: Change, servers: &[NodeId]) -> 
     for &server in servers {
         if is_needless(runner, change, server)? { unchanged.push(server) } else { wanted.push(server) }
     }
-    let is_up = !matches!(change, Change::Fail | Change::Crash);
-    let results: Vec<_> = runner.change(&wanted, is_up, |fleet| {
-        Ok(wanted.iter().map(|server| carry_out(fleet, change, *server)).collect())
-    })?;
+    let results = runner.change_all(&wanted, change)?;
     let (mut changed, mut notes) = (Vec::new(), Vec::new());
     for (server, result) in wanted.into_iter().zip(results) {
         match result {
             Err(e) => notes.push(format!("error: {e}")),
             Ok(_) if change != Change::Crash && runner.servers.state(server) == ServerState::Crashed => {
-                let remedy = if runner.servers.are_threads() {
-                    "`restart` starts it"
-                } else {
-                    "start it where it runs"
-                };
+                let has_threads = runner.servers.are_threads();
+                let remedy = if has_threads { "`restart` starts it" } else { "start it where it runs" };
                 notes.push(format!("error: {server} is not running; {remedy}"));
             }
             Ok(kept) => {
                 changed.push(server);
-                notes.extend(
-                    kept.map(|path| format!("the old directory of {server} is kept as {}", path.display())),
-                );
+                let kept = kept.iter().map(|path| path.display());
+                notes.extend(kept.map(|path| format!("the old directory of {server} is kept as {path}")));
             }
         }
     }
@@ -57,9 +46,10 @@ pub(crate) fn apply(runner: &mut Runner, change: Change, servers: &[NodeId]) -> 
 
 /// Disconnects the leader of a cluster, and says what came of it.
 pub(crate) fn fail_leader(runner: &mut Runner, cluster: ShardId) -> Result<String, CommandError> {
-    let (failovers, before) = (runner.whole_run().failovers.len(), runner.servers.states());
+    let (failovers, before) =
+        (runner.whole_run().failovers.len(), runner.servers.with_state(ServerState::Live));
     let server = runner.fail_leader(cluster)?;
-    let said = match before.contains(&(server, ServerState::Live)) {
+    let said = match before.contains(&server) {
         true => format!("{server} has failed; it was the leader, and is disconnected"),
         false => "there is no leader to disconnect".into(),
     };
@@ -87,18 +77,6 @@ fn is_needless(runner: &mut Runner, change: Change, server: NodeId) -> Result<bo
         (Change::Crash, _) => Ok(state == ServerState::Crashed),
         (Change::Restart | Change::Rejoin, _) => Ok(state != ServerState::Crashed),
     }
-}
-
-/// Changes one server. Returns the new path of its old directory if that was set aside.
-fn carry_out(fleet: &mut dyn Fleet, change: Change, server: NodeId) -> Result<Option<PathBuf>, CommandError> {
-    match change {
-        Change::Fail => fleet.fail(server)?,
-        Change::Recover => fleet.recover(server)?,
-        Change::Crash => fleet.crash(server)?,
-        Change::Restart => fleet.restart(server)?,
-        Change::Rejoin => return fleet.rejoin(server),
-    }
-    Ok(None)
 }
 
 /// The words for one and for several servers: after the change, and if it was needless.

@@ -10,9 +10,9 @@ use std::path::Path;
 use pager::Pager;
 pub(super) use queries::{logs, performance, total};
 
-use crate::commands::exit::{CommandError, Exit};
+use crate::commands::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::commands::report::editor::Prompt;
-use crate::commands::report::layout::{Tone, count, fold, stack};
+use crate::commands::report::layout::{count, fold, joined, shape, stack};
 use crate::commands::report::performance::details;
 use crate::commands::report::prompt::{Language, PromptCommand};
 use crate::commands::report::{RowOutcome, ServerState, SetReport, tables};
@@ -25,6 +25,7 @@ use crate::types::{AccountId, NodeId, Reason, ShardId, Transfer};
 
 /// The directory of `trace` alone.
 const DEFAULT_TRACE: &str = "bank-trace";
+const NO_SET_LEFT: &str = "no set is left; `quit` ends, `transfer A B X` runs one more transaction";
 
 /// Offers the prompt until the user leaves it.
 pub(super) fn interact(runner: &mut Runner, file: &SetFile) -> Result<(), Ended> {
@@ -91,13 +92,7 @@ impl Session<'_> {
                 _ => format!("{all}; `next` runs the first, `help` lists all commands"),
             };
         }
-        let topology = *self.runner.topology();
-        let bank = format!(
-            "{} of {}, with accounts 1 to {}. For example:",
-            count(topology.clusters.into(), "cluster"),
-            count(topology.servers_per_cluster.into(), "server"),
-            self.runner.servers.count_accounts()
-        );
+        let (bank, accounts) = (shape(self.runner.topology()), self.runner.servers.count_accounts());
         let first = format!("run the first of {all}");
         let examples = [
             ("next, or Enter", first.as_str()),
@@ -108,10 +103,8 @@ impl Session<'_> {
             ("fail S1", "disconnect a server; `status` then says what is wrong"),
             ("help", "list all commands"),
         ];
-        let offered = examples.iter().skip(usize::from(sets == 0));
-        let lines = offered
-            .map(|(typed, what)| format!("\n  {}{what}", Tone::Leader.paint(format_args!("{typed:20}"))));
-        bank + &lines.collect::<String>()
+        let offered = &examples[usize::from(sets == 0)..];
+        format!("{bank}, with accounts 1 to {accounts}. For example:\n{}", tour::examples(offered))
     }
 
     fn waiting(&self) -> String {
@@ -124,19 +117,14 @@ impl Session<'_> {
     }
 
     fn obey(&mut self, command: PromptCommand) -> Result<String, CommandError> {
-        let none = || "no set has run yet; `transfer A B X` is one of its own".to_string();
         let runner = &mut *self.runner;
         Ok(match command {
             PromptCommand::Next if !self.pager.is_empty() => self.pager.screen(),
             PromptCommand::Next => self.run_next()?,
             PromptCommand::Skip => self.skip(),
-            PromptCommand::Transfer(transfer) => stack([self.transfer(transfer)?, self.traced(false)]),
-            PromptCommand::Together(transfers) => {
-                stack([self.together(transfers, None)?, self.traced(false)])
-            }
-            PromptCommand::Keyed(transfers, keyed) => {
-                stack([self.together(transfers, Some(keyed))?, self.traced(false)])
-            }
+            PromptCommand::Transfer(transfer) => self.transact(vec![transfer], None)?,
+            PromptCommand::Together(transfers) => self.transact(transfers, None)?,
+            PromptCommand::Keyed(transfers, keyed) => self.transact(transfers, Some(keyed))?,
             PromptCommand::Balance(accounts) => queries::balances(runner, &accounts)?,
             PromptCommand::History(accounts) => queries::histories(runner, &accounts)?,
             PromptCommand::Log(servers, rows) => queries::logs_of(runner, &servers, rows)?,
@@ -145,16 +133,12 @@ impl Session<'_> {
                 let health = runner.servers.health();
                 format!("{}\n{}", fold(&health.verdict()), health.table())
             }
-            PromptCommand::Db => match &mut self.last {
-                Some(report) => {
-                    // Show the present balances, not those at the end of the set.
-                    let accounts: Vec<AccountId> = report.modified.keys().copied().collect();
-                    report.modified = runner.servers.balances(accounts)?;
-                    report.performance.servers = runner.servers.server_rows();
-                    tables::modified(report, tables::Rows::All)
-                }
-                None => none(),
-            },
+            PromptCommand::Db if let Some(report) = &mut self.last => {
+                // Show the present balances, not those at the end of the set.
+                report.modified = runner.servers.balances(report.modified.keys().copied())?;
+                report.performance.servers = runner.servers.server_rows();
+                tables::modified(report, tables::Rows::All)
+            }
             PromptCommand::Performance => {
                 queries::overview(runner, self.last.as_ref().map(|set| &set.performance))?
             }
@@ -165,17 +149,15 @@ impl Session<'_> {
             }
             PromptCommand::Console => format!("open {} in a browser", runner.servers.console()?),
             PromptCommand::Views => tables::views(&runner.servers.views()),
-            PromptCommand::Reshard => match &self.last {
-                Some(report) => runner.plan(report).text(),
-                None => none(),
-            },
-            PromptCommand::Save(path) => match &self.last {
-                Some(report) => match std::fs::write(&path, tables::everything(report) + "\n") {
-                    Ok(()) => format!("saved to {}", path.display()),
-                    Err(e) => format!("error: {}: cannot be written: {e}", path.display()),
-                },
-                None => none(),
-            },
+            PromptCommand::Reshard if let Some(report) = &self.last => runner.plan(report).text(),
+            PromptCommand::Save(path) if let Some(report) = &self.last => {
+                std::fs::write(&path, tables::everything(report) + "\n")
+                    .or_failure(cannot_be("written", &path))?;
+                format!("saved to {}", path.display())
+            }
+            PromptCommand::Db | PromptCommand::Reshard | PromptCommand::Save(_) => {
+                "no set has run yet; `transfer A B X` is one of its own".into()
+            }
             PromptCommand::Trace(dir) => self.trace(&dir)?,
             PromptCommand::FailLeader => {
                 changes::fail_leader(runner, last_cluster(runner, self.last.as_ref()))?
@@ -188,20 +170,16 @@ impl Session<'_> {
     }
 
     fn run_next(&mut self) -> Result<String, CommandError> {
-        let Some(set) = self.file.sets.get(self.next) else { return Ok(self.no_set_left()) };
+        let Some(set) = self.file.sets.get(self.next) else { return Ok(NO_SET_LEFT.into()) };
         self.next += 1;
         let changed = describe(&self.runner.servers.changes(&set.live));
         let report = self.runner.run_set_of(self.file, set)?;
-        let mut shown = vec![
-            changed,
-            fold(&tables::summary(&report)),
-            tables::results(&report, tables::Rows::Abridged),
-            tables::resolved(&report),
-        ];
-        if report.performance.aborted.contains_key(&Reason::NoQuorum) {
+        let mut shown = vec![changed, tables::outcomes(&report)];
+        if report.performance.aborted.contains_key(&RowOutcome::Aborted(Reason::NoQuorum)) {
             shown.extend(self.runner.servers.health().outages());
         }
-        let asked = tour::reports(self.runner, self.file, set, &report);
+        let asked = self.file.notes(set).map(|note| tour::answer(self.runner, self.file, note, &report));
+        let asked: Result<Vec<String>, _> = asked.collect();
         self.last = Some(report);
         let asked = asked?;
         let ending = self.traced(self.next_set().is_none());
@@ -236,17 +214,15 @@ impl Session<'_> {
         if dir == Path::new(DEFAULT_TRACE)
             && let Some(page) = self.runner.write_trace()?
         {
-            return Ok(format!(
-                "recording already; `trace DIR` begins another page\ntrace: {}",
-                page.display()
-            ));
+            let page = page.display();
+            return Ok(format!("recording already; `trace DIR` begins another page\ntrace: {page}"));
         }
         self.runner.trace(dir, "The prompt", self.file)?;
         Ok(format!("recording; {} shows each set and transfer from now on", dir.join("index.html").display()))
     }
 
     fn skip(&mut self) -> String {
-        let Some(set) = self.next_set() else { return self.no_set_left() };
+        let Some(set) = self.next_set() else { return NO_SET_LEFT.into() };
         let said = format!("set {} is left out", set.number);
         self.next += 1;
         self.pager = Pager::default();
@@ -254,56 +230,39 @@ impl Session<'_> {
         stack([said, if has_ended { self.traced(true) } else { self.introduction() }])
     }
 
-    fn no_set_left(&self) -> String {
-        "no set is left; `quit` ends, `transfer A B X` runs one more transaction".into()
-    }
-
-    /// Runs a transfer as a set of its own. The first line says what became of it, and why.
-    fn transfer(&mut self, transfer: Transfer) -> Result<String, CommandError> {
-        let report = self.runner.run_set(&single(self.runner, transfer))?;
-        let outcome = report.results.first().map(|row| row.outcome);
-        let why = match outcome {
-            Some(RowOutcome::Aborted(Reason::InsufficientBalance)) => {
-                held(&report, transfer.from).map(|held| lacks(&transfer, held))
-            }
-            Some(RowOutcome::Aborted(Reason::NoQuorum)) => {
-                Some(self.runner.servers.health().outages().join("\n"))
-            }
-            Some(RowOutcome::Aborted(Reason::InvalidAmount)) => Some("the least amount is 1".into()),
-            Some(RowOutcome::Aborted(Reason::UnknownAccount)) => {
-                Some(format!("the accounts are 1 to {}", self.runner.servers.count_accounts()))
-            }
+    /// Runs a transaction as a set of its own. If a plain transfer aborts, the first line says why.
+    fn transact(&mut self, transfers: Vec<Transfer>, keyed: Option<Keyed>) -> Result<String, CommandError> {
+        let (first, is_plain) = (transfers[0], transfers.len() == 1 && keyed.is_none());
+        let (set, mut file) = (single(self.runner, first), SetFile::default());
+        file.keyed.extend(keyed.map(|keyed| (set.line, keyed)));
+        file.together.extend((transfers.len() > 1).then(|| (set.line, transfers.into())));
+        let report = self.runner.run_set_of(&file, &set)?;
+        let why = match report.results[0].outcome {
+            RowOutcome::Aborted(reason) if is_plain => self.explain(&first, reason, &report),
             _ => None,
         };
         let table = tables::results(&report, tables::Rows::All);
         self.last = Some(report);
-        Ok(match why.filter(|why| !why.is_empty()) {
-            Some(why) => format!("{why}\n{table}"),
-            None => table,
-        })
+        Ok(stack([why.unwrap_or_default(), table, self.traced(false)]))
     }
 
-    /// Runs transfers that take effect together, or that have a key.
-    fn together(&mut self, transfers: Vec<Transfer>, keyed: Option<Keyed>) -> Result<String, CommandError> {
-        let set = single(self.runner, transfers[0]);
-        let mut file = SetFile::default();
-        file.keyed.extend(keyed.map(|keyed| (set.line, keyed)));
-        if transfers.len() > 1 {
-            file.together.insert(set.line, transfers.into());
+    fn explain(&mut self, transfer: &Transfer, reason: Reason, report: &SetReport) -> Option<String> {
+        let servers = &mut self.runner.servers;
+        match reason {
+            Reason::InsufficientBalance => held(report, transfer.from).map(|held| lacks(transfer, held)),
+            Reason::NoQuorum => Some(servers.health().outages().join("\n")),
+            Reason::InvalidAmount => Some("the least amount is 1".into()),
+            Reason::UnknownAccount => Some(format!("the accounts are 1 to {}", servers.count_accounts())),
+            _ => None,
         }
-        let report = self.runner.run_set_of(&file, &set)?;
-        let table = tables::results(&report, tables::Rows::All);
-        self.last = Some(report);
-        Ok(table)
     }
 }
 
 /// Says which servers a set reconnects and disconnects before it begins.
 fn describe(changes: &[(NodeId, bool)]) -> String {
     let list = |what: &str, wanted: bool| {
-        let servers = changes.iter().filter(|(_, up)| *up == wanted);
-        let names: Vec<String> = servers.map(|(server, _)| server.to_string()).collect();
-        (!names.is_empty()).then(|| format!("{what} {}", names.join(", ")))
+        let names = joined(changes.iter().filter(|(_, up)| *up == wanted).map(|(server, _)| server));
+        (!names.is_empty()).then(|| format!("{what} {names}"))
     };
     let said: Vec<String> =
         [list("reconnects", true), list("disconnects", false)].into_iter().flatten().collect();
@@ -331,12 +290,7 @@ fn last_cluster(runner: &Runner, last: Option<&SetReport>) -> ShardId {
 
 /// A set of one transfer, for the servers that are live.
 fn single(runner: &Runner, transfer: Transfer) -> Set {
-    let up = |(server, state)| (state == ServerState::Live).then_some(server);
-    Set {
-        number: 0,
-        line: 0,
-        live: runner.servers.states().into_iter().filter_map(up).collect(),
-        contacts: Vec::new(),
-        rows: vec![Row { line: 0, command: Command::Transfer(transfer) }],
-    }
+    let live = runner.servers.with_state(ServerState::Live);
+    let rows = vec![Row { line: 0, command: Command::Transfer(transfer) }];
+    Set { number: 0, line: 0, live, contacts: Vec::new(), rows }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use crate::commands::cluster::unexpected;
 use crate::commands::exit::CommandError;
 use crate::commands::report::layout::{Tone, fold, stack};
 use crate::commands::report::logs::{self, ClusterLog, Replica};
@@ -36,15 +37,11 @@ pub(crate) fn balances(runner: &mut Runner, accounts: &[AccountId]) -> Result<St
     let mut missing = accounts.iter().filter(|account| servers.shard_of(**account).is_none());
     let note = missing.next().map(|first| match missing.count() {
         0 => format!("there is no account {first}; the accounts are 1 to {last}"),
-        more => {
-            format!("there is no account {first}, nor {more} more of these; the accounts are 1 to {last}")
-        }
+        n => format!("there is no account {first}, nor {n} more of these; the accounts are 1 to {last}"),
     });
     let balances = servers.balances(accounts.iter().copied())?;
-    Ok(stack([
-        tables::balances(&balances, &servers.server_rows(), Rows::All),
-        fold(&note.unwrap_or_default()),
-    ]))
+    let table = tables::balances(&balances, &servers.server_rows(), Rows::All);
+    Ok(stack([table, fold(&note.unwrap_or_default())]))
 }
 
 /// The last transfers of accounts. Several of them have a heading each.
@@ -93,7 +90,7 @@ fn side_by_side(
     let topology = *servers.topology();
     let ends = present_slots(servers);
     let mut replica = |server: NodeId| {
-        let mut log = servers.log(server).map_err(|e| e.to_string());
+        let mut log = servers.log(server);
         // The logs are read one after the other, and other clients extend them meanwhile.
         let end = ends[&topology.roster().shard_of(server)];
         log.iter_mut().for_each(|log| log.lines.retain(|line| line.slot <= end && is_shown(&line.transfer)));
@@ -198,7 +195,7 @@ fn count_money(servers: &mut Servers, statuses: &[(NodeId, Option<Status>)], abo
     for (server, status) in statuses {
         let money = match status {
             Some(status) if status.is_of_older_release => {
-                Err("an older release, which does not add up its money".into())
+                Err(CommandError::failure("an older release, which does not add up its money"))
             }
             _ => money(servers, *server, about),
         };
@@ -211,13 +208,10 @@ fn count_money(servers: &mut Servers, statuses: &[(NodeId, Option<Status>)], abo
     Total { expected, shards, is_simultaneous: false }
 }
 
-fn money(servers: &mut Servers, server: NodeId, about: &[TxnId]) -> Result<Money, String> {
-    let is_up = servers.state(server) != ServerState::Crashed;
-    let report = is_up.then(|| servers.ask(server, Order::Money { about: about.to_vec() }));
-    match report.transpose().map_err(|e| e.to_string())?.flatten() {
+fn money(servers: &mut Servers, server: NodeId, about: &[TxnId]) -> Result<Money, CommandError> {
+    match servers.ask(server, Order::Money { about: about.to_vec() })? {
         Some(Report::Money(money)) => Ok(money),
-        Some(Report::Failed(why)) => Err(why),
-        Some(_) => Err(format!("{server} answered another question")),
-        None => Err(format!("{server} has crashed")),
+        Some(other) => Err(unexpected(server, other)),
+        None => Err(CommandError::failure(format!("{server} has crashed"))),
     }
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::commands::configuration::{argument, quoted};
-use crate::commands::report::layout::plain;
+use crate::commands::report::layout::{NONE, cluster, plain};
 use crate::connections::Context;
 
 /// A larger bank is shown up to this server, so that the directions fit a screen.
@@ -12,24 +12,16 @@ const MAX_SHOWN: usize = 9;
 /// Returns the directions for the bank of this configuration. `data_dir` is the value of
 /// `--data-dir`, which `bank down` needs as well.
 pub(super) fn text(context: &Context, config: &Path, data_dir: Option<&Path>) -> String {
-    let topology = &context.topology;
     let rows = context.addresses.iter().take(MAX_SHOWN).map(|(server, endpoints)| {
-        let shard = topology.roster().shard_of(*server);
-        vec![
-            server.to_string(),
-            format!("C{}", shard.0),
-            endpoints.client.to_string(),
-            context.console(*server).unwrap_or_else(|| "—".into()),
-        ]
+        let shard = context.roster().shard_of(*server);
+        let console = context.console(*server).unwrap_or_else(|| NONE.into());
+        vec![server.to_string(), cluster(shard), endpoints.client.to_string(), console]
     });
     let header = ["server", "cluster", "Redis clients", "console"];
     let mut lines = vec![plain(&header, rows.collect(), 0..0)];
-    if context.addresses.len() > MAX_SHOWN {
-        lines.push(format!(
-            "The addresses of all {} servers are in {}.",
-            context.addresses.len(),
-            config.display()
-        ));
+    let servers = context.addresses.len();
+    if servers > MAX_SHOWN {
+        lines.push(format!("The addresses of all {servers} servers are in {}.", config.display()));
     }
 
     let bank = argument(config);

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io;
-use std::path::{Path, PathBuf};
+use std::io::Write;
+use std::path::PathBuf;
 
 use crate::client::config_file;
 use crate::commands::access::create_certificates;
 use crate::commands::cluster::{format_log, server_dir};
 use crate::commands::configuration;
-use crate::commands::exit::CommandError;
+use crate::commands::exit::{CommandError, ResultExt, cannot_be};
 use crate::commands::side_by_side::side_by_side;
 use crate::config::{Locks, Topology};
 use crate::security::Tls;
@@ -52,25 +52,20 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
     let shown = path.display();
     // Checked before anything is created.
     config_file::check(&path, &text).map_err(CommandError::usage)?;
-    let not_created = |path: &Path, e: io::Error| {
-        CommandError::usage(format!("{}: cannot be created: {e}", path.display()))
-    };
-    fs::create_dir_all(&args.dir).map_err(|e| not_created(&args.dir, e))?;
+    fs::create_dir_all(&args.dir).or_usage(cannot_be("created", &args.dir))?;
     let there = |server: &NodeId| server_dir(&args.dir, *server).exists();
     if let Some(server) = args.topology.roster().servers().find(there) {
         return Err(CommandError::usage("is there already").about(server_dir(&args.dir, server).display()));
     }
-    let mut file = File::create_new(&path).map_err(|e| not_created(&path, e))?;
-    io::Write::write_all(&mut file, text.as_bytes()).map_err(|e| CommandError::usage(e).about(&shown))?;
+    let mut file = File::create_new(&path).or_usage(cannot_be("created", &path))?;
+    file.write_all(text.as_bytes()).or_usage(&shown)?;
     if args.tls {
         create_certificates(&path)?;
     }
-    let servers = args.topology.roster().servers();
+    let servers = args.topology.roster().server_count();
     if args.config_only {
-        return Ok(format!(
-            "Created {shown} for {} servers; format each directory where its server runs: `bank node --format`",
-            servers.count()
-        ));
+        let advice = "format each directory where its server runs: `bank node --format`";
+        return Ok(format!("Created {shown} for {servers} servers; {advice}"));
     }
     side_by_side("formatting", args.topology.roster().servers(), |server| {
         let dir = server_dir(&args.dir, server);
@@ -78,7 +73,7 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
         let incarnation = rand::random();
         let identity =
             Identity { cluster_id, topology: args.topology, server, incarnation, origin: Origin::Founder };
-        format_log(disk, identity).map_err(|e| CommandError::usage(e).about(dir.display()))
+        format_log(disk, identity).or_usage(dir.display())
     })?;
     let is_reachable =
         args.hosts.iter().any(|host| !matches!(host.as_str(), "127.0.0.1" | "localhost" | "::1"));
@@ -86,11 +81,8 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
         true => "\nAnybody who reaches these hosts can move all the money; `bank init --tls` protects a bank",
         false => "",
     };
-    Ok(format!(
-        "Created {shown} and directories for {} servers; start them with `bank up {}`{advice}",
-        servers.count(),
-        configuration::argument(&path)
-    ))
+    let up = format!("bank up {}", configuration::argument(&path));
+    Ok(format!("Created {shown} and directories for {servers} servers; start them with `{up}`{advice}"))
 }
 
 /// The distance between the ports for peers, clients and HTTP pages. It leaves room for all
@@ -109,25 +101,22 @@ fn example(args: &InitArgs, cluster_id: u128) -> Result<String, CommandError> {
         return Err(CommandError::usage(message));
     }
     let template = include_str!("../../../data/cluster.toml");
-    let (head, _) = template
-        .split_once("[servers]\n")
-        .ok_or_else(|| CommandError::usage("the example has no servers"))?;
     let mut lines = Vec::new();
-    for line in head.lines() {
-        let value = match line.split_once(" = ").map(|(key, _)| key) {
-            Some("cluster_id") => format!("\"{cluster_id:032x}\""),
-            Some("clusters") => clusters.to_string(),
-            Some("servers_per_cluster") => servers_per_cluster.to_string(),
-            Some("accounts") => accounts.to_string(),
-            Some("initial_balance") => initial_balance.to_string(),
-            Some("locks") => format!("\"{}\"", args.locks),
-            Some("tls") => format!("\"{}\"", if args.tls { Tls::Required } else { Tls::Off }),
+    for line in template.lines().take_while(|line| *line != "[servers]") {
+        let (key, rest) = line.split_once(" = ").unwrap_or_default();
+        let value = match key {
+            "cluster_id" => format!("\"{cluster_id:032x}\""),
+            "clusters" => clusters.to_string(),
+            "servers_per_cluster" => servers_per_cluster.to_string(),
+            "accounts" => accounts.to_string(),
+            "initial_balance" => initial_balance.to_string(),
+            "locks" => format!("\"{}\"", args.locks),
+            "tls" => format!("\"{}\"", if args.tls { Tls::Required } else { Tls::Off }),
             _ => {
                 lines.push(line.to_string());
                 continue;
             }
         };
-        let (key, rest) = line.split_once(" = ").unwrap_or((line, ""));
         let comment = rest.find('#').map_or("", |at| &rest[at..]);
         lines.push(format!("{key} = {value}  {comment}").trim_end().to_string());
     }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{self, Read, Seek, SeekFrom};
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::io::{Read, Seek, SeekFrom};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixDatagram;
@@ -14,14 +14,16 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crossbeam::channel::RecvTimeoutError;
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use crate::client::config_file::{self, ClusterConfig};
 use crate::commands::cluster::server_dir;
 use crate::commands::configuration;
 use crate::commands::coordinator::{self, CoordinatorThread, News};
-use crate::commands::exit::CommandError;
+use crate::commands::exit::{CommandError, ResultExt};
 use crate::commands::local::{cut_off, directions};
 use crate::commands::node::{NOTIFY_SOCKET, socket_of};
+use crate::commands::report::layout::joined;
 use crate::config::Topology;
 use crate::print;
 use crate::protocol::txn::{Op, Outcome, Reach};
@@ -43,7 +45,7 @@ fn data_dir(config: &Path, given: Option<PathBuf>) -> Result<PathBuf, CommandErr
     }
     let dir = given.unwrap_or_else(|| config.parent().map_or_else(PathBuf::new, Path::to_path_buf));
     let dir = if dir.as_os_str().is_empty() { PathBuf::from(".") } else { dir };
-    fs::canonicalize(&dir).map_err(|e| CommandError::failure(format!("{}: {e}", dir.display())))
+    fs::canonicalize(&dir).or_failure(dir.display())
 }
 
 fn pid_file(data: &Path, server: NodeId) -> PathBuf {
@@ -66,14 +68,9 @@ struct Ready {
 impl Ready {
     fn open() -> Result<Ready, CommandError> {
         let name = format!("@bank-up-{:032x}", rand::random::<u128>());
-        let socket = socket_of(OsStr::new(&name)).and_then(|address| {
-            let socket = UnixDatagram::bind_addr(&address)?;
-            socket.set_nonblocking(true)?;
-            Ok(socket)
-        });
-        let socket =
-            socket.map_err(|e| CommandError::failure(format!("no socket for messages of servers: {e}")))?;
-        Ok(Ready { socket, name })
+        let socket = socket_of(OsStr::new(&name)).and_then(|address| UnixDatagram::bind_addr(&address));
+        let socket = socket.and_then(|socket| socket.set_nonblocking(true).map(|()| socket));
+        Ok(Ready { socket: socket.or_failure("no socket for messages of servers")?, name })
     }
 
     /// The processes that have reported since the last call.
@@ -102,25 +99,23 @@ struct Started {
 impl Started {
     fn launch(server: NodeId, all: &Starting) -> Result<Started, CommandError> {
         let Starting { config, data, ready, .. } = all;
-        let program = std::env::current_exe()
-            .map_err(|e| CommandError::failure(format!("the path of this program cannot be found: {e}")))?;
-        let failed = |e: CommandError| e.about(format_args!("{server} cannot be started"));
+        let program = std::env::current_exe().or_failure("the path of this program cannot be found")?;
         let shown = log_file(data, server);
-        let named = |e: io::Error| failed(CommandError::failure(e).about(shown.display()));
-        let log = File::options().append(true).create(true).open(&shown).map_err(named)?;
+        let named = format!("{server} cannot be started: {}", shown.display());
+        let log = File::options().append(true).create(true).open(&shown).or_failure(&named)?;
         if all.is_secured {
-            keep_private(&shown).map_err(named)?;
+            keep_private(&shown).or_failure(&named)?;
         }
-        let logged = log.metadata().map_err(named)?.len();
+        let logged = log.metadata().or_failure(&named)?.len();
         let mut command = Command::new(&program);
         command.arg("node").arg("--config").arg(config).arg("--server").arg(server.to_string());
         command.arg("--data-dir").arg(server_dir(data, server));
         command.arg("--pid-file").arg(pid_file(data, server));
         command.env(NOTIFY_SOCKET, &ready.name).stdin(Stdio::null());
-        command.stdout(log.try_clone().map_err(named)?).stderr(log);
+        command.stdout(log.try_clone().or_failure(&named)?).stderr(log);
         // Ctrl-C in this terminal must not reach the servers.
         command.process_group(0);
-        let child = command.spawn().map_err(|e| failed(CommandError::failure(e)))?;
+        let child = command.spawn().or_failure(format_args!("{server} cannot be started"))?;
         Ok(Started { server, child, logged, listens: false })
     }
 
@@ -203,10 +198,8 @@ impl Starting {
         if let Some(starting) = self.started.iter().find(|s| !s.listens) {
             return Some(format!("{} to listen: {}", starting.server, starting.last_words(&self.data)));
         }
-        self.leaderless
-            .iter()
-            .find(|cluster| self.has_majority(**cluster))
-            .map(|c| format!("a leader of {c}"))
+        let cluster = self.leaderless.iter().find(|cluster| self.has_majority(**cluster))?;
+        Some(format!("a leader of {cluster}"))
     }
 
     fn has_majority(&self, cluster: ShardId) -> bool {
@@ -233,10 +226,9 @@ impl Starting {
         if self.failed.is_empty() {
             return Ok(());
         }
-        let running: Vec<String> = self.running.iter().map(NodeId::to_string).collect();
-        self.failed.push(match &running[..] {
-            [] => "no server runs".into(),
-            running => format!("these servers run: {}", running.join(", ")),
+        self.failed.push(match self.running.is_empty() {
+            true => "no server runs".into(),
+            false => format!("these servers run: {}", joined(&self.running)),
         });
         Err(CommandError::failure(self.failed.join("\n")))
     }
@@ -271,15 +263,12 @@ pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
         failed: Vec::new(),
         leaderless: topology.roster().shards().collect(),
     };
-    for server in
-        topology.roster().servers().filter(|server| !all.older.contains_key(server)).collect::<Vec<_>>()
-    {
-        all.launch(server);
+    for server in topology.roster().servers() {
+        if !all.older.contains_key(&server) {
+            all.launch(server);
+        }
     }
-    if let Err(e) = wait_for_leaders(&config, &mut all, begun) {
-        all.stop();
-        return Err(e);
-    }
+    wait_for_leaders(&config, &mut all, begun).inspect_err(|_| all.stop())?;
     let there = match all.older.len() {
         0 => String::new(),
         older => format!(" ({older} ran already)"),
@@ -361,7 +350,7 @@ fn running(data: &Path, topology: &Topology) -> BTreeMap<NodeId, (u32, OwnedFd)>
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let server = |pid: u32| {
         // Opened before it is examined. From then on, the descriptor always means this process.
-        let process = open_process(pid)?;
+        let process = pidfd_open(Pid::from_raw(pid.try_into().ok()?)?, PidfdFlags::empty()).ok()?;
         Some((*places.get(&file_of(&started_on(pid)?)?)?, (pid, process)))
     };
     pids.filter_map(server).collect()
@@ -378,13 +367,6 @@ fn ends_within(process: &OwnedFd, patience: Duration) -> bool {
     // SAFETY: one structure, which lives until the call returns.
     let ended = unsafe { libc::poll(&raw mut poll, 1, patience.as_millis() as i32) };
     ended == 1
-}
-
-fn open_process(pid: u32) -> Option<OwnedFd> {
-    // SAFETY: the system call takes no pointers.
-    let fd = unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) };
-    // SAFETY: the descriptor is new, and nobody else owns it.
-    (fd >= 0).then(|| unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
 
 /// The device and inode, which identify a file under any name.
@@ -416,14 +398,8 @@ pub fn down(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> 
     let data = data_dir(path, data)?;
     let ending = running(&data, &config.context.topology);
     for (server, (_, process)) in &ending {
-        // SAFETY: the descriptor is open, and no signal information is passed.
-        let sent = unsafe {
-            libc::syscall(libc::SYS_pidfd_send_signal, process.as_raw_fd(), libc::SIGTERM, 0usize, 0)
-        };
-        if sent != 0 {
-            let error = io::Error::last_os_error();
-            return Err(CommandError::failure(format!("{server} cannot be told to stop: {error}")));
-        }
+        pidfd_send_signal(process, Signal::TERM)
+            .or_failure(format_args!("{server} cannot be told to stop"))?;
     }
     let count = ending.len();
     let begun = Instant::now();

@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::env;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{DirBuilder, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
@@ -20,9 +20,10 @@ use rustyline::error::ReadlineError;
 use rustyline::highlight::Highlighter;
 use rustyline::hint::{Hint, Hinter};
 use rustyline::history::FileHistory;
+use rustyline::validate::Validator;
 use rustyline::{
     Cmd, CompletionType, ConditionalEventHandler, Config, Context, Editor, Event, EventContext, EventHandler,
-    Helper, KeyEvent, Movement, RepeatCount, Validator,
+    Helper, KeyEvent, Movement, RepeatCount,
 };
 
 use super::layout::Tone;
@@ -126,11 +127,8 @@ impl Lines {
             .map_err(into_io)?
             .build();
         let mut editor = Editor::with_config(config).map_err(into_io)?;
-        editor.set_helper(Some(Words {
-            language,
-            files: FilenameCompleter::new(),
-            has_colours: print::has_colours(),
-        }));
+        let has_colours = print::has_colours();
+        editor.set_helper(Some(Words { language, files: FilenameCompleter::new(), has_colours }));
         editor.bind_sequence(KeyEvent::ctrl('C'), EventHandler::Conditional(Box::new(ClearFirst)));
         let history = history_file().filter(|_| remembers);
         // A history that cannot be read or written is no error.
@@ -154,8 +152,8 @@ fn history_file() -> Option<PathBuf> {
     let dir = state.join("shardpaxosbank");
     DirBuilder::new().recursive(true).mode(0o700).create(&dir).ok()?;
     let path = dir.join("history");
-    let opened = File::options().append(true).create(true).mode(0o600).open(&path);
-    opened.ok().filter(|_| fs::metadata(&path).is_ok_and(|file| file.is_file())).map(|_| path)
+    let file = File::options().append(true).create(true).mode(0o600).open(&path).ok()?;
+    file.metadata().ok()?.is_file().then_some(path)
 }
 
 fn into_io(error: ReadlineError) -> io::Error {
@@ -174,12 +172,14 @@ impl ConditionalEventHandler for ClearFirst {
     }
 }
 
-#[derive(Helper, Validator)]
 struct Words {
     language: Language,
     files: FilenameCompleter,
     has_colours: bool,
 }
+
+impl Helper for Words {}
+impl Validator for Words {}
 
 /// The rest of a command. The key → takes over the part that is no placeholder.
 struct Rest {
@@ -228,7 +228,7 @@ impl Completer for Words {
         line: &str,
         at: usize,
         context: &Context<'_>,
-    ) -> rustyline::Result<(usize, Vec<Pair>)> {
+    ) -> Result<(usize, Vec<Pair>), ReadlineError> {
         let typed = &line[..at];
         if takes_file(typed) {
             return self.files.complete(line, at, context);

@@ -1,6 +1,6 @@
 //! The health of a bank as text for terminals: a verdict, and a table of the clusters.
 
-use super::layout::{self, Entry, Grid, Tone};
+use super::layout::{self, Entry, Grid, Tone, joined};
 use crate::config::Topology;
 use crate::connections::findings::{Finding, Severity};
 use crate::server::health::{Answers, Cluster, all_work, are, finding_lines};
@@ -72,23 +72,22 @@ impl Health {
             Grid::new(["cluster", "shard", "accounts", "leader", "lag", "in doubt", "down"]).right([4, 5]);
         for cluster in &self.clusters {
             let accounts = self.topology.placement().first_accounts(cluster.shard);
-            let down: Vec<String> = cluster.absent().iter().map(NodeId::to_string).collect();
+            let later = match cluster.later_accounts {
+                0 => String::new(),
+                later => format!(", and {later} later ones"),
+            };
             let leader = match cluster.leader {
                 Some(leader) => Entry::new(leader, Tone::Leader),
                 None => Entry::new("none", Tone::Bad),
             };
             table.add([
                 layout::cluster(cluster.shard).into(),
-                cluster.shard.to_string().into(),
-                match cluster.later_accounts {
-                    0 => format!("{} to {}", accounts.start(), accounts.end()),
-                    later => format!("{} to {}, and {later} later ones", accounts.start(), accounts.end()),
-                }
-                .into(),
+                cluster.shard.into(),
+                format!("{} to {}{later}", accounts.start(), accounts.end()).into(),
                 leader,
-                cluster.lag.to_string().into(),
-                cluster.in_doubt.to_string().into(),
-                Entry::new(down.join(", "), Tone::Down),
+                cluster.lag.into(),
+                cluster.in_doubt.into(),
+                Entry::new(joined(cluster.absent()), Tone::Down),
             ]);
         }
         table.to_string()

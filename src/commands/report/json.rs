@@ -6,16 +6,15 @@
 //! crashed server is `null`.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::{Map, Value, json};
 
-use super::reshard::Plan;
-use super::{Performance, Resolved, RowOutcome, RowReport, Scope, SetReport};
+use super::reshard::{Move, Plan};
+use super::{Balances, Performance, Resolved, RowOutcome, RowReport, Scope, SetReport};
 use crate::metrics::Latencies;
 use crate::testset::{Action, Command, Keyed};
-use crate::types::{AccountId, NodeId, Reason, Transfer};
+use crate::types::{NodeId, Transfer};
 
 /// Serializes a report row by row. A single tree of values for a long set would take far more
 /// memory than the bank.
@@ -57,130 +56,85 @@ impl<T> Serialize for Each<'_, T> {
 ///
 /// The outcome does not fit the command, which is a bug in the runner.
 pub(crate) fn row(row: &RowReport) -> Value {
-    let mut object = Map::new();
-    object.insert("n".into(), json!(row.n));
-    let outcome = match row.outcome {
-        RowOutcome::Committed => Some(Ok("committed")),
-        RowOutcome::Unknown => Some(Ok("unknown")),
-        RowOutcome::Aborted(why) => Some(Err(why.name())),
-        RowOutcome::Refused(why) => Some(Err(why.name())),
-        RowOutcome::Balance(_) | RowOutcome::Done => None,
-    };
-    match (row.command, row.outcome) {
-        (Command::Transfer(one), _) if let Some(outcome) = outcome => {
-            put_transfers(&mut object, row.together.as_deref().unwrap_or(&[one]), row.scope, outcome);
-            row.keyed.iter().for_each(|keyed| put_key(&mut object, keyed));
+    use RowOutcome::{Aborted, Balance, Committed, Done, Refused, Unknown};
+    let what = match (row.command, row.outcome) {
+        (Command::Transfer(one), Committed | Unknown | Aborted(_) | Refused(_)) => {
+            transfers(row.together.as_deref().unwrap_or(&[one]), row.scope)
         }
-        (Command::Balance(account), RowOutcome::Balance(balance)) => {
-            put_read(&mut object, account, Ok("ok"));
-            object.insert("balance".into(), json!(balance));
+        (Command::Balance(account), Balance(_) | Aborted(_)) => {
+            json!({"kind": "balance", "account": account.0})
         }
-        (Command::Balance(account), RowOutcome::Aborted(why)) => {
-            put_read(&mut object, account, Err(why.name()));
-        }
-        (Command::Fail(server), RowOutcome::Done) => put_change(&mut object, "fail", server),
-        (Command::Recover(server), RowOutcome::Done) => put_change(&mut object, "recover", server),
+        (Command::Fail(server), Done) => json!({"kind": "fail", "server": server.to_string()}),
+        (Command::Recover(server), Done) => json!({"kind": "recover", "server": server.to_string()}),
         (command, outcome) => panic!("row {}: {command:?} cannot end as {outcome:?}", row.n),
-    }
-    let is_change = row.outcome == RowOutcome::Done;
-    if let Some(latency) = row.latency.filter(|_| !is_change) {
-        object.insert("latency_us".into(), json!(micros(latency)));
-    }
-    object.into()
+    };
+    let key = row.keyed.as_ref().map_or(Value::Null, key);
+    let latency = row.latency.filter(|_| row.outcome != Done).map(|latency| latency.as_micros() as u64);
+    merge([json!({"n": row.n}), what, outcome(row.outcome), key, json!({"latency_us": latency})])
 }
 
-fn resolved(resolved: &Resolved) -> Value {
-    let mut object = Map::new();
-    object.insert("set".into(), json!(resolved.set));
-    object.insert("n".into(), json!(resolved.n));
-    put_transfers(
-        &mut object,
-        &resolved.transfers,
-        resolved.scope,
-        resolved.outcome.map(|()| "committed").map_err(Reason::name),
-    );
-    object.into()
+fn resolved(late: &Resolved) -> Value {
+    let what = transfers(&late.transfers, late.scope);
+    merge([json!({"set": late.set, "n": late.n}), what, outcome(late.row_outcome())])
+}
+
+/// One object with the fields of several. Later values replace earlier ones, and `null` removes
+/// them.
+fn merge(objects: impl IntoIterator<Item = Value>) -> Value {
+    let mut all = Map::new();
+    for object in objects {
+        if let Value::Object(fields) = object {
+            all.extend(fields);
+        }
+    }
+    all.retain(|_, value| !value.is_null());
+    all.into()
 }
 
 /// A transfer, or a transaction of several.
-fn put_transfers(
-    object: &mut Map<String, Value>,
-    transfers: &[Transfer],
-    scope: Option<Scope>,
-    outcome: Result<&str, &str>,
-) {
+fn transfers(transfers: &[Transfer], scope: Option<Scope>) -> Value {
     let fields = |t: &Transfer| json!({"from": t.from.0, "to": t.to.0, "amount": t.amount});
-    match transfers {
-        [transfer] => {
-            object.insert("kind".into(), json!("transfer"));
-            object.extend(fields(transfer).as_object().cloned().unwrap_or_default());
-        }
-        _ => {
-            object.insert("kind".into(), json!("transaction"));
-            object.insert("transfers".into(), transfers.iter().map(fields).collect());
-        }
-    }
-    if let Some(scope) = scope {
-        object.insert("scope".into(), json!(scope.name()));
-    }
-    put_outcome(object, outcome);
+    let (kind, fields) = match transfers {
+        [transfer] => ("transfer", fields(transfer)),
+        _ => ("transaction", json!({"transfers": Value::from_iter(transfers.iter().map(fields))})),
+    };
+    merge([json!({"kind": kind}), fields, json!({"scope": scope.map(Scope::name)})])
 }
 
 /// The key of a row. Reservations have kinds of their own.
-fn put_key(object: &mut Map<String, Value>, keyed: &Keyed) {
-    let kind = match keyed.action {
-        Action::Pay => None,
-        Action::Hold { seconds } => {
-            object.insert("ttl_s".into(), json!(seconds));
-            Some("hold")
+fn key(Keyed { key, action }: &Keyed) -> Value {
+    match action {
+        Action::Pay => json!({"key": key}),
+        Action::Hold { seconds } => json!({"kind": "hold", "ttl_s": seconds, "key": key}),
+        Action::Post => json!({"kind": "post", "key": key}),
+        Action::Void => json!({"kind": "void", "to": null, "amount": null, "key": key}),
+    }
+}
+
+fn outcome(outcome: RowOutcome) -> Value {
+    match outcome {
+        RowOutcome::Committed | RowOutcome::Unknown => json!({"outcome": outcome.name()}),
+        RowOutcome::Aborted(_) | RowOutcome::Refused(_) => {
+            json!({"outcome": "aborted", "reason": outcome.name()})
         }
-        Action::Post => Some("post"),
-        Action::Void => {
-            ["to", "amount"].into_iter().for_each(|field| _ = object.remove(field));
-            Some("void")
-        }
+        RowOutcome::Balance(balance) => json!({"outcome": "ok", "balance": balance}),
+        RowOutcome::Done => Value::Null,
+    }
+}
+
+fn modified(accounts: &Balances) -> Value {
+    let on_servers = |on: &BTreeMap<NodeId, _>| {
+        Value::from_iter(on.iter().map(|(server, held)| (server.to_string(), *held)))
     };
-    kind.into_iter().for_each(|kind| _ = object.insert("kind".into(), json!(kind)));
-    object.insert("key".into(), json!(keyed.key));
-}
-
-fn put_read(object: &mut Map<String, Value>, account: AccountId, outcome: Result<&str, &str>) {
-    object.insert("kind".into(), json!("balance"));
-    object.insert("account".into(), json!(account.0));
-    put_outcome(object, outcome);
-}
-
-fn put_change(object: &mut Map<String, Value>, kind: &str, server: NodeId) {
-    object.insert("kind".into(), json!(kind));
-    object.insert("server".into(), json!(server.to_string()));
-}
-
-fn put_outcome(object: &mut Map<String, Value>, outcome: Result<&str, &str>) {
-    object.insert("outcome".into(), json!(outcome.unwrap_or("aborted")));
-    if let Err(reason) = outcome {
-        object.insert("reason".into(), json!(reason));
-    }
-}
-
-fn modified(accounts: &BTreeMap<AccountId, BTreeMap<NodeId, Option<u64>>>) -> Value {
-    let mut object = Map::new();
-    for (account, servers) in accounts {
-        let on_servers: Map<String, Value> =
-            servers.iter().map(|(server, balance)| (server.to_string(), json!(balance))).collect();
-        object.insert(account.to_string(), on_servers.into());
-    }
-    object.into()
+    accounts.iter().map(|(account, on)| (account.to_string(), on_servers(on))).collect()
 }
 
 fn performance(performance: &Performance) -> Value {
-    let reasons = performance.aborted.iter().map(|(reason, count)| (reason.name(), *count));
-    let refused = performance.refused.iter().map(|(why, count)| (why.name(), *count));
-    let aborted: Map<String, Value> =
-        reasons.chain(refused).map(|(reason, count)| (reason.into(), json!(count))).collect();
+    let aborted: Value = performance.aborted.iter().map(|(why, count)| (why.name(), *count)).collect();
     let mut object = json!({
         "committed": performance.committed,
         "aborted": aborted,
-        "throughput_tps": performance.throughput_tps,
+        "throughput_tps": performance.throughput(),
         "latency_us": latencies(&performance.latency),
         "held_back_us": latencies(&performance.held_back),
         "peak_in_flight": performance.peak_in_flight,
@@ -196,22 +150,12 @@ fn performance(performance: &Performance) -> Value {
 }
 
 fn reshard(plan: &Plan) -> Value {
-    let moves = plan
-        .moves
-        .iter()
-        .map(|m| json!({"account": m.account.0, "from": m.from.to_string(), "to": m.to.to_string()}));
-    json!({
-        "moves": moves.collect::<Vec<_>>(),
-        "cross_before": plan.cross_before,
-        "cross_after": plan.cross_after,
-    })
+    let one = |m: &Move| json!({"account": m.account.0, "from": m.from.to_string(), "to": m.to.to_string()});
+    let moves: Value = plan.moves.iter().map(one).collect();
+    json!({"moves": moves, "cross_before": plan.cross_before, "cross_after": plan.cross_after})
 }
 
 fn latencies(latencies: &Latencies) -> Value {
     let summary = latencies.summary();
     json!({"p50": summary.p50, "p95": summary.p95, "p99": summary.p99, "max": summary.max})
-}
-
-fn micros(latency: Duration) -> u64 {
-    u64::try_from(latency.as_micros()).unwrap_or(u64::MAX)
 }

@@ -12,6 +12,7 @@ use anstyle::{AnsiColor, Effects, Style};
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{Attribute, Cell, CellAlignment, Color, ContentArrangement, Table};
 
+use crate::config::Topology;
 use crate::print;
 use crate::types::ShardId;
 
@@ -80,14 +81,8 @@ impl Entry {
     }
 }
 
-impl From<String> for Entry {
-    fn from(text: String) -> Entry {
-        Entry { text, tone: Tone::Plain }
-    }
-}
-
-impl From<&str> for Entry {
-    fn from(text: &str) -> Entry {
+impl<T: fmt::Display> From<T> for Entry {
+    fn from(text: T) -> Entry {
         Entry::new(text, Tone::Plain)
     }
 }
@@ -169,19 +164,15 @@ impl Grid {
 
     /// The columns of each part, given the width of each column's content.
     fn parts(&self, widths: &[usize]) -> Vec<Vec<usize>> {
-        let all: Vec<usize> = (0..widths.len()).collect();
         // A table has one border more than columns, or one gap less.
         let (between, room) =
             if self.has_borders { (BORDER, WIDTH - 1) } else { (GAP.len(), WIDTH + GAP.len()) };
         let cost = |column: usize| widths[column] + between;
-        if self.wraps || all.iter().map(|column| cost(*column)).sum::<usize>() <= room {
-            return vec![all];
-        }
         let mut parts = vec![vec![0]];
         let mut used = cost(0);
-        for column in 1..all.len() {
+        for column in 1..widths.len() {
             let part = parts.last_mut().expect("there is a first part");
-            if part.len() > 1 && used + cost(column) > room {
+            if !self.wraps && part.len() > 1 && used + cost(column) > room {
                 parts.push(vec![0, column]);
                 used = cost(0) + cost(column);
             } else {
@@ -237,11 +228,8 @@ pub(crate) fn side_by_side(blocks: &[String], between: &str) -> String {
         let mut lines = vec![String::new(); height];
         for (n, (block, width)) in band.iter().enumerate() {
             for (line, own) in lines.iter_mut().zip(block.lines().chain(std::iter::repeat(""))) {
-                *line += &format!(
-                    "{}{own}{}",
-                    if n == 0 { "" } else { between },
-                    " ".repeat(width - width_of(own))
-                );
+                let between = if n == 0 { "" } else { between };
+                *line += &format!("{between}{own}{}", " ".repeat(width - width_of(own)));
             }
         }
         lines.iter().map(|line| line.trim_end()).collect::<Vec<_>>().join("\n")
@@ -257,6 +245,11 @@ fn width_of(line: &str) -> usize {
 /// The parts that are not empty, each on lines of its own.
 pub(crate) fn stack(parts: impl IntoIterator<Item = String>) -> String {
     parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
+}
+
+/// The items with commas between them.
+pub(crate) fn joined(items: impl IntoIterator<Item = impl fmt::Display>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
 }
 
 /// The name of the cluster that keeps a shard: C1 for D1.
@@ -298,6 +291,12 @@ pub(crate) fn key_text(key: &[u8]) -> String {
 /// A number of things, such as `1 set` or `2 sets`.
 pub(crate) fn count(n: u64, what: &str) -> String {
     if n == 1 { format!("1 {what}") } else { format!("{n} {what}s") }
+}
+
+/// The servers of a bank in words, such as `3 clusters of 3 servers`.
+pub(crate) fn shape(topology: &Topology) -> String {
+    let clusters = count(topology.clusters.into(), "cluster");
+    format!("{clusters} of {}", count(topology.servers_per_cluster.into(), "server"))
 }
 
 /// Breaks lines that are too wide, at spaces where possible.

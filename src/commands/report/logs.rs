@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use super::layout::{Grid, RULE, Tone, cluster_title, count, fold, key_text, side_by_side, stack};
+use super::layout::{Entry, Grid, RULE, Tone, cluster_title, count, fold, key_text, side_by_side, stack};
 use super::tables::{Rows, Shown, abridge};
 use super::{Log, LogLine, Scope, ServerState};
+use crate::commands::exit::CommandError;
 use crate::server::health::list;
 use crate::types::{NodeId, ShardId, Slot};
 
@@ -18,7 +19,7 @@ const ACROSS: &str = "↔";
 pub struct Replica {
     pub server: NodeId,
     pub state: ServerState,
-    pub log: Result<Log, String>,
+    pub log: Result<Log, CommandError>,
 }
 
 /// The logs of some servers of one cluster.
@@ -43,7 +44,7 @@ impl ClusterLog {
                     by_slot(log).for_each(|lines| _ = slots.entry(lines[0].slot).or_insert(lines));
                     log.gaps.iter().for_each(|gap| gaps.entry(*gap).or_default().push(*server));
                 }
-                Err(why) if *state != ServerState::Crashed => notes.push(why.clone()),
+                Err(why) if *state != ServerState::Crashed => notes.push(why.to_string()),
                 Err(_) => {}
             }
         }
@@ -150,13 +151,9 @@ pub fn one(server: NodeId, log: &Log) -> String {
     let header = ["slot", "id", "transaction", "scope", "key"];
     let mut table = Grid::new(header.into_iter().take(columns)).right([0]).wrapping();
     for line in lines {
-        let cells = [
-            line.slot.to_string(),
-            line.id.to_string(),
-            line.transfer.to_string(),
-            line.scope.to_string(),
-            keys.get(&line.id).map_or_else(String::new, |key| key_text(key)),
-        ];
+        let key = keys.get(&line.id).map_or_else(String::new, |key| key_text(key));
+        let cells: [Entry; 5] =
+            [line.slot.into(), line.id.into(), line.transfer.into(), line.scope.into(), key.into()];
         table.add(cells.into_iter().take(columns));
     }
     format!("{title}\n{table}")

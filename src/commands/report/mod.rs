@@ -10,7 +10,7 @@
 //! * [`prompt`]: the commands that a person can type between two sets, and [`editor`], which reads
 //!   them.
 //! * [`reshard`]: which accounts to move to other shards.
-//! * [`mod@progress`]: progress bars on standard error.
+//! * [`progress`]: progress bars on standard error.
 //!
 //! Deliberately absent: requests to servers, clocks, and printing, except at the prompt.
 
@@ -25,8 +25,6 @@ pub mod prompt;
 pub mod reshard;
 pub mod tables;
 pub mod total;
-
-pub(crate) use progress::{progress, soak_bar};
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -78,7 +76,7 @@ pub struct RowReport {
 
 /// The outcome of a row: `Committed`, `Aborted` or `Unknown` for transfers, `Balance` or `Aborted`
 /// for reads, and `Done` for changes of servers.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum RowOutcome {
     Committed,
     Aborted(Reason),
@@ -118,16 +116,13 @@ pub struct Resolved {
 pub struct Performance {
     /// Transfers by outcome. Reads are not counted.
     pub committed: u64,
-    pub aborted: BTreeMap<Reason, u64>,
-    /// These count as aborted, too.
-    pub refused: BTreeMap<Refusal, u64>,
+    /// Aborted and refused transfers, by their outcomes.
+    pub aborted: BTreeMap<RowOutcome, u64>,
     pub unknown: u64,
     /// Transfers within one shard and across two. Transfers between unknown accounts belong to
     /// neither.
     pub intra: ScopeTally,
     pub cross: ScopeTally,
-    /// Committed transfers per second of `span`; see [`Performance::set_span`].
-    pub throughput_tps: f64,
     /// All rows with a reply, including reads.
     pub latency: Latencies,
     /// How long rows waited for earlier rows with the same account.
@@ -207,6 +202,21 @@ pub enum ServerState {
     Crashed,
 }
 
+/// A change of a server's state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Change {
+    /// Disconnect it.
+    Fail,
+    /// Reconnect it, or start it if it is a thread that has crashed.
+    Recover,
+    /// End its thread and drop its memory. Only its disk stays.
+    Crash,
+    /// Start it from its directory alone.
+    Restart,
+    /// Start it on an empty directory. It votes once the others have readmitted it (S3).
+    Rejoin,
+}
+
 /// An election: a server finished phase 1 and proposed the open slots again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Election {
@@ -238,30 +248,27 @@ pub struct Log {
     pub keys: BTreeMap<TxnId, Vec<u8>>,
 }
 
-impl Refusal {
-    pub fn name(self) -> &'static str {
+impl RowOutcome {
+    /// One word for the outcome. That of an abort is its reason.
+    pub(crate) fn name(self) -> &'static str {
         match self {
-            Refusal::NotReserved => "not-reserved",
-            Refusal::KeysFull => "keys-full",
-            Refusal::OlderRules => "older-rules",
+            RowOutcome::Committed => "committed",
+            RowOutcome::Aborted(reason) => reason.name(),
+            RowOutcome::Refused(Refusal::NotReserved) => "not-reserved",
+            RowOutcome::Refused(Refusal::KeysFull) => "keys-full",
+            RowOutcome::Refused(Refusal::OlderRules) => "older-rules",
+            RowOutcome::Unknown => "unknown",
+            RowOutcome::Balance(_) => "balance",
+            RowOutcome::Done => "done",
         }
     }
-}
-
-/// Transfers as they stand in a set file.
-pub(crate) fn written(transfers: &[Transfer]) -> String {
-    transfers.iter().map(Transfer::to_string).collect::<Vec<_>>().join(" ")
 }
 
 impl RowReport {
     /// The transfers of this row, if it moves money.
     pub fn transfers(&self) -> Option<Arc<[Transfer]>> {
-        match self.command {
-            Command::Transfer(transfer) => {
-                Some(self.together.clone().unwrap_or_else(|| Arc::from([transfer])))
-            }
-            _ => None,
-        }
+        let Command::Transfer(transfer) = self.command else { return None };
+        Some(self.together.clone().unwrap_or_else(|| Arc::from([transfer])))
     }
 }
 
@@ -309,8 +316,7 @@ impl Performance {
     fn count_outcome(&mut self, scope: Option<Scope>, outcome: RowOutcome) {
         match outcome {
             RowOutcome::Committed => self.committed += 1,
-            RowOutcome::Aborted(reason) => *self.aborted.entry(reason).or_default() += 1,
-            RowOutcome::Refused(why) => *self.refused.entry(why).or_default() += 1,
+            RowOutcome::Aborted(_) | RowOutcome::Refused(_) => *self.aborted.entry(outcome).or_default() += 1,
             RowOutcome::Unknown => self.unknown += 1,
             RowOutcome::Balance(_) | RowOutcome::Done => return,
         }
@@ -329,14 +335,13 @@ impl Performance {
         })
     }
 
-    /// Sets the duration, and derives the throughput from it and the counts so far.
-    pub fn set_span(&mut self, span: Duration) {
-        self.span = span;
-        self.throughput_tps = per_second(self.committed, span);
+    /// Committed transfers per second of `span`.
+    pub fn throughput(&self) -> f64 {
+        per_second(self.committed, self.span)
     }
 
     pub fn aborted_total(&self) -> u64 {
-        self.aborted.values().chain(self.refused.values()).sum()
+        self.aborted.values().sum()
     }
 
     /// Adds a later set. The result has the later state of the servers.
@@ -345,9 +350,6 @@ impl Performance {
         for (reason, count) in &later.aborted {
             *self.aborted.entry(*reason).or_default() += count;
         }
-        for (why, count) in &later.refused {
-            *self.refused.entry(*why).or_default() += count;
-        }
         self.unknown += later.unknown;
         self.intra.merge(&later.intra);
         self.cross.merge(&later.cross);
@@ -355,7 +357,7 @@ impl Performance {
         self.held_back.merge(&later.held_back);
         self.peak_in_flight = self.peak_in_flight.max(later.peak_in_flight);
         self.syncs += later.syncs;
-        self.set_span(self.span + later.span);
+        self.span += later.span;
         self.servers.clone_from(&later.servers);
         for (server, work) in &later.work {
             let sum = self.work.entry(*server).or_default();
@@ -372,7 +374,6 @@ impl Performance {
             tally.unknown = tally.unknown.saturating_sub(1);
         }
         self.count_outcome(late.scope, late.row_outcome());
-        self.set_span(self.span);
     }
 }
 
@@ -398,12 +399,9 @@ impl fmt::Display for ServerState {
 impl fmt::Display for RowOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RowOutcome::Committed => f.write_str("committed"),
-            RowOutcome::Aborted(reason) => write!(f, "aborted: {reason}"),
-            RowOutcome::Refused(why) => write!(f, "aborted: {}", why.name()),
-            RowOutcome::Unknown => f.write_str("unknown"),
+            RowOutcome::Aborted(_) | RowOutcome::Refused(_) => write!(f, "aborted: {}", self.name()),
             RowOutcome::Balance(balance) => write!(f, "balance {balance}"),
-            RowOutcome::Done => f.write_str("done"),
+            _ => f.write_str(self.name()),
         }
     }
 }

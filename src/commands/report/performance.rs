@@ -6,10 +6,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::layout::{Entry, Grid, NONE, Tone, bytes, cluster, count, duration, fold, micros, stack};
-use super::{Failover, Performance, Refusal, ScopeTally, ServerRow, ServerState, tables};
+use super::layout::{Entry, Grid, NONE, Tone, bytes, cluster, count, duration, fold, joined, micros, stack};
+use super::{Failover, Performance, RowOutcome, ScopeTally, ServerRow, ServerState, tables};
 use crate::metrics::{Latencies, per_second};
-use crate::types::Reason;
 
 /// The marks of transfers inside a shard and across shards in the histogram.
 const BARS: [&str; 2] = ["█", "░"];
@@ -90,11 +89,8 @@ impl Overview<'_> {
             None if !self.has_run() => format!("The bank is idle, after {all} since its servers started."),
             None if span.is_zero() => Tone::Title.paint("No server has answered a transfer yet."),
             None if self.all_commits > self.own_commits() => {
-                let work = duration(span);
-                format!(
-                    "{} (your {committed} in {work} of work); {all} by all clients",
-                    title(committed, span)
-                )
+                let (rate, work) = (title(committed, span), duration(span));
+                format!("{rate} (your {committed} in {work} of work); {all} by all clients")
             }
             None => {
                 let last = self.last_set.filter(|last| last.span != span && !last.span.is_zero());
@@ -162,8 +158,8 @@ fn scopes(run: &Performance, has_rates: bool) -> String {
     let header: Vec<Entry> = shown(header.map(String::from)).map(|text| title(&text)).collect();
     let columns = header.len();
     let mut table = Grid::new(header).right(1..columns).bare();
-    for (bar, (name, tally)) in
-        BARS.iter().zip([("inside a shard", &run.intra), ("across shards", &run.cross)])
+    for (bar, name, tally) in
+        [(BARS[0], "inside a shard", &run.intra), (BARS[1], "across shards", &run.cross)]
     {
         let [p50, p99] = percentiles(&tally.latency);
         let [commits, aborts, unknown] =
@@ -190,10 +186,11 @@ fn histogram(run: &Performance) -> String {
     stack(ranges.into_iter().map(|(bound, counts)| {
         // Rounding up keeps a single slow transfer visible.
         let bar = |n: usize| BARS[n].repeat((counts[n] * LONGEST_BAR).div_ceil(most) as usize);
-        let (number, unit) = [(1_000_000, "s"), (1_000, "ms")]
-            .into_iter()
-            .find(|(us, _)| bound >= *us)
-            .map_or((bound, "µs"), |(us, unit)| (bound / us, unit));
+        let (number, unit) = match bound {
+            1_000_000.. => (bound / 1_000_000, "s"),
+            1_000.. => (bound / 1_000, "ms"),
+            _ => (bound, "µs"),
+        };
         let bars = format!("{}{} {}", bar(0), bar(1), counts[0] + counts[1]);
         format!("latency ≤ {number:>3} {unit:2}  {}", bars.trim_start())
     }))
@@ -217,11 +214,11 @@ fn bounds(latencies: &Latencies) -> Vec<u64> {
 /// One line with the times of the last failovers.
 fn failovers(all: &[Failover]) -> String {
     let (earlier, last) = all.split_at(all.len().saturating_sub(LISTED_FAILOVERS));
-    let times: Vec<String> = last.iter().map(|one| format!("{} in {}", one.to, duration(one.took))).collect();
+    let times = joined(last.iter().map(|one| format!("{} in {}", one.to, duration(one.took))));
     match earlier.len() {
         _ if last.is_empty() => String::new(),
-        0 => format!("Failover to a new leader: {}", times.join(", ")),
-        _ => format!("Last of {} failovers: to {}", all.len(), times.join(", ")),
+        0 => format!("Failover to a new leader: {times}"),
+        _ => format!("Last of {} failovers: to {times}", all.len()),
     }
 }
 
@@ -231,11 +228,8 @@ pub fn details(set: &Performance, whole_run: Option<&Performance>) -> String {
     let columns: Vec<(&str, &Performance)> =
         [("this set", set)].into_iter().chain(whole_run.map(|run| ("whole run", run))).collect();
     let failovers = whole_run.unwrap_or(set).failovers.iter().map(tables::failover);
-    let mut parts = vec![totals(&columns), latencies(&columns), stack(failovers)];
-    if !set.servers.is_empty() {
-        parts.push(servers(&set.servers));
-    }
-    stack(parts)
+    let servers = if set.servers.is_empty() { String::new() } else { servers(&set.servers) };
+    stack([totals(&columns), latencies(&columns), stack(failovers), servers])
 }
 
 /// All figures of each server since it started.
@@ -261,13 +255,9 @@ fn totals(columns: &[(&str, &Performance)]) -> String {
     };
     line("committed", &|p| p.committed.to_string());
     line("aborted", &|p| p.aborted_total().to_string());
-    let reasons: BTreeSet<Reason> = columns.iter().flat_map(|(_, p)| p.aborted.keys().copied()).collect();
-    for reason in reasons {
-        line(&format!("  {reason}"), &|p| p.aborted.get(&reason).copied().unwrap_or(0).to_string());
-    }
-    let refusals: BTreeSet<Refusal> = columns.iter().flat_map(|(_, p)| p.refused.keys().copied()).collect();
-    for why in refusals {
-        line(&format!("  {}", why.name()), &|p| p.refused.get(&why).copied().unwrap_or(0).to_string());
+    let reasons: BTreeSet<&RowOutcome> = columns.iter().flat_map(|(_, p)| p.aborted.keys()).collect();
+    for why in reasons {
+        line(&format!("  {}", why.name()), &|p| p.aborted.get(why).unwrap_or(&0).to_string());
     }
     line("unknown", &|p| p.unknown.to_string());
     let outcomes = |t: &ScopeTally| format!("{} / {} / {}", t.committed, t.aborted, t.unknown);
@@ -302,66 +292,51 @@ fn latencies(columns: &[(&str, &Performance)]) -> String {
     format!("{table}\nwaiting: before it was sent, a row waited for earlier rows with the same account")
 }
 
-fn logs(servers: &[ServerRow]) -> String {
-    let header = ["server", "state", "role", "ballot", "decided", "applied", "log"];
-    let mut table = Grid::new(header).right(3..7);
+/// A table with a row for each server. The columns from `numbers` on are aligned to the right.
+fn by_server<const N: usize>(
+    servers: &[ServerRow],
+    header: [&str; N],
+    numbers: usize,
+    cells: impl Fn(&ServerRow) -> [String; N],
+) -> String {
+    let mut table = Grid::new(["server"].into_iter().chain(header)).right(numbers..=N);
     for row in servers {
+        let cells = [row.server.to_string()].into_iter().chain(cells(row));
+        table.add(cells.map(|text| Entry::new(text, row.tone())));
+    }
+    table.to_string()
+}
+
+fn logs(servers: &[ServerRow]) -> String {
+    by_server(servers, ["state", "role", "ballot", "decided", "applied", "log"], 3, |row| {
         // A crashed server has no role, and a disconnected server's view of its role is outdated.
         let role = match (row.up, row.disk_full) {
             (ServerState::Live, true) => format!("{}, disk full", row.role),
             (ServerState::Live, false) => row.role.to_string(),
             _ => NONE.to_string(),
         };
-        let cells = [
-            row.server.to_string(),
-            row.up.to_string(),
-            role,
-            row.ballot.leader().map_or(NONE.to_string(), |_| row.ballot.to_string()),
-            row.decided.to_string(),
-            row.applied.to_string(),
-            bytes(row.metrics.wal_bytes),
-        ];
-        table.add(cells.map(|text| Entry::new(text, row.tone())));
-    }
-    table.to_string()
+        let ballot = row.ballot.leader().map_or(NONE.to_string(), |_| row.ballot.to_string());
+        let [decided, applied] = [row.decided, row.applied].map(|slot| slot.to_string());
+        [row.up.to_string(), role, ballot, decided, applied, bytes(row.metrics.wal_bytes)]
+    })
 }
 
 fn proposals(servers: &[ServerRow]) -> String {
-    let header = ["server", "proposed", "Paxos p50", "Paxos p99", "syncs", "sync p50", "sync p99"];
-    let mut table = Grid::new(header).right(1..7);
-    for row in servers {
-        let metrics = &row.metrics;
+    let header = ["proposed", "Paxos p50", "Paxos p99", "syncs", "sync p50", "sync p99"];
+    by_server(servers, header, 1, |ServerRow { metrics, .. }| {
         let [led_p50, led_p99] = percentiles(&metrics.led_latency);
         let [sync_p50, sync_p99] = percentiles(&metrics.sync_latency);
-        let cells = [
-            row.server.to_string(),
-            metrics.led_transactions.to_string(),
-            led_p50,
-            led_p99,
-            metrics.syncs.to_string(),
-            sync_p50,
-            sync_p99,
-        ];
-        table.add(cells.map(|text| Entry::new(text, row.tone())));
-    }
-    table.to_string()
+        let [led, syncs] = [metrics.led_transactions, metrics.syncs].map(|n| n.to_string());
+        [led, led_p50, led_p99, syncs, sync_p50, sync_p99]
+    })
 }
 
 fn traffic(servers: &[ServerRow]) -> String {
-    let mut table = Grid::new(["server", "msgs in", "msgs out", "dropped", "in", "out"]).right(1..6);
-    for row in servers {
-        let metrics = &row.metrics;
-        let cells = [
-            row.server.to_string(),
-            metrics.messages_in.to_string(),
-            metrics.messages_out.to_string(),
-            metrics.dropped_messages.to_string(),
-            bytes(metrics.bytes_in),
-            bytes(metrics.bytes_out),
-        ];
-        table.add(cells.map(|text| Entry::new(text, row.tone())));
-    }
-    table.to_string()
+    by_server(servers, ["msgs in", "msgs out", "dropped", "in", "out"], 1, |ServerRow { metrics, .. }| {
+        let messages = [metrics.messages_in, metrics.messages_out, metrics.dropped_messages];
+        let [received, sent, dropped] = messages.map(|n| n.to_string());
+        [received, sent, dropped, bytes(metrics.bytes_in), bytes(metrics.bytes_out)]
+    })
 }
 
 /// The median and the 99th percentile, if there are any values.

@@ -1,52 +1,33 @@
 //! Progress bars on standard error, for work that takes longer than a moment.
+//!
+//! Advance a bar with `inc`, and remove it with `finish_and_clear`. It stays hidden unless standard
+//! error is a terminal.
 
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::print;
 
-/// Sets with fewer rows end before a bar could be read.
-const SHORTEST: usize = 200;
+/// Up to so many rows or servers, the work ends before a bar could be read.
+const FEW_ROWS: usize = 200;
+const FEW_SERVERS: usize = 30;
 
-/// A bar over `total` rows. Advance it with `inc`, and remove it with `finish_and_clear`. The bar
-/// stays hidden for short sets, or if standard error is not a terminal.
-pub(crate) fn progress(total: usize, label: &str) -> ProgressBar {
-    if total <= SHORTEST || !print::notes_are_seen() {
-        return ProgressBar::hidden();
-    }
-    let style = ProgressStyle::with_template("{msg} {wide_bar} {pos}/{len} rows, {per_sec}")
-        .expect("the template above is well formed");
-    ProgressBar::new(total as u64).with_style(style).with_message(label.to_string())
+/// A bar over the rows of a set.
+pub(crate) fn row_bar(total: usize, set: u64) -> ProgressBar {
+    let template = "{msg} {wide_bar} {pos}/{len} rows, {per_sec}";
+    bar(total > FEW_ROWS, total as u64, template).with_message(format!("set {set}"))
 }
 
-/// With fewer servers, the work ends before a bar could be read.
-const FEWEST: usize = 30;
-
-/// A bar over work for each of `total` servers, if standard error is a terminal.
+/// A bar over work for each of `total` servers.
 pub(crate) fn server_bar(total: usize, what: &str) -> ProgressBar {
-    if total <= FEWEST || !print::notes_are_seen() {
-        return ProgressBar::hidden();
-    }
-    let style = ProgressStyle::with_template("{msg} {wide_bar} {pos}/{len} servers")
-        .expect("the template above is well formed");
-    ProgressBar::new(total as u64).with_style(style).with_message(what.to_string())
+    let template = "{msg} {wide_bar} {pos}/{len} servers";
+    bar(total > FEW_SERVERS, total as u64, template).with_message(what.to_string())
 }
 
-/// A bar over `total` simulated runs, if standard error is a terminal and `wanted` is set.
-pub(crate) fn soak_bar(total: u64, wanted: bool) -> ProgressBar {
-    if !wanted || !print::notes_are_seen() {
+/// A bar over `total` steps, in the form of an indicatif template.
+pub(crate) fn bar(is_wanted: bool, total: u64, template: &'static str) -> ProgressBar {
+    if !is_wanted || !print::notes_are_seen() {
         return ProgressBar::hidden();
     }
-    let style = ProgressStyle::with_template("{wide_bar} {pos}/{len} seeds, {per_sec}, {eta} left")
-        .expect("the template above is well formed");
+    let style = ProgressStyle::with_template(template).expect("the templates are well formed");
     ProgressBar::new(total).with_style(style)
-}
-
-/// A bar in thousandths of the whole, if standard error is a terminal.
-pub(crate) fn share_bar() -> ProgressBar {
-    if !print::notes_are_seen() {
-        return ProgressBar::hidden();
-    }
-    let style =
-        ProgressStyle::with_template("{wide_bar} {percent} %").expect("the template above is well formed");
-    ProgressBar::new(1000).with_style(style)
 }

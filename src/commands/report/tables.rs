@@ -3,15 +3,15 @@
 //! The text is the same on a terminal, in a pipe and in a file, apart from its colours.
 
 use super::layout::{
-    Entry, Grid, NONE, RULE, Tone, cluster, cluster_title, count, duration, fold, key_text, side_by_side,
-    stack,
+    Entry, Grid, NONE, RULE, Tone, cluster, cluster_title, count, duration, fold, joined, key_text,
+    side_by_side, stack,
 };
 use super::{
     Balances, CoordinatorFailure, Election, Failover, Performance, Role, RowOutcome, RowReport, Scope,
-    ServerRow, ServerState, SetReport, performance, written,
+    ServerRow, ServerState, SetReport, performance,
 };
 use crate::protocol::bank::statement::{End, Statement};
-use crate::testset::Command;
+use crate::testset::{Command, written};
 
 /// How many rows of a long set to show.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,18 +38,20 @@ pub fn everything(report: &SetReport) -> String {
     anstream::adapter::strip_str(&parts.join("\n\n")).to_string()
 }
 
+/// The summary of a set, the outcomes of its rows, and those of earlier rows that are known now.
+pub(crate) fn outcomes(report: &SetReport) -> String {
+    stack([fold(&summary(report)), results(report, Rows::Abridged), resolved(report)])
+}
+
 /// One line, such as `set 3: 4 committed, 1 aborted (insufficient-balance 1), 2 unknown, 12.0 ms`.
 pub fn summary(report: &SetReport) -> String {
     let performance = &report.performance;
-    let some = |count: u64, tone| if count > 0 { tone } else { Tone::Plain };
-    let committed = format!("{} committed", performance.committed);
-    let mut parts = vec![some(performance.committed, Tone::Good).paint(committed)];
-    let mut reasons: Vec<String> =
-        performance.aborted.iter().map(|(why, count)| format!("{why} {count}")).collect();
-    reasons.extend(performance.refused.iter().map(|(why, count)| format!("{} {count}", why.name())));
+    let tone = if performance.committed > 0 { Tone::Good } else { Tone::Plain };
+    let mut parts = vec![tone.paint(format!("{} committed", performance.committed))];
+    let reasons = joined(performance.aborted.iter().map(|(why, count)| format!("{} {count}", why.name())));
     parts.push(match performance.aborted_total() {
         0 => "0 aborted".to_string(),
-        total => Tone::Bad.paint(format!("{total} aborted ({})", reasons.join(", "))),
+        total => Tone::Bad.paint(format!("{total} aborted ({reasons})")),
     });
     if performance.unknown > 0 {
         parts.push(Tone::Unsure.paint(format!("{} unknown", performance.unknown)));
@@ -82,12 +84,14 @@ pub fn results(report: &SetReport, rows: Rows) -> String {
         match part {
             Shown::Item(row) => {
                 let has_died = coordinator_failures.iter().any(|failure| failure.n == row.n);
+                let what = format!("{}{}", if has_died { "CF " } else { "" }, transaction(row));
+                let latency = row.latency.map_or(NONE.to_string(), duration);
                 table.add([
-                    row.n.to_string().into(),
-                    format!("{}{}", if has_died { "CF " } else { "" }, transaction(row)).into(),
-                    optional(row.scope.map(Scope::name)).into(),
-                    Entry::new(row.outcome, tone(row.outcome)),
-                    row.latency.map_or(NONE.to_string(), duration).into(),
+                    row.n.into(),
+                    what.into(),
+                    scope(row.scope),
+                    outcome(row.outcome),
+                    latency.into(),
                 ]);
             }
             Shown::LeftOut(more) => table.add(["…".to_string(), format!("{more} more")]),
@@ -100,12 +104,9 @@ pub fn results(report: &SetReport, rows: Rows) -> String {
 /// Says who became the leader, and how long that took.
 pub(crate) fn failover(failover: &Failover) -> String {
     let (name, to, took) = (cluster(failover.shard), failover.to, duration(failover.took));
-    match failover.from {
-        Some(from) => {
-            format!("Failover in {name}: the leader {from} failed, and {to} was elected {took} later.")
-        }
-        None => format!("Failover in {name}: it got its majority back, and {to} was elected {took} later."),
-    }
+    let cause =
+        failover.from.map_or("it got its majority back".into(), |from| format!("the leader {from} failed"));
+    format!("Failover in {name}: {cause}, and {to} was elected {took} later.")
 }
 
 fn coordinator_failure(failure: &CoordinatorFailure) -> String {
@@ -117,13 +118,14 @@ fn coordinator_failure(failure: &CoordinatorFailure) -> String {
     ))
 }
 
-fn tone(outcome: RowOutcome) -> Tone {
-    match outcome {
+fn outcome(outcome: RowOutcome) -> Entry {
+    let tone = match outcome {
         RowOutcome::Committed => Tone::Good,
         RowOutcome::Aborted(_) | RowOutcome::Refused(_) => Tone::Bad,
         RowOutcome::Unknown => Tone::Unsure,
         RowOutcome::Balance(_) | RowOutcome::Done => Tone::Plain,
-    }
+    };
+    Entry::new(outcome, tone)
 }
 
 /// The late outcomes of transfers in earlier sets, or an empty string if there are none.
@@ -132,15 +134,9 @@ pub(crate) fn resolved(report: &SetReport) -> String {
         return String::new();
     }
     let mut table = Grid::new(["set", "n", "transaction", "scope", "outcome"]).right([0, 1]).wrapping();
-    for resolved in &report.resolved {
-        let outcome = resolved.row_outcome();
-        table.add([
-            resolved.set.to_string().into(),
-            resolved.n.to_string().into(),
-            written(&resolved.transfers).into(),
-            optional(resolved.scope.map(Scope::name)).into(),
-            Entry::new(outcome, tone(outcome)),
-        ]);
+    for late in &report.resolved {
+        let what = written(&late.transfers).into();
+        table.add([late.set.into(), late.n.into(), what, scope(late.scope), outcome(late.row_outcome())]);
     }
     format!("Unknown before, known now:\n{table}")
 }
@@ -250,12 +246,10 @@ pub(super) fn abridge<T>(items: &[T], rows: Rows) -> impl Iterator<Item = Shown<
 }
 
 fn transaction(row: &RowReport) -> String {
-    if let (Some(keyed), Some(transfers)) = (&row.keyed, row.transfers()) {
-        return keyed.written(&transfers);
-    }
     match row.command {
-        Command::Transfer(transfer) => {
-            row.together.as_ref().map_or_else(|| transfer.to_string(), |all| written(all))
+        Command::Transfer(one) => {
+            let transfers = row.together.as_deref().unwrap_or(std::slice::from_ref(&one));
+            row.keyed.as_ref().map_or_else(|| written(transfers), |keyed| keyed.written(transfers))
         }
         Command::Balance(account) => format!("({account})"),
         Command::Fail(server) => format!("F({server})"),
@@ -281,6 +275,6 @@ fn legend(states: &[ServerState]) -> String {
     used.map(|(_, mark)| mark).collect::<Vec<_>>().join("; ")
 }
 
-fn optional(text: Option<&str>) -> String {
-    text.unwrap_or(NONE).to_string()
+fn scope(scope: Option<Scope>) -> Entry {
+    scope.map_or(NONE, Scope::name).into()
 }

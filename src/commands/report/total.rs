@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ServerState;
-use super::layout::{Entry, Grid, NONE, Tone, cluster, count, fold, stack};
+use super::layout::{Grid, NONE, Tone, cluster, count, fold, joined, stack};
+use crate::commands::exit::CommandError;
 use crate::protocol::bank::money::{MAX_LISTED, Money};
 use crate::server::health::list;
 use crate::types::{NodeId, ShardId, TxnId};
@@ -19,7 +20,7 @@ const SERVERS_IN_A_LINE: usize = 3;
 pub struct Holding {
     pub server: NodeId,
     pub state: ServerState,
-    pub money: Result<Money, String>,
+    pub money: Result<Money, CommandError>,
 }
 
 /// The money of one shard on the servers of its cluster.
@@ -114,20 +115,15 @@ impl Total {
 
     /// The names of the clusters that meet a condition, or `None` if none does.
     fn clusters(&self, condition: impl Fn(&ShardMoney) -> bool) -> Option<String> {
-        let names: Vec<String> =
-            self.shards.iter().filter(|s| condition(s)).map(|s| cluster(s.shard)).collect();
-        (!names.is_empty()).then(|| names.join(", "))
+        let names = joined(self.shards.iter().filter(|s| condition(s)).map(|s| cluster(s.shard)));
+        (!names.is_empty()).then_some(names)
     }
 
     /// The sum, and whether it is right. Money counts as lost only if nothing else explains it.
     pub fn verdict(&self) -> String {
         let (sum, expected) = (self.sum(), self.expected);
-        let unsure = |why: String| {
-            (
-                Tone::Unsure,
-                format!("The total is not known now: {why}. The bank began with {expected} units."),
-            )
-        };
+        let began = format!("The bank began with {expected} units.");
+        let unsure = |why: String| (Tone::Unsure, format!("The total is not known now: {why}. {began}"));
         let (tone, text) = if let Some(split) = self.clusters(ShardMoney::is_split) {
             (Tone::Bad, format!("Servers of {split} have different money after the same slot."))
         } else if let Some(silent) = self.clusters(|shard| shard.newest().is_none()) {
@@ -153,17 +149,9 @@ impl Total {
             let newest = |figure: fn(&Money) -> u128| {
                 shard.newest().map_or(NONE.into(), |money| figure(money).to_string())
             };
-            table.add([
-                Entry::from(cluster(shard.shard)),
-                cells
-                    .chunks(SERVERS_IN_A_LINE)
-                    .map(|line| line.join("  "))
-                    .collect::<Vec<_>>()
-                    .join("\n")
-                    .into(),
-                newest(|money| money.reserved).into(),
-                newest(|money| money.in_doubt.len() as u128 + u128::from(money.unlisted)).into(),
-            ]);
+            let lines = stack(cells.chunks(SERVERS_IN_A_LINE).map(|line| line.join("  ")));
+            let in_doubt = newest(|money| money.in_doubt.len() as u128 + u128::from(money.unlisted));
+            table.add([cluster(shard.shard), lines, newest(|money| money.reserved), in_doubt]);
         }
         stack([self.verdict(), table.to_string(), fold(&self.notes().join("\n"))])
     }
@@ -188,7 +176,7 @@ impl Total {
         notes.extend((!crashed.is_empty()).then(|| format!("{NONE} crashed")));
         let mut reasons: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
         for Holding { server, money, .. } in up {
-            let Err(why) = money else { continue };
+            let Err(CommandError { message: why, .. }) = money else { continue };
             reasons.entry(why.strip_prefix(&format!("{server}: ")).unwrap_or(why)).or_default().push(*server);
         }
         notes.extend(reasons.into_iter().map(|(why, servers)| format!("{}: {why}", list(&servers))));

@@ -28,10 +28,8 @@ impl Runner {
 
     /// Returns when the coordinator died. It survives if it has refused the row without a vote.
     fn run_without_recovery(&mut self, run: &mut SetRun<'_>) -> Result<Option<Instant>, CommandError> {
-        let row = run.rest()[0];
-        let together = run.file.together.get(&row.line).cloned();
         // Only the servers know the accounts that a bank got later, so the parser let them pass.
-        if self.pending_row(0, row.command, together, None).scope == Some(Scope::CrossShard) {
+        if self.pending_row(0, &run.rest()[0], run.file).scope == Some(Scope::CrossShard) {
             self.client.send(Ask::DieAfter(self.next_tag));
         }
         if !self.run_rows(1, run)? {
@@ -56,9 +54,9 @@ impl Runner {
         while self.op(Op::Read(account))? == Outcome::Aborted(Reason::LockContention) {
             if begun.elapsed() > PATIENCE {
                 let seconds = PATIENCE.as_secs();
-                return Err(CommandError::failure(format!(
-                    "account {account} is still locked {seconds} s after its coordinator died; giving up"
-                )));
+                let what =
+                    format!("account {account} is still locked {seconds} s after its coordinator died");
+                return Err(CommandError::failure(format!("{what}; giving up")));
             }
         }
         Ok(())

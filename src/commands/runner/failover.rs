@@ -19,10 +19,7 @@ pub(super) struct Stopwatch {
 
 impl Stopwatch {
     /// Starts just before these servers come up (`true`) or go down.
-    pub(crate) fn start(
-        changes: &[(NodeId, bool)],
-        servers: &mut Servers,
-    ) -> Result<Stopwatch, CommandError> {
+    pub(crate) fn start(changes: &[(NodeId, bool)], servers: &mut Servers) -> Result<Self, CommandError> {
         let topology = *servers.topology();
         let shards: BTreeSet<ShardId> = changes.iter().map(|(s, _)| topology.roster().shard_of(*s)).collect();
         let mut vacancies = Vec::new();

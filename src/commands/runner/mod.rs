@@ -9,7 +9,7 @@ mod rows;
 mod servers;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,18 +17,19 @@ use crossbeam::channel::{Receiver, after, never};
 use crossbeam::select;
 
 use crate::client::keyed::UNSUPPORTED;
-use crate::commands::cluster::Fleet;
+use crate::commands::cluster::{Changed, Fleet};
 use crate::commands::coordinator::{Command as Ask, CoordinatorThread, News};
-use crate::commands::exit::{CommandError, Exit};
+use crate::commands::exit::{CommandError, Exit, ResultExt};
+use crate::commands::report::progress::row_bar;
 use crate::commands::report::reshard::Plan;
 use crate::commands::report::{
-    Performance, Resolved, RowOutcome, RowReport, Scope, ServerState, SetReport, progress, tables, written,
+    Change, Performance, Resolved, RowOutcome, RowReport, Scope, ServerState, SetReport, tables,
 };
 use crate::commands::tracing::Tracing;
 use crate::config::Topology;
 use crate::connections::order::{Order, Report};
 use crate::protocol::txn::{Op, Outcome, Reach};
-use crate::testset::{Command, Keyed, Row, Set, SetFile, cluster_of};
+use crate::testset::{Command, Keyed, Row, Set, SetFile, accounts_of, cluster_of, written};
 use crate::trace::Recorder;
 use crate::trace::story::Subject;
 use crate::types::{AccountId, NodeId, ShardId, Time, Transfer};
@@ -43,7 +44,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const HISTORY: u32 = 20;
 
 /// How to run the rows of a set.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Default, Debug)]
 pub struct Options {
     /// Rows in progress at the same time, at least 1.
     pub in_flight: usize,
@@ -169,11 +170,6 @@ impl Runner {
         !self.open.is_empty()
     }
 
-    /// Runs one set to its end.
-    pub fn run_set(&mut self, set: &Set) -> Result<SetReport, CommandError> {
-        self.run_set_of(&SetFile::default(), set)
-    }
-
     /// Runs a set of a file, which may say more about some of its rows.
     pub fn run_set_of(&mut self, file: &SetFile, set: &Set) -> Result<SetReport, CommandError> {
         if self.options.reset_each_set && self.sets_run > 0 {
@@ -185,12 +181,11 @@ impl Runner {
         let (Some(recorder), Some(tracing)) = (recorder, &self.tracing) else {
             return self.run_to_end(file, set);
         };
-        let mut down = self.servers.states();
-        down.retain(|(_, state)| *state != ServerState::Live);
+        let live = self.servers.with_state(ServerState::Live);
+        let down = self.topology().roster().servers().filter(|server| !live.contains(server)).collect();
         tracing.begin(&recorder);
         let report = self.run_to_end(file, set)?;
         if let Some(tracing) = &mut self.tracing {
-            let down = down.into_iter().map(|(server, _)| server).collect();
             tracing.end(&recorder, (set, &report), std::mem::take(&mut self.subjects), down);
         }
         Ok(report)
@@ -204,8 +199,7 @@ impl Runner {
         self.catch_up()?;
         self.whole.failovers.extend(stopwatch.stop(&mut self.servers)?);
         let before = self.servers.count_before_set();
-        let bar =
-            progress(if self.options.progress { set.rows.len() } else { 0 }, &format!("set {}", set.number));
+        let bar = row_bar(if self.options.progress { set.rows.len() } else { 0 }, set.number);
         let results = Vec::with_capacity(set.rows.len());
         let mut run = SetRun { file, set, results, performance: Performance::default(), bar };
         while let Some(row) = run.rest().first() {
@@ -220,7 +214,6 @@ impl Runner {
         self.barrier(false)?;
 
         results.iter().for_each(|row| performance.count(row));
-        performance.set_span(performance.span);
         self.servers.measure(&before, &mut performance);
         performance.failovers = self.whole.failovers.split_off(earlier_failovers);
         self.whole.merge(&performance);
@@ -254,12 +247,14 @@ impl Runner {
                     cluster_of(run.set, run.results.len(), |account| self.servers.shard_of(account));
                 command = Command::Fail(self.fail_leader(cluster)?);
             }
-            Command::Fail(server) => self.fail(server)?,
-            Command::Recover(server) if !self.servers.fleet.is_excluded(server) => self.recover(server)?,
+            Command::Fail(server) => _ = self.change(server, Change::Fail)?,
+            Command::Recover(server) if !self.servers.fleet.is_excluded(server) => {
+                _ = self.change(server, Change::Recover)?
+            }
             _ => {}
         }
         self.subjects.push(Subject::Between(begun, self.time()));
-        let pending = self.pending_row(run.results.len() + 1, command, None, None);
+        let pending = self.pending_row(run.results.len() + 1, &Row { command, ..row }, run.file);
         run.results.push(RowReport { outcome: RowOutcome::Done, ..pending });
         run.bar.inc(1);
         Ok(())
@@ -270,13 +265,8 @@ impl Runner {
         self.servers.fleet.recorder().map_or(Time::default(), Recorder::now)
     }
 
-    fn pending_row(
-        &self,
-        n: usize,
-        command: Command,
-        together: Option<Arc<[Transfer]>>,
-        keyed: Option<Keyed>,
-    ) -> RowReport {
+    fn pending_row(&self, n: usize, &Row { line, command }: &Row, file: &SetFile) -> RowReport {
+        let (together, keyed) = (file.together.get(&line).cloned(), file.keyed.get(&line).cloned());
         let (scope, outcome, latency) = (None, RowOutcome::Unknown, None);
         let mut row = RowReport { n, command, together, keyed, scope, outcome, latency };
         row.scope = row.transfers().and_then(|transfers| self.scope_of(&transfers));
@@ -285,9 +275,8 @@ impl Runner {
 
     /// Returns `None` if an account does not exist.
     fn scope_of(&self, transfers: &[Transfer]) -> Option<Scope> {
-        let shard = |account: AccountId| self.servers.shard_of(account);
-        let accounts = transfers.iter().flat_map(|t| [t.from, t.to]);
-        let shards: BTreeSet<ShardId> = accounts.map(shard).collect::<Option<_>>()?;
+        let shards = accounts_of(transfers).map(|account| self.servers.shard_of(account));
+        let shards: BTreeSet<ShardId> = shards.collect::<Option<_>>()?;
         Some(if shards.len() == 1 { Scope::IntraShard } else { Scope::CrossShard })
     }
 
@@ -296,8 +285,7 @@ impl Runner {
     fn run_rows(&mut self, count: usize, run: &mut SetRun<'_>) -> Result<bool, CommandError> {
         let (set, from) = (run.set.number, run.results.len());
         for (row, n) in run.rest()[..count].iter().zip(from + 1..) {
-            let (together, keyed) = (run.file.together.get(&row.line), run.file.keyed.get(&row.line));
-            run.results.push(self.pending_row(n, row.command, together.cloned(), keyed.cloned()));
+            run.results.push(self.pending_row(n, row, run.file));
         }
         let rows = &mut run.results[from..];
         let first_tag = self.next_tag;
@@ -451,50 +439,32 @@ impl Runner {
     /// Fails the leader of a cluster and returns it. Without a majority there is no leader, so this
     /// returns a server that is already down.
     pub fn fail_leader(&mut self, cluster: ShardId) -> Result<NodeId, CommandError> {
-        if let Some(Reach::Leader { server, .. }) = self.reaches()?.get(cluster.index()) {
-            let server = *server;
-            self.fail(server)?;
-            return Ok(server);
+        if let Some(&Reach::Leader { server, .. }) = self.reaches()?.get(cluster.index()) {
+            return self.change(server, Change::Fail).map(|_| server);
         }
         let mut servers = self.topology().roster().servers_of(cluster);
         let down = servers.find(|server| self.servers.fleet.state(*server) != ServerState::Live);
         down.ok_or_else(|| CommandError::failure(format!("all servers of {cluster} are up, but none leads")))
     }
 
-    pub fn fail(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.change(&[server], false, |fleet| fleet.fail(server))
+    /// Changes one server like [`Fleet::change`], and waits for its cluster.
+    pub fn change(&mut self, server: NodeId, change: Change) -> Changed {
+        self.change_all(&[server], change)?.remove(0)
     }
 
-    pub fn recover(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.change(&[server], true, |fleet| fleet.recover(server))
-    }
-
-    pub fn crash(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.change(&[server], false, |fleet| fleet.crash(server))
-    }
-
-    pub fn restart(&mut self, server: NodeId) -> Result<(), CommandError> {
-        self.change(&[server], true, |fleet| fleet.restart(server))
-    }
-
-    /// Starts a crashed server on an empty directory. Returns the new path of the old directory if
-    /// it held a log.
-    pub fn rejoin(&mut self, server: NodeId) -> Result<Option<PathBuf>, CommandError> {
-        self.change(&[server], true, |fleet| fleet.rejoin(server))
-    }
-
-    /// Brings servers up or down together, waits for their clusters, and notes the failovers.
-    pub(crate) fn change<T>(
+    /// Changes servers together, waits for their clusters, and notes the failovers. An error of one
+    /// server does not keep the others from their change.
+    pub(crate) fn change_all(
         &mut self,
         servers: &[NodeId],
-        is_up: bool,
-        change: impl FnOnce(&mut dyn Fleet) -> Result<T, CommandError>,
-    ) -> Result<T, CommandError> {
+        change: Change,
+    ) -> Result<Vec<Changed>, CommandError> {
+        let is_up = !matches!(change, Change::Fail | Change::Crash);
         // A server that crashes forgets its elections.
         self.servers.collect_elections();
         let changes: Vec<(NodeId, bool)> = servers.iter().map(|server| (*server, is_up)).collect();
         let stopwatch = Stopwatch::start(&changes, &mut self.servers)?;
-        let changed = change(self.servers.fleet.as_mut())?;
+        let changed = servers.iter().map(|server| self.servers.fleet.change(*server, change)).collect();
         self.barrier(true)?;
         self.whole.failovers.extend(stopwatch.stop(&mut self.servers)?);
         Ok(changed)
@@ -503,9 +473,9 @@ impl Runner {
 
 fn start_client(fleet: &dyn Fleet, number: u32) -> Result<CoordinatorThread, CommandError> {
     let context = fleet.context().clone();
-    let client = match fleet.are_threads() {
-        true => CoordinatorThread::start_alone(context, fleet.recorder().cloned(), number),
-        false => CoordinatorThread::start(context),
+    let client = match fleet.recorder() {
+        Some(recorder) => CoordinatorThread::start_alone(context, Some(recorder.clone()), number),
+        None => CoordinatorThread::start(context),
     };
-    client.map_err(|e| CommandError::failure(format!("the coordinator cannot start: {e}")))
+    client.or_failure("the coordinator cannot start")
 }

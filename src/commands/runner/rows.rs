@@ -4,12 +4,12 @@ use crate::commands::coordinator::{Row, Segment};
 use crate::commands::report::{Performance, Refusal, RowOutcome, RowReport};
 use crate::protocol::bank::reservations::{Intent, Ttl};
 use crate::protocol::txn::{Op, Outcome};
-use crate::testset::{Action, Command, Keyed};
+use crate::testset::{Action, Command, Keyed, accounts_of};
 
 /// A transfer or a read, as the coordinator thread takes it.
 pub(super) fn for_coordinator(row: &RowReport, tag: u64) -> Row {
     let accounts = match &row.together {
-        Some(transfers) => transfers.iter().flat_map(|t| [t.from, t.to]).collect(),
+        Some(transfers) => accounts_of(transfers).collect(),
         None => row.command.accounts().collect(),
     };
     Row { tag, accounts, op: op_of(row) }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::commands::cluster::Fleet;
+use crate::commands::cluster::{Fleet, unexpected};
 use crate::commands::exit::CommandError;
 use crate::commands::report::health::{Health, reconnect};
 use crate::commands::report::layout::{Tone, fold};
 use crate::commands::report::{
-    Balances, Election, Log, LogLine, Performance, Scope, ServerRow, ServerState, Work,
+    Balances, Change, Election, Log, LogLine, Performance, Scope, ServerRow, ServerState, Work,
 };
 use crate::commands::status::settled;
 use crate::config::Topology;
@@ -46,24 +46,21 @@ impl Servers {
         self.fleet.context()
     }
 
-    pub fn states(&self) -> Vec<(NodeId, ServerState)> {
-        self.topology.roster().servers().map(|s| (s, self.fleet.state(s))).collect()
+    /// The servers that are in this state.
+    pub(crate) fn with_state(&self, state: ServerState) -> Vec<NodeId> {
+        self.topology.roster().servers().filter(|server| self.state(*server) == state).collect()
     }
 
     pub fn state(&self, server: NodeId) -> ServerState {
         self.fleet.state(server)
     }
 
-    /// Gives an order to a server that is up. Returns `None` if the server turns out to be down,
-    /// which does not end the run.
+    /// Gives an order to a server. Returns `None` if the server has crashed or turns out to be
+    /// down, which does not end the run.
     pub fn ask(&mut self, server: NodeId, order: Order) -> Result<Option<Report>, CommandError> {
-        match self.fleet.ask(server, order) {
-            Ok(report) => Ok(Some(report)),
-            Err(e) if self.fleet.state(server) == ServerState::Crashed => {
-                log::warn!("{e}; it counts as down");
-                Ok(None)
-            }
-            Err(e) => Err(e),
+        match self.state(server) {
+            ServerState::Crashed => Ok(None),
+            _ => self.fleet.ask_unless_down(server, order),
         }
     }
 
@@ -79,7 +76,7 @@ impl Servers {
     pub(super) fn bring_up(&mut self, live: &[NodeId]) -> Result<bool, CommandError> {
         let changes = self.changes(live);
         for (server, up) in &changes {
-            if *up { self.fleet.recover(*server)? } else { self.fleet.fail(*server)? }
+            self.fleet.change(*server, if *up { Change::Recover } else { Change::Fail })?;
         }
         Ok(!changes.is_empty())
     }
@@ -97,16 +94,14 @@ impl Servers {
 
     /// A warning if servers stay disconnected after this program.
     pub(crate) fn farewell(&self) -> Option<String> {
-        let states = self.states().into_iter();
-        let failed = states.filter(|(_, state)| *state == ServerState::Failed).map(|(server, _)| server);
-        let failed: Vec<NodeId> = failed.collect();
+        let failed = self.with_state(ServerState::Failed);
         let stay = !failed.is_empty() && !self.are_threads();
         stay.then(|| Tone::Unsure.paint(fold(&reconnect(&failed))))
     }
 
     /// Whether the servers are threads of this process, and end with it.
     pub(crate) fn are_threads(&self) -> bool {
-        self.fleet.are_threads()
+        self.fleet.recorder().is_some()
     }
 
     /// Returns the address of the page that shows the bank live.
@@ -157,22 +152,12 @@ impl Servers {
 
     /// The status of each server that answers.
     pub fn statuses(&mut self) -> Vec<(NodeId, Option<Status>)> {
-        let servers: Vec<NodeId> = self.topology.roster().servers().collect();
-        servers
-            .into_iter()
-            .map(|server| {
-                let up = self.fleet.state(server) != ServerState::Crashed;
-                let report = up.then(|| self.fleet.ask(server, Order::Status));
-                match report {
-                    Some(Ok(Report::Status(status))) => (server, Some(*status)),
-                    Some(Err(e)) => {
-                        log::warn!("{e}");
-                        (server, None)
-                    }
-                    _ => (server, None),
-                }
-            })
-            .collect()
+        let servers = self.topology.roster().servers();
+        let status = |server| match self.ask(server, Order::Status).inspect_err(|e| log::warn!("{e}")) {
+            Ok(Some(Report::Status(status))) => (server, Some(*status)),
+            _ => (server, None),
+        };
+        servers.map(status).collect()
     }
 
     /// Counts the accounts of the bank, and returns the work of each server since its start.
@@ -206,26 +191,24 @@ impl Servers {
     }
 
     pub(crate) fn server_rows(&mut self) -> Vec<ServerRow> {
-        let states = self.states();
         let statuses = self.statuses();
-        states
-            .into_iter()
-            .zip(statuses)
-            .map(|((server, up), (_, status))| {
-                let status = status.unwrap_or_else(|| Status::new(server));
-                ServerRow {
-                    server,
-                    shard: self.topology.roster().shard_of(server),
-                    up,
-                    role: status.role,
-                    ballot: status.ballot,
-                    decided: status.decided,
-                    applied: status.applied,
-                    disk_full: status.room.is_some(),
-                    metrics: status.metrics,
-                }
-            })
-            .collect()
+        let row = |(server, status): (NodeId, Option<Status>)| {
+            let Status { role, ballot, decided, applied, room, metrics, .. } =
+                status.unwrap_or_else(|| Status::new(server));
+            let (shard, up) = (self.topology.roster().shard_of(server), self.state(server));
+            ServerRow {
+                server,
+                shard,
+                up,
+                role,
+                ballot,
+                decided,
+                applied,
+                disk_full: room.is_some(),
+                metrics,
+            }
+        };
+        statuses.into_iter().map(row).collect()
     }
 
     /// The balances on each server of the accounts' clusters. `None` if the server has crashed or
@@ -243,18 +226,14 @@ impl Servers {
         let mut table = Balances::new();
         for (shard, accounts) in by_shard {
             for server in self.topology.roster().servers_of(shard) {
-                let up = self.fleet.state(server) != ServerState::Crashed;
-                let report = if up { self.ask(server, Order::Balances(accounts.clone()))? } else { None };
-                let held = match report {
+                let held = match self.ask(server, Order::Balances(accounts.clone()))? {
                     None => vec![None; accounts.len()],
                     Some(Report::Balances(held)) if held.len() == accounts.len() => held,
                     Some(Report::Failed(why)) => {
                         log::warn!("{why}");
                         vec![None; accounts.len()]
                     }
-                    Some(_) => {
-                        return Err(CommandError::failure(format!("{server} answered another question")));
-                    }
+                    Some(other) => return Err(unexpected(server, other)),
                 };
                 for (account, balance) in accounts.iter().zip(held) {
                     table.entry(*account).or_default().insert(server, balance);
@@ -271,8 +250,7 @@ impl Servers {
         let (Listing { committed, gaps, .. }, keys) = match self.fleet.ask(server, order)? {
             Report::Log(listing) => (listing, BTreeMap::new()),
             Report::KeyedLog(listing, keys) => (listing, keys),
-            Report::Failed(why) => return Err(CommandError::failure(why)),
-            _ => return Err(CommandError::failure(format!("{server} answered another question"))),
+            other => return Err(unexpected(server, other)),
         };
         let line = |l: Committed| {
             let scope = Scope::of_later(&l.transfer, &self.topology)?;
@@ -284,13 +262,9 @@ impl Servers {
     pub(super) fn collect_elections(&mut self) {
         for (server, status) in self.statuses() {
             for won in status.into_iter().flat_map(|s| s.elections) {
-                let election = Election {
-                    shard: self.topology.roster().shard_of(server),
-                    server,
-                    ballot: won.ballot,
-                    at: Duration::from_micros(won.at_us),
-                    phase1_slots: won.reproposed,
-                };
+                let (shard, at) = (self.topology.roster().shard_of(server), Duration::from_micros(won.at_us));
+                let election =
+                    Election { shard, server, ballot: won.ballot, at, phase1_slots: won.reproposed };
                 self.elections.insert((won.at_us, server), election);
             }
         }

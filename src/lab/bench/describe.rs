@@ -1,6 +1,6 @@
 //! Sentences that tell the reader of a result what the benchmark ran, and what it checked.
 
-use crate::commands::report::layout::count;
+use crate::commands::report::layout::{count, shape};
 use crate::config::Topology;
 use crate::lab::bench::figures::grouped;
 use crate::lab::bench::{BenchArgs, Load, Mix, Place};
@@ -14,10 +14,9 @@ pub(crate) fn run(args: &BenchArgs, topology: &Topology) -> String {
         Place::Elsewhere(config) => format!("as {} describes them", config.display()),
     };
     format!(
-        "Bank: {} of {} with synced logs, {place}, and {} accounts.\nLoad: {} This is the bank's own protocol, \
+        "Bank: {} with synced logs, {place}, and {} accounts.\nLoad: {} This is the bank's own protocol, \
          without keys; Redis clients take a slower path.",
-        count(topology.clusters.into(), "cluster"),
-        count(topology.servers_per_cluster.into(), "server"),
+        shape(topology),
         grouped(topology.accounts),
         load(args, topology)
     )

@@ -19,14 +19,16 @@ use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
 };
 
-use crate::config::{Timeouts, Topology};
+use crate::commands::exit::{CommandError, ResultExt};
+use crate::config::Topology;
 use crate::connections::clock::{Clock, until};
 use crate::connections::coordinator_io::CoordinatorIo;
 use crate::connections::{Conns, Context, Item};
 use crate::lab::bench::draw::{Asked, Kind, Source};
+use crate::lab::bench::floor::wait;
 use crate::metrics::Latencies;
 use crate::protocol::txn::{self, Coordinator, Op, Outcome, Output, Reach};
-use crate::types::{Reason, ShardId, Slot, Time};
+use crate::types::{Reason, Slot, Time};
 
 const WAKER: Token = Token(0);
 const TIMER: Token = Token(1);
@@ -96,10 +98,9 @@ pub(crate) struct Measured {
 }
 
 impl Measured {
-    /// Whether nothing was answered during the measurement.
-    pub(crate) fn is_empty(&self) -> bool {
-        let Measured { committed, reads, unknown, unread, .. } = self;
-        committed + reads + unknown + unread + self.aborted.values().sum::<u64>() == 0
+    /// The operations that were answered during the measurement.
+    pub(crate) fn answered(&self) -> u64 {
+        self.committed + self.reads + self.unknown + self.unread + self.aborted.values().sum::<u64>()
     }
 
     /// The latencies that were observed, with the names of their kinds.
@@ -122,7 +123,7 @@ pub(crate) struct Finished {
     /// Transfers whose outcome remained unknown.
     pub unresolved: u64,
     /// The last decided slot of each shard at the end.
-    pub decided: Vec<(ShardId, Slot)>,
+    pub decided: Vec<Slot>,
 }
 
 struct Batch {
@@ -195,21 +196,21 @@ struct Driver<'a> {
 /// within a minute.
 pub(crate) fn drive(
     context: &Context,
-    timeouts: Timeouts,
     load: Load,
     source: Source,
     stop: &AtomicBool,
     progress: &dyn Fn(f64),
-) -> Result<Finished, String> {
-    let mut poll = Poll::new().map_err(|e| format!("no event loop: {e}"))?;
-    let waker = Waker::new(poll.registry(), WAKER).map_err(|e| format!("no event loop: {e}"))?;
-    let (waker, clock) = (Arc::new(waker), Clock::start());
-    let mut clients = Vec::with_capacity(load.clients);
+) -> Result<Finished, CommandError> {
+    let mut poll = Poll::new().or_failure("no event loop")?;
+    let waker = Arc::new(Waker::new(poll.registry(), WAKER).or_failure("no event loop")?);
+    let (mut clients, clock) = (Vec::new(), Clock::start());
     for n in 0..load.clients {
-        let client = Client::new(context, timeouts, poll.registry(), &waker, n, clock.now());
-        clients.push(client.map_err(|e| format!("client {}: no event loop: {e}", n + 1))?);
+        let registry =
+            poll.registry().try_clone().or_failure(format_args!("client {}: no event loop", n + 1))?;
+        let conns = Conns::new(context.clone(), registry, waker.clone(), (n + 1) * STRIDE);
+        let coordinator = Coordinator::new(context.topology, context.timeouts, clock.now());
+        clients.push(Client::new(CoordinatorIo { conns, coordinator }));
     }
-    let accounts = context.topology.accounts as usize;
     let mut driver = Driver {
         load,
         topology: context.topology,
@@ -221,7 +222,7 @@ pub(crate) fn drive(
         spare: Vec::new(),
         streak: Streak::default(),
         done: Vec::new(),
-        changes: vec![0; accounts],
+        changes: vec![0; context.topology.accounts as usize],
         measured: Measured::default(),
         unresolved: 0,
         answered: 0,
@@ -235,18 +236,9 @@ pub(crate) fn drive(
 }
 
 impl Client {
-    fn new(
-        context: &Context,
-        timeouts: Timeouts,
-        registry: &Registry,
-        waker: &Arc<Waker>,
-        n: usize,
-        now: Time,
-    ) -> io::Result<Client> {
-        let conns = Conns::new(context.clone(), registry.try_clone()?, waker.clone(), (n + 1) * STRIDE);
-        let coordinator = Coordinator::new(context.topology, timeouts, now);
-        Ok(Client {
-            outlet: CoordinatorIo { conns, coordinator },
+    fn new(outlet: CoordinatorIo) -> Client {
+        Client {
+            outlet,
             out: Output::default(),
             received: Vec::new(),
             batches: VecDeque::new(),
@@ -254,7 +246,7 @@ impl Client {
             under_way: 0,
             waiting: VecDeque::new(),
             deadline: None,
-        })
+        }
     }
 
     fn submit(&mut self, now: Time, tag: u64, op: Op) {
@@ -262,17 +254,17 @@ impl Client {
     }
 }
 
-/// An operation that every client's coordinator executes outside of the load, with the result.
+/// The answers to an operation that every client's coordinator executes outside of the load.
 struct Question {
-    op: Op,
     left: usize,
-    confirmed: Option<Vec<Reach>>,
+    /// The last decided slot of each shard, according to the first answer to a `Confirm`.
+    decided: Option<Vec<Slot>>,
 }
 
 impl Driver<'_> {
-    fn run(&mut self, poll: &mut Poll) -> Result<Finished, String> {
+    fn run(&mut self, poll: &mut Poll) -> Result<Finished, CommandError> {
         let mut events = Events::with_capacity(1024);
-        let timer = Timer::new(poll.registry()).map_err(|e| format!("no timer: {e}"))?;
+        let timer = Timer::new(poll.registry()).or_failure("no timer")?;
         // Connects to all servers and finds the leaders before the measurement begins.
         self.ask_all(poll, &mut events, Op::Confirm { anew: true })?;
         self.begun = self.clock.now();
@@ -293,7 +285,7 @@ impl Driver<'_> {
                     self.touched.push(client);
                     (due, next) = (due + gap, next + 1);
                 }
-                timer.set(until(now, due)).map_err(|e| format!("no timer: {e}"))?;
+                timer.set(until(now, due)).or_failure("no timer")?;
             }
             self.serve(now, None);
             self.wait(poll, &mut events)?;
@@ -307,24 +299,17 @@ impl Driver<'_> {
             self.serve(self.clock.now(), None);
         }
         self.ask_all(poll, &mut events, Op::Settle)?;
-        let reaches = self.ask_all(poll, &mut events, Op::Confirm { anew: true })?;
-        let decided = self.topology.roster().shards().zip(reaches).filter_map(|(shard, reach)| match reach {
-            Reach::Leader { decided, .. } => Some((shard, decided)),
-            _ => None,
-        });
         Ok(Finished {
-            decided: decided.collect(),
+            decided: self.ask_all(poll, &mut events, Op::Confirm { anew: true })?,
             measured: std::mem::take(&mut self.measured),
             changes: std::mem::take(&mut self.changes),
             unresolved: self.unresolved,
         })
     }
 
-    fn check_patience(&self, since: Time, what: &str) -> Result<(), String> {
-        if self.clock.now().since(since) < PATIENCE {
-            return Ok(());
-        }
-        Err(format!("{what} after {PATIENCE:?}"))
+    fn check_patience(&self, since: Time, what: &str) -> Result<(), CommandError> {
+        let is_over = self.clock.now().since(since) >= PATIENCE;
+        if is_over { Err(CommandError::failure(format!("{what} after {PATIENCE:?}"))) } else { Ok(()) }
     }
 
     /// Ends the measurement when its time or its number of operations is reached.
@@ -341,17 +326,14 @@ impl Driver<'_> {
         }
     }
 
-    fn wait(&mut self, poll: &mut Poll, events: &mut Events) -> Result<(), String> {
+    fn wait(&mut self, poll: &mut Poll, events: &mut Events) -> Result<(), CommandError> {
         let now = self.clock.now();
         let more = |client: &Client| client.outlet.conns.has_more();
         let busy = !self.touched.is_empty() || self.clients.iter().any(more);
         let deadline = self.clients.iter().filter_map(|client| client.deadline).min();
         let patience = deadline.map_or(MAX_SLEEP, |deadline| until(now, deadline)).min(MAX_SLEEP);
-        if let Err(e) = poll.poll(events, Some(if busy { Duration::ZERO } else { patience }))
-            && e.kind() != io::ErrorKind::Interrupted
-        {
-            return Err(format!("the clients cannot poll: {e}"));
-        }
+        wait(poll, events, if busy { Duration::ZERO } else { patience })
+            .or_failure("the clients cannot poll")?;
         for event in events.iter() {
             match event.token() {
                 WAKER => self.touched.extend(0..self.clients.len()),
@@ -374,11 +356,11 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Submits an operation to every client's coordinator, and waits for all answers. Returns the
-    /// first answer to a `Confirm`.
-    fn ask_all(&mut self, poll: &mut Poll, events: &mut Events, op: Op) -> Result<Vec<Reach>, String> {
+    /// Submits an operation to every client's coordinator, and waits for all answers. After a
+    /// `Confirm`, it returns the last decided slot of each shard.
+    fn ask_all(&mut self, poll: &mut Poll, events: &mut Events, op: Op) -> Result<Vec<Slot>, CommandError> {
         let since = self.clock.now();
-        let mut question = Question { op: op.clone(), left: self.clients.len(), confirmed: None };
+        let mut question = Question { left: self.clients.len(), decided: None };
         for n in 0..self.clients.len() {
             self.clients[n].submit(since, LAST, op.clone());
             self.touched.push(n);
@@ -386,7 +368,7 @@ impl Driver<'_> {
         loop {
             self.serve(self.clock.now(), Some(&mut question));
             if question.left == 0 {
-                return Ok(question.confirmed.unwrap_or_default());
+                return Ok(question.decided.unwrap_or_default());
             }
             self.check_patience(since, "some shard has no leader")?;
             self.wait(poll, events)?;
@@ -446,11 +428,12 @@ impl Driver<'_> {
     fn answer_last(&mut self, n: usize, outcome: Outcome, question: Option<&mut Question>) {
         let Some(question) = question else { return };
         if let Outcome::Confirmed(reaches) = outcome {
-            if !reaches.iter().all(|reach| matches!(reach, Reach::Leader { .. })) {
-                let now = self.clock.now();
-                return self.clients[n].submit(now, LAST, question.op.clone());
-            }
-            question.confirmed.get_or_insert(reaches);
+            let decided =
+                |reach| if let Reach::Leader { decided, .. } = reach { Some(decided) } else { None };
+            let Some(decided) = reaches.into_iter().map(decided).collect() else {
+                return self.clients[n].submit(self.clock.now(), LAST, Op::Confirm { anew: true });
+            };
+            question.decided.get_or_insert(decided);
         }
         question.left -= 1;
     }
@@ -472,13 +455,8 @@ impl Driver<'_> {
                 }
             }
             client.under_way += 1;
-            client.batches.push_back(Batch {
-                due,
-                left: asked.len(),
-                counted: 0,
-                unknown: BTreeSet::new(),
-                asked,
-            });
+            let (left, unknown) = (asked.len(), BTreeSet::new());
+            client.batches.push_back(Batch { due, left, counted: 0, unknown, asked });
         }
     }
 
@@ -509,19 +487,14 @@ impl Driver<'_> {
             self.measured.transfers_in_all += 1;
             self.measured.committed_in_all += u64::from(*outcome == Outcome::Committed);
         }
-        let mut committed = 0;
         let measured = &mut self.measured;
         match (outcome, kind) {
-            (Outcome::Unknown, _) if counts => measured.unknown += 1,
-            (Outcome::Committed, _) if counts => {
-                measured.committed += 1;
-                committed = 1;
-            }
-            (Outcome::Balance(_), _) if counts => measured.reads += 1,
-            (Outcome::Aborted(reason), Kind::Within | Kind::Across) if counts => {
-                *measured.aborted.entry(*reason).or_default() += 1;
-            }
-            (_, Kind::Read) if counts => measured.unread += 1,
+            _ if !counts => {}
+            (Outcome::Unknown, _) => measured.unknown += 1,
+            (Outcome::Committed, _) => measured.committed += 1,
+            (Outcome::Balance(_), _) => measured.reads += 1,
+            (_, Kind::Read) => measured.unread += 1,
+            (Outcome::Aborted(reason), _) => *measured.aborted.entry(*reason).or_default() += 1,
             _ => {}
         }
         batch.left -= 1;
@@ -537,7 +510,7 @@ impl Driver<'_> {
                 self.streak.at = now.since(self.warm);
             }
             self.streak.count += 1;
-            self.streak.committed += committed;
+            self.streak.committed += u64::from(*outcome == Outcome::Committed);
             if whole {
                 self.measured.batch.record(latency);
             }
@@ -566,9 +539,7 @@ impl Driver<'_> {
 
     fn forget_done(&mut self, n: usize) {
         let client = &mut self.clients[n];
-        while client.batches.front().is_some_and(|batch| batch.left == 0 && batch.unknown.is_empty())
-            && let Some(mut batch) = client.batches.pop_front()
-        {
+        while let Some(mut batch) = client.batches.pop_front_if(|b| b.left == 0 && b.unknown.is_empty()) {
             client.first += 1;
             batch.asked.clear();
             self.spare.push(batch.asked);
@@ -589,10 +560,8 @@ impl Timer {
 
     fn set(&self, after: Duration) -> io::Result<()> {
         // Zero would disarm the timer.
-        let after = after.max(Duration::from_nanos(1));
-        let zero = Timespec { tv_sec: 0, tv_nsec: 0 };
-        let value = Timespec { tv_sec: after.as_secs() as _, tv_nsec: after.subsec_nanos().into() };
-        let spec = Itimerspec { it_interval: zero, it_value: value };
+        let it_value = after.max(Duration::from_nanos(1)).try_into().map_err(io::Error::other)?;
+        let spec = Itimerspec { it_interval: Timespec::default(), it_value };
         timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &spec)?;
         Ok(())
     }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use crate::commands::report::layout::plain;
+use crate::commands::report::layout::{joined, plain};
 use crate::lab::bench::drive::{INTERVAL, Measured};
 use crate::lab::bench::floor::Floor;
-use crate::metrics::Latencies;
+use crate::metrics::{Latencies, per_second};
 
 /// The resources used by a server, or by all clients together, during the whole run including the
 /// warm-up.
@@ -40,12 +40,8 @@ const QUANTILES: [(&str, f64); 5] =
     [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p999", 0.999), ("max", 1.0)];
 
 fn percentiles(latencies: &Latencies) -> Value {
-    let mut object = Map::new();
-    object.insert("count".into(), json!(latencies.summary().count));
-    for (name, share) in QUANTILES {
-        object.insert(name.into(), json!(latencies.quantile(share)));
-    }
-    Value::Object(object)
+    let quantiles = QUANTILES.map(|(name, share)| (name, latencies.quantile(share)));
+    [("count", latencies.summary().count)].into_iter().chain(quantiles).collect()
 }
 
 /// Rounds to three significant digits.
@@ -60,15 +56,12 @@ fn rounded(value: f64) -> f64 {
 impl Figures {
     /// Committed transfers per second.
     pub(crate) fn throughput(&self) -> f64 {
-        self.measured.committed as f64 / self.measured.span.as_secs_f64().max(1e-9)
+        per_second(self.measured.committed, self.measured.span)
     }
 
     /// Answered operations per second, including reads and aborted transfers.
     pub(crate) fn operations_rate(&self) -> f64 {
-        let measured = &self.measured;
-        let aborted: u64 = measured.aborted.values().sum();
-        let all = measured.committed + aborted + measured.unknown + measured.reads + measured.unread;
-        all as f64 / measured.span.as_secs_f64().max(1e-9)
+        per_second(self.measured.answered(), self.measured.span)
     }
 
     /// The share of transfers that aborted, from 0 to 1.
@@ -78,7 +71,8 @@ impl Figures {
     }
 
     pub(crate) fn processor_ns_per_transfer(&self) -> Option<f64> {
-        self.processor_ns().map(|ns| self.per_transfer(ns))
+        let all: Option<u64> = self.costs.values().map(|cost| cost.processor_ns).sum();
+        all.map(|ns| self.per_transfer(ns))
     }
 
     /// The throughput as a sentence.
@@ -87,15 +81,12 @@ impl Figures {
             0 => String::new(),
             _ => format!(", {} reads/s", grouped(self.reads_rate() as u64)),
         };
-        format!(
-            "{} transfers/s committed{reads}, in {:.1} s",
-            grouped(self.throughput().round() as u64),
-            self.measured.span.as_secs_f64()
-        )
+        let (rate, seconds) = (grouped(self.throughput().round() as u64), self.measured.span.as_secs_f64());
+        format!("{rate} transfers/s committed{reads}, in {seconds:.1} s")
     }
 
     fn reads_rate(&self) -> f64 {
-        self.measured.reads as f64 / self.measured.span.as_secs_f64().max(1e-9)
+        per_second(self.measured.reads, self.measured.span)
     }
 
     fn transfers(&self) -> Latencies {
@@ -112,17 +103,11 @@ impl Figures {
         self.costs.values().map(of).sum()
     }
 
-    fn processor_ns(&self) -> Option<u64> {
-        self.costs.values().map(|cost| cost.processor_ns).sum()
-    }
-
     pub(crate) fn json(&self) -> Value {
         let measured = &self.measured;
-        let aborted: Map<String, Value> =
-            measured.aborted.iter().map(|(why, count)| (why.name().to_string(), json!(count))).collect();
+        let aborted: Value = measured.aborted.iter().map(|(why, count)| (why.name(), *count)).collect();
         let by_name = |of: &dyn Fn(&Cost) -> Option<Value>| -> Value {
-            let known = self.costs.iter().filter_map(|(name, cost)| Some((name.clone(), of(cost)?)));
-            Value::Object(known.collect())
+            self.costs.iter().filter_map(|(name, cost)| Some((name.clone(), of(cost)?))).collect()
         };
         let mut object = json!({
             "throughput_tps": self.throughput().round(),
@@ -140,7 +125,7 @@ impl Figures {
                 "read": percentiles(&measured.read),
                 "batch": percentiles(&measured.batch),
             },
-            "cpu_ns_per_transfer": self.processor_ns().map(|ns| rounded(self.per_transfer(ns))),
+            "cpu_ns_per_transfer": self.processor_ns_per_transfer().map(rounded),
             "cpu_ns_per_transfer_by": by_name(&|cost| Some(json!(rounded(self.per_transfer(cost.processor_ns?))))),
             "syncs": self.total(|cost| cost.syncs),
             "wal_bytes_per_transfer": rounded(self.per_transfer(self.total(|cost| cost.wal_bytes))),
@@ -171,13 +156,9 @@ impl Figures {
     pub(crate) fn table(&self) -> String {
         let measured = &self.measured;
         let mut lines = Vec::new();
-        let aborted: Vec<String> = measured
-            .aborted
-            .iter()
-            .map(|(why, count)| format!("{} {}", grouped(*count), why.name()))
-            .collect();
+        let aborted = joined(measured.aborted.iter().map(|(why, n)| format!("{} {why}", grouped(*n))));
         if !aborted.is_empty() {
-            lines.push(format!("aborted: {}", aborted.join(", ")));
+            lines.push(format!("aborted: {aborted}"));
         }
         if measured.unknown + measured.unread > 0 {
             lines.push(format!("unknown: {}; reads refused: {}", measured.unknown, measured.unread));
@@ -226,14 +207,8 @@ pub(crate) const CLIENTS: &str = "clients";
 /// Groups digits by threes.
 pub(super) fn grouped(number: u64) -> String {
     let digits = number.to_string();
-    let mut out = String::new();
-    for (i, digit) in digits.chars().enumerate() {
-        if i > 0 && (digits.len() - i).is_multiple_of(3) {
-            out.push(',');
-        }
-        out.push(digit);
-    }
-    out
+    let groups = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy);
+    groups.collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]

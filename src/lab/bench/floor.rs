@@ -27,7 +27,7 @@ use rustix::io::Errno;
 
 use crate::commands::cores;
 use crate::lab::workload::SplitMix64;
-use crate::metrics::Latencies;
+use crate::metrics::{Latencies, per_second};
 use crate::storage::{Disk, DiskFile, FileDisk, RealFile};
 
 /// The bytes of a transfer: two accounts and an amount.
@@ -71,7 +71,7 @@ pub struct Floor {
 impl Floor {
     /// Transfers per second.
     pub fn rate(&self) -> f64 {
-        self.transfers as f64 / self.span.as_secs_f64().max(1e-9)
+        per_second(self.transfers, self.span)
     }
 }
 
@@ -88,20 +88,16 @@ pub fn measure(pattern: Pattern, span: Duration, dir: &Path) -> io::Result<Floor
     for n in 0..pattern.followers {
         let listener = TcpListener::bind(local())?;
         followers.push(listener.local_addr()?);
-        let (journal, over) =
-            (Journal::create(&dir.join(format!("follower-{n}")), pattern.direct)?, over.clone());
-        let turn = pattern.pinned.then_some(n + 1);
-        threads.push(cores::spawn("follower", turn, move || {
-            follow(listener, journal, pattern.accounts, &over)
-        })?);
+        let journal = Journal::create(&dir.join(format!("follower-{n}")), pattern.direct)?;
+        let over = over.clone();
+        let run = move || follow(listener, journal, pattern.accounts, &over);
+        threads.push(cores::spawn("follower", pattern.pinned.then_some(n + 1), run)?);
     }
     let listener = TcpListener::bind(local())?;
     let address = listener.local_addr()?;
     let (journal, stop) = (Journal::create(&dir.join("leader"), pattern.direct)?, over.clone());
-    let turn = pattern.pinned.then_some(0);
-    threads.push(cores::spawn("leader", turn, move || {
-        lead(listener, &followers, journal, pattern.accounts, &stop)
-    })?);
+    let run = move || Leader::new(listener, &followers, journal, pattern.accounts)?.run(&stop);
+    threads.push(cores::spawn("leader", pattern.pinned.then_some(0), run)?);
     let measured = drive(address, pattern, span);
     over.store(true, Ordering::Relaxed);
     for thread in threads {
@@ -118,7 +114,8 @@ fn local() -> SocketAddr {
 /// The longest sleep of a loop, which bounds the delay until it stops.
 const MAX_SLEEP: Duration = Duration::from_millis(100);
 
-fn wait(poll: &mut Poll, events: &mut Events, patience: Duration) -> io::Result<()> {
+/// Polls for events. A signal only ends the wait early.
+pub(super) fn wait(poll: &mut Poll, events: &mut Events, patience: Duration) -> io::Result<()> {
     match poll.poll(events, Some(patience)) {
         Err(e) if e.kind() != ErrorKind::Interrupted => Err(e),
         _ => Ok(()),
@@ -164,8 +161,13 @@ struct Pipe {
 }
 
 impl Pipe {
-    fn new(stream: TcpStream, poll: &Poll, token: Token) -> io::Result<Pipe> {
-        let mut stream = stream;
+    fn connect(address: SocketAddr, poll: &Poll, token: Token) -> io::Result<Pipe> {
+        let stream = std::net::TcpStream::connect(address)?;
+        stream.set_nonblocking(true)?;
+        Pipe::new(TcpStream::from_std(stream), poll, token)
+    }
+
+    fn new(mut stream: TcpStream, poll: &Poll, token: Token) -> io::Result<Pipe> {
         stream.set_nodelay(true)?;
         poll.registry().register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
         Ok(Pipe { stream, out: Vec::new(), written: 0 })
@@ -217,17 +219,15 @@ fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
 
 /// The length of the first frame including its prefix, if it is complete.
 fn whole_frame(bytes: &[u8]) -> Option<usize> {
-    if bytes.len() < PREFIX {
-        return None;
-    }
-    let length = PREFIX + u32::from_le_bytes(field(bytes, 0)) as usize;
+    let length = PREFIX + u32::from_le_bytes(*bytes.first_chunk()?) as usize;
     (bytes.len() >= length).then_some(length)
 }
 
-/// Applies the transfers of complete frames.
-fn apply(balances: &mut [u64], mut frames: &[u8]) {
-    while let Some(length) = whole_frame(frames) {
-        for record in frames[PREFIX..length].chunks_exact(RECORD) {
+/// Applies the transfers of the complete frames at the beginning of `bytes`. Returns their length.
+fn apply(balances: &mut [u64], bytes: &[u8]) -> usize {
+    let mut done = 0;
+    while let Some(length) = whole_frame(&bytes[done..]) {
+        for record in bytes[done + PREFIX..done + length].chunks_exact(RECORD) {
             let [from, to, amount] = [0, 8, 16].map(|at| u64::from_le_bytes(field(record, at)));
             let (from, to) = (from as usize, to as usize);
             if balances[from] >= amount {
@@ -235,8 +235,9 @@ fn apply(balances: &mut [u64], mut frames: &[u8]) {
                 balances[to] += amount;
             }
         }
-        frames = &frames[length..];
+        done += length;
     }
+    done
 }
 
 /// A follower: writes the received bytes to its file and reports how many it has.
@@ -268,12 +269,7 @@ fn follow(listener: TcpListener, mut journal: Journal, accounts: u64, over: &Ato
             pipe.out.extend_from_slice(&total.to_le_bytes());
         }
         pipe.flush()?;
-        let mut whole = 0;
-        while let Some(length) = whole_frame(&bytes[whole..]) {
-            whole += length;
-        }
-        apply(&mut balances, &bytes[..whole]);
-        bytes.drain(..whole);
+        bytes.drain(..apply(&mut balances, &bytes));
     }
     Ok(())
 }
@@ -315,27 +311,6 @@ struct Leader {
     total: u64,
 }
 
-fn lead(
-    listener: TcpListener,
-    addresses: &[SocketAddr],
-    journal: Journal,
-    accounts: u64,
-    over: &AtomicBool,
-) -> io::Result<()> {
-    let mut leader = Leader::new(listener, addresses, journal, accounts)?;
-    let mut events = Events::with_capacity(256);
-    while !over.load(Ordering::Relaxed) {
-        let is_idle = leader.unread.is_empty() && !leader.followers.iter().any(|follower| follower.heard);
-        wait(&mut leader.poll, &mut events, if is_idle { MAX_SLEEP } else { Duration::ZERO })?;
-        let ready = leader.see(&events)?;
-        let turn = leader.read_frames(ready)?;
-        leader.replicate(turn)?;
-        leader.read_acknowledgements()?;
-        leader.answer()?;
-    }
-    Ok(())
-}
-
 impl Leader {
     fn new(
         mut listener: TcpListener,
@@ -349,9 +324,7 @@ impl Leader {
         for (n, address) in addresses.iter().enumerate() {
             // The kernel accepts these connections for the followers. Nothing is sent before the
             // first client connects.
-            let stream = std::net::TcpStream::connect(address)?;
-            stream.set_nonblocking(true)?;
-            let pipe = Pipe::new(TcpStream::from_std(stream), &poll, Token(1 + n))?;
+            let pipe = Pipe::connect(*address, &poll, Token(1 + n))?;
             followers.push(Follower { pipe, bytes: Vec::new(), acknowledged: 0, heard: false });
         }
         Ok(Leader {
@@ -366,6 +339,20 @@ impl Leader {
             spare: Vec::new(),
             total: 0,
         })
+    }
+
+    fn run(mut self, over: &AtomicBool) -> io::Result<()> {
+        let mut events = Events::with_capacity(256);
+        while !over.load(Ordering::Relaxed) {
+            let is_idle = self.unread.is_empty() && !self.followers.iter().any(|follower| follower.heard);
+            wait(&mut self.poll, &mut events, if is_idle { MAX_SLEEP } else { Duration::ZERO })?;
+            let ready = self.see(&events)?;
+            let turn = self.read_frames(ready)?;
+            self.replicate(turn)?;
+            self.read_acknowledgements()?;
+            self.answer()?;
+        }
+        Ok(())
     }
 
     /// Accepts connections. Returns the clients that may have sent something.
@@ -454,9 +441,7 @@ impl Leader {
     fn answer(&mut self) -> io::Result<()> {
         let decided = self.decided();
         let mut answered = Vec::new();
-        while self.open.front().is_some_and(|turn| turn.end <= decided)
-            && let Some(mut turn) = self.open.pop_front()
-        {
+        while let Some(mut turn) = self.open.pop_front_if(|turn| turn.end <= decided) {
             apply(&mut self.balances, &turn.frames);
             for n in turn.from {
                 self.clients[n].0.out.extend_from_slice(&[0; ANSWER]);
@@ -465,10 +450,7 @@ impl Leader {
             turn.frames.clear();
             self.spare.push(turn.frames);
         }
-        for n in answered {
-            self.clients[n].0.flush()?;
-        }
-        Ok(())
+        answered.into_iter().try_for_each(|n| self.clients[n].0.flush())
     }
 }
 
@@ -489,9 +471,7 @@ fn drive(address: SocketAddr, pattern: Pattern, span: Duration) -> io::Result<Fl
     let mut next = 0;
     let mut clients = Vec::new();
     for n in 0..pattern.connections {
-        let stream = std::net::TcpStream::connect(address)?;
-        stream.set_nonblocking(true)?;
-        clients.push((Pipe::new(TcpStream::from_std(stream), &poll, Token(n))?, VecDeque::new(), Vec::new()));
+        clients.push((Pipe::connect(address, &poll, Token(n))?, VecDeque::new(), Vec::new()));
     }
     let begun = Instant::now();
     let warm = begun + span / 10;

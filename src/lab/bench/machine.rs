@@ -3,19 +3,25 @@
 use std::fs;
 use std::time::SystemTime;
 
-use serde_json::{Value, json};
+use serde::Serialize;
+
+use crate::commands::configuration::shell_word;
+use crate::commands::report::layout::count;
 
 /// Above this load for each core, other programs take part of the processor.
 const BUSY: f64 = 0.25;
 
 /// The circumstances of a run. Create this before the run, because its load counts, too.
+#[derive(Serialize)]
 pub(crate) struct Machine {
     pub date: String,
     pub version: &'static str,
     pub command: String,
     /// The processor, its cores, the memory and the system.
+    #[serde(rename = "machine")]
     pub hardware: String,
     /// The average load of the last minute, if it was high.
+    #[serde(rename = "load_before")]
     pub busy: Option<f64>,
 }
 
@@ -28,16 +34,13 @@ impl Machine {
             field(&read("/proc/meminfo"), "MemTotal").and_then(|text| text.split(' ').next()?.parse().ok());
         let memory = kib.map_or(String::new(), |kib: f64| format!(", {:.0} GiB of memory", kib / 1048576.0));
         let system = read("/proc/sys/kernel/osrelease");
-        let threads = if cores == 1 { "1 core".into() } else { format!("{cores} cores") };
+        let date = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
         let load = read("/proc/loadavg").split(' ').next().and_then(|load| load.parse().ok());
         Machine {
-            date: humantime::format_rfc3339_seconds(SystemTime::now())
-                .to_string()
-                .replace('T', " ")
-                .replace('Z', " UTC"),
+            date: date.replace('T', " ").replace('Z', " UTC"),
             version: env!("CARGO_PKG_VERSION"),
-            command: std::env::args().map(quoted).collect::<Vec<_>>().join(" "),
-            hardware: format!("{cpu}, {threads}{memory}, Linux {}", system.trim()),
+            command: std::env::args().map(shell_word).collect::<Vec<_>>().join(" "),
+            hardware: format!("{cpu}, {}{memory}, Linux {}", count(cores as u64, "core"), system.trim()),
             busy: load.filter(|load| *load > BUSY * cores as f64),
         }
     }
@@ -49,16 +52,6 @@ impl Machine {
             "The machine was busy when the first run began (load average {load}), so these figures may be too low."
         ))
     }
-
-    pub(crate) fn json(&self) -> Value {
-        json!({
-            "date": self.date,
-            "version": self.version,
-            "command": self.command,
-            "machine": self.hardware,
-            "load_before": self.busy,
-        })
-    }
 }
 
 /// The value of a line such as `name : value`.
@@ -68,24 +61,9 @@ fn field(text: &str, name: &str) -> Option<String> {
     Some(value.trim().to_string())
 }
 
-/// An argument as one would type it in a shell.
-fn quoted(argument: String) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_./,:=+@%".contains(c);
-    match !argument.is_empty() && argument.chars().all(is_plain) {
-        true => argument,
-        false => format!("'{}'", argument.replace('\'', r"'\''")),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_command_can_be_typed_again() {
-        let typed = ["bank", "--cross=0.5", "my dir", "it's", ""].map(|argument| quoted(argument.into()));
-        assert_eq!(typed, ["bank", "--cross=0.5", "'my dir'", r"'it'\''s'", "''"]);
-    }
 
     #[test]
     fn a_busy_machine_is_named() {

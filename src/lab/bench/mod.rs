@@ -32,15 +32,14 @@ use serde_json::{Value, json};
 pub use draw::Mix;
 pub use drive::{End, Load, MAX_BATCH};
 
-use crate::client::config_file;
+use crate::client::config_file::{self, ClusterConfig};
 use crate::commands::cluster::{Cluster, DataDir, Fleet, Processes};
+use crate::commands::exit::{CommandError, Exit, ResultExt, cannot_be, deliver};
 use crate::commands::local::{self, InitArgs};
 use crate::commands::report::layout::fold;
-use crate::commands::report::progress::share_bar;
-use crate::commands::run::{Exit, deliver};
+use crate::commands::report::progress;
 use crate::commands::signals;
 use crate::config::{Locks, Settings, Topology};
-use crate::connections::order::{Order, Report};
 use crate::lab::bench::draw::Source;
 use crate::lab::bench::figures::{CLIENTS, Cost, Figures};
 use crate::print;
@@ -91,58 +90,42 @@ pub struct BenchArgs {
     pub json: bool,
 }
 
-/// Runs the benchmark. Errors have been printed when it returns.
-pub fn run(args: &BenchArgs) -> Exit {
+/// Runs the benchmark.
+pub fn run(args: &BenchArgs) -> Result<Exit, CommandError> {
     if args.predict {
-        let valid = args.topology.validate().and_then(|()| args.work_dir().map(drop));
-        return fail(&valid.err().unwrap_or_else(|| NO_FORECAST.into()), Exit::Usage);
+        args.topology.validate().map_err(CommandError::usage)?;
+        args.work_dir()?;
+        return Err(CommandError::usage(NO_FORECAST));
     }
-    if let Place::Elsewhere(config) = &args.place
-        && let Err(e) = confirm(config, args.is_confirmed)
-    {
-        return fail(&e, Exit::Usage);
+    if let Place::Elsewhere(config) = &args.place {
+        confirm(config, args.is_confirmed)?;
     }
     let stop = Arc::new(AtomicBool::new(false));
-    match signals::interrupt() {
-        Ok(interrupt) => {
-            let stop = stop.clone();
-            // The thread ends with the process.
-            std::thread::spawn(move || interrupt.recv().map(|()| stop.store(true, Ordering::Relaxed)));
+    let signalled = stop.clone();
+    signals::on_termination(move || signalled.store(true, Ordering::Relaxed))?;
+    let figures = match &args.report {
+        Some(dir) => {
+            std::fs::create_dir_all(dir).or_usage(cannot_be("created", dir))?;
+            report::write(args, dir, &stop)
         }
-        Err(e) => return e.report(),
-    }
-    if let Some(dir) = &args.report
-        && let Err(e) = std::fs::create_dir_all(dir)
-    {
-        return fail(&format!("{}: cannot be created: {e}", dir.display()), Exit::Usage);
-    }
-    let told = |figures: Figures| match args.json {
-        true => figures.json().to_string(),
-        false => {
-            let (description, checked) = (fold(&figures.description), fold(&figures.checked));
-            format!("{description}\n\n{}\n{}\n{checked}", figures.headline(), figures.table())
-        }
+        None => measure(args, Bank::start(args).map_err(CommandError::usage)?, &stop),
     };
-    let text = match &args.report {
-        Some(dir) => report::write(args, dir, &stop).map(|(page, figures)| {
-            print::note(format_args!("{} is written", page.display()));
-            told(figures)
-        }),
-        None => match Bank::start(args) {
-            Ok(bank) => measure(args, bank, &stop).map(told),
-            Err(e) => return fail(&e, Exit::Usage),
-        },
-    };
-    let interrupted = stop.load(Ordering::Relaxed);
-    match text {
-        Ok(text) => deliver(text, if interrupted { Exit::Interrupted } else { Exit::Success }),
-        Err(e) => fail(&e, Exit::Failure),
+    let figures = figures.map_err(CommandError::failure)?;
+    let exit = if stop.load(Ordering::Relaxed) { Exit::Interrupted } else { Exit::Success };
+    if args.json {
+        return Ok(deliver(figures.json(), exit));
     }
+    let (description, checked) = (fold(&figures.description), fold(&figures.checked));
+    Ok(deliver(format!("{description}\n\n{}\n{}\n{checked}", figures.headline(), figures.table()), exit))
+}
+
+fn load(config: &Path) -> Result<ClusterConfig, CommandError> {
+    config_file::load(config).map_err(CommandError::usage)
 }
 
 /// Says that the run changes the balances of a running bank, and asks a user at a terminal.
-fn confirm(config: &Path, is_confirmed: bool) -> Result<(), String> {
-    config_file::load(config)?;
+fn confirm(config: &Path, is_confirmed: bool) -> Result<(), CommandError> {
+    load(config)?;
     print::note(format_args!(
         "warning: the benchmark makes real transfers between random accounts of the bank in {}, and does not \
          undo them",
@@ -153,17 +136,10 @@ fn confirm(config: &Path, is_confirmed: bool) -> Result<(), String> {
     }
     print::note("Type yes to change these balances:");
     let mut answer = String::new();
-    io::stdin().read_line(&mut answer).map_err(|e| format!("standard input cannot be read: {e}"))?;
-    match answer.trim().to_lowercase().as_str() {
-        "yes" | "y" => Ok(()),
-        _ => Err("not confirmed, so nothing was changed; without --config the benchmark starts its own bank"
-            .into()),
-    }
-}
-
-fn fail(what: &str, exit: Exit) -> Exit {
-    print::note(format_args!("error: {what}"));
-    exit
+    io::stdin().read_line(&mut answer).or_usage("standard input cannot be read")?;
+    let refused = "not confirmed, so nothing was changed; without --config the benchmark starts its own bank";
+    let is_yes = matches!(answer.trim().to_lowercase().as_str(), "yes" | "y");
+    if is_yes { Ok(()) } else { Err(CommandError::usage(refused)) }
 }
 
 /// A bank that can be measured.
@@ -172,7 +148,6 @@ struct Bank {
     fleet: Box<dyn Fleet>,
     /// The process of each server, if it was started for the run.
     pids: BTreeMap<NodeId, u32>,
-    threads: bool,
     _stops: Option<Stops>,
     /// The directory of the bank's logs, which the floor uses as well.
     dir: DataDir,
@@ -191,76 +166,60 @@ impl Drop for Stops {
 
 impl BenchArgs {
     /// Creates a working directory, which is removed with the returned value.
-    fn work_dir(&self) -> Result<DataDir, String> {
-        let Some(place) = &self.data_dir else { return Ok(DataDir::temporary()?) };
+    fn work_dir(&self) -> Result<DataDir, CommandError> {
+        let Some(place) = &self.data_dir else { return DataDir::temporary() };
         let made = tempfile::Builder::new().prefix("bench-").tempdir_in(place);
-        Ok(DataDir::Temporary(made.map_err(|e| format!("{}: {e}", place.display()))?))
+        made.map(DataDir::Temporary).or_usage(place.display())
     }
 }
 
 impl Bank {
-    fn start(args: &BenchArgs) -> Result<Bank, String> {
+    fn start(args: &BenchArgs) -> Result<Bank, CommandError> {
         let dir = args.work_dir()?;
-        let mut bank = match &args.place {
+        let (place, &BenchArgs { topology, pinned, locks, tls, .. }) = (dir.path().join("bank"), args);
+        let connect = |config: &Path| Processes::connect(&load(config)?.context).map(Box::new);
+        let (mut pids, mut stops) = (BTreeMap::new(), None);
+        let fleet: Box<dyn Fleet> = match &args.place {
             Place::Threads => {
-                let data = DataDir::Kept(dir.path().join("bank"));
-                let settings = Settings { pinned: args.pinned, locks: args.locks, ..Settings::default() };
-                let fleet = Box::new(Cluster::start(args.topology, settings, data)?);
-                Bank { fleet, pids: BTreeMap::new(), threads: true, _stops: None, dir }
+                let settings = Settings { pinned, locks, ..Settings::default() };
+                Box::new(Cluster::start(topology, settings, DataDir::Kept(place))?)
             }
             Place::Processes => {
-                let place = dir.path().join("bank");
-                let path = place.join("cluster.toml");
-                let base_port = free_ports(&args.topology)?;
-                let hosts = vec!["127.0.0.1".to_string()];
-                let (dir_of_bank, topology) = (place.clone(), args.topology);
-                local::init(&InitArgs {
-                    dir: dir_of_bank,
-                    topology,
-                    hosts,
-                    base_port,
-                    locks: args.locks,
-                    tls: args.tls,
-                    config_only: false,
-                })?;
-                let stops = Stops(path.clone());
-                local::up(&path, None)?;
-                let fleet = Box::new(Processes::connect(config_file::load(&path)?)?);
-                let pids = local::pids(&place, &topology);
-                Bank { fleet, pids, threads: false, _stops: Some(stops), dir }
+                let (hosts, base_port) = (vec!["127.0.0.1".to_string()], free_ports(&topology)?);
+                let (dir, config) = (place.clone(), place.join("cluster.toml"));
+                local::init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only: false })?;
+                stops = Some(Stops(config.clone()));
+                local::up(&config, None)?;
+                pids = local::pids(&place, &topology);
+                connect(&config)?
             }
-            Place::Elsewhere(path) => {
-                let fleet = Box::new(Processes::connect(config_file::load(path)?)?);
-                Bank { fleet, pids: BTreeMap::new(), threads: false, _stops: None, dir }
-            }
+            Place::Elsewhere(config) => connect(config)?,
         };
+        let mut bank = Bank { fleet, pids, _stops: stops, dir };
         let topology = bank.fleet.context().topology;
         let least = draw::least_accounts(args.mix);
         if topology.accounts / u64::from(topology.clusters) < least {
-            return Err(format!("each shard needs at least {least} accounts for this load"));
+            return Err(CommandError::usage(format!(
+                "each shard needs at least {least} accounts for this load"
+            )));
         }
         // The measurement needs the counters of every server.
-        for server in topology.roster().servers() {
-            bank.fleet.ask(server, Order::Status)?;
-        }
+        bank.costs()?;
         Ok(bank)
     }
 
     /// Returns the servers' counters, and the processor time used by the servers and the clients.
-    fn costs(&mut self) -> Result<BTreeMap<String, Cost>, String> {
+    fn costs(&mut self) -> Result<BTreeMap<String, Cost>, CommandError> {
         let mut costs = BTreeMap::new();
         let threads = usage::threads()?;
         for server in self.fleet.context().roster().servers() {
-            let Report::Status(status) = self.fleet.ask(server, Order::Status)? else {
-                return Err(format!("{server} does not report its status"));
-            };
+            let metrics = check::status(&mut *self.fleet, server)?.metrics;
             let pid = self.pids.get(&server);
             let processor_ns = match pid {
                 Some(pid) => Some(usage::process(*pid)?),
-                None if self.threads => threads.get(&server.to_string()).copied(),
-                None => None,
+                // Servers that run elsewhere have no threads here.
+                None => threads.get(&server.to_string()).copied(),
             };
-            let metrics = status.metrics;
             let cost = Cost {
                 processor_ns,
                 syncs: metrics.syncs,
@@ -275,7 +234,7 @@ impl Bank {
 }
 
 /// Finds a first port for `bank init` such that the ports of all servers are free.
-fn free_ports(topology: &Topology) -> Result<u16, String> {
+fn free_ports(topology: &Topology) -> Result<u16, CommandError> {
     let servers = topology.roster().server_count() as u16;
     let stride = local::port_stride(topology) as u16;
     let free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
@@ -285,38 +244,34 @@ fn free_ports(topology: &Topology) -> Result<u16, String> {
             return Ok(base);
         }
     }
-    Err(format!("no {} ports in a row are free between 20000 and 32000", 3 * stride))
+    Err(CommandError::usage(format!("no {} ports in a row are free between 20000 and 32000", 3 * stride)))
 }
 
-fn measure(args: &BenchArgs, mut bank: Bank, stop: &Arc<AtomicBool>) -> Result<Figures, String> {
+fn measure(args: &BenchArgs, mut bank: Bank, stop: &AtomicBool) -> Result<Figures, CommandError> {
     let topology = bank.fleet.context().topology;
-    check::agreement(&mut *bank.fleet, &topology)?;
-    let before = check::balances(&mut *bank.fleet, &topology)?;
+    topology.roster().shards().try_for_each(|shard| check::agreement(&mut *bank.fleet, shard).map(drop))?;
+    let before = check::balances(&mut *bank.fleet)?;
     let costs_before = bank.costs()?;
     let source = Source::new(&topology, args.mix, args.skew, args.seed);
     // Writes out dirty pages, which earlier runs or the start of this one have left, so that they
     // do not count as load.
     rustix::fs::sync();
-    let bar = share_bar();
-    let (context, timeouts, load) = (bank.fleet.context().clone(), bank.fleet.timeouts(), args.load);
+    let (bar, context) = (progress::bar(true, 1000, "{wide_bar} {percent} %"), bank.fleet.context());
+    let clients = || {
+        let progress = |share: f64| bar.set_position((share * 1000.0) as u64);
+        let finished = drive::drive(context, args.load, source, stop, &progress)?;
+        // The kernel keeps the thread's statistics only while the thread exists.
+        Ok((finished, usage::threads()?.get(CLIENTS).copied()))
+    };
     let (finished, ran) = std::thread::scope(|scope| {
-        let builder = std::thread::Builder::new().name(CLIENTS.into());
-        let told = bar.clone();
-        let thread = builder.spawn_scoped(scope, move || {
-            let progress = |share: f64| told.set_position((share * told.length().unwrap_or(0) as f64) as u64);
-            let finished = drive::drive(&context, timeouts, load, source, stop, &progress);
-            // The kernel keeps the thread's statistics only while the thread exists.
-            (finished, usage::threads().map(|ran| ran.get(CLIENTS).copied()))
-        });
-        let thread = thread.map_err(|e| format!("the clients' thread cannot be started: {e}"))?;
-        let (finished, ran) = thread.join().map_err(|_| "the clients' thread panicked".to_string())?;
-        Ok::<_, String>((finished?, ran?))
+        let thread = std::thread::Builder::new().name(CLIENTS.into()).spawn_scoped(scope, clients);
+        let ended = thread.or_failure("the clients' thread cannot be started")?.join();
+        ended.unwrap_or_else(|_| Err(CommandError::failure("the clients' thread panicked")))
     })?;
     bar.finish_and_clear();
-    if finished.measured.is_empty() && !stop.load(Ordering::Relaxed) {
-        return Err(
-            "no operation was answered during the measurement; try a longer one, with --seconds".into()
-        );
+    if finished.measured.answered() == 0 && !stop.load(Ordering::Relaxed) {
+        let what = "no operation was answered during the measurement; try a longer one, with --seconds";
+        return Err(CommandError::failure(what));
     }
     let mut costs = bank.costs()?;
     for (name, cost) in &mut costs {
@@ -328,25 +283,20 @@ fn measure(args: &BenchArgs, mut bank: Bank, stop: &Arc<AtomicBool>) -> Result<F
         cost.net_bytes -= before.net_bytes;
     }
     costs.insert(CLIENTS.into(), Cost { processor_ns: ran, ..Cost::default() });
-    check::check(&mut *bank.fleet, &topology, &before, &finished)
-        .map_err(|e| format!("the bank is in a wrong state: {e}"))?;
+    check::check(&mut *bank.fleet, &before, &finished).or_failure("the bank is in a wrong state")?;
     let settings = settings(args, &topology);
     let (description, checked) =
         (describe::run(args, &topology), describe::check(&topology, finished.unresolved));
     let Bank { fleet, _stops: stops, dir, .. } = bank;
     drop((fleet, stops));
-    let floor = args.floor.map(|span| measure_floor(args, &topology, span, dir.path())).transpose()?;
+    let floor = args.floor.map(|span| floor::measure(pattern(args, &topology), span, dir.path()));
+    let floor = floor.transpose().or_failure("the floor cannot be measured")?;
     Ok(Figures { settings, description, checked, measured: finished.measured, costs, floor })
 }
 
-/// Runs the same load on the floor, after the servers have stopped.
-fn measure_floor(
-    args: &BenchArgs,
-    topology: &Topology,
-    span: Duration,
-    dir: &Path,
-) -> Result<floor::Floor, String> {
-    let pattern = floor::Pattern {
+/// The same load for the floor, which runs after the servers have stopped.
+fn pattern(args: &BenchArgs, topology: &Topology) -> floor::Pattern {
+    floor::Pattern {
         followers: topology.roster().cluster_size() - 1,
         accounts: topology.accounts,
         connections: args.load.clients,
@@ -356,8 +306,7 @@ fn measure_floor(
         // Ordinary file writes. `cargo bench --bench floor -- --direct` measures writes past the
         // page cache.
         direct: false,
-    };
-    floor::measure(pattern, span, dir).map_err(|e| format!("the floor cannot be measured: {e}"))
+    }
 }
 
 /// The settings of the run, and the properties of the program.

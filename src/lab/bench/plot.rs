@@ -2,24 +2,27 @@
 
 use std::ops::Range;
 
-use plotters::coord::ranged1d::{DefaultFormatting, KeyPointHint, Ranged};
-use plotters::coord::types::RangedCoordf64;
-use plotters::prelude::*;
+use crate::trace::page::escaped;
 
 /// The size in pixels, which the page scales to its own width.
-const SIZE: (u32, u32) = (760, 340);
-/// The width of the names beside a plot.
-const LEGEND: u32 = 120;
+const WIDTH: f64 = 760.0;
+const HEIGHT: f64 = 340.0;
+/// The edges of the area with the lines. The labels of the axes stand to its left and below it.
+const LEFT: f64 = 76.0;
+const RIGHT: f64 = WIDTH - 24.0;
+const TOP: f64 = 12.0;
+const BOTTOM: f64 = HEIGHT - 54.0;
+/// The width that the names of several lines take from that area.
+const LEGEND: f64 = 120.0;
 /// Roughly how many ticks an axis has.
 const TICKS: f64 = 6.0;
+/// The strokes of the axes and of the grid.
+const AXES: &str = r#"stroke="currentColor" opacity="0.5""#;
+const GRID: &str = r#"stroke="currentColor" opacity="0.12""#;
+/// Lines with more points have no dots.
+const MAX_DOTS: usize = 40;
 /// Distinguishable on light and dark backgrounds, and with colour blindness.
-const COLOURS: [RGBColor; 5] = [
-    RGBColor(0x3b, 0x82, 0xf6),
-    RGBColor(0xf5, 0x9e, 0x0b),
-    RGBColor(0x10, 0xb9, 0x81),
-    RGBColor(0xec, 0x48, 0x99),
-    RGBColor(0x8b, 0x5c, 0xf6),
-];
+const COLOURS: [&str; 5] = ["#3b82f6", "#f59e0b", "#10b981", "#ec4899", "#8b5cf6"];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Scale {
@@ -90,10 +93,8 @@ impl Scale {
     /// The range from just below the smallest to just above the greatest value. A linear axis
     /// begins at zero.
     fn range(self, values: impl Iterator<Item = f64>) -> Range<f64> {
-        let (mut least, mut most) = (f64::MAX, f64::MIN);
-        values
-            .map(|value| self.place(value))
-            .for_each(|place| (least, most) = (least.min(place), most.max(place)));
+        let places = values.map(|value| self.place(value));
+        let (least, most) = places.fold((f64::MAX, f64::MIN), |(a, b), place| (a.min(place), b.max(place)));
         match self {
             _ if least > most => 0.0..1.0,
             Scale::Linear => least.min(0.0)..if most > 0.0 { most * 1.05 } else { 1.0 },
@@ -128,33 +129,25 @@ impl Scale {
     }
 }
 
-/// The places of an axis, with ticks at round numbers.
-struct Ticked {
-    range: Range<f64>,
-    ticks: Vec<f64>,
+/// An axis that spans some values, and lies between two pixels.
+struct Ruler<'a> {
+    axis: &'a Axis,
+    places: Range<f64>,
+    pixels: Range<f64>,
 }
 
-impl Ticked {
-    fn new(scale: Scale, values: impl Iterator<Item = f64>) -> Ticked {
-        let range = scale.range(values);
-        Ticked { ticks: scale.ticks(&range), range }
-    }
-}
-
-impl Ranged for Ticked {
-    type FormatOption = DefaultFormatting;
-    type ValueType = f64;
-
-    fn map(&self, value: &f64, limit: (i32, i32)) -> i32 {
-        RangedCoordf64::from(self.range.clone()).map(value, limit)
+impl Ruler<'_> {
+    fn pixel(&self, value: f64) -> f64 {
+        let Ruler { axis, places, pixels } = self;
+        let share = (axis.scale.place(value) - places.start) / (places.end - places.start);
+        (pixels.start + share * (pixels.end - pixels.start)).round()
     }
 
-    fn key_points<Hint: KeyPointHint>(&self, _: Hint) -> Vec<f64> {
-        self.ticks.clone()
-    }
-
-    fn range(&self) -> Range<f64> {
-        self.range.clone()
+    /// The pixel and the label of each tick.
+    fn ticks(&self) -> impl Iterator<Item = (f64, String)> {
+        let values =
+            self.axis.scale.ticks(&self.places).into_iter().map(|place| self.axis.scale.value(place));
+        values.map(|value| (self.pixel(value), self.axis.text(value)))
     }
 }
 
@@ -165,71 +158,59 @@ pub(crate) fn short(value: f64) -> String {
         v if v >= 1e3 => (value / 1e3, "k"),
         _ => (value, ""),
     };
-    let digits = if value == value.round() || value.abs() >= 100.0 {
-        0
-    } else if value.abs() >= 10.0 {
-        1
-    } else {
-        2
+    let digits = match value.abs() {
+        100.0.. => 0,
+        10.0.. => 1,
+        _ => 2,
     };
     let text = format!("{value:.digits$}");
     let text = if digits > 0 { text.trim_end_matches('0').trim_end_matches('.') } else { &text };
     format!("{text}{unit}")
 }
 
-/// # Errors
-///
-/// The plotting library fails.
-pub(crate) fn svg(plot: &Plot) -> Result<String, String> {
-    let mut text = String::new();
-    draw(plot, &mut text).map_err(|e| format!("{}: {e}", plot.title))?;
-    // Black stands for the text colour of the page, which is light on a dark background.
-    Ok(text.replace("#000000", "currentColor").replacen("<svg ", "<svg role=\"img\" ", 1))
-}
-
-fn draw(plot: &Plot, text: &mut String) -> Result<(), Box<dyn std::error::Error>> {
-    let whole = SVGBackend::with_string(text, SIZE).into_drawing_area();
-    let (area, beside) = match plot.series.len() > 1 {
-        true => whole.split_horizontally(SIZE.0 - LEGEND),
-        false => whole.split_horizontally(SIZE.0),
-    };
+/// Draws a plot. Its text and its grid have the colour of the page's text.
+pub(crate) fn svg(plot: &Plot) -> String {
+    let has_legend = plot.series.len() > 1;
+    let right = if has_legend { RIGHT - LEGEND } else { RIGHT };
     let points = || plot.series.iter().flat_map(|series| &series.points);
-    let x_axis = Ticked::new(plot.x.scale, points().map(|(x, _)| *x));
-    let y_axis = Ticked::new(plot.y.scale, points().map(|(_, y)| *y));
-    let mut chart = ChartBuilder::on(&area)
-        .margin(12)
-        .x_label_area_size(42)
-        .y_label_area_size(64)
-        .build_cartesian_2d(x_axis, y_axis)?;
-    let font = ("system-ui, sans-serif", 13).into_font();
-    chart
-        .configure_mesh()
-        .light_line_style(TRANSPARENT)
-        .bold_line_style(BLACK.mix(0.12))
-        .axis_style(BLACK.mix(0.5))
-        .label_style(font.clone())
-        .axis_desc_style(font.clone())
-        .x_desc(plot.x.label)
-        .y_desc(plot.y.label)
-        .x_label_formatter(&|place| plot.x.text(plot.x.scale.value(*place)))
-        .y_label_formatter(&|place| plot.y.text(plot.y.scale.value(*place)))
-        .draw()?;
+    let x = Ruler { axis: &plot.x, places: plot.x.scale.range(points().map(|p| p.0)), pixels: LEFT..right };
+    let y = Ruler { axis: &plot.y, places: plot.y.scale.range(points().map(|p| p.1)), pixels: BOTTOM..TOP };
+    let mut svg =
+        format!(r#"<svg role="img" viewBox="0 0 {WIDTH} {HEIGHT}" font-size="13" fill="currentColor">"#);
+    svg += &path(format!("M{LEFT} {TOP}V{BOTTOM}H{right}"), AXES);
+    for (at, label) in x.ticks() {
+        svg += &path(format!("M{at} {TOP}V{BOTTOM}"), GRID);
+        svg += &text((at, BOTTOM + 16.0), "middle", &label);
+    }
+    for (at, label) in y.ticks() {
+        svg += &path(format!("M{LEFT} {at}H{right}"), GRID);
+        svg += &text((LEFT - 8.0, at), "end", &label);
+    }
+    svg += &text(((LEFT + right) / 2.0, HEIGHT - 14.0), "middle", plot.x.label);
+    let upright = text((-(TOP + BOTTOM) / 2.0, 10.0), "middle", plot.y.label);
+    svg += &format!(r#"<g transform="rotate(-90)">{upright}</g>"#);
     for (n, (series, colour)) in plot.series.iter().zip(COLOURS.iter().cycle()).enumerate() {
-        let place = |(x, y): &(f64, f64)| (plot.x.scale.place(*x), plot.y.scale.place(*y));
-        let line: Vec<(f64, f64)> = series.points.iter().map(place).collect();
-        let style = colour.stroke_width(2);
-        chart.draw_series(LineSeries::new(line.iter().copied(), style))?;
-        if plot.series.len() > 1 {
-            let y = 24 + 20 * n as i32;
-            beside.draw(&PathElement::new([(0, y), (18, y)], style))?;
-            beside.draw(&Text::new(series.name.as_str(), (24, y - 7), font.clone()))?;
-        }
-        if line.len() <= 40 {
-            chart.draw_series(line.iter().map(|point| Circle::new(*point, 3, colour.filled())))?;
+        let stroke = format!(r#"stroke="{colour}" stroke-width="2""#);
+        let pixels = series.points.iter().map(|point| (x.pixel(point.0), y.pixel(point.1)));
+        let line: String = pixels.clone().map(|(x, y)| format!("{x},{y} ")).collect();
+        svg += &format!(r#"<polyline points="{line}" fill="none" {stroke}/>"#);
+        let dots = pixels.filter(|_| series.points.len() <= MAX_DOTS);
+        svg.extend(dots.map(|(x, y)| format!(r#"<circle cx="{x}" cy="{y}" r="3" fill="{colour}"/>"#)));
+        if has_legend {
+            let at = 24.0 + 20.0 * n as f64;
+            svg += &path(format!("M{} {at}h18", right + 16.0), &stroke);
+            svg += &text((right + 40.0, at), "start", &series.name);
         }
     }
-    whole.present()?;
-    Ok(())
+    svg + "</svg>"
+}
+
+fn path(steps: String, stroke: &str) -> String {
+    format!(r#"<path d="{steps}" fill="none" {stroke}/>"#)
+}
+
+fn text((x, y): (f64, f64), anchor: &str, text: &str) -> String {
+    format!(r#"<text x="{x}" y="{y}" dy="0.35em" text-anchor="{anchor}">{}</text>"#, escaped(text))
 }
 
 #[cfg(test)]
@@ -255,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plot_has_its_axes_lines_and_names_and_no_black() {
+    fn a_plot_has_its_axes_lines_and_names() {
         let series = |name: &str, factor| Series {
             name: name.into(),
             points: [1.0, 10.0, 100.0].map(|x| (x, x * factor)).to_vec(),
@@ -270,15 +251,16 @@ mod tests {
             y: axis("µs", Scale::Linear),
             series: vec![series("p50", 2.0), series("p99", 3.0)],
         };
-        let text = svg(&plot).expect("a drawing");
+        let text = svg(&plot);
         for part in
             ["<svg role=\"img\"", "transfers/s", "µs", "p50", "p99", "<polyline", "<circle", "currentColor"]
         {
             assert!(text.contains(part), "{part} in {text}");
         }
-        assert!(!text.contains("#000000"));
+        // The last point of p99 is at the right end of its axis, and a twentieth below the top.
+        assert!(text.contains(r#"<circle cx="616" cy="25""#), "{text}");
         // A plot without measurements is still valid.
         plot.series.clear();
-        assert!(svg(&plot).is_ok());
+        assert!(!svg(&plot).contains("NaN"));
     }
 }

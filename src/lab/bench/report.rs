@@ -3,19 +3,19 @@
 //! The flags describe the first run, and each series varies one parameter of it. The page needs no
 //! network and follows the reader's choice of a light or dark theme.
 
-use std::fmt::Write;
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
 
+use crate::commands::exit::{CommandError, ResultExt};
+use crate::config::Topology;
 use crate::lab::bench::drive::INTERVAL;
 use crate::lab::bench::figures::Figures;
 use crate::lab::bench::machine::Machine;
 use crate::lab::bench::plot::{Axis, Plot, Scale, Series, Unit, short, svg};
-use crate::lab::bench::{Bank, BenchArgs, Place, draw, measure};
+use crate::lab::bench::{Bank, BenchArgs, Load, Place, draw, measure};
 use crate::metrics::Latencies;
 use crate::print;
 use crate::trace::page::escaped;
@@ -29,11 +29,7 @@ const CLUSTERS: [u16; 3] = [1, 2, 3];
 const SHARES: [f64; 10] = [0.0, 0.25, 0.5, 0.75, 0.9, 0.95, 0.99, 0.995, 0.999, 0.9999];
 
 /// A run, with its series and the value that the series varies.
-struct Run {
-    series: &'static str,
-    value: f64,
-    args: BenchArgs,
-}
+type Run = (&'static str, f64, BenchArgs);
 
 /// The results of a run.
 struct Measured {
@@ -42,64 +38,47 @@ struct Measured {
     figures: Figures,
 }
 
-/// Makes all runs and writes the page. Returns its path and the results of the first run.
+/// Makes all runs and writes the page. Returns the results of the first run.
 ///
 /// # Errors
 ///
 /// The directory cannot be written, or a run fails. Earlier results are lost then.
-pub(crate) fn write(
-    args: &BenchArgs,
-    dir: &Path,
-    stop: &Arc<AtomicBool>,
-) -> Result<(PathBuf, Figures), String> {
+pub(crate) fn write(args: &BenchArgs, dir: &Path, stop: &AtomicBool) -> Result<Figures, CommandError> {
     let machine = Machine::now();
     let base = measure(args, Bank::start(args)?, stop)?;
-    let mut measured = Vec::new();
-    let runs = series(args, &base);
-    for (n, run) in runs.iter().enumerate() {
+    let (runs, mut measured) = (series(args, &base), Vec::new());
+    for (n, &(series, value, ref args)) in runs.iter().enumerate() {
         if stop.load(Ordering::Relaxed) {
-            return Err("interrupted".into());
+            return Err(CommandError::failure("interrupted"));
         }
-        print::note(format_args!("run {} of {}: {} {}", n + 2, runs.len() + 1, run.series, short(run.value)));
-        let figures = measure(&run.args, Bank::start(&run.args)?, stop)?;
-        measured.push(Measured { series: run.series, value: run.value, figures });
+        print::note(format_args!("run {} of {}: {series} {}", n + 2, runs.len() + 1, short(value)));
+        measured.push(Measured { series, value, figures: measure(args, Bank::start(args)?, stop)? });
     }
-    let page = page(&machine, &base, &plots(args, &base, &measured))?;
-    let put = |name: &str, text: &str| {
-        let path = dir.join(name);
-        fs::write(&path, text).map(|()| path.clone()).map_err(|e| format!("{}: {e}", path.display()))
-    };
-    let to_json = |Measured { series, value, figures }: &Measured| json!({ "series": series, "value": value, "figures": figures.json() });
-    let others: Vec<Value> = measured.iter().map(to_json).collect();
-    let all = json!({ "about": machine.json(), "base": base.json(), "runs": others });
-    put("report.json", &format!("{all:#}\n"))?;
-    Ok((put("index.html", &page)?, base))
+    let to_json = |m: &Measured| json!({"series": m.series, "value": m.value, "figures": m.figures.json()});
+    let others: Value = measured.iter().map(to_json).collect();
+    let all = json!({ "about": machine, "base": base.json(), "runs": others });
+    let (data, index) = (dir.join("report.json"), dir.join("index.html"));
+    fs::write(&data, format!("{all:#}\n")).or_failure(data.display())?;
+    fs::write(&index, page(&machine, &base, &plots(args, &base, &measured))).or_failure(index.display())?;
+    print::note(format_args!("{} is written", index.display()));
+    Ok(base)
 }
 
 fn series(args: &BenchArgs, base: &Figures) -> Vec<Run> {
     let plain = BenchArgs { floor: None, report: None, ..args.clone() };
     let mut runs = Vec::new();
     for share in LOADS {
-        let mut args = plain.clone();
-        args.load.rate = Some((base.operations_rate() * share).max(1.0));
-        runs.push(Run { series: "load", value: share, args });
+        let load = Load { rate: Some((base.operations_rate() * share).max(1.0)), ..args.load };
+        runs.push(("load", share, BenchArgs { load, ..plain.clone() }));
     }
-    for skew in SKEWS {
-        runs.push(Run { series: "skew", value: skew, args: BenchArgs { skew, ..plain.clone() } });
-    }
-    // The accounts and clusters of a running bank are fixed.
-    if !matches!(args.place, Place::Elsewhere(_)) {
-        let enough =
-            |accounts: u64, clusters: u16| accounts >= draw::least_accounts(args.mix) * u64::from(clusters);
-        for accounts in ACCOUNTS.into_iter().filter(|accounts| enough(*accounts, args.topology.clusters)) {
-            let mut args = plain.clone();
-            args.topology.accounts = accounts;
-            runs.push(Run { series: "accounts", value: accounts as f64, args });
-        }
-        for clusters in CLUSTERS.into_iter().filter(|clusters| enough(args.topology.accounts, *clusters)) {
-            let mut args = plain.clone();
-            args.topology.clusters = clusters;
-            runs.push(Run { series: "clusters", value: f64::from(clusters), args });
+    runs.extend(SKEWS.map(|skew| ("skew", skew, BenchArgs { skew, ..plain.clone() })));
+    let accounts = ACCOUNTS.map(|n| ("accounts", n as f64, Topology { accounts: n, ..args.topology }));
+    let clusters = CLUSTERS.map(|n| ("clusters", f64::from(n), Topology { clusters: n, ..args.topology }));
+    for (series, value, topology) in accounts.into_iter().chain(clusters) {
+        // The accounts and clusters of a running bank are fixed.
+        let is_fixed = matches!(args.place, Place::Elsewhere(_));
+        if !is_fixed && topology.accounts >= draw::least_accounts(args.mix) * u64::from(topology.clusters) {
+            runs.push((series, value, BenchArgs { topology, ..plain.clone() }));
         }
     }
     runs
@@ -149,10 +128,6 @@ fn linear(label: &'static str) -> Axis {
     Axis { label, scale: Scale::Linear, unit: Unit::One }
 }
 
-fn logarithmic(label: &'static str) -> Axis {
-    Axis { label, scale: Scale::Log, unit: Unit::One }
-}
-
 fn latency(label: &'static str) -> Axis {
     Axis { label, scale: Scale::Log, unit: Unit::Microseconds }
 }
@@ -185,7 +160,7 @@ fn percentiles_plot(base: &Figures) -> Plot {
         id: "percentiles",
         title: "Latency percentiles",
         note: "Latencies of the first run. At 100, one in a hundred took longer (p99).".into(),
-        x: logarithmic("one in so many took longer"),
+        x: Axis { label: "one in so many took longer", scale: Scale::Log, unit: Unit::One },
         y: latency("latency"),
         series: base.measured.kinds().map(percentiles).collect(),
     }
@@ -228,35 +203,23 @@ fn about(machine: &Machine) -> String {
     let Machine { date, version, command, hardware, .. } = machine;
     let warning =
         machine.warning().map_or(String::new(), |text| format!("<p class=\"warning\">{text}</p>\n"));
-    format!(
-        "<p>{} · bank {version} · {}<br><code>{}</code></p>\n{warning}",
-        escaped(date),
-        escaped(hardware),
-        escaped(command)
-    )
+    let [date, hardware, command] = [date, hardware, command].map(|text| escaped(text));
+    format!("<p>{date} · bank {version} · {hardware}<br><code>{command}</code></p>\n{warning}")
 }
 
-fn page(machine: &Machine, base: &Figures, plots: &[Plot]) -> Result<String, String> {
+fn page(machine: &Machine, base: &Figures, plots: &[Plot]) -> String {
     let (headline, table) = (escaped(&base.headline()), escaped(&base.table()));
     let mut body = format!("{}<p class=\"lead\">{headline}</p>\n<pre>{table}</pre>\n", about(machine));
     for plot in plots {
-        let _ = writeln!(
-            body,
-            "<section id=\"{}\">\n<h2>{}</h2>\n<p>{}</p>\n<figure>{}</figure>\n{}</section>",
-            plot.id,
-            escaped(plot.title),
-            escaped(&plot.note),
-            svg(plot)?,
-            figures_of(plot)
-        );
+        let (id, title, note) = (plot.id, escaped(plot.title), escaped(&plot.note));
+        body += &format!("<section id=\"{id}\">\n<h2>{title}</h2>\n<p>{note}</p>\n");
+        body += &format!("<figure>{}</figure>\n{}</section>\n", svg(plot), figures_of(plot));
     }
     let mut settings = String::new();
     for (name, value) in base.settings.as_object().into_iter().flatten() {
-        let _ =
-            writeln!(settings, "<tr><th>{}</th><td>{}</td></tr>", escaped(name), escaped(&value.to_string()));
+        settings += &format!("<tr><th>{}</th><td>{}</td></tr>\n", escaped(name), escaped(&value.to_string()));
     }
-    let page = include_str!("report.html");
-    Ok(page.replace("<!-- settings -->", &settings).replace("<!-- body -->", &body))
+    include_str!("report.html").replace("<!-- settings -->", &settings).replace("<!-- body -->", &body)
 }
 
 /// The points of a plot as a table, for readers who cannot see the plot or want the numbers.
@@ -264,18 +227,11 @@ fn figures_of(plot: &Plot) -> String {
     let mut rows = String::new();
     for series in &plot.series {
         for (x, y) in series.points.iter().take(100) {
-            let _ = writeln!(
-                rows,
-                "<tr><td>{}</td><td>{}</td><td>{}</td></tr>",
-                escaped(&series.name),
-                plot.x.text(*x),
-                plot.y.text(*y)
-            );
+            let (name, x, y) = (escaped(&series.name), plot.x.text(*x), plot.y.text(*y));
+            rows += &format!("<tr><td>{name}</td><td>{x}</td><td>{y}</td></tr>\n");
         }
     }
-    format!(
-        "<details><summary>figures</summary><table><tr><th></th><th>{}</th><th>{}</th></tr>\n{rows}</table></details>\n",
-        escaped(plot.x.label),
-        escaped(plot.y.label)
-    )
+    let header =
+        format!("<tr><th></th><th>{}</th><th>{}</th></tr>", escaped(plot.x.label), escaped(plot.y.label));
+    format!("<details><summary>figures</summary><table>{header}\n{rows}</table></details>\n")
 }

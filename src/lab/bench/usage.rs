@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use crate::commands::exit::{CommandError, ResultExt};
 
 /// Returns the processor time of this process's threads in nanoseconds. Threads with the same name
 /// are added up.
@@ -10,14 +12,13 @@ use std::path::Path;
 /// # Errors
 ///
 /// The kernel does not provide it: `/proc` is missing, or scheduler statistics are disabled.
-pub(crate) fn threads() -> Result<BTreeMap<String, u64>, String> {
+pub(crate) fn threads() -> Result<BTreeMap<String, u64>, CommandError> {
     let mut ran = BTreeMap::new();
-    for task in tasks(Path::new("/proc/self/task"))? {
+    for task in tasks("/proc/self/task")? {
         // The thread may have ended in the meantime.
-        let (Ok(name), Some(nanos)) = (fs::read_to_string(task.join("comm")), on_processor(&task)) else {
-            continue;
-        };
-        *ran.entry(name.trim_end().to_string()).or_default() += nanos;
+        if let (Ok(name), Some(nanos)) = (fs::read_to_string(task.join("comm")), on_processor(&task)) {
+            *ran.entry(name.trim_end().to_string()).or_default() += nanos;
+        }
     }
     Ok(ran)
 }
@@ -27,9 +28,8 @@ pub(crate) fn threads() -> Result<BTreeMap<String, u64>, String> {
 /// # Errors
 ///
 /// Like [`threads`], or the process does not exist.
-pub(crate) fn process(pid: u32) -> Result<u64, String> {
-    let tasks = tasks(Path::new(&format!("/proc/{pid}/task")))?;
-    Ok(tasks.iter().filter_map(|task| on_processor(task)).sum())
+pub(crate) fn process(pid: u32) -> Result<u64, CommandError> {
+    Ok(tasks(&format!("/proc/{pid}/task"))?.iter().filter_map(|task| on_processor(task)).sum())
 }
 
 /// Returns the resident bytes of a process, now and at their peak.
@@ -37,20 +37,19 @@ pub(crate) fn process(pid: u32) -> Result<u64, String> {
 /// # Errors
 ///
 /// The process does not exist.
-pub(crate) fn memory(pid: u32) -> Result<(u64, u64), String> {
+pub(crate) fn memory(pid: u32) -> Result<(u64, u64), CommandError> {
     let path = format!("/proc/{pid}/status");
-    let text = fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
+    let text = fs::read_to_string(&path).or_failure(&path)?;
     let field = |key: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(key));
         let kilobytes = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
-        kilobytes.map(|kilobytes| kilobytes * 1024).ok_or_else(|| format!("{path}: has no {key}"))
+        kilobytes.map(|kilobytes| kilobytes * 1024).ok_or(format!("has no {key}")).or_failure(&path)
     };
     Ok((field("VmRSS:")?, field("VmHWM:")?))
 }
 
-fn tasks(place: &Path) -> Result<Vec<std::path::PathBuf>, String> {
-    let entries = fs::read_dir(place).map_err(|e| format!("{}: {e}", place.display()))?;
-    Ok(entries.flatten().map(|entry| entry.path()).collect())
+fn tasks(place: &str) -> Result<Vec<PathBuf>, CommandError> {
+    Ok(fs::read_dir(place).or_failure(place)?.flatten().map(|entry| entry.path()).collect())
 }
 
 fn on_processor(task: &Path) -> Option<u64> {

@@ -8,35 +8,131 @@ use crate::lab::history::split::{Effect, Observation};
 use crate::lab::history::{Call, Operation, Reply};
 use crate::types::{AccountId, Reason, Transfer};
 
+#[derive(Default)]
 pub(crate) struct Claims {
     pub effects: Vec<Effect>,
     pub observations: Vec<Observation>,
 }
 
+/// Why a reply is wrong whatever the balances were.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(crate) enum WrongReply {
+    #[error("the reply came before the invocation")]
+    Early,
+    #[error("a transfer is not answered by a balance")]
+    BalanceForTransfer,
+    #[error("a read does not commit")]
+    CommittedRead,
+    #[error("it must abort with {0}")]
+    MustAbort(Reason),
+    #[error("nobody has to pay anything")]
+    NoPayer,
+    #[error("nothing about it is {0}")]
+    TransferAborted(Reason),
+    #[error("a read of a known account is never {0}")]
+    ReadAborted(Reason),
+}
+
 /// Returns the claims that an order of operations must satisfy. Fails with the index of an
 /// operation that is wrong whatever the balances were, and the reason.
-pub(crate) fn judge(topology: &Topology, operations: &[Operation]) -> Result<Claims, (usize, String)> {
-    let mut claims = Claims { effects: Vec::new(), observations: Vec::new() };
+pub(crate) fn judge(topology: &Topology, operations: &[Operation]) -> Result<Claims, (usize, WrongReply)> {
+    let mut claims = Claims::default();
     for (index, operation) in operations.iter().enumerate() {
-        one(topology, index as u32, operation, &mut claims).map_err(|why| (index, why))?;
+        claims.add(topology, index as u32, operation).map_err(|why| (index, why))?;
     }
     Ok(claims)
 }
 
-fn one(topology: &Topology, index: u32, operation: &Operation, claims: &mut Claims) -> Result<(), String> {
-    if operation.replied.is_some_and(|(replied, _)| replied < operation.invoked) {
-        return Err("the reply came before the invocation".into());
-    }
-    let known = |account: AccountId| (1..=topology.accounts).contains(&account.0);
-    let judge = |transfers: &[Transfer], claims| {
+impl Claims {
+    fn add(&mut self, topology: &Topology, index: u32, operation: &Operation) -> Result<(), WrongReply> {
+        let Operation { call, invoked, replied, .. } = operation;
+        if replied.is_some_and(|(replied, _)| replied < *invoked) {
+            return Err(WrongReply::Early);
+        }
+        let known = |account: AccountId| (1..=topology.accounts).contains(&account.0);
+        let transfers = match call {
+            Call::Transfer(transfer) => std::slice::from_ref(transfer),
+            Call::Together(transfers) => transfers,
+            Call::Read(account) if known(*account) => return self.add_read(index, operation, *account),
+            Call::Read(_) => return check_refused(operation, Reason::UnknownAccount),
+        };
         // The reasons are in order of precedence.
-        let refusal = transfers.iter().filter_map(|transfer| refusal(transfer, known)).min();
-        judge_transfers(index, operation, changes(transfers), refusal, claims)
-    };
-    match &operation.call {
-        Call::Transfer(transfer) => judge(&[*transfer], claims),
-        Call::Together(transfers) => judge(transfers, claims),
-        Call::Read(account) => judge_read(index, operation, *account, known(*account), claims),
+        match transfers.iter().filter_map(|transfer| refusal(transfer, known)).min() {
+            _ if matches!(replied, Some((_, Reply::Balance(_)))) => Err(WrongReply::BalanceForTransfer),
+            Some(reason) => check_refused(operation, reason),
+            None => self.add_transfers(index, operation, changes(transfers)),
+        }
+    }
+
+    /// Judges valid transfers that make these changes.
+    fn add_transfers(
+        &mut self,
+        index: u32,
+        operation: &Operation,
+        changes: Vec<(u64, i128)>,
+    ) -> Result<(), WrongReply> {
+        use Reason::{IdReused, InsufficientBalance, LockContention, NoQuorum, NoSession, StorageFull};
+        let invoked = operation.invoked;
+        let debits: Vec<(u64, i128)> = changes.iter().filter(|(_, delta)| *delta < 0).copied().collect();
+        match operation.replied {
+            Some((_, Reply::Aborted(LockContention | NoQuorum | StorageFull | IdReused | NoSession))) => {}
+            Some((replied, Reply::Aborted(InsufficientBalance))) => match debits[..] {
+                [(account, delta)] => {
+                    let (low, high) = (None, Some(-delta - 1));
+                    self.observations.push(Observation {
+                        operation: index,
+                        invoked,
+                        replied,
+                        account,
+                        low,
+                        high,
+                    });
+                }
+                [] => return Err(WrongReply::NoPayer),
+                // One of several accounts lacked money, and nobody knows which one.
+                _ => {}
+            },
+            Some((_, Reply::Aborted(reason))) => return Err(WrongReply::TransferAborted(reason)),
+            committed_or_open => {
+                let replied = committed_or_open.map(|(at, _)| at);
+                self.effects.push(Effect { operation: index, invoked, replied, changes });
+            }
+        }
+        Ok(())
+    }
+
+    /// Judges a read of an account that exists.
+    fn add_read(
+        &mut self,
+        index: u32,
+        operation: &Operation,
+        AccountId(account): AccountId,
+    ) -> Result<(), WrongReply> {
+        match operation.replied {
+            None | Some((_, Reply::Aborted(Reason::LockContention | Reason::NoQuorum))) => {}
+            Some((replied, Reply::Balance(balance))) => {
+                let (invoked, low, high) = (operation.invoked, Some(balance.into()), Some(balance.into()));
+                self.observations.push(Observation {
+                    operation: index,
+                    invoked,
+                    replied,
+                    account,
+                    low,
+                    high,
+                });
+            }
+            Some((_, Reply::Aborted(reason))) => return Err(WrongReply::ReadAborted(reason)),
+            Some((_, Reply::Committed)) => return Err(WrongReply::CommittedRead),
+        }
+        Ok(())
+    }
+}
+
+/// Judges an operation that is invalid in every state. It has no effect, with or without a reply.
+fn check_refused(operation: &Operation, reason: Reason) -> Result<(), WrongReply> {
+    match operation.replied {
+        Some((_, reply)) if reply != Reply::Aborted(reason) => Err(WrongReply::MustAbort(reason)),
+        _ => Ok(()),
     }
 }
 
@@ -48,80 +144,6 @@ fn changes(transfers: &[Transfer]) -> Vec<(u64, i128)> {
         *changes.entry(to.0).or_default() += i128::from(*amount);
     }
     changes.into_iter().filter(|(_, delta)| *delta != 0).collect()
-}
-
-fn judge_transfers(
-    index: u32,
-    operation: &Operation,
-    changes: Vec<(u64, i128)>,
-    refusal: Option<Reason>,
-    claims: &mut Claims,
-) -> Result<(), String> {
-    let invoked = operation.invoked;
-    let debits: Vec<(u64, i128)> = changes.iter().filter(|(_, delta)| *delta < 0).copied().collect();
-    let effect = |replied| Effect { operation: index, invoked, replied, changes };
-    match (operation.replied, refusal) {
-        (Some((_, Reply::Balance(_))), _) => return Err("a transfer is not answered by a balance".into()),
-        // An invalid transfer has no effect, with or without a reply.
-        (None, Some(_)) => {}
-        (None, None) => claims.effects.push(effect(None)),
-        (Some((_, Reply::Aborted(told))), Some(reason)) if told == reason => {}
-        (Some(_), Some(reason)) => return Err(format!("it must abort with {}", reason.name())),
-        (Some((at, Reply::Committed)), None) => claims.effects.push(effect(Some(at))),
-        (Some((replied, Reply::Aborted(reason))), None) => match reason {
-            Reason::LockContention
-            | Reason::NoQuorum
-            | Reason::StorageFull
-            | Reason::IdReused
-            | Reason::NoSession => {}
-            Reason::InsufficientBalance => match debits[..] {
-                [(account, delta)] => claims.observations.push(Observation {
-                    operation: index,
-                    invoked,
-                    replied,
-                    account,
-                    low: None,
-                    high: Some(-delta - 1),
-                }),
-                [] => return Err("nobody has to pay anything".into()),
-                // One of several accounts lacked money, and nobody knows which one.
-                _ => {}
-            },
-            _ => return Err(format!("nothing about it is {}", reason.name())),
-        },
-    }
-    Ok(())
-}
-
-fn judge_read(
-    index: u32,
-    operation: &Operation,
-    account: AccountId,
-    known: bool,
-    claims: &mut Claims,
-) -> Result<(), String> {
-    match operation.replied {
-        None => {}
-        Some((_, Reply::Aborted(Reason::UnknownAccount))) if !known => {}
-        Some(_) if !known => return Err(format!("it must abort with {}", Reason::UnknownAccount.name())),
-        Some((_, Reply::Aborted(Reason::LockContention | Reason::NoQuorum))) => {}
-        Some((replied, Reply::Balance(balance))) => {
-            let seen = Some(i128::from(balance));
-            claims.observations.push(Observation {
-                operation: index,
-                invoked: operation.invoked,
-                replied,
-                account: account.0,
-                low: seen,
-                high: seen,
-            });
-        }
-        Some((_, Reply::Aborted(reason))) => {
-            return Err(format!("a read of a known account is never {}", reason.name()));
-        }
-        Some((_, Reply::Committed)) => return Err("a read does not commit".into()),
-    }
-    Ok(())
 }
 
 /// Returns what is wrong with a transfer in every state; the first check that fails decides. The

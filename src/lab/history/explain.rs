@@ -14,7 +14,7 @@ const ATTEMPTS: u64 = 400_000_000;
 const NAMED: usize = 12;
 
 /// The violation by a single operation that is wrong in every state.
-pub(crate) fn alone(operations: &[Operation], index: usize, why: &str) -> Failure {
+pub(crate) fn alone(operations: &[Operation], index: usize, why: super::claims::WrongReply) -> Failure {
     let text = format!("{}\n  {why}", describe(operations, index));
     Failure::Violation(Violation { operations: vec![index], text })
 }

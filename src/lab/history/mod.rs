@@ -92,7 +92,6 @@ mod solver;
 mod split;
 mod sum;
 
-use std::fmt;
 use std::sync::Arc;
 
 use crate::config::Topology;
@@ -146,7 +145,8 @@ pub struct Report {
 }
 
 /// Operations that no order of instants explains together.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{text}")]
 pub struct Violation {
     /// Indices of the operations in the transcript. The set is minimal unless the effort to reduce
     /// it ran out.
@@ -155,7 +155,8 @@ pub struct Violation {
 }
 
 /// A part of the transcript that was too hard for the budget. It may be right or wrong.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{text}")]
 pub struct Undecided {
     /// The operations of the part.
     pub operations: Vec<usize>,
@@ -163,34 +164,13 @@ pub struct Undecided {
 }
 
 /// The reason why a transcript was not accepted.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Failure {
+    #[error(transparent)]
     Violation(Violation),
+    #[error(transparent)]
     Undecided(Undecided),
 }
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl fmt::Display for Undecided {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Failure::Violation(v) => v.fmt(f),
-            Failure::Undecided(u) => u.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for Failure {}
 
 /// The steps that [`check`] may take. In the worst case they last about a minute; a transcript of
 /// some hundred operations takes milliseconds.
@@ -208,7 +188,7 @@ pub fn check(topology: &Topology, operations: &[Operation]) -> Result<Report, Fa
 /// depends on nothing else.
 pub fn check_within(budget: u64, topology: &Topology, operations: &[Operation]) -> Result<Report, Failure> {
     let claims::Claims { effects, observations } =
-        claims::judge(topology, operations).map_err(|(i, why)| explain::alone(operations, i, &why))?;
+        claims::judge(topology, operations).map_err(|(i, why)| explain::alone(operations, i, why))?;
     let parts = split::split(i128::from(topology.initial_balance), &effects, &observations);
     let open = effects.iter().filter(|e| e.replied.is_none()).count();
     let mut report = Report {
@@ -234,11 +214,9 @@ pub fn check_within(budget: u64, topology: &Topology, operations: &[Operation]) 
         match part.solve(&mut left, budget) {
             Answer::Explained => {}
             Answer::Impossible => return Err(explain::violation(operations, part)),
-            Answer::GaveUp => {
-                undecided.get_or_insert_with(|| explain::undecided(operations, part));
-            }
+            Answer::GaveUp => undecided = undecided.or(Some(part)),
         }
     }
     report.steps = budget - left;
-    undecided.map_or(Ok(report), |u| Err(Failure::Undecided(u)))
+    undecided.map_or(Ok(report), |part| Err(Failure::Undecided(explain::undecided(operations, part))))
 }

@@ -55,16 +55,16 @@ pub(super) struct Decided {
 
 impl<'a, D: Disk> ServerLog<'a, D> {
     /// Opens a disk, and returns its damage, too.
-    fn open<F: Fn() -> D>(
-        (identity, source): Directory<'a, F>,
-    ) -> Result<(ServerLog<'a, D>, Vec<String>), String> {
+    fn open<F: Fn() -> D>((identity, source): Directory<'a, F>) -> Result<(Self, Vec<String>), CommandError> {
         let Identity { cluster_id, topology, server, .. } = identity;
         let expected = Expected { cluster_id: Some(cluster_id), topology, server };
-        let (wal, recovered) = Wal::open((source.open)(), expected).map_err(|e| e.what())?;
+        let (wal, recovered) =
+            Wal::open((source.open)(), expected).map_err(|e| CommandError::failure(e.what()))?;
         let Recovered { incarnation, origin, promised, decided, snapshot, votes, loss, damaged, .. } =
             recovered;
         if let Some(((slot, ..), _)) = votes.iter().zip(decided.0 + 1..).find(|(vote, n)| vote.0.0 != *n) {
-            return Err(format!("wal: damaged (S2): the next vote after slot {decided} is for slot {slot}"));
+            let what = format!("wal: damaged (S2): the next vote after slot {decided} is for slot {slot}");
+            return Err(CommandError::failure(what));
         }
         let votes = votes.into_iter().map(|(_, ballot, value)| (ballot, value)).collect();
         let voter = origin == Origin::Founder;
@@ -101,7 +101,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
                     disks.push(disk);
                     faults.extend(damaged.into_iter().map(named));
                 }
-                Err(what) => faults.push(named(what)),
+                Err(e) => faults.push(named(e.message)),
             }
         }
         Cluster { topology, shard, disks, faults }

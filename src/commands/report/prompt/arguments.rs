@@ -7,13 +7,14 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use super::PromptError;
 use super::vocabulary::Spec;
 use crate::config::Topology;
 use crate::testset::{Command, cell};
 use crate::types::{AccountId, NodeId, Transfer};
 
 /// The most accounts in one command.
-const MAX_ACCOUNTS: u64 = 10_000;
+pub(super) const MAX_ACCOUNTS: u64 = 10_000;
 
 /// The words in `100 501 8` or `(100, 501, 8)`.
 pub(crate) fn words(argument: &str) -> Vec<&str> {
@@ -64,16 +65,19 @@ pub(crate) fn read_account(argument: &str) -> Option<AccountId> {
 }
 
 /// Accounts that the bank has, or may get while the prompt is open.
-pub(crate) fn accounts(spec: &Spec, argument: &str, topology: &Topology) -> Result<Vec<AccountId>, String> {
+pub(crate) fn accounts(
+    spec: &Spec,
+    argument: &str,
+    topology: &Topology,
+) -> Result<Vec<AccountId>, PromptError> {
     let is_possible = |account: &AccountId| topology.placement().home_of(*account).is_some();
     if let Some(account) = read_account(argument).filter(is_possible) {
         return Ok(vec![account]);
     }
     // A leading zero is a sign of a thousands separator: `1,001` is not account 1 twice.
     let one = |text: &str| cell::account(text).ok().filter(|a| is_possible(a) && !text.starts_with('0'));
-    let wrong = |text: &str| {
-        format!("A is an account, a whole number from 1, or a range such as 1-10, got {}", quoted(text))
-    };
+    let wrong =
+        |text: &str| unexpected("A is an account, a whole number from 1, or a range such as 1-10", text);
     let read = |item: &String| range(item, |text| one(text).map(|a| (a.0, a.0))).ok_or_else(|| wrong(item));
     let items = items(argument, &[]);
     let ranges: Vec<(u64, u64)> =
@@ -81,22 +85,22 @@ pub(crate) fn accounts(spec: &Spec, argument: &str, topology: &Topology) -> Resu
     match ranges.iter().map(|(first, last)| last - first + 1).sum() {
         0 => Err(wrong(argument)),
         1..=MAX_ACCOUNTS => Ok(expand(ranges).map(AccountId).collect()),
-        n => Err(format!("one command takes {MAX_ACCOUNTS} accounts at most, got {n}; `total` adds up all")),
+        n => Err(PromptError::TooManyAccounts(n)),
     }
 }
 
 /// Servers, each named by itself, by its cluster or shard, or by `all`.
-pub(crate) fn servers(spec: &Spec, argument: &str, topology: &Topology) -> Result<Vec<NodeId>, String> {
-    let number = |server: NodeId| u64::from(server.0);
+pub(crate) fn servers(spec: &Spec, argument: &str, topology: &Topology) -> Result<Vec<NodeId>, PromptError> {
+    let (roster, number) = (topology.roster(), |server: NodeId| u64::from(server.0));
     let one = |text: &str| {
         if matches!(text, "all" | "*") {
-            return Some((1, topology.roster().server_count() as u64));
+            return Some((1, roster.server_count() as u64));
         }
         if let Some(digits) = text.strip_prefix(['c', 'd']) {
-            let shard = topology.roster().shards().find(|shard| digits.parse() == Ok(shard.0))?;
+            let shard = roster.shards().find(|shard| digits.parse() == Ok(shard.0))?;
             return Some((
-                number(topology.roster().servers_of(shard).next()?),
-                number(topology.roster().servers_of(shard).last()?),
+                number(roster.servers_of(shard).next()?),
+                number(roster.servers_of(shard).last()?),
             ));
         }
         let is_number = text.starts_with(|c: char| c.is_ascii_digit());
@@ -104,11 +108,8 @@ pub(crate) fn servers(spec: &Spec, argument: &str, topology: &Topology) -> Resul
         Some((number(server), number(server)))
     };
     let wrong = |text: &str| {
-        let (servers, clusters) = (topology.roster().server_count(), topology.clusters);
-        format!(
-            "S is a server, S1 to S{servers}, a cluster, C1 to C{clusters}, or `all`, got {}",
-            quoted(text)
-        )
+        let (servers, clusters) = (roster.server_count(), topology.clusters);
+        unexpected(format!("S is a server, S1 to S{servers}, a cluster, C1 to C{clusters}, or `all`"), text)
     };
     let items = items(argument, &["s", "n", "c", "d"]);
     let read = |item: &String| range(&item.to_lowercase(), one).ok_or_else(|| wrong(item));
@@ -128,23 +129,24 @@ pub(crate) fn option(argument: &str, option: &str) -> (String, bool) {
     }
 }
 
-pub(crate) fn transfer(argument: &str) -> Result<Transfer, String> {
+pub(crate) fn transfer(argument: &str) -> Result<Transfer, PromptError> {
     match cell::command(&words(argument))? {
         Some(Command::Transfer(transfer)) => Ok(transfer),
-        _ => Err(format!("three numbers are needed, as in `transfer 100 501 8`, got {}", quoted(argument))),
+        _ => Err(unexpected("three numbers are needed, as in `transfer 100 501 8`", argument)),
     }
 }
 
 /// The rest of the line as a path, which may contain spaces. Quotes around it are removed.
-pub(crate) fn file(argument: &str) -> Result<PathBuf, String> {
-    let unquoted = ['"', '\'']
-        .into_iter()
-        .find_map(|quote| argument.strip_prefix(quote).and_then(|rest| rest.strip_suffix(quote)))
-        .unwrap_or(argument);
-    if unquoted.is_empty() {
-        return Err("the name of the file to write is missing".to_string());
+pub(crate) fn file(argument: &str) -> Result<PathBuf, PromptError> {
+    let inside = |quote: char| argument.strip_prefix(quote)?.strip_suffix(quote);
+    match inside('"').or(inside('\'')).unwrap_or(argument) {
+        "" => Err(PromptError::NoFile),
+        path => Ok(path.into()),
     }
-    Ok(PathBuf::from(unquoted))
+}
+
+pub(super) fn unexpected(expected: impl Into<String>, got: &str) -> PromptError {
+    PromptError::Unexpected { expected: expected.into(), got: got.into() }
 }
 
 /// The input in quotes, shortened, and on one line whatever it contains.

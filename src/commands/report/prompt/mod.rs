@@ -12,13 +12,14 @@ mod vocabulary;
 
 use std::path::PathBuf;
 
-use arguments::{is_separator, quoted, read_account, words};
+use arguments::{MAX_ACCOUNTS, is_separator, quoted, read_account, unexpected, words};
 use vocabulary::{ALL, REJOIN, Spec, Takes, Where, find};
 
+use super::Change;
 use super::layout::cluster;
 use super::tables::Rows;
 use crate::config::Topology;
-use crate::testset::{Keyed, keyed, together};
+use crate::testset::{Keyed, Mistake, keyed, together};
 use crate::types::{AccountId, NodeId, Transfer};
 
 /// A command. Each list has at least one item, and none twice.
@@ -63,15 +64,26 @@ pub enum PromptCommand {
     Quit,
 }
 
-/// A change of a server's state.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Change {
-    Fail,
-    Recover,
-    Crash,
-    Restart,
-    /// Restart on an empty directory.
-    Rejoin,
+/// Why a line is no command. The message is one line that names the fault and the valid input.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum PromptError {
+    #[error("unknown command {}; {advice}", quoted(name))]
+    Unknown { name: String, advice: String },
+    #[error("{name}: these servers are processes; {advice}")]
+    NeedsThreads { name: &'static str, advice: &'static str },
+    #[error("{0}: there are no sets here; `bank run FILE` has some")]
+    NeedsSets(&'static str),
+    /// One of the errors below, behind the usage of its command.
+    #[error("{usage}: {why}")]
+    Argument { usage: String, why: Box<PromptError> },
+    #[error("{expected}, got {}", quoted(got))]
+    Unexpected { expected: String, got: String },
+    #[error("one command takes {MAX_ACCOUNTS} accounts at most, got {0}; `total` adds up all")]
+    TooManyAccounts(u64),
+    #[error("the name of the file to write is missing")]
+    NoFile,
+    #[error(transparent)]
+    Transaction(#[from] Mistake),
 }
 
 /// The bank and the sets to which the commands of a prompt refer.
@@ -96,9 +108,8 @@ impl Language {
         vocabulary::commands().filter(|spec| self.offers(spec))
     }
 
-    /// Parses one line. Returns `None` if it is empty. Errors are one line that names the fault and
-    /// the valid input.
-    pub fn parse(&self, line: &str) -> Result<Option<PromptCommand>, String> {
+    /// Parses one line. Returns `None` if it is empty.
+    pub fn parse(&self, line: &str) -> Result<Option<PromptCommand>, PromptError> {
         let line = line.trim();
         if line.is_empty() {
             return Ok(None);
@@ -112,25 +123,27 @@ impl Language {
         if argument == "--help" {
             return Ok(Some(PromptCommand::Help(help::explain(spec))));
         }
-        self.build(spec, line, argument).map(Some).map_err(|why| format!("{}: {why}", spec.usage()))
+        let with_usage = |why| PromptError::Argument { usage: spec.usage(), why: Box::new(why) };
+        self.build(spec, line, argument).map(Some).map_err(with_usage)
     }
 
     /// The command of this name, or the reason why this prompt has none.
-    fn offered(&self, name: &str) -> Result<&'static Spec, String> {
+    fn offered(&self, name: &str) -> Result<&'static Spec, PromptError> {
         let spec = find(name).ok_or_else(|| self.unknown(name))?;
         match spec.works {
             _ if self.offers(spec) => Ok(spec),
-            Where::Threads(advice) => Err(format!("{}: these servers are processes; {advice}", spec.name)),
-            _ => Err(format!("{}: there are no sets here; `bank run FILE` has some", spec.name)),
+            Where::Threads(advice) => Err(PromptError::NeedsThreads { name: spec.name, advice }),
+            _ => Err(PromptError::NeedsSets(spec.name)),
         }
     }
 
-    fn build(&self, spec: &Spec, line: &str, argument: &str) -> Result<PromptCommand, String> {
+    fn build(&self, spec: &Spec, line: &str, argument: &str) -> Result<PromptCommand, PromptError> {
         let topology = &self.topology;
         let is_empty = |text: &str| text.chars().all(is_separator);
+        let with_key = |(transfers, keyed)| PromptCommand::Keyed(transfers, keyed);
         match &spec.takes {
             Takes::Nothing(command) if is_empty(argument) => Ok(command.clone()),
-            Takes::Nothing(_) => Err(format!("nothing may follow it, got {}", quoted(argument))),
+            Takes::Nothing(_) => Err(unexpected("nothing may follow it", argument)),
             Takes::Accounts(make) => arguments::accounts(spec, argument, topology).map(make),
             Takes::Servers(change) => {
                 let (change, servers) = match (change, arguments::option(argument, REJOIN)) {
@@ -150,46 +163,44 @@ impl Language {
                 [all] if all.trim_start_matches('-').eq_ignore_ascii_case("all") => {
                     Ok(PromptCommand::AllPerformance)
                 }
-                _ => Err(format!("only {ALL} may follow it, got {}", quoted(argument))),
+                _ => Err(unexpected(format!("only {ALL} may follow it"), argument)),
             },
             Takes::Transfer => match (keyed::parse(argument), together::parse(argument)) {
-                (Some(parsed), _) => parsed.map(|(transfers, keyed)| PromptCommand::Keyed(transfers, keyed)),
-                (None, Some(transfers)) => transfers.map(PromptCommand::Together),
+                (Some(parsed), _) => Ok(with_key(parsed?)),
+                (None, Some(transfers)) => Ok(PromptCommand::Together(transfers?)),
                 (None, None) => arguments::transfer(argument).map(PromptCommand::Transfer),
             },
-            Takes::Pending(_) => keyed::parse(line)
-                .unwrap_or_else(|| Err(format!("its parts are missing, got {}", quoted(argument))))
-                .map(|(transfers, keyed)| PromptCommand::Keyed(transfers, keyed)),
+            Takes::Pending(_) => match keyed::parse(line) {
+                Some(parsed) => Ok(with_key(parsed?)),
+                None => Err(unexpected("its parts are missing", argument)),
+            },
             Takes::File(make) => arguments::file(argument).map(make),
             Takes::Directory(usual, make) => {
                 arguments::file(if argument.is_empty() { usual } else { argument }).map(make)
             }
-            Takes::Topic => {
-                Ok(PromptCommand::Help(match argument.split(is_separator).find(|word| !word.is_empty()) {
-                    Some(name) => help::explain(self.offered(name)?),
-                    None => self.help(),
-                }))
-            }
+            Takes::Topic => match argument.split(is_separator).find(|word| !word.is_empty()) {
+                Some(name) => Ok(PromptCommand::Help(help::explain(self.offered(name)?))),
+                None => Ok(PromptCommand::Help(self.help())),
+            },
         }
     }
 
     /// Suggests the commands that begin with this name, or else one with a similar spelling.
-    fn unknown(&self, name: &str) -> String {
+    fn unknown(&self, name: &str) -> PromptError {
         let lower = name.to_lowercase();
         let begun = self.commands().map(|spec| spec.name).filter(|known| starts_with(known, name));
         let mut meant: Vec<&str> = begun.collect();
         if meant.is_empty() {
             let distance = |known: &&str| strsim::damerau_levenshtein(&lower, &known.to_lowercase());
             let names = self.commands().flat_map(Spec::names).filter(|known| known.len() > 2);
-            meant.extend(
-                names.min_by_key(distance).filter(|known| distance(known) <= name.chars().count() / 3),
-            );
+            let is_near = |known: &&str| distance(known) <= name.chars().count() / 3;
+            meant.extend(names.min_by_key(distance).filter(is_near));
         }
         let advice = match meant.is_empty() || name.is_empty() {
             true => "`help` lists all commands".into(),
             false => format!("did you mean `{}`?", meant.join("` or `")),
         };
-        format!("unknown command {}; {advice}", quoted(name))
+        PromptError::Unknown { name: name.into(), advice }
     }
 
     /// The rest of the command that `typed` begins, and how much of it can be taken over. There is
@@ -229,13 +240,8 @@ impl Language {
         let servers = |option: Option<&str>| {
             let clusters = self.topology.roster().shards().map(cluster).take(more);
             let others = ["all"].into_iter().chain(option).map(String::from);
-            self.topology
-                .roster()
-                .servers()
-                .map(|server| server.to_string())
-                .chain(clusters)
-                .chain(others)
-                .collect()
+            let servers = self.topology.roster().servers().map(|server| server.to_string());
+            servers.chain(clusters).chain(others).collect()
         };
         let mut offered: Vec<String> = match takes {
             Some(Takes::Servers(change)) => servers((*change == Change::Restart).then_some(REJOIN)),

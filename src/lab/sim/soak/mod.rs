@@ -6,20 +6,19 @@ use std::fmt::Write as _;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::commands::report::soak_bar;
+use crate::commands::exit::{CommandError, ResultExt, cannot_be};
+use crate::commands::report::{layout::joined, progress};
 use crate::lab::sim::{self, Coverage, Trace, Violation};
 
 mod command;
 
-pub use command::{SimArgs, command};
-pub use command::{describe, parse_range};
+pub use command::{parse_range, run_seed, run_seeds};
 
 /// The number of seeds between two checks of the time limit, and between two writes of the progress
 /// file.
@@ -38,7 +37,8 @@ pub struct Plan {
     pub end: u64,
     /// No further block begins after this time.
     pub limit: Option<Duration>,
-    pub jobs: usize,
+    /// Runs at the same time; one for each core by default.
+    pub jobs: Option<usize>,
     /// Continue after a violation.
     pub keep_going: bool,
     /// The file that records the progress, and from which an interrupted range resumes.
@@ -108,12 +108,9 @@ impl Totals {
             self.longest_rest_seed,
         );
         if !self.unjudged.is_empty() {
-            let some: Vec<_> = self.unjudged.iter().take(10).map(u64::to_string).collect();
-            let (n, some) = (self.unjudged.len(), some.join(", "));
-            let _ = write!(text, "\n{n} transcripts were too hard to judge, of seeds {some}");
-            if n > 10 {
-                text += ", …";
-            }
+            let (n, some) = (self.unjudged.len(), joined(self.unjudged.iter().take(10)));
+            let more = if n > 10 { ", …" } else { "" };
+            let _ = write!(text, "\n{n} transcripts were too hard to judge, of seeds {some}{more}");
         }
         for situation in self.coverage.missing() {
             let _ = write!(text, "\nnever met: {}", situation.text());
@@ -135,35 +132,31 @@ impl Totals {
 /// # Errors
 ///
 /// The progress file cannot be read or written, or belongs to another range or another simulator.
-pub fn soak(plan: &Plan) -> Result<Totals, String> {
+pub fn soak(plan: &Plan) -> Result<Totals, CommandError> {
     let mut totals = match &plan.progress {
         Some(file) if file.exists() => resume(file, plan)?,
         _ => Totals { next: plan.first, ..Totals::default() },
     };
-    let bar = soak_bar(plan.end.saturating_sub(plan.first), plan.bar);
+    let jobs = plan.jobs.unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from));
+    let template = "{wide_bar} {pos}/{len} seeds, {per_sec}, {eta} left";
+    let bar = progress::bar(plan.bar, plan.end.saturating_sub(plan.first), template);
     bar.set_position(totals.next - plan.first);
     let (before, started) = (totals.wall, Instant::now());
     while totals.next < plan.end && plan.limit.is_none_or(|limit| started.elapsed() < limit) {
         let block = totals.next..plan.end.min(totals.next + BLOCK);
-        let next = AtomicU64::new(block.start);
-        let (shared, broken) = (Mutex::new(&mut totals), AtomicU64::new(0));
-        thread::scope(|scope| {
-            for _ in 0..plan.jobs.max(1) {
-                scope.spawn(|| {
-                    loop {
-                        let seed = next.fetch_add(1, Ordering::Relaxed);
-                        let stop = !plan.keep_going && broken.load(Ordering::Relaxed) > 0;
-                        if seed >= block.end || stop {
-                            return;
-                        }
-                        let run = sim::attempt(seed, Trace::Off);
-                        broken.fetch_add(u64::from(run.is_err()), Ordering::Relaxed);
-                        shared.lock().expect("no run panics outside of its catcher").add(run);
-                        bar.inc(1);
-                    }
-                });
+        let known = totals.violations.len();
+        let (seeds, shared) = (Mutex::new(block.clone()), Mutex::new(&mut totals));
+        // The violations of an earlier part of a resumed range do not stop this block.
+        let goes_on = || plan.keep_going || shared.lock().violations.len() == known;
+        let next = || if goes_on() { seeds.lock().next() } else { None };
+        let work = || {
+            while let Some(seed) = next() {
+                let run = sim::attempt(seed, Trace::Off);
+                shared.lock().add(run);
+                bar.inc(1);
             }
-        });
+        };
+        thread::scope(|scope| (0..jobs).for_each(|_| _ = scope.spawn(work)));
         totals.violations.sort_by_key(|v| v.seed);
         totals.unjudged.sort_unstable();
         totals.wall = before + started.elapsed();
@@ -173,7 +166,7 @@ pub fn soak(plan: &Plan) -> Result<Totals, String> {
         }
         totals.next = block.end;
         if let Some(file) = &plan.progress {
-            save(file, plan, &totals).map_err(|e| format!("{}: cannot be written: {e}", file.display()))?;
+            save(file, plan, &totals).or_usage(cannot_be("written", file))?;
         }
     }
     bar.finish_and_clear();
@@ -189,19 +182,18 @@ fn save(file: &Path, plan: &Plan, totals: &Totals) -> io::Result<()> {
     fs::rename(beside, file)
 }
 
-fn resume(file: &Path, plan: &Plan) -> Result<Totals, String> {
-    let name = file.display();
-    let bytes = fs::read(file).map_err(|e| format!("{name}: cannot be read: {e}"))?;
-    let Progress { first, totals } = serde_json::from_slice::<Progress<Totals>>(&bytes).map_err(|e| {
-        format!("{name}: not a progress file of this simulator ({e}); remove it to start anew")
-    })?;
-    if first != plan.first || totals.next > plan.end {
-        return Err(format!(
-            "{name}: notes seeds {first}..{} and does not fit {}..{}; remove it to start anew",
-            totals.next, plan.first, plan.end
-        ));
-    }
-    Ok(totals)
+fn resume(file: &Path, plan: &Plan) -> Result<Totals, CommandError> {
+    let bytes = fs::read(file).or_usage(cannot_be("read", file))?;
+    let why = match serde_json::from_slice::<Progress<Totals>>(&bytes) {
+        Ok(Progress { first, totals }) if first == plan.first && totals.next <= plan.end => {
+            return Ok(totals);
+        }
+        Ok(Progress { first, totals }) => {
+            format!("notes seeds {first}..{} and does not fit {}..{}", totals.next, plan.first, plan.end)
+        }
+        Err(e) => format!("not a progress file of this simulator ({e})"),
+    };
+    Err(CommandError::usage(format!("{}: {why}; remove it to start anew", file.display())))
 }
 
 #[cfg(test)]
