@@ -338,8 +338,8 @@ impl SnapshotInfo {
 }
 
 named_enum! {
-    /// Why a transaction aborted. If several reasons apply, the first in this order is reported, except
-    /// that [`Reason::IdReused`] comes before [`Reason::NoQuorum`].
+    /// Why a transaction aborted. If several reasons apply, the first in this order is reported,
+    /// except that [`Reason::IdReused`] comes before [`Reason::NoQuorum`].
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
     #[serde(rename_all = "kebab-case")]
     #[repr(u8)]
@@ -362,8 +362,8 @@ named_enum! {
         InsufficientBalance = 7 => "insufficient-balance",
         /// The client gave the transfer an id that belongs to another transfer.
         IdReused = 8 => "id-reused",
-        /// The client could not open a session, because the bank has as many as it keeps. Nothing was
-        /// sent.
+        /// The client could not open a session, because the bank has as many as it keeps. Nothing
+        /// was sent.
         NoSession = 9 => "no-session",
     }
 }

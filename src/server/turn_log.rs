@@ -140,7 +140,7 @@ impl StatusPublisher {
         StatusPublisher { status, ..StatusPublisher::default() }
     }
 
-    /// The log of the current turn.
+    /// The log to which the current turn adds.
     pub(crate) fn turn(&mut self) -> &mut TurnLog {
         &mut self.turn
     }

@@ -257,8 +257,8 @@ named_enum! {
         Decided = 4 => "decided",
         /// The last record of a segment. The group continues at the start of the next one.
         End = 5 => "end",
-        /// A list of committed transactions. Its slot is the last of the run. The fields of the ballot
-        /// hold the first slot and the number of parts that follow.
+        /// A list of committed transactions. Its slot is the last of the run. The fields of the
+        /// ballot hold the first slot and the number of parts that follow.
         History = 6 => "history",
         /// Earlier votes for slots above this record's slot no longer matter, including lost ones.
         Vouch = 7 => "vouch",
