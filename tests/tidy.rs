@@ -52,21 +52,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
     ("trace", &["types", "config", "storage", "protocol"]),
     ("connections", &["types", "config", "codec", "metrics", "security", "net", "resp", "protocol"]),
-    (
-        "client",
-        &[
-            "types",
-            "config",
-            "codec",
-            "metrics",
-            "security",
-            "net",
-            "testset",
-            "protocol",
-            "connections",
-            "trace",
-        ],
-    ),
+    ("client", &["types", "config", "codec", "security", "net", "testset", "protocol", "connections"]),
     (
         "server",
         &[

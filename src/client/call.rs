@@ -12,8 +12,7 @@ use crate::protocol::txn::{Op, Outcome};
 use crate::testset::Scheduler;
 use crate::types::{Reason, Transfer, TxnId};
 
-/// Pause before an operation is repeated. A gateway looks for a majority at about the same
-/// pace.
+/// Pause before an operation is repeated. A gateway looks for a majority at about the same pace.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// A transfer under an id, or several that take effect together.
@@ -23,7 +22,7 @@ pub(super) struct Order {
 }
 
 impl Order {
-    pub(crate) fn transfer(id: TxnId, transfer: Transfer) -> Order {
+    pub(crate) fn transfer((id, transfer): (TxnId, Transfer)) -> Order {
         Order { id, op: Op::Named { id, transfer } }
     }
 
@@ -31,10 +30,16 @@ impl Order {
     ///
     /// [`Error::TransactionSize`].
     pub(crate) fn transaction(id: TxnId, transfers: &[Transfer]) -> Result<Order, Error> {
-        if !(1..=Transfer::MAX_PER_TRANSACTION).contains(&transfers.len()) {
-            return Err(Error::TransactionSize { transfers: transfers.len() });
-        }
+        check_size(transfers)?;
         Ok(Order { id, op: Op::Bundle { id: Some(id), transfers: transfers.into() } })
+    }
+}
+
+/// Checks the number of transfers in a transaction.
+pub(super) fn check_size(transfers: &[Transfer]) -> Result<(), Error> {
+    match transfers.len() {
+        1..=Transfer::MAX_PER_TRANSACTION => Ok(()),
+        transfers => Err(Error::TransactionSize { transfers }),
     }
 }
 
@@ -42,82 +47,57 @@ impl Order {
 #[derive(Default)]
 pub(super) struct Unanswered {
     /// The last cause that a server gave for rejecting this client.
-    refusal: Option<String>,
-    trouble: Option<Reason>,
-    /// Why the user may not do that.
-    denied: Option<String>,
-}
-
-impl Unanswered {
-    /// The error for a user without the right, or else `other`.
-    pub(crate) fn denied_or(self, other: impl FnOnce(Unanswered) -> Error) -> Error {
-        match self.denied {
-            Some(why) => Error::Denied(why),
-            None => other(self),
-        }
-    }
-
-    pub(crate) fn why(self) -> Option<String> {
-        self.refusal.or(self.trouble.map(|why| why.obstacle().into()))
-    }
+    pub refusal: Option<String>,
+    pub trouble: Option<Reason>,
 }
 
 impl Bank {
     /// Executes an operation that is safe to repeat: a read, the opening of a session, or a
     /// look-up.
     pub(super) fn ask(&self, op: Op, deadline: Instant) -> Result<Outcome, Error> {
-        self.check()?;
         let mut reason = None;
-        let judge = |outcome| match outcome {
-            Outcome::Aborted(Reason::UnknownAccount) => {
-                Some(Err(Error::Aborted { id: None, reason: Reason::UnknownAccount }))
-            }
-            Outcome::Aborted(why) => {
-                reason = Some(why);
-                None
-            }
-            Outcome::NoAnswer => {
-                reason = Some(Reason::NoQuorum);
-                None
-            }
-            outcome => Some(Ok(outcome)),
+        let judge = |outcome| {
+            reason = Some(match outcome {
+                Outcome::Aborted(reason @ Reason::UnknownAccount) => {
+                    return Some(Err(Error::Aborted { id: None, reason }));
+                }
+                Outcome::Aborted(why) => why,
+                Outcome::NoAnswer => Reason::NoQuorum,
+                outcome => return Some(Ok(outcome)),
+            });
+            None
         };
         let answer = self.ask_until(&op, deadline, || true, judge);
-        let unanswered = |e: Unanswered| e.refusal.map_or(Error::Unavailable { reason }, Error::Refused);
-        answer.unwrap_or_else(|e| Err(e.denied_or(unanswered)))
+        answer.unwrap_or_else(|e| Err(e.refusal.map_or(Error::Unavailable { reason }, Error::Refused)))
     }
 
-    /// Repeats an operation until `judge` takes an outcome for the answer, the deadline has passed,
+    /// Repeats an operation until `judge` takes an outcome for the result, the deadline has passed,
     /// or `may_send` forbids another attempt.
     pub(super) fn ask_until<T>(
         &self,
         op: &Op,
         deadline: Instant,
         may_send: impl Fn() -> bool,
-        mut judge: impl FnMut(Outcome) -> Option<T>,
-    ) -> Result<T, Unanswered> {
+        mut judge: impl FnMut(Outcome) -> Option<Result<T, Error>>,
+    ) -> Result<Result<T, Error>, Unanswered> {
+        if let Err(e) = self.check() {
+            return Ok(Err(e));
+        }
         let left = || deadline.saturating_duration_since(Instant::now());
         let mut last = Unanswered::default();
         let mut is_first = true;
         while may_send() {
             let Ok(reply) = self.shared.relay.ask(op.clone(), left()) else { break };
             match reply.denied {
-                Some(why) if is_first => {
-                    last.denied = Some(why);
-                    break;
-                }
+                Some(why) if is_first => return Ok(Err(Error::Denied(why))),
                 // The rights have changed since the first attempt, which may have taken effect.
-                Some(why) => {
-                    last.refusal = Some(why);
-                    break;
-                }
+                Some(why) => return Err(Unanswered { refusal: Some(why), ..last }),
                 None => is_first = false,
             }
             if let Some(answer) = judge(reply.outcome) {
                 return Ok(answer);
             }
-            last.refusal = reply.refusal.or(last.refusal);
-            last.trouble = reply.trouble;
+            last = Unanswered { refusal: reply.refusal.or(last.refusal), trouble: reply.trouble };
             if left() <= PAUSE {
                 break;
             }
@@ -189,7 +169,7 @@ impl Bank {
         results.into_iter().enumerate().map(|(n, result)| result.unwrap_or_else(|| unknown(n))).collect()
     }
 
-    pub(super) fn check(&self) -> Result<(), Error> {
+    fn check(&self) -> Result<(), Error> {
         if self.shared.relay.has_ended() {
             return Err(Error::Broken("its thread has ended".into()));
         }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use crate::config::{Keep, Locks, Settings, Timeouts, Topology, limits};
 use crate::connections::{Context, Endpoints};
@@ -26,7 +26,7 @@ pub const CERTIFICATES: &str = "BANK_CERTIFICATES";
 /// That directory, if neither the variable nor the configuration names one.
 const DEFAULT_CERTIFICATES: &str = "certificates";
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
     /// 32 hexadecimal digits, different for each bank.
@@ -42,9 +42,9 @@ struct File {
     /// The directory of certificates and keys.
     certificates: Option<PathBuf>,
     #[serde(default)]
-    timeouts: TimeoutsTable,
+    timeouts: Timeouts,
     #[serde(default)]
-    keep: KeepTable,
+    keep: Keep,
     #[serde(default)]
     limits: LimitsTable,
     #[serde(default)]
@@ -52,62 +52,14 @@ struct File {
     servers: BTreeMap<String, toml::Value>,
 }
 
-#[derive(Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct TimeoutsTable {
-    heartbeat_interval_ms: Option<u64>,
-    election_timeout_ms: Option<u64>,
-    in_doubt_timeout_ms: Option<u64>,
-    read_timeout_ms: Option<u64>,
-    unreachable_timeout_ms: Option<u64>,
-    session_idle_timeout_ms: Option<u64>,
-}
-
-impl TimeoutsTable {
-    fn with_defaults(&self) -> Timeouts {
-        let default = Timeouts::default();
-        Timeouts {
-            heartbeat_interval_ms: self.heartbeat_interval_ms.unwrap_or(default.heartbeat_interval_ms),
-            election_timeout_ms: self.election_timeout_ms.unwrap_or(default.election_timeout_ms),
-            in_doubt_timeout_ms: self.in_doubt_timeout_ms.unwrap_or(default.in_doubt_timeout_ms),
-            read_timeout_ms: self.read_timeout_ms.unwrap_or(default.read_timeout_ms),
-            unreachable_timeout_ms: self.unreachable_timeout_ms.unwrap_or(default.unreachable_timeout_ms),
-            session_idle_timeout_ms: self.session_idle_timeout_ms.unwrap_or(default.session_idle_timeout_ms),
-        }
-    }
-}
-
-#[derive(Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct KeepTable {
-    snapshot_mib: Option<u32>,
-    audit_mib: Option<u32>,
-    audit_days: Option<u32>,
-    keys: Option<u32>,
-    key_hours: Option<u32>,
-}
-
-impl KeepTable {
-    fn with_defaults(&self) -> Keep {
-        let default = Keep::default();
-        Keep {
-            snapshot_mib: self.snapshot_mib.unwrap_or(default.snapshot_mib),
-            audit_mib: self.audit_mib.unwrap_or(default.audit_mib),
-            audit_days: self.audit_days.unwrap_or(default.audit_days),
-            keys: self.keys.unwrap_or(default.keys),
-            key_hours: self.key_hours.unwrap_or(default.key_hours),
-        }
-    }
-}
-
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct LimitsTable {
     connections: Option<u32>,
 }
 
 /// Requirements for clients that speak RESP. Each server may have its own.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ClientsTable {
     #[serde(default)]
@@ -271,9 +223,8 @@ fn parse(text: &str) -> Result<(ClusterConfig, Secrets), Fault> {
         initial_balance: file.initial_balance,
     };
     topology.validate().map_err(Fault::new)?;
-    let timeouts = file.timeouts.with_defaults();
+    let (timeouts, keep) = (file.timeouts, file.keep);
     timeouts.validate().map_err(|e| Fault::within("[timeouts]", e))?;
-    let keep = file.keep.with_defaults();
     keep.validate().map_err(|e| Fault::within("[keep]", e))?;
     let connections = file.limits.connections.unwrap_or(limits::CONNECTIONS);
     let (least, most) = (limits::CONNECTIONS_LEAST, limits::MAX_CONNECTIONS);

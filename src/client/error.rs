@@ -2,57 +2,81 @@
 
 use std::fmt;
 
-use crate::client::keyed::NOT_RESERVED;
+use crate::client::keyed::{NOT_RESERVED, UNSUPPORTED};
 use crate::types::{MAX_KEY_BYTES, Reason, Transfer, TxnId};
 
 /// Why a call has no result. [`Error::is_definite`] tells whether the program may send a transfer
 /// again under another id.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The operation changed nothing. A transfer will never take effect under this id, and a
     /// repetition gets the same answer. `id` is `None` for a read and for
     /// [`Bank::transact`](super::Bank::transact).
+    #[error("{}aborted: {reason}", .id.map_or(String::new(), |id| format!("{id} ")))]
     Aborted { id: Option<TxnId>, reason: Reason },
     /// The transfer may or may not take effect; its outcome was unknown until the time-out. Look
     /// the id up, or repeat the transfer under the same id: under another id, the money could move
     /// twice. `refusal` is the reason if a server rejected this client meanwhile.
+    #[error(
+        "unknown: {id} may or may not take effect; look it up, or repeat it under the same id{}",
+        in_brackets(.refusal)
+    )]
     Unknown { id: TxnId, refusal: Option<String> },
     /// The session of the id expired because nobody used it for as long as the configuration
     /// allows, or it was never opened. With `ruled_out`, the transfer was not executed and never
     /// will be. Otherwise the bank has forgotten the outcome, and only the balances can tell.
+    #[error(fmt = write_expired)]
     SessionExpired { id: TxnId, ruled_out: bool },
     /// The sequence number is 0 or beyond the end of a session. Nothing was done, and never will
     /// be.
+    #[error("{id} aborted: no session has an id with this number")]
     NoSuchId { id: TxnId },
     /// A transaction has 1 to 1000 transfers, and this one had another number. Nothing was sent.
+    #[error("{transfers} transfers; a transaction has 1 to {}", Transfer::MAX_PER_TRANSACTION)]
     TransactionSize { transfers: usize },
     /// A cluster still follows the rules of an older release, which has no transactions of several
     /// transfers. This call sent nothing.
+    #[error("{id} was not sent: {UNSUPPORTED}")]
     Unsupported { id: TxnId },
     /// Like [`Error::Unknown`], for transfers with a key. Send them again with the same key.
     /// `refusal` may also say why a shard could not answer.
+    #[error(
+        "unknown: it may or may not take effect; send it again with the key {key}{}",
+        in_brackets(.refusal)
+    )]
     UnknownKey { key: String, refusal: Option<String> },
     /// A key has 1 to 128 bytes, and this one had another number. Nothing was sent.
+    #[error("a key of {bytes} bytes; it has 1 to {MAX_KEY_BYTES}")]
     KeyLength { bytes: usize },
     /// The shard of the account that pays cannot remember another key now; the text says why. This
     /// call did nothing.
+    #[error("{0}")]
     KeyRefused(String),
     /// No money is reserved under the key: it never was, it was given back, or its time is over.
     /// Nothing was done.
+    #[error("{NOT_RESERVED}")]
     NotReserved,
     /// The user has no right to do that; the text says why. This call did nothing.
+    #[error("not allowed: {0}")]
     Denied(String),
     /// No server could answer the read or look-up, or open the session, until the time-out. No
     /// transfer was sent. Without a reason, there was no answer at all.
+    #[error(
+        "not available: {}; ask again later",
+        .reason.map_or("no answer before the time-out".into(), |why| why.to_string())
+    )]
     Unavailable { reason: Option<Reason> },
     /// Like [`Error::Unavailable`], and a server rejected this client because it belongs to another
     /// bank or has another configuration. The text names the server and the difference.
+    #[error("{0}")]
     Refused(String),
     /// The configuration cannot be read, or is invalid. The text names the file and the fault.
+    #[error("{0}")]
     Config(String),
     /// The library's thread could not be started, or has ended. The log has the reason. This call
     /// sent no transfer.
+    #[error("the client library has failed: {0}")]
     Broken(String),
 }
 
@@ -83,53 +107,20 @@ impl Error {
     }
 }
 
-impl std::error::Error for Error {}
+/// The cause of an unknown outcome as the end of a message, if it is known.
+fn in_brackets(cause: &Option<String>) -> String {
+    cause.as_ref().map_or(String::new(), |cause| format!(" ({cause})"))
+}
 
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Error::Aborted { id: Some(id), reason } => write!(f, "{id} aborted: {reason}"),
-            Error::Aborted { id: None, reason } => write!(f, "aborted: {reason}"),
-            Error::Unknown { id, refusal } => {
-                write!(
-                    f,
-                    "unknown: {id} may or may not take effect; look it up, or repeat it under the same id"
-                )?;
-                refusal.as_ref().map_or(Ok(()), |why| write!(f, " ({why})"))
-            }
-            Error::SessionExpired { id, ruled_out: true } => {
-                write!(
-                    f,
-                    "{id} aborted: its session is closed; nothing was done, take an id of another session"
-                )
-            }
-            Error::SessionExpired { id, ruled_out: false } => write!(
-                f,
-                "unknown: the session of {id} was never opened, or the bank has forgotten it and what became of its \
-                 transfers; look at the balances"
-            ),
-            Error::NoSuchId { id } => write!(f, "{id} aborted: no session has an id with this number"),
-            Error::TransactionSize { transfers } => {
-                write!(f, "{transfers} transfers; a transaction has 1 to {}", Transfer::MAX_PER_TRANSACTION)
-            }
-            Error::Unsupported { id } => write!(f, "{id} was not sent: {}", super::keyed::UNSUPPORTED),
-            Error::UnknownKey { key, refusal } => {
-                write!(f, "unknown: it may or may not take effect; send it again with the key {key}")?;
-                refusal.as_ref().map_or(Ok(()), |why| write!(f, " ({why})"))
-            }
-            Error::KeyLength { bytes } => {
-                write!(f, "a key of {bytes} bytes; it has 1 to {MAX_KEY_BYTES}")
-            }
-            Error::NotReserved => f.write_str(NOT_RESERVED),
-            Error::Unavailable { reason: Some(reason) } => {
-                write!(f, "not available: {reason}; ask again later")
-            }
-            Error::Unavailable { reason: None } => {
-                f.write_str("not available: no answer before the time-out; ask again later")
-            }
-            Error::Refused(why) | Error::Config(why) | Error::KeyRefused(why) => f.write_str(why),
-            Error::Denied(why) => write!(f, "not allowed: {why}"),
-            Error::Broken(why) => write!(f, "the client library has failed: {why}"),
+fn write_expired(id: &TxnId, ruled_out: &bool, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    match ruled_out {
+        true => {
+            write!(f, "{id} aborted: its session is closed; nothing was done, take an id of another session")
         }
+        false => write!(
+            f,
+            "unknown: the session of {id} was never opened, or the bank has forgotten it and what became of its \
+             transfers; look at the balances"
+        ),
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use crate::client::call::check_size;
 use crate::client::{Bank, Error};
 use crate::protocol::bank::reservations::{Intent, Ttl};
 use crate::protocol::txn::{Op, Outcome};
@@ -40,9 +41,7 @@ impl Bank {
     /// bank remembers a key; [`Error::TransactionSize`]; [`Error::KeyLength`];
     /// [`Error::KeyRefused`]; [`Error::Broken`].
     pub fn transact(&self, key: impl AsRef<[u8]>, transfers: &[Transfer]) -> Result<(), Error> {
-        if !(1..=Transfer::MAX_PER_TRANSACTION).contains(&transfers.len()) {
-            return Err(Error::TransactionSize { transfers: transfers.len() });
-        }
+        check_size(transfers)?;
         self.ask_with_key(key.as_ref(), transfers, Intent::Pay)
     }
 
@@ -82,7 +81,6 @@ impl Bank {
         if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
             return Err(Error::KeyLength { bytes: key.len() });
         }
-        self.check()?;
         let op = Op::Keyed { key: key.into(), transfers: transfers.into(), intent };
         let mut is_unsure = false;
         let (begun, deadline) = (SystemTime::now(), self.deadline());
@@ -104,8 +102,10 @@ impl Bank {
                 None
             }
         });
-        let key = String::from_utf8_lossy(key).into_owned();
-        answer.unwrap_or_else(|e| Err(e.denied_or(|e| Error::UnknownKey { key, refusal: e.why() })))
+        answer.unwrap_or_else(|e| {
+            let refusal = e.refusal.or(e.trouble.map(|why| why.obstacle().into()));
+            Err(Error::UnknownKey { key: String::from_utf8_lossy(key).into_owned(), refusal })
+        })
     }
 }
 

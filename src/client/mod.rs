@@ -275,8 +275,7 @@ impl Bank {
 
     /// Repeats many transfers; see [`Session::submit_all`].
     pub fn repeat_all(&self, orders: &[(TxnId, Transfer)]) -> Vec<Result<Receipt, Error>> {
-        let orders: Vec<Order> =
-            orders.iter().map(|(id, transfer)| Order::transfer(*id, *transfer)).collect();
+        let orders: Vec<Order> = orders.iter().copied().map(Order::transfer).collect();
         self.carry_out(&orders, self.deadline())
     }
 

@@ -95,7 +95,7 @@ impl Session {
     pub fn batch(&self, transfers: &[Transfer]) -> Result<Vec<Result<Receipt, Error>>, Error> {
         let deadline = self.bank.deadline();
         let ids = self.take_ids(transfers.len(), deadline)?;
-        let orders = ids.into_iter().zip(transfers).map(|(id, transfer)| Order::transfer(id, *transfer));
+        let orders = ids.into_iter().zip(transfers.iter().copied()).map(Order::transfer);
         Ok(self.carry_out(&orders.collect::<Vec<_>>(), deadline))
     }
 
@@ -115,8 +115,7 @@ impl Session {
     /// waits for them, so the outcomes are as if the transfers ran one after the other. The
     /// time-out applies to the whole call.
     pub fn submit_all(&self, orders: &[(TxnId, Transfer)]) -> Vec<Result<Receipt, Error>> {
-        let orders: Vec<Order> =
-            orders.iter().map(|(id, transfer)| Order::transfer(*id, *transfer)).collect();
+        let orders: Vec<Order> = orders.iter().copied().map(Order::transfer).collect();
         self.carry_out(&orders, self.bank.deadline())
     }
 

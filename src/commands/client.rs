@@ -110,15 +110,15 @@ fn submit(config: &ClusterConfig, op: Op) -> Result<Reply, CommandError> {
     let servers = shuffled_servers(&config.context);
     let reversed = servers.iter().rev().copied().collect();
     let first = submit_at(config, servers, &op)?;
-    let may_repeat = first.outcome != Outcome::Unknown || may_repeat(&op, &first.outcome);
-    if is_unreached(&first.outcome) && first.denied.is_none() && may_repeat {
-        let second = submit_at(config, reversed, &op)?;
-        // After an attempt with an unknown outcome, only a success says how that one ended.
-        if first.outcome != Outcome::Unknown || second.outcome == Outcome::Committed {
-            return Ok(second);
-        }
+    if !is_unreached(&first.outcome) || first.denied.is_some() {
+        return Ok(first);
     }
-    Ok(first)
+    if first.outcome != Outcome::Unknown {
+        return submit_at(config, reversed, &op);
+    }
+    // After an attempt with an unknown outcome, only a success says how that one ended.
+    let second = may_repeat(&op, &first.outcome).then(|| submit_at(config, reversed, &op).ok());
+    Ok(second.flatten().filter(|second| second.outcome == Outcome::Committed).unwrap_or(first))
 }
 
 /// Executes an operation at the first of these servers that answers.

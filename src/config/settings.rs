@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use serde::Deserialize;
+
 use super::rules::{HIGHEST_LEVEL, Locks};
 use super::{Timeouts, limits};
 
 /// How much history a server keeps on its disk.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Keep {
     /// MiB of decided values between two snapshots, 1 to 1,000,000.
     ///

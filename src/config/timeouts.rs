@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Time-outs of the protocol. They decide how fast failures are noticed, but never whether money is
 /// safe.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Timeouts {
     /// Interval at which an idle leader shows that it is alive.
     pub heartbeat_interval_ms: u64,

@@ -39,6 +39,13 @@ pub(super) const MAX_IN_FLIGHT: usize = 8192;
 /// The pause after a server had too much to do.
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
 
+/// How often each server is tried before operations are given up. The second attempt may do without
+/// encryption.
+const ATTEMPTS_PER_SERVER: usize = 2;
+
+/// How long an operation waits to be sent, in time-outs for unreachable servers.
+const MAX_WAIT: u32 = 4;
+
 /// How often the relay looks at the time while it has work, and while it has none.
 const TICK: Duration = Duration::from_millis(10);
 const IDLE_TICK: Duration = Duration::from_secs(60);
@@ -150,6 +157,7 @@ fn unsent_outcome(op: &Op) -> Outcome {
 /// An operation without an answer.
 struct Pending {
     op: Op,
+    since: Time,
     /// `None` for a [replay](RelayLoop::decided).
     caller: Option<(usize, ReplyTo)>,
 }
@@ -184,8 +192,8 @@ struct RelayLoop {
     decided: VecDeque<(Time, Op)>,
     /// When the last probe is given up, and its operation.
     probe: Option<(Time, Op)>,
-    /// Since when operations have waited for any server to be ready, and how many have failed.
-    search: Option<(Time, usize)>,
+    /// How many servers in a row have failed the operations that wait.
+    failures: usize,
     refusal: Option<String>,
     /// The replies of this turn.
     replies: Vec<(ReplyTo, Vec<Reply>)>,
@@ -203,7 +211,7 @@ impl RelayLoop {
             resume_at: Time::default(),
             decided: VecDeque::new(),
             probe: None,
-            search: None,
+            failures: 0,
             refusal: None,
             replies: Vec::new(),
         }
@@ -220,20 +228,23 @@ impl RelayLoop {
         self.conns.close_silent_peers(now, &self.servers[..1], &mut received);
         received.into_iter().for_each(|item| self.take(now, item));
         if self.is_idle() {
-            (self.gateway.silent_since, self.search) = (now, None);
+            (self.gateway.silent_since, self.failures) = (now, 0);
         }
         if self.must_leave(now) {
             self.change_gateway(now);
         }
+        self.give_up_unsent(now);
         for (to, replies) in self.replies.drain(..) {
             // The caller may have stopped waiting.
             let _ = to.send(replies);
         }
         loop {
             match batches.try_recv() {
-                Ok((ops, to)) => self.unsent.extend(
-                    ops.into_iter().map(|(number, op)| Pending { op, caller: Some((number, to.clone())) }),
-                ),
+                Ok((ops, to)) => self.unsent.extend(ops.into_iter().map(|(number, op)| Pending {
+                    op,
+                    since: now,
+                    caller: Some((number, to.clone())),
+                })),
                 Err(TryRecvError::Empty) => break,
                 Err(TryRecvError::Disconnected) => return None,
             }
@@ -261,7 +272,7 @@ impl RelayLoop {
         self.gateway.silent_since = now;
         if tag == PING {
             (self.gateway.is_pinged, self.gateway.is_ready) = (false, true);
-            (self.search, self.refusal) = (None, None);
+            (self.failures, self.refusal) = (0, None);
         }
         let Some(pending) = self.sent.remove(&tag) else { return };
         match result {
@@ -364,16 +375,26 @@ impl RelayLoop {
         let timeouts = self.conns.context.timeouts;
         let recovery = timeouts.in_doubt() + timeouts.unreachable() * 2;
         for (_, op) in self.decided.drain(..).filter(|(at, _)| now.since(*at) < recovery) {
-            self.unsent.push_front(Pending { op, caller: None });
+            self.unsent.push_front(Pending { op, since: now, caller: None });
         }
-        // Each server gets two attempts, because the second one may do without encryption.
-        let (since, failures) = self.search.get_or_insert((now, 0));
-        *failures += 1;
-        if *failures > 2 * self.servers.len() || now.since(*since) >= timeouts.read() {
-            self.search = None;
-            for pending in std::mem::take(&mut self.unsent) {
+        self.failures += 1;
+    }
+
+    /// Gives up all unsent operations if no server can be reached, and otherwise those that have
+    /// waited for too long. This machine may have slept meanwhile, and the bank may have forgotten
+    /// their keys (B4).
+    fn give_up_unsent(&mut self, now: Time) {
+        let is_hopeless = self.failures > ATTEMPTS_PER_SERVER * self.servers.len();
+        if is_hopeless {
+            self.failures = 0;
+        }
+        let patience = self.conns.context.timeouts.unreachable() * MAX_WAIT;
+        for pending in std::mem::take(&mut self.unsent) {
+            if is_hopeless || now.since(pending.since) >= patience {
                 let outcome = unsent_outcome(&pending.op);
                 self.reply(pending, outcome, None, None);
+            } else {
+                self.unsent.push_back(pending);
             }
         }
     }

@@ -205,3 +205,17 @@ fn a_call_that_a_stopping_server_refuses_goes_to_the_next_one() {
     program.gateway(2).serve(Op::Transfer(PAYMENT), Outcome::Committed);
     assert_eq!(program.outcomes(), [Outcome::Committed]);
 }
+
+/// After a long sleep, the bank may have forgotten the key and would pay again.
+#[test]
+fn an_operation_that_has_waited_for_too_long_is_never_sent() {
+    let (topology, timeouts) = (Topology::default(), Timeouts::default());
+    let context = Context { cluster_id: 1, topology, timeouts, addresses: BTreeMap::new() };
+    let mut relay = RelayLoop::new(Poller::new(context).expect("a poll").1, vec![NodeId(1)]);
+    let (before, after) = (Time::default(), Time::default() + Duration::from_secs(3600));
+    let pending = |since| Pending { op: keyed(), since, caller: Some((0, unbounded().0)) };
+    relay.unsent.extend([after, before].map(pending));
+    relay.give_up_unsent(after);
+    assert_eq!(relay.unsent.iter().map(|pending| pending.since).collect::<Vec<_>>(), [after]);
+    assert_eq!(relay.replies[0].1[0].outcome, Outcome::Unknown);
+}
