@@ -337,7 +337,7 @@ impl IdleSessions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Limits, Locks, Rules, Topology};
+    use crate::config::{Limits, Topology};
     use crate::protocol::bank::command::{self, Range};
     use crate::protocol::bank::{Effects, begin_anew};
     use crate::types::{AccountId, ShardId, Transfer, Value};
@@ -459,7 +459,7 @@ mod tests {
     #[test]
     fn sessions_that_are_about_to_expire_free_all_their_places() {
         let limits = Limits { more_sessions: 64, ..Limits::default() };
-        let mut bank = Bank::new(Topology::default(), ShardId(1)).with_limits(&limits);
+        let mut bank = Bank::new(Topology::default(), ShardId(1)).with_limits(&limits).with_shipped_rules();
         let mut idle = IdleSessions::begin(Time(0), Some(AFTER), &bank);
         let apply = |idle: &mut IdleSessions, bank: &mut Bank, blocks: &[u8], seconds| {
             let mut effects = Effects::default();
@@ -468,8 +468,6 @@ mod tests {
             effects.used
         };
         let mut blocks = Vec::new();
-        command::put_level(&mut blocks, Rules { level: 1, locks: Locks::Shared }, "");
-        command::put_more_sessions(&mut blocks);
         (0..40).for_each(|_| command::put_open(&mut blocks));
         let sessions = apply(&mut idle, &mut bank, &blocks, 0);
         let transfers = vec![Transfer { from: AccountId(1), to: AccountId(2), amount: 0 }; 4_096];
@@ -498,10 +496,9 @@ mod tests {
     /// A check that looked at all sessions would stop everything else for tens of milliseconds.
     #[test]
     fn one_check_handles_a_part_of_many_sessions_and_the_next_one_follows_soon() {
-        let (mut bank, mut effects) = (Bank::new(Topology::default(), ShardId(1)), Effects::default());
+        let mut bank = Bank::new(Topology::default(), ShardId(1)).with_shipped_rules();
+        let mut effects = Effects::default();
         let mut blocks = Vec::new();
-        command::put_level(&mut blocks, Rules { level: 1, locks: Locks::Shared }, "");
-        command::put_more_sessions(&mut blocks);
         (0..5_000).for_each(|_| command::put_open(&mut blocks));
         (0..5_000).for_each(|_| command::named::put_open(&mut blocks));
         bank.apply(bank.applied().next(), &Value::from_slice(&blocks), &mut effects);

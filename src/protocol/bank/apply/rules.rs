@@ -55,3 +55,23 @@ impl Bank {
         debits.into_iter().for_each(|leg| self.balances.change(leg.index, leg.change));
     }
 }
+
+#[cfg(test)]
+mod fixtures {
+    use super::*;
+    use crate::config::Locks;
+    use crate::config::rules::HIGHEST_LEVEL;
+    use crate::protocol::bank::command;
+    use crate::types::{Slot, Value};
+
+    impl Bank {
+        /// Gives a new bank the rules that its first leader would propose, without using a slot.
+        pub(crate) fn with_shipped_rules(mut self) -> Bank {
+            let mut blocks = Vec::new();
+            command::put_level(&mut blocks, Rules { level: HIGHEST_LEVEL, locks: Locks::default() }, "");
+            command::put_more_sessions(&mut blocks);
+            self.apply(Slot(1), &Value(blocks.into()), &mut Effects::default());
+            Bank { applied: Slot::ZERO, ..self }
+        }
+    }
+}

@@ -1,7 +1,7 @@
 //! Reads of accounts on which transactions are in progress (T6).
 
 use super::*;
-use crate::config::{Locks, Rules};
+use crate::config::Locks;
 use crate::protocol::bank::Status;
 
 const SESSION: Session = Session(2 << 48 | 1);
@@ -167,12 +167,9 @@ fn a_new_leader_drains_nothing_before_the_slots_of_its_election_are_decided() {
     assert_eq!(answers(&decide(&mut shard, now, 3)), [(2, Err(Status::Done)), (1, Ok(12))]);
 }
 
-/// A leader of three servers with shared locks, whose first slot holds a payment to account 1.
+/// A leader of three servers, whose first slot holds a payment to account 1.
 fn leader_with_a_hold() -> (Shard, Time) {
-    let mut blocks = Vec::new();
-    command::put_level(&mut blocks, Rules { level: 1, locks: Locks::Shared }, "0.2.0");
-    blocks.extend_from_slice(&prepare(1, 1).0);
-    let (mut shard, now) = leader_with(vec![(Ballot::new(0, S2), Value(blocks.into()))]);
+    let (mut shard, now) = leader_with(vec![(Ballot::new(0, S2), prepare(1, 1))]);
     decide(&mut shard, now, 1);
     (shard, now)
 }

@@ -21,6 +21,7 @@ use crate::types::{AccountId, Incarnation, Session, Transfer, TxnId};
 const DISK: Incarnation = Incarnation(0);
 const S1: NodeId = NodeId(1);
 const S2: NodeId = NodeId(2);
+const THREES: Topology = Topology { clusters: 2, servers_per_cluster: 3, accounts: 4, initial_balance: 10 };
 
 /// A shard of one server, which leads as soon as its first deadline has passed.
 fn alone() -> (Shard, Time) {
@@ -79,19 +80,26 @@ fn a_prepare_and_its_outcome_in_one_slot_leave_nothing_in_doubt() {
 }
 
 /// S1 of a cluster of three, which leads in ballot 1.S1 with the promise of S2. The bank has one
-/// more such cluster.
+/// more such cluster, and the rules that ship.
 fn leader_of_three() -> (Shard, Time) {
     leader_with(Vec::new())
 }
 
 /// The same leader, if S2 has promised with these votes from slot 1 on.
 fn leader_with(votes: Vec<(Ballot, Value)>) -> (Shard, Time) {
-    let topology = Topology { clusters: 2, servers_per_cluster: 3, accounts: 4, initial_balance: 10 };
+    elected(Bank::new(THREES, ShardId(1)).with_shipped_rules(), votes)
+}
+
+/// The same leader before its cluster has changed its rules.
+fn leader_at_level_0() -> (Shard, Time) {
+    elected(Bank::new(THREES, ShardId(1)), Vec::new())
+}
+
+fn elected(bank: Bank, votes: Vec<(Ballot, Value)>) -> (Shard, Time) {
     let timeouts = Timeouts::default();
     let restored = DurableState::default();
     let replica = Replica::new(S1, vec![S1, S2, NodeId(3)], timeouts, Time(0), 1, restored);
-    let bank = Bank::new(topology, ShardId(1));
-    let mut shard = Shard::new(S1, topology, timeouts, Time(0), replica, bank);
+    let mut shard = Shard::new(S1, THREES, timeouts, Time(0), replica, bank);
     let now = shard.next_deadline();
     turn(&mut shard, now, Input::Timer { random: 1 });
     let granted = PreVoteReply { attempt: 1, granted: true, promised: Ballot::ZERO, voter: true };

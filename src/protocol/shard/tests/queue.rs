@@ -17,7 +17,7 @@ fn transfers(request: u64, count: u32) -> Input {
 /// fill the queue, and clients hear *busy*.
 #[test]
 fn blocks_of_the_leader_wait_only_once() {
-    let (mut shard, mut now) = leader_of_three();
+    let (mut shard, mut now) = leader_at_level_0();
     let level = Limits::default().highest_level;
     turn(&mut shard, now, transfers(1, 1));
     for server in [S2, NodeId(3)] {

@@ -9,7 +9,7 @@ const SHARED: Rules = Rules { level: HIGHEST_LEVEL, locks: Locks::Shared };
 
 #[test]
 fn a_leader_proposes_rules_once_every_server_supports_them() {
-    let (mut shard, now) = leader_of_three();
+    let (mut shard, now) = leader_at_level_0();
     let mut proposes = |server, level| {
         let out = turn(&mut shard, now, Input::Supports { server: NodeId(server), level });
         out.events.iter().any(|event| matches!(event, Event::RulesProposed(_)))
@@ -26,7 +26,7 @@ fn a_leader_proposes_rules_once_every_server_supports_them() {
 fn a_silent_server_counts_with_the_founding_level() {
     let later = HIGHEST_LEVEL + 1;
     let proposal = |founding, reports: &[u32]| {
-        let (shard, now) = leader_of_three();
+        let (shard, now) = leader_at_level_0();
         let limits = Limits { highest_level: later, ..Limits::default() };
         let mut shard = shard.with_limits(limits).with_founding_level(founding);
         let report = |(server, level): (u16, &u32)| Input::Supports { server: NodeId(server), level: *level };
@@ -90,12 +90,9 @@ fn a_shard_issues_more_sessions_once_all_shards_have_the_rules_for_it() {
 /// S3 was started with an older release, and has stopped because of the rules.
 #[test]
 fn an_outdated_server_prevents_no_change_of_the_locks() {
-    let mut bytes = Vec::new();
-    command::put_level(&mut bytes, SHARED, "0.2.0");
-    let (shard, now) = leader_with(vec![(Ballot::new(0, S2), Value(bytes.into()))]);
+    let (shard, now) = leader_of_three();
     let mut shard = shard.with_limits(Limits { locks: Locks::Exclusive, ..Limits::default() });
-    turn(&mut shard, now, Input::Supports { server: S2, level: HIGHEST_LEVEL });
-    turn(&mut shard, now, Input::Supports { server: NodeId(3), level: 0 });
+    let out = turn(&mut shard, now, Input::Supports { server: NodeId(3), level: 0 });
     let exclusive = Rules { locks: Locks::Exclusive, ..SHARED };
-    assert!(decide(&mut shard, now, 1).events.contains(&Event::RulesProposed(exclusive)));
+    assert!(out.events.contains(&Event::RulesProposed(exclusive)));
 }
