@@ -73,7 +73,7 @@ fn a_recorded_run_is_the_same_and_shows_why_transfers_committed() {
         let run = attempt_recorded(seed, Trace::Off, Some(&recorder));
         assert_eq!(run, attempt(seed, Trace::Off), "seed {seed}");
         let (record, plan) = (recorder.end(), sim::Plan::draw(seed));
-        let (topology, timeouts) = (plan.topology, plan.timeouts);
+        let (topology, timeouts) = (plan.options.topology, plan.options.timeouts);
         let about = About { title: String::new(), topology, timeouts, is_simulated: true };
         let rows = operations(&topology, &record);
         let set = page::Set { name: String::new(), comment: String::new(), down: vec![], rows };

@@ -58,6 +58,6 @@ fn a_partner_without_a_majority_does_not_use_up_the_window() {
     world.recover(NodeId(2));
     let end = world.now + Duration::from_secs(10);
     world.run_until(end);
-    assert_eq!(world.at_rest(), Ok(()));
+    assert_eq!(world.unfinished_work(), None);
     assert_eq!(world.balance(NodeId(2), AccountId(5)), Some((1 << 40) + 1));
 }

@@ -72,10 +72,8 @@ fn fails_at(victim: NodeId, harm: Harm) -> bool {
             world.start(victim);
             continue;
         }
-        match world.at_rest() {
-            Ok(()) => break,
-            Err(why) => assert!(world.now.0 < end, "{victim} {harm:?}: not at rest: {why}"),
-        }
+        let Some(work) = world.unfinished_work() else { break };
+        assert!(world.now.0 < end, "{victim} {harm:?}: not at rest: {work}");
     }
     let digests: Vec<u64> =
         world.servers.values().filter_map(|s| Some(s.running.as_ref()?.shard.bank().digest())).collect();

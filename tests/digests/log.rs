@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use shardpaxosbank::config::{Limits, Topology};
 use shardpaxosbank::internal::codec;
 use shardpaxosbank::internal::protocol::bank::{Bank, Effects, Incoming};
-use shardpaxosbank::internal::sim::{Plan, decided_logs};
+use shardpaxosbank::internal::sim::{Options, Plan, decided_logs};
 use shardpaxosbank::types::{ShardId, Slot, Value};
 
 /// The interval of the slots whose images are compared.
@@ -68,7 +68,7 @@ fn folder() -> PathBuf {
 impl Log {
     /// Runs a seed of the simulator, and returns the logs of its shards.
     pub fn simulate(seed: u64) -> Vec<Log> {
-        let Plan { topology, limits, .. } = Plan::draw(seed);
+        let Options { topology, limits, .. } = Plan::draw(seed).options;
         let Limits { session_window, sessions, more_sessions, .. } = limits;
         let log = |(shard, values): (ShardId, Vec<Value>)| {
             let slots = Vec::new();

@@ -78,29 +78,15 @@ pub(crate) fn run_recorded(seed: u64, trace: Trace, recorder: Option<&Recorder>)
 
 /// Runs a seed, and returns the decided values of each shard.
 pub fn decided_logs(seed: u64) -> Vec<(ShardId, Vec<Value>)> {
-    let (Run { world, plan, .. }, _) = play(seed, Trace::Off, None);
-    plan.topology.roster().shards().map(|shard| (shard, world.checker.values(shard).to_vec())).collect()
+    let (Run { world, .. }, _) = play(seed, Trace::Off, None);
+    let shards = world.options.topology.roster().shards();
+    shards.map(|shard| (shard, world.checker.values(shard).to_vec())).collect()
 }
 
 /// Plays all phases of a run. Returns it together with the virtual time from healing to rest.
 fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
     let plan = Plan::draw(seed);
-    let options = Options {
-        topology: plan.topology,
-        timeouts: plan.timeouts,
-        limits: plan.limits,
-        seed,
-        weather: plan.weather,
-        sync_us: plan.sync_us,
-        segment_bytes: plan.segment_bytes,
-        retention: plan.retention,
-        lines: plan.lines,
-        odd_clocks: plan.odd_clocks,
-        provisional: plan.provisional.clone(),
-        releases: plan.releases.clone(),
-        trace,
-    };
-    let mut world = World::new(options);
+    let mut world = World::new(Options { trace, ..plan.options.clone() });
     world.chatter = true;
     recorder.into_iter().for_each(|recorder| world.record(recorder));
     for _ in 0..plan.coordinators {
@@ -423,16 +409,12 @@ impl Run {
             }
             // Pieces have a few bytes here, and each one takes a round trip.
             let limit_us = REST_LIMIT_US + self.world.max_pieces * 2 * self.plan.steady_us;
-            match self.world.at_rest() {
-                Ok(()) => {
-                    self.steady_network(FAST_US);
-                    return self.world.now.0 - healed.0;
-                }
-                Err(why) if self.world.now.0 > healed.0 + limit_us => {
-                    panic!("not at rest {} s after healing: {why}", limit_us / 1_000_000)
-                }
-                Err(_) => {}
-            }
+            let Some(work) = self.world.unfinished_work() else {
+                self.steady_network(FAST_US);
+                return self.world.now.0 - healed.0;
+            };
+            let is_in_time = self.world.now.0 <= healed.0 + limit_us;
+            assert!(is_in_time, "not at rest {} s after healing: {work}", limit_us / 1_000_000);
         }
     }
 
@@ -489,15 +471,9 @@ impl Run {
     fn check_service(&mut self) {
         let Some(client) = self.world.clients.keys().next().copied() else { return };
         self.world.submit(client, Op::Settle);
-        let accounts: Vec<AccountId> = self
-            .world
-            .options
-            .topology
-            .roster()
-            .shards()
-            .map(|s: ShardId| AccountId(*self.world.options.topology.placement().first_accounts(s).start()))
-            .collect();
-        for account in accounts {
+        let topology = self.world.options.topology;
+        for shard in topology.roster().shards() {
+            let account = AccountId(*topology.placement().first_accounts(shard).start());
             self.world.submit(client, Op::Read(account));
         }
         self.world.run_until(Time(self.world.now.0 + 2_000_000));
@@ -511,7 +487,7 @@ impl Run {
 
     /// Checks that shards forget all sessions some time after their last use (T7).
     fn forget(&mut self) {
-        if self.plan.timeouts.session_idle_timeout_ms > FORGETFUL_MS {
+        if self.world.options.timeouts.session_idle_timeout_ms > FORGETFUL_MS {
             return;
         }
         let end = Time(self.world.now.0 + REST_LIMIT_US);

@@ -14,6 +14,12 @@ pub struct Clock {
     rate: u64,
 }
 
+impl Default for Clock {
+    fn default() -> Clock {
+        Clock::new(Time(0))
+    }
+}
+
 impl Clock {
     /// A clock of the true speed that starts at `shown`.
     pub fn new(shown: Time) -> Clock {

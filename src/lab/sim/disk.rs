@@ -26,13 +26,45 @@ pub enum OverwriteFault {
     WriteIsLost,
 }
 
-/// The log of a server with an armed fault, which strikes the next time that another value replaces
-/// a vote.
+/// The log of a server, with the faults that strike between the server and its disk.
 pub(crate) struct FaultyLog<'a> {
-    pub wal: &'a mut Wal<SimDisk>,
-    pub fault: OverwriteFault,
-    /// Whether the fault has struck.
-    pub struck: bool,
+    wal: &'a mut Wal<SimDisk>,
+    /// Strikes the next time that another value replaces a vote.
+    fault: OverwriteFault,
+    has_struck: bool,
+    /// A decided value as faulty memory reads it, with one wrong bit. The disk is sound.
+    misread: Option<(Slot, Value)>,
+    is_starting: bool,
+}
+
+impl<'a> FaultyLog<'a> {
+    pub(crate) fn for_turn(wal: &'a mut Wal<SimDisk>, fault: OverwriteFault) -> FaultyLog<'a> {
+        FaultyLog { wal, fault, has_struck: false, misread: None, is_starting: false }
+    }
+
+    /// The log of a starting server, which misreads an amount in the last value up to `last` that
+    /// contains one.
+    pub(crate) fn for_start(wal: &'a mut Wal<SimDisk>, last: Slot) -> FaultyLog<'a> {
+        let wrong = |slot| {
+            let (_, _, value) = wal.read(slot, 0).ok()?.into_iter().next()?;
+            Some((slot, with_other_amount(&value)?))
+        };
+        let misread = (1..=last.0).rev().find_map(|slot| wrong(Slot(slot)));
+        FaultyLog { misread, is_starting: true, ..FaultyLog::for_turn(wal, OverwriteFault::None) }
+    }
+
+    pub(crate) fn has_struck(&self) -> bool {
+        self.has_struck
+    }
+
+    pub(crate) fn misreads(&self) -> bool {
+        self.misread.is_some()
+    }
+
+    fn writer(&mut self) -> &mut Wal<SimDisk> {
+        assert!(!self.is_starting, "a starting server must not write anything");
+        self.wal
+    }
 }
 
 impl StableLog for FaultyLog<'_> {
@@ -45,9 +77,9 @@ impl StableLog for FaultyLog<'_> {
             if self.fault == OverwriteFault::PowerFails {
                 self.wal.disk().set_fuse(Some(1));
             }
-            self.struck = true;
+            self.has_struck = true;
         }
-        self.wal.append(record);
+        self.writer().append(record);
     }
 
     fn set_decided(&mut self, slot: Slot) {
@@ -55,15 +87,22 @@ impl StableLog for FaultyLog<'_> {
     }
 
     fn secure(&mut self, bytes: u64, again: bool) -> io::Result<Option<u64>> {
-        self.wal.secure(bytes, again)
+        self.writer().secure(bytes, again)
     }
 
     fn commit(&mut self) -> io::Result<CommitStats> {
-        self.wal.commit()
+        self.writer().commit()
     }
 
     fn read(&self, from: Slot, max_bytes: usize) -> io::Result<Vec<(Slot, Ballot, Value)>> {
-        self.wal.read(from, max_bytes)
+        let mut entries = self.wal.read(from, max_bytes)?;
+        if let Some((wrong, misread)) = &self.misread {
+            entries
+                .iter_mut()
+                .filter(|(slot, ..)| slot == wrong)
+                .for_each(|(.., value)| *value = misread.clone());
+        }
+        Ok(entries)
     }
 
     fn writes_snapshot(&self) -> bool {
@@ -76,7 +115,7 @@ impl StableLog for FaultyLog<'_> {
             // old one.
             self.wal.disk().set_fuse(Some(2 + source.info().slot.0 * 7 % 90));
         }
-        self.wal.begin_snapshot(source, foreign)
+        self.writer().begin_snapshot(source, foreign)
     }
 
     fn snapshot(&self) -> Option<SnapshotInfo> {
@@ -89,25 +128,6 @@ impl StableLog for FaultyLog<'_> {
 
     fn distrust_snapshot(&mut self, slot: Slot) {
         self.wal.distrust_snapshot(slot);
-    }
-}
-
-/// The log as a server with faulty memory reads it: one bit of one decided value is wrong. The disk
-/// is sound.
-pub(crate) struct MisreadLog<'a> {
-    pub wal: &'a mut Wal<SimDisk>,
-    pub misread: Option<(Slot, Value)>,
-}
-
-impl<'a> MisreadLog<'a> {
-    /// Misreads an amount in the last value up to `last` that contains one.
-    pub(crate) fn new(wal: &'a mut Wal<SimDisk>, last: Slot) -> MisreadLog<'a> {
-        let wrong = |slot| {
-            let (_, _, value) = wal.read(slot, 0).ok()?.into_iter().next()?;
-            Some((slot, with_other_amount(&value)?))
-        };
-        let misread = (1..=last.0).rev().find_map(|slot| wrong(Slot(slot)));
-        MisreadLog { wal, misread }
     }
 }
 
@@ -123,54 +143,6 @@ fn with_other_amount(value: &Value) -> Option<Value> {
     let mut wrong = value.0.to_vec();
     wrong[at + 16] ^= 1;
     Some(Value::from_slice(&wrong))
-}
-
-impl StableLog for MisreadLog<'_> {
-    fn append(&mut self, record: &Record) {
-        panic!("a starting server must not write anything, but appends {record:?}");
-    }
-
-    fn set_decided(&mut self, _: Slot) {}
-
-    fn commit(&mut self) -> io::Result<CommitStats> {
-        panic!("a starting server must not write anything");
-    }
-
-    fn read(&self, from: Slot, max_bytes: usize) -> io::Result<Vec<(Slot, Ballot, Value)>> {
-        let mut entries = self.wal.read(from, max_bytes)?;
-        for (slot, _, value) in &mut entries {
-            if let Some((wrong, misread)) = &self.misread
-                && wrong == slot
-            {
-                *value = misread.clone();
-            }
-        }
-        Ok(entries)
-    }
-
-    fn secure(&mut self, _: u64, _: bool) -> io::Result<Option<u64>> {
-        panic!("a starting server must not write anything");
-    }
-
-    fn writes_snapshot(&self) -> bool {
-        false
-    }
-
-    fn begin_snapshot(&mut self, _: Box<dyn Pieces>, _: bool) -> io::Result<()> {
-        panic!("a starting server must not write anything");
-    }
-
-    fn snapshot(&self) -> Option<SnapshotInfo> {
-        self.wal.snapshot()
-    }
-
-    fn read_piece(&mut self, slot: Slot, n: u64) -> io::Result<Option<Vec<u8>>> {
-        self.wal.read_piece(slot, n)
-    }
-
-    fn distrust_snapshot(&mut self, slot: Slot) {
-        self.wal.distrust_snapshot(slot);
-    }
 }
 
 /// A handle to one server's disk; clones share it.

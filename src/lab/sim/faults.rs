@@ -134,7 +134,7 @@ impl Run {
             self.world.take_image(id);
         } else if !server.is_gone()
             && self.world.can_spare(id)
-            && self.world.is_founded(self.plan.topology.roster().shard_of(id))
+            && self.world.is_founded(self.world.options.topology.roster().shard_of(id))
         {
             self.world.roll_back(id);
         }
@@ -146,7 +146,7 @@ impl Run {
         let topology = self.world.options.topology;
         let all = self.world.rng.one_in(2);
         for server in topology.roster().cluster_of(id).filter(|s| all || *s == id) {
-            let spare = self.below(2 * self.plan.segment_bytes);
+            let spare = self.below(2 * self.world.options.segment_bytes);
             self.world.fill_disk(server, spare);
         }
     }
@@ -193,7 +193,7 @@ impl Run {
                     self.world.arm(id, Harm::Overwriting(OverwriteFault::PowerFails));
                 }
             } else {
-                let election_us = self.plan.timeouts.election().as_micros() as u64;
+                let election_us = self.world.options.timeouts.election().as_micros() as u64;
                 let step_us = 5_000 + self.below(15_000);
                 let steps = election_us * (2 + self.below(4)) / step_us;
                 self.clogged = Some(Clogged { server: id, step_us, steps: steps.max(1) });

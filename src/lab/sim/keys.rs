@@ -43,7 +43,7 @@ impl Run {
     /// have forgotten the key.
     fn ask_again(&mut self, client: u32, at: usize) -> Option<Op> {
         let KeyedOp { key, transfers, since, clients, ttl_ms } = self.keyed.get_mut(at)?;
-        if self.world.checker.shard_time(transfers) >= *since + self.plan.limits.key_ms {
+        if self.world.checker.shard_time(transfers) >= *since + self.world.options.limits.key_ms {
             return None;
         }
         if clients.insert(client) {

@@ -120,7 +120,7 @@ impl Packet {
 }
 
 /// The behaviour of links. Probabilities are per thousand.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Weather {
     pub min_delay_us: u64,
     pub max_delay_us: u64,
@@ -154,7 +154,7 @@ impl Weather {
 /// The maximum number of frames that are kept for later.
 const KEPT_FRAMES: usize = 64;
 
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub struct Network {
     pub weather: Weather,
     pub coverage: Coverage,
@@ -177,18 +177,7 @@ pub struct Network {
 
 impl Network {
     pub fn new(weather: Weather) -> Network {
-        Network {
-            weather,
-            coverage: Coverage::default(),
-            cut: BTreeMap::new(),
-            held: BTreeSet::new(),
-            parked: Vec::new(),
-            slow: BTreeMap::new(),
-            lag: BTreeMap::new(),
-            last: BTreeMap::new(),
-            latest: BTreeMap::new(),
-            kept_frames: Vec::new(),
-        }
+        Network { weather, ..Network::default() }
     }
 
     pub fn cut(&mut self, from: Place, to: Place) {

@@ -8,12 +8,14 @@ use std::time::Duration;
 use crate::config::{Limits, Timeouts, Topology};
 use crate::lab::sim::network::Weather;
 use crate::lab::sim::releases::Releases;
+use crate::lab::sim::trace::Trace;
+use crate::lab::sim::world::Options;
 use crate::lab::workload::SplitMix64;
 use crate::storage::Retention;
-use crate::types::{AccountId, NodeId};
+use crate::types::AccountId;
 
 /// The frequency of each fault, as a probability per thousand in each step of ten milliseconds.
-#[derive(Clone, Debug)]
+#[derive(Clone, Default, Debug)]
 pub struct Swarm {
     /// A server loses its power, or its process dies.
     pub crash: u64,
@@ -76,23 +78,9 @@ pub struct Swarm {
 /// All choices that a seed makes before its run begins.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    pub topology: Topology,
-    pub timeouts: Timeouts,
-    pub limits: Limits,
+    pub options: Options,
     pub coordinators: u64,
-    pub weather: Weather,
     pub swarm: Swarm,
-    /// The shortest and the longest duration of a sync.
-    pub sync_us: (u64, u64),
-    pub segment_bytes: u64,
-    pub retention: Retention,
-    /// Whether power failures tear most of the unsynced data, and tear the log into cache lines
-    /// instead of sectors.
-    pub lines: bool,
-    pub odd_clocks: bool,
-    /// The servers that format their own disks when they first start (S3).
-    pub provisional: BTreeSet<NodeId>,
-    pub releases: Releases,
     /// The accounts that the bank gets during the run, as far as clients use them.
     pub later: Vec<AccountId>,
     /// Reads among all requests, per thousand.
@@ -117,42 +105,42 @@ impl Plan {
     pub fn draw(seed: u64) -> Plan {
         let rng = &mut SplitMix64::new(seed ^ 0x5eed);
         let mut plan = Plan::draw_usual(seed, rng);
-        let topology = plan.topology;
+        let topology = plan.options.topology;
         plan.add_relapses(rng);
         plan.choose_final_delay(rng);
         plan.let_sessions_expire(rng);
         let digest_slots = 1 + rng.below(6);
-        if plan.limits != Limits::default() {
-            plan.limits.digest_slots = digest_slots;
+        if plan.options.limits != Limits::default() {
+            plan.options.limits.digest_slots = digest_slots;
         }
         plan.swarm.mislead = if rng.one_in(4) { 10 } else { 0 };
         plan.fit_segments();
         if rng.one_in(4) {
             plan.fill_disks(rng);
         }
-        plan.retention = snapshots(rng, &mut plan.limits);
+        plan.options.retention = snapshots(rng, &mut plan.options.limits);
         plan.swarm.plot = if rng.one_in(2) { 40 } else { 0 };
         plan.swarm.named = if rng.one_in(4) { 100 + rng.below(700) } else { 0 };
         plan.swarm.leave = on(rng, 20);
         if plan.swarm.named > 0 {
             // Transfer names make a state large, and in a slow network each piece of it takes a
             // round trip.
-            plan.limits.piece_bytes = plan.limits.piece_bytes.max(64);
+            plan.options.limits.piece_bytes = plan.options.limits.piece_bytes.max(64);
         }
         if rng.one_in(3) {
-            plan.provisional = topology.roster().servers().collect();
+            plan.options.provisional = topology.roster().servers().collect();
         }
         if rng.one_in(4) {
             // A mixture: some directories of a new bank were lost before their first use.
-            plan.provisional = topology.roster().servers().filter(|_| rng.one_in(2)).collect();
+            plan.options.provisional = topology.roster().servers().filter(|_| rng.one_in(2)).collect();
         }
-        plan.releases = Releases::draw(rng, &topology.roster().servers().collect());
+        plan.options.releases = Releases::draw(rng, &topology.roster().servers().collect());
         plan.swarm.bundled = if rng.one_in(2) { 30 + rng.below(250) } else { 0 };
         plan.swarm.keyed = if rng.one_in(4) { 100 + rng.below(600) } else { 0 };
         plan.choose_key_limits(rng);
         plan.choose_later_accounts(rng);
         if rng.one_in(2) {
-            plan.releases = plan.releases.with_witnesses();
+            plan.options.releases = plan.options.releases.with_witnesses();
             plan.swarm.image = on(rng, 100);
         }
         plan
@@ -171,29 +159,26 @@ impl Plan {
         let weather = weather(rng);
         let swarm = swarm(rng);
         let slow_disks = rng.one_in(4);
-        // The fields of this expression are evaluated from top to bottom.
-        Plan {
+        let (timeouts, limits, coordinators) = (timeouts(rng), limits(rng), 1 + rng.below(4));
+        let options = Options {
             topology,
-            unit,
+            timeouts,
+            limits,
+            seed,
             weather,
-            swarm,
-            timeouts: timeouts(rng),
-            limits: limits(rng),
-            coordinators: 1 + rng.below(4),
             sync_us: (50, 100 + rng.below(if slow_disks { 30_000 } else { 1_000 })),
             // Small, so that new segments are frequent, but larger than any value that these
             // clients cause.
             segment_bytes: 32_768 << rng.below(3),
             odd_clocks: rng.one_in(2),
-            reads: 100 + rng.below(600),
-            chaos_us: 2_000_000 + rng.below(6_000_000),
-            steady_us: FAST_US,
             retention: Retention::default(),
             lines: false,
             provisional: BTreeSet::new(),
             releases: Releases::default(),
-            later: Vec::new(),
-        }
+            trace: Trace::Off,
+        };
+        let (reads, chaos_us) = (100 + rng.below(600), 2_000_000 + rng.below(6_000_000));
+        Plan { options, coordinators, swarm, later: Vec::new(), reads, unit, chaos_us, steady_us: FAST_US }
     }
 
     /// In some runs, servers die again soon after they start.
@@ -204,17 +189,17 @@ impl Plan {
             self.swarm.relapse = 800;
             self.swarm.crash = self.swarm.crash.max(10);
         }
-        self.lines = rng.one_in(2) || self.swarm.relapse > 100;
+        self.options.lines = rng.one_in(2) || self.swarm.relapse > 100;
     }
 
     fn choose_final_delay(&mut self, rng: &mut SplitMix64) {
         // A campaign needs a round trip within an election timeout, a read and a probe need one
         // within their own timeouts, and so does a new connection.
-        let Timeouts { election_timeout_ms, read_timeout_ms, .. } = self.timeouts;
+        let Timeouts { election_timeout_ms, read_timeout_ms, .. } = self.options.timeouts;
         let most = (election_timeout_ms * 375).min(read_timeout_ms * 300).min(120_000);
         let slow_us = 1000 + rng.below(most);
         self.steady_us = match rng.below(4) {
-            0 if self.limits == Limits::default() => slow_us,
+            0 if self.options.limits == Limits::default() => slow_us,
             1 => slow_us.min(5_000),
             _ => FAST_US,
         };
@@ -226,11 +211,11 @@ impl Plan {
             return;
         }
         // Just long enough for a client to open a session and use it in the steady network.
-        self.timeouts.session_idle_timeout_ms = 150 + rng.below(1_500) + self.steady_us / 50;
+        self.options.timeouts.session_idle_timeout_ms = 150 + rng.below(1_500) + self.steady_us / 50;
         let few = 1 + rng.below(6) as usize;
         if rng.one_in(2) {
-            self.limits.sessions = few;
-            self.limits.more_sessions = 2 * few;
+            self.options.limits.sessions = few;
+            self.options.limits.more_sessions = 2 * few;
         }
     }
 
@@ -238,9 +223,9 @@ impl Plan {
     fn choose_key_limits(&mut self, rng: &mut SplitMix64) {
         let (attempt_ms, key_ms, few) = (200 + rng.below(1_000), rng.below(500), 1 + rng.below(8) as usize);
         if rng.one_in(2) {
-            (self.limits.attempt_ms, self.limits.key_ms) = (attempt_ms, key_ms);
+            (self.options.limits.attempt_ms, self.options.limits.key_ms) = (attempt_ms, key_ms);
             if rng.one_in(4) {
-                self.limits.keys = few;
+                self.options.limits.keys = few;
             }
         }
     }
@@ -253,29 +238,29 @@ impl Plan {
         }
         // The first shard gets more than a thousand accounts before another one gets any. Full
         // disks and snapshots in tiny pieces are not made for that.
-        let is_roomy = self.retention == Retention::default() && self.swarm.full == 0;
-        let distance = if is_far && is_roomy && self.topology.clusters > 1 { 1024 } else { 0 };
-        let later = |i| AccountId(self.topology.accounts + 1 + i + i % 2 * distance);
+        let is_roomy = self.options.retention == Retention::default() && self.swarm.full == 0;
+        let distance = if is_far && is_roomy && self.options.topology.clusters > 1 { 1024 } else { 0 };
+        let later = |i| AccountId(self.options.topology.accounts + 1 + i + i % 2 * distance);
         self.later = (0..count).map(later).collect();
     }
 
     /// A value has to fit into a segment, however many sessions clients leave behind.
     fn fit_segments(&mut self) {
-        let most = self.segment_bytes as usize / 4;
-        self.limits.reserve_bytes = self.segment_bytes / 8;
-        self.limits.batch_bytes = self.limits.batch_bytes.min(most);
-        self.limits.frame_bytes = self.limits.frame_bytes.min(most);
+        let most = self.options.segment_bytes as usize / 4;
+        self.options.limits.reserve_bytes = self.options.segment_bytes / 8;
+        self.options.limits.batch_bytes = self.options.limits.batch_bytes.min(most);
+        self.options.limits.frame_bytes = self.options.limits.frame_bytes.min(most);
     }
 
     /// A full disk matters only when a server needs another segment, so segments are small, and the
     /// reserve is a few slots.
     fn fill_disks(&mut self, rng: &mut SplitMix64) {
         self.swarm.full = 5 + rng.below(25);
-        self.segment_bytes = 12_288 + 4_096 * rng.below(3);
-        self.limits.reserve_bytes = 1_000 + rng.below(2_000);
-        self.limits.batch_bytes = self.limits.batch_bytes.min(1_500);
-        self.limits.frame_bytes = self.limits.frame_bytes.min(1_500);
-        self.limits.group_max = self.limits.group_max.min(20);
+        self.options.segment_bytes = 12_288 + 4_096 * rng.below(3);
+        self.options.limits.reserve_bytes = 1_000 + rng.below(2_000);
+        self.options.limits.batch_bytes = self.options.limits.batch_bytes.min(1_500);
+        self.options.limits.frame_bytes = self.options.limits.frame_bytes.min(1_500);
+        self.options.limits.group_max = self.options.limits.group_max.min(20);
     }
 }
 
@@ -300,8 +285,6 @@ fn swarm(rng: &mut SplitMix64) -> Swarm {
     Swarm {
         crash: on(rng, 20),
         harm: on(rng, 30),
-        overwrite: 0,
-        leave: 0,
         relapse: 100,
         fail: on(rng, 20),
         stall: on(rng, 20),
@@ -310,23 +293,16 @@ fn swarm(rng: &mut SplitMix64) -> Swarm {
         rupture: on(rng, 30),
         redeliver: on(rng, 60),
         slow_network: on(rng, 8),
-        lag: 0,
         slow_disk: on(rng, 8),
         skew: on(rng, 20),
         jump: on(rng, 20),
-        full: 0,
         wipe: if rng.one_in(8) { 5 } else { 0 },
         damage: if rng.one_in(6) { 20 } else { 0 },
-        image: 0,
-        mislead: 0,
-        plot: 0,
-        named: 0,
-        bundled: 0,
-        keyed: 0,
         death: on(rng, 30),
         pause: on(rng, 10),
         mend: 1 + rng.below(20),
         submit: 50 + rng.below(900),
+        ..Swarm::default()
     }
 }
 

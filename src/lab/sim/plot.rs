@@ -295,7 +295,7 @@ impl Run {
         self.part(&[candidate], &[leader, ally]);
         self.part(&[leader], &[victim, late]);
         self.part(&[victim], &[late]);
-        let election_us = self.plan.timeouts.election().as_micros() as u64;
+        let election_us = self.world.options.timeouts.election().as_micros() as u64;
         for id in [victim, late, candidate] {
             self.world.jump(id, 3 * election_us as i64);
         }
@@ -329,7 +329,7 @@ impl Run {
         }
         self.part(&[leader], &[victim]);
         self.world.start(victim);
-        let election_us = self.plan.timeouts.election().as_micros() as u64;
+        let election_us = self.world.options.timeouts.election().as_micros() as u64;
         self.world.jump(unaware, 3 * election_us as i64);
         let end = Time(self.world.now.0 + 2 * election_us);
         let running = |run: &Run| run.world.servers[&unaware].running.is_some();

@@ -7,7 +7,7 @@ use crate::config::limits::WITNESS_REACH;
 use crate::lab::sim::acceptances::first_disk;
 use crate::lab::sim::checker::Observed;
 use crate::lab::sim::coverage::Seen;
-use crate::lab::sim::disk::{MisreadLog, OverwriteFault, SimDisk};
+use crate::lab::sim::disk::{FaultyLog, OverwriteFault, SimDisk};
 use crate::lab::sim::network::{Packet, Place};
 use crate::lab::sim::promises::Told;
 use crate::lab::sim::schedule::Event;
@@ -25,8 +25,8 @@ struct Start {
     damaged: bool,
     /// Some file was reported as damaged.
     named: bool,
-    /// The slot whose value was misread.
-    misread: Option<Slot>,
+    /// Whether it misread a value of its log.
+    misled: bool,
 }
 
 impl World {
@@ -182,8 +182,7 @@ impl World {
         let expected = Expected { cluster_id: Some(1), topology, server: id };
         let mut situations = Vec::new();
         let misreads = server.misreading.take_request();
-        let mut misread = None;
-        let (mut damaged, mut named) = (false, false);
+        let (mut damaged, mut named, mut misled) = (false, false, false);
         let started = Wal::open(server.disk.clone(), expected).and_then(|(mut wal, recovered)| {
             situations.extend(recovered.torn.is_some().then_some(Seen::TornTailCut));
             situations.extend(recovered.snapshot.is_some().then_some(Seen::StartedFromSnapshot));
@@ -195,10 +194,10 @@ impl World {
             situations.extend(recovered.loss.is_some().then_some(Seen::VotesLost));
             situations.extend((!recovered.votes.is_empty()).then_some(Seen::Restarted));
             let nothing = if misreads { recovered.decided } else { Slot::ZERO };
-            let mut log = MisreadLog::new(&mut wal, nothing);
+            let mut log = FaultyLog::for_start(&mut wal, nothing);
             let config = ServerConfig { server: id, topology, timeouts, limits };
             let mut shard = drive::restore(config, local, random, &mut log, recovered)?;
-            misread = log.misread.map(|(slot, _)| slot);
+            misled = log.misreads();
             if is_witness {
                 shard = drive::watch(shard, random, &wal, WITNESS_REACH);
             }
@@ -209,7 +208,7 @@ impl World {
         match (started, server.disk_fault) {
             (Ok(_), Some(DiskFault::Wiped)) => panic!("S3: {id} starts from a wiped disk"),
             (Ok(running), _) => {
-                self.started(id, running, Start { damaged, named, misread });
+                self.started(id, running, Start { damaged, named, misled });
                 true
             }
             (Err(StorageError::NotFormatted), Some(DiskFault::Wiped)) => {
@@ -252,7 +251,7 @@ impl World {
 
     /// Checks a server that has started, and lets it run.
     fn started(&mut self, id: NodeId, running: Running, start: Start) {
-        let Start { damaged, named, misread } = start;
+        let Start { damaged, named, misled } = start;
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         if let Some(DiskFault::Damaged(harm)) = server.disk_fault.take().filter(|_| named) {
             self.coverage.see(harm.situation());
@@ -268,7 +267,6 @@ impl World {
         let replica = running.shard.replica();
         server.healing = replica.is_repairing();
         let (promised, decided, last) = (replica.promised(), replica.decided(), running.wal.last_slot());
-        let misled = misread.is_some();
         let view = Observed { restored: true, durable: true, misled, disk_damaged: false };
         self.checker.observe(&running.shard, view, |slot| running.value(slot));
         server.misreading.started(misled);
@@ -391,7 +389,7 @@ impl World {
         let members = topology.roster().cluster_of(id);
         let wrong =
             |m: &NodeId| self.servers[m].misreading.has_occurred() || self.servers[m].is_gone() || *m == id;
-        let leads = self.servers[&id].running.as_ref().is_some_and(|r| r.shard.replica().is_leader());
+        let leads = self.servers[&id].leads();
         if members.filter(wrong).count() >= topology.roster().majority()
             || self.servers[&id].is_gone()
             || leads

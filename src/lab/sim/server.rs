@@ -109,6 +109,7 @@ pub struct Running {
     pub wal: Wal<SimDisk>,
 }
 
+#[derive(Default)]
 pub struct Server {
     pub id: NodeId,
     pub disk: SimDisk,
@@ -170,40 +171,7 @@ pub struct Server {
 
 impl Server {
     pub fn new(id: NodeId, clock: Clock) -> Server {
-        Server {
-            id,
-            disk: SimDisk::default(),
-            running: None,
-            failed: false,
-            inbox: Vec::new(),
-            clients: BTreeMap::new(),
-            busy_until: Time::default(),
-            dies_before_release: false,
-            overwriting: OverwriteFault::None,
-            clock,
-            disk_slowness: 1,
-            stalled: false,
-            jumped: None,
-            power_lost: false,
-            disk_fault: None,
-            starved: false,
-            lost: false,
-            told: Told::default(),
-            misreading: Misreading::default(),
-            flipped: false,
-            rejoining: false,
-            healing: false,
-            highest_level: 0,
-            disks: 0,
-            other: None,
-            image: None,
-            rollback: None,
-            was_sent_snapshot: false,
-            installed: false,
-            leaves_by: None,
-            spinning: 0,
-            tap: None,
-        }
+        Server { id, clock, disk_slowness: 1, ..Server::default() }
     }
 
     /// Records an event of this server, if it is recorded.

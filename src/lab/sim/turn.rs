@@ -78,14 +78,15 @@ impl World {
         server.disk.inner.set_time(now.0);
         let before = Before::of(running, &server.disk);
         let mut outbox = Outbox::new(now, sync_us);
-        let mut log = FaultyLog { wal: &mut running.wal, fault: server.overwriting, struck: false };
+        let mut log = FaultyLog::for_turn(&mut running.wal, server.overwriting);
         let shard = &mut running.shard;
         let done = match &mut server.tap {
             None => drive::turn(local, shard, &mut log, inputs, &mut outbox),
             Some(tap) => tap.turn(local, shard, &mut log, inputs, &mut outbox, |outbox| outbox.at),
         };
-        let loses_write = log.struck && done.is_ok() && server.overwriting == OverwriteFault::WriteIsLost;
-        let died_overwriting = log.struck && done.is_err();
+        let loses_write =
+            log.has_struck() && done.is_ok() && server.overwriting == OverwriteFault::WriteIsLost;
+        let died_overwriting = log.has_struck() && done.is_err();
         let reads = server.disk.reads();
         if !self.check_turn(id, done.is_ok()) {
             return self.crash(id);

@@ -367,12 +367,12 @@ impl World {
         self.servers[&server].running.as_ref()?.shard.bank().balance(account)
     }
 
-    /// Whether every operation is finished; the error names one that is not. Considers only running
+    /// Describes something that has not come to rest, if there is any. Considers only running
     /// servers.
-    pub fn at_rest(&self) -> Result<(), String> {
+    pub fn unfinished_work(&self) -> Option<String> {
         for (id, client) in &self.clients {
             if let Some(asked) = client.asked.values().find(|a| self.is_waiting(*id, a)) {
-                return Err(format!("K{id} waits for {:?}, has {:?}", asked.op, asked.outcomes));
+                return Some(format!("K{id} waits for {:?}, has {:?}", asked.op, asked.outcomes));
             }
         }
         for server in self.servers.values().filter(|s| s.is_up()) {
@@ -380,18 +380,18 @@ impl World {
             // If the cluster has no work, a vote that nobody will ever decide may name another
             // disk.
             if server.rejoining && !shard.replica().votes() {
-                return Err(format!("S3: {} is not readmitted", server.id));
+                return Some(format!("S3: {} is not readmitted", server.id));
             }
             if server.busy_until.0 > self.now.0 + 500_000 {
-                return Err(format!("{} is stalled", server.id));
+                return Some(format!("{} is stalled", server.id));
             }
             let all = self.checker.decided(self.options.topology.roster().shard_of(server.id));
             if shard.bank().applied() != all {
                 let (id, applied) = (server.id, shard.bank().applied());
-                return Err(format!("P4: {id} has applied {applied} of {all} slots"));
+                return Some(format!("P4: {id} has applied {applied} of {all} slots"));
             }
             if self.must_stop(server.id) {
-                return Err(format!("P4: the state of {} is wrong, but it continues", server.id));
+                return Some(format!("P4: the state of {} is wrong, but it continues", server.id));
             }
         }
         // Without a leader, nobody knows which votes there are and which accounts they will lock.
@@ -402,9 +402,9 @@ impl World {
         };
         for shard in topology.roster().shards() {
             if !topology.roster().servers_of(shard).any(|id| led(&self.servers[&id])) {
-                return Err(format!("{shard} has no leader"));
+                return Some(format!("{shard} has no leader"));
             }
         }
-        self.checker.at_rest()
+        self.checker.unfinished_work()
     }
 }

@@ -568,18 +568,14 @@ impl Checker {
         }
     }
 
-    /// Whether everything has come to rest: no locks, no money in transit, and every decision known
-    /// to both sides.
-    pub fn at_rest(&self) -> Result<(), String> {
+    /// Describes a lock that remains, or money that is in transit, if there is any.
+    pub fn unfinished_work(&self) -> Option<String> {
         for log in &self.logs {
             if let Some((id, hold)) = log.bank.locks().iter().next() {
-                return Err(format!("T5: {id} {:?} is still in doubt", hold.transfers()));
+                return Some(format!("T5: {id} {:?} is still in doubt", hold.transfers()));
             }
         }
-        if self.in_transit != 0 {
-            return Err(format!("B2: {} units are in transit", self.in_transit));
-        }
-        Ok(())
+        (self.in_transit != 0).then(|| format!("B2: {} units are in transit", self.in_transit))
     }
 }
 

@@ -48,7 +48,7 @@ fn conclude(is_good: bool) -> Exit {
 }
 
 fn page_of(seed: u64, record: &Record) -> String {
-    let sim::Plan { topology, timeouts, .. } = sim::Plan::draw(seed);
+    let sim::Options { topology, timeouts, .. } = sim::Plan::draw(seed).options;
     let about = About { title: format!("seed {seed}"), topology, timeouts, is_simulated: true };
     let rows = trace::operations(&topology, record);
     let set = page::Set { name: format!("Seed {seed}"), comment: String::new(), down: Vec::new(), rows };
