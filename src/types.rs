@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::ops::Add;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -447,4 +448,21 @@ impl fmt::Display for Transfer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "({}, {}, {})", self.from, self.to, self.amount)
     }
+}
+
+/// A field that is no part of the state which the model checker compares and hashes, such as a
+/// buffer or a function.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Incidental<T>(pub T);
+
+impl<T> PartialEq for Incidental<T> {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl<T> Eq for Incidental<T> {}
+
+impl<T> Hash for Incidental<T> {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
 }

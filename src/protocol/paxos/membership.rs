@@ -13,14 +13,12 @@
 //! promise of an old disk.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::hash::{Hash, Hasher};
 
 use crate::protocol::paxos::leader::Progress;
 use crate::protocol::paxos::message::{Fetch, Heartbeat, Learner, Message, Outdated};
 use crate::protocol::paxos::output::Output;
 use crate::protocol::paxos::replica::{Replica, Role};
-use crate::types::{Ballot, Incarnation, NodeId, Origin, Rejoined, Slot, Time, Value};
+use crate::types::{Ballot, Incarnation, Incidental, NodeId, Origin, Rejoined, Slot, Time, Value};
 
 /// Why a message from a replaced disk counts for nothing.
 pub(crate) const LOST_DISK_VOUCHED: &str = "the vote of a lost disk";
@@ -31,7 +29,7 @@ const REPLACED: &str = "another disk has replaced that of this server";
 
 /// Reads the `Rejoin`s in a value, and writes a value with the given ones. A replica does not know
 /// the meaning of values.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct RejoinCodec {
     pub read: fn(&Value) -> Vec<(NodeId, Rejoined)>,
     pub write: fn(&[(NodeId, Rejoined)]) -> Value,
@@ -45,7 +43,7 @@ pub(crate) struct Membership {
     origin: Origin,
     /// The latest decided `Rejoin` of each server. A server without one still has its first disk.
     rejoined: BTreeMap<NodeId, Rejoined>,
-    codec: RejoinCodec,
+    codec: Incidental<RejoinCodec>,
     /// The decided slot that a leader reported to this learner.
     pub(super) known: Slot,
     /// The decided slot of a server that reported that another disk had replaced this one.
@@ -72,7 +70,7 @@ impl Membership {
             mine,
             origin,
             rejoined,
-            codec,
+            codec: Incidental(codec),
             known,
             outdated,
             promise_unsaved: false,
@@ -113,11 +111,11 @@ impl Membership {
     }
 
     pub(super) fn rejoins_in(&self, value: &Value) -> Vec<(NodeId, Rejoined)> {
-        (self.codec.read)(value)
+        (self.codec.0.read)(value)
     }
 
     pub(super) fn founding_entry(&self, disks: &[(NodeId, Rejoined)]) -> Value {
-        (self.codec.write)(disks)
+        (self.codec.0.write)(disks)
     }
 }
 
@@ -209,24 +207,5 @@ impl Replica {
         if decided < m.decided {
             out.now.push((from, Message::Fetch(Fetch { from: decided.next() })));
         }
-    }
-}
-
-// All servers use the same functions, which are no part of their state.
-impl PartialEq for RejoinCodec {
-    fn eq(&self, _: &RejoinCodec) -> bool {
-        true
-    }
-}
-
-impl Eq for RejoinCodec {}
-
-impl Hash for RejoinCodec {
-    fn hash<H: Hasher>(&self, _: &mut H) {}
-}
-
-impl fmt::Debug for RejoinCodec {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("RejoinCodec")
     }
 }

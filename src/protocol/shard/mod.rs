@@ -35,14 +35,13 @@ mod tests;
 pub mod witness;
 
 use std::collections::BTreeMap;
-use std::hash::{Hash, Hasher};
 
 use crate::config::{Limits, Timeouts, Topology, limits};
 use crate::protocol::bank::{Bank, Effects, command};
 use crate::protocol::paxos::{Message, Replica, Standing};
 use crate::protocol::txn::message::{Refusal, Request, Response};
 use crate::protocol::txn::{self, Coordinator};
-use crate::types::{Ballot, ClientId, NodeId, Reason, ShardId, Slot, SnapshotInfo, Time, Value};
+use crate::types::{Ballot, ClientId, Incidental, NodeId, Reason, ShardId, Slot, SnapshotInfo, Time, Value};
 
 pub use digests::Divergence;
 pub(crate) use history::{History, Run};
@@ -63,28 +62,6 @@ use rules::Levels;
 use slow_leader::SlowLeaderDetector;
 use snapshot_transfer::SnapshotTransfer;
 
-/// Buffers that each slot fills anew, kept to save allocations. They are no part of the state.
-#[derive(Default, Debug)]
-struct Scratch(Effects);
-
-impl Clone for Scratch {
-    fn clone(&self) -> Scratch {
-        Scratch::default()
-    }
-}
-
-impl PartialEq for Scratch {
-    fn eq(&self, _: &Scratch) -> bool {
-        true
-    }
-}
-
-impl Eq for Scratch {}
-
-impl Hash for Scratch {
-    fn hash<H: Hasher>(&self, _: &mut H) {}
-}
-
 /// The core of one server. See the module documentation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Shard {
@@ -97,7 +74,8 @@ pub struct Shard {
 
     replica: Replica,
     bank: Bank,
-    scratch: Scratch,
+    /// Buffers that each slot fills anew, kept to save allocations.
+    scratch: Incidental<Effects>,
     comparison: Comparison,
     history: History,
     snapshot_schedule: SnapshotSchedule,
@@ -147,7 +125,7 @@ impl Shard {
             limits: Limits::default(),
             random: u64::from(me.0),
             replica,
-            scratch: Scratch::default(),
+            scratch: Incidental::default(),
             comparison: Comparison::new(me, servers, &timeouts, limits::DIGEST_SLOTS),
             history: History::new(bank.applied(), limits::DIGEST_SLOTS),
             snapshot_schedule: SnapshotSchedule::new(&Limits::default(), &bank),
@@ -435,11 +413,7 @@ impl Shard {
         request: u64,
         blocks: Value,
     ) -> Result<(), Refusal> {
-        if blocks.len() > limits::VALUE_BYTES {
-            let what = format!("{} bytes of blocks, a slot holds {}", blocks.len(), limits::VALUE_BYTES);
-            return Err(Refusal::Malformed(what));
-        }
-        let size = self.check(&blocks).map_err(Refusal::Malformed)?;
+        let size = self.check(&blocks)?;
         // T3: the size of this request does not matter. A small one would otherwise overtake the
         // outcomes in a large one that was refused just before.
         if self.requests.bytes() >= self.limits.queue_bytes {

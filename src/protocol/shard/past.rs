@@ -25,11 +25,10 @@ const DEFERRED: usize = 32;
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Guard {
     pub witness: Witness,
-    /// Whether the server stays out of its cluster.
-    is_aside: bool,
-    /// The latest small messages of that time. Without them, an election that begins while servers
-    /// start would have to wait for a time-out.
-    deferred: VecDeque<(NodeId, Message)>,
+    /// The latest small messages while the server stays out of its cluster, and `None` while it
+    /// takes part. Without them, an election that begins while servers start would have to wait for
+    /// a time-out.
+    deferred: Option<VecDeque<(NodeId, Message)>>,
     /// The heartbeat round that this leader began when it found itself behind the mark.
     suspicion: Option<(Ballot, u64)>,
 }
@@ -73,7 +72,7 @@ impl Shard {
     /// Makes this server a witness. It stands aside until its own witnesses have answered.
     pub(crate) fn with_witness(mut self, start: Start) -> Shard {
         let witness = Witness::new(self.me, self.topology, &self.timeouts, start);
-        self.guard = Some(Guard { witness, is_aside: true, deferred: VecDeque::new(), suspicion: None });
+        self.guard = Some(Guard { witness, deferred: Some(VecDeque::new()), suspicion: None });
         self
     }
 
@@ -87,60 +86,65 @@ impl Shard {
 
     /// Whether this server neither votes nor campaigns, because its disk may be from the past.
     pub(super) fn stands_aside(&self) -> bool {
-        self.guard.as_ref().is_some_and(|guard| guard.is_aside)
+        self.guard.as_ref().is_some_and(|guard| guard.deferred.is_some())
     }
 
     /// When the witness needs the next turn.
     pub(super) fn next_testimony(&self) -> Option<Time> {
-        let Guard { witness, is_aside, .. } = self.guard.as_ref()?;
-        Some(if *is_aside && !witness.stands_aside() { Time::default() } else { witness.next_deadline() })
+        let witness = self.witness()?;
+        let may_enter = self.stands_aside() && !witness.stands_aside();
+        Some(if may_enter { Time::default() } else { witness.next_deadline() })
     }
 
     /// Returns the message unless this server stands aside. A message with values is dropped then,
     /// because it would need space in the log later.
     pub(super) fn unless_aside(&mut self, from: NodeId, message: Message) -> Option<Message> {
-        let Some(guard) = self.guard.as_mut().filter(|guard| guard.is_aside) else { return Some(message) };
+        let Some(Guard { deferred: Some(deferred), .. }) = &mut self.guard else { return Some(message) };
         if message.values().next().is_none() {
-            guard.deferred.push_back((from, message));
+            deferred.push_back((from, message));
         }
-        if guard.deferred.len() > DEFERRED {
-            guard.deferred.pop_front();
+        if deferred.len() > DEFERRED {
+            deferred.pop_front();
         }
         None
     }
 
     pub(super) fn on_testimony(&mut self, now: Time, testimony: &Testimony, out: &mut Output) {
-        let Some(Guard { witness, is_aside, .. }) = &mut self.guard else { return };
+        let Some(Guard { witness, .. }) = &mut self.guard else { return };
         if witness.hear(now, testimony) {
             self.replica.reincarnate(now, witness.disk().incarnation, &mut out.paxos);
             out.events.push(Event::DiskFromThePast { witness: testimony.from });
         }
-        if witness.stands_aside() && !std::mem::replace(is_aside, true) {
+        self.step_aside(now, out);
+    }
+
+    /// Takes this server out of its cluster if its witness demands that.
+    fn step_aside(&mut self, now: Time, out: &mut Output) {
+        if let Some(Guard { witness, deferred: deferred @ None, .. }) = &mut self.guard
+            && witness.stands_aside()
+        {
+            *deferred = Some(VecDeque::new());
             self.replica.withdraw(now, &mut out.paxos);
+            self.follow_leadership(now, out);
         }
     }
 
     /// Lets this server leave or enter its cluster, as its witness demands.
     pub(super) fn follow_witness(&mut self, now: Time, out: &mut Output) {
-        let Some(Guard { witness, is_aside, deferred, .. }) = &mut self.guard else { return };
+        let Some(Guard { witness, deferred, .. }) = &mut self.guard else { return };
         if witness.mark().decided > Slot::ZERO {
             self.replica.forbid_founding();
         }
-        if std::mem::replace(is_aside, witness.stands_aside()) == *is_aside {
-            return;
-        }
-        if *is_aside {
-            self.replica.withdraw(now, &mut out.paxos);
-            return self.follow_leadership(now, out);
-        }
-        let deferred = std::mem::take(deferred);
+        let Some(deferred) = deferred.take_if(|_| !witness.stands_aside()) else {
+            return self.step_aside(now, out);
+        };
         self.compare_digests();
         deferred.into_iter().for_each(|(from, message)| self.step(now, Input::Peer { from, message }, out));
     }
 
     /// Asks the peers to compare their digests with that of the present state (P4).
     pub(super) fn compare_digests(&mut self) {
-        if self.guard.as_ref().is_some_and(|guard| !guard.is_aside) {
+        if self.guard.is_some() && !self.stands_aside() {
             self.comparison.report(self.bank.applied(), self.bank.digest());
         }
     }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use crate::protocol::bank::Status;
 use crate::protocol::bank::keys::ShardTime;
+use crate::protocol::shard::admission::malformed;
 use crate::protocol::shard::{Event, Input, Output, Requester, Shard};
 use crate::protocol::txn::message::{Refusal, Request, Response};
 use crate::types::{AccountId, Reason, ShardId, Slot, Time, TxnId};
@@ -88,13 +89,10 @@ impl Shard {
             Question::Balance { account, .. }
                 if self.topology.placement().home_of(account) != Some(self.shard) =>
             {
-                return Err(Refusal::Malformed(format!("account {account} is not in {}", self.shard)));
+                return malformed(format!("account {account} is not in {}", self.shard));
             }
             Question::Status { id, .. } if id.session.shard().0 > self.topology.clusters => {
-                return Err(Refusal::Malformed(format!(
-                    "session {} belongs to no shard of this bank",
-                    id.session
-                )));
+                return malformed(format!("session {} belongs to no shard of this bank", id.session));
             }
             _ => {}
         }
