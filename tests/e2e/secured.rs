@@ -354,8 +354,8 @@ fn spoil(server: String, sound: usize) -> std::net::SocketAddr {
 fn a_transfer_whose_answer_is_damaged_is_made_once() {
     let all = start(&[]);
     let honest = connect(&all, "operator");
-    let (mut balance, mut seen) = (100, [false; 2]);
-    for sound in 0..10 {
+    let (mut expected, mut was_unknown) = (100, false);
+    for sound in 0.. {
         let mut config = config_of(&all, "operator");
         let security = config.context.security().cloned().expect("it is secured");
         for server in 1..=3 {
@@ -366,15 +366,15 @@ fn a_transfer_whose_answer_is_damaged_is_made_once() {
         let client = Relay::start(&config.context).expect("a thread");
         let pay = Op::Transfer(Transfer { from: AccountId(1), to: AccountId(2), amount: 1 });
         let outcome = client.ask(pay, LIMIT).expect("an outcome").outcome;
-        let paid = honest.balance(AccountId(2)).expect("a balance") - balance;
-        balance += paid;
-        match outcome {
-            Outcome::Committed => assert_eq!(paid, 1),
-            Outcome::Unknown => assert!(paid <= 1, "{paid} after {sound} records"),
-            _ => assert_eq!(paid, 0, "{outcome:?} after {sound} records"),
+        expected += u64::from(matches!(outcome, Outcome::Committed | Outcome::Unknown));
+        was_unknown |= outcome == Outcome::Unknown;
+        // The damage may have hit the answer to a ping while the transfer was still in progress.
+        let balance = || honest.balance(AccountId(2)).expect("a balance");
+        let found = eventually("the transfer is made", || Some(balance()).filter(|found| *found >= expected));
+        assert_eq!(found, expected, "{outcome:?} after {sound} records");
+        if outcome == Outcome::Committed {
+            break;
         }
-        seen =
-            [seen[0] || outcome == Outcome::Unknown && paid == 1, seen[1] || outcome == Outcome::Committed];
     }
-    assert_eq!(seen, [true; 2], "one answer was damaged, and one arrived");
+    assert!(was_unknown, "no answer was damaged");
 }
