@@ -100,7 +100,7 @@ fn put_keyed(out: &mut Vec<u8>, slot: u64) {
         let text = format!("order-{seq:010}");
         let contents = u128::from(seq);
         let key = Keyed { account, text: text.as_bytes(), contents, until: 1, intent: Intent::Pay };
-        command::put_bundle(out, TxnId { session, seq }, &[SHARD], &[transfer], None, Some(key));
+        command::put_transaction(out, TxnId { session, seq }, &[SHARD], &[transfer], None, Some(key));
     }
 }
 

@@ -21,8 +21,8 @@ use clap::{Parser, ValueEnum};
 use rustix::time::{ClockId, clock_gettime};
 use shardpaxosbank::config::{Timeouts, Topology};
 use shardpaxosbank::internal::codec::{self, Capabilities, Hello, Opener};
+use shardpaxosbank::internal::connections::admin_command::AdminCommand;
 use shardpaxosbank::internal::connections::call::Call;
-use shardpaxosbank::internal::connections::order::Order;
 use shardpaxosbank::internal::net::{FrameReader, encode};
 use shardpaxosbank::internal::protocol::shard::witness::Testimony;
 use shardpaxosbank::internal::protocol::txn::Op;
@@ -269,7 +269,7 @@ fn hello(random: &mut SplitMix64) -> bool {
                 codec::encode(&Request::Submit { request: 1, blocks: Value(vec![7; 40].into()) }, &mut bytes)
             }
             _ => {
-                let op = Op::Bundle { id: None, transfers: transfers(below(random, 9)).into() };
+                let op = Op::Transaction { id: None, transfers: transfers(below(random, 9)).into() };
                 codec::encode(&Call { tag: 1, op }, &mut bytes);
             }
         }
@@ -289,7 +289,7 @@ fn hello(random: &mut SplitMix64) -> bool {
         codec::decode_prefix::<(Capabilities, Option<Testimony>)>(&bytes).is_ok(),
         codec::decode::<Request>(&bytes).is_ok(),
         codec::decode::<Call>(&bytes).is_ok(),
-        codec::decode::<Order>(&bytes).is_ok(),
+        codec::decode::<AdminCommand>(&bytes).is_ok(),
     ];
     hello.is_ok() || others.contains(&true)
 }

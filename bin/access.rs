@@ -64,8 +64,8 @@ pub enum User {
         #[command(flatten)]
         config: Config,
         name: String,
-        /// read: see balances and transfers. transfer: move money too. operator: give orders to
-        /// servers too.
+        /// read: see balances and transfers. transfer: move money too. operator: send admin
+        /// commands to servers too.
         #[arg(long)]
         role: UserRole,
         /// The accounts that the user may take money from, such as "1-1000, 2001", or "all", which

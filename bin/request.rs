@@ -131,7 +131,7 @@ impl Request {
                 (transfer, None, None) => Op::Transfer(transfer),
             },
             Request::Transaction { transfers, key: Some(key), .. } => keyed(&transfers, key, Intent::Pay),
-            Request::Transaction { transfers, id, .. } => Op::Bundle { id, transfers: transfers.into() },
+            Request::Transaction { transfers, id, .. } => Op::Transaction { id, transfers: transfers.into() },
             Request::Hold { from, to, amount, key, ttl } => {
                 keyed(&[transfer(from, to, amount)], key, Intent::Hold(Ttl(ttl * 1000)))
             }

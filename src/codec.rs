@@ -37,9 +37,9 @@ pub mod kind {
     pub const RESPONSE: u8 = 4;
     /// The reason for which the acceptor closes the connection, as text.
     pub const REJECT: u8 = 5;
-    /// An order from an operator.
+    /// An admin command.
     pub const ADMIN: u8 = 6;
-    /// The report that answers an order.
+    /// The report that answers a command.
     pub(crate) const REPORT: u8 = 7;
     /// The [`Capabilities`](super::Capabilities) of the opener, directly behind its hello. A
     /// server repeats them with a testimony appended, and a program with its

@@ -12,7 +12,7 @@
 //! * `storage`: the write-ahead log and snapshots.
 //! * `server`: the event loop of a server, and what it offers to clients and to monitoring.
 //! * [`client`]: the library for programs that use a bank.
-//! * `connections`: what servers and clients share: connections, orders to servers, the state
+//! * `connections`: what servers and clients share: connections, admin commands, the state
 //!   that a server publishes.
 //! * `commands`: what `bank …` does, with tables, JSON and the prompt.
 //! * `trace`: records what servers and coordinators say to each other, and shows it as a page.
@@ -59,14 +59,14 @@
 //! * **T6** A balance is read only while no undecided transaction locks its account.
 //! * **T7** A register is forgotten only when every participant has applied the outcome.
 //! * **T8** An abort is definite; what is not known is *unknown*, and is fenced, never executed.
-//! * **S1** Only the group of records that a crash interrupted is cut from the log's end.
-//! * **S2** Everything else that does not fit is damage: it is named, and its server vouches for no
+//! * **W1** Only the group of records that a crash interrupted is cut from the log's end.
+//! * **W2** Everything else that does not fit is damage: it is named, and its server vouches for no
 //!   vote that it may have forgotten.
-//! * **S3** Formatting is an explicit act, once in the life of a directory. A server with a new
+//! * **W3** Formatting is an explicit act, once in the life of a directory. A server with a new
 //!   disk votes when a majority without it has let it in again, and what its old disk vouched for
 //!   no longer counts. A disk that a start line formatted founds a bank only together with one of
 //!   every other server.
-//! * **S4** A disk that is behind what another server remembers of it does not vote, and a shard
+//! * **W4** A disk that is behind what another server remembers of it does not vote, and a shard
 //!   that is behind serves nobody.
 
 #![warn(unreachable_pub)]

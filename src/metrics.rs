@@ -60,7 +60,7 @@ pub struct Counts {
     /// Decided slots at which other servers of the cluster reported another state. A server that
     /// stops for this reason counts one more (P4).
     pub digest_mismatches: u64,
-    /// Decided values that damage destroyed and that the server restored from another one (S2).
+    /// Decided values that damage destroyed and that the server restored from another one (W2).
     pub values_rewritten: u64,
     /// Snapshots from other servers with which this server continued.
     pub snapshots_installed: u64,
@@ -259,7 +259,7 @@ impl Counts {
 impl ServerMetrics {
     const MAX_DAMAGE_REPORTS: usize = 16;
 
-    /// Records damage that was found on the disk (S2).
+    /// Records damage that was found on the disk (W2).
     pub fn record_damage(&mut self, what: &str) {
         self.damage_found += 1;
         if self.damage.len() < Self::MAX_DAMAGE_REPORTS {

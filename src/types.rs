@@ -52,12 +52,12 @@ pub(crate) use named_enum;
 pub struct NodeId(pub u16);
 
 /// Identifies a formatted data directory. The number is random and changes with each formatting
-/// (S3).
+/// (W3).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
 pub struct Incarnation(pub u128);
 
 /// How a server's directory was formatted. This decides whether the server votes before the log
-/// permits it (S3).
+/// permits it (W3).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Origin {
     /// One command formatted the directories of all servers together. The server votes.
@@ -68,7 +68,7 @@ pub enum Origin {
     Replacement,
 }
 
-/// A replacement disk with which a server was readmitted to its cluster (S3).
+/// A replacement disk with which a server was readmitted to its cluster (W3).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Rejoined {
     pub incarnation: Incarnation,
@@ -277,7 +277,7 @@ pub enum Record {
     /// Lists which transactions of these decided slots committed. A long list continues in the next
     /// records, of which `more` follow.
     History { from: Slot, to: Slot, more: u16, bytes: Value },
-    /// Earlier votes for slots above this one no longer matter (S2).
+    /// Earlier votes for slots above this one no longer matter (W2).
     Vouch(Slot),
 }
 
@@ -286,11 +286,11 @@ pub enum Record {
 pub enum Vote {
     /// It accepted this value in this ballot.
     Cast(Ballot, Value),
-    /// The disk lost the value of the vote in this ballot, or even whether there was a vote (S2).
+    /// The disk lost the value of the vote in this ballot, or even whether there was a vote (W2).
     Lost(Option<Ballot>),
 }
 
-/// The votes that a server still knows after damage to its disk (S2).
+/// The votes that a server still knows after damage to its disk (W2).
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Loss {
     /// Every slot up to this one is decided, but some of the values may be lost.

@@ -96,7 +96,7 @@ impl Mutant {
             complaints.push("breaks no rule, or changes nothing".into());
         }
         // The model has no damage, no repetitions by clients and no forgetting.
-        let beyond = ["P3", "B3", "T7", "S1", "S2", "S3"];
+        let beyond = ["P3", "B3", "T7", "W1", "W2", "W3"];
         if self.model && self.rules.iter().all(|rule| beyond.contains(&rule.as_str())) {
             complaints.push("the model does not know these rules".into());
         }
@@ -160,7 +160,7 @@ fn every_planted_bug_fits_the_sources() {
 fn every_rule_has_a_planted_bug() {
     let patches = patches();
     let mut missing = rules();
-    assert!(missing.contains("P1") && missing.contains("S3"), "the rules were not found: {missing:?}");
+    assert!(missing.contains("P1") && missing.contains("W3"), "the rules were not found: {missing:?}");
     for (name, text) in &patches {
         let mutant = Mutant::parse(text).unwrap_or_else(|what| panic!("{name}: {what}"));
         mutant.rules.iter().for_each(|rule| _ = missing.remove(rule));

@@ -18,7 +18,7 @@ use serde_json::json;
 use shardpaxosbank::config::{Settings, Topology};
 use shardpaxosbank::internal::commands::cluster::{Cluster, DataDir, Fleet};
 use shardpaxosbank::internal::commands::report::Change;
-use shardpaxosbank::internal::connections::order::{Order, Report};
+use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
 use shardpaxosbank::internal::connections::status::{Role, Status};
 use shardpaxosbank::types::{AccountId, NodeId, ShardId, Transfer};
 
@@ -64,9 +64,9 @@ fn bank() -> Vec<u8> {
         own.into_iter().for_each(|(account, _)| _ = client.balance(account));
         let leader = leader(&mut bank, shard);
         let mut server = |name| {
-            bank.ask(name, Order::AwaitApplied(leader.decided)).expect("the server catches up");
+            bank.ask(name, AdminCommand::AwaitApplied(leader.decided)).expect("the server catches up");
             let accounts = own.iter().map(|(account, _)| *account).collect();
-            let Ok(Report::Balances(held)) = bank.ask(name, Order::Balances(accounts)) else {
+            let Ok(Report::Balances(held)) = bank.ask(name, AdminCommand::Balances(accounts)) else {
                 panic!("{name} tells no balance")
             };
             Server { name, balance: held.first().copied().flatten() }
@@ -129,7 +129,7 @@ fn start(topology: Topology) -> Cluster {
 /// The status of a cluster's leader.
 fn leader(bank: &mut Cluster, shard: ShardId) -> Status {
     let topology = bank.context().topology;
-    let leads = |server| match bank.ask(server, Order::Status) {
+    let leads = |server| match bank.ask(server, AdminCommand::Status) {
         Ok(Report::Status(status)) if status.role == Role::Leader => Some(*status),
         _ => None,
     };

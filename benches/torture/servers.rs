@@ -11,7 +11,7 @@ use shardpaxosbank::client::config_file::{self, ClusterConfig};
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::connections::Context;
 use shardpaxosbank::internal::connections::admin;
-use shardpaxosbank::internal::connections::order::{Order, Report};
+use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
 use shardpaxosbank::internal::connections::status::Role;
 use shardpaxosbank::internal::connections::status::Status;
 use shardpaxosbank::types::{NodeId, ShardId};
@@ -182,7 +182,7 @@ impl Servers {
     }
 
     pub fn status(&self, server: u16) -> Option<Status> {
-        match admin::ask(&self.config.context, NodeId(server), &Order::Status) {
+        match admin::ask(&self.config.context, NodeId(server), &AdminCommand::Status) {
             Ok(Report::Status(status)) => Some(*status),
             _ => None,
         }

@@ -16,22 +16,22 @@ use crate::types::{Reason, Transfer, TxnId};
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// A transfer under an id, or several that take effect together.
-pub(super) struct Order {
+pub(super) struct NamedOp {
     pub id: TxnId,
     op: Op,
 }
 
-impl Order {
-    pub(crate) fn transfer((id, transfer): (TxnId, Transfer)) -> Order {
-        Order { id, op: Op::Named { id, transfer } }
+impl NamedOp {
+    pub(crate) fn transfer((id, transfer): (TxnId, Transfer)) -> NamedOp {
+        NamedOp { id, op: Op::Named { id, transfer } }
     }
 
     /// # Errors
     ///
     /// [`Error::TransactionSize`].
-    pub(crate) fn transaction(id: TxnId, transfers: &[Transfer]) -> Result<Order, Error> {
+    pub(crate) fn transaction(id: TxnId, transfers: &[Transfer]) -> Result<NamedOp, Error> {
         check_size(transfers)?;
-        Ok(Order { id, op: Op::Bundle { id: Some(id), transfers: transfers.into() } })
+        Ok(NamedOp { id, op: Op::Transaction { id: Some(id), transfers: transfers.into() } })
     }
 }
 
@@ -107,7 +107,7 @@ impl Bank {
     }
 
     /// Executes orders under their ids; see [`Session::submit_all`](super::Session::submit_all).
-    pub(super) fn carry_out(&self, orders: &[Order], deadline: Instant) -> Vec<Result<Receipt, Error>> {
+    pub(super) fn carry_out(&self, orders: &[NamedOp], deadline: Instant) -> Vec<Result<Receipt, Error>> {
         if let Err(e) = self.check() {
             return vec![Err(e); orders.len()];
         }

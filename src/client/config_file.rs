@@ -71,7 +71,7 @@ struct ClientsTable {
 pub struct ClusterConfig {
     pub context: Context,
     pub settings: Settings,
-    /// Whether operators may give orders, such as fail and recover, over the wire.
+    /// Whether operators may send admin commands, such as fail and recover, over the wire.
     pub allow_admin: bool,
 }
 

@@ -100,7 +100,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::client::call::Order;
+use crate::client::call::NamedOp;
 use crate::client::relay::{Relay, Reply};
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::MAX_HISTORY;
@@ -275,7 +275,7 @@ impl Bank {
 
     /// Repeats many transfers; see [`Session::submit_all`].
     pub fn repeat_all(&self, orders: &[(TxnId, Transfer)]) -> Vec<Result<Receipt, Error>> {
-        let orders: Vec<Order> = orders.iter().copied().map(Order::transfer).collect();
+        let orders: Vec<NamedOp> = orders.iter().copied().map(NamedOp::transfer).collect();
         self.carry_out(&orders, self.deadline())
     }
 
@@ -285,7 +285,7 @@ impl Bank {
     ///
     /// Those of [`Session::submit_transaction`].
     pub fn repeat_transaction(&self, id: TxnId, transfers: &[Transfer]) -> Result<Receipt, Error> {
-        self.carry_out(&[Order::transaction(id, transfers)?], self.deadline()).remove(0)
+        self.carry_out(&[NamedOp::transaction(id, transfers)?], self.deadline()).remove(0)
     }
 
     fn deadline(&self) -> Instant {

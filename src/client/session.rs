@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::client::call::Order;
+use crate::client::call::NamedOp;
 use crate::client::{Bank, Error, Receipt};
 use crate::config::Limits;
 use crate::connections::clock::Clock;
@@ -95,7 +95,7 @@ impl Session {
     pub fn batch(&self, transfers: &[Transfer]) -> Result<Vec<Result<Receipt, Error>>, Error> {
         let deadline = self.bank.deadline();
         let ids = self.take_ids(transfers.len(), deadline)?;
-        let orders = ids.into_iter().zip(transfers.iter().copied()).map(Order::transfer);
+        let orders = ids.into_iter().zip(transfers.iter().copied()).map(NamedOp::transfer);
         Ok(self.carry_out(&orders.collect::<Vec<_>>(), deadline))
     }
 
@@ -115,7 +115,7 @@ impl Session {
     /// waits for them, so the outcomes are as if the transfers ran one after the other. The
     /// time-out applies to the whole call.
     pub fn submit_all(&self, orders: &[(TxnId, Transfer)]) -> Vec<Result<Receipt, Error>> {
-        let orders: Vec<Order> = orders.iter().copied().map(Order::transfer).collect();
+        let orders: Vec<NamedOp> = orders.iter().copied().map(NamedOp::transfer).collect();
         self.carry_out(&orders, self.bank.deadline())
     }
 
@@ -129,7 +129,7 @@ impl Session {
     pub fn transaction(&self, transfers: &[Transfer]) -> Result<Receipt, Error> {
         let deadline = self.bank.deadline();
         let id = self.take_ids(1, deadline)?[0];
-        self.carry_out(&[Order::transaction(id, transfers)?], deadline).remove(0)
+        self.carry_out(&[NamedOp::transaction(id, transfers)?], deadline).remove(0)
     }
 
     /// Executes several transfers together under an id that this session handed out. The id stands
@@ -140,10 +140,10 @@ impl Session {
     /// Those of [`Session::submit`]; [`Error::TransactionSize`]; and [`Error::Unsupported`] during
     /// an upgrade from a release without such transactions.
     pub fn submit_transaction(&self, id: TxnId, transfers: &[Transfer]) -> Result<Receipt, Error> {
-        self.carry_out(&[Order::transaction(id, transfers)?], self.bank.deadline()).remove(0)
+        self.carry_out(&[NamedOp::transaction(id, transfers)?], self.bank.deadline()).remove(0)
     }
 
-    fn carry_out(&self, orders: &[Order], deadline: Instant) -> Vec<Result<Receipt, Error>> {
+    fn carry_out(&self, orders: &[NamedOp], deadline: Instant) -> Vec<Result<Receipt, Error>> {
         let begun = self.clock.now();
         let results = self.bank.carry_out(orders, deadline);
         let failed = results.iter().find_map(|result| match result {

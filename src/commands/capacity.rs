@@ -80,7 +80,7 @@ fn needed_descriptors(topology: &Topology) -> u64 {
     OPEN_BESIDES + topology.roster().server_count() as u64 * (OPEN_AT_ONCE + 2 * peers)
 }
 
-/// The servers of other clusters that testify to one server (S4).
+/// The servers of other clusters that testify to one server (W4).
 fn remote_witnesses(topology: &Topology) -> u64 {
     u64::from((topology.clusters - 1).min(2 * WITNESS_REACH)) * u64::from(topology.servers_per_cluster)
 }

@@ -16,7 +16,7 @@ use crate::commands::report::layout::{Tone, key_text};
 use crate::commands::report::tables;
 use crate::connections::Context;
 use crate::connections::admin;
-use crate::connections::order::{Order, Report};
+use crate::connections::admin_command::{AdminCommand, Report};
 use crate::print;
 use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::{Op, Outcome};
@@ -182,7 +182,7 @@ fn describe(op: Op, reply: Reply) -> Result<String, CommandError> {
         )),
         Outcome::Unknown => {
             let advice = match op {
-                Op::Named { id, .. } | Op::Bundle { id: Some(id), .. } => {
+                Op::Named { id, .. } | Op::Transaction { id: Some(id), .. } => {
                     format!("send it again under the id {id}, or ask with txn {id}")
                 }
                 Op::Keyed { key, .. } => format!("send it again with the key {}", key_text(&key)),
@@ -206,7 +206,7 @@ fn local_balances(config: &ClusterConfig, path: &Path, account: AccountId) -> Re
     let mut lines = Vec::new();
     let (mut answered, mut absent) = (false, 0);
     for server in topology.roster().servers_of(shard) {
-        let report = admin::ask(&config.context, server, &Order::Balances(vec![account]));
+        let report = admin::ask(&config.context, server, &AdminCommand::Balances(vec![account]));
         answered |= report.is_ok();
         let line = match report {
             Ok(Report::Balances(balances)) if let [Some(balance), ..] = balances[..] => balance.to_string(),

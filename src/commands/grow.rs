@@ -12,7 +12,7 @@ use crate::config::Topology;
 use crate::config::rules::EXTENDED;
 use crate::connections::Context;
 use crate::connections::admin::{self, AskError};
-use crate::connections::order::{Order, Report};
+use crate::connections::admin_command::{AdminCommand, Report};
 use crate::server::health::are;
 use crate::types::{NodeId, ShardId};
 
@@ -146,7 +146,7 @@ fn add(context: &Context, shard: ShardId, accounts: u64) -> Result<(), CommandEr
 /// Asks a server for the number of accounts. If it leads and has fewer than `at_least`, it adds
 /// some.
 fn ask(context: &Context, server: NodeId, at_least: u64) -> Result<u64, AskError> {
-    match admin::ask(context, server, &Order::Accounts { at_least })? {
+    match admin::ask(context, server, &AdminCommand::Accounts { at_least })? {
         Report::Accounts(accounts) => Ok(accounts),
         Report::Failed(why) => Err(AskError::Refused(why)),
         _ => Err(AskError::Refused(format!("{server} answered another question"))),

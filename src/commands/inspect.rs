@@ -217,10 +217,10 @@ fn blocks(value: &[u8]) -> Vec<String> {
         Ok(Command::Prepare { range: r, participants: [a, b], .. }) => {
             format!("prepare {} for {a} {b}", range(r))
         }
-        Ok(Command::Bundle { id, bundle, .. }) => {
-            let shards: Vec<String> = bundle.participants().map(|shard| shard.to_string()).collect();
-            let transfers = count(bundle.transfers().len() as u64, "transfer");
-            let what = match bundle.key.map(|key| key.intent) {
+        Ok(Command::Transaction { id, transaction, .. }) => {
+            let shards: Vec<String> = transaction.participants().map(|shard| shard.to_string()).collect();
+            let transfers = count(transaction.transfers().len() as u64, "transfer");
+            let what = match transaction.key.map(|key| key.intent) {
                 Some(Intent::Hold(_)) => "hold for ".to_string() + &transfers,
                 Some(Intent::Post) => "post of ".to_string() + &transfers,
                 Some(Intent::Void) => "void".to_string(),
@@ -343,7 +343,7 @@ fn explain(place: &str, gaps: &[(Slot, Slot)], met_damage: bool, loss: Option<&L
     for (from, to) in gaps {
         let lacks = format!("the list lacks {}", slots(*from, *to));
         say(match (met_damage, from.0) {
-            (true, _) => format!("{lacks}, and the log is damaged (S2); {others} more"),
+            (true, _) => format!("{lacks}, and the log is damaged (W2); {others} more"),
             (false, 1) => format!(
                 "the list reaches back only to slot {}: the older log was removed, or the directory began with a \
                  snapshot because it replaces a lost one or was restored",
@@ -357,7 +357,7 @@ fn explain(place: &str, gaps: &[(Slot, Slot)], met_damage: bool, loss: Option<&L
             true => format!("what follows up to slot {} needs the other servers", loss.known),
             false => format!("later slots may have been decided, which {others}"),
         };
-        say(format!("the list ends with slot {last}, because the log is damaged (S2); {lacks}"));
+        say(format!("the list ends with slot {last}, because the log is damaged (W2); {lacks}"));
     }
     loss.is_none() && (gaps.is_empty() || !met_damage)
 }

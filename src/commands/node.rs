@@ -78,7 +78,7 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     }
     let log = open_log(&args.data_dir, server, topology, Some(id), blank).or_usage("--data-dir")?;
     protect(&args.data_dir, &config.context);
-    let (control, orders) = crossbeam::channel::unbounded();
+    let (control, commands) = crossbeam::channel::unbounded();
     let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
     let (stop, wake) = (control.clone(), waker.clone());
     let mut told = false;
@@ -92,7 +92,7 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let (status, clock) = (Arc::new(Mutex::new(Status::new(server))), Clock::start());
     let (admin, reach) = (config.allow_admin, limits::WITNESS_REACH);
     let event_loop =
-        EventLoop { poll, waker, listeners, control: orders, status: status.clone(), admin, reach };
+        EventLoop { poll, waker, listeners, control: commands, status: status.clone(), admin, reach };
     let connections = affordable(config.settings.connections, 1, &topology);
     let own_level = config.settings.highest_level;
     let highest_level = args.highest_level.map_or(own_level, |level| level.min(own_level));

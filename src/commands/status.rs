@@ -15,7 +15,7 @@ use crate::commands::signals;
 use crate::config::rules::EXTENDED;
 use crate::connections::Context;
 use crate::connections::admin::{self, AskError};
-use crate::connections::order::{Order, Report};
+use crate::connections::admin_command::{AdminCommand, Report};
 use crate::connections::status::{Role, Status};
 use crate::print;
 use crate::server::http;
@@ -93,7 +93,7 @@ pub(super) fn look(context: &Context) -> (BTreeMap<NodeId, Said>, Health) {
 
 /// Adds the number of accounts, which servers tell only if they are asked for it.
 fn with_accounts(context: &Context, status: Status) -> Status {
-    let question = Order::Accounts { at_least: 0 };
+    let question = AdminCommand::Accounts { at_least: 0 };
     let accounts = match (status.level >= EXTENDED).then(|| admin::ask(context, status.server, &question)) {
         Some(Ok(Report::Accounts(accounts))) => accounts,
         _ => context.topology.accounts,
@@ -104,7 +104,7 @@ fn with_accounts(context: &Context, status: Status) -> Status {
 /// Asks all servers at the same time, because it takes a while to find that one is down.
 pub(super) fn ask_all(context: &Context) -> BTreeMap<NodeId, Said> {
     std::thread::scope(|scope| {
-        let ask = |server| match admin::ask(context, server, &Order::Status) {
+        let ask = |server| match admin::ask(context, server, &AdminCommand::Status) {
             Ok(Report::Status(status)) => Ok(with_accounts(context, *status)),
             Ok(_) => Err(AskError::Refused(format!("{server} answered another question"))),
             Err(e) => Err(e),

@@ -64,7 +64,7 @@ pub(crate) const DIGEST_SLOTS: u64 = 64;
 pub(crate) const RESERVE_BYTES: u64 = 1024 * 1024;
 /// Upper bound of the bytes that a record takes in the log in addition to its value.
 pub(crate) const RECORD_BYTES: u64 = 64;
-/// A server is a witness for so many clusters on either side of its own (S4), which are all
+/// A server is a witness for so many clusters on either side of its own (W4), which are all
 /// clusters of a bank that has up to nine.
 pub(crate) const WITNESS_REACH: u16 = 4;
 /// Size of a segment file of the write-ahead log.

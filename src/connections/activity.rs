@@ -48,7 +48,8 @@ pub struct Tally {
     pub syncs: Durations,
 }
 
-/// A server's answer to [`Order::Activity`](crate::connections::order::Order::Activity).
+/// A server's answer to
+/// [`AdminCommand::Activity`](crate::connections::admin_command::AdminCommand::Activity).
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Activity {
     /// Oldest first. The last one shows the present, except in release 0.2.0.

@@ -1,4 +1,4 @@
-//! Sends orders to servers that run as processes, over blocking connections.
+//! Sends admin commands to servers that run as processes, over blocking connections.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -8,7 +8,7 @@ use crate::codec::{self, Capabilities, Opener, kind};
 use crate::config::limits;
 use crate::config::rules::HIGHEST_LEVEL;
 use crate::connections::Context;
-use crate::connections::order::{Order, Report};
+use crate::connections::admin_command::{AdminCommand, Report};
 use crate::net::{Address, FrameReader, Line, encode};
 use crate::types::NodeId;
 
@@ -19,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const STATUS_PATIENCE: Duration = Duration::from_secs(5);
 const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Why an order failed. An order to an unreachable server may still have been carried out.
+/// Why a command failed. A command to an unreachable server may still have been carried out.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum AskError {
     /// No server answers, or the connection broke. The server may be down.
@@ -42,17 +42,17 @@ fn turned_away(said: &[u8]) -> Option<String> {
     Some(String::from_utf8_lossy(line).into())
 }
 
-/// Gives one order to one server, and waits for its report.
-pub fn ask(context: &Context, server: NodeId, order: &Order) -> Result<Report, AskError> {
-    OrderConnection::open(context, server, patience(order))?.ask(order)
+/// Sends one command to one server, and waits for its report.
+pub fn ask(context: &Context, server: NodeId, command: &AdminCommand) -> Result<Report, AskError> {
+    AdminConnection::open(context, server, patience(command))?.ask(command)
 }
 
-fn patience(order: &Order) -> Duration {
-    if matches!(order, Order::Status) { STATUS_PATIENCE } else { PATIENCE }
+fn patience(command: &AdminCommand) -> Duration {
+    if matches!(command, AdminCommand::Status) { STATUS_PATIENCE } else { PATIENCE }
 }
 
-/// A connection that carries orders to one server, one after the other.
-pub(crate) struct OrderConnection {
+/// A connection that carries commands to one server, one after the other.
+pub(crate) struct AdminConnection {
     server: NodeId,
     address: Address,
     stream: Line,
@@ -61,18 +61,18 @@ pub(crate) struct OrderConnection {
     patience: Duration,
     /// When the caller began to wait for the next report. The first one includes the connection.
     begun: Instant,
-    /// The frames that open the connection. They leave together with the first order, because a
+    /// The frames that open the connection. They leave together with the first command, because a
     /// server that refuses them closes the connection at once.
     greeting: Vec<u8>,
 }
 
-impl OrderConnection {
+impl AdminConnection {
     /// Connects to a server whose reports may take this long each.
     pub(crate) fn open(
         context: &Context,
         server: NodeId,
         patience: Duration,
-    ) -> Result<OrderConnection, AskError> {
+    ) -> Result<AdminConnection, AskError> {
         let address = context
             .address(server, &Opener::Admin)
             .cloned()
@@ -86,13 +86,13 @@ impl OrderConnection {
         let capabilities = Capabilities::up_to_level(HIGHEST_LEVEL);
         encode(kind::CAPABILITIES, &mut greeting, |out| codec::encode(&capabilities, out));
         let reader = FrameReader::new();
-        Ok(OrderConnection { server, address, stream, reader, patience, begun, greeting })
+        Ok(AdminConnection { server, address, stream, reader, patience, begun, greeting })
     }
 
-    /// Gives an order, and waits for its report. After an error, the connection is of no use.
-    pub(crate) fn ask(&mut self, order: &Order) -> Result<Report, AskError> {
+    /// Sends a command, and waits for its report. After an error, the connection is of no use.
+    pub(crate) fn ask(&mut self, command: &AdminCommand) -> Result<Report, AskError> {
         let mut frames = std::mem::take(&mut self.greeting);
-        encode(kind::ADMIN, &mut frames, |out| codec::encode(order, out));
+        encode(kind::ADMIN, &mut frames, |out| codec::encode(command, out));
         self.stream.write_all(&frames).map_err(|e| self.broken(e))?;
         let report = self.report()?.unpacked();
         self.begun = Instant::now();
@@ -170,10 +170,10 @@ mod tests {
         let addresses = [(NodeId(1), address.into())].into();
         let (topology, timeouts) = (Topology::default(), Timeouts::default());
         let context = Context { cluster_id: 1, topology, timeouts, addresses };
-        assert_eq!(patience(&Order::Status), Duration::from_secs(5));
+        assert_eq!(patience(&AdminCommand::Status), Duration::from_secs(5));
         let within = Duration::from_secs(1);
         let asked =
-            OrderConnection::open(&context, NodeId(1), within).and_then(|mut c| c.ask(&Order::Status));
+            AdminConnection::open(&context, NodeId(1), within).and_then(|mut c| c.ask(&AdminCommand::Status));
         let error = asked.expect_err("nobody accepts");
         assert!(matches!(error, AskError::Unreachable(_)), "{error}");
         assert!(error.to_string().ends_with("no answer within 1 s"), "{error}");

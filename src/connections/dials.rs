@@ -143,7 +143,7 @@ impl Conns {
 
     /// Notes that a process of `server` has been heard. If it is a new one, and the connection to
     /// that server is stuck, it is closed and may be dialled again at once: TCP would retry only
-    /// after the server has stopped waiting for its witnesses (S4).
+    /// after the server has stopped waiting for its witnesses (W4).
     pub(crate) fn has_started(&mut self, now: Time, server: NodeId, process: u64, received: &mut Vec<Item>) {
         let dial = self.dials.entry(server).or_default();
         if dial.process.replace(process) == Some(process) {

@@ -41,9 +41,9 @@ named_enum! {
         CertificateExpires => "certificate-expires",
         /// This server continued from a snapshot of another one, so its log lacks transactions.
         ShortHistory => "short-history",
-        /// This server's directory is older than others remember it, or of another founding (S4).
+        /// This server's directory is older than others remember it, or of another founding (W4).
         DiskFromThePast => "disk-from-the-past",
-        /// This server's shard has lost what it had decided (S4).
+        /// This server's shard has lost what it had decided (W4).
         ShardFromThePast => "shard-from-the-past",
     }
 }

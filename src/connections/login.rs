@@ -98,7 +98,7 @@ impl Login {
         *self == Login::Open || *self == Login::Server(server)
     }
 
-    /// Whether the other end may give orders to servers, and write to their logs.
+    /// Whether the other end may send admin commands to servers, and write to their logs.
     pub(crate) fn is_operator(&self) -> bool {
         match self {
             Login::Open | Login::Server(_) => true,

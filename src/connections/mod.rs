@@ -6,6 +6,7 @@
 
 pub(crate) mod activity;
 pub mod admin;
+pub mod admin_command;
 pub mod call;
 pub(crate) mod client_loop;
 pub mod clock;
@@ -17,7 +18,6 @@ mod draining;
 pub(crate) mod failures;
 pub mod findings;
 pub(crate) mod login;
-pub mod order;
 pub(crate) mod reach;
 mod read;
 mod received;
@@ -111,7 +111,7 @@ struct Conn {
     audience: Audience,
     /// Whether the client has logged in, if it needs to.
     is_admitted: bool,
-    /// The server of another cluster that testifies on this connection (S4).
+    /// The server of another cluster that testifies on this connection (W4).
     witness: Option<NodeId>,
     /// Requests in RESP without a reply so far.
     unanswered: usize,

@@ -222,7 +222,7 @@ fn next_message(conn: &mut Conn) -> Result<Option<Received>, ReadError> {
         (Role::Peer(_), kind::PEER) => Received::Peer(codec::decode(payload)?),
         (Role::Client | Role::Caller, kind::REQUEST) => Received::Request(codec::decode(payload)?),
         (Role::Client | Role::Caller, kind::CALL) => Received::Call(codec::decode(payload)?),
-        (Role::Admin, kind::ADMIN) => Received::Order(codec::decode(payload)?),
+        (Role::Admin, kind::ADMIN) => Received::Admin(codec::decode(payload)?),
         (Role::Dialled(_), kind::RESPONSE) => Received::Response(codec::decode(payload)?),
         (Role::Dialled(_), kind::CALL_ANSWER) => Received::CallAnswer(codec::decode(payload)?),
         (Role::Dialled(_), kind::REJECT) => Received::Reject(codec::decode_rejection(payload)?),

@@ -1,9 +1,9 @@
 //! The messages that arrive on a connection, and the role of their sender.
 
 use crate::codec::{Capabilities, Hello};
+use crate::connections::admin_command::AdminCommand;
 use crate::connections::call::{Call, CallAnswer};
 use crate::connections::failures::Failures;
-use crate::connections::order::Order;
 use crate::protocol::paxos::Message;
 use crate::protocol::shard::witness::Testimony;
 use crate::protocol::txn::message::{Request, Response};
@@ -49,7 +49,7 @@ pub(crate) enum Received {
     Response(Response),
     Call(Call),
     CallAnswer(CallAnswer),
-    Order(Order),
+    Admin(AdminCommand),
     Reject(String),
     /// A request in RESP, or a protocol error, after which nothing more follows.
     Resp(Result<Args, ProtocolError>),

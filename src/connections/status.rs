@@ -23,12 +23,12 @@ pub struct Status {
     /// [`Replica::led_until`](crate::protocol::paxos::Replica::led_until). Zero if the cluster is
     /// not known to be led.
     pub led_until: Duration,
-    /// Servers that a new bank waits for before it begins (S3).
+    /// Servers that a new bank waits for before it begins (W3).
     pub awaited: Vec<NodeId>,
     /// An operator disconnected this server.
     pub failed: bool,
     /// Damage destroyed some of its votes, and the remaining votes do not all count until the
-    /// server is repaired (S2).
+    /// server is repaired (W2).
     pub repairing: bool,
     /// Other servers report a different state. Clients see nothing of this one until a majority
     /// confirms it (P4).
@@ -80,7 +80,7 @@ pub struct Status {
     #[serde(skip)]
     pub findings: Vec<Finding>,
     /// The status came over the wire without findings, so its server speaks only the oldest
-    /// version, and closes the connection at a newer order.
+    /// version, and closes the connection at a newer command.
     #[serde(skip)]
     pub is_of_older_release: bool,
 }
@@ -132,11 +132,11 @@ pub(crate) fn lost(slots: &[(Slot, Slot)], decided: bool) -> String {
     };
     match decided {
         true => format!(
-            "{named}: decided, and no server that answers has the values whole: the cluster stops here until one does (S2); \
+            "{named}: decided, and no server that answers has the values whole: the cluster stops here until one does (W2); \
              start all of its servers, from copies of their directories if need be"
         ),
         false => format!(
-            "{named}: too few servers know what was voted: the cluster stops here until more of them answer (S2)"
+            "{named}: too few servers know what was voted: the cluster stops here until more of them answer (W2)"
         ),
     }
 }

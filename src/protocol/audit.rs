@@ -66,7 +66,7 @@ impl Listing {
 /// The keys of the transactions that begin in a slot.
 fn keys_in(value: &Value) -> impl Iterator<Item = (TxnId, Vec<u8>)> + '_ {
     command::blocks(&value.0).filter_map(|block| match block {
-        Ok(Command::Bundle { id, bundle, .. }) => Some((id, bundle.key?.text.to_vec())),
+        Ok(Command::Transaction { id, transaction, .. }) => Some((id, transaction.key?.text.to_vec())),
         _ => None,
     })
 }

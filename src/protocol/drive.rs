@@ -197,7 +197,7 @@ fn read_pieces(
     let stepped = !pieces.is_empty();
     for read in pieces {
         let bytes = wal.read_piece(read.slot, read.n).unwrap_or_else(|e| {
-            // S2: other servers have the same snapshot, or the receiver can do without it.
+            // W2: other servers have the same snapshot, or the receiver can do without it.
             let (slot, why) = (read.slot, e.to_string());
             out.events.push(Event::SnapshotDamaged { slot, why });
             // Other errors may be temporary, such as a lack of file descriptors.
@@ -240,7 +240,7 @@ fn reserve_space(
     Ok(())
 }
 
-/// S2: if the disk cannot return an entry, the core asks other servers for it, and this server
+/// W2: if the disk cannot return an entry, the core asks other servers for it, and this server
 /// continues.
 fn read_log(wal: &impl StableLog, read: ReadLog, out: &mut Output) -> Input {
     let ReadLog { purpose, from, to, max_bytes } = read;
@@ -336,7 +336,7 @@ fn replay(
         let entries = wal.read(next, limits::CATCH_UP_BYTES).map_err(io_error)?;
         assert!(
             !entries.is_empty(),
-            "S2: recovery vouched for every slot up to {decided}, {next} is missing"
+            "W2: recovery vouched for every slot up to {decided}, {next} is missing"
         );
         for (slot, _, value) in entries {
             if slot <= decided {
@@ -414,7 +414,7 @@ pub fn restore(
 }
 
 /// Makes a restored server a witness for its own cluster, and for the `reach` nearest ones on
-/// either side (S4). Its driver calls [`remember`] after each turn.
+/// either side (W4). Its driver calls [`remember`] after each turn.
 pub(crate) fn watch<D: Disk>(shard: Shard, random: u64, wal: &Wal<D>, reach: u16) -> Shard {
     let ((incarnation, origin), (reincarnation, bytes)) = (wal.counts_as(), wal.memory());
     let disk = DiskMark { incarnation, is_founder: origin == Origin::Founder, synced: wal.synced_bytes() };

@@ -215,12 +215,12 @@ impl Lines<'_> {
     fn find_keys(&mut self, values: &[Value], accounts: &mut BTreeSet<AccountId>) {
         for block in values.iter().flat_map(|value| command::blocks(&value.0)).flatten() {
             match block {
-                Command::Bundle { id, bundle, .. } => {
-                    if bundle.key.is_some() {
-                        accounts.extend(bundle.transfers().flat_map(|t| [t.from, t.to]));
+                Command::Transaction { id, transaction, .. } => {
+                    if transaction.key.is_some() {
+                        accounts.extend(transaction.transfers().flat_map(|t| [t.from, t.to]));
                     }
                     if self.unnamed.remove(&id)
-                        && let Some(key) = bundle.key
+                        && let Some(key) = transaction.key
                     {
                         self.keys.insert(id, key.text.to_vec());
                     }

@@ -18,7 +18,7 @@ pub(crate) enum Step {
     Single,
     Answer(Reply),
     /// Carry out these transfers together.
-    Together {
+    Transaction {
         id: Option<TxnId>,
         key: Option<Arc<[u8]>>,
         transfers: Vec<Transfer>,
@@ -124,7 +124,7 @@ impl Queue {
         match is_spoilt {
             true => refuse("EXECABORT Transaction discarded because of previous errors; nothing was done"),
             false if transfers.is_empty() => Step::Answer(Reply::Array(Vec::new())),
-            false => Step::Together { id, key, transfers },
+            false => Step::Transaction { id, key, transfers },
         }
     }
 }

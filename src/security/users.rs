@@ -53,7 +53,7 @@ named_enum! {
         Read => "read",
         /// Move money.
         Transfer => "transfer",
-        /// Give orders to servers, and write to their logs as a coordinator.
+        /// Send admin commands to servers, and write to their logs as a coordinator.
         Operator => "operator",
     }
 }

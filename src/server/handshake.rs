@@ -25,8 +25,8 @@ pub(crate) enum Rejection {
     Impostor { claimed: NodeId, proved: Login },
     #[error("another {server} runs, with {} data directory", if *.is_copy { "a copy of this" } else { "another" })]
     Twin { server: NodeId, is_copy: bool },
-    #[error("orders over the wire are not allowed here (allow_admin in the configuration)")]
-    NoOrders,
+    #[error("admin commands over the wire are not allowed here (allow_admin in the configuration)")]
+    NoAdminCommands,
     #[error("it shows no certificate; every user of this bank needs one")]
     NoCertificate,
 }
@@ -34,7 +34,7 @@ pub(crate) enum Rejection {
 /// Checks each hello against the configuration, and against the peers that are connected already.
 pub(crate) struct Handshake {
     me: NodeId,
-    /// Whether operators may give orders over the wire.
+    /// Whether operators may send admin commands over the wire.
     admin: bool,
     heard: BTreeMap<NodeId, Heard>,
 }
@@ -95,7 +95,7 @@ impl Handshake {
                 self.heard.insert(server, Heard { disk, from: Some((process, token)), at: now });
                 Ok(Role::Peer(server))
             }
-            (Opener::Admin, _) if !self.admin => Err(Rejection::NoOrders),
+            (Opener::Admin, _) if !self.admin => Err(Rejection::NoAdminCommands),
             _ if *login == Login::Missing => Err(Rejection::NoCertificate),
             (Opener::Admin, _) => Ok(Role::Admin),
             (Opener::Client, _) if login.is_operator() => Ok(Role::Client),

@@ -38,7 +38,7 @@ pub(crate) struct TurnLog {
     /// The duration of each commit to the log.
     pub commits: Vec<Duration>,
     pub damage: Vec<String>,
-    /// The loss of data that stops the cluster (S2), if there is one.
+    /// The loss of data that stops the cluster (W2), if there is one.
     pub lost: Option<String>,
     pub wal_bytes: u64,
     pub won: Vec<Won>,

@@ -86,7 +86,7 @@ impl Audit {
         self.covered
     }
 
-    /// Describes the first damage that the reading has passed over (S2).
+    /// Describes the first damage that the reading has passed over (W2).
     pub(crate) fn damage(&self) -> Option<&str> {
         self.damage.as_deref()
     }
@@ -110,7 +110,7 @@ impl Audit {
         let image = match self.image(disk, &name) {
             Ok((image, None)) => image,
             Ok((image, Some(_))) if end.is_some() => image,
-            // S2: records that are known to have existed are lost, so the list has a gap.
+            // W2: records that are known to have existed are lost, so the list has a gap.
             Err(StorageError::Damaged { .. }) if end.is_some() => vec![0; self.segment_bytes as usize],
             Ok((_, Some(lost))) => {
                 return Err(damaged_file(&name, lost.from, format!("cannot read: {}", lost.why)));
@@ -175,7 +175,7 @@ impl Audit {
         Ok((image, unreadable))
     }
 
-    /// S2: continues at the next intact record. The lost records may have been later votes for the
+    /// W2: continues at the next intact record. The lost records may have been later votes for the
     /// slots whose history is still to come, so the values of these slots are unknown now.
     fn skip(&mut self, image: &[u8]) {
         self.open.clear();

@@ -2,7 +2,7 @@
 //! value.
 //!
 //! The writer and recovery update it through the same functions, so the recovered state equals the
-//! written one. Only recovery meets damaged records (S2). It then stores the position of the damage
+//! written one. Only recovery meets damaged records (W2). It then stores the position of the damage
 //! for the slot, with a flag. The log from there on stays until the server has a new vote for the
 //! slot.
 
@@ -37,7 +37,7 @@ pub(super) struct Contents {
     pub promised: Ballot,
     /// Every slot up to this one is decided. Never above `present`.
     pub decided: Slot,
-    /// Every slot up to this one is decided, but its value may be missing here (S2).
+    /// Every slot up to this one is decided, but its value may be missing here (W2).
     pub known: Slot,
     /// The log or a snapshot says which transactions committed up to this slot.
     pub noted: Slot,
@@ -102,7 +102,7 @@ impl Contents {
         }
     }
 
-    /// S2: handles the loss of the snapshot from which the server had continued at `jumped`.
+    /// W2: handles the loss of the snapshot from which the server had continued at `jumped`.
     /// Earlier values of the slots up to it may not be the decided ones.
     fn cross_jump(&mut self) {
         self.settle();
@@ -223,7 +223,7 @@ impl Contents {
         if fits { Ok(()) } else { Err(Impossible::Record { kind, slot, present: self.present }) }
     }
 
-    /// S2: adds a record of which only the header is intact. An error describes an impossible
+    /// W2: adds a record of which only the header is intact. An error describes an impossible
     /// record.
     pub(crate) fn note_bodiless(
         &mut self,
@@ -257,7 +257,7 @@ impl Contents {
         Ok(())
     }
 
-    /// S2: records the loss of at most `records` records at `at`. Each of them may have been a vote
+    /// W2: records the loss of at most `records` records at `at`. Each of them may have been a vote
     /// for any slot that was undecided at the time. A server votes in order, so it reached at most
     /// as many new slots as there were records. Returns an error if too many slots are in doubt.
     pub(crate) fn lose(&mut self, records: u64, at: Position) -> Result<(), Impossible> {
@@ -284,7 +284,7 @@ impl Contents {
         }
     }
 
-    /// S2: records that earlier votes for slots above this one do not matter. The values up to the
+    /// W2: records that earlier votes for slots above this one do not matter. The values up to the
     /// first doubtful one stay (P2).
     fn vouch(&mut self, slot: Slot) {
         self.settle();
@@ -342,7 +342,7 @@ impl Contents {
         Some(self.packed(slot)).filter(|packed| packed & (BODILESS | HIDDEN) == 0).and_then(Position::unpack)
     }
 
-    /// S2: returns the position of the latest vote for a slot if its header is intact and its value
+    /// W2: returns the position of the latest vote for a slot if its header is intact and its value
     /// is lost.
     pub(crate) fn bodiless(&self, slot: Slot) -> Option<Position> {
         Some(self.packed(slot))
@@ -350,12 +350,12 @@ impl Contents {
             .and_then(|p| Position::unpack(p & !BODILESS))
     }
 
-    /// S2: whether the server may have cast an unknown vote for a slot.
+    /// W2: whether the server may have cast an unknown vote for a slot.
     pub(crate) fn is_hidden(&self, slot: Slot) -> bool {
         self.packed(slot) & HIDDEN != 0
     }
 
-    /// S2: returns the runs of decided slots whose values are lost.
+    /// W2: returns the runs of decided slots whose values are lost.
     pub(crate) fn gaps(&self) -> Vec<(Slot, Slot)> {
         let mut gaps: Vec<(Slot, Slot)> = Vec::new();
         let missing = |slot: &Slot| self.position(*slot).is_none();

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! identity          one block: the owner of this directory; written last when it is formatted
-//! mark              the sync point: the last group known to be on disk, and where it ends (S1);
+//! mark              the sync point: the last group known to be on disk, and where it ends (W1);
 //!                   two slots, 4 KiB apart, see `sync_point.rs`
 //! wal-00000001.seg  a block, then records of 56 bytes of header and the payload, padded to 8, then
 //!                   zeros
@@ -223,7 +223,7 @@ impl Block {
         Ok(Block { identity, segment: h.segment.get(), segment_bytes: h.segment_bytes.get() })
     }
 
-    /// Decodes a block after repairing a single flipped bit (S2).
+    /// Decodes a block after repairing a single flipped bit (W2).
     pub(crate) fn decode_mended(bytes: &[u8]) -> Option<Block> {
         let mut bytes = bytes.to_vec();
         let (start, checked) = bytes.split_at_mut_checked(BLOCK_CHECKED)?;
@@ -294,7 +294,7 @@ pub(super) struct RecordHeader {
     pub group: U64,
     pub slot: U64,
     pub ballot_round: U64,
-    /// The promise in force after this record (S2).
+    /// The promise in force after this record (W2).
     pub promise_round: U64,
     pub promise_server: U16,
     /// Distance of the decided slot below this record's slot. It tells recovery what was decided.
@@ -354,7 +354,7 @@ impl RecordHeader {
         Ok((header, kind))
     }
 
-    /// Decodes a header after repairing a single flipped bit (S2).
+    /// Decodes a header after repairing a single flipped bit (W2).
     pub(crate) fn decode_mended(bytes: &[u8]) -> Option<(RecordHeader, Kind)> {
         let (mut header, _) = RecordHeader::read_from_prefix(bytes).ok()?;
         let stored = header.header_crc.get();

@@ -4,15 +4,15 @@
 //! the last group that is known to be on disk. It is stored in the file `mark`. Two rules decide
 //! what a restart may do with the log:
 //!
-//! * **S1 Torn tail.** Group g+1 is written only after the sync of group g has returned. Between
+//! * **W1 Torn tail.** Group g+1 is written only after the sync of group g has returned. Between
 //!   the two, and before any answer leaves, the sync point advances to g; it is synced later. The
 //!   only group that a restart may discard is one above the sync point with no record of a later
 //!   group behind it: a crash interrupted its write, and nobody was told of it. Its remains are
 //!   overwritten with zeros and synced before the server answers anything.
-//! * **S2 Damage.** Any other mismatch is damage: votes that others rely on may be lost. The server
+//! * **W2 Damage.** Any other mismatch is damage: votes that others rely on may be lost. The server
 //!   reports it, continues the chain of records behind it, and vouches only for what it can (see
 //!   `scan.rs` and `protocol/paxos/repair.rs`). A server that cannot prove its identity or its
-//!   promise does not start (S3). Nothing is dropped silently.
+//!   promise does not start (W3). Nothing is dropped silently.
 //!
 //! After a failed write or sync, the log refuses all further work. The kernel may have marked the
 //! page clean, so a later successful sync proves nothing. For the same reason, recovery rewrites
@@ -85,7 +85,7 @@ pub struct Identity {
     pub cluster_id: u128,
     pub topology: Topology,
     pub server: NodeId,
-    /// Random number of this formatting of the directory (S3).
+    /// Random number of this formatting of the directory (W3).
     pub incarnation: u128,
     pub origin: Origin,
 }
@@ -102,7 +102,7 @@ pub struct Expected {
 /// Content of the log after a restart.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Recovered {
-    /// Identifies the disk (S3).
+    /// Identifies the disk (W3).
     pub incarnation: Incarnation,
     pub origin: Origin,
     /// The highest level of rules of the release that formatted all directories together, or 0.
@@ -117,11 +117,11 @@ pub struct Recovered {
     pub snapshot: Option<SnapshotInfo>,
     /// The latest vote for each slot above `decided`, in order of slots. Empty if there was a loss.
     pub votes: Vec<(Slot, Ballot, Value)>,
-    /// The remaining votes if damage destroyed some of them (S2).
+    /// The remaining votes if damage destroyed some of them (W2).
     pub loss: Option<Loss>,
-    /// Describes a discarded torn tail (S1) for the server's log.
+    /// Describes a discarded torn tail (W1) for the server's log.
     pub torn: Option<String>,
-    /// Describes damage (S2) for the server's log.
+    /// Describes damage (W2) for the server's log.
     pub damaged: Vec<String>,
 }
 
@@ -157,7 +157,7 @@ pub enum StorageError {
          directory or the configuration that fits"
     )]
     WrongIdentity { file: String, field: &'static str, found: String, expected: String },
-    /// S2: the content is not what was written.
+    /// W2: the content is not what was written.
     #[error(
         "{}; keep this directory for inspection and do not start from it; bank node --rejoin starts the \
          server from an empty one",
@@ -178,9 +178,9 @@ impl StorageError {
     pub(crate) fn what(&self) -> String {
         match self {
             StorageError::Damaged { file, offset: Some(offset), what } => {
-                format!("{file} at offset {offset}: damaged (S2): {what}")
+                format!("{file} at offset {offset}: damaged (W2): {what}")
             }
-            StorageError::Damaged { file, offset: None, what } => format!("{file}: damaged (S2): {what}"),
+            StorageError::Damaged { file, offset: None, what } => format!("{file}: damaged (W2): {what}"),
             StorageError::Io { file, doing, source } => format!("{file}: cannot {doing}: {source}"),
             other => other.to_string(),
         }

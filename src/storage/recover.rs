@@ -1,4 +1,4 @@
-//! Opens a log after any crash or damage, by rules S1 and S2.
+//! Opens a log after any crash or damage, by rules W1 and W2.
 //!
 //! The log is one gapless chain of records, group after group, from the first segment on. Recovery
 //! follows the chain from the position that the newest snapshot names. An intact chain ends with
@@ -36,7 +36,7 @@ impl<D: Disk> Wal<D> {
     ///
     /// The directory is not formatted, has another format, belongs to another bank, topology or
     /// server, or cannot be read. Damage is an error only if the server's promise or identity
-    /// cannot be proved (S3). [`Recovered::damaged`] reports all other damage (S2).
+    /// cannot be proved (W3). [`Recovered::damaged`] reports all other damage (W2).
     pub fn open(disk: D, expected: Expected) -> Result<(Wal<D>, Recovered), StorageError> {
         let names = disk.list().map_err(io_error(".", "list the directory"))?;
         let (oldest, segments) = check_names(&names)?;
@@ -81,7 +81,7 @@ impl<D: Disk> Wal<D> {
         // just read.
         contents.raise_promise(newest.map_or(Ballot::ZERO, |snapshot| snapshot.promised));
 
-        // The sync point is written before any answer leaves, so that S1 holds for the groups of
+        // The sync point is written before any answer leaves, so that W1 holds for the groups of
         // the previous run, too.
         let sync_point = SyncPoint { group, end, promised: contents.promised, jump };
         if identities.iter().any(|fault| fault.file == IDENTITY) {
@@ -137,7 +137,7 @@ pub(super) const UNPROVED: &str = "one of two marks is lost: what the log must h
 /// Votes in order of slots, each with its ballot.
 type Cast = Vec<(Slot, Ballot, Value)>;
 
-/// Returns the votes for slots that are not known as decided, or what remains of them (S2).
+/// Returns the votes for slots that are not known as decided, or what remains of them (W2).
 fn votes<D: Disk>(wal: &Wal<D>) -> Result<(Cast, Option<Loss>), StorageError> {
     let (contents, io) = (&wal.contents, io_error("wal", "read the votes back"));
     let mut cast = Vec::new();
@@ -187,7 +187,7 @@ fn open_snapshots<D: Disk>(disk: &D, names: &[String], identity: &Identity) -> (
     (good, damaged)
 }
 
-/// Checks that the indispensable files exist (S3). Returns the first and last segment of the
+/// Checks that the indispensable files exist (W3). Returns the first and last segment of the
 /// gapless run that ends with the last one.
 pub(super) fn check_names(names: &[String]) -> Result<(u32, u32), StorageError> {
     let has = |name: &str| names.iter().any(|n| n == name);

@@ -87,7 +87,7 @@ impl<D: Disk> Wal<D> {
             Some(lowest) => {
                 let lies = |start: &&Start| start.at <= lowest;
                 let start = self.boundaries.values().rev().find(lies);
-                let start = *start.expect("S2: what is read stands behind a boundary");
+                let start = *start.expect("W2: what is read stands behind a boundary");
                 // A snapshot from another server may have arrived behind this place. The sync point
                 // says so, too, but may be lost.
                 Start { stood: start.stood.max(self.jump.slot), ..start }
@@ -166,7 +166,7 @@ impl<D: Disk> Wal<D> {
         let mut first = needed.saturating_sub(u32::try_from(audit).unwrap_or(u32::MAX)).max(self.retired);
         if let Some(most) = self.retention.audit_age {
             let old = |segment| match self.disk.age(&segment_name(segment)) {
-                // The segment was lost to damage long ago (S2).
+                // The segment was lost to damage long ago (W2).
                 Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(true),
                 age => age.map(|age| age > most),
             };
@@ -255,7 +255,7 @@ impl<D: Disk> Wal<D> {
         snapshot.read_piece(&self.disk, n).map(Some)
     }
 
-    /// S2: stops using a snapshot that cannot be read. Its file stays until the next snapshot is
+    /// W2: stops using a snapshot that cannot be read. Its file stays until the next snapshot is
     /// finished.
     pub fn distrust_snapshot(&mut self, slot: Slot) {
         self.snapshots.kept.retain(|snapshot| snapshot.info.slot != slot);

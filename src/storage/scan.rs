@@ -1,5 +1,5 @@
 //! Follows the chain of records when a log is opened, and separates intact records from torn tails
-//! (S1) and damage (S2).
+//! (W1) and damage (W2).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -128,7 +128,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         }
     }
 
-    /// Reads the whole log from `start` on. Returns a description of a discarded torn tail (S1).
+    /// Reads the whole log from `start` on. Returns a description of a discarded torn tail (W1).
     ///
     /// # Errors
     ///
@@ -143,8 +143,8 @@ impl<'a, D: Disk> Scan<'a, D> {
             let stop = self.follow(from)?;
             match self.behind(&stop)? {
                 Some(next) => from = next,
-                // S1: the lost slot of the sync point may have named one more group, and a promise
-                // in it (S3).
+                // W1: the lost slot of the sync point may have named one more group, and a promise
+                // in it (W3).
                 None if self.sync_point_lost && self.group <= self.sync_point.group => {
                     let offset = (self.sync_point.group + 1) % 2 * SLOT_BYTES;
                     return Err(damaged_file(SYNC_POINT, offset, UNPROVED));
@@ -353,7 +353,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         Ok(())
     }
 
-    /// Decides whether the chain stops because of damage (S2). If so, returns where the log
+    /// Decides whether the chain stops because of damage (W2). If so, returns where the log
     /// continues.
     fn behind(&mut self, stop: &Stop) -> Result<Option<Position>, StorageError> {
         let later = self.later_record(stop)?;
@@ -469,7 +469,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         (whole + to.offset).saturating_sub(from.offset)
     }
 
-    /// S1: discards the remains of a torn group behind the last complete one.
+    /// W1: discards the remains of a torn group behind the last complete one.
     ///
     /// The next group gets the same number. This is safe because every byte behind the end is zero
     /// on disk before this function returns, so no old record can complete or contradict the new
@@ -498,7 +498,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         Ok(torn.then(|| {
             format!(
                 "{file} at offset {}: {why}; cut group {}, which was being written and never confirmed, back to {} at \
-                 offset {} (S1)",
+                 offset {} (W1)",
                 stop.offset,
                 self.group + 1,
                 segment_name(end.segment),
@@ -507,7 +507,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         }))
     }
 
-    /// S2: creates a damaged segment again with its header, its full length and its intact content,
+    /// W2: creates a damaged segment again with its header, its full length and its intact content,
     /// so that it can be written to.
     fn make_anew(&mut self, segment: u32, upto: u64) -> Result<(), StorageError> {
         self.load(segment)?;

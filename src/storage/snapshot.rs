@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A snapshot is written piece by piece under a temporary name, and gets its final name once it is
-//! durable. An incomplete snapshot is therefore damage, never the result of a crash (S2). The disk
+//! durable. An incomplete snapshot is therefore damage, never the result of a crash (W2). The disk
 //! keeps two snapshots, and the log from the older one on. If the newer one is damaged, the older
 //! one and the log give the same state.
 
@@ -204,7 +204,7 @@ impl Snapshot {
         let field = |i: usize| u32::from_le_bytes([header[i], header[i + 1], header[i + 2], header[i + 3]]);
         if field(0) != crc32c::crc32c(piece) || field(4) as usize != len {
             let file = name(self.info.slot);
-            let text = format!("{file} at offset {at}: damaged (S2): bad checksum of piece {n}");
+            let text = format!("{file} at offset {at}: damaged (W2): bad checksum of piece {n}");
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         bytes.drain(..PIECE_HEADER as usize);

@@ -81,7 +81,7 @@ pub struct Survey {
     pub bytes: u64,
     /// Snapshots that are completely intact.
     pub snapshots: Vec<SnapshotInfo>,
-    /// A torn tail that the next start will discard (S1): a group that was being written and never
+    /// A torn tail that the next start will discard (W1): a group that was being written and never
     /// confirmed.
     pub torn: Option<Fault>,
     pub faults: Vec<Fault>,
@@ -339,7 +339,7 @@ impl Walk {
     fn finish(mut self) -> Survey {
         let sync_point = self.sync_point.map_or(0, |sync_point| sync_point.group);
         let in_tail = |at: &Position| *at >= self.end;
-        // S1: only the group behind the last complete one may be torn, and only if the sync point
+        // W1: only the group behind the last complete one may be torn, and only if the sync point
         // does not name it.
         let may_cut = self.highest <= self.whole + 1 && sync_point <= self.whole;
         let (tail, damage): (Vec<_>, Vec<_>) =

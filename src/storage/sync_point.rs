@@ -1,4 +1,4 @@
-//! The sync point: the last group known to be on disk, and where it ends (S1).
+//! The sync point: the last group known to be on disk, and where it ends (W1).
 //!
 //! Its file is called `mark`. It has two slots that are written in turn, so a failed write leaves
 //! the previous sync point. Both slots also exist in [`SPARE`](super::spare::SPARE). Both files are
@@ -36,7 +36,7 @@ pub(super) struct SyncPoint {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(super) struct Jump {
     pub slot: Slot,
-    /// The last group at the time when the snapshot was found to be lost (S2), or 0. The log behind
+    /// The last group at the time when the snapshot was found to be lost (W2), or 0. The log behind
     /// that group does not depend on the snapshot.
     pub missed: u64,
 }

@@ -1,5 +1,5 @@
 //! The writer: appends groups of records to zero-filled segments, with one write and one sync per
-//! group (S1).
+//! group (W1).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -111,7 +111,7 @@ pub(super) fn is_full(e: &io::Error) -> bool {
 }
 
 impl<D: Disk> Wal<D> {
-    /// Formats a directory as an empty log. This is an explicit act, once per directory (S3), and
+    /// Formats a directory as an empty log. This is an explicit act, once per directory (W3), and
     /// refused if any part of a log exists.
     ///
     /// The identity gets its final name last. Until then, [`IDENTITY_NEW`] shows that the other
@@ -339,9 +339,9 @@ impl<D: Disk> Wal<D> {
             at: self.end,
             stood: self.contents.stood,
         });
-        // S1: the sync point advances before any answer leaves, so even a lost page of the log is
+        // W1: the sync point advances before any answer leaves, so even a lost page of the log is
         // detected. It needs no sync, because an older sync point only proves less. But a promise
-        // must survive whatever happens to the log (S3). Promises change only in elections, so
+        // must survive whatever happens to the log (W3). Promises change only in elections, so
         // their sync is rare.
         let promises = self.contents.promised > self.synced_promise;
         let written =
@@ -439,7 +439,7 @@ pub(super) struct Tail<F> {
 fn read_value<F: DiskFile>(file: &F, at: Position, slot: Slot) -> io::Result<(Ballot, Value)> {
     let damaged = |what: &str| {
         let file = segment_name(at.segment);
-        let text = format!("{file} at offset {}: damaged (S2): {what} of slot {slot}", at.offset);
+        let text = format!("{file} at offset {}: damaged (W2): {what} of slot {slot}", at.offset);
         io::Error::new(io::ErrorKind::InvalidData, text)
     };
     let io = |e: io::Error| {

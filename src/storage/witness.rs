@@ -1,4 +1,4 @@
-//! The two files in which a server remembers how far other servers have got (S4).
+//! The two files in which a server remembers how far other servers have got (W4).
 //!
 //! They are written in turn, so an interrupted write leaves the previous content. A file that is
 //! missing, damaged or from another directory counts as never written: a missing mark proves

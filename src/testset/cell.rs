@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::text::plain;
-use super::{Command, Keyed, Mistake, coordinator, invalid, keyed, malformed, together};
+use super::{Command, Keyed, Mistake, coordinator, invalid, keyed, malformed, transaction};
 use crate::config::Topology;
 use crate::types::{AccountId, NodeId, Transfer};
 
@@ -21,7 +21,7 @@ const LEVELS: &[&str] = &["linearizable", "quorum", "ryw", "eventual"];
 pub(super) enum Said {
     Command(Command),
     /// `(100, 501, 8) (100, 1501, 3)`: transfers that take effect together.
-    Together(Vec<Transfer>),
+    Transaction(Vec<Transfer>),
     /// `(100, 501, 8) KEY rent`, or a reservation.
     Keyed(Vec<Transfer>, Keyed),
     /// `LF`: fail the leader.
@@ -43,7 +43,7 @@ pub(super) fn transaction(text: &str, topology: &Topology) -> Result<Said, Mista
         Some(Said::Command(Command::Transfer(one)) | Said::Grouped(Command::Transfer(one))) => {
             Ok(Said::CoordinatorFails(vec![one]))
         }
-        Some(Said::Together(transfers)) => Ok(Said::CoordinatorFails(transfers)),
+        Some(Said::Transaction(transfers)) => Ok(Said::CoordinatorFails(transfers)),
         _ => Err(coordinator::misplaced(cleaned)),
     }
 }
@@ -63,8 +63,8 @@ fn ordinary(text: &str, topology: &Topology) -> Result<Said, Mistake> {
     if text.eq_ignore_ascii_case("LF") {
         return Ok(Said::LeaderFails);
     }
-    if let Some(transfers) = together::parse(text) {
-        return transfers.map(Said::Together);
+    if let Some(transfers) = transaction::parse(text) {
+        return transfers.map(Said::Transaction);
     }
     let (name, inside) =
         text.strip_suffix(')').and_then(|text| text.split_once('(')).ok_or_else(malformed)?;

@@ -41,7 +41,7 @@ impl SetFile {
     pub(crate) fn rows_meeting_locks(&self, below: &[Row]) -> usize {
         let is_plain = |row: &&Row| {
             matches!(row.command, Command::Transfer(_))
-                && !self.together.contains_key(&row.line)
+                && !self.transactions.contains_key(&row.line)
                 && !self.keyed.contains_key(&row.line)
                 && !self.coordinator_failures.contains(&row.line)
         };

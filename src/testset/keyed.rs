@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::cell::{self, excerpt};
 use super::text::{is_visible, plain};
-use super::{Command, Mistake, invalid, together, written};
+use super::{Command, Mistake, invalid, transaction, written};
 use crate::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 
 /// What a row does under its key.
@@ -143,7 +143,7 @@ fn with_key(
         _ => return Err(malformed("a TTL without HOLD")),
     };
     let keyed = Keyed { key, action };
-    if let Some(several) = together::parse(transfers) {
+    if let Some(several) = transaction::parse(transfers) {
         let refused = || malformed("several transfers, where one can be pending,");
         return if action == Action::Pay { Ok((several?, keyed)) } else { Err(refused()) };
     }

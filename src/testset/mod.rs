@@ -34,7 +34,7 @@ pub(crate) mod schedule;
 mod semicolons;
 pub mod shape;
 mod text;
-pub(crate) mod together;
+pub(crate) mod transaction;
 mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +48,7 @@ pub use notes::Note;
 pub use parse::{ParseError, parse};
 pub(crate) use schedule::Scheduler;
 pub use text::read;
-pub use together::transfer;
+pub use transaction::transfer;
 pub(crate) use warnings::Warning;
 use warnings::{Kind, Warnings};
 
@@ -67,7 +67,7 @@ pub struct SetFile {
     /// Rows whose coordinator dies between the phases. Their commands are the transfers.
     pub coordinator_failures: BTreeSet<usize>,
     /// The transfers of the rows that have several. Their commands are the first ones.
-    pub together: BTreeMap<usize, Arc<[Transfer]>>,
+    pub transactions: BTreeMap<usize, Arc<[Transfer]>>,
     /// Rows with keys, among them all reservations. Their commands are transfers.
     pub keyed: BTreeMap<usize, Keyed>,
     /// What the parser repaired, skipped or assumed, for the author of the file.
@@ -147,7 +147,7 @@ pub(crate) fn written(transfers: &[Transfer]) -> String {
 impl SetFile {
     /// All accounts of a row as written.
     pub fn accounts(&self, row: &Row) -> Vec<AccountId> {
-        match self.together.get(&row.line) {
+        match self.transactions.get(&row.line) {
             Some(transfers) => accounts_of(transfers).collect(),
             None => row.command.accounts().collect(),
         }

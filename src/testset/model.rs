@@ -89,7 +89,7 @@ impl Model {
                 rows.push(self.run_command(&row.command));
                 continue;
             };
-            let transfers = file.together.get(&row.line).map_or(std::slice::from_ref(first), |all| all);
+            let transfers = file.transactions.get(&row.line).map_or(std::slice::from_ref(first), |all| all);
             match file.keyed.get(&row.line) {
                 Some(keyed) => rows.push(self.run_keyed(keyed, transfers)),
                 None if file.coordinator_failures.contains(&row.line) => {
@@ -216,7 +216,7 @@ fn kind(file: &SetFile, row: &Row) -> &'static str {
         (_, Some(Action::Hold { .. })) => "hold",
         (_, Some(Action::Post)) => "post",
         (_, Some(Action::Void)) => "void",
-        _ if file.together.contains_key(&row.line) => "transaction",
+        _ if file.transactions.contains_key(&row.line) => "transaction",
         (Command::Transfer(_), _) => "transfer",
         (Command::Balance(_), _) => "balance",
         (Command::Fail(_), _) => "fail",

@@ -209,7 +209,7 @@ impl Sets {
     fn command(&mut self, text: &str, row: &DataRow<'_>) -> Result<Command, Mistake> {
         Ok(match cell::transaction(text, &self.topology)? {
             Said::Command(command) => command,
-            Said::Together(transfers) => self.transfers(transfers),
+            Said::Transaction(transfers) => self.transfers(transfers),
             Said::Keyed(transfers, keyed) => {
                 self.file.keyed.insert(self.last_line, keyed);
                 self.transfers(transfers)
@@ -243,7 +243,7 @@ impl Sets {
     fn transfers(&mut self, transfers: Vec<Transfer>) -> Command {
         let first = transfers[0];
         if transfers.len() > 1 {
-            self.file.together.insert(self.last_line, transfers.into());
+            self.file.transactions.insert(self.last_line, transfers.into());
         }
         Command::Transfer(first)
     }

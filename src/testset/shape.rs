@@ -76,7 +76,7 @@ impl Named {
             for text in semicolons::split(row.field(1)) {
                 let commands = match cell::transaction(text, &any) {
                     Ok(Said::Command(command) | Said::Grouped(command)) => vec![command],
-                    Ok(Said::Together(all) | Said::Keyed(all, _) | Said::CoordinatorFails(all)) => {
+                    Ok(Said::Transaction(all) | Said::Keyed(all, _) | Said::CoordinatorFails(all)) => {
                         all.into_iter().map(Command::Transfer).collect()
                     }
                     Ok(Said::Negated(account)) => vec![Command::Balance(account)],

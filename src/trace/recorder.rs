@@ -220,7 +220,7 @@ pub(crate) fn coordinator_sends(
                 for block in command::blocks(&blocks.0).flatten() {
                     let executes = matches!(
                         block,
-                        Command::Transfers { .. } | Command::Prepare { .. } | Command::Bundle { .. }
+                        Command::Transfers { .. } | Command::Prepare { .. } | Command::Transaction { .. }
                     );
                     if let Some(range) = block.range().filter(|_| executes)
                         && let Some(tags) = coordinator.tags_of(range)

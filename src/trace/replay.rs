@@ -71,7 +71,7 @@ pub(crate) fn entries(value: &[u8]) -> Vec<Entry> {
 fn purpose(command: &Command<'_>, i: usize) -> Purpose {
     match command {
         Command::Prepare { .. } => Purpose::Prepare,
-        Command::Bundle { bundle, .. } if !bundle.is_local() => Purpose::Prepare,
+        Command::Transaction { transaction, .. } if !transaction.is_local() => Purpose::Prepare,
         Command::Outcome { commits, .. } if command::bit(commits, i) => Purpose::Commit,
         Command::Outcome { .. } => Purpose::Abort,
         Command::Fence { .. } => Purpose::Fence,
@@ -166,14 +166,14 @@ impl Ledger {
                 let mut transfers = transfers(&command, i);
                 let lock = self.bank.locks().get(&id);
                 let has_key = match &command {
-                    Command::Bundle { bundle, .. } => bundle.key.is_some(),
+                    Command::Transaction { transaction, .. } => transaction.key.is_some(),
                     _ => lock.is_some_and(|lock| lock.key().is_some()),
                 };
                 if transfers.is_empty() {
                     transfers = lock.map_or(Vec::new(), |lock| lock.transfers().to_vec());
                 }
                 let alone = match command {
-                    Command::Bundle { .. } => block.to_vec(),
+                    Command::Transaction { .. } => block.to_vec(),
                     _ => alone(&command, i, id),
                 };
                 let effect = self.apply_one(&alone, purpose, &transfers, has_key)?;
@@ -250,7 +250,7 @@ fn transfers(command: &Command<'_>, i: usize) -> Vec<Transfer> {
         Command::Transfers { records, .. } | Command::Prepare { records, .. } => {
             records.get(i).map(TransferRecord::get).into_iter().collect()
         }
-        Command::Bundle { bundle, .. } => bundle.transfers().collect(),
+        Command::Transaction { transaction, .. } => transaction.transfers().collect(),
         other => other.name(i).and_then(|name| name.transfer()).into_iter().collect(),
     }
 }

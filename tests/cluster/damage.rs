@@ -1,6 +1,6 @@
 //! Flips every byte of one server's files, and truncates them to every length. The cluster must
 //! repair the damage, or the server must refuse to start and name the place. It must never have
-//! another state than the others (S1, S2, S3).
+//! another state than the others (W1, W2, W3).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

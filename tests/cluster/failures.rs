@@ -1,6 +1,6 @@
 //! Fails the n-th write and the n-th sync of a server, or its power at that point, for every n of a
 //! whole life, including starts and snapshots. The server must stop at once, the others must
-//! continue, and it must return with everything that it promised (P1, S1).
+//! continue, and it must return with everything that it promised (P1, W1).
 
 use std::collections::BTreeSet;
 

@@ -56,16 +56,18 @@ pub fn kind(block: &Command<'_>) -> &'static str {
         Command::Prepare { .. } => by_id("prepare", "prepare with ids"),
         Command::Outcome { .. } => by_id("outcome", "outcome with ids"),
         Command::Fence { .. } => by_id("fence", "fence with ids"),
-        Command::Bundle { bundle, .. } => match (bundle.key.map(|key| key.intent), bundle.is_local()) {
-            (None, true) => by_id("transaction", "transaction with an id"),
-            (None, false) => by_id("transaction across shards", "transaction across shards with an id"),
-            (Some(Intent::Pay), true) => "key",
-            (Some(Intent::Pay), false) => "key across shards",
-            (Some(Intent::Hold(_)), _) => "reservation",
-            (Some(Intent::Post), true) => "post",
-            (Some(Intent::Post), false) => "post across shards",
-            (Some(Intent::Void), _) => "void",
-        },
+        Command::Transaction { transaction, .. } => {
+            match (transaction.key.map(|key| key.intent), transaction.is_local()) {
+                (None, true) => by_id("transaction", "transaction with an id"),
+                (None, false) => by_id("transaction across shards", "transaction across shards with an id"),
+                (Some(Intent::Pay), true) => "key",
+                (Some(Intent::Pay), false) => "key across shards",
+                (Some(Intent::Hold(_)), _) => "reservation",
+                (Some(Intent::Post), true) => "post",
+                (Some(Intent::Post), false) => "post across shards",
+                (Some(Intent::Void), _) => "void",
+            }
+        }
         Command::Close { .. } => "close",
         Command::Expire { expired: None, .. } => "expiry",
         Command::Expire { expired: Some(_), .. } => "expiry with a span",

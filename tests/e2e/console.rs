@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::json;
 use shardpaxosbank::client::{AccountId, Bank, admin, config_file};
-use shardpaxosbank::internal::connections::order::Order;
+use shardpaxosbank::internal::connections::admin_command::AdminCommand;
 use shardpaxosbank::types::{NodeId, Transfer};
 
 use crate::browser::Browser;
@@ -107,7 +107,7 @@ fn processes_count_each_transaction_once_and_show_an_outage() {
     assert!(!is_red(&mut browser, "#verdict"));
 
     for server in [5, 6] {
-        admin::ask(&config, NodeId(server), &Order::Fail).expect("it answers");
+        admin::ask(&config, NodeId(server), &AdminCommand::Fail).expect("it answers");
     }
     browser.until("document.querySelector('#verdict').textContent.startsWith('C2 has no majority')");
     assert!(is_red(&mut browser, "#verdict") && is_red(&mut browser, ".cluster:nth-child(2) > p"));
@@ -146,7 +146,7 @@ fn people_see_the_bank_and_find_accounts_and_transactions() {
     let marked = search(&mut browser, "<b>x</b>", "Not found: a transaction is SESSION:NUMBER");
     assert!(!marked.contains('<'), "{marked}");
 
-    admin::ask(&config, NodeId(3), &Order::Fail).expect("S3 answers");
+    admin::ask(&config, NodeId(3), &AdminCommand::Fail).expect("S3 answers");
     browser.until("document.querySelector('#verdict').textContent.includes('S3 is down')");
     let fetched = "performance.getEntriesByType('resource').map((entry) => entry.name)";
     let own = format!("{fetched}.every((name) => name.startsWith('http://{admin}/console.json?'))");

@@ -1,4 +1,4 @@
-//! The disk of a real process fails at its n-th sync or write (S1). The server must stop at once,
+//! The disk of a real process fails at its n-th sync or write (W1). The server must stop at once,
 //! answer nothing more, and give the reason. The other two must continue, and the server must
 //! return from its directory.
 //!

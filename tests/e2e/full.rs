@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use shardpaxosbank::config::{Timeouts, Topology};
 use shardpaxosbank::internal::commands::cluster::{EventLoop, prepare};
 use shardpaxosbank::internal::commands::coordinator::{Command, CoordinatorThread, News, Row};
+use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
 use shardpaxosbank::internal::connections::clock::Clock;
-use shardpaxosbank::internal::connections::order::{Order, Report};
 use shardpaxosbank::internal::connections::status::Role;
 use shardpaxosbank::internal::connections::status::Status;
 use shardpaxosbank::internal::connections::{Audience, Context};
@@ -176,12 +176,19 @@ impl Bank {
             let expected = Expected { cluster_id: Some(1), topology, server: id };
             let log = Wal::open(disk, expected).expect("open");
             let (poll, waker) = poll_and_waker().expect("a poll");
-            let (control, orders) = unbounded();
+            let (control, commands) = unbounded();
             let status = Arc::new(Mutex::new(Status::new(id)));
             let listeners = vec![(listener, Audience::Anybody)];
             let waking = waker.clone();
-            let event_loop =
-                EventLoop { poll, waker: waking, listeners, control: orders, status, admin: false, reach: 0 };
+            let event_loop = EventLoop {
+                poll,
+                waker: waking,
+                listeners,
+                control: commands,
+                status,
+                admin: false,
+                reach: 0,
+            };
             let setup =
                 prepare(id, context.clone(), timeouts.into(), clock, log, event_loop).expect("restore");
             let thread = Some(std::thread::spawn(move || node::run(setup)));
@@ -226,16 +233,18 @@ impl Bank {
         self.run((0..count).map(transfer).collect())
     }
 
-    fn ask(&self, server: NodeId, order: Order) -> Report {
+    fn ask(&self, server: NodeId, command: AdminCommand) -> Report {
         let (reply, report) = bounded(1);
         let server = &self.servers[&server];
-        server.control.send(Control::Order(order, reply)).expect("it runs");
+        server.control.send(Control::Admin(command, reply)).expect("it runs");
         server.waker.wake().expect("it can be woken");
         report.recv_timeout(LIMIT).expect("it answers")
     }
 
     fn status(&self, server: u16) -> Status {
-        let Report::Status(status) = self.ask(NodeId(server), Order::Status) else { panic!("no status") };
+        let Report::Status(status) = self.ask(NodeId(server), AdminCommand::Status) else {
+            panic!("no status")
+        };
         assert_eq!(status.stopped, None);
         *status
     }
@@ -311,11 +320,11 @@ fn one_full_disk_stops_nothing() {
     assert!(outcomes.iter().all(|outcome| *outcome == Outcome::Committed));
     assert!(!bank.leads(leader) && bank.status(leader).room.is_some());
     let decided = (1..=3).map(|id| bank.status(id).decided).max().expect("three");
-    let report = bank.ask(NodeId(leader), Order::AwaitApplied(decided));
+    let report = bank.ask(NodeId(leader), AdminCommand::AwaitApplied(decided));
     assert!(matches!(report, Report::Behind { .. }), "{report:?}");
     bank.fill(false, |_| true);
     let begun = Instant::now();
-    while !matches!(bank.ask(NodeId(leader), Order::AwaitApplied(decided)), Report::Done) {
+    while !matches!(bank.ask(NodeId(leader), AdminCommand::AwaitApplied(decided)), Report::Done) {
         assert!(begun.elapsed() < LIMIT, "it does not catch up");
     }
     assert_eq!(bank.status(leader).room, None);
@@ -330,7 +339,7 @@ fn no_answer_waits_for_space_that_is_not_needed_yet() {
     let mut followers = bank.servers.keys().copied().filter(|id| id.0 != leader);
     let (needed, other) = (followers.next().expect("two"), followers.next().expect("two"));
     drop(followers);
-    bank.ask(other, Order::Fail);
+    bank.ask(other, AdminCommand::Fail);
     let growths = bank.servers[&needed].growths.clone();
     let before = *growths.number.lock();
     while *growths.number.lock() == before {

@@ -15,8 +15,8 @@ use serde_json::Value;
 use shardpaxosbank::client::{admin, config_file};
 use shardpaxosbank::internal::codec::{self, Opener, kind};
 use shardpaxosbank::internal::connections::Context;
+use shardpaxosbank::internal::connections::admin_command::AdminCommand;
 use shardpaxosbank::internal::connections::findings::{Kind, Severity};
-use shardpaxosbank::internal::connections::order::Order;
 use shardpaxosbank::internal::net::encode;
 use shardpaxosbank::types::NodeId;
 
@@ -118,8 +118,8 @@ impl Watched {
         Recording::of(self)
     }
 
-    fn order(&self, server: usize, order: &Order) {
-        admin::ask(&context_of(&self.all.path), NodeId(server as u16), order).expect("it answers");
+    fn command(&self, server: usize, command: &AdminCommand) {
+        admin::ask(&context_of(&self.all.path), NodeId(server as u16), command).expect("it answers");
     }
 
     /// Repeats a request until its reply begins like this.
@@ -212,11 +212,11 @@ fn a_server_with_two_peers_swapped_is_not_ready_until_it_is_mended() {
     });
 
     // It hears what is decided, but cannot ask for what it has missed.
-    bank.order(3, &Order::Fail);
+    bank.command(3, &AdminCommand::Fail);
     let mut guest = Guest::of(&bank.all, 1);
     let mut pay = || ["TRANSFER 1 2 1", "TRANSFER 2 1 1"].map(|request| guest.ask(request));
     (0..550).for_each(|_| _ = pay());
-    bank.order(3, &Order::Recover);
+    bank.command(3, &AdminCommand::Recover);
     eventually("a lag", || (pay(), (bank.metric(3, "lag_slots") > 1000.0).then_some(())).1);
     let s3 = r#"server="S3""#;
     let recording = bank.record_when(3, r#"kind="refused""#, 0.0);
@@ -292,13 +292,13 @@ fn a_leader_that_is_left_disconnected_leads_nothing() {
     let bank = Watched::start(1, "");
     let leader = eventually("a disconnected leader", || {
         let leader = bank.all.leader(1..=3);
-        bank.order(leader, &Order::Fail);
+        bank.command(leader, &AdminCommand::Fail);
         let still_leads = bank.metric(leader, r#"role="leader""#) == 1.0;
-        still_leads.then_some(leader).or_else(|| (bank.order(leader, &Order::Recover), None).1)
+        still_leads.then_some(leader).or_else(|| (bank.command(leader, &AdminCommand::Recover), None).1)
     });
     Recording::of(&bank).fires("BankServerNotReady", &format!("server=\"S{leader}\""));
     let [follower, last] = [leader % 3 + 1, (leader + 1) % 3 + 1];
-    bank.order(follower, &Order::Fail);
+    bank.command(follower, &AdminCommand::Fail);
     bank.readyz_says(last, 503, "no-quorum");
     Recording::of(&bank).fires("BankWithoutLeader", r#"shard="D1""#);
 }
@@ -310,9 +310,9 @@ fn a_cluster_that_elects_often_is_reported() {
     for _ in 0..4 {
         let won = || (1..=3).map(|server| bank.metric(server, "elections_won")).sum::<f64>();
         let (leader, before) = (bank.all.leader(1..=3), won());
-        bank.order(leader, &Order::Fail);
+        bank.command(leader, &AdminCommand::Fail);
         eventually("an election", || (won() > before).then_some(()));
-        bank.order(leader, &Order::Recover);
+        bank.command(leader, &AdminCommand::Recover);
         bank.is_well();
         recording = recording.scrape(&bank);
     }
@@ -322,12 +322,12 @@ fn a_cluster_that_elects_often_is_reported() {
 #[test]
 fn bank_up_names_a_server_that_is_cut_off() {
     let local = Local::started();
-    admin::ask(&context_of(&local.config), NodeId(2), &Order::Fail).expect("S2 answers");
+    admin::ask(&context_of(&local.config), NodeId(2), &AdminCommand::Fail).expect("S2 answers");
     let said = local.run("up", &[]).with_code(1).err;
     assert!(said.contains("S2 is cut off (failed: "), "{said}");
     local.run("down", &[]).with_code(0);
 
-    // S3 runs with two peers swapped, in a bank that takes no orders.
+    // S3 runs with two peers swapped, in a bank that takes no admin commands.
     let text = fs::read_to_string(&local.config).expect("the configuration");
     fs::write(&local.config, text.replace("allow_admin = true", "allow_admin = false")).expect("room");
     let wrong = replace_ports(&local.config, &swapped(local.base_port + 1, local.base_port + 2));

@@ -1,4 +1,4 @@
-//! Directories that come back from older copies, from a restoration, or empty (S4).
+//! Directories that come back from older copies, from a restoration, or empty (W4).
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -85,17 +85,17 @@ impl Bank {
     fn launch(&mut self, id: NodeId, listener: mio::net::TcpListener) {
         let server = self.servers.get_mut(&id).expect("a server");
         let expected = Expected { cluster_id: Some(CLUSTER), topology: TOPOLOGY, server: id };
-        let opened = Wal::open(server.disk.clone(), expected).unwrap_or_else(|e| panic!("S1: {id}: {e}"));
+        let opened = Wal::open(server.disk.clone(), expected).unwrap_or_else(|e| panic!("W1: {id}: {e}"));
         let (mut wal, recovered) = opened;
-        assert!(recovered.damaged.is_empty(), "S1: {id}: {:?}", recovered.damaged);
+        assert!(recovered.damaged.is_empty(), "W1: {id}: {:?}", recovered.damaged);
         self.from_snapshot += u64::from(recovered.snapshot.is_some());
-        let (control, orders) = unbounded();
+        let (control, commands) = unbounded();
         let (poll, waker) = poll_and_waker().expect("an event loop");
         let (context, clock) = (self.context.clone(), self.clock);
         let config = ServerConfig { limits: limits(), ..ServerConfig::new(id, TOPOLOGY) };
         let random = u64::from(id.0);
         let shard = drive::restore(config, clock.now(), random, &mut wal, recovered);
-        let shard = shard.unwrap_or_else(|e| panic!("S1: {id}: {e}"));
+        let shard = shard.unwrap_or_else(|e| panic!("W1: {id}: {e}"));
         // Servers delete the log that no restart needs, so that they depend on their snapshots.
         let retention = Retention { audit_bytes: 0, audit_age: None };
         let wal = wal.with_retention(retention).expect("a disk that works");
@@ -110,7 +110,7 @@ impl Bank {
             waker: waker.clone(),
             listeners,
             settings: Settings::default(),
-            control: orders,
+            control: commands,
             status,
             admin: true,
         };
@@ -128,7 +128,7 @@ impl Bank {
             _ => Kept::Sectors(rng.next_u64()),
         });
         let (control, waker, thread) = server.running.take().expect("it runs");
-        // The thread ends at its next write. If it only reads, it needs an order.
+        // The thread ends at its next write. If it only reads, it needs a command.
         let _ = control.send(Control::Stop);
         let _ = waker.wake();
         let ended = thread.join().expect("a lost disk is no reason to panic");

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use shardpaxosbank::client::config_file::{self, ClusterConfig};
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::connections::admin;
-use shardpaxosbank::internal::connections::order::{Order, Report};
+use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
 use shardpaxosbank::internal::connections::status::Role;
 use shardpaxosbank::internal::connections::status::Status;
 use shardpaxosbank::types::NodeId;
@@ -175,7 +175,7 @@ impl Processes {
     }
 
     pub fn status(&self, server: usize) -> Option<Status> {
-        match admin::ask(&self.config.context, NodeId(server as u16), &Order::Status).ok()? {
+        match admin::ask(&self.config.context, NodeId(server as u16), &AdminCommand::Status).ok()? {
             Report::Status(status) => Some(*status),
             other => panic!("S{server} answers {other:?}"),
         }

@@ -12,7 +12,7 @@ use shardpaxosbank::internal::commands::exit::CommandError;
 use shardpaxosbank::internal::commands::report::{Change, Refusal, Role, RowOutcome, ServerState, SetReport};
 use shardpaxosbank::internal::commands::runner::{Options, Runner};
 use shardpaxosbank::internal::connections::Context;
-use shardpaxosbank::internal::connections::order::{Order, Report};
+use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
 use shardpaxosbank::internal::connections::status::Status;
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
 use shardpaxosbank::testset::model::{Model, Outcome};
@@ -59,7 +59,7 @@ impl Shared {
     }
 
     fn status(&self, server: NodeId) -> Status {
-        match self.cluster.lock().ask(server, Order::Status) {
+        match self.cluster.lock().ask(server, AdminCommand::Status) {
             Ok(Report::Status(status)) => *status,
             other => panic!("{server}: {other:?}"),
         }
@@ -118,21 +118,21 @@ impl Fleet for Shared {
         self.cluster.lock().state(server)
     }
 
-    fn ask(&mut self, server: NodeId, order: Order) -> Result<Report, CommandError> {
-        if matches!(order, Order::AwaitApplied(_)) {
+    fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<Report, CommandError> {
+        if matches!(command, AdminCommand::AwaitApplied(_)) {
             let saboteur = self.saboteur.lock().take();
             if let Some(thread) = saboteur {
                 thread.join().expect("the saboteur succeeds");
             }
         }
-        let report = self.cluster.lock().ask(server, order.clone());
+        let report = self.cluster.lock().ask(server, command.clone());
         report.map_err(|e| {
             let cluster = TOPOLOGY.roster().cluster_of(server);
             let others: Vec<String> = cluster
                 .map(|s| self.status(s))
                 .map(|s| format!("{}: {:?} {:?} {}/{}", s.server, s.role, s.ballot, s.applied.0, s.decided.0))
                 .collect();
-            CommandError::failure(format!("{e} {order:?}; {}", others.join(", ")))
+            CommandError::failure(format!("{e} {command:?}; {}", others.join(", ")))
         })
     }
 

@@ -5,7 +5,7 @@ use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::history::{Call, Operation, Reply};
 use shardpaxosbank::types::Reason;
 
-use crate::generate::together;
+use crate::generate::transaction;
 
 /// Whether some order of the operations respects real time and explains every reply. Open
 /// operations may be left out.
@@ -59,7 +59,7 @@ fn happen(call: &Call, balances: &mut [u64]) -> Reply {
             Some(balance) => Reply::Balance(*balance),
             None => Reply::Aborted(Reason::UnknownAccount),
         },
-        Call::Transfer(transfer) => together(&[*transfer], None, balances),
-        Call::Together(transfers) => together(transfers, None, balances),
+        Call::Transfer(transfer) => transaction(&[*transfer], None, balances),
+        Call::Transaction(transfers) => transaction(transfers, None, balances),
     }
 }

@@ -22,7 +22,7 @@ pub struct Shape {
     pub refused: u64,
     pub invalid: u64,
     /// Transfers that take effect together with a second one.
-    pub together: u64,
+    pub transaction: u64,
     /// The longest interval. Short ones cause many equal moments.
     pub longest: u64,
 }
@@ -39,7 +39,7 @@ impl Default for Shape {
             open: 0,
             refused: 5,
             invalid: 3,
-            together: 20,
+            transaction: 20,
             longest: 1000,
         }
     }
@@ -136,17 +136,17 @@ fn call(rng: &mut SplitMix64, shape: &Shape) -> Call {
             _ => transfer.from = AccountId(shape.accounts + 1),
         }
     }
-    if rng.below(100) < shape.together {
+    if rng.below(100) < shape.transaction {
         // The receiver passes some of the money on.
         let amount = 1 + rng.below(transfer.amount.max(1) as u64) as i64;
         let to = AccountId(1 + (transfer.to.0 + rng.below(shape.accounts - 1)) % shape.accounts);
-        return Call::Together([transfer, Transfer { from: transfer.to, to, amount }].into());
+        return Call::Transaction([transfer, Transfer { from: transfer.to, to, amount }].into());
     }
     Call::Transfer(transfer)
 }
 
 /// Carries out transfers that happen at one moment.
-pub fn together(transfers: &[Transfer], refusal: Option<Reason>, balances: &mut [u64]) -> Reply {
+pub fn transaction(transfers: &[Transfer], refusal: Option<Reason>, balances: &mut [u64]) -> Reply {
     let exists = |account: AccountId| (1..=balances.len() as u64).contains(&account.0);
     let wrong = |t: &Transfer| match t {
         t if t.amount < 1 => Some(Reason::InvalidAmount),
@@ -176,7 +176,7 @@ fn carry_out(call: &Call, refuse: bool, locked: bool, balances: &mut [u64]) -> R
     };
     let refusal = if locked { Reason::LockContention } else { Reason::NoQuorum };
     match call {
-        Call::Together(transfers) => together(transfers, refuse.then_some(refusal), balances),
+        Call::Transaction(transfers) => transaction(transfers, refuse.then_some(refusal), balances),
         Call::Read(account) => match place(*account) {
             None => Reply::Aborted(Reason::UnknownAccount),
             Some(_) if refuse => Reply::Aborted(refusal),

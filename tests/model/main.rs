@@ -25,7 +25,7 @@
 //!
 //! Every log begins with a decided slot that brings the newest rules and shared locks.
 //!
-//! [`holds`], [`once`] and [`same_session`] are models of their own, for rules that need two
+//! [`shared_locks`], [`once`] and [`same_session`] are models of their own, for rules that need two
 //! transactions. They use the same servers.
 //!
 //! # Not covered
@@ -37,7 +37,7 @@
 //! * Damage of the disk, torn writes, and the bytes of the log. `tests/wal` and the simulator cover
 //!   them.
 //! * Earlier levels of rules, exclusive locks, and changes of the rules. The simulator covers them.
-//! * Witnesses (S4), whose messages would multiply the states. The simulator covers them.
+//! * Witnesses (W4), whose messages would multiply the states. The simulator covers them.
 //! * Reading entries back from disk for a server that lags far behind, full windows, renewed
 //!   sessions, moving marks, and expiring sessions (T7).
 //! * Connections. A client's connection may break and return, and messages between servers are
@@ -54,12 +54,12 @@
 
 mod check;
 mod disk;
-mod holds;
 mod node;
 mod once;
 mod pair;
 mod rules;
 mod same_session;
+mod shared_locks;
 mod state;
 mod world;
 
@@ -264,12 +264,12 @@ fn a_coordinator_that_dies() {
     explore(bounds, states);
 }
 
-/// Three shards, and a bundle of transfers that concerns all of them.
+/// Three shards, and a transaction that concerns all of them.
 #[test]
-fn a_coordinator_that_dies_with_a_bundle() {
+fn a_coordinator_that_dies_with_a_transaction() {
     let (duplicates, states) = if is_full() { (1, 183_638) } else { (0, 57_879) };
     let budget = Budget { deaths: 1, pauses: 1, duplicates, ..Budget::default() };
-    let mut bounds = shards("A coordinator that dies with a bundle over three shards", budget);
+    let mut bounds = shards("A coordinator that dies with a transaction over three shards", budget);
     bounds.topology = Topology { clusters: 3, accounts: 3, ..bounds.topology };
     bounds.must.extend([
         Seen::FenceBeatsPrepare,

@@ -230,8 +230,8 @@ fn note_register(
     if before != after && !settles {
         state.breaks(Rule::T1, format!("the register was {before:?} and is {after:?}"));
     }
-    let prepares =
-        command::blocks(&value.0).any(|b| matches!(b, Ok(Command::Prepare { .. } | Command::Bundle { .. })));
+    let prepares = command::blocks(&value.0)
+        .any(|b| matches!(b, Ok(Command::Prepare { .. } | Command::Transaction { .. })));
     match (before, after) {
         (None, Some(Status::Yes)) if state.client.is_none() => world.saw(Seen::LatePrepare),
         (None, Some(Status::Aborted(r))) if r != Reason::NoQuorum => world.saw(Seen::No),

@@ -58,8 +58,8 @@ impl World {
         self.bounds.amounts.iter().map(|amount| self.with_client(*amount)).collect()
     }
 
-    /// What the client wants to be done together: a transfer between two shards, or a bundle that
-    /// takes money from all shards except the second, which gets it.
+    /// What the client wants to be done together: a transfer between two shards, or a transaction
+    /// that takes money from all shards except the second, which gets it.
     pub fn transfers(&self, amount: i64) -> Vec<Transfer> {
         let transfer = |from, to, amount| Transfer { from: AccountId(from), to: AccountId(to), amount };
         match self.bounds.topology.clusters {
@@ -99,7 +99,7 @@ impl World {
         state.client = Some(Shared::new(Client { coordinator, clock }));
         let op = match self.transfers(amount)[..] {
             [transfer] => Op::Transfer(transfer),
-            ref transfers => Op::Bundle { id: None, transfers: transfers.into() },
+            ref transfers => Op::Transaction { id: None, transfers: transfers.into() },
         };
         let inputs = topology.roster().servers().map(txn::Input::Connected);
         self.client_turn(&mut state, inputs.chain([txn::Input::Submit { tag: 1, op }]).collect());

@@ -39,7 +39,7 @@ fn row(n: usize, command: Command, outcome: RowOutcome, latency_us: u64) -> RowR
     RowReport {
         n,
         command,
-        together: None,
+        transaction: None,
         keyed: None,
         scope,
         outcome,
@@ -224,8 +224,8 @@ fn json_obeys_its_schema() {
     let schema: Value = serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
     let validator = jsonschema::validator_for(&schema).unwrap();
     let mut damaged = report();
-    damaged.performance.servers[0].metrics.record_damage("wal-00000001.seg at offset 4096: damaged (S2)");
-    let told = json!({"S1": ["wal-00000001.seg at offset 4096: damaged (S2)"]});
+    damaged.performance.servers[0].metrics.record_damage("wal-00000001.seg at offset 4096: damaged (W2)");
+    let told = json!({"S1": ["wal-00000001.seg at offset 4096: damaged (W2)"]});
     assert_eq!(to_json(&damaged)["performance"]["damage"], told);
     for report in [report(), empty_report(), long_report(100), damaged] {
         let errors: Vec<String> = validator.iter_errors(&to_json(&report)).map(|e| e.to_string()).collect();
@@ -468,7 +468,7 @@ fn wide_tables_fit_an_ordinary_terminal() {
         1,
     ));
     report.resolved[0].transfers = Arc::from([extreme]);
-    report.results[0].together = Some(vec![extreme; 40].into());
+    report.results[0].transaction = Some(vec![extreme; 40].into());
     let servers = (1..=21).map(|n| (NodeId(n), Some(u64::MAX >> n)));
     report.modified = BTreeMap::from([(AccountId(3), servers.collect())]);
     let in_one_cluster = |n| ServerRow { shard: ShardId(1), ..server(n, ServerState::Live) };

@@ -25,7 +25,7 @@ fn the_word_may_be_written_in_many_ways() {
         assert_eq!(file.coordinator_failures, [file.sets[0].rows[0].line].into(), "{row}");
     }
     let file = parse_text("1,(1, 2, 3); CF (1, 2, 3) (1, 2700, 1); LF,[S1]").expect("three rows");
-    assert_eq!((file.sets[0].rows.len(), file.together[&2].len()), (3, 2));
+    assert_eq!((file.sets[0].rows.len(), file.transactions[&2].len()), (3, 2));
     assert_eq!(file.coordinator_failures, [2].into());
 }
 

@@ -40,10 +40,10 @@ fn keys_are_read_however_they_are_written() {
         let file = parse_text(&format!("1,{cell},[S1]\n,(7),\n")).unwrap_or_else(|e| panic!("{cell}: {e}"));
         assert_eq!(file.keyed[&1], Keyed { key: key.into(), action }, "{cell}");
         assert_eq!(file.sets[0].rows[0].command, Command::Transfer(transfer), "{cell}");
-        assert_eq!((file.sets[0].rows.len(), file.keyed.len(), file.together.len()), (2, 1, 0), "{cell}");
+        assert_eq!((file.sets[0].rows.len(), file.keyed.len(), file.transactions.len()), (2, 1, 0), "{cell}");
     }
     let file = parse_text("1,\"(1, 2, 3) (1, 4, 3) KEY wages\",[S1]\n").expect("two with one key");
-    assert_eq!((&file.together[&1][..], &*file.keyed[&1].key), (&[t(1, 2, 3), t(1, 4, 3)][..], "wages"));
+    assert_eq!((&file.transactions[&1][..], &*file.keyed[&1].key), (&[t(1, 2, 3), t(1, 4, 3)][..], "wages"));
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn a_row_with_a_key_shows_as_it_was_written() {
     ] {
         let file = parse_text(&format!("1,\"{cell}\",[S1]\n")).expect(cell);
         let Command::Transfer(first) = file.sets[0].rows[0].command else { panic!("{cell}") };
-        let transfers = file.together.get(&1).map_or_else(|| vec![first], |all| all.to_vec());
+        let transfers = file.transactions.get(&1).map_or_else(|| vec![first], |all| all.to_vec());
         assert_eq!(file.keyed[&1].written(&transfers), cell.replace('\'', "\""));
     }
 }

@@ -5,7 +5,7 @@ mod keyed;
 mod other_labs;
 mod repairs;
 mod spellings;
-mod together;
+mod transactions;
 
 use std::collections::BTreeSet;
 

@@ -30,7 +30,7 @@ fn semicolons_separate_rows() {
             "{line}"
         );
         assert!(
-            file.together.is_empty() && only_warning(&file).starts_with("1: semicolons separate 4 rows"),
+            file.transactions.is_empty() && only_warning(&file).starts_with("1: semicolons separate 4 rows"),
             "{line}"
         );
     }
@@ -44,7 +44,7 @@ fn each_row_of_a_cell_keeps_what_is_its_own() {
                 ,\"(6, 7, 1)\"\n# two\n2,(7),\"[S1, S2]\",reshard\n";
     let file = parse_text(text).expect("a file");
     let keys: Vec<&str> = file.keyed.values().map(|keyed| &*keyed.key).collect();
-    assert_eq!((keys, file.together.len(), file.leader_failures.len()), (vec!["a;(b)", "c;d"], 1, 1));
+    assert_eq!((keys, file.transactions.len(), file.leader_failures.len()), (vec!["a;(b)", "c;d"], 1, 1));
     let outcomes = model::run(&Topology::default(), &file, false);
     assert_eq!(outcomes[1].rows, [model::Outcome::Balance(13)]);
     assert_eq!((file.comment(&file.sets[1]), Vec::from_iter(file.notes.keys().copied())), ("two", vec![4]));

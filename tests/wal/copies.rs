@@ -3,7 +3,7 @@
 
 use super::*;
 
-/// If both copies are damaged, nobody knows whose log it is or what it must contain (S3).
+/// If both copies are damaged, nobody knows whose log it is or what it must contain (W3).
 #[test]
 fn what_is_damaged_in_both_copies_is_refused() {
     let disk = MemDisk::new();

@@ -1,4 +1,4 @@
-//! Files that differ from what was written: truncated, zeroed, flipped, missing or moved (S1, S2).
+//! Files that differ from what was written: truncated, zeroed, flipped, missing or moved (W1, W2).
 
 use std::collections::BTreeMap;
 
@@ -56,7 +56,7 @@ fn a_missing_file_is_damage() {
     }
 }
 
-/// S1 from both sides: a damaged last group is removed as torn if no sync point vouches for it, and
+/// W1 from both sides: a damaged last group is removed as torn if no sync point vouches for it, and
 /// reported as missing if one does.
 #[test]
 fn a_tail_of_zeros_is_torn_above_the_mark_and_damage_below() {
@@ -430,8 +430,8 @@ fn an_unreadable_sector_is_named_or_refused() {
             assert!(!survey(&copy, |_| {}).expect("formatted").faults.is_empty(), "{name} at {at}");
             match Wal::open(copy.copy(), expected()) {
                 Ok((_, recovered)) => {
-                    let text = format!("{name} at offset {at}: damaged (S2): cannot read");
-                    let header = format!("{name} at offset 0: damaged (S2): cannot read");
+                    let text = format!("{name} at offset {at}: damaged (W2): cannot read");
+                    let header = format!("{name} at offset 0: damaged (W2): cannot read");
                     let found = |text: &str| recovered.damaged.iter().any(|found| found.starts_with(text));
                     assert!(
                         found(&text) || at < 4096 && found(&header),

@@ -1,4 +1,4 @@
-//! The statements that a damaged log may make after it was opened (S2).
+//! The statements that a damaged log may make after it was opened (W2).
 
 use std::collections::BTreeMap;
 

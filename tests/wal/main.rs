@@ -1,4 +1,4 @@
-//! The log under everything that may happen to it: crashes, failures and damage (rules S1, S2).
+//! The log under everything that may happen to it: crashes, failures and damage (rules W1, W2).
 
 mod copies;
 mod damage;

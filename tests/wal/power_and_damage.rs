@@ -49,7 +49,7 @@ fn wal_end(disk: &MemDisk) -> String {
     format!("wal-{last:08}.seg")
 }
 
-/// S1, S2: no torn write removes a segment or a part of it. The lost segment may have contained
+/// W1, W2: no torn write removes a segment or a part of it. The lost segment may have contained
 /// votes that others know. The promise is still known.
 #[test]
 fn votes_in_a_lost_segment_behind_an_older_sync_point_are_in_doubt() {

@@ -219,7 +219,7 @@ fn a_log_with_a_gap_starts_nothing() {
     assert!(text.starts_with("the write-ahead log") && text.contains("is for slot 101"), "{text}");
 }
 
-/// S2: a damaged snapshot is reported and the previous one used, wherever the damage is. Two
+/// W2: a damaged snapshot is reported and the previous one used, wherever the damage is. Two
 /// damaged snapshots are too many.
 #[test]
 fn damage_falls_back_to_the_older_snapshot() {

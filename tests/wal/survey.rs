@@ -251,12 +251,12 @@ fn an_audit_gives_back_what_was_noted_and_says_what_is_missing() {
         }
     };
     assert!(
-        text.starts_with(&format!("{last} at offset 4096: damaged (S2): 4096 bytes long instead")),
+        text.starts_with(&format!("{last} at offset 4096: damaged (W2): 4096 bytes long instead")),
         "{text}"
     );
 }
 
-/// S2: a server lists the values after damage, and nothing that the damage may have changed.
+/// W2: a server lists the values after damage, and nothing that the damage may have changed.
 #[test]
 fn an_audit_goes_on_behind_damage() {
     let disk = MemDisk::new();

@@ -204,7 +204,7 @@ fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Exit, Comma
     let text = fill(to, |to| {
         for (shard, bank) in topology.roster().shards().zip(&banks) {
             for server in topology.roster().servers_of(shard) {
-                // S3: if the server was readmitted with a new disk, only that disk's incarnation
+                // W3: if the server was readmitted with a new disk, only that disk's incarnation
                 // counts.
                 let known = bank.members().get(&server);
                 let incarnation = known.map_or_else(rand::random, |known| known.incarnation.0);
@@ -251,7 +251,7 @@ fn write_server(dir: &Path, identity: Identity, bank: &Bank) -> Result<(), Comma
     while wal.has_work() {
         wal.prepare_ahead().map_err(|e| in_directory(dir, e))?;
     }
-    // S4: the founding tells this directory from those of the copied bank.
+    // W4: the founding tells this directory from those of the copied bank.
     let founding = Memory::founded(cut.digest).encode();
     if wal.snapshot() != Some(cut) || !wal.store_memory(None, &founding).map_err(|e| in_directory(dir, e))? {
         return Err(in_directory(dir, "no space is left for the state; free some and begin again"));

@@ -25,8 +25,8 @@ use crate::commands::exit::{CommandError, ResultExt, cannot_be};
 use crate::commands::report::{Change, ServerState};
 use crate::config::rules::HIGHEST_LEVEL;
 use crate::config::{Limits, Settings, Topology, limits};
+use crate::connections::admin_command::{AdminCommand, Report};
 use crate::connections::clock::Clock;
-use crate::connections::order::{Order, Report};
 use crate::connections::status::Status;
 use crate::connections::{Audience, Context, Endpoints};
 use crate::net::{Address, listen};
@@ -58,11 +58,15 @@ pub type Changed = Result<Option<PathBuf>, CommandError>;
 pub trait Fleet {
     fn context(&self) -> &Context;
     fn state(&self, server: NodeId) -> ServerState;
-    /// Gives one order and waits for its report.
-    fn ask(&mut self, server: NodeId, order: Order) -> Result<Report, CommandError>;
+    /// Sends one command and waits for its report.
+    fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<Report, CommandError>;
     /// Like [`Fleet::ask`], but returns `None` if the server turns out to be down.
-    fn ask_unless_down(&mut self, server: NodeId, order: Order) -> Result<Option<Report>, CommandError> {
-        match self.ask(server, order) {
+    fn ask_unless_down(
+        &mut self,
+        server: NodeId,
+        command: AdminCommand,
+    ) -> Result<Option<Report>, CommandError> {
+        match self.ask(server, command) {
             Err(e) if self.state(server) == ServerState::Crashed => {
                 log::warn!("{e}; it counts as down");
                 Ok(None)
@@ -92,7 +96,7 @@ pub trait Fleet {
     }
 }
 
-/// The error for a report that is not the one which an order asked for.
+/// The error for a report that is not the one which a command asked for.
 pub(crate) fn unexpected(server: NodeId, report: Report) -> CommandError {
     match report {
         Report::Failed(why) => CommandError::failure(why),
@@ -273,7 +277,7 @@ impl Cluster {
     }
 
     fn spawn(&mut self, server: NodeId, listener: TcpListener, log: Log) -> Result<(), CommandError> {
-        let (control, orders) = unbounded();
+        let (control, commands) = unbounded();
         let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
         let status = self.servers[&server].status.clone();
         *status.lock() = Status::new(server);
@@ -282,7 +286,7 @@ impl Cluster {
         // users could move money as well.
         let (admin, reach) = (true, witness_reach(&self.context.topology));
         let event_loop =
-            EventLoop { poll, waker: waker.clone(), listeners, control: orders, status, admin, reach };
+            EventLoop { poll, waker: waker.clone(), listeners, control: commands, status, admin, reach };
         let setup = prepare(server, self.context.clone(), self.settings, self.clock, log, event_loop)?;
         // Usually the first server of each cluster leads. This assigns the first servers to
         // different cores.
@@ -312,9 +316,14 @@ impl Cluster {
         self.spawn(server, listener, log)
     }
 
-    /// Gives an order that brings a running server into `state`.
-    fn switch(&mut self, server: NodeId, order: Order, state: ServerState) -> Result<(), CommandError> {
-        self.ask(server, order)?;
+    /// Sends a command that brings a running server into `state`.
+    fn switch(
+        &mut self,
+        server: NodeId,
+        command: AdminCommand,
+        state: ServerState,
+    ) -> Result<(), CommandError> {
+        self.ask(server, command)?;
         self.server_mut(server).state = state;
         Ok(())
     }
@@ -344,7 +353,7 @@ pub struct EventLoop {
     pub control: Receiver<Control>,
     pub status: Arc<Mutex<Status>>,
     pub admin: bool,
-    /// The server is a witness for so many clusters on either side of its own (S4).
+    /// The server is a witness for so many clusters on either side of its own (W4).
     pub reach: u16,
 }
 
@@ -401,12 +410,12 @@ impl Fleet for Cluster {
         self.servers[&server].state
     }
 
-    fn ask(&mut self, server: NodeId, order: Order) -> Result<Report, CommandError> {
+    fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<Report, CommandError> {
         let running = self.servers[&server].running.as_ref();
         let running = running.ok_or_else(|| CommandError::failure(format!("{server} has crashed")))?;
         let (reply, report) = bounded(1);
-        // A loop that has ended drops the order, and so closes the channel for the report.
-        running.tell(Control::Order(order, reply));
+        // A loop that has ended drops the command, and so closes the channel for the report.
+        running.tell(Control::Admin(command, reply));
         match report.recv_timeout(PATIENCE) {
             Ok(report) => Ok(report),
             Err(RecvTimeoutError::Timeout) => Err(CommandError::failure(format!("{server} does not answer"))),
@@ -418,8 +427,8 @@ impl Fleet for Cluster {
         use ServerState::{Crashed, Failed, Live};
         match (change, self.state(server)) {
             (Change::Fail, Failed | Crashed) | (Change::Recover, Live) => {}
-            (Change::Fail, Live) => self.switch(server, Order::Fail, Failed)?,
-            (Change::Recover, Failed) => self.switch(server, Order::Recover, Live)?,
+            (Change::Fail, Live) => self.switch(server, AdminCommand::Fail, Failed)?,
+            (Change::Recover, Failed) => self.switch(server, AdminCommand::Recover, Live)?,
             (Change::Crash, _) => self.crash(server),
             (Change::Recover | Change::Restart, Crashed) => self.start_again(server, Blank::Refuse)?,
             (Change::Rejoin, Crashed) => {
@@ -436,7 +445,7 @@ impl Fleet for Cluster {
 
     fn pause_recovery(&mut self, is_paused: bool) {
         for running in self.servers.values().filter_map(|server| server.running.as_ref()) {
-            // If the server has stopped, the next order reports that.
+            // If the server has stopped, the next command reports that.
             running.tell(Control::PauseRecovery(is_paused));
         }
     }

@@ -1,4 +1,4 @@
-//! Controls servers that run as processes, by orders over the wire.
+//! Controls servers that run as processes, by admin commands over the wire.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::commands::exit::CommandError;
 use crate::commands::report::{Change, ServerState};
 use crate::connections::Context;
 use crate::connections::admin::{self, AskError};
-use crate::connections::order::{Order, Report};
+use crate::connections::admin_command::{AdminCommand, Report};
 use crate::types::{NodeId, Slot};
 
 /// Servers that run as processes.
@@ -27,7 +27,7 @@ impl Processes {
 
     /// Contacts all servers, so that each is known to be up or down, and recovers those that an
     /// earlier run left disconnected. Fails if a server refuses because of another bank, another
-    /// topology, or forbidden orders.
+    /// topology, or forbidden commands.
     pub(crate) fn connect(context: &Context) -> Result<Processes, CommandError> {
         let mut fleet = Processes::new(context);
         for server in context.roster().servers() {
@@ -40,7 +40,7 @@ impl Processes {
     pub(crate) fn attach(context: &Context) -> Result<Processes, CommandError> {
         let mut fleet = Processes::new(context);
         for server in context.roster().servers() {
-            let state = match fleet.ask_unless_down(server, Order::Status)? {
+            let state = match fleet.ask_unless_down(server, AdminCommand::Status)? {
                 Some(Report::Status(status)) if status.failed => ServerState::Failed,
                 Some(_) => fleet.check_rights(server).map(|()| ServerState::Live)?,
                 None => ServerState::Crashed,
@@ -50,13 +50,13 @@ impl Processes {
         Ok(fleet)
     }
 
-    /// Fails if the user of a secured bank may not give orders. Without this, the user would only
-    /// learn that transfers abort.
+    /// Fails if the user of a secured bank may not send admin commands. Without this, the user
+    /// would only learn that transfers abort.
     fn check_rights(&mut self, server: NodeId) -> Result<(), CommandError> {
         if self.context.security().is_none() {
             return Ok(());
         }
-        match self.ask(server, Order::AwaitApplied(Slot(0)))? {
+        match self.ask(server, AdminCommand::AwaitApplied(Slot(0)))? {
             Report::Failed(why) => Err(CommandError::usage(why)),
             _ => Ok(()),
         }
@@ -72,8 +72,8 @@ impl Fleet for Processes {
         self.states[&server]
     }
 
-    fn ask(&mut self, server: NodeId, order: Order) -> Result<Report, CommandError> {
-        admin::ask(&self.context, server, &order).map_err(|e| {
+    fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<Report, CommandError> {
+        admin::ask(&self.context, server, &command).map_err(|e| {
             let away = matches!(e, AskError::Unreachable(_));
             self.states.insert(server, if away { ServerState::Crashed } else { ServerState::Live });
             CommandError::failure(e)
@@ -91,14 +91,14 @@ impl Fleet for Processes {
     fn change(&mut self, server: NodeId, change: Change) -> Changed {
         let refuse =
             |advice| Err(CommandError::failure(format!("{server} is a process of its own; {advice}")));
-        let (order, state) = match change {
-            Change::Fail => (Order::Fail, ServerState::Failed),
-            Change::Recover => (Order::Recover, ServerState::Live),
+        let (command, state) = match change {
+            Change::Fail => (AdminCommand::Fail, ServerState::Failed),
+            Change::Recover => (AdminCommand::Recover, ServerState::Live),
             Change::Crash => return refuse("kill it where it runs"),
             Change::Restart => return refuse("start it where it runs"),
             Change::Rejoin => return refuse("start it where it runs, with bank node --rejoin"),
         };
-        match self.ask_unless_down(server, order)? {
+        match self.ask_unless_down(server, command)? {
             Some(Report::Failed(why)) => return Err(CommandError::failure(why)),
             Some(_) => _ = self.states.insert(server, state),
             None => {}

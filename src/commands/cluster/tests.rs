@@ -56,7 +56,9 @@ fn a_server_without_peers_tells_how_long_its_slots_take() {
     let relay = Relay::start(cluster.context()).expect("a thread");
     let reply = relay.ask(Op::Open, PATIENCE).expect("an answer");
     assert!(matches!(reply.outcome, Outcome::Opened(_)), "{:?}", reply.outcome);
-    let Ok(Report::Status(status)) = cluster.ask(NodeId(1), Order::Status) else { panic!("no status") };
+    let Ok(Report::Status(status)) = cluster.ask(NodeId(1), AdminCommand::Status) else {
+        panic!("no status")
+    };
     let metrics = status.metrics;
     assert!(metrics.led_durations.count() > 0);
     // Each slot was synced to disk in this time.

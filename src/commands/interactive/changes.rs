@@ -4,7 +4,7 @@ use crate::commands::exit::CommandError;
 use crate::commands::report::layout::{fold, stack};
 use crate::commands::report::{Change, ServerState, tables};
 use crate::commands::runner::Runner;
-use crate::connections::order::{Order, Report};
+use crate::connections::admin_command::{AdminCommand, Report};
 use crate::server::health::list;
 use crate::types::{NodeId, ShardId};
 
@@ -67,7 +67,7 @@ fn is_needless(runner: &mut Runner, change: Change, server: NodeId) -> Result<bo
     let state = runner.servers.state(server);
     // Another operator may have changed a server that runs as a process.
     let mut says = |failed: bool| {
-        let report = runner.servers.ask(server, Order::Status)?;
+        let report = runner.servers.ask(server, AdminCommand::Status)?;
         Ok(matches!(report, Some(Report::Status(status)) if status.failed == failed))
     };
     match (change, state) {

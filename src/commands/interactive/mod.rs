@@ -123,7 +123,7 @@ impl Session<'_> {
             PromptCommand::Next => self.run_next()?,
             PromptCommand::Skip => self.skip(),
             PromptCommand::Transfer(transfer) => self.transact(vec![transfer], None)?,
-            PromptCommand::Together(transfers) => self.transact(transfers, None)?,
+            PromptCommand::Transaction(transfers) => self.transact(transfers, None)?,
             PromptCommand::Keyed(transfers, keyed) => self.transact(transfers, Some(keyed))?,
             PromptCommand::Balance(accounts) => queries::balances(runner, &accounts)?,
             PromptCommand::History(accounts) => queries::histories(runner, &accounts)?,
@@ -235,7 +235,7 @@ impl Session<'_> {
         let (first, is_plain) = (transfers[0], transfers.len() == 1 && keyed.is_none());
         let (set, mut file) = (single(self.runner, first), SetFile::default());
         file.keyed.extend(keyed.map(|keyed| (set.line, keyed)));
-        file.together.extend((transfers.len() > 1).then(|| (set.line, transfers.into())));
+        file.transactions.extend((transfers.len() > 1).then(|| (set.line, transfers.into())));
         let report = self.runner.run_set_of(&file, &set)?;
         let why = match report.results[0].outcome {
             RowOutcome::Aborted(reason) if is_plain => self.explain(&first, reason, &report),

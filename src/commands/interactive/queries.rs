@@ -12,7 +12,7 @@ use crate::commands::report::tables::{self, Rows};
 use crate::commands::report::total::{Holding, ShardMoney, Total};
 use crate::commands::report::{Performance, Role, ServerRow, ServerState};
 use crate::commands::runner::{Runner, Servers};
-use crate::connections::order::{Order, Report};
+use crate::connections::admin_command::{AdminCommand, Report};
 use crate::connections::status::Status;
 use crate::protocol::bank::money::Money;
 use crate::testset::SetFile;
@@ -209,7 +209,7 @@ fn count_money(servers: &mut Servers, statuses: &[(NodeId, Option<Status>)], abo
 }
 
 fn money(servers: &mut Servers, server: NodeId, about: &[TxnId]) -> Result<Money, CommandError> {
-    match servers.ask(server, Order::Money { about: about.to_vec() })? {
+    match servers.ask(server, AdminCommand::Money { about: about.to_vec() })? {
         Some(Report::Money(money)) => Ok(money),
         Some(other) => Err(unexpected(server, other)),
         None => Err(CommandError::failure(format!("{server} has crashed"))),

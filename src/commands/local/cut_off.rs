@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::connections::Context;
 use crate::connections::admin::{self, AskError};
-use crate::connections::order::{Order, Report};
+use crate::connections::admin_command::{AdminCommand, Report};
 use crate::net::Address;
 use crate::server::http::readiness;
 use crate::types::NodeId;
@@ -41,9 +41,9 @@ pub(super) fn wait_for_all(context: &Context) -> Vec<String> {
     }
 }
 
-/// Why a server is not ready. `None` if it is, or if it neither takes orders nor has pages.
+/// Why a server is not ready. `None` if it is, or if it neither takes admin commands nor has pages.
 fn why_unready(context: &Context, server: NodeId) -> Option<String> {
-    match admin::ask(context, server, &Order::Status) {
+    match admin::ask(context, server, &AdminCommand::Status) {
         Ok(Report::Status(status)) => readiness(&status, status.uptime).err().map(|why| why.to_string()),
         Err(AskError::Unreachable(why)) => Some(why),
         _ => match read_readyz(context.addresses.get(&server)?.admin.as_ref()?) {

@@ -59,7 +59,7 @@ pub(crate) fn row(row: &RowReport) -> Value {
     use RowOutcome::{Aborted, Balance, Committed, Done, Refused, Unknown};
     let what = match (row.command, row.outcome) {
         (Command::Transfer(one), Committed | Unknown | Aborted(_) | Refused(_)) => {
-            transfers(row.together.as_deref().unwrap_or(&[one]), row.scope)
+            transfers(row.transaction.as_deref().unwrap_or(&[one]), row.scope)
         }
         (Command::Balance(account), Balance(_) | Aborted(_)) => {
             json!({"kind": "balance", "account": account.0})

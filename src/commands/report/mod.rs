@@ -64,7 +64,7 @@ pub struct RowReport {
     pub n: usize,
     pub command: Command,
     /// All transfers of a row that has several. `command` is the first of them.
-    pub together: Option<Arc<[Transfer]>>,
+    pub transaction: Option<Arc<[Transfer]>>,
     /// The key of the row, and what the row does with it.
     pub keyed: Option<Keyed>,
     /// Only for transfers between existing accounts.
@@ -213,7 +213,7 @@ pub enum Change {
     Crash,
     /// Start it from its directory alone.
     Restart,
-    /// Start it on an empty directory. It votes once the others have readmitted it (S3).
+    /// Start it on an empty directory. It votes once the others have readmitted it (W3).
     Rejoin,
 }
 
@@ -268,7 +268,7 @@ impl RowReport {
     /// The transfers of this row, if it moves money.
     pub fn transfers(&self) -> Option<Arc<[Transfer]>> {
         let Command::Transfer(transfer) = self.command else { return None };
-        Some(self.together.clone().unwrap_or_else(|| Arc::from([transfer])))
+        Some(self.transaction.clone().unwrap_or_else(|| Arc::from([transfer])))
     }
 }
 

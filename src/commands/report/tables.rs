@@ -248,7 +248,7 @@ pub(super) fn abridge<T>(items: &[T], rows: Rows) -> impl Iterator<Item = Shown<
 fn transaction(row: &RowReport) -> String {
     match row.command {
         Command::Transfer(one) => {
-            let transfers = row.together.as_deref().unwrap_or(std::slice::from_ref(&one));
+            let transfers = row.transaction.as_deref().unwrap_or(std::slice::from_ref(&one));
             row.keyed.as_ref().map_or_else(|| written(transfers), |keyed| keyed.written(transfers))
         }
         Command::Balance(account) => format!("({account})"),

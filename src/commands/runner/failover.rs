@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::Servers;
 use crate::commands::exit::CommandError;
 use crate::commands::report::{Failover, Role, ServerState};
-use crate::connections::order::{Order, Report};
+use crate::connections::admin_command::{AdminCommand, Report};
 use crate::connections::status::Status;
 use crate::types::{NodeId, ShardId};
 
@@ -55,7 +55,7 @@ impl Stopwatch {
 fn leader(shard: ShardId, servers: &mut Servers) -> Result<Option<Box<Status>>, CommandError> {
     for server in servers.topology().roster().servers_of(shard) {
         if servers.state(server) == ServerState::Live
-            && let Some(Report::Status(status)) = servers.ask(server, Order::Status)?
+            && let Some(Report::Status(status)) = servers.ask(server, AdminCommand::Status)?
             && status.role == Role::Leader
         {
             return Ok(Some(status));

@@ -27,7 +27,7 @@ use crate::commands::report::{
 };
 use crate::commands::tracing::Tracing;
 use crate::config::Topology;
-use crate::connections::order::{Order, Report};
+use crate::connections::admin_command::{AdminCommand, Report};
 use crate::protocol::txn::{Op, Outcome, Reach};
 use crate::testset::{Command, Keyed, Row, Set, SetFile, accounts_of, cluster_of, written};
 use crate::trace::Recorder;
@@ -266,9 +266,9 @@ impl Runner {
     }
 
     fn pending_row(&self, n: usize, &Row { line, command }: &Row, file: &SetFile) -> RowReport {
-        let (together, keyed) = (file.together.get(&line).cloned(), file.keyed.get(&line).cloned());
+        let (transaction, keyed) = (file.transactions.get(&line).cloned(), file.keyed.get(&line).cloned());
         let (scope, outcome, latency) = (None, RowOutcome::Unknown, None);
-        let mut row = RowReport { n, command, together, keyed, scope, outcome, latency };
+        let mut row = RowReport { n, command, transaction, keyed, scope, outcome, latency };
         row.scope = row.transfers().and_then(|transfers| self.scope_of(&transfers));
         row
     }
@@ -404,7 +404,7 @@ impl Runner {
             for server in self.topology().roster().servers_of(shard) {
                 if self.servers.fleet.state(server) == ServerState::Live
                     && let Some(Report::Behind { applied }) =
-                        self.servers.ask(server, Order::AwaitApplied(decided))?
+                        self.servers.ask(server, AdminCommand::AwaitApplied(decided))?
                 {
                     log::warn!(
                         "{server} has no space for its log: it stands at slot {applied} of {decided}, and what it \

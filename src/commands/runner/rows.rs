@@ -8,7 +8,7 @@ use crate::testset::{Action, Command, Keyed, accounts_of};
 
 /// A transfer or a read, as the coordinator thread takes it.
 pub(super) fn for_coordinator(row: &RowReport, tag: u64) -> Row {
-    let accounts = match &row.together {
+    let accounts = match &row.transaction {
         Some(transfers) => accounts_of(transfers).collect(),
         None => row.command.accounts().collect(),
     };
@@ -26,8 +26,8 @@ fn op_of(row: &RowReport) -> Op {
         };
         return Op::Keyed { key: key.as_bytes().into(), transfers, intent };
     }
-    match (&row.together, row.command) {
-        (Some(transfers), _) => Op::Bundle { id: None, transfers: transfers.clone() },
+    match (&row.transaction, row.command) {
+        (Some(transfers), _) => Op::Transaction { id: None, transfers: transfers.clone() },
         (None, Command::Balance(account)) => Op::Read(account),
         (None, Command::Transfer(transfer)) => Op::Transfer(transfer),
         (None, Command::Fail(_) | Command::Recover(_)) => unreachable!("the runner changes servers itself"),

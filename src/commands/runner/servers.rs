@@ -15,7 +15,7 @@ use crate::config::Topology;
 use crate::config::rules::EXTENDED;
 use crate::connections::Context;
 use crate::connections::activity::Sample;
-use crate::connections::order::{Order, Report};
+use crate::connections::admin_command::{AdminCommand, Report};
 use crate::connections::status::Status;
 use crate::protocol::audit::Listing;
 use crate::protocol::bank::Committed;
@@ -55,12 +55,12 @@ impl Servers {
         self.fleet.state(server)
     }
 
-    /// Gives an order to a server. Returns `None` if the server has crashed or turns out to be
+    /// Sends a command to a server. Returns `None` if the server has crashed or turns out to be
     /// down, which does not end the run.
-    pub fn ask(&mut self, server: NodeId, order: Order) -> Result<Option<Report>, CommandError> {
+    pub fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<Option<Report>, CommandError> {
         match self.state(server) {
             ServerState::Crashed => Ok(None),
-            _ => self.fleet.ask_unless_down(server, order),
+            _ => self.fleet.ask_unless_down(server, command),
         }
     }
 
@@ -121,7 +121,7 @@ impl Servers {
         for status in statuses.iter().filter_map(|(_, status)| status.as_ref()) {
             // Only threads of this process tell it with their status.
             let has_to_ask = status.accounts == 0 && status.level >= EXTENDED;
-            let question = Order::Accounts { at_least: 0 };
+            let question = AdminCommand::Accounts { at_least: 0 };
             let accounts = match has_to_ask.then(|| self.ask(status.server, question)) {
                 Some(Ok(Some(Report::Accounts(accounts)))) => accounts,
                 _ => status.accounts,
@@ -153,7 +153,8 @@ impl Servers {
     /// The status of each server that answers.
     pub fn statuses(&mut self) -> Vec<(NodeId, Option<Status>)> {
         let servers = self.topology.roster().servers();
-        let status = |server| match self.ask(server, Order::Status).inspect_err(|e| log::warn!("{e}")) {
+        let status = |server| match self.ask(server, AdminCommand::Status).inspect_err(|e| log::warn!("{e}"))
+        {
             Ok(Some(Report::Status(status))) => (server, Some(*status)),
             _ => (server, None),
         };
@@ -181,10 +182,11 @@ impl Servers {
     pub(crate) fn half_commits(&mut self) -> BTreeMap<NodeId, u64> {
         let statuses = self.statuses();
         let mut halves = |status: Status| {
-            let last = match self.fleet.ask(status.server, Order::Activity { after: Some(status.uptime) }) {
-                Ok(Report::Activity(activity)) => activity.samples.last().copied(),
-                _ => None,
-            };
+            let last =
+                match self.fleet.ask(status.server, AdminCommand::Activity { after: Some(status.uptime) }) {
+                    Ok(Report::Activity(activity)) => activity.samples.last().copied(),
+                    _ => None,
+                };
             last.unwrap_or_else(|| Sample::of(&status, None)).half_commits()
         };
         statuses.into_iter().map(|(server, status)| (server, status.map_or(0, &mut halves))).collect()
@@ -226,7 +228,7 @@ impl Servers {
         let mut table = Balances::new();
         for (shard, accounts) in by_shard {
             for server in self.topology.roster().servers_of(shard) {
-                let held = match self.ask(server, Order::Balances(accounts.clone()))? {
+                let held = match self.ask(server, AdminCommand::Balances(accounts.clone()))? {
                     None => vec![None; accounts.len()],
                     Some(Report::Balances(held)) if held.len() == accounts.len() => held,
                     Some(Report::Failed(why)) => {
@@ -245,9 +247,9 @@ impl Servers {
 
     /// The committed transactions of one server, in log order.
     pub fn log(&mut self, server: NodeId) -> Result<Log, CommandError> {
-        let knows_keys = matches!(self.fleet.ask(server, Order::Status)?, Report::Status(status) if status.level >= EXTENDED);
-        let order = if knows_keys { Order::KeyedLog } else { Order::Log };
-        let (Listing { committed, gaps, .. }, keys) = match self.fleet.ask(server, order)? {
+        let knows_keys = matches!(self.fleet.ask(server, AdminCommand::Status)?, Report::Status(status) if status.level >= EXTENDED);
+        let command = if knows_keys { AdminCommand::KeyedLog } else { AdminCommand::Log };
+        let (Listing { committed, gaps, .. }, keys) = match self.fleet.ask(server, command)? {
             Report::Log(listing) => (listing, BTreeMap::new()),
             Report::KeyedLog(listing, keys) => (listing, keys),
             other => return Err(unexpected(server, other)),

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use crate::commands::cluster::{Fleet, unexpected};
 use crate::commands::exit::CommandError;
 use crate::commands::report::{ServerState, layout::joined};
-use crate::connections::order::{Order, Report};
+use crate::connections::admin_command::{AdminCommand, Report};
 use crate::connections::status::Status;
 use crate::lab::bench::drive::Finished;
 use crate::types::{AccountId, NodeId, ShardId, Slot};
 
-/// Balances that are requested in one order.
+/// Balances that are requested in one command.
 const AT_ONCE: usize = 50_000;
 /// The time that servers get to reach the same state after the load has ended.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -35,7 +35,7 @@ fn of_server(fleet: &mut dyn Fleet, shard: ShardId, server: NodeId) -> Result<Ve
     let (accounts, mut all) = (fleet.context().topology.placement().first_accounts(shard), Vec::new());
     for first in accounts.clone().step_by(AT_ONCE) {
         let asked = (first..=*accounts.end()).take(AT_ONCE).map(AccountId);
-        let report = fleet.ask(server, Order::Balances(asked.collect()))?;
+        let report = fleet.ask(server, AdminCommand::Balances(asked.collect()))?;
         let Report::Balances(balances) = report else { return Err(unexpected(server, report)) };
         for (account, balance) in (first..).zip(balances) {
             let absent = || CommandError::failure(format!("{server} does not hold account {account}"));
@@ -46,7 +46,7 @@ fn of_server(fleet: &mut dyn Fleet, shard: ShardId, server: NodeId) -> Result<Ve
 }
 
 pub(crate) fn status(fleet: &mut dyn Fleet, server: NodeId) -> Result<Status, CommandError> {
-    match fleet.ask(server, Order::Status)? {
+    match fleet.ask(server, AdminCommand::Status)? {
         Report::Status(status) => Ok(*status),
         other => Err(unexpected(server, other)),
     }
@@ -74,7 +74,7 @@ pub(crate) fn agreement(fleet: &mut dyn Fleet, shard: ShardId) -> Result<Slot, C
         }
         // Waits until the servers that lag behind have caught up.
         for server in roster.servers_of(shard) {
-            if let Report::Behind { applied } = fleet.ask(server, Order::AwaitApplied(furthest))? {
+            if let Report::Behind { applied } = fleet.ask(server, AdminCommand::AwaitApplied(furthest))? {
                 let what = format!("{server} has no space for its log and has stopped at slot {applied}");
                 return Err(CommandError::failure(what));
             }

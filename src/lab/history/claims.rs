@@ -52,7 +52,7 @@ impl Claims {
         let known = |account: AccountId| (1..=topology.accounts).contains(&account.0);
         let transfers = match call {
             Call::Transfer(transfer) => std::slice::from_ref(transfer),
-            Call::Together(transfers) => transfers,
+            Call::Transaction(transfers) => transfers,
             Call::Read(account) if known(*account) => return self.add_read(index, operation, *account),
             Call::Read(_) => return check_refused(operation, Reason::UnknownAccount),
         };

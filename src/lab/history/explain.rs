@@ -125,7 +125,7 @@ fn describe(operations: &[Operation], index: usize) -> String {
     let Operation { client, call, invoked, replied } = &operations[index];
     let call = match call {
         Call::Transfer(t) => format!("transfer {} → {} of {}", t.from, t.to, t.amount),
-        Call::Together(transfers) => {
+        Call::Transaction(transfers) => {
             let all = transfers.iter().map(|t| format!("{} → {} of {}", t.from, t.to, t.amount));
             format!("transfers {}", some_of(all, NAMED))
         }

@@ -103,7 +103,7 @@ use crate::types::{AccountId, Reason, Transfer};
 pub enum Call {
     Transfer(Transfer),
     /// Several transfers that take effect at the same moment, or not at all.
-    Together(Arc<[Transfer]>),
+    Transaction(Arc<[Transfer]>),
     Read(AccountId),
 }
 

@@ -7,7 +7,7 @@
 //!   the same value.
 //!
 //! A server may have had several disks. For each slot, the disk counts that was admitted last
-//! before it (S3).
+//! before it (W3).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -130,7 +130,7 @@ impl Acceptances {
         let holds = self.disks.entry(disk).or_default();
         let mut fresh = Vec::new();
         let before = std::mem::take(&mut holds.votes);
-        // Votes that damage has destroyed are excepted (S2). The simulator tells them apart when
+        // Votes that damage has destroyed are excepted (W2). The simulator tells them apart when
         // the server starts.
         for (slot, (ballot, value)) in
             before.range(decided.next()..).filter(|(slot, _)| replica.vouches(**slot))

@@ -231,10 +231,10 @@ impl Run {
             self.world.submit(client, if in_full { Op::ReadFull(account) } else { Op::Read(account) });
             return;
         }
-        if self.chance(self.plan.swarm.bundled) {
-            let transfers = self.new_bundle(client);
+        if self.chance(self.plan.swarm.transactions) {
+            let transfers = self.new_transaction(client);
             if transfers.len() > 1 {
-                self.world.submit(client, Op::Bundle { id: None, transfers: transfers.into() });
+                self.world.submit(client, Op::Transaction { id: None, transfers: transfers.into() });
             }
             return;
         }
@@ -265,7 +265,7 @@ impl Run {
     }
 
     /// Several transfers that belong together. In some of them, an account passes on what it gets.
-    fn new_bundle(&mut self, client: u32) -> Vec<Transfer> {
+    fn new_transaction(&mut self, client: u32) -> Vec<Transfer> {
         let count = 2 + self.below(3);
         let mut transfers: Vec<Transfer> = Vec::new();
         for _ in 0..count {

@@ -37,7 +37,7 @@ pub struct Asked {
 pub(crate) fn name_of(op: &Op) -> Option<Fingerprint> {
     match op {
         Op::Transfer(transfer) | Op::Named { transfer, .. } => Some((*transfer).into()),
-        Op::Bundle { transfers, .. } | Op::Keyed { transfers, .. } => Some(Fingerprint::of(transfers)),
+        Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } => Some(Fingerprint::of(transfers)),
         Op::Read(_)
         | Op::ReadFull(_)
         | Op::Statement(..)
@@ -183,7 +183,7 @@ impl World {
             }
             _ => false,
         };
-        if let Op::Bundle { id: txn, transfers } = &op {
+        if let Op::Transaction { id: txn, transfers } = &op {
             self.checker.submitted(id, transfers, txn.is_some());
         }
         if let Op::Keyed { key, transfers, .. } = &op {
@@ -311,7 +311,7 @@ impl World {
         }
         self.note(|| match &op {
             Op::Transfer(t) => format!("K{id} {t} {}", outcome_text(&outcome)),
-            Op::Bundle { id: txn, transfers } => {
+            Op::Transaction { id: txn, transfers } => {
                 format!("K{id} {txn:?} {transfers:?} {}", outcome_text(&outcome))
             }
             Op::Keyed { key, transfers, intent } => {
@@ -330,7 +330,7 @@ impl World {
                 assert!(is_true, "B4: K{id} was told that nothing was done for {op:?}, which had committed");
                 self.checker.told_keyed(id, key, transfers, *intent, &outcome)
             }
-            (Op::Transfer(_) | Op::Named { .. } | Op::Bundle { .. }, outcome) => {
+            (Op::Transfer(_) | Op::Named { .. } | Op::Transaction { .. }, outcome) => {
                 let transfer = name_of(&op).expect("all of these move money");
                 match op.id() {
                     None => self.checker.told(id, transfer, &outcome),

@@ -1,5 +1,5 @@
 //! Damage to files: flipped bits, lost sectors, truncated and missing files, and writes that were
-//! lost or went to the wrong place (S2, S3).
+//! lost or went to the wrong place (W2, W3).
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ const LOG: &[Damage] = &[
     Damage::Misdirected,
 ];
 /// Damage that a server can distinguish from a torn write even after a power failure, when the mark
-/// file may be older than the log (S1).
+/// file may be older than the log (W1).
 const AFTER_POWER: &[Damage] = &[Damage::Cut, Damage::Gone];
 /// Damage to any other file of a stopped server.
 const ANY: &[Damage] = &[Damage::Bit, Damage::Noise, Damage::Sector, Damage::Cut, Damage::Gone];
@@ -69,7 +69,7 @@ fn pick<T: Copy>(rng: &mut SplitMix64, all: &[T]) -> T {
 impl World {
     /// Damages a file of one of these kinds. The server's process either dies first, or goes on and
     /// may notice the damage when it reads. After a power failure the mark file may be older than
-    /// the log, so S1 promises less.
+    /// the log, so W1 promises less.
     pub(crate) fn damage(&mut self, id: NodeId, kinds: &[&str]) {
         let goes_on = kinds.contains(&".seg") && self.rng.one_in(3) && self.servers[&id].is_up();
         if self.servers[&id].running.is_some() && !goes_on {

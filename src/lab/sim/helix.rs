@@ -1,4 +1,4 @@
-//! Damage to all servers of a cluster that leaves every record intact on some of them (S2). The
+//! Damage to all servers of a cluster that leaves every record intact on some of them (W2). The
 //! name alludes to the two strands of DNA, each of which holds a copy of the other.
 
 use crate::lab::sim::coverage::Seen;
@@ -39,7 +39,7 @@ impl World {
             while !self.start(*id) {
                 assert!(
                     !self.servers[id].lost,
-                    "S2: {id} does not start although every value is intact somewhere"
+                    "W2: {id} does not start although every value is intact somewhere"
                 );
             }
             lost += usize::from(self.servers[id].healing);

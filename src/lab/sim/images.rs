@@ -1,4 +1,4 @@
-//! Disks that come back from an older image, and the checks of the guard against them (S4).
+//! Disks that come back from an older image, and the checks of the guard against them (W4).
 //!
 //! The fault model ends where the guard's promise ends: some witness remembers more of the disk,
 //! and answers before the server gives up waiting. The server is restarted until that happens. If
@@ -111,7 +111,7 @@ impl World {
 
     /// Checks that a server has a reason to take its disk for one from the past.
     pub(super) fn check_exposure(&mut self, id: NodeId, witness: NodeId) {
-        assert!(self.servers[&id].rollback.is_some(), "S4: {witness} makes {id} give up a sound disk");
+        assert!(self.servers[&id].rollback.is_some(), "W4: {witness} makes {id} give up a sound disk");
         let topology = self.options.topology;
         let is_remote = !topology.roster().same_cluster(id, witness);
         self.coverage.see_if(is_remote, Seen::ExposedFromAfar);
@@ -122,17 +122,17 @@ impl World {
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         let Some(shard) = server.running.as_ref().map(|running| &running.shard) else { return };
         let Some(witness) = shard.witness() else { return };
-        assert!(!witness.is_foreign(), "S4: {id} takes its log for that of another founding");
+        assert!(!witness.is_foreign(), "W4: {id} takes its log for that of another founding");
         assert!(
             shard.condition() != Condition::LeadsBehind,
-            "S4: {id} takes its shard for one from the past"
+            "W4: {id} takes its shard for one from the past"
         );
         let Some(Rollback { seen, .. }) = server.rollback else { return };
         if witness.stored().reincarnation().is_some_and(|stored| stored != seen.incarnation) {
             (server.rollback, server.rejoining) = (None, true);
             self.coverage.see(Seen::RolledBack);
         } else {
-            assert!(witness.stands_aside(), "S4: {id} takes part with a disk that a witness knows to be old");
+            assert!(witness.stands_aside(), "W4: {id} takes part with a disk that a witness knows to be old");
         }
         // Its votes must not count twice, under two incarnations.
         self.checker.acceptances.forget(id, Slot::ZERO);

@@ -43,12 +43,12 @@ impl Run {
 
     /// A transfer with this id, or several.
     fn something_under(&mut self, id: TxnId) -> Op {
-        if !self.chance(self.plan.swarm.bundled) {
+        if !self.chance(self.plan.swarm.transactions) {
             return Op::Named { id, transfer: self.some_transfer() };
         }
         let count = 2 + self.below(3);
         let transfers = (0..count).map(|_| self.some_transfer()).collect();
-        Op::Bundle { id: Some(id), transfers }
+        Op::Transaction { id: Some(id), transfers }
     }
 
     /// An unused id, usually of a session that was opened lately, sometimes of a coordinator's

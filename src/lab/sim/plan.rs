@@ -68,7 +68,7 @@ pub struct Swarm {
     pub named: u64,
     /// Of these and of the other transfers, those that are submitted together with others; per
     /// thousand.
-    pub bundled: u64,
+    pub transactions: u64,
     /// Of the submitted operations, those with keys; per thousand.
     pub keyed: u64,
     /// A client submits an operation; per thousand attempts.
@@ -135,7 +135,7 @@ impl Plan {
             plan.options.provisional = topology.roster().servers().filter(|_| rng.one_in(2)).collect();
         }
         plan.options.releases = Releases::draw(rng, &topology.roster().servers().collect());
-        plan.swarm.bundled = if rng.one_in(2) { 30 + rng.below(250) } else { 0 };
+        plan.swarm.transactions = if rng.one_in(2) { 30 + rng.below(250) } else { 0 };
         plan.swarm.keyed = if rng.one_in(4) { 100 + rng.below(600) } else { 0 };
         plan.choose_key_limits(rng);
         plan.choose_later_accounts(rng);

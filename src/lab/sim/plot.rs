@@ -19,13 +19,13 @@ const MOMENT_US: u64 = 10_000;
 
 /// A plot that is under way, with its next step.
 pub(super) enum Plot {
-    /// S3: `unaware` receive nothing while `others` and the victim decide slots. At `until`, the
+    /// W3: `unaware` receive nothing while `others` and the victim decide slots. At `until`, the
     /// victim loses its disk and `others` are cut off. `unaware` and the new disk then form a
     /// majority in which nobody knows what was decided.
     NewDisk { victim: NodeId, unaware: Vec<NodeId>, others: Vec<NodeId>, until: Time },
     /// That majority is isolated from the others until `until`.
     Among { victim: NodeId, unaware: Vec<NodeId>, others: Vec<NodeId>, until: Time },
-    /// S3: the victim has sent a promise to a candidate, which has not received it yet, and has
+    /// W3: the victim has sent a promise to a candidate, which has not received it yet, and has
     /// lost its disk. The plot waits until the new disk is admitted.
     Admission(Cast, Time),
     /// `late` knows that the disk was admitted. It is cut off from the others until they have
@@ -34,12 +34,12 @@ pub(super) enum Plot {
     Decide(Cast, Time),
     /// The candidate and `late` are left to themselves until `until`.
     Campaign(Cast, Time),
-    /// S2: in a cluster of three, `unaware` receives nothing while the leader and the victim decide
+    /// W2: in a cluster of three, `unaware` receives nothing while the leader and the victim decide
     /// slots. At `until`, the victim loses its votes.
     Doubt { leader: NodeId, victim: NodeId, unaware: NodeId, until: Time },
     /// `victim` and `unaware`, neither of which knows what was decided, are isolated until `until`.
     Doubters { leader: NodeId, victim: NodeId, unaware: NodeId, until: Time },
-    /// S3: the victim's disk was believed lost. The new disk waits for the leader to propose its
+    /// W3: the victim's disk was believed lost. The new disk waits for the leader to propose its
     /// admission.
     Replaced { leader: NodeId, victim: NodeId, others: Vec<NodeId>, until: Time },
     /// The leader has proposed the admission. Until `until`, it receives acceptances only from the
@@ -177,7 +177,7 @@ impl Run {
         self.join(&[leader], &[victim]);
     }
 
-    /// S2: a leader votes for values that nobody else receives. When it has to overwrite these
+    /// W2: a leader votes for values that nobody else receives. When it has to overwrite these
     /// votes later, its disk loses the write.
     fn lose_overwrite(&mut self) {
         let leader = self.any_leader();
@@ -199,7 +199,7 @@ impl Run {
         }
         match (self.below(8), &others[..]) {
             (0, _) => self.lose_overwrite(),
-            // S1: this segment contains everything that the server told others, and the mark file
+            // W1: this segment contains everything that the server told others, and the mark file
             // may not reflect it.
             (1, _) => self.world.lose_segment(others[0]),
             (2..4, &[ally, victim, late, candidate]) => {
@@ -222,7 +222,7 @@ impl Run {
         }
     }
 
-    /// S3: cuts off a minority, and prepares the loss of a disk in the remaining majority.
+    /// W3: cuts off a minority, and prepares the loss of a disk in the remaining majority.
     fn isolate(&mut self, leader: NodeId, mut others: Vec<NodeId>) {
         let unaware = others.split_off(self.world.options.topology.roster().majority() - 1);
         let victim = others[0];
@@ -256,7 +256,7 @@ impl Run {
         if self.world.rng.one_in(2) { self.isolate(leader, others) } else { self.found_twice(leader, others) }
     }
 
-    /// S3: a server founds the bank, nobody hears of it, and its disk is believed lost. The bank is
+    /// W3: a server founds the bank, nobody hears of it, and its disk is believed lost. The bank is
     /// founded again with the new disk, without some of the servers. Then the old disk returns
     /// among these.
     fn found_twice(&mut self, victim: NodeId, mut others: Vec<NodeId>) {

@@ -33,7 +33,7 @@ impl World {
     /// Stops a server by a power failure or the death of its process. After a power failure,
     /// unsynced data is lost completely, in part, or not at all.
     pub fn crash(&mut self, id: NodeId) {
-        // A mark file that reverts to an older state would hide damage, for which rule S1 promises
+        // A mark file that reverts to an older state would hide damage, for which rule W1 promises
         // nothing. A damaged server therefore keeps its power.
         let power = self.rng.one_in(2) && self.servers[&id].disk_fault.is_none();
         self.stop(id, power, false);
@@ -49,7 +49,7 @@ impl World {
         }
     }
 
-    /// Gives the servers of a cluster the order to let the bank have this many accounts. Operators
+    /// Tells the servers of a cluster to let the bank have this many accounts. Operators
     /// do so once all shards follow rules that allow it.
     pub(crate) fn grow(&mut self, total: u64) {
         if !self.checker.allows_growth() {
@@ -206,7 +206,7 @@ impl World {
         });
         situations.into_iter().for_each(|situation| self.coverage.see(situation));
         match (started, server.disk_fault) {
-            (Ok(_), Some(DiskFault::Wiped)) => panic!("S3: {id} starts from a wiped disk"),
+            (Ok(_), Some(DiskFault::Wiped)) => panic!("W3: {id} starts from a wiped disk"),
             (Ok(running), _) => {
                 self.started(id, running, Start { damaged, named, misled });
                 true
@@ -228,7 +228,7 @@ impl World {
                 self.crash(id);
                 false
             }
-            (Err(e), disk_fault) => panic!("S1: {id} ({disk_fault:?}) finds its own log unusable: {e}"),
+            (Err(e), disk_fault) => panic!("W1: {id} ({disk_fault:?}) finds its own log unusable: {e}"),
         }
     }
 
@@ -295,7 +295,7 @@ impl World {
     }
 
     /// Whether a server has yet to accept the founding entry that the others have decided. Until
-    /// then it votes on nothing, so its cluster needs all other servers (S3).
+    /// then it votes on nothing, so its cluster needs all other servers (W3).
     pub(crate) fn lacks_founding(&self, id: NodeId) -> bool {
         let shard = self.options.topology.roster().shard_of(id);
         self.needs_founding(shard)
@@ -310,7 +310,7 @@ impl World {
     }
 
     /// Whether the bank of a shard begins with a founding entry, because the disks that were
-    /// formatted together are no majority (S3).
+    /// formatted together are no majority (W3).
     pub(crate) fn needs_founding(&self, shard: ShardId) -> bool {
         let topology = self.options.topology;
         let founders =
@@ -318,7 +318,7 @@ impl World {
         founders.count() < topology.roster().majority()
     }
 
-    /// Returns a lost server with a new disk, as a learner (S3).
+    /// Returns a lost server with a new disk, as a learner (W3).
     pub(crate) fn replace_disk(&mut self, id: NodeId) {
         let server = self.server(id);
         assert!(server.lost && server.running.is_none(), "only disks of servers that are lost are replaced");
@@ -511,7 +511,7 @@ impl World {
     }
 }
 
-/// The lowest slot above which a record resolves doubts (S2).
+/// The lowest slot above which a record resolves doubts (W2).
 fn vouched(disk: &SimDisk) -> Option<Slot> {
     let mut lowest: Option<Slot> = None;
     let seen = survey(disk, |seen| {

@@ -45,7 +45,7 @@ impl Told {
         }
     }
 
-    /// S2: excuses votes that were lost with damaged records, if a later record resolved doubts
+    /// W2: excuses votes that were lost with damaged records, if a later record resolved doubts
     /// about slots above this one. Hidden votes for these slots were void by then if their ballot
     /// was older than the promise.
     pub(crate) fn forgive(&mut self, promised: Ballot, above: Slot) {
@@ -73,7 +73,7 @@ impl Told {
             while slot <= *position {
                 let vote = match &loss {
                     None => replica.entry(slot).map(|(ballot, _)| *ballot),
-                    // S2: a server must know which votes it has lost.
+                    // W2: a server must know which votes it has lost.
                     Some(loss) => match loss.votes.get(&slot) {
                         Some(Vote::Cast(ballot, _) | Vote::Lost(Some(ballot))) => Some(*ballot),
                         Some(Vote::Lost(None)) => Some(replica.promised()),

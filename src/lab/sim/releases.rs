@@ -24,7 +24,7 @@ pub struct Releases {
     locks: Locks,
     /// The servers that have the other kind in theirs.
     differing: BTreeSet<NodeId>,
-    /// Whether servers of the newest release are witnesses (S4). Those of release 0.2.0 are not.
+    /// Whether servers of the newest release are witnesses (W4). Those of release 0.2.0 are not.
     witnesses: bool,
 }
 

@@ -63,14 +63,14 @@ impl Reservations {
         let transfer = transfers[0];
         let reserved = || self.all.get(&(transfer.from, key.clone()));
         Some(match intent {
-            Intent::Pay => Call::Together(transfers.clone()),
+            Intent::Pay => Call::Transaction(transfers.clone()),
             Intent::Hold(_) => Call::Transfer(Transfer { to: reserved()?.account, ..transfer }),
             Intent::Void => Call::Transfer(reserved()?.back()),
             Intent::Post => {
                 let Reserved { account, transfer: held, .. } = *reserved()?;
                 let spent = Transfer { from: account, ..transfer };
                 let rest = Transfer { from: account, to: held.from, amount: held.amount - transfer.amount };
-                if rest.amount > 0 { Call::Together([spent, rest].into()) } else { Call::Transfer(spent) }
+                if rest.amount > 0 { Call::Transaction([spent, rest].into()) } else { Call::Transfer(spent) }
             }
         })
     }

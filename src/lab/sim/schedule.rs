@@ -65,15 +65,15 @@ impl Schedule {
         Some((at, *event))
     }
 
-    /// Removes the packets under way for which `goes` returns true, and returns them in the order
-    /// of their arrival.
+    /// Removes the packets under way for which `is_taken` returns true, and returns them in the
+    /// order of their arrival.
     pub(crate) fn remove_packets(
         &mut self,
-        mut goes: impl FnMut(Place, Place, &Packet) -> bool,
+        mut is_taken: impl FnMut(Place, Place, &Packet) -> bool,
     ) -> Vec<(Place, Place, Packet)> {
         let mut removed = Vec::new();
         self.events.retain(|_, event| match &**event {
-            Event::Arrive { from, to, packet } if goes(*from, *to, packet) => {
+            Event::Arrive { from, to, packet } if is_taken(*from, *to, packet) => {
                 removed.push((*from, *to, packet.clone()));
                 false
             }

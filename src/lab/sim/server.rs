@@ -137,7 +137,7 @@ pub struct Server {
     pub disk_fault: Option<DiskFault>,
     /// The disk was replaced and is not admitted yet.
     pub rejoining: bool,
-    /// The log was damaged, and some votes are still in doubt (S2).
+    /// The log was damaged, and some votes are still in doubt (W2).
     pub healing: bool,
     /// The highest level of rules that the server's release knows, or 0 until its first start.
     pub highest_level: u32,

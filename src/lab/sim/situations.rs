@@ -180,7 +180,7 @@ impl World {
             }
             shard::Event::LogDamaged { slot, why } => {
                 let disk_damaged = self.servers[&id].disk_fault.is_some() || self.servers[&id].flipped;
-                assert!(disk_damaged, "S2: {id} cannot read slot {slot} although its disk is sound: {why}");
+                assert!(disk_damaged, "W2: {id} cannot read slot {slot} although its disk is sound: {why}");
                 self.coverage.see(Seen::FoundRunning);
             }
             shard::Event::DigestConfirmed { .. } => self.coverage.see(Seen::DigestConfirmed),

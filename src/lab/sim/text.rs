@@ -32,12 +32,12 @@ fn block(command: Command<'_>) -> String {
         Command::Mark { session, mark } => format!("mark {session}:{mark}"),
         Command::Transfers { range, records, .. } => format!("transfer {}", list(range, records)),
         Command::Prepare { range, records, .. } => format!("prepare {}", list(range, records)),
-        Command::Bundle { id, bundle, .. } => {
-            let all: Vec<String> = bundle.transfers().map(|transfer| transfer.to_string()).collect();
-            let key = bundle.key.map_or(String::new(), |key| {
+        Command::Transaction { id, transaction, .. } => {
+            let all: Vec<String> = transaction.transfers().map(|transfer| transfer.to_string()).collect();
+            let key = transaction.key.map_or(String::new(), |key| {
                 format!(" {:?} key {} until {}", key.intent, String::from_utf8_lossy(key.text), key.until)
             });
-            let participants: Vec<ShardId> = bundle.participants().collect();
+            let participants: Vec<ShardId> = transaction.participants().collect();
             format!("transaction {id}{key} {} for {participants:?}", all.join(" "))
         }
         Command::Outcome { range, commits, .. } => {

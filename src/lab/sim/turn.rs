@@ -129,12 +129,12 @@ impl World {
         let disk_damaged = server.disk_fault.is_some();
         let observed = Observed { restored: false, durable, misled, disk_damaged };
         self.checker.observe(&running.shard, observed, |slot| running.value(slot));
-        // S2: the next record has to say how far slots are decided. Otherwise the record would
+        // W2: the next record has to say how far slots are decided. Otherwise the record would
         // count for less than it proves.
         let (said, decided) = (running.wal.decided(), running.shard.replica().decided());
         assert!(
             !durable || said >= decided,
-            "S2: the log of {id} records slot {said} as decided instead of {decided}"
+            "W2: the log of {id} records slot {said} as decided instead of {decided}"
         );
         // The misread value may have no effect, or a later one, such as the amount of a prepared
         // transfer.
@@ -179,7 +179,7 @@ impl World {
 
     /// Stops a server after an error that its turn returned.
     fn stop_failed(&mut self, id: NodeId, error: &io::Error, died_overwriting: bool) {
-        assert!(error.kind() != io::ErrorKind::StorageFull, "S1: {id} stops for lack of space: {error}");
+        assert!(error.kind() != io::ErrorKind::StorageFull, "W1: {id} stops for lack of space: {error}");
         assert!(drive::newer_rules(error).is_none(), "P4: {id} stops during an upgrade: {error}");
         self.note(|| format!("{id} stops: {error}"));
         let server = &self.servers[&id];
@@ -194,7 +194,7 @@ impl World {
             self.checker.stops(divergence, misled, others);
         }
         self.coverage.see_if(died_overwriting, Seen::DiedOverwriting);
-        // A mark file that reverts to an older state would hide undiscovered damage, for which S1
+        // A mark file that reverts to an older state would hide undiscovered damage, for which W1
         // promises nothing.
         if died_overwriting && self.servers[&id].disk_fault.is_none() {
             self.tear(id)

@@ -9,8 +9,8 @@ use crate::lab::history::{self, Call, Failure, Operation, Reply};
 use crate::lab::sim::clients::Asked;
 use crate::lab::sim::reservations::Reservations;
 use crate::lab::sim::world::World;
-use crate::protocol::bank::bundle;
 use crate::protocol::bank::reservations::Intent;
+use crate::protocol::bank::transaction;
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::{AccountId, Reason, TxnId};
 
@@ -28,7 +28,7 @@ fn aborted(reason: Reason) -> Reply {
 fn operation(client: u32, asked: &Asked, reservations: &Reservations) -> Option<Operation> {
     let call = match &asked.op {
         Op::Transfer(transfer) => Call::Transfer(*transfer),
-        Op::Bundle { id: None, transfers } => Call::Together(transfers.clone()),
+        Op::Transaction { id: None, transfers } => Call::Transaction(transfers.clone()),
         Op::Read(account) | Op::ReadFull(account) => Call::Read(*account),
         // A request with a key that did not take effect itself. `joint_operation` handles the
         // others.
@@ -36,7 +36,7 @@ fn operation(client: u32, asked: &Asked, reservations: &Reservations) -> Option<
             reservations.call(key, transfers, *intent)?
         }
         // `joint_operation` handles transactions whose ids clients chose.
-        Op::Named { .. } | Op::Bundle { .. } | Op::Keyed { .. } => return None,
+        Op::Named { .. } | Op::Transaction { .. } | Op::Keyed { .. } => return None,
         Op::Open | Op::Lookup(_) | Op::Statement(..) | Op::Confirm { .. } | Op::Settle => return None,
     };
     let reply = match asked.outcomes.last() {
@@ -64,9 +64,11 @@ enum Joint {
 fn joint_call(asked: &Asked, reservations: &Reservations) -> Option<(Joint, Call)> {
     match &asked.op {
         Op::Named { id, transfer } => Some((Joint::Id(*id), Call::Transfer(*transfer))),
-        Op::Bundle { id: Some(id), transfers } => Some((Joint::Id(*id), Call::Together(transfers.clone()))),
+        Op::Transaction { id: Some(id), transfers } => {
+            Some((Joint::Id(*id), Call::Transaction(transfers.clone())))
+        }
         Op::Keyed { key, transfers, intent } if !asked.was_refused() => {
-            let joint = Joint::Key(bundle::payer(transfers), key.clone(), *intent);
+            let joint = Joint::Key(transaction::payer(transfers), key.clone(), *intent);
             Some((joint, reservations.call(key, transfers, *intent)?))
         }
         _ => None,

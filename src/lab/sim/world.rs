@@ -50,7 +50,7 @@ pub struct Options {
     /// Whether the clocks start at different times.
     pub odd_clocks: bool,
     /// The servers that formatted their own disks when they first started. One command formatted
-    /// all other disks together (S3).
+    /// all other disks together (W3).
     pub provisional: BTreeSet<NodeId>,
     pub releases: Releases,
     pub trace: Trace,
@@ -123,7 +123,7 @@ impl World {
             let identity = Identity { cluster_id: 1, topology, server: id, incarnation, origin };
             Wal::format(server.disk.clone(), identity, segment_bytes)
                 .and_then(|wal| wal.record_founding_level(world.options.releases.founding_level()))
-                .expect("S3: a new disk takes a log");
+                .expect("W3: a new disk takes a log");
             world.servers.insert(id, server);
             if is_provisional && world.is_founded(topology.roster().shard_of(id)) {
                 // The bank counts the disk that it was created with, which was lost before its
@@ -380,7 +380,7 @@ impl World {
             // If the cluster has no work, a vote that nobody will ever decide may name another
             // disk.
             if server.rejoining && !shard.replica().votes() {
-                return Some(format!("S3: {} is not readmitted", server.id));
+                return Some(format!("W3: {} is not readmitted", server.id));
             }
             if server.busy_until.0 > self.now.0 + 500_000 {
                 return Some(format!("{} is stalled", server.id));

@@ -30,8 +30,8 @@ pub(crate) const RULES: u64 = 12;
 /// A span of expired sessions of another shard.
 pub(crate) const EXPIRED: u64 = 13;
 pub(crate) const MORE_SESSIONS: u64 = 14;
-/// An undecided YES to several transfers.
-pub(crate) const BUNDLE: u64 = 15;
+/// An undecided YES to any other transaction.
+pub(crate) const GENERAL_LOCK: u64 = 15;
 pub(crate) const KEY: u64 = 16;
 pub(crate) const CLOCK: u64 = 17;
 pub(crate) const RESERVATION: u64 = 18;

@@ -28,7 +28,7 @@ use crate::types::{AccountId, Slot, Transfer, Value};
 const FULL: usize = size_of::<u64>();
 
 /// Marks the first width of a block that ends transactions of several transfers.
-const WITH_BUNDLES: u8 = 0x80;
+const WITH_SIZES: u8 = 0x80;
 
 /// The committed transactions of the block that is being applied.
 #[derive(Clone, Default, Debug)]
@@ -38,7 +38,7 @@ pub(super) struct BlockCommits {
     /// The committed transfers across shards, in order.
     across: Vec<Transfer>,
     /// The positions of transactions of several transfers, and how many each of them has.
-    bundles: Vec<(u32, u16)>,
+    sizes: Vec<(u32, u16)>,
 }
 
 impl BlockCommits {
@@ -47,7 +47,7 @@ impl BlockCommits {
         self.bits.clear();
         self.bits.resize(count.div_ceil(8), 0);
         self.across.clear();
-        self.bundles.clear();
+        self.sizes.clear();
     }
 
     /// Transfer `i`, inside the shard, took effect.
@@ -65,10 +65,10 @@ impl BlockCommits {
     }
 
     /// The same for a transaction of several transfers.
-    pub(crate) fn add_bundle(&mut self, i: usize, transfers: &[Transfer]) {
+    pub(crate) fn add_transaction(&mut self, i: usize, transfers: &[Transfer]) {
         self.add_local(i);
         self.across.extend_from_slice(transfers);
-        self.bundles.push((i as u32, transfers.len() as u16));
+        self.sizes.push((i as u32, transfers.len() as u16));
     }
 
     /// The number of committed transactions.
@@ -78,17 +78,17 @@ impl BlockCommits {
 
     /// The number of committed single transfers across shards.
     pub(crate) fn singles_across(&self) -> u64 {
-        (self.across.len() - self.bundles.iter().map(|(_, count)| usize::from(*count)).sum::<usize>()) as u64
+        (self.across.len() - self.sizes.iter().map(|(_, count)| usize::from(*count)).sum::<usize>()) as u64
     }
 
     /// Appends the history of this block.
     pub(crate) fn put(&self, out: &mut Vec<u8>, command: &Command<'_>) {
         match command {
             Command::Transfers { .. } => out.extend(&self.bits),
-            Command::Bundle { bundle, .. } if bundle.is_local() => out.extend(&self.bits),
+            Command::Transaction { transaction, .. } if transaction.is_local() => out.extend(&self.bits),
             Command::Outcome { .. } => {
                 out.extend(&self.bits);
-                put_transfers(out, self.across.iter().copied(), &self.bundles);
+                put_transfers(out, self.across.iter().copied(), &self.sizes);
             }
             _ => {}
         }
@@ -98,17 +98,17 @@ impl BlockCommits {
 fn put_transfers(
     out: &mut Vec<u8>,
     transfers: impl ExactSizeIterator<Item = Transfer> + Clone,
-    bundles: &[(u32, u16)],
+    sizes: &[(u32, u16)],
 ) {
     let numbers = |t: Transfer| [t.from.0, t.to.0, t.amount as u64];
     let union = transfers.clone().map(numbers).fold([0; 3], |[a, b, c], [x, y, z]| [a | x, b | y, c | z]);
     let widths = union.map(|n| (u64::BITS - n.leading_zeros()).div_ceil(8) as usize);
     let first = out.len();
     out.extend(widths.map(|width| width as u8));
-    if !bundles.is_empty() {
-        out[first] |= WITH_BUNDLES;
-        out.extend((bundles.len() as u32).to_le_bytes());
-        for (i, count) in bundles {
+    if !sizes.is_empty() {
+        out[first] |= WITH_SIZES;
+        out.extend((sizes.len() as u32).to_le_bytes());
+        for (i, count) in sizes {
             out.extend(i.to_le_bytes());
             out.extend(count.to_le_bytes());
         }
@@ -156,15 +156,15 @@ pub fn decode(first: Slot, values: &[Value], bytes: &[u8]) -> Result<Vec<Committ
                     let set = range.seqs().zip(records).enumerate().filter(|(i, _)| bit(bits, *i));
                     set.for_each(|(_, (seq, record))| add(range.id(seq), record.get()));
                 }
-                Command::Bundle { id, bundle, .. } if bundle.is_local() => {
+                Command::Transaction { id, transaction, .. } if transaction.is_local() => {
                     let committed = bit(rest.take(1)?, 0);
-                    bundle.transfers().filter(|_| committed).for_each(|transfer| add(id, transfer));
+                    transaction.transfers().filter(|_| committed).for_each(|transfer| add(id, transfer));
                 }
                 Command::Outcome { range, .. } => {
                     let bits = rest.take((range.count as usize).div_ceil(8))?;
-                    let (widths, bundles) = rest.columns()?;
+                    let (widths, sizes) = rest.columns()?;
                     for (i, seq) in range.seqs().enumerate().filter(|(i, _)| bit(bits, *i)) {
-                        for _ in 0..bundles.get(&(i as u32)).copied().unwrap_or(1) {
+                        for _ in 0..sizes.get(&(i as u32)).copied().unwrap_or(1) {
                             add(range.id(seq), rest.transfer(widths)?);
                         }
                     }
@@ -199,14 +199,14 @@ impl<'a> Rest<'a> {
     fn columns(&mut self) -> Result<([u8; 3], BTreeMap<u32, u16>), HistoryError> {
         let mut widths = [0; 3];
         widths.copy_from_slice(self.take(3)?);
-        let mut bundles = BTreeMap::new();
-        if widths[0] & WITH_BUNDLES != 0 {
-            widths[0] &= !WITH_BUNDLES;
+        let mut sizes = BTreeMap::new();
+        if widths[0] & WITH_SIZES != 0 {
+            widths[0] &= !WITH_SIZES;
             for _ in 0..self.number(4)? {
-                bundles.insert(self.number(4)? as u32, self.number(2)? as u16);
+                sizes.insert(self.number(4)? as u32, self.number(2)? as u16);
             }
         }
-        Ok((widths, bundles))
+        Ok((widths, sizes))
     }
 
     fn transfer(&mut self, widths: [u8; 3]) -> Result<Transfer, HistoryError> {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::bank::Fingerprint;
-use crate::protocol::bank::digest::{BUNDLE, LOCK, Shares, fold, halves, share, share_of, stem};
+use crate::protocol::bank::digest::{GENERAL_LOCK, LOCK, Shares, fold, halves, share, share_of, stem};
 use crate::protocol::bank::part::{Part, StateTable};
 use crate::types::{AccountId, Session, ShardId, Transfer, TxnId};
 
@@ -20,9 +20,9 @@ use crate::types::{AccountId, Session, ShardId, Transfer, TxnId};
 /// with a single transaction in doubt.
 const CHUNK: u64 = 16;
 
-/// The most bytes of an image that the locks of bundles may take. Without a limit, one client could
+/// The most bytes of an image that general locks may take. Without a limit, one client could
 /// fill the memory of every server, because a session may have thousands of transactions in doubt.
-pub(super) const MAX_BUNDLE_LOCK_BYTES: u64 = 64 * 1024 * 1024;
+pub(super) const MAX_GENERAL_LOCK_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The net effect of a transaction on one account of this shard.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -49,11 +49,12 @@ impl Leg {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Lock(Form);
 
-/// Images and digests have a short record for plain transfers, and a general one for bundles.
+/// Images and digests have a short record for plain transfers, and a general one for all other
+/// transactions.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Form {
     Plain(PlainRecord, Leg),
-    Bundle(Arc<BundleRecord>, Arc<[Leg]>),
+    General(Arc<GeneralRecord>, Arc<[Leg]>),
 }
 
 /// The stored form of a lock for a plain transfer.
@@ -65,9 +66,9 @@ pub struct PlainRecord {
     pub named: bool,
 }
 
-/// The stored form of a lock for a bundle.
+/// The stored form of a lock for any other transaction.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct BundleRecord {
+pub struct GeneralRecord {
     /// Those transfers that concern an account of this shard.
     pub transfers: Vec<Transfer>,
     pub participants: Vec<ShardId>,
@@ -100,15 +101,15 @@ impl PlainRecord {
     }
 }
 
-impl BundleRecord {
+impl GeneralRecord {
     pub(crate) fn share(&self, id: TxnId) -> u64 {
-        let BundleRecord { transfers, participants, name, key } = self;
+        let GeneralRecord { transfers, participants, name, key } = self;
         let numbers = transfers.iter().map(|t| Fingerprint::from(*t)).chain(*name).flat_map(|three| three.0);
         let sizes = [transfers.len() as u64, participants.len() as u64];
         let key = key.iter().flat_map(|key| halves(*key));
         let shards = participants.iter().map(|shard| u64::from(shard.0));
         let fields = sizes.into_iter().chain(key).chain(shards).chain(numbers);
-        fields.fold(share(BUNDLE, id.session.0, id.seq), share_of)
+        fields.fold(share(GENERAL_LOCK, id.session.0, id.seq), share_of)
     }
 }
 
@@ -118,21 +119,21 @@ impl Lock {
         Lock(Form::Plain(record, leg))
     }
 
-    pub(super) fn bundle(record: Arc<BundleRecord>, legs: &[Leg]) -> Lock {
-        Lock(Form::Bundle(record, legs.into()))
+    pub(super) fn general(record: Arc<GeneralRecord>, legs: &[Leg]) -> Lock {
+        Lock(Form::General(record, legs.into()))
     }
 
-    /// Whether the transaction came as a bundle, not in a batch of plain transfers.
+    /// Whether the transaction came in a block of its own, not in a batch of plain transfers.
     #[inline]
-    pub(super) fn is_bundle(&self) -> bool {
-        matches!(self.0, Form::Bundle(..))
+    pub(super) fn is_general(&self) -> bool {
+        matches!(self.0, Form::General(..))
     }
 
     #[inline]
     pub(super) fn legs(&self) -> &[Leg] {
         match &self.0 {
             Form::Plain(_, leg) => slice::from_ref(leg),
-            Form::Bundle(_, legs) => legs,
+            Form::General(_, legs) => legs,
         }
     }
 
@@ -141,7 +142,7 @@ impl Lock {
     pub fn transfers(&self) -> &[Transfer] {
         match &self.0 {
             Form::Plain(record, _) => slice::from_ref(&record.transfer),
-            Form::Bundle(record, _) => &record.transfers,
+            Form::General(record, _) => &record.transfers,
         }
     }
 
@@ -153,7 +154,7 @@ impl Lock {
     pub(crate) fn participants(&self) -> &[ShardId] {
         match &self.0 {
             Form::Plain(record, _) => &record.participants,
-            Form::Bundle(record, _) => &record.participants,
+            Form::General(record, _) => &record.participants,
         }
     }
 
@@ -161,7 +162,7 @@ impl Lock {
     pub fn name(&self) -> Option<Fingerprint> {
         match &self.0 {
             Form::Plain(record, _) => record.named.then_some(record.transfer.into()),
-            Form::Bundle(record, _) => record.name,
+            Form::General(record, _) => record.name,
         }
     }
 
@@ -170,14 +171,14 @@ impl Lock {
     pub fn key(&self) -> Option<u128> {
         match &self.0 {
             Form::Plain(..) => None,
-            Form::Bundle(record, _) => record.key,
+            Form::General(record, _) => record.key,
         }
     }
 
     pub(super) fn part(&self, id: TxnId) -> Part {
         match &self.0 {
             Form::Plain(record, _) => Part::Lock(id, *record),
-            Form::Bundle(record, _) => Part::BundleLock(id, record.clone()),
+            Form::General(record, _) => Part::GeneralLock(id, record.clone()),
         }
     }
 }
@@ -191,9 +192,9 @@ pub struct LockTable {
     /// The session that changed last. It stays out of `sessions` until [`LockTable::flush`].
     active: Option<Active>,
     plain_len: usize,
-    /// The locks of bundles, and the bytes that they take in an image.
-    bundles: BTreeMap<TxnId, Lock>,
-    bundle_bytes: u64,
+    /// The general locks, and the bytes that they take in an image.
+    general: BTreeMap<TxnId, Lock>,
+    general_bytes: u64,
     shares: Shares,
 }
 
@@ -210,7 +211,7 @@ struct Active {
 
 impl LockTable {
     pub fn len(&self) -> usize {
-        self.plain_len + self.bundles.len()
+        self.plain_len + self.general.len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -218,16 +219,16 @@ impl LockTable {
     }
 
     pub fn get(&self, id: &TxnId) -> Option<&Lock> {
-        self.plain_of(id.session).and_then(|locks| locks.get(id.seq, &mut 0)).or_else(|| self.bundles.get(id))
+        self.plain_of(id.session).and_then(|locks| locks.get(id.seq, &mut 0)).or_else(|| self.general.get(id))
     }
 
-    /// All locks: first those of plain transfers, then those of bundles. Between two slots, each
+    /// All locks: first those of plain transfers, then general ones. Between two slots, each
     /// kind is in order of ids.
     pub fn iter(&self) -> impl Iterator<Item = (TxnId, &Lock)> {
         let sessions = self.sessions.iter().map(|(session, locks)| (*session, &**locks));
         let sessions = sessions.chain(self.active.iter().map(|active| (active.session, &active.locks)));
         let plain = sessions.flat_map(|(session, locks)| locks.iter(session));
-        plain.chain(self.bundles.iter().map(|(id, lock)| (*id, lock)))
+        plain.chain(self.general.iter().map(|(id, lock)| (*id, lock)))
     }
 
     /// The legs of all locks.
@@ -239,18 +240,18 @@ impl LockTable {
     pub(crate) fn has(&self, session: Session) -> bool {
         let [first, last] = [0, u64::MAX].map(|seq| TxnId { session, seq });
         self.plain_of(session).is_some_and(|locks| !locks.is_empty())
-            || self.bundles.range(first..=last).next().is_some()
+            || self.general.range(first..=last).next().is_some()
     }
 
-    /// Whether this lock of a bundle stays within [`MAX_BUNDLE_LOCK_BYTES`].
+    /// Whether this general lock stays within [`MAX_GENERAL_LOCK_BYTES`].
     pub(super) fn has_room(&self, id: TxnId, lock: &Lock) -> bool {
-        self.bundle_bytes + lock.part(id).bytes() <= MAX_BUNDLE_LOCK_BYTES
+        self.general_bytes + lock.part(id).bytes() <= MAX_GENERAL_LOCK_BYTES
     }
 
     /// Adds the lock of a transaction that has none. Inlining lets a plain lock be built in place.
     #[inline(always)]
     pub(super) fn insert(&mut self, id: TxnId, lock: Lock) {
-        let Lock(Form::Plain(record, leg)) = lock else { return self.insert_bundle(id, lock) };
+        let Lock(Form::Plain(record, leg)) = lock else { return self.insert_general(id, lock) };
         let Active { locks, stem, cursor, .. } = self.activate(id.session);
         let share = record.share_with(*stem, id.seq);
         locks.insert(id.seq, record, leg, cursor);
@@ -258,28 +259,28 @@ impl LockTable {
         self.plain_len += 1;
     }
 
-    fn insert_bundle(&mut self, id: TxnId, lock: Lock) {
+    fn insert_general(&mut self, id: TxnId, lock: Lock) {
         let part = lock.part(id);
         self.shares.add(part.share());
-        self.bundle_bytes += part.bytes();
-        self.bundles.insert(id, lock);
+        self.general_bytes += part.bytes();
+        self.general.insert(id, lock);
     }
 
     #[inline(always)]
     pub(super) fn remove(&mut self, id: TxnId) -> Option<Lock> {
         let Active { locks, stem, cursor, .. } = self.activate(id.session);
-        let Some((record, leg)) = locks.remove(id.seq, cursor) else { return self.remove_bundle(id) };
+        let Some((record, leg)) = locks.remove(id.seq, cursor) else { return self.remove_general(id) };
         let share = record.share_with(*stem, id.seq);
         self.shares.remove(share);
         self.plain_len -= 1;
         Some(Lock::plain(record, leg))
     }
 
-    fn remove_bundle(&mut self, id: TxnId) -> Option<Lock> {
-        let lock = self.bundles.remove(&id)?;
+    fn remove_general(&mut self, id: TxnId) -> Option<Lock> {
+        let lock = self.general.remove(&id)?;
         let part = lock.part(id);
         self.shares.remove(part.share());
-        self.bundle_bytes -= part.bytes();
+        self.general_bytes -= part.bytes();
         Some(lock)
     }
 
@@ -328,7 +329,7 @@ impl StateTable for LockTable {
     }
 
     fn image_bytes(&self, _: usize) -> u64 {
-        self.plain_len as u64 * PlainRecord::image_bytes() + self.bundle_bytes
+        self.plain_len as u64 * PlainRecord::image_bytes() + self.general_bytes
     }
 
     fn snapshot(&self) -> Box<dyn StateTable> {
@@ -337,14 +338,14 @@ impl StateTable for LockTable {
 
     fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
         let Some((session, locks)) = self.sessions.pop_first() else {
-            return self.bundles.pop_first().map(|(id, lock)| write(lock.part(id)));
+            return self.general.pop_first().map(|(id, lock)| write(lock.part(id)));
         };
         locks.iter(session).for_each(|(id, lock)| write(lock.part(id)));
         Some(())
     }
 
     fn free_some(&mut self) -> Option<()> {
-        self.sessions.pop_first().map(drop).or_else(|| self.bundles.pop_first().map(drop))
+        self.sessions.pop_first().map(drop).or_else(|| self.general.pop_first().map(drop))
     }
 }
 
@@ -430,7 +431,7 @@ mod tests {
 
     use super::*;
 
-    /// Every third amount gives the lock of a bundle.
+    /// Every third amount gives a general lock.
     fn lock(amount: i64) -> Lock {
         let (transfer, participants) =
             (Transfer { from: AccountId(1), to: AccountId(9), amount }, [1, 2].map(ShardId));
@@ -438,13 +439,13 @@ mod tests {
         if amount % 3 != 0 {
             return Lock::plain(PlainRecord { transfer, participants, named: amount % 2 == 0 }, leg);
         }
-        let record = BundleRecord {
+        let record = GeneralRecord {
             transfers: vec![transfer],
             participants: participants.into(),
             name: None,
             key: None,
         };
-        Lock::bundle(record.into(), &[leg])
+        Lock::general(record.into(), &[leg])
     }
 
     /// Clients never reach this sequence number, but a snapshot from another server may claim it.
@@ -477,7 +478,7 @@ mod tests {
             }
             locks.flush();
             let mut all: Vec<_> = model.iter().map(|(id, lock)| (*id, lock)).collect();
-            all.sort_by_key(|(_, lock)| lock.is_bundle());
+            all.sort_by_key(|(_, lock)| lock.is_general());
             prop_assert!(locks.iter().eq(all));
             let mut anew = LockTable::default();
             model.into_iter().rev().for_each(|(id, lock)| anew.insert(id, lock));

@@ -18,7 +18,6 @@
 mod accounts;
 mod apply;
 mod balances;
-pub(crate) mod bundle;
 mod cache;
 pub mod command;
 mod digest;
@@ -39,6 +38,7 @@ mod sessions;
 pub(crate) mod statement;
 mod status;
 mod table;
+pub(crate) mod transaction;
 
 pub use apply::{Bank, Committed, Effects};
 pub(crate) use apply::{NewerRules, begin_anew, validate};

@@ -17,7 +17,7 @@ use crate::protocol::bank::digest::{
 };
 use crate::protocol::bank::image::ImageError;
 use crate::protocol::bank::keys::{Clock, KeyEntry};
-use crate::protocol::bank::locks::{BundleRecord, PlainRecord};
+use crate::protocol::bank::locks::{GeneralRecord, PlainRecord};
 use crate::protocol::bank::reservations::Reservation;
 use crate::protocol::bank::session::SessionState;
 use crate::protocol::bank::session_table::session_share;
@@ -66,7 +66,7 @@ pub enum Part {
     /// The shard issues more sessions than at first.
     MoreSessions,
     /// Follows the session that it belongs to.
-    BundleLock(TxnId, Arc<BundleRecord>),
+    GeneralLock(TxnId, Arc<GeneralRecord>),
     Clock(Clock),
     /// The keys of one bucket, or as many of them as fit into a part.
     Keys(Vec<KeyEntry>),
@@ -131,7 +131,7 @@ impl Part {
             Part::Rules(rules) => share(RULES, u64::from(rules.level), rules.locks as u64),
             Part::Expired(first, last) => share(EXPIRED, first.0, last.0),
             Part::MoreSessions => share(MORE_SESSIONS, 0, 0),
-            Part::BundleLock(id, record) => record.share(*id),
+            Part::GeneralLock(id, record) => record.share(*id),
             Part::Clock(clock) => clock.share(),
             Part::Keys(entries) => entries.iter().map(Entry::share).collect::<Shares>().sum(),
             Part::Reservations(all) => all.iter().map(Entry::share).collect::<Shares>().sum(),

@@ -9,7 +9,7 @@ impl Replica {
     /// commit**.
     ///
     /// The majority is counted again for each slot. After a `Rejoin` another disk counts, which
-    /// does not know what the old one accepted (S3).
+    /// does not know what the old one accepted (W3).
     pub(super) fn decide_accepted(&mut self, now: Time, out: &mut Output) {
         let majority = self.majority();
         while let Role::Leader(leader) = &self.role
@@ -37,7 +37,7 @@ impl Replica {
     }
 
     /// Decides the next slot. If its value readmits servers, their new disks count from here on
-    /// (S3).
+    /// (W3).
     fn decide_next(&mut self, now: Time, out: &mut Output) {
         let next = self.decided.next();
         let (_, value) = self.log.get(next).expect("P2: a decided slot has its value in the log");

@@ -238,7 +238,7 @@ impl Replica {
         let Role::PreCandidate { grants, .. } = &self.role else { return };
         let timeout = self.timeouts.election();
         let fresh = || grants.values().filter(|(at, _)| now.since(*at) <= timeout);
-        // The candidate's own vote and those of others. A new bank needs every server instead (S3).
+        // The candidate's own vote and those of others. A new bank needs every server instead (W3).
         let voters = 1 + fresh().filter(|(_, voter)| *voter).count();
         let may_found = !self.membership.is_founded && 1 + fresh().count() == self.servers.len();
         if self.votes() && voters >= self.majority() || may_found {
@@ -277,7 +277,7 @@ impl Replica {
             self.reported_decided = self.reported_decided.max(m.known());
         }
         promises.insert(from, m);
-        // S2: a server that answers late may have what all others lack.
+        // W2: a server that answers late may have what all others lack.
         *fetching &= promises.values().all(|promise| promise.loss.is_none());
         self.lead_if_prepared(now, out);
     }
@@ -302,7 +302,7 @@ impl Replica {
             }
             return;
         }
-        // S3: promises of replaced or provisional disks may not count.
+        // W3: promises of replaced or provisional disks may not count.
         let counting = self.counted_promises(out);
         if counting.len() < majority {
             return self.found_bank(now, out);

@@ -36,7 +36,7 @@ impl Replica {
         }
     }
 
-    /// S2: a [`ReadLog`] found a decided value damaged on disk. The server that needed it gets a
+    /// W2: a [`ReadLog`] found a decided value damaged on disk. The server that needed it gets a
     /// snapshot instead, and this server asks the others for the value.
     pub(crate) fn log_unreadable(&mut self, now: Time, purpose: Purpose, slot: Slot, out: &mut Output) {
         let pause = self.timeouts.heartbeat();

@@ -1,4 +1,4 @@
-//! How a bank starts whose directories were formatted one by one (S3).
+//! How a bank starts whose directories were formatted one by one (W3).
 //!
 //! A server's start line may format any empty directory. A disk that it formatted is *provisional*:
 //! the bank may already exist, and this disk may replace a lost one. A provisional disk votes only
@@ -76,7 +76,7 @@ impl Replica {
             return None;
         }
         let in_log = self.log.get(FIRST).map(|(_, value)| value);
-        // After damage, even intact votes wait outside the log until a leader is found (S2).
+        // After damage, even intact votes wait outside the log until a leader is found (W2).
         let value = in_log.or_else(|| self.repair.as_ref()?.intact_vote(FIRST));
         value.and_then(|value| self.founders(value))
     }

@@ -41,9 +41,9 @@ pub(crate) struct Progress {
     pub gone: bool,
     /// If its disk is full, how many bytes of records it would still accept.
     pub space: Option<u64>,
-    /// Whether it has another disk than the one that the founding entry names (S3).
+    /// Whether it has another disk than the one that the founding entry names (W3).
     pub replaced: bool,
-    /// Whether it may have forgotten votes (S2). `None` until it has reported this in the present
+    /// Whether it may have forgotten votes (W2). `None` until it has reported this in the present
     /// ballot.
     pub forgotten_votes: Option<ForgottenVotes>,
 }
@@ -127,7 +127,7 @@ impl Leader {
         nth_highest(self.progress.iter().map(|(id, p)| if *id == me { now } else { p.heard }), majority)
     }
 
-    /// S2: whether some server may have forgotten votes of this ballot, while a majority that
+    /// W2: whether some server may have forgotten votes of this ballot, while a majority that
     /// includes this leader has certainly forgotten none. Phase 1 of a new ballot resolves that.
     pub(crate) fn should_renew(&self, me: NodeId, majority: usize, now: Time, timeout: Duration) -> bool {
         let others = self.progress.iter().filter(|(id, p)| **id != me && now.since(p.heard) < timeout);

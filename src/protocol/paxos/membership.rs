@@ -1,4 +1,4 @@
-//! Which promises and votes count (S3): a server that lost its disk has forgotten its own, and
+//! Which promises and votes count (W3): a server that lost its disk has forgotten its own, and
 //! reports the loss.
 //!
 //! Each life of a disk has an *incarnation*. A server that returns with a new one is a *learner*:
@@ -51,7 +51,7 @@ pub(crate) struct Membership {
     /// Whether the promise in this server's own `Rejoin` lacks a record of its own. The entry
     /// itself implies the promise, so a full disk may delay the record.
     pub(super) promise_unsaved: bool,
-    /// Whether a witness remembers decided slots of this shard, so that it is not new (S4).
+    /// Whether a witness remembers decided slots of this shard, so that it is not new (W4).
     pub(super) is_founded: bool,
 }
 
@@ -120,7 +120,7 @@ impl Membership {
 }
 
 impl Replica {
-    /// Sets the history of this server's disk, and the replaced disks in the log (S3). A server
+    /// Sets the history of this server's disk, and the replaced disks in the log (W3). A server
     /// that was readmitted has promised the ballot in its own `Rejoin`.
     pub(crate) fn with_membership(
         mut self,
@@ -153,25 +153,25 @@ impl Replica {
         }
     }
 
-    /// S4: gives up any role in the cluster, because this server's log may be from the past.
+    /// W4: gives up any role in the cluster, because this server's log may be from the past.
     pub(crate) fn withdraw(&mut self, now: Time, out: &mut Output) {
         self.step_down(now, "its directory is from the past", out);
         self.election.forget_leader();
     }
 
-    /// S4: makes this disk count as one that replaces a lost one. It is a learner until a `Rejoin`
+    /// W4: makes this disk count as one that replaces a lost one. It is a learner until a `Rejoin`
     /// names the new incarnation.
     pub(crate) fn reincarnate(&mut self, now: Time, incarnation: Incarnation, out: &mut Output) {
         self.withdraw(now, out);
         (self.membership.mine, self.membership.origin) = (incarnation, Origin::Replacement);
     }
 
-    /// S4: keeps this server from founding a bank, because its shard is known to have one.
+    /// W4: keeps this server from founding a bank, because its shard is known to have one.
     pub(crate) fn forbid_founding(&mut self) {
         self.membership.is_founded = true;
     }
 
-    /// S3: counts another disk of a server from now on.
+    /// W3: counts another disk of a server from now on.
     pub(crate) fn readmit(&mut self, now: Time, server: NodeId, rejoined: Rejoined, out: &mut Output) {
         let own = self.membership.rejoin(server, rejoined);
         if server == self.me && rejoined.incarnation != self.membership.mine {

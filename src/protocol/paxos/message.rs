@@ -74,7 +74,7 @@ impl Message {
         }
     }
 
-    /// Whether the sender's disk may be one that does not vote (S3).
+    /// Whether the sender's disk may be one that does not vote (W3).
     pub(crate) fn is_from_outside(&self) -> bool {
         match self {
             Message::PreVote(m) => !m.voter,
@@ -104,7 +104,7 @@ pub struct PreVote {
     /// Whether the sender's log has space for new work. A server without space leads only where no
     /// other can.
     pub has_space: bool,
-    /// Whether the sender's disk votes, as far as it knows (S3). If it does not, the sender wants
+    /// Whether the sender's disk votes, as far as it knows (W3). If it does not, the sender wants
     /// to found a new bank.
     pub voter: bool,
 }
@@ -118,7 +118,7 @@ pub struct PreVoteReply {
     /// The highest ballot that the answering server has promised. The campaign must use a higher
     /// one.
     pub promised: Ballot,
-    /// Whether the answering server's disk votes, as far as it knows (S3).
+    /// Whether the answering server's disk votes, as far as it knows (W3).
     pub voter: bool,
 }
 
@@ -138,10 +138,10 @@ pub struct Promise {
     pub decided: Slot,
     /// The acceptor's votes for `decided + 1`, `decided + 2`, …, each with its ballot.
     pub votes: Vec<(Ballot, Value)>,
-    /// Replaces `votes` if the acceptor's disk was damaged: the votes that are left (S2).
+    /// Replaces `votes` if the acceptor's disk was damaged: the votes that are left (W2).
     pub loss: Option<Loss>,
     pub incarnation: Incarnation,
-    /// Whether the acceptor's disk votes, as far as it knows (S3).
+    /// Whether the acceptor's disk votes, as far as it knows (W3).
     pub voter: bool,
 }
 
@@ -180,11 +180,11 @@ pub struct Heartbeat {
     pub round: u64,
     /// Every slot up to this one is decided at the leader.
     pub decided: Slot,
-    /// The last slot that phase 1 of this ballot found (S2).
+    /// The last slot that phase 1 of this ballot found (W2).
     pub phase1_end: Slot,
 }
 
-/// Whether a server may have forgotten votes (S2), and of which ballots.
+/// Whether a server may have forgotten votes (W2), and of which ballots.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum ForgottenVotes {
     None,
@@ -207,7 +207,7 @@ pub struct HeartbeatReply {
 }
 
 /// "I have a new disk, and vote again when a `Rejoin` for it is decided. I have applied every slot
-/// up to `decided`" (S3).
+/// up to `decided`" (W3).
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Learner {
     pub ballot: Ballot,
@@ -216,7 +216,7 @@ pub struct Learner {
 }
 
 /// "Another disk has replaced yours, and I know every slot up to `decided`." The receiver's disk
-/// was believed lost and came back (S3).
+/// was believed lost and came back (W3).
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Outdated {
     pub incarnation: Incarnation,

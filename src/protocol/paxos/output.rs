@@ -36,7 +36,7 @@ pub enum Purpose {
     CatchUp(NodeId),
     /// A candidate or learner asked for entries that it lacks.
     Fetch(NodeId),
-    /// This server's own log was damaged, and it needs the entries behind the damage (S2).
+    /// This server's own log was damaged, and it needs the entries behind the damage (W2).
     Salvage,
 }
 
@@ -53,7 +53,7 @@ pub enum Event {
     Promised {
         ballot: Ballot,
     },
-    /// Every server of the cluster has promised, and a new bank starts (S3).
+    /// Every server of the cluster has promised, and a new bank starts (W3).
     Founding {
         ballot: Ballot,
     },
@@ -75,18 +75,18 @@ pub enum Event {
         from: NodeId,
         decided: Slot,
     },
-    /// S2: this server recovered values behind the damage from its own log.
+    /// W2: this server recovered values behind the damage from its own log.
     Salvaged {
         decided: Slot,
     },
-    /// S2: all damage to this server's log is repaired.
+    /// W2: all damage to this server's log is repaired.
     LogRepaired,
-    /// S2: another server sent a decided value that the disk could not return, and it is written
+    /// W2: another server sent a decided value that the disk could not return, and it is written
     /// again.
     Rewritten {
         slot: Slot,
     },
-    /// S2: a campaign failed because of damage. Either too few servers know their votes for a slot,
+    /// W2: a campaign failed because of damage. Either too few servers know their votes for a slot,
     /// or slots are decided and no server has their values. Each pair is the first and last slot of
     /// a run.
     Lost {

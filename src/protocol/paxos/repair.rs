@@ -1,4 +1,4 @@
-//! How a server whose disk lost records takes part in elections, and how it repairs its log (S2).
+//! How a server whose disk lost records takes part in elections, and how it repairs its log (W2).
 //!
 //! Such a server knows its promise, or it would not have started, but not every vote. Its own
 //! promises in later campaigns therefore vouch slot by slot. They vouch for the votes that it
@@ -168,12 +168,12 @@ impl Replica {
         self.repair.as_ref().map_or(self.decided, |repair| repair.loss.known.max(self.decided))
     }
 
-    /// Whether this server still has damage to repair (S2).
+    /// Whether this server still has damage to repair (W2).
     pub(crate) fn is_repairing(&self) -> bool {
         self.repair.is_some()
     }
 
-    /// Whether the damage keeps some or all of this server's votes from counting (S2).
+    /// Whether the damage keeps some or all of this server's votes from counting (W2).
     pub(crate) fn lacks_votes(&self) -> bool {
         self.forgotten_votes() != ForgottenVotes::None
     }
@@ -204,7 +204,7 @@ impl Replica {
         Some(Loss { known: self.known(), votes, hidden, gaps })
     }
 
-    /// S2: whether this server may have forgotten votes, and of which ballots.
+    /// W2: whether this server may have forgotten votes, and of which ballots.
     pub(super) fn forgotten_votes(&self) -> ForgottenVotes {
         match &self.repair {
             Some(Repair { loss, promised, .. }) if loss.has_doubts() => {
@@ -352,13 +352,13 @@ impl Replica {
             && !std::mem::replace(fetching, true)
         {
             // This includes servers that promised nothing: one that waits to be readmitted may be
-            // the only one with the value (S3).
+            // the only one with the value (W3).
             out.now.extend(self.peers().into_iter().map(|peer| (peer, Message::Fetch(Fetch { from }))));
         }
     }
 
     /// Asks all servers for decided slots, for a learner that hears from no leader. One of those
-    /// slots may readmit it, and without its vote there may be no leader that could send it (S3).
+    /// slots may readmit it, and without its vote there may be no leader that could send it (W3).
     pub(super) fn ask_peers(&self, out: &mut Output) {
         let from = self.decided.next();
         out.now.extend(self.peers().into_iter().map(|peer| (peer, Message::Fetch(Fetch { from }))));

@@ -25,7 +25,7 @@ const SAVE_DELAY: Duration = Duration::from_millis(100);
 pub(super) enum Role {
     Follower,
     /// `asked` has the start time of each attempt. `grants` has, for each server that granted one,
-    /// the start time of that attempt and whether the server votes (S3).
+    /// the start time of that attempt and whether the server votes (W3).
     PreCandidate {
         asked: BTreeMap<u64, Time>,
         grants: BTreeMap<NodeId, (Time, bool)>,
@@ -38,7 +38,7 @@ pub(super) enum Role {
 }
 
 /// Why a healthy leader steps down and campaigns again.
-pub(crate) const STEP_DOWN_FOR_FORGOTTEN_VOTES: &str = "a server has forgotten votes of this ballot (S2)";
+pub(crate) const STEP_DOWN_FOR_FORGOTTEN_VOTES: &str = "a server has forgotten votes of this ballot (W2)";
 
 /// The state of a replica on its disk.
 #[derive(Clone, Default, Debug)]
@@ -72,7 +72,7 @@ pub struct Replica {
     pub(super) log: Log,
     pub(super) role: Role,
     pub(super) election: Election,
-    /// When each peer last sent a message that shows that its disk votes (S3).
+    /// When each peer last sent a message that shows that its disk votes (W3).
     pub(super) heard: BTreeMap<NodeId, Time>,
     /// The decided slot in the last record that states one.
     saved: Slot,
@@ -80,14 +80,14 @@ pub struct Replica {
     /// Set while the disk is full.
     pub(super) full_disk: Option<FullDisk>,
     pub(super) membership: Membership,
-    /// What this server lost through damage to its log, until all of it is repaired (S2).
+    /// What this server lost through damage to its log, until all of it is repaired (W2).
     pub(super) repair: Option<Repair>,
     /// The highest slot that servers with damaged disks reported as decided.
     pub(super) reported_decided: Slot,
-    /// The highest slot that was known to be decided before this server's last campaign began (S2).
+    /// The highest slot that was known to be decided before this server's last campaign began (W2).
     pub(super) decided_before_campaign: Slot,
     /// A decided slot whose value the disk failed to return, and when this server asked the others
-    /// for it (S2).
+    /// for it (W2).
     pub(super) unreadable: Option<(Slot, Time)>,
 }
 
@@ -176,7 +176,7 @@ impl Replica {
             return Standing::Following(leader);
         }
         let peers = self.peers().into_iter().filter(|peer| self.is_heard(now, *peer, timeout)).count();
-        // A learner does not count towards a majority, and a new bank needs every server (S3).
+        // A learner does not count towards a majority, and a new bank needs every server (W3).
         let (own, needed) = match self.may_found() {
             true => (1, self.servers.len()),
             false => (usize::from(self.votes()), self.majority()),
@@ -429,7 +429,7 @@ impl Replica {
         if !self.votes() && !self.is_invited(&m) {
             return;
         }
-        // S2: this server knows some slots as decided but has lost their values. It accepts a
+        // W2: this server knows some slots as decided but has lost their values. It accepts a
         // proposal for such a slot only if the leader knows the slot as decided, too. Otherwise the
         // decision may come from a later ballot than the leader's.
         let free = |slot| slot > self.known() || slot <= m.decided.max(self.decided);
@@ -454,7 +454,7 @@ impl Replica {
             }
         }
         self.learn_decided(now, m.decided, out);
-        // S3: the value that was just accepted may name another disk of this server.
+        // W3: the value that was just accepted may name another disk of this server.
         if !self.votes() {
             return;
         }

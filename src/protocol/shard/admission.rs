@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 use crate::config::limits::VALUE_BYTES;
 use crate::config::rules::EXTENDED;
-use crate::protocol::bank::command::{self, Bundle, Command};
+use crate::protocol::bank::command::{self, Command, Transaction};
 use crate::protocol::bank::validate;
 use crate::protocol::shard::Shard;
 use crate::protocol::shard::idle::kept_for_coordinators;
@@ -54,11 +54,11 @@ impl Shard {
                     (records, true)
                 }
                 // The lock of a `POST` keeps no name, so no image could be read while it exists.
-                Command::Bundle { bundle, name: Some(_), .. } if bundle.key.is_some() => {
+                Command::Transaction { transaction, name: Some(_), .. } if transaction.key.is_some() => {
                     return malformed("a transaction has an id of its client or a key, but not both");
                 }
-                Command::Bundle { bundle, .. } => {
-                    self.check_bundle(&bundle)?;
+                Command::Transaction { transaction, .. } => {
+                    self.check_transaction(&transaction)?;
                     continue;
                 }
                 Command::Rejoin { .. } => return malformed("only leaders readmit servers"),
@@ -91,26 +91,29 @@ impl Shard {
 
     /// Checks that the transfers of one transaction belong to its participants, each at least
     /// partly to this shard.
-    fn check_bundle(&self, bundle: &Bundle<'_>) -> Result<(), Refusal> {
+    fn check_transaction(&self, transaction: &Transaction<'_>) -> Result<(), Refusal> {
         if self.bank.rules().level < EXTENDED {
             return malformed(format!("{} has rules of level {}", self.shard, self.bank.rules().level));
         }
         let is_last = |shard: ShardId| shard.0 > self.topology.clusters;
-        if !bundle.includes(self.shard) || bundle.participants().any(is_last) {
+        if !transaction.includes(self.shard) || transaction.participants().any(is_last) {
             return malformed(format!("a transaction of other shards came to {}", self.shard));
         }
-        if bundle.key.is_some_and(|key| self.topology.placement().home_of(key.account) != Some(self.shard)) {
+        if transaction
+            .key
+            .is_some_and(|key| self.topology.placement().home_of(key.account) != Some(self.shard))
+        {
             return malformed(format!("a key of another shard came to {}", self.shard));
         }
-        if bundle.key.is_some_and(|key| key.intent.is_local()) {
+        if transaction.key.is_some_and(|key| key.intent.is_local()) {
             let is_own =
                 |transfer: Transfer| self.topology.placement().home_of(transfer.from) == Some(self.shard);
-            let fits = bundle.is_local() && bundle.transfers().all(is_own);
+            let fits = transaction.is_local() && transaction.transfers().all(is_own);
             return if fits { Ok(()) } else { malformed("a reservation has its payer's shard only") };
         }
-        for transfer in bundle.transfers() {
+        for transfer in transaction.transfers() {
             let Ok((from, to)) = validate(&self.topology, &transfer) else { continue };
-            let takes_part = [from, to].into_iter().all(|shard| bundle.includes(shard));
+            let takes_part = [from, to].into_iter().all(|shard| transaction.includes(shard));
             if !takes_part || ![from, to].contains(&self.shard) {
                 return malformed(format!("{transfer} came to {} in the wrong transaction", self.shard));
             }

@@ -78,7 +78,7 @@ impl Drain {
     pub(crate) fn conceals_any<'a>(&self, blocks: impl Iterator<Item = Command<'a>>) -> bool {
         let conceals = |block: Command<'a>| match block {
             Command::Prepare { range, .. } => range.seqs().any(|seq| self.conceals(range.id(seq))),
-            Command::Bundle { id, .. } => self.conceals(id),
+            Command::Transaction { id, .. } => self.conceals(id),
             Command::Fence { range, .. } => range.seqs().any(|seq| self.conceals(range.id(seq))),
             _ => false,
         };

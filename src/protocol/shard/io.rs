@@ -30,7 +30,7 @@ pub enum Input {
         first: Slot,
         entries: Vec<(Ballot, Value)>,
     },
-    /// The entries for a [`paxos::ReadLog`] cannot be read or are damaged (S2).
+    /// The entries for a [`paxos::ReadLog`] cannot be read or are damaged (W2).
     LogUnreadable {
         purpose: Purpose,
         slot: Slot,
@@ -42,7 +42,7 @@ pub enum Input {
         server: NodeId,
         level: u32,
     },
-    /// A message from a witness, in this cluster or another one (S4).
+    /// A message from a witness, in this cluster or another one (W4).
     Testimony(Box<Testimony>),
     /// The deadline passed.
     Timer {
@@ -143,7 +143,7 @@ pub enum Event {
     DigestsDiffer {
         slot: Slot,
     },
-    /// This witness has seen more of this server's disk than the disk holds (S4).
+    /// This witness has seen more of this server's disk than the disk holds (W4).
     DiskFromThePast {
         witness: NodeId,
     },
@@ -164,7 +164,7 @@ pub enum Event {
         slot: Slot,
         why: ImageError,
     },
-    /// A snapshot on disk cannot be read, and is no longer used (S2).
+    /// A snapshot on disk cannot be read, and is no longer used (W2).
     SnapshotDamaged {
         slot: Slot,
         why: String,
@@ -173,7 +173,7 @@ pub enum Event {
     SnapshotInstalled {
         slot: Slot,
     },
-    /// A decided value cannot be read back from the log. Other servers are asked for it (S2).
+    /// A decided value cannot be read back from the log. Other servers are asked for it (W2).
     LogDamaged {
         slot: Slot,
         why: String,

@@ -34,11 +34,11 @@ impl Shard {
             let attempt = block.attempt().filter(Keyed::may_take_key);
             seen += usize::from(attempt.is_some());
             match (block, attempt) {
-                (Command::Bundle { id, bundle, name }, Some(attempt)) if seen > room => {
-                    let participants: Vec<_> = bundle.participants().collect();
-                    let transfers: Vec<_> = bundle.transfers().collect();
+                (Command::Transaction { id, transaction, name }, Some(attempt)) if seen > room => {
+                    let participants: Vec<_> = transaction.participants().collect();
+                    let transfers: Vec<_> = transaction.transfers().collect();
                     let key = Some(Keyed { until: ONLY_KNOWN, ..attempt });
-                    command::put_bundle(&mut limited, id, &participants, &transfers, name, key);
+                    command::put_transaction(&mut limited, id, &participants, &transfers, name, key);
                 }
                 _ => limited.extend_from_slice(bytes),
             }

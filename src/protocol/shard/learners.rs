@@ -1,4 +1,4 @@
-//! How a leader readmits a server that lost its disk and returned with another one (S3).
+//! How a leader readmits a server that lost its disk and returned with another one (W3).
 
 use crate::protocol::bank::command;
 use crate::protocol::paxos::message::Learner;

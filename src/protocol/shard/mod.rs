@@ -97,7 +97,7 @@ pub struct Shard {
     in_doubt: InDoubt,
     clock: ShardClock,
     idle_sessions: IdleSessions,
-    /// When this leader last proposed to readmit each server (S3).
+    /// When this leader last proposed to readmit each server (W3).
     readmissions: BTreeMap<NodeId, Time>,
     slow_leader: SlowLeaderDetector,
 }
@@ -487,7 +487,8 @@ impl Shard {
     /// This shard's part in the commits of a slot, in halves; see [`Event::Applied`].
     fn half_commits(&self, effects: &Effects) -> u64 {
         let shard = self.topology().roster().shard_of(self.id());
-        let of_others = effects.bundles.iter().filter(|(_, participants)| participants[0] != shard).count();
+        let of_others =
+            effects.transactions.iter().filter(|(_, participants)| participants[0] != shard).count();
         2 * (effects.commits - of_others as u64) - effects.singles_across
     }
 

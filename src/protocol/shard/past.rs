@@ -1,8 +1,8 @@
 //! What a server does when its [witnesses](super::witness) show that its disk or its shard comes
-//! from the past (S4).
+//! from the past (W4).
 //!
 //! * A *disk* that is behind its mark has forgotten promises and votes, like a lost one. It takes a
-//!   new incarnation, and is a learner until the others readmit it (S3). It keeps its log.
+//!   new incarnation, and is a learner until the others readmit it (W3). It keeps its log.
 //! * A *log* of another founding has nothing in common with the shard. Its server stays out
 //!   while its witnesses say so.
 //! * A *leader* whose log ends before its shard's mark proposes nothing and answers nobody, so the
@@ -168,7 +168,7 @@ impl Shard {
         }
     }
 
-    /// Why this server accepts no request, if the reason is rule S4.
+    /// Why this server accepts no request, if the reason is rule W4.
     pub(super) fn refusal_for_the_past(&self, now: Time) -> Option<Refusal> {
         let witness = self.witness()?;
         if witness.is_foreign() || self.leads_behind() || self.follows_behind(now) {

@@ -26,7 +26,7 @@ pub(super) fn is_new_work(blocks: &Value) -> bool {
             block,
             Ok(Command::Transfers { .. }
                 | Command::Prepare { .. }
-                | Command::Bundle { .. }
+                | Command::Transaction { .. }
                 | Command::Clock { .. }
                 | Command::Grow { .. })
         )

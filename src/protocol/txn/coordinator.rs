@@ -196,7 +196,7 @@ impl Coordinator {
         let work = match op {
             Op::Transfer(transfer) => Txn::transfer(topology, None, transfer).map(Work::Txn),
             Op::Named { id, transfer } => Txn::transfer(topology, Some(id), transfer).map(Work::Txn),
-            Op::Bundle { id, transfers } => Txn::transfers(topology, id, transfers).map(Work::Txn),
+            Op::Transaction { id, transfers } => Txn::transfers(topology, id, transfers).map(Work::Txn),
             Op::Keyed { key, transfers, intent } => {
                 Txn::keyed(topology, key, transfers, intent).map(Work::Txn)
             }

@@ -31,7 +31,7 @@ pub enum Op {
     },
     /// Several transfers that take effect together or not at all. If the client chooses an id, it
     /// stands for the whole list.
-    Bundle {
+    Transaction {
         id: Option<TxnId>,
         transfers: Arc<[Transfer]>,
     },
@@ -63,7 +63,7 @@ impl Op {
     pub(crate) fn id(&self) -> Option<TxnId> {
         match self {
             Op::Named { id, .. } => Some(*id),
-            Op::Bundle { id, .. } => *id,
+            Op::Transaction { id, .. } => *id,
             _ => None,
         }
     }
@@ -72,7 +72,7 @@ impl Op {
     pub fn transfers(&self) -> &[Transfer] {
         match self {
             Op::Transfer(transfer) | Op::Named { transfer, .. } => std::slice::from_ref(transfer),
-            Op::Bundle { transfers, .. } | Op::Keyed { transfers, .. } => transfers,
+            Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } => transfers,
             _ => &[],
         }
     }

@@ -19,7 +19,7 @@ use crate::config::Topology;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, ONLY_KNOWN, ShardTime, hash_contents};
 use crate::protocol::bank::reservations::{Deadline, Intent};
-use crate::protocol::bank::{Status, bundle};
+use crate::protocol::bank::{Status, transaction};
 use crate::protocol::txn::admission::{Stop, Unsent, Work};
 use crate::protocol::txn::clock::{ClockAges, KnownClock};
 use crate::protocol::txn::coordinator::Coordinator;
@@ -56,7 +56,7 @@ pub(super) struct Key {
 impl Key {
     /// The key of these valid transfers.
     pub(crate) fn new(topology: &Topology, text: Arc<[u8]>, transfers: &[Transfer]) -> Key {
-        let (account, contents) = (bundle::payer(transfers), hash_contents(transfers));
+        let (account, contents) = (transaction::payer(transfers), hash_contents(transfers));
         let home = topology.placement().home_of(account).expect("the transfers are valid");
         Key { account, home, text, contents, terms: None, losses: 0, was_late: false }
     }

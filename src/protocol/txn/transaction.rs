@@ -11,7 +11,7 @@ use crate::config::rules::EXTENDED;
 use crate::protocol::bank::command::{self, Range};
 use crate::protocol::bank::keys::ShardTime;
 use crate::protocol::bank::reservations::{Deadline, Intent, Ttl};
-use crate::protocol::bank::{Fingerprint, bundle, validate};
+use crate::protocol::bank::{Fingerprint, transaction, validate};
 use crate::protocol::txn::io::Outcome;
 use crate::protocol::txn::keyed::Key;
 use crate::types::{AccountId, Reason, ShardId, Transfer, TxnId};
@@ -105,7 +105,7 @@ impl Body {
         let alone = |shard| Participants::of(&[shard]);
         match self {
             Body::Transfer(one) | Body::Post(one) => validate(topology, one).map(Participants::pair),
-            Body::Transfers(all) => Ok(Participants::of(&bundle::participants(topology, all)?)),
+            Body::Transfers(all) => Ok(Participants::of(&transaction::participants(topology, all)?)),
             Body::Hold { transfer, .. } => validate(topology, transfer).map(|(payer, _)| alone(payer)),
             Body::Void(transfer) => {
                 topology.placement().home_of(transfer.from).map(alone).ok_or(Reason::UnknownAccount)
@@ -224,7 +224,7 @@ impl Txn {
 
     /// An upper bound for the size of its block.
     fn block_bytes(&self) -> usize {
-        command::bundle_bytes(self.participants.len(), self.body.transfers().len())
+        command::transaction_bytes(self.participants.len(), self.body.transfers().len())
     }
 
     /// Appends the block that asks a participant to execute the transaction, or to vote on it.
@@ -239,9 +239,9 @@ impl Txn {
             (Body::Transfers(all), ..) => {
                 let is_own = |account| topology.placement().home_of(account) == Some(shard);
                 let own: Vec<_> = all.iter().copied().filter(|t| is_own(t.from) || is_own(t.to)).collect();
-                command::put_bundle(out, id, shards, &own, name, key);
+                command::put_transaction(out, id, shards, &own, name, key);
             }
-            (single, ..) => command::put_bundle(out, id, shards, single.transfers(), name, key),
+            (single, ..) => command::put_transaction(out, id, shards, single.transfers(), name, key),
         }
     }
 }

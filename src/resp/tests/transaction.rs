@@ -11,7 +11,7 @@ fn answers(lines: &str) -> Vec<String> {
     let mut transaction = Transaction::default();
     let one = |line: &str| match transaction.step(&parse(&words(line))) {
         Step::Single => "-".into(),
-        Step::Together { id, key, transfers } => {
+        Step::Transaction { id, key, transfers } => {
             let named = if id.is_some() { "!" } else { "" };
             format!("{}{named}{}", transfers.len(), if key.is_some() { "*" } else { "" })
         }

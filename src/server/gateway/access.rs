@@ -181,7 +181,7 @@ impl Gateway {
 /// Whether an operation has a form that the coordinator can carry out.
 fn is_well_formed(op: &Op) -> bool {
     match op {
-        Op::Bundle { transfers, .. } => (1..=Transfer::MAX_PER_TRANSACTION).contains(&transfers.len()),
+        Op::Transaction { transfers, .. } => (1..=Transfer::MAX_PER_TRANSACTION).contains(&transfers.len()),
         Op::Keyed { key, transfers, intent } => {
             let most = if *intent == Intent::Pay { Transfer::MAX_PER_TRANSACTION } else { 1 };
             let lasts = match intent {
@@ -205,19 +205,19 @@ mod tests {
     fn operations_without_a_sound_form_are_told_apart() {
         let transfers =
             |count: usize| vec![Transfer { from: AccountId(1), to: AccountId(2), amount: 1 }; count];
-        let bundle = |count| Op::Bundle { id: None, transfers: transfers(count).into() };
+        let transaction = |count| Op::Transaction { id: None, transfers: transfers(count).into() };
         let keyed = |bytes: usize, count, intent| Op::Keyed {
             key: vec![b'k'; bytes].into(),
             transfers: transfers(count).into(),
             intent,
         };
         let hold = |ms| Intent::Hold(Ttl(ms));
-        for op in [bundle(1), bundle(1000), keyed(128, 1000, Intent::Pay), keyed(1, 1, hold(5))] {
+        for op in [transaction(1), transaction(1000), keyed(128, 1000, Intent::Pay), keyed(1, 1, hold(5))] {
             assert!(is_well_formed(&op), "{op:?}");
         }
         for op in [
-            bundle(0),
-            bundle(1001),
+            transaction(0),
+            transaction(1001),
             keyed(0, 1, Intent::Pay),
             keyed(129, 1, Intent::Pay),
             keyed(1, 0, Intent::Void),

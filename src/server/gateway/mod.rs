@@ -180,7 +180,7 @@ impl Gateway {
                     Scope::CrossShard => Some(&mut self.served.across),
                 }
             }
-            Op::Bundle { transfers, .. } | Op::Keyed { transfers, .. } => {
+            Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } => {
                 let (home, mut is_within) =
                     (self.topology.placement().home_of(transfers.first()?.from)?, true);
                 for transfer in transfers.iter() {
@@ -302,14 +302,14 @@ impl Gateway {
         match (client.transaction.step(&request), request) {
             (Step::Answer(reply), _) | (Step::Single, Err(reply)) => Some(reply),
             (Step::Single, Ok(command)) => self.carry_out(now, from, command, shard),
-            (Step::Together { id: None, key: None, .. }, _) if self.settings.require_id => {
+            (Step::Transaction { id: None, key: None, .. }, _) if self.settings.require_id => {
                 Some(resp::outcome::id_required())
             }
-            (Step::Together { id, key, transfers }, _) => {
+            (Step::Transaction { id, key, transfers }, _) => {
                 let transfers = transfers.into();
                 let op = match key {
                     Some(key) => Op::Keyed { key, transfers, intent: Intent::Pay },
-                    None => Op::Bundle { id, transfers },
+                    None => Op::Transaction { id, transfers },
                 };
                 self.submit(now, from, op, Form::Each)
             }

@@ -18,7 +18,7 @@ pub(super) fn to_outcome(
 ) -> Reply {
     match outcome {
         Outcome::Committed => match op {
-            Op::Bundle { transfers, .. } | Op::Keyed { transfers, .. } if form == Form::Each => {
+            Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } if form == Form::Each => {
                 Reply::Array(vec![Reply::OK; transfers.len()])
             }
             _ => Reply::OK,
@@ -90,7 +90,7 @@ pub(super) fn local_balance(account: AccountId, shard: &Shard) -> Reply {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connections::order::tests::disputed;
+    use crate::connections::admin_command::tests::disputed;
 
     #[test]
     fn a_history_that_runs_out_of_time_says_so() {

@@ -14,8 +14,8 @@ use super::*;
 use crate::commands::cluster::{Blank, EventLoop, open_log, prepare};
 use crate::commands::coordinator::{Command, CoordinatorThread, News, Row};
 use crate::config::{Timeouts, Topology};
+use crate::connections::admin_command::AdminCommand;
 use crate::connections::clock::Clock;
-use crate::connections::order::Order;
 use crate::connections::status::Role;
 use crate::connections::status::{Status, Won};
 use crate::connections::{Audience, Context};
@@ -505,12 +505,12 @@ impl Alone {
             open_log(dir.path(), me, topology, Some(cluster_id), Blank::Format(cluster_id, Origin::Founder))
                 .expect("a log");
         let (poll, waker) = poll_and_waker().expect("a poll");
-        let (control, orders) = unbounded();
+        let (control, commands) = unbounded();
         let status = Arc::new(Mutex::new(Status::new(me)));
         let pages = Pages::new(status.clone(), context.clone(), clock);
         let (listeners, waking) = (vec![(listener, Audience::Anybody)], waker.clone());
         let event_loop =
-            EventLoop { poll, waker: waking, listeners, control: orders, status, admin: false, reach: 0 };
+            EventLoop { poll, waker: waking, listeners, control: commands, status, admin: false, reach: 0 };
         let setup = prepare(me, context.clone(), timeouts.into(), clock, log, event_loop).expect("restore");
         let thread = Some(std::thread::spawn(move || node::run(setup)));
         let http = serve(local, pages).expect("a port and a thread");
@@ -518,9 +518,9 @@ impl Alone {
         Alone { control, waker, thread, http, client, _dir: dir }
     }
 
-    fn order(&self, order: Order) {
+    fn command(&self, command: AdminCommand) {
         let (reply, report) = bounded(1);
-        self.control.send(Control::Order(order, reply)).expect("it runs");
+        self.control.send(Control::Admin(command, reply)).expect("it runs");
         self.waker.wake().expect("it can be woken");
         report.recv_timeout(LIMIT).expect("it answers");
     }
@@ -569,7 +569,7 @@ fn the_pages_of_a_running_server_are_true() {
     assert_eq!(bank.transfer(1, 4), Outcome::Committed);
     bank.until("/readyz", (200, "ok: leads in ballot "));
     assert_eq!(bank.transfer(2, 99), Outcome::Aborted(Reason::InsufficientBalance));
-    bank.order(Order::Status);
+    bank.command(AdminCommand::Status);
     let (_, text) = get(bank.http.address(), "/metrics");
     let page = Scrape::parse(text.lines().map(|line| Ok(line.to_string()))).expect("a page of metrics");
     assert_eq!(number(&page, "transactions_committed_total"), 1.0);
@@ -588,10 +588,10 @@ fn the_pages_of_a_running_server_are_true() {
     assert_eq!(number(&page, "lag_slots"), 0.0);
     assert!(number(&page, "wal_size_bytes") >= number(&page, "wal_appended_bytes_total"));
 
-    bank.order(Order::Fail);
+    bank.command(AdminCommand::Fail);
     bank.until("/readyz", (503, "failed: "));
     bank.until("/livez", (200, "ok: the loop turned "));
-    bank.order(Order::Recover);
+    bank.command(AdminCommand::Recover);
     assert_eq!(bank.transfer(3, 1), Outcome::Committed);
     bank.until("/readyz", (200, "ok: leads in ballot "));
 }

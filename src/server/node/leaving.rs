@@ -2,7 +2,7 @@
 //!
 //! The server accepts no more connections, transfers its leadership to another server of its
 //! cluster, finishes the requests in its gateway, and closes client connections once their replies
-//! have left. Each step has a time limit, and a second order to stop takes effect at once.
+//! have left. Each step has a time limit, and a second command to stop takes effect at once.
 
 use std::time::Duration;
 

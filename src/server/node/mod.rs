@@ -4,12 +4,12 @@
 //! [`drive::turn`]. The loop blocks only in `poll` and in the one sync of a turn. A connection that
 //! fails is closed and logged, and does not affect the others.
 //!
-//! [`orders`] carries out the orders of operators, [`ports`] sends what the core has to say,
+//! [`admin`] carries out the commands of operators, [`ports`] sends what the core has to say,
 //! [`findings`] looks for what is wrong, and [`leaving`] stops the server in good order.
 
+mod admin;
 mod findings;
 mod leaving;
-mod orders;
 mod ports;
 mod statements;
 
@@ -24,9 +24,9 @@ use parking_lot::Mutex;
 
 use crate::codec::{Capabilities, Hello, Opener, kind};
 use crate::config::Settings;
+use crate::connections::admin_command::{AdminCommand, Report};
 use crate::connections::clock::{Clock, until, uptime};
 use crate::connections::coordinator_io::Refusals;
-use crate::connections::order::{Order, Report};
 use crate::connections::refusals;
 use crate::connections::status::Status;
 use crate::connections::{Audience, Conns, Context, Item, Received, Role};
@@ -42,9 +42,9 @@ use crate::storage::{SharedDisk, Wal};
 use crate::trace::{Recorder, ServerTap, What};
 use crate::types::{ClientId, NodeId, Time};
 
+use admin::PendingCommands;
 use findings::Probes;
 use leaving::Leaving;
-use orders::PendingOrders;
 use ports::NodePorts;
 use statements::{Asked, Statements};
 
@@ -62,9 +62,10 @@ const RETIRE_EVERY: Duration = Duration::from_secs(3600);
 
 /// A message on the control channel of a server's thread.
 pub enum Control {
-    Order(Order, Sender<Report>),
-    /// Pause or resume the recovery of transactions in doubt (T4). This is no [`Order`], because a
-    /// program that ended during the pause would leave accounts locked in servers that outlive it.
+    Admin(AdminCommand, Sender<Report>),
+    /// Pause or resume the recovery of transactions in doubt (T4). This is no [`AdminCommand`],
+    /// because a program that ended during the pause would leave accounts locked in servers that
+    /// outlive it.
     PauseRecovery(bool),
     /// Stop in good order; see [`leaving`].
     Leave,
@@ -86,7 +87,7 @@ pub struct Setup<D: SharedDisk> {
     pub settings: Settings,
     pub control: Receiver<Control>,
     pub status: Arc<Mutex<Status>>,
-    /// Whether operators may give orders over the wire.
+    /// Whether operators may send admin commands over the wire.
     pub admin: bool,
 }
 
@@ -117,7 +118,7 @@ struct Node<D: SharedDisk> {
     /// An operator has disconnected the server.
     failed: bool,
     leaving: Option<Leaving>,
-    pending: PendingOrders,
+    pending: PendingCommands,
     asked: Asked,
     statements: Statements<D>,
     /// Servers of other clusters to which a request could not be sent. The core learns of them in
@@ -189,7 +190,7 @@ impl<D: SharedDisk> Node<D> {
             inspect_at: now,
             failed: false,
             leaving: None,
-            pending: PendingOrders::default(),
+            pending: PendingCommands::default(),
             asked: Asked::default(),
             statements,
             unreached: Vec::new(),
@@ -227,7 +228,7 @@ impl<D: SharedDisk> Node<D> {
             for item in std::mem::take(&mut received) {
                 self.take(now, item, &mut inputs);
             }
-            if !self.take_orders(now, &mut inputs) {
+            if !self.take_commands(now, &mut inputs) {
                 return Ok(());
             }
             if self.failed {
@@ -239,7 +240,7 @@ impl<D: SharedDisk> Node<D> {
                 self.conns.close_silent_peers(now, &self.peers, &mut received);
                 self.turn(now, &mut inputs)?;
             }
-            self.answer_pending_orders();
+            self.answer_pending_commands();
             self.answer_statements();
             self.inspect_when_due(now);
             self.publish(now);
@@ -365,7 +366,7 @@ impl<D: SharedDisk> Node<D> {
             Received::Failures(failures) if role == Role::Client => {
                 return self.gateway.failures.add(&failures);
             }
-            Received::Order(order) => return self.order_over_the_wire(now, order, token, inputs),
+            Received::Admin(command) => return self.command_over_the_wire(now, command, token, inputs),
             Received::Closed => return self.closed(token, role, inputs),
             Received::Established(server) if self.peers.contains(&server) => return,
             Received::Established(server) => {

@@ -147,7 +147,7 @@ impl Ports for NodePorts<'_> {
             }
             LogDamaged { slot, why } => {
                 log::debug!("{me} cannot read slot {slot} back: {why}");
-                self.turn.damage.push(format!("slot {slot} is decided and cannot be read back (S2): {why}"));
+                self.turn.damage.push(format!("slot {slot} is decided and cannot be read back (W2): {why}"));
             }
             DigestsDiffer { slot } => {
                 log::warn!("{me}: another server reports another state after slot {slot}")

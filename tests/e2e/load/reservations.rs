@@ -75,7 +75,7 @@ impl Reservation {
             (Reserved, Post(posted), Done) => {
                 let rest = Some(back(amount - posted.amount)).filter(|rest| rest.amount > 0);
                 let transfers = [Transfer { from: self.escrow, ..*posted }].into_iter().chain(rest);
-                (Posted(*posted), vec![(Call::Together(transfers.collect()), Reply::Committed, invoked)])
+                (Posted(*posted), vec![(Call::Transaction(transfers.collect()), Reply::Committed, invoked)])
             }
             (Reserved, Void(_), Done) => (Released, vec![release]),
             (Reserved, Hold { .. }, SPENT) | (Reserved, Post(_), NotReserved) if self.expires => {

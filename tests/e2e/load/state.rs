@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use shardpaxosbank::internal::connections::Context;
 use shardpaxosbank::internal::connections::admin;
-use shardpaxosbank::internal::connections::order::{Order, Report};
+use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
 use shardpaxosbank::types::{NodeId, ShardId, Slot, Transfer};
 
 use super::connection::Connection;
@@ -97,7 +97,7 @@ impl State {
 }
 
 pub fn replica(context: &Context, server: NodeId) -> Result<Replica, String> {
-    match admin::ask(context, server, &Order::Status)? {
+    match admin::ask(context, server, &AdminCommand::Status)? {
         Report::Status(s) => {
             Ok(Replica { server, level: s.level, applied: s.applied, digest: s.digest, in_doubt: s.in_doubt })
         }

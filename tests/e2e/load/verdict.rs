@@ -108,7 +108,7 @@ impl<'a> Ledger<'a> {
             }
             Request::Pay(transfers) => {
                 self.paid.extend(transfers.iter().filter(|_| answer == Answer::Done));
-                Call::Together(transfers.clone())
+                Call::Transaction(transfers.clone())
             }
             Request::Hold { transfer, expires } => {
                 let escrow = AccountId(self.last_account() + 1);

@@ -2,8 +2,8 @@
 //!
 //! A decided value counts from whichever disk has it intact. For any other slot, each disk stands
 //! for the promise that its server would make, and [`choose`] finds the value by the servers' own
-//! rules: the vote of the highest ballot (P2), if a majority of the disks that count (S3) vouches
-//! for the slot (P3, S2). Votes matter even without damage, because decisions are written later
+//! rules: the vote of the highest ballot (P2), if a majority of the disks that count (W3) vouches
+//! for the slot (P3, W2). Votes matter even without damage, because decisions are written later
 //! than votes, so that no disk knows the last ones after `kill -9` of all servers.
 //!
 //! Disks that contradict each other give no log, because nothing says which of them is right.
@@ -63,7 +63,7 @@ impl<'a, D: Disk> ServerLog<'a, D> {
         let Recovered { incarnation, origin, promised, decided, snapshot, votes, loss, damaged, .. } =
             recovered;
         if let Some(((slot, ..), _)) = votes.iter().zip(decided.0 + 1..).find(|(vote, n)| vote.0.0 != *n) {
-            let what = format!("wal: damaged (S2): the next vote after slot {decided} is for slot {slot}");
+            let what = format!("wal: damaged (W2): the next vote after slot {decided} is for slot {slot}");
             return Err(CommandError::failure(what));
         }
         let votes = votes.into_iter().map(|(_, ballot, value)| (ballot, value)).collect();
@@ -77,7 +77,7 @@ impl<'a, D: Disk> ServerLog<'a, D> {
         self.snapshot.map_or(Slot::ZERO, |snapshot| snapshot.slot)
     }
 
-    /// Whether the disk has a vote in a cluster with these members (S3). A disk that was never
+    /// Whether the disk has a vote in a cluster with these members (W3). A disk that was never
     /// admitted has none, and a replaced disk has lost it. For a disk that founds the bank, its own
     /// vote may be the only evidence.
     fn votes(&self, members: &BTreeMap<NodeId, Rejoined>) -> bool {
@@ -152,7 +152,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
     }
 
     /// The promises of the disks that count for the slots after `decided`. A vote may show that a
-    /// disk was replaced, although no disk knows that as decided (S3).
+    /// disk was replaced, although no disk knows that as decided (W3).
     fn counted_promises(
         &self,
         members: &BTreeMap<NodeId, Rejoined>,
@@ -195,7 +195,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
         let more = if runs.len() > NAMED_RUNS { " and more" } else { "" };
         runs.truncate(NAMED_RUNS);
         Ok(format!(
-            "{shard}: a copy lacks {}, because no disk has the decided value of {}{more} intact (S2)",
+            "{shard}: a copy lacks {}, because no disk has the decided value of {}{more} intact (W2)",
             super::slots(first, known),
             runs.join(", ")
         ))
@@ -204,7 +204,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
     fn describe_doubt(&self, slot: Slot) -> String {
         format!(
             "{}: a copy may lack slot {slot} and later ones, because no majority of the disks can say how it \
-             voted there (S2)",
+             voted there (W2)",
             self.shard
         )
     }

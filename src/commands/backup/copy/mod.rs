@@ -257,7 +257,7 @@ impl ShardLog {
                 }
             }
             // The transfers that concern this shard do not name all participants of a payroll.
-            for (id, participants) in &effects.bundles {
+            for (id, participants) in &effects.transactions {
                 let others = participants.iter().filter(|shard| **shard != self.shard);
                 across.extend(others.map(|shard| (*shard, slot, *id)));
             }

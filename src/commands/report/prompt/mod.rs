@@ -19,7 +19,7 @@ use super::Change;
 use super::layout::cluster;
 use super::tables::Rows;
 use crate::config::Topology;
-use crate::testset::{Keyed, Mistake, keyed, together};
+use crate::testset::{Keyed, Mistake, keyed, transaction};
 use crate::types::{AccountId, NodeId, Transfer};
 
 /// A command. Each list has at least one item, and none twice.
@@ -52,7 +52,7 @@ pub enum PromptCommand {
     /// The transfer is not validated; see [`Transfer`].
     Transfer(Transfer),
     /// Transfers that take effect together or not at all.
-    Together(Vec<Transfer>),
+    Transaction(Vec<Transfer>),
     /// Transfers with a key, or a pending one.
     Keyed(Vec<Transfer>, Keyed),
     Save(PathBuf),
@@ -165,9 +165,9 @@ impl Language {
                 }
                 _ => Err(unexpected(format!("only {ALL} may follow it"), argument)),
             },
-            Takes::Transfer => match (keyed::parse(argument), together::parse(argument)) {
+            Takes::Transfer => match (keyed::parse(argument), transaction::parse(argument)) {
                 (Some(parsed), _) => Ok(with_key(parsed?)),
-                (None, Some(transfers)) => Ok(PromptCommand::Together(transfers?)),
+                (None, Some(transfers)) => Ok(PromptCommand::Transaction(transfers?)),
                 (None, None) => arguments::transfer(argument).map(PromptCommand::Transfer),
             },
             Takes::Pending(_) => match keyed::parse(line) {

@@ -8,7 +8,7 @@ use crate::lab::sim::coverage::Seen;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, ShardTime, hash_contents, hash_key};
 use crate::protocol::bank::reservations::Intent;
-use crate::protocol::bank::{Status, bundle};
+use crate::protocol::bank::{Status, transaction};
 use crate::protocol::txn::Outcome;
 use crate::types::{AccountId, ShardId, Transfer, TxnId};
 
@@ -66,17 +66,18 @@ impl Keys {
 impl Checker {
     /// The time of the shard to which the keys of these transfers belong.
     pub(crate) fn shard_time(&self, transfers: &[Transfer]) -> ShardTime {
-        let shard = self.topology.placement().home_of(bundle::payer(transfers)).expect("a possible account");
+        let shard =
+            self.topology.placement().home_of(transaction::payer(transfers)).expect("a possible account");
         self.logs[shard.index()].bank.keys().clock().now
     }
 
     pub(crate) fn asked_with_key(&mut self, client: u32, key: &[u8], transfers: &[Transfer]) {
-        *self.keys.asked.entry((client, (bundle::payer(transfers), key.to_vec()))).or_default() += 1;
+        *self.keys.asked.entry((client, (transaction::payer(transfers), key.to_vec()))).or_default() += 1;
     }
 
     /// Whether these transfers were made under this key, and the bank still knows that.
     pub(crate) fn has_paid(&self, key: &[u8], transfers: &[Transfer]) -> bool {
-        let key = (bundle::payer(transfers), key.to_vec());
+        let key = (transaction::payer(transfers), key.to_vec());
         let Some((id, shard, time)) = self.keys.effects.get(&key) else { return false };
         let attempt = &self.keys.attempts[id];
         let forgotten = self.logs[shard.index()].bank.keys().clock().forgotten;
@@ -126,7 +127,7 @@ impl Checker {
         intent: Intent,
         outcome: &Outcome,
     ) {
-        let key = (bundle::payer(transfers), key.to_vec());
+        let key = (transaction::payer(transfers), key.to_vec());
         match outcome {
             // Nothing took effect yet, or never will.
             Outcome::Committed if intent.is_local() => {}
@@ -137,7 +138,7 @@ impl Checker {
                     .attempts
                     .iter()
                     .filter(|(_, attempt)| attempt.key == key && attempt.contents == contents);
-                let parts = bundle::participants(&self.topology, transfers).expect("it committed");
+                let parts = transaction::participants(&self.topology, transfers).expect("it committed");
                 let mut txns = attempts.filter_map(|(id, _)| self.txns.get(&(*id, None)));
                 let committed = txns.any(|txn| parts.iter().all(|part| txn.votes.get(part) == Some(&true)));
                 assert!(committed, "B4: K{client} was told that {key:?} {transfers:?} committed");

@@ -36,8 +36,10 @@ impl Txn {
         coverage: &mut Coverage,
     ) {
         let vote = self.votes.get(&shard).copied();
-        let asks =
-            matches!(command, Command::Transfers { .. } | Command::Prepare { .. } | Command::Bundle { .. });
+        let asks = matches!(
+            command,
+            Command::Transfers { .. } | Command::Prepare { .. } | Command::Transaction { .. }
+        );
         let is_fence = matches!(command, Command::Fence { .. });
         let was_fenced = vote == Some(false) && self.fenced.contains(&shard);
         coverage.see_if(status == Status::Aborted(Reason::IdReused), Seen::IdReused);
@@ -45,8 +47,8 @@ impl Txn {
         coverage.see_if(status == Status::Expired, Seen::AfterExpiry);
         coverage.see_if(asks && was_fenced, Seen::FenceFirst);
         coverage.see_if(asks && vote.is_some(), Seen::RetryRecorded);
-        let refuses = matches!(command, Command::Bundle { .. }) && matches!(status, Status::Aborted(_));
-        coverage.see_if(refuses && self.votes.values().any(|yes| *yes), Seen::TogetherRefused);
+        let refuses = matches!(command, Command::Transaction { .. }) && matches!(status, Status::Aborted(_));
+        coverage.see_if(refuses && self.votes.values().any(|yes| *yes), Seen::TransactionRefused);
         coverage.see_if(asks && vote.is_some() && is_named, Seen::NamedAgain);
         coverage.see_if(is_fence && vote == Some(true), Seen::FenceAfterYes);
         coverage.see_if(status == Status::Finished, Seen::Finished);
@@ -114,12 +116,14 @@ impl Checker {
             }
             Command::Transfers { range, .. } => (range, vec![shard], None),
             Command::Prepare { range, participants, .. } => (range, participants.to_vec(), None),
-            Command::Bundle { id, bundle, .. } => (Range::one(id), bundle.participants().collect(), None),
+            Command::Transaction { id, transaction, .. } => {
+                (Range::one(id), transaction.participants().collect(), None)
+            }
             Command::Fence { range, .. } => (range, Vec::new(), None),
             Command::Outcome { range, commits, .. } => (range, Vec::new(), Some(commits)),
         };
-        if let Command::Bundle { id, bundle, .. } = &block {
-            bundle.key.iter().for_each(|key| self.attempted(shard, *id, key, statuses));
+        if let Command::Transaction { id, transaction, .. } = &block {
+            transaction.key.iter().for_each(|key| self.attempted(shard, *id, key, statuses));
         }
         for (i, (seq, status)) in range.seqs().zip(statuses).enumerate() {
             let id = TxnId { session: range.session, seq };

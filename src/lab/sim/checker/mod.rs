@@ -73,10 +73,10 @@ pub struct Checker {
     named: BTreeSet<TxnId>,
     /// Those that were submitted before the bank had all accounts of their transfers.
     premature: BTreeSet<TxnId>,
-    /// The transfers of each bundle, by its name.
-    bundles: BTreeMap<Fingerprint, Arc<[Transfer]>>,
-    /// The name of the bundle to which a client's transfer belongs.
-    bundled: BTreeMap<ClientTransfer, Fingerprint>,
+    /// The transfers of each transaction, by its name.
+    transfers_of: BTreeMap<Fingerprint, Arc<[Transfer]>>,
+    /// The name of the transaction to which a client's transfer belongs.
+    transaction_of: BTreeMap<ClientTransfer, Fingerprint>,
     ids: BTreeMap<ClientTransfer, TxnId>,
     keys: Keys,
     /// Ids that were replaced, because their session was lost.
@@ -120,8 +120,8 @@ impl Checker {
             txns: BTreeMap::new(),
             named: BTreeSet::new(),
             premature: BTreeSet::new(),
-            bundles: BTreeMap::new(),
-            bundled: BTreeMap::new(),
+            transfers_of: BTreeMap::new(),
+            transaction_of: BTreeMap::new(),
             ids: BTreeMap::new(),
             keys: Keys::default(),
             renamed: BTreeSet::new(),
@@ -325,7 +325,7 @@ impl Checker {
 
     /// The shards that take part in a transaction.
     fn parts(&self, fingerprint: Fingerprint) -> BTreeSet<ShardId> {
-        let transfers = self.bundles.get(&fingerprint).cloned();
+        let transfers = self.transfers_of.get(&fingerprint).cloned();
         let transfers = transfers.unwrap_or_else(|| fingerprint.transfer().into_iter().collect());
         let accounts = transfers.iter().flat_map(|t| [t.from, t.to]);
         accounts.filter_map(|account| self.topology.placement().home_of(account)).collect()
@@ -334,9 +334,9 @@ impl Checker {
     /// Records the transfers that a client wants to take effect together.
     pub(crate) fn submitted(&mut self, client: u32, transfers: &Arc<[Transfer]>, is_named: bool) {
         let name = Fingerprint::of(transfers);
-        self.bundles.insert(name, transfers.clone());
+        self.transfers_of.insert(name, transfers.clone());
         if !is_named {
-            self.bundled.extend(transfers.iter().map(|transfer| ((client, (*transfer).into()), name)));
+            self.transaction_of.extend(transfers.iter().map(|transfer| ((client, (*transfer).into()), name)));
         }
     }
 
@@ -379,7 +379,7 @@ impl Checker {
         }
         let done = txn.committed.len() == txn.participants.len();
         self.committed += u64::from(done);
-        self.coverage.see_if(done && txn.participants.len() > 2, Seen::Together);
+        self.coverage.see_if(done && txn.participants.len() > 2, Seen::Transaction);
         for transfer in transfers {
             let amount = i128::from(transfer.amount);
             let is_here = |account| self.topology.placement().home_of(account) == Some(shard);
@@ -396,13 +396,13 @@ impl Checker {
                     Command::Transfers { range, records, named: false }
                     | Command::Prepare { range, records, named: false, .. },
                 ) => (range, records.iter().map(|record| record.get().into()).collect()),
-                Ok(Command::Bundle { id, bundle, name: None }) => {
-                    let one = bundle.transfers().next().expect("a bundle has transfers");
-                    if let Some(key) = &bundle.key {
+                Ok(Command::Transaction { id, transaction, name: None }) => {
+                    let one = transaction.transfers().next().expect("a transaction has transfers");
+                    if let Some(key) = &transaction.key {
                         self.keys.sent(client, id, key);
                     }
-                    // Transfers with keys are not bundled.
-                    let name = self.bundled.get(&(client, one.into()));
+                    // Transactions with keys are not listed there.
+                    let name = self.transaction_of.get(&(client, one.into()));
                     (Range::one(id), name.copied().into_iter().collect())
                 }
                 _ => continue,

@@ -36,7 +36,7 @@ impl SentVotes {
                 for (block, result) in blocks.zip(results) {
                     let votes = matches!(
                         block,
-                        Command::Prepare { .. } | Command::Bundle { .. } | Command::Fence { .. }
+                        Command::Prepare { .. } | Command::Transaction { .. } | Command::Fence { .. }
                     );
                     let Some(range) = block.range().filter(|_| votes) else { continue };
                     let statuses = result.unpack().expect("a status for each transaction");

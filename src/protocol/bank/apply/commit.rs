@@ -7,10 +7,10 @@ use super::keys::KeyChange;
 use super::plan::{Partner, Refusal};
 use super::{Bank, Effects, TxnRef, check_form};
 use crate::protocol::bank::Status;
-use crate::protocol::bank::apply::rules::BUNDLES;
-use crate::protocol::bank::command::{Bundle, Range};
+use crate::protocol::bank::apply::rules::TRANSACTIONS;
+use crate::protocol::bank::command::{Range, Transaction};
 use crate::protocol::bank::keys::KeyAnswer;
-use crate::protocol::bank::locks::{BundleRecord, Leg, Lock, PlainRecord};
+use crate::protocol::bank::locks::{GeneralRecord, Leg, Lock, PlainRecord};
 use crate::protocol::bank::session::Register;
 use crate::protocol::bank::session_table::ActiveSession;
 use crate::types::{Reason, Transfer};
@@ -66,7 +66,8 @@ impl Bank {
         effects: &mut Effects,
     ) -> Status {
         if let Some(status) = existing_answer(session, txn, true) {
-            return self.repeat_vote(txn, status, |lock| !lock.is_bundle() && lock.transfers() == [transfer]);
+            return self
+                .repeat_vote(txn, status, |lock| !lock.is_general() && lock.transfers() == [transfer]);
         }
         match self.plan_prepare(&transfer, partner).and_then(|leg| self.check(&[leg]).map(|()| leg)) {
             Ok(leg) => {
@@ -80,28 +81,29 @@ impl Bank {
 
     /// Executes any other transaction, or votes on it if other shards take part, too. `key` is the
     /// hash of its key.
-    pub(super) fn bundle(
+    pub(super) fn transact(
         &mut self,
         session: &mut ActiveSession,
         txn: TxnRef,
-        bundle: &Bundle<'_>,
+        transaction: &Transaction<'_>,
         key: Option<u128>,
         effects: &mut Effects,
     ) -> Status {
-        if self.rules.level < BUNDLES {
+        if self.rules.level < TRANSACTIONS {
             return Status::Invalid;
         }
         if let Some(status) = existing_answer(session, txn, true) {
-            let is_same =
-                |lock: &Lock| lock.is_bundle() && lock.transfers().iter().copied().eq(bundle.transfers());
+            let is_same = |lock: &Lock| {
+                lock.is_general() && lock.transfers().iter().copied().eq(transaction.transfers())
+            };
             return self.repeat_vote(txn, status, is_same);
         }
-        let attempt = bundle.key.zip(key).map(|(keyed, key)| self.attempt(keyed, key));
+        let attempt = transaction.key.zip(key).map(|(keyed, key)| self.attempt(keyed, key));
         let mut legs = std::mem::take(&mut effects.legs);
         legs.clear();
-        let planned = self.plan(bundle, attempt, &mut legs);
+        let planned = self.plan(transaction, attempt, &mut legs);
         let status = match planned.and_then(|change| Ok(self.check(&legs).map(|()| change)?)) {
-            Ok(change) => self.commit_or_lock(session, txn, bundle, &legs, change, effects),
+            Ok(change) => self.commit_or_lock(session, txn, transaction, &legs, change, effects),
             Err(Refusal::Key(answer)) => answer_by_key(session, txn, answer),
             Err(Refusal::Reason(reason)) => self.abort(session, txn, reason, effects),
         };
@@ -114,14 +116,14 @@ impl Bank {
         &mut self,
         session: &mut ActiveSession,
         txn: TxnRef,
-        bundle: &Bundle<'_>,
+        transaction: &Transaction<'_>,
         legs: &[Leg],
         change: Option<KeyChange>,
         effects: &mut Effects,
     ) -> Status {
         // Making or voiding a reservation pays nobody, so it is no transaction of the history.
         let pays = !matches!(change, Some(KeyChange::Reserve(_) | KeyChange::Void(_)));
-        if bundle.is_local() || !pays {
+        if transaction.is_local() || !pays {
             legs.iter().for_each(|leg| self.balances.change(leg.index, leg.change));
             change.into_iter().for_each(|change| self.commit_key(change));
             return if pays {
@@ -132,13 +134,13 @@ impl Bank {
         }
         // The limit on reservations also limits the locks that spend them, and these have no name.
         let is_post = matches!(change, Some(KeyChange::Post(..)));
-        let record = BundleRecord {
-            transfers: bundle.transfers().collect(),
-            participants: bundle.participants().collect(),
+        let record = GeneralRecord {
+            transfers: transaction.transfers().collect(),
+            participants: transaction.participants().collect(),
             name: txn.name.filter(|_| !is_post),
             key: change.map(KeyChange::key),
         };
-        let lock = Lock::bundle(Arc::new(record), legs);
+        let lock = Lock::general(Arc::new(record), legs);
         if !is_post && !self.locks.has_room(txn.id, &lock) {
             return Status::Busy;
         }
@@ -230,9 +232,9 @@ impl Bank {
         if let Some(key) = lock.key() {
             self.settle_key(key, lock.transfers()[0], commit);
         }
-        if commit && lock.is_bundle() {
-            effects.block_commits.add_bundle(txn.index, lock.transfers());
-            effects.bundles.push((txn.id, lock.participants().to_vec()));
+        if commit && lock.is_general() {
+            effects.block_commits.add_transaction(txn.index, lock.transfers());
+            effects.transactions.push((txn.id, lock.participants().to_vec()));
         } else if commit {
             effects.block_commits.add_cross_shard(txn.index, lock.transfers()[0]);
         }

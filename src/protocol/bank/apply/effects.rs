@@ -47,7 +47,7 @@ pub struct Effects {
     pub history: Vec<u8>,
     /// The committed transactions of several transfers that other shards took part in, too, each
     /// with all participants.
-    pub bundles: Vec<(TxnId, Vec<ShardId>)>,
+    pub transactions: Vec<(TxnId, Vec<ShardId>)>,
     /// Transactions that became in doubt; consecutive ones form one range.
     pub prepared: Vec<Range>,
     /// Transactions that are no longer in doubt, in the same form.
@@ -79,7 +79,7 @@ impl Effects {
         self.commits = 0;
         self.singles_across = 0;
         self.history.clear();
-        self.bundles.clear();
+        self.transactions.clear();
         self.prepared.clear();
         self.settled.clear();
         self.aborted.clear();

@@ -62,7 +62,7 @@ pub struct Bank {
     keys: Keys,
     /// Money that has left an available balance without a transaction.
     reservations: Reservations,
-    /// The replaced disks of this cluster's servers (S3).
+    /// The replaced disks of this cluster's servers (W3).
     members: BTreeMap<NodeId, Rejoined>,
     /// A hash chain over all earlier states and committed transactions: see [`Bank::digest`].
     trail: u64,
@@ -195,8 +195,8 @@ impl Bank {
                     self.prepare(session, txn, &partner, records[txn.index].get(), effects)
                 }));
             }
-            Command::Bundle { ref bundle, .. } => {
-                statuses.extend(txns.map(|txn| self.bundle(session, txn, bundle, key, effects)));
+            Command::Transaction { ref transaction, .. } => {
+                statuses.extend(txns.map(|txn| self.transact(session, txn, transaction, key, effects)));
             }
             Command::Fence { .. } => statuses.extend(txns.map(|txn| self.fence(session, txn, effects))),
             Command::Outcome { commits, .. } => statuses.extend(txns.map(|txn| {
@@ -256,7 +256,7 @@ impl Bank {
 fn usual_status(command: &Command<'_>) -> Status {
     match command {
         Command::Transfers { .. } => Status::Committed,
-        Command::Bundle { bundle, .. } if bundle.is_local() => Status::Committed,
+        Command::Transaction { transaction, .. } if transaction.is_local() => Status::Committed,
         Command::Outcome { .. } => Status::Done,
         _ => Status::Yes,
     }

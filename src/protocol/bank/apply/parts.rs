@@ -14,7 +14,7 @@ use crate::protocol::bank::balances::Balances;
 use crate::protocol::bank::digest::Shares;
 use crate::protocol::bank::keys::{Clock, Keys};
 use crate::protocol::bank::locked::LockedAccounts;
-use crate::protocol::bank::locks::{BundleRecord, Lock, LockTable, PlainRecord};
+use crate::protocol::bank::locks::{GeneralRecord, Lock, LockTable, PlainRecord};
 use crate::protocol::bank::part::{Part, StateTable};
 use crate::protocol::bank::reservations::Reservations;
 use crate::protocol::bank::sessions::Sessions;
@@ -97,7 +97,7 @@ impl Bank {
             Part::Rules(rules) => self.rules = rules,
             Part::Member(server, member) => _ = self.members.insert(server, member),
             Part::Lock(id, record) => self.restore_lock(id, self.plain_lock(record))?,
-            Part::BundleLock(id, record) => self.restore_lock(id, self.bundle_lock(record))?,
+            Part::GeneralLock(id, record) => self.restore_lock(id, self.general_lock(record))?,
             _ => {}
         }
         Ok(())
@@ -108,7 +108,7 @@ impl Bank {
         Some(Lock::plain(record, self.cross_shard_leg(&record.transfer).ok()?))
     }
 
-    fn bundle_lock(&self, record: Arc<BundleRecord>) -> Option<Lock> {
+    fn general_lock(&self, record: Arc<GeneralRecord>) -> Option<Lock> {
         let mut legs = Vec::new();
         match (record.key.and_then(|key| self.reservations.get(key)), &record.transfers[..]) {
             (Some(reservation), [transfer]) if reservation.covers(transfer) => {
@@ -117,7 +117,7 @@ impl Bank {
             (Some(_), _) => return None,
             (None, transfers) => self.net_legs(transfers.iter().copied(), |_| true, &mut legs).ok()?,
         }
-        Some(Lock::bundle(record, &legs))
+        Some(Lock::general(record, &legs))
     }
 
     fn restore_lock(&mut self, id: TxnId, lock: Option<Lock>) -> Result<(), ImageError> {

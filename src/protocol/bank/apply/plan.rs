@@ -10,7 +10,7 @@ use super::keys::{Attempt, KeyChange};
 use super::{Bank, check_form};
 use crate::protocol::bank::accounts::Account;
 use crate::protocol::bank::apply::rules::GROWTH;
-use crate::protocol::bank::command::Bundle;
+use crate::protocol::bank::command::Transaction;
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::bank::locked::Sums;
 use crate::protocol::bank::locks::Leg;
@@ -43,24 +43,24 @@ pub(super) struct Partner {
 }
 
 impl Bank {
-    /// Pushes the legs of a bundle, and returns what it does to its key.
+    /// Pushes the legs of a transaction, and returns what it does to its key.
     pub(super) fn plan(
         &self,
-        bundle: &Bundle<'_>,
+        transaction: &Transaction<'_>,
         attempt: Option<Attempt<'_>>,
         legs: &mut Vec<Leg>,
     ) -> Result<Option<KeyChange>, Refusal> {
-        let takes_part = |account| self.takes_part(account, |shard| bundle.includes(shard));
+        let takes_part = |account| self.takes_part(account, |shard| transaction.includes(shard));
         let Some(attempt) = attempt else {
-            self.net_legs(bundle.transfers(), takes_part, legs)?;
+            self.net_legs(transaction.transfers(), takes_part, legs)?;
             return Ok(None);
         };
         attempt.check_decided()?;
-        let transfer = bundle.transfers().next().expect("a bundle has a transfer");
+        let transfer = transaction.transfers().next().expect("a transaction has a transfer");
         let change = match attempt.intent() {
             Intent::Pay => {
                 let entry = attempt.pay()?;
-                self.net_legs(bundle.transfers(), takes_part, legs)?;
+                self.net_legs(transaction.transfers(), takes_part, legs)?;
                 KeyChange::Pay(entry)
             }
             Intent::Hold(Deadline(until)) => {

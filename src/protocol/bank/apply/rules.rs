@@ -10,7 +10,7 @@ use crate::protocol::bank::locks::Leg;
 // has the choice of locks and more sessions.
 
 /// The first level with keys, and with transactions of several transfers.
-pub(super) const BUNDLES: u32 = 2;
+pub(super) const TRANSACTIONS: u32 = 2;
 /// The first level at which a bank can get more accounts.
 pub(super) const GROWTH: u32 = 3;
 /// The first level at which no answer rests on an undecided transaction with the same key.

@@ -70,7 +70,7 @@ impl Bank {
         &self.locks
     }
 
-    /// The servers that were readmitted with another disk, and the disk that counts (S3).
+    /// The servers that were readmitted with another disk, and the disk that counts (W3).
     pub fn members(&self) -> &BTreeMap<NodeId, Rejoined> {
         &self.members
     }

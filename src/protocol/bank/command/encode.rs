@@ -89,14 +89,14 @@ pub fn put_transfers(out: &mut Vec<u8>, range: Range, transfers: &[Transfer]) {
 }
 
 /// An upper bound for the size in bytes of a block for `count` transfers of one transaction.
-pub(crate) const fn bundle_bytes(participants: usize, count: usize) -> usize {
+pub(crate) const fn transaction_bytes(participants: usize, count: usize) -> usize {
     transfers_bytes(count + 1) + participants * size_of::<U16>() + size_of::<KeyRecord>() + MAX_KEY_BYTES
 }
 
 /// `participants` are in ascending order, and `transfers` are those that concern the shard that
 /// gets the block. `name` stands for all of them if a client chose the id. `key` is for the shard
 /// that remembers it.
-pub fn put_bundle(
+pub fn put_transaction(
     out: &mut Vec<u8>,
     id: TxnId,
     participants: &[ShardId],
@@ -111,7 +111,7 @@ pub fn put_bundle(
         intent: key.intent.encode().map(U64::new),
     });
     let text = key.map_or(&[][..], |key| key.text);
-    let kind = Kind { code: BUNDLE, named: name.is_some() };
+    let kind = Kind { code: TRANSACTION, named: name.is_some() };
     let range = Range { session: id.session, first: id.seq, count: transfers.len() as u32 };
     let key = key_record.as_ref().map_or(&[][..], KeyRecord::as_bytes);
     let records = (name.iter().len() + transfers.len()) * size_of::<TransferRecord>();

@@ -125,7 +125,7 @@ impl Range {
 
 /// The transfers of one transaction that concern one shard, and all shards that take part.
 #[derive(Clone, Copy)]
-pub struct Bundle<'a> {
+pub struct Transaction<'a> {
     /// In ascending order.
     participants: &'a [U16],
     records: &'a [TransferRecord],
@@ -163,7 +163,7 @@ struct KeyRecord {
     intent: [U64; 2],
 }
 
-impl<'a> Bundle<'a> {
+impl<'a> Transaction<'a> {
     pub(crate) fn participants(&self) -> impl Iterator<Item = ShardId> + 'a {
         self.participants.iter().map(|shard| ShardId(shard.get()))
     }
@@ -201,7 +201,7 @@ pub enum Command<'a> {
     Prepare { range: Range, participants: [ShardId; 2], records: &'a [TransferRecord], named: bool },
     /// Executes several transfers as one transaction, or asks for this shard's vote on it if others
     /// take part, too (T1). `name` stands for the whole transaction if a client chose its id.
-    Bundle { id: TxnId, bundle: Bundle<'a>, name: Option<Fingerprint> },
+    Transaction { id: TxnId, transaction: Transaction<'a>, name: Option<Fingerprint> },
     /// The decision on prepared transfers. Bit i of `commits` belongs to sequence number `first +
     /// i`. `names` has the fingerprints if the transactions are named.
     Outcome { range: Range, commits: &'a [u8], names: &'a [TransferRecord] },
@@ -216,7 +216,7 @@ pub enum Command<'a> {
     /// numbers of older sessions that have not expired, and all other older ones count as expired
     /// for good.
     Expire { session: Session, live: &'a [U64], expired: Option<Span> },
-    /// From now on only this disk of a server of this shard counts (S3). Only leaders propose this.
+    /// From now on only this disk of a server of this shard counts (W3). Only leaders propose this.
     Rejoin { server: NodeId, incarnation: Incarnation, ballot: Ballot },
     /// From now on the shard applies its log by these rules. `release` is the program that proposed
     /// them, for servers that do not know them. Only leaders propose this.
@@ -234,7 +234,7 @@ pub enum Command<'a> {
 impl<'a> Command<'a> {
     /// The key of the transaction, if this shard remembers it.
     pub(crate) fn attempt(&self) -> Option<Keyed<'a>> {
-        if let Command::Bundle { bundle, .. } = self { bundle.key } else { None }
+        if let Command::Transaction { transaction, .. } = self { transaction.key } else { None }
     }
 
     /// The transactions that this block refers to.
@@ -244,7 +244,7 @@ impl<'a> Command<'a> {
             | Command::Prepare { range, .. }
             | Command::Outcome { range, .. }
             | Command::Fence { range, .. } => Some(*range),
-            Command::Bundle { id, .. } => Some(Range::one(*id)),
+            Command::Transaction { id, .. } => Some(Range::one(*id)),
             _ => None,
         }
     }
@@ -255,7 +255,7 @@ impl<'a> Command<'a> {
             Command::Transfers { records, named: true, .. }
             | Command::Prepare { records, named: true, .. } => records,
             Command::Outcome { names, .. } | Command::Fence { names, .. } => names,
-            Command::Bundle { name, .. } => return *name,
+            Command::Transaction { name, .. } => return *name,
             _ => &[],
         };
         names.get(i).map(|name| name.get().into())
@@ -264,7 +264,7 @@ impl<'a> Command<'a> {
     /// The number of transfers and registers that this block concerns.
     fn work(&self) -> u64 {
         match self {
-            Command::Bundle { bundle, .. } => bundle.records.len() as u64,
+            Command::Transaction { transaction, .. } => transaction.records.len() as u64,
             other => other.range().map_or(0, |range| u64::from(range.count)),
         }
     }
@@ -299,7 +299,7 @@ const REJOIN: u8 = 9;
 const TOUCH: u8 = 10;
 const LEVEL: u8 = 11;
 const MORE_SESSIONS: u8 = 12;
-const BUNDLE: u8 = 13;
+const TRANSACTION: u8 = 13;
 const CLOCK: u8 = 14;
 const GROW: u8 = 15;
 
@@ -426,11 +426,11 @@ fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, BlockError> {
     let body = rest.get(HEADER..bytes).ok_or(BlockError::Length { bytes, left: rest.len() })?;
     *rest = &rest[bytes..];
 
-    let can_be_named = matches!(header.kind, OPEN | TRANSFERS | PREPARE | OUTCOME | FENCE | BUNDLE);
+    let can_be_named = matches!(header.kind, OPEN | TRANSFERS | PREPARE | OUTCOME | FENCE | TRANSACTION);
     let command = match header.kind {
         _ if header.named > u8::from(can_be_named) || header.zero2.get() != 0 => None,
         TRANSFERS | PREPARE | OUTCOME | FENCE => header.batch(header.range(MAX_COUNT)?, body),
-        BUNDLE => header.bundle(header.range(Transfer::MAX_PER_TRANSACTION)?, body),
+        TRANSACTION => header.transaction(header.range(Transfer::MAX_PER_TRANSACTION)?, body),
         MARK | CLOSE | TOUCH | EXPIRE => header.session_command(header.session()?, body),
         OPEN | REJOIN | LEVEL | MORE_SESSIONS | CLOCK | GROW => header.shard_command(body),
         kind => return Err(BlockError::UnknownKind(kind)),
@@ -507,17 +507,17 @@ impl Header {
         }
     }
 
-    fn bundle<'a>(&self, range: Range, body: &'a [u8]) -> Option<Command<'a>> {
+    fn transaction<'a>(&self, range: Range, body: &'a [u8]) -> Option<Command<'a>> {
         let [shards, key_bytes] = self.participants.map(|n| usize::from(n.get()));
         let (participants, rest) = <[U16]>::ref_from_prefix_with_elems(body, shards).ok()?;
         let (name, rest) = <[TransferRecord]>::ref_from_prefix_with_elems(rest, self.named.into()).ok()?;
         let (key, rest) = if key_bytes == 0 { (None, rest) } else { take_key(rest, key_bytes)? };
-        let bundle = Bundle { participants, records: records(rest, range.count)?, key };
+        let transaction = Transaction { participants, records: records(rest, range.count)?, key };
         let ascends = participants.first()?.get() > 0 && participants.is_sorted_by(|one, next| one < next);
         // A reservation has one transfer only.
         let fits = range.count == 1 || key.is_none_or(|key| key.intent == Intent::Pay);
         let (id, name) = (range.id(range.first), name.first().map(|name| name.get().into()));
-        (ascends && fits).then_some(Command::Bundle { id, bundle, name })
+        (ascends && fits).then_some(Command::Transaction { id, transaction, name })
     }
 
     fn batch<'a>(&self, range: Range, body: &'a [u8]) -> Option<Command<'a>> {

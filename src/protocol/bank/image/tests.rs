@@ -44,7 +44,7 @@ fn apply(bank: &mut Bank, accounts: u64, session: Session, (kind, seq, n): (u8, 
         8 => {
             let (id, name) = (TxnId { session, seq }, n.is_multiple_of(2).then_some(across.into()));
             let back = Transfer { from: across.to, to: from, amount: n as i64 + 1 };
-            command::put_bundle(&mut bytes, id, &BOTH, &[across, back], name, None);
+            command::put_transaction(&mut bytes, id, &BOTH, &[across, back], name, None);
         }
         _ => {
             let locks = if n.is_multiple_of(3) { Locks::Exclusive } else { Locks::Shared };

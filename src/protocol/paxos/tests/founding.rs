@@ -1,4 +1,4 @@
-//! Banks whose disks were formatted one by one (S3).
+//! Banks whose disks were formatted one by one (W3).
 
 use super::*;
 use crate::protocol::paxos::{Membership, RejoinCodec};

@@ -1,4 +1,4 @@
-//! Servers whose disk was replaced (S3), and late messages in which their lost disks vouched for
+//! Servers whose disk was replaced (W3), and late messages in which their lost disks vouched for
 //! something.
 
 use super::*;

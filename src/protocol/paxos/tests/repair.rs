@@ -1,4 +1,4 @@
-//! Servers whose log was damaged (S2): what they vouch for, and how long their votes do not count.
+//! Servers whose log was damaged (W2): what they vouch for, and how long their votes do not count.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -265,7 +265,7 @@ fn a_value_that_goes_bad_is_written_again() {
 }
 
 /// A candidate asks every server for a decided value that it lacks. One that waits to be readmitted
-/// promises nothing, but may be the only one with the value (S3).
+/// promises nothing, but may be the only one with the value (W3).
 #[test]
 fn a_candidate_asks_also_those_who_promised_nothing() {
     let (mut s1, now) = candidate();

@@ -68,7 +68,7 @@ impl Leader {
             let key = Keyed { account: AccountId(1), text: &text, contents, until: u64::MAX, intent };
             let id = TxnId { session: SESSION, seq: self.next_seq };
             self.next_seq += 1;
-            command::put_bundle(&mut blocks, id, shards, &transfers, None, Some(key));
+            command::put_transaction(&mut blocks, id, shards, &transfers, None, Some(key));
         }
         submit(blocks)
     }
@@ -269,7 +269,7 @@ fn a_transaction_with_both_a_name_and_a_key_is_refused() {
     let (id, shards) = (TxnId { session: SESSION, seq: 1 }, [ShardId(1), ShardId(2)]);
     for name in [None, Some(transfers[0].into())] {
         let mut blocks = Vec::new();
-        command::put_bundle(&mut blocks, id, &shards, &transfers, name, Some(key));
+        command::put_transaction(&mut blocks, id, &shards, &transfers, name, Some(key));
         let request = Request::Submit { request: 1, blocks: Value::from_slice(&blocks) };
         let replies = Leader::new(10).turn(vec![Input::Request { client: ClientId(1), request }]);
         let is_refused = matches!(replies[..], [Response::Refused { why: Refusal::Malformed(_), .. }]);

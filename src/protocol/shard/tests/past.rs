@@ -1,4 +1,4 @@
-//! A leader that hears how far its shard had got (S4).
+//! A leader that hears how far its shard had got (W4).
 
 use super::*;
 use crate::protocol::paxos::message::Digests;
@@ -55,8 +55,8 @@ fn a_leader_behind_the_mark_serves_nobody_and_names_its_shard_once_it_is_confirm
     let refused = Response::Refused { request: 1, why: Refusal::NoQuorum };
     assert_eq!(turn(&mut shard, now, open()).replies, [(ClientId(1), refused)]);
     turn(&mut shard, now, Input::Grow { total: 100 });
-    assert_eq!(shard.replica().position(), Slot::ZERO, "S4: new slots would hide the loss");
-    assert_eq!(shard.past(now), None, "S4: another leader may have decided these slots");
+    assert_eq!(shard.replica().position(), Slot::ZERO, "W4: new slots would hide the loss");
+    assert_eq!(shard.past(now), None, "W4: another leader may have decided these slots");
     confirm(&mut shard, now, 2, 0);
     assert_eq!(shard.past(now), Some(Past::Shard { shard: ShardId(1), decided: Slot(3) }));
 }

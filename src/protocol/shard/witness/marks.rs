@@ -1,4 +1,4 @@
-//! What witnesses tell each other, and what they remember (S4).
+//! What witnesses tell each other, and what they remember (W4).
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub struct DiskMark {
     /// such disk.
     pub is_founder: bool,
     /// The end of the synced log, in bytes from its beginning. Neither a crash nor damage lowers
-    /// it, because recovery continues behind everything that may be lost (S1, S2).
+    /// it, because recovery continues behind everything that may be lost (W1, W2).
     pub synced: u64,
 }
 

@@ -1,4 +1,4 @@
-//! S4: servers remember how far the others have got, so that a disk or a shard that returns from
+//! W4: servers remember how far the others have got, so that a disk or a shard that returns from
 //! the past is found out.
 //!
 //! A disk cannot tell that it is an older copy of itself. Each server is therefore a *witness* for
@@ -77,7 +77,7 @@ struct Other {
     your_shard: ShardMark,
 }
 
-/// One server's part in S4. See the module documentation.
+/// One server's part in W4. See the module documentation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Witness {
     me: NodeId,

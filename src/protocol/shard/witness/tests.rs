@@ -94,7 +94,7 @@ fn a_new_incarnation_counts_once_it_is_stored() {
     let mut restarted = start(S1, 12, old.disk(), old.stored().clone());
     assert!(restarted.reincarnation().is_some());
     assert!(!meet(&mut restarted, &mut witness_of_500()));
-    assert!(restarted.stands_aside(), "S4: what it found may exist in the page cache only");
+    assert!(restarted.stands_aside(), "W4: what it found may exist in the page cache only");
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn one_stale_witness_stops_no_correct_server() {
     };
     let agrees = |from| Testimony { your_disks: Vec::new(), ..says(from, Some(78), 5) };
     assert!(!sound.hear(Time(0), &says(S2, Some(77), 900)));
-    assert!(sound.is_foreign(), "S4: nobody else has spoken yet");
+    assert!(sound.is_foreign(), "W4: nobody else has spoken yet");
     sound.hear(Time(0), &agrees(NodeId(3)));
     sound.hear(Time(0), &agrees(NodeId(4)));
     assert!(!sound.stands_aside());

@@ -33,7 +33,7 @@ fn clock(out: &Output, now: u64, is_full: bool) -> Input {
 fn until(out: &Output) -> u64 {
     let (_, blocks) = frame(&out.send, S1);
     let mut keys = command::blocks(&blocks.0).filter_map(|block| match block {
-        Ok(Command::Bundle { bundle, .. }) => bundle.key.map(|key| key.until),
+        Ok(Command::Transaction { transaction, .. }) => transaction.key.map(|key| key.until),
         _ => None,
     });
     keys.next().expect("a transaction with a key")
@@ -46,7 +46,7 @@ fn answer(out: &Output, status: KeyAnswer) -> Input {
 
 fn answer_with(out: &Output, status: Status) -> Input {
     let results = kinds(&out.send, S1).into_iter().map(|kind| match kind {
-        "bundle" => one(status),
+        "transaction" => one(status),
         _ => one(Status::Done),
     });
     done(&out.send, S1, results.collect())
@@ -82,7 +82,7 @@ fn order(tag: u64, to: u64) -> Input {
 fn answer_each(out: &Output, server: NodeId, statuses: &[Status]) -> Input {
     let mut statuses = statuses.iter();
     let results = kinds(&out.send, server).into_iter().map(|kind| match kind {
-        "bundle" => BlockResult::pack(Status::Yes, &[*statuses.next().expect("a status for each")]),
+        "transaction" => BlockResult::pack(Status::Yes, &[*statuses.next().expect("a status for each")]),
         _ => one(Status::Done),
     });
     done(&out.send, server, results.collect())
@@ -124,7 +124,7 @@ fn a_group_that_is_turned_away_in_part_is_sent_again_as_it_was() {
     let first = world.turn([clock(&out, 5_000, false)]);
     assert_eq!(world.turn([answer_each(&first, S1, &[Status::Committed, Status::Busy])]).answers, []);
     let again = world.later(Duration::from_millis(5), []);
-    assert_eq!(kinds(&again.send, S1), ["bundle"; 2]);
+    assert_eq!(kinds(&again.send, S1), ["transaction"; 2]);
     assert!(frame(&first.send, S1).1.0.ends_with(&frame(&again.send, S1).1.0));
     let out = world.turn([answer_each(&again, S1, &[Status::Committed; 2])]);
     assert_eq!(outcomes(&out), [(1, Outcome::Committed), (2, Outcome::Committed)]);
@@ -152,7 +152,8 @@ fn a_group_that_was_never_proposed_is_aborted_only_where_it_has_no_keys() {
     let transfers = [Transfer { from: AccountId(1), to: AccountId(3), amount: 1 }; 2].into();
     let out = world.turn([order(0, 2)]);
     world.turn([clock(&out, 5_000, false)]);
-    let out = world.turn([Input::Submit { tag: 1, op: Op::Bundle { id: None, transfers } }, order(2, 3)]);
+    let out =
+        world.turn([Input::Submit { tag: 1, op: Op::Transaction { id: None, transfers } }, order(2, 3)]);
     let full = |from| {
         let response = Response::Refused { request: frame(&out.send, from).0, why: Refusal::StorageFull };
         Input::Response { from, response }
@@ -288,12 +289,12 @@ fn a_question_about_the_rules_finds_the_next_leader() {
 fn a_shard_gets_transactions_in_the_order_of_their_submission() {
     let together = |tag, to| {
         let transfer = Transfer { from: AccountId(3), to: AccountId(to), amount: 1 };
-        Input::Submit { tag, op: Op::Bundle { id: None, transfers: [transfer; 2].into() } }
+        Input::Submit { tag, op: Op::Transaction { id: None, transfers: [transfer; 2].into() } }
     };
     let out = client().turn([together(1, 4), together(2, 1), together(3, 4)]);
     let (_, blocks) = frame(&out.send, S2);
     let are_local = command::blocks(&blocks.0).filter_map(|block| match block {
-        Ok(Command::Bundle { bundle, .. }) => Some(bundle.is_local()),
+        Ok(Command::Transaction { transaction, .. }) => Some(transaction.is_local()),
         _ => None,
     });
     assert_eq!(are_local.collect::<Vec<_>>(), [true, false, true]);

@@ -162,7 +162,7 @@ fn kinds(sent: &[(NodeId, Request)], to: NodeId) -> Vec<&'static str> {
         Command::Mark { .. } => "mark",
         Command::Transfers { .. } => "transfers",
         Command::Prepare { .. } => "prepare",
-        Command::Bundle { .. } => "bundle",
+        Command::Transaction { .. } => "transaction",
         Command::Outcome { .. } => "outcome",
         Command::Fence { .. } => "fence",
         Command::Close { .. } => "close",

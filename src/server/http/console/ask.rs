@@ -7,8 +7,8 @@ use std::time::Duration;
 use crate::codec::Opener;
 use crate::connections::Context;
 use crate::connections::activity::{Activity, Sample};
-use crate::connections::admin::{AskError, OrderConnection};
-use crate::connections::order::{Order, Report};
+use crate::connections::admin::{AdminConnection, AskError};
+use crate::connections::admin_command::{AdminCommand, Report};
 use crate::connections::status::Status;
 use crate::net::Line;
 use crate::types::{AccountId, NodeId, TxnId};
@@ -37,12 +37,12 @@ pub(super) fn ask(
     after: Option<Duration>,
 ) -> Result<Answers, AskError> {
     let odd = || AskError::Refused(format!("{server} answered another question"));
-    let mut connection = OrderConnection::open(context, server, PATIENCE)?;
-    let Report::Status(status) = connection.ask(&Order::Status)? else { return Err(odd()) };
+    let mut connection = AdminConnection::open(context, server, PATIENCE)?;
+    let Report::Status(status) = connection.ask(&AdminCommand::Status)? else { return Err(odd()) };
     let mut balances = Vec::new();
     if !accounts.is_empty() {
         let foreign = || AskError::Refused("does not hold this account".into());
-        let held = match connection.ask(&Order::Balances(accounts.to_vec()))? {
+        let held = match connection.ask(&AdminCommand::Balances(accounts.to_vec()))? {
             Report::Balances(held) => held.into_iter().map(|held| held.ok_or_else(foreign)).collect(),
             Report::Failed(why) => vec![Err(AskError::Refused(why)); accounts.len()],
             _ => return Err(odd()),
@@ -51,8 +51,8 @@ pub(super) fn ask(
     }
     // The uptime of a server that was restarted begins again.
     let after = after.filter(|after| *after <= status.uptime);
-    // An earlier release does not know this order, and closes the connection.
-    let mut activity = match connection.ask(&Order::Activity { after }) {
+    // An earlier release does not know this command, and closes the connection.
+    let mut activity = match connection.ask(&AdminCommand::Activity { after }) {
         Ok(Report::Activity(activity)) => activity,
         _ => Activity::default(),
     };

@@ -106,10 +106,10 @@ fn silent_servers_delay_nobody_and_are_named() {
 
 #[test]
 fn a_refusal_is_not_taken_for_a_failure() {
-    let ask: Arc<Ask> = Arc::new(|_, _, _, _| Err(AskError::Refused("No orders here".into())));
+    let ask: Arc<Ask> = Arc::new(|_, _, _, _| Err(AskError::Refused("No commands here".into())));
     let gatherer = Gatherer::start(NodeId(1), context(1), ask).expect("a thread");
     let line = until(&gatherer, Search::default(), verdict);
-    assert_eq!(line, "The console cannot ask every server. No orders here");
+    assert_eq!(line, "The console cannot ask every server. No commands here");
 }
 
 #[test]

@@ -137,7 +137,7 @@ fn no_copy_has_half_a_payroll() {
     let id = one(1, 1).id(1);
     let level = value(|out| command::put_level(out, Rules { level: 2, locks: Locks::Shared }, ""));
     let prepare = |transfers: &[Transfer]| {
-        value(|out| command::put_bundle(out, id, &[1, 2, 3].map(ShardId), transfers, None, None))
+        value(|out| command::put_transaction(out, id, &[1, 2, 3].map(ShardId), transfers, None, None))
     };
     let both = prepare(&[transfer(5), transfer(9)]);
     let payer = [level.clone(), open(), both];
@@ -160,7 +160,7 @@ fn large_undecided_transactions_are_counted_in_one_pass() {
     let transfers: Vec<Transfer> = (1..=1000).map(transfer).collect();
     let level = value(|out| command::put_level(out, Rules { level: 2, locks: Locks::Shared }, ""));
     let prepare =
-        |seq| value(|out| command::put_bundle(out, one(1, seq).id(seq), &BOTH, &transfers, None, None));
+        |seq| value(|out| command::put_transaction(out, one(1, seq).id(seq), &BOTH, &transfers, None, None));
     let payer: Vec<Value> = [level.clone(), open()].into_iter().chain((1..=200).map(prepare)).collect();
     let paid = (1..=200).flat_map(|seq| [prepare(seq), outcome(seq, true)]);
     let payee: Vec<Value> = [level].into_iter().chain(paid).collect();

@@ -39,13 +39,13 @@ fn later_accounts_begin_without_money_and_stay() {
 fn each_shard_knows_its_own_accounts() {
     let (mut log, s) = Log::that_may_grow();
     let one = [D1];
-    assert_eq!(log.bundle(s, 1, &one, &[t(1, 9, 4), t(1, 2, 1)]), UNKNOWN);
+    assert_eq!(log.transaction(s, 1, &one, &[t(1, 9, 4), t(1, 2, 1)]), UNKNOWN);
     assert_eq!(log.prepare(s, 2, t(1, 9, 4)), UNKNOWN, "no transfer across shards");
     // The other shard has to know whether this one exists.
     assert_eq!((log.prepare(s, 3, t(1, FAR, 4)), log.prepare(s, 4, t(9, FAR, 4))), (Status::Yes, UNKNOWN));
     assert_eq!((log.outcome(s, 3, false), log.grow(9)), (Status::Done, Status::Done));
-    assert_eq!(log.bundle(s, 5, &one, &[t(1, 9, 4), t(1, 2, 1)]), Status::Committed);
-    assert_eq!(log.bundle(s, 6, &BOTH, &[t(9, FAR, 4), t(1, 2, 1)]), Status::Yes);
+    assert_eq!(log.transaction(s, 5, &one, &[t(1, 9, 4), t(1, 2, 1)]), Status::Committed);
+    assert_eq!(log.transaction(s, 6, &BOTH, &[t(9, FAR, 4), t(1, 2, 1)]), Status::Yes);
     assert_eq!((log.outcome(s, 6, true), log.balance(9), log.bank.total()), (Status::Done, 0, 36));
 }
 

@@ -19,7 +19,7 @@ impl Log {
             TxnId { session: id.0, seq: id.1 },
         );
         let shards = if transfer.to.0 > 4 { &BOTH[..] } else { &BOTH[..1] };
-        self.put(|out| command::put_bundle(out, id, shards, &[transfer], None, Some(key)))[0]
+        self.put(|out| command::put_transaction(out, id, shards, &[transfer], None, Some(key)))[0]
     }
 
     fn clock(&mut self, now: u64, forgotten: u64) {

@@ -1,12 +1,12 @@
 //! Properties of the state machine that need no log around it.
 
-mod bundles;
 mod growth;
 mod keys;
 mod named;
 mod reservations;
 mod shared;
 mod spans;
+mod transactions;
 
 use proptest::prelude::*;
 
@@ -512,7 +512,7 @@ proptest! {
                 }
                 _ if kind >= 20 => {
                     let shards = if kind == 20 { &BOTH[..1] } else { &BOTH[..] };
-                    log.bundle(s, seq, shards, &[transfer, t(to, from % 8 + 1, amount + 1)]);
+                    log.transaction(s, seq, shards, &[transfer, t(to, from % 8 + 1, amount + 1)]);
                 }
                 0 | 1 => { log.transfer(s, seq, transfer); }
                 2 => { log.prepare(s, seq, transfer); }

@@ -34,7 +34,7 @@ impl Reserver {
         let key = Keyed { account, text: b"a", contents, until: self.until, intent };
         let shards = if transfer.to.0 > 4 && !intent.is_local() { &BOTH[..] } else { &BOTH[..1] };
         let id = TxnId { session: self.session, seq: self.seq };
-        self.log.put(|out| command::put_bundle(out, id, shards, &[transfer], None, Some(key)))[0]
+        self.log.put(|out| command::put_transaction(out, id, shards, &[transfer], None, Some(key)))[0]
     }
 
     fn outcome(&mut self, commit: bool) {

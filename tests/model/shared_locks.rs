@@ -1,6 +1,6 @@
 //! Two transactions in progress on the same two accounts, and a read of each (T5, T6).
 //!
-//! Two shards of one server each have shared locks. T1 moves money from account 1 to account 3, T2
+//! Two shards of one server each have shared locks. T moves money from account 1 to account 3, U
 //! moves money back, and both accounts are read. Prepares, outcomes and reads arrive in every
 //! order, and a drain may reach its limit at any moment. The requests are those of a coordinator
 //! that sends an outcome after both votes, and of recoverers that ask for a vote with a fence.
@@ -21,7 +21,7 @@ const TOPOLOGY: Topology = Topology { clusters: 2, servers_per_cluster: 1, accou
 const BOTH: [ShardId; 2] = [ShardId(1), ShardId(2)];
 /// The account of each shard.
 const ACCOUNTS: [AccountId; 2] = [AccountId(1), AccountId(3)];
-/// T1 and T2. The balance of an account tells which of them it includes.
+/// T and U. The balance of an account tells which of them it includes.
 const TRANSFERS: [Transfer; 2] = [
     Transfer { from: ACCOUNTS[0], to: ACCOUNTS[1], amount: 1 },
     Transfer { from: ACCOUNTS[1], to: ACCOUNTS[0], amount: 2 },

@@ -25,9 +25,9 @@ fn transfers_may_stand_side_by_side_however_they_are_written() {
     ] {
         let file = parse_text(&format!("1,{cell},[S1]\n,(7),\n")).unwrap_or_else(|e| panic!("{cell}: {e}"));
         let rows = &file.sets[0].rows;
-        assert_eq!(file.together[&1][..], expected, "{cell}");
+        assert_eq!(file.transactions[&1][..], expected, "{cell}");
         assert_eq!(rows[0].command, Command::Transfer(expected[0]), "{cell}: for older programs");
-        assert_eq!((rows.len(), file.together.len()), (2, 1), "{cell}");
+        assert_eq!((rows.len(), file.transactions.len()), (2, 1), "{cell}");
         assert_eq!(file.accounts(&rows[0]), [100, 501, 100, 1501].map(AccountId));
     }
 }

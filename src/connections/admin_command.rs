@@ -1,4 +1,4 @@
-//! Orders that an operator can give to one server, over its control channel or over the wire.
+//! Commands that an operator can send to one server, over its control channel or over the wire.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use crate::protocol::bank::money::Money;
 use crate::protocol::shard::Shard;
 use crate::types::{AccountId, Slot, TxnId};
 
-/// Each order is answered with one [`Report`]. Reports come in the order of the orders, except for
-/// [`Order::AwaitApplied`] and [`Order::Log`], which take time.
+/// Each command is answered with one [`Report`]. Reports come in the order of the commands, except
+/// for [`AdminCommand::AwaitApplied`] and [`AdminCommand::Log`], which take time.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Order {
+pub enum AdminCommand {
     /// Disconnect the server: both directions drop, and timers stop. Memory and disk stay.
     Fail,
     /// Reconnect the server.
@@ -35,24 +35,24 @@ pub enum Order {
     },
     /// The number of accounts in the bank, as far as this server has heard. If it leads, it lets
     /// the bank grow to `at_least` so many. Only servers whose shard has rules of level
-    /// [`EXTENDED`](crate::config::rules::EXTENDED) are sure to know this order.
+    /// [`EXTENDED`](crate::config::rules::EXTENDED) are sure to know this command.
     Accounts {
         at_least: u64,
     },
-    /// Like [`Order::Log`], with the keys of transactions. As many servers know this order as the
-    /// previous one.
+    /// Like [`AdminCommand::Log`], with the keys of transactions. As many servers know this command
+    /// as the previous one.
     KeyedLog,
     /// The money of the server's shard, and which of these transactions it has committed. Servers
-    /// of an [older release](Status::is_of_older_release) do not know this order.
+    /// of an [older release](Status::is_of_older_release) do not know this command.
     Money {
         about: Vec<TxnId>,
     },
 }
 
-impl Order {
-    /// Whether every user may give the order. It changes nothing, and is answered at once.
+impl AdminCommand {
+    /// Whether every user may send the command. It changes nothing, and is answered at once.
     pub(crate) fn is_question(&self) -> bool {
-        use Order::{Accounts, Activity, Balances, Status};
+        use AdminCommand::{Accounts, Activity, Balances, Status};
         matches!(self, Status | Balances(_) | Activity { .. } | Accounts { at_least: 0 })
     }
 }
@@ -60,7 +60,7 @@ impl Order {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Report {
     Done,
-    /// The order failed, for this reason.
+    /// The command failed, for this reason.
     Failed(String),
     /// The slot is not applied, because the disk is full.
     Behind {

@@ -1,20 +1,21 @@
 //! Transactions of several transfers.
 
 use super::*;
-use crate::protocol::bank::locks::MAX_BUNDLE_LOCK_BYTES;
+use crate::protocol::bank::locks::MAX_GENERAL_LOCK_BYTES;
 
 const ALL: [ShardId; 3] = [ShardId(1), ShardId(2), ShardId(3)];
 const NO: Status = Status::Aborted(Reason::InsufficientBalance);
 
 impl Log {
-    pub(crate) fn bundle(
+    pub(crate) fn transaction(
         &mut self,
         session: Session,
         seq: u64,
         shards: &[ShardId],
         transfers: &[Transfer],
     ) -> Status {
-        self.put(|out| command::put_bundle(out, TxnId { session, seq }, shards, transfers, None, None))[0]
+        self.put(|out| command::put_transaction(out, TxnId { session, seq }, shards, transfers, None, None))
+            [0]
     }
 
     /// The first of three shards with four accounts each, where such transactions are allowed.
@@ -32,14 +33,14 @@ impl Log {
 #[test]
 fn money_that_comes_in_may_go_out_at_the_same_moment() {
     let (mut log, s) = Log::with_three_shards();
-    assert_eq!(log.bundle(s, 1, &[D1], &[t(2, 3, 25), t(1, 2, 8), t(4, 2, 7)]), Status::Committed);
+    assert_eq!(log.transaction(s, 1, &[D1], &[t(2, 3, 25), t(1, 2, 8), t(4, 2, 7)]), Status::Committed);
     assert_eq!([1, 2, 3, 4].map(|account| log.balance(account)), [2, 0, 35, 3]);
     let transfers: Vec<Transfer> = log.committed.iter().map(|committed| committed.transfer).collect();
     assert_eq!((transfers, log.effects.commits), (vec![t(2, 3, 25), t(1, 2, 8), t(4, 2, 7)], 1));
     // All or nothing.
-    assert_eq!(log.bundle(s, 2, &[D1], &[t(3, 1, 5), t(4, 1, 4)]), NO);
+    assert_eq!(log.transaction(s, 2, &[D1], &[t(3, 1, 5), t(4, 1, 4)]), NO);
     assert_eq!([1, 2, 3, 4].map(|account| log.balance(account)), [2, 0, 35, 3]);
-    assert_eq!(log.bundle(s, 1, &[D1], &[t(2, 3, 25), t(1, 2, 8), t(4, 2, 7)]), Status::Committed);
+    assert_eq!(log.transaction(s, 1, &[D1], &[t(2, 3, 25), t(1, 2, 8), t(4, 2, 7)]), Status::Committed);
     assert_eq!(log.balance(3), 35, "a repetition");
 }
 
@@ -50,8 +51,8 @@ fn several_shards_agree_on_several_transfers() {
     let (mut log, s) = Log::with_three_shards();
     let (pays, gets) = ([t(1, 5, 9), t(9, 1, 4)], [t(2, 5, 3), t(9, 2, 4)]);
     for (seq, commit, after) in [(1, false, [10, 10]), (3, true, [5, 11])] {
-        assert_eq!(log.bundle(s, seq, &ALL, &pays), Status::Yes);
-        assert_eq!(log.bundle(s, seq + 1, &ALL, &gets), Status::Yes);
+        assert_eq!(log.transaction(s, seq, &ALL, &pays), Status::Yes);
+        assert_eq!(log.transaction(s, seq + 1, &ALL, &gets), Status::Yes);
         // The money that is promised cannot be spent, and what may come in counts as such.
         assert_eq!(log.transfer(s, 10 + seq, t(1, 3, 6)), Status::Contended);
         assert_eq!(log.transfer(s, 11 + seq, t(1, 3, 99)), NO);
@@ -64,21 +65,24 @@ fn several_shards_agree_on_several_transfers() {
     }
     assert_eq!(log.committed.iter().map(|c| c.transfer).collect::<Vec<_>>(), gets);
     let id = TxnId { session: s, seq: 4 };
-    assert_eq!(log.effects.bundles, [(id, ALL.to_vec())]);
+    assert_eq!(log.effects.transactions, [(id, ALL.to_vec())]);
     assert!(log.bank.locks().is_empty());
 }
 
 #[test]
-fn a_bundle_belongs_to_its_participants() {
+fn a_transaction_belongs_to_its_participants() {
     let (mut log, s) = Log::with_three_shards();
     let unknown = Status::Aborted(Reason::UnknownAccount);
     let two = [D1, ShardId(3)];
-    assert_eq!(log.bundle(s, 1, &two, &[t(1, 9, 1), t(1, 5, 1)]), unknown, "a shard is missing");
-    assert_eq!(log.bundle(s, 2, &two, &[t(1, 9, 1), t(9, 10, 1)]), unknown, "nothing of this shard");
-    assert_eq!(log.bundle(s, 3, &two, &[t(1, 9, 1), t(1, 99, 1)]), unknown);
-    assert_eq!(log.bundle(s, 4, &two, &[t(1, 99, 1), t(1, 9, 0)]), Status::Aborted(Reason::InvalidAmount));
-    assert_eq!(log.bundle(s, 5, &two, &[t(1, 9, 1)]), Status::Yes);
-    assert_eq!(log.bundle(s, 5, &two, &[t(2, 9, 1)]), Status::Aborted(Reason::IdReused));
+    assert_eq!(log.transaction(s, 1, &two, &[t(1, 9, 1), t(1, 5, 1)]), unknown, "a shard is missing");
+    assert_eq!(log.transaction(s, 2, &two, &[t(1, 9, 1), t(9, 10, 1)]), unknown, "nothing of this shard");
+    assert_eq!(log.transaction(s, 3, &two, &[t(1, 9, 1), t(1, 99, 1)]), unknown);
+    assert_eq!(
+        log.transaction(s, 4, &two, &[t(1, 99, 1), t(1, 9, 0)]),
+        Status::Aborted(Reason::InvalidAmount)
+    );
+    assert_eq!(log.transaction(s, 5, &two, &[t(1, 9, 1)]), Status::Yes);
+    assert_eq!(log.transaction(s, 5, &two, &[t(2, 9, 1)]), Status::Aborted(Reason::IdReused));
     assert_eq!(log.prepare(s, 5, t(1, 5, 1)), Status::Aborted(Reason::IdReused));
 }
 
@@ -86,45 +90,45 @@ fn a_bundle_belongs_to_its_participants() {
 fn nobody_has_more_than_all_money() {
     let (mut log, s) = Log::with_three_shards();
     let two = [D1, ShardId(2)];
-    assert_eq!(log.bundle(s, 1, &two, &[t(5, 1, i64::MAX), t(6, 1, i64::MAX), t(7, 1, i64::MAX)]), NO);
-    assert_eq!(log.bundle(s, 2, &two, &[t(1, 5, i64::MAX), t(1, 6, i64::MAX), t(1, 7, i64::MAX)]), NO);
+    assert_eq!(log.transaction(s, 1, &two, &[t(5, 1, i64::MAX), t(6, 1, i64::MAX), t(7, 1, i64::MAX)]), NO);
+    assert_eq!(log.transaction(s, 2, &two, &[t(1, 5, i64::MAX), t(1, 6, i64::MAX), t(1, 7, i64::MAX)]), NO);
 }
 
 /// With exclusive locks, an account in one transaction is closed to all others.
 #[test]
-fn an_exclusive_lock_keeps_bundles_away_as_well() {
+fn an_exclusive_lock_keeps_transactions_away_as_well() {
     let (mut log, s) = Log::with_three_shards();
     log.put(|out| command::put_level(out, Rules { level: 2, locks: Locks::Exclusive }, ""));
     let locked = Status::Aborted(Reason::LockContention);
-    assert_eq!(log.bundle(s, 1, &ALL, &[t(1, 5, 1), t(9, 2, 1)]), Status::Yes);
+    assert_eq!(log.transaction(s, 1, &ALL, &[t(1, 5, 1), t(9, 2, 1)]), Status::Yes);
     assert_eq!((log.transfer(s, 2, t(2, 3, 1)), log.prepare(s, 3, t(5, 1, 1))), (locked, locked));
-    assert_eq!(log.bundle(s, 4, &[D1], &[t(3, 4, 1), t(4, 2, 1)]), locked);
-    assert_eq!(log.bundle(s, 5, &[D1], &[t(3, 4, 1), t(4, 3, 1)]), Status::Committed);
+    assert_eq!(log.transaction(s, 4, &[D1], &[t(3, 4, 1), t(4, 2, 1)]), locked);
+    assert_eq!(log.transaction(s, 5, &[D1], &[t(3, 4, 1), t(4, 3, 1)]), Status::Committed);
 }
 
 /// Shards with older rules never get here, because their servers could not read the block.
 #[test]
-fn older_rules_know_no_bundles() {
+fn older_rules_know_no_blocks_of_one_transaction() {
     let (mut log, s) = Log::new();
-    assert_eq!(log.bundle(s, 1, &[D1], &[t(1, 2, 1), t(2, 3, 1)]), Status::Invalid);
+    assert_eq!(log.transaction(s, 1, &[D1], &[t(1, 2, 1), t(2, 3, 1)]), Status::Invalid);
     assert_eq!(log.bank.sessions().status(TxnId { session: s, seq: 1 }), None);
 }
 
 /// One client could otherwise fill the memory of every server.
 #[test]
-fn what_undecided_bundles_take_is_limited() {
+fn what_undecided_transactions_take_is_limited() {
     let (mut log, s) = Log::with_three_shards();
     let transfers = vec![t(5, 1, 1); Transfer::MAX_PER_TRANSACTION];
     let mut prepared = 0;
-    while log.bundle(s, prepared + 1, &ALL, &transfers) == Status::Yes {
+    while log.transaction(s, prepared + 1, &ALL, &transfers) == Status::Yes {
         prepared += 1;
     }
-    assert_eq!(prepared, MAX_BUNDLE_LOCK_BYTES / (24_000 + 41 + 6));
+    assert_eq!(prepared, MAX_GENERAL_LOCK_BYTES / (24_000 + 41 + 6));
     assert_eq!(
         log.bank.sessions().status(TxnId { session: s, seq: prepared + 1 }),
         None,
         "it may come again"
     );
     log.outcome(s, 1, false);
-    assert_eq!(log.bundle(s, prepared + 1, &ALL, &transfers), Status::Yes);
+    assert_eq!(log.transaction(s, prepared + 1, &ALL, &transfers), Status::Yes);
 }

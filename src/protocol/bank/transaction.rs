@@ -1,15 +1,15 @@
-//! Several transfers that take effect together or not at all: a *bundle*.
+//! Several transfers that take effect together or not at all, as one transaction.
 //!
-//! A shard gets those transfers of a bundle that concern one of its accounts, and the list of all
-//! participants. It adds up the changes of each account first, as if all transfers happened at one
-//! moment: money that comes in with one of them can pay another one.
+//! A shard gets those transfers of a transaction that concern one of its accounts, and the list of
+//! all participants. It adds up the changes of each account first, as if all transfers happened at
+//! one moment: money that comes in with one of them can pay another one.
 
 use crate::config::Topology;
 use crate::protocol::bank::validate;
 use crate::types::{AccountId, Reason, ShardId, Transfer};
 
-/// Checks the transfers of a bundle without looking at any state, and returns the shards of all
-/// accounts in ascending order.
+/// Checks the transfers of a transaction without looking at any state, and returns the shards of
+/// all accounts in ascending order.
 ///
 /// # Errors
 ///

@@ -1,4 +1,4 @@
-//! Orders of operators, which arrive over the control channel or over the wire.
+//! Commands of operators, which arrive over the control channel or over the wire.
 //!
 //! A server that an operator disconnects closes its connections and refuses everybody except
 //! operators. Its listener stays open, so others see a connection that is closed at once, where a
@@ -10,8 +10,8 @@ use crossbeam::channel::{Sender, TryRecvError};
 
 use crate::codec::{OLDEST_VERSION, kind};
 use crate::connections::activity::{Activity, LISTED_IN_DOUBT};
+use crate::connections::admin_command::{AdminCommand, Report, withheld};
 use crate::connections::login::Login;
-use crate::connections::order::{Order, Report, withheld};
 use crate::connections::refusals;
 use crate::protocol::audit::{Listing, Replay};
 use crate::protocol::bank::money::Money;
@@ -26,7 +26,7 @@ use crate::types::{Slot, Time, Transfer, TxnId};
 const LISTED_TRANSACTIONS: usize = 500_000;
 const KEY_COUNTS_FOR: usize = 4;
 
-/// Where the report on an order goes.
+/// Where the report on a command goes.
 pub(super) enum ReplyTo {
     Channel(Sender<Report>),
     Connection(usize),
@@ -40,9 +40,9 @@ struct ListingJob {
     reply: ReplyTo,
 }
 
-/// Orders that are answered in a later turn.
+/// Commands that are answered in a later turn.
 #[derive(Default)]
-pub(super) struct PendingOrders {
+pub(super) struct PendingCommands {
     awaited_slots: Vec<(Slot, ReplyTo)>,
     /// Carried out one after the other.
     listings: Vec<ListingJob>,
@@ -50,7 +50,7 @@ pub(super) struct PendingOrders {
     pub(super) versions: BTreeMap<usize, u32>,
 }
 
-impl PendingOrders {
+impl PendingCommands {
     /// Whether the next turn has work to do without waiting for an event.
     pub(super) fn has_work(&self) -> bool {
         !self.listings.is_empty()
@@ -58,12 +58,14 @@ impl PendingOrders {
 }
 
 impl<D: SharedDisk> Node<D> {
-    /// Carries out the orders in the control channel. Returns `false` if the server must stop at
+    /// Carries out the commands in the control channel. Returns `false` if the server must stop at
     /// once.
-    pub(super) fn take_orders(&mut self, now: Time, inputs: &mut Vec<Input>) -> bool {
+    pub(super) fn take_commands(&mut self, now: Time, inputs: &mut Vec<Input>) -> bool {
         loop {
             match self.control.try_recv() {
-                Ok(Control::Order(order, reply)) => self.order(now, order, ReplyTo::Channel(reply), inputs),
+                Ok(Control::Admin(command, reply)) => {
+                    self.command(now, command, ReplyTo::Channel(reply), inputs)
+                }
                 Ok(Control::PauseRecovery(is_paused)) => self.shard.pause_recovery(is_paused),
                 Ok(Control::Leave) => self.begin_to_leave(now, inputs),
                 Err(TryRecvError::Empty) => return true,
@@ -73,29 +75,38 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    /// Carries out an order if the user who gives it may do that. Notes who gave it.
-    pub(super) fn order_over_the_wire(
+    /// Carries out a command if the user who gives it may do that. Notes who gave it.
+    pub(super) fn command_over_the_wire(
         &mut self,
         now: Time,
-        order: Order,
+        command: AdminCommand,
         token: usize,
         inputs: &mut Vec<Input>,
     ) {
         let (who, reply) = (self.conns.name(token), ReplyTo::Connection(token));
-        if !order.is_question() && !self.conns.login(token).is_ok_and(Login::is_operator) {
-            refusals::LOGINS.log(format_args!("{}: {who} may not order {order:?}", self.me));
-            let why = format!("{}: this order needs a user with the role operator", self.me);
+        if !command.is_question() && !self.conns.login(token).is_ok_and(Login::is_operator) {
+            refusals::LOGINS.log(format_args!("{}: {who} may not send {command:?}", self.me));
+            let why = format!("{}: this command needs a user with the role operator", self.me);
             return self.report(reply, Report::Failed(why));
         }
-        if matches!(order, Order::Fail | Order::Recover | Order::Accounts { at_least: 1.. }) {
-            log::info!("{}: {who} orders {order:?}", self.me);
+        if matches!(
+            command,
+            AdminCommand::Fail | AdminCommand::Recover | AdminCommand::Accounts { at_least: 1.. }
+        ) {
+            log::info!("{}: {who} sends {command:?}", self.me);
         }
-        self.order(now, order, reply, inputs);
+        self.command(now, command, reply, inputs);
     }
 
-    pub(super) fn order(&mut self, now: Time, order: Order, reply: ReplyTo, inputs: &mut Vec<Input>) {
-        let report = match order {
-            Order::Fail => {
+    pub(super) fn command(
+        &mut self,
+        now: Time,
+        command: AdminCommand,
+        reply: ReplyTo,
+        inputs: &mut Vec<Input>,
+    ) {
+        let report = match command {
+            AdminCommand::Fail => {
                 if !self.failed {
                     log::info!("{} fails: an operator has disconnected it", self.me);
                     self.failed = true;
@@ -108,7 +119,7 @@ impl<D: SharedDisk> Node<D> {
                 }
                 Report::Done
             }
-            Order::Recover => {
+            AdminCommand::Recover => {
                 if self.failed {
                     log::info!("{} recovers", self.me);
                     self.failed = false;
@@ -117,30 +128,30 @@ impl<D: SharedDisk> Node<D> {
                 }
                 Report::Done
             }
-            Order::Balances(accounts) => withheld(&self.shard).unwrap_or_else(|| {
+            AdminCommand::Balances(accounts) => withheld(&self.shard).unwrap_or_else(|| {
                 Report::Balances(accounts.into_iter().map(|a| self.shard.bank().balance(a)).collect())
             }),
-            Order::Money { about } => withheld(&self.shard).unwrap_or_else(|| {
+            AdminCommand::Money { about } => withheld(&self.shard).unwrap_or_else(|| {
                 let topology = self.shard.topology();
                 let shard = topology.roster().shard_of(self.me);
                 Report::Money(Money::count(self.shard.bank(), topology, shard, about))
             }),
-            Order::AwaitApplied(slot) => return self.pending.awaited_slots.push((slot, reply)),
-            Order::Log => return self.begin_listing(false, reply),
-            Order::KeyedLog => return self.begin_listing(true, reply),
-            Order::Status => {
+            AdminCommand::AwaitApplied(slot) => return self.pending.awaited_slots.push((slot, reply)),
+            AdminCommand::Log => return self.begin_listing(false, reply),
+            AdminCommand::KeyedLog => return self.begin_listing(true, reply),
+            AdminCommand::Status => {
                 self.inspect(now);
                 self.publish(now);
                 Report::Status(Box::new(self.publisher.status()))
             }
-            Order::Accounts { at_least } => {
+            AdminCommand::Accounts { at_least } => {
                 if at_least > 0 {
                     log::info!("{}: an operator wants {at_least} accounts", self.me);
                     inputs.push(Input::Grow { total: at_least });
                 }
                 Report::Accounts(self.shard.bank().total_accounts())
             }
-            Order::Activity { after } => Report::Activity(Activity {
+            AdminCommand::Activity { after } => Report::Activity(Activity {
                 samples: self.publisher.samples(after),
                 in_doubt: self.in_doubt(),
             }),
@@ -158,7 +169,7 @@ impl<D: SharedDisk> Node<D> {
 
     fn report(&mut self, reply: ReplyTo, report: Report) {
         match reply {
-            // The sender of the order may have given up waiting.
+            // The sender of the command may have given up waiting.
             ReplyTo::Channel(channel) => _ = channel.send(report),
             ReplyTo::Connection(token) => {
                 let version = self.pending.versions.get(&token).copied().unwrap_or(OLDEST_VERSION);
@@ -167,8 +178,8 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    /// Answers the pending orders that this turn has fulfilled.
-    pub(super) fn answer_pending_orders(&mut self) {
+    /// Answers the pending commands that this turn has fulfilled.
+    pub(super) fn answer_pending_commands(&mut self) {
         let applied = self.shard.bank().applied();
         // Without space on the disk, the other slots may never be applied.
         let is_over = |slot: Slot| slot <= applied || !self.shard.replica().has_space();
