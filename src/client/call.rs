@@ -83,11 +83,12 @@ impl Bank {
         if let Err(e) = self.check() {
             return Ok(Err(e));
         }
-        let left = || deadline.saturating_duration_since(Instant::now());
+        let (to, replies) = unbounded();
         let mut last = Unanswered::default();
         let mut is_first = true;
         while may_send() {
-            let Ok(reply) = self.shared.relay.ask(op.clone(), left()) else { break };
+            self.shared.relay.submit(vec![(0, op.clone())], &to);
+            let Ok(reply) = replies.recv_deadline(deadline).map(|mut one| one.remove(0)) else { break };
             match reply.denied {
                 Some(why) if is_first => return Ok(Err(Error::Denied(why))),
                 // The rights have changed since the first attempt, which may have taken effect.
@@ -98,10 +99,12 @@ impl Bank {
                 return Ok(answer);
             }
             last = Unanswered { refusal: reply.refusal.or(last.refusal), trouble: reply.trouble };
-            if left() <= PAUSE {
+            let again = Instant::now() + PAUSE;
+            if again >= deadline {
                 break;
             }
-            std::thread::sleep(PAUSE);
+            // Waits for `PAUSE`. No reply is outstanding.
+            let _ = replies.recv_deadline(again);
         }
         Err(last)
     }
