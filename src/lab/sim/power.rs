@@ -176,7 +176,6 @@ impl World {
         let is_witness = self.options.releases.is_witness(id, now);
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         assert!(server.running.is_none(), "{id} is already running");
-        server.highest_level = limits.highest_level;
         let local = server.clock.local(now);
         server.disk.inner.set_time(now.0);
         let expected = Expected { cluster_id: Some(1), topology, server: id };
@@ -208,6 +207,7 @@ impl World {
         match (started, server.disk_fault) {
             (Ok(_), Some(DiskFault::Wiped)) => panic!("W3: {id} starts from a wiped disk"),
             (Ok(running), _) => {
+                server.highest_level = limits.highest_level;
                 self.started(id, running, Start { damaged, named, misled });
                 true
             }
