@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smallvec::SmallVec;
 
 /// Defines an enum whose variants have names, with `ALL`, `name`, `from_name` and `Display`. A
 /// variant without `=> "name"` is named like its identifier.
@@ -391,6 +392,11 @@ pub struct Transfer {
     pub to: AccountId,
     pub amount: i64,
 }
+
+/// The key that a client gives to a transaction. One of the length of a UUID needs no allocation.
+pub type KeyText = SmallVec<[u8; 36]>;
+/// The transfers of a transaction. A single one needs no allocation.
+pub type Transfers = SmallVec<[Transfer; 1]>;
 
 /// Size of the longest key that a client may give to a transaction.
 pub const MAX_KEY_BYTES: usize = 128;

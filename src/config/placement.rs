@@ -33,18 +33,19 @@ impl Placement {
 
     /// Returns the shard that holds an account, or will hold it if the bank ever has so many
     /// accounts. `None` for numbers that no bank can have.
-    pub fn home_of(self, account: AccountId) -> Option<ShardId> {
+    pub fn home_of(&self, account: AccountId) -> Option<ShardId> {
         self.first_home_of(account).or_else(|| self.later_place(account).map(|(shard, _)| shard))
     }
 
     /// Like [`Placement::home_of`], for two accounts.
     #[inline]
-    pub fn homes_of(self, one: AccountId, other: AccountId) -> Option<(ShardId, ShardId)> {
+    pub fn homes_of(&self, one: AccountId, other: AccountId) -> Option<(ShardId, ShardId)> {
         self.first_homes_of(one, other).or_else(|| self.home_of(one).zip(self.home_of(other)))
     }
 
     /// Returns the shard of a first account, and `None` for any other.
-    pub fn first_home_of(self, account: AccountId) -> Option<ShardId> {
+    #[inline]
+    pub fn first_home_of(&self, account: AccountId) -> Option<ShardId> {
         let index = account.0.checked_sub(1).filter(|i| *i < self.first)?;
         if self.shards == 1 {
             return Some(ShardId(1));
@@ -57,8 +58,8 @@ impl Placement {
     }
 
     /// Like [`Placement::first_home_of`], for two accounts.
-    #[inline]
-    pub fn first_homes_of(self, one: AccountId, other: AccountId) -> Option<(ShardId, ShardId)> {
+    #[inline(always)]
+    pub fn first_homes_of(&self, one: AccountId, other: AccountId) -> Option<(ShardId, ShardId)> {
         let shard = self.first_home_of(one)?;
         // Usually both shards are the same. The comparison saves divisions, which dominate the cost
         // here.
@@ -67,21 +68,22 @@ impl Placement {
     }
 
     /// Returns the first accounts of a shard.
-    pub fn first_accounts(self, shard: ShardId) -> RangeInclusive<u64> {
+    #[inline]
+    pub fn first_accounts(&self, shard: ShardId) -> RangeInclusive<u64> {
         let before = u64::from(shard.0 - 1);
         let start = before * self.share + before.min(self.larger) + 1;
         start..=start + self.share + u64::from(before < self.larger) - 1
     }
 
     /// Returns the shard of a later account, and how many later accounts the shard has before it.
-    pub fn later_place(self, account: AccountId) -> Option<(ShardId, u64)> {
+    pub fn later_place(&self, account: AccountId) -> Option<(ShardId, u64)> {
         let number = account.0.checked_sub(self.first + 1).filter(|_| account.0 <= Topology::MAX_ACCOUNTS)?;
         let (block, place) = (number / Self::BLOCK, number % Self::BLOCK);
         Some((ShardId((block % self.shards) as u16 + 1), block / self.shards * Self::BLOCK + place))
     }
 
     /// Returns the number of later accounts that a shard has once the bank has `total` accounts.
-    pub fn later_accounts(self, shard: ShardId, total: u64) -> u64 {
+    pub fn later_accounts(&self, shard: ShardId, total: u64) -> u64 {
         let (later, round) = (total.saturating_sub(self.first), self.shards * Self::BLOCK);
         let before = u64::from(shard.0 - 1) * Self::BLOCK;
         later / round * Self::BLOCK + (later % round).saturating_sub(before).min(Self::BLOCK)

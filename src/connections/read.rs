@@ -182,11 +182,10 @@ fn take_requests(
         let request = match resp::decode(conn.connection.pending()) {
             Ok(None) => return Taken::All,
             Ok(Some((args, bytes))) => {
+                let command = (!args.is_empty()).then(|| resp::parse(&args));
                 conn.connection.consume(bytes);
-                if args.is_empty() {
-                    continue;
-                }
-                Ok(args)
+                let Some(command) = command else { continue };
+                Ok(command)
             }
             Err(e) => {
                 log_closing(conn, e);

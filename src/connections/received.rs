@@ -7,8 +7,7 @@ use crate::connections::failures::Failures;
 use crate::protocol::paxos::Message;
 use crate::protocol::shard::witness::Testimony;
 use crate::protocol::txn::message::{Request, Response};
-use crate::resp::ProtocolError;
-use crate::resp::codec::Args;
+use crate::resp;
 use crate::types::NodeId;
 
 /// The other end of a connection.
@@ -51,8 +50,7 @@ pub(crate) enum Received {
     CallAnswer(CallAnswer),
     Admin(AdminCommand),
     Reject(String),
-    /// A request in RESP, or a protocol error, after which nothing more follows.
-    Resp(Result<Args, ProtocolError>),
+    Resp(resp::Request),
     /// A connection that this end dialled is established.
     Established(NodeId),
     Closed,

@@ -22,7 +22,7 @@ pub const MAX_REQUEST_BYTES: usize =
 const CRLF: &[u8] = b"\r\n";
 
 /// The arguments of a request. The first one is its name.
-pub type Args = Vec<Vec<u8>>;
+pub type Args<'a> = Vec<&'a [u8]>;
 
 /// Why bytes are not a request. The start of the next request is unknown, so the connection cannot
 /// continue.
@@ -67,7 +67,7 @@ impl From<ProtocolError> for Reply {
 ///
 /// An empty line or array gives a request without arguments, which the caller drops without a
 /// reply.
-pub fn decode(received: &[u8]) -> Result<Option<(Args, usize)>, ProtocolError> {
+pub fn decode(received: &[u8]) -> Result<Option<(Args<'_>, usize)>, ProtocolError> {
     let mut rest = received;
     let args = match received.first() {
         None => Err(Stop::Incomplete),
@@ -75,10 +75,7 @@ pub fn decode(received: &[u8]) -> Result<Option<(Args, usize)>, ProtocolError> {
         Some(_) => take_inline(&mut rest),
     };
     match args {
-        Ok(args) => {
-            let args = args.into_iter().map(<[u8]>::to_vec).collect();
-            Ok(Some((args, received.len() - rest.len())))
-        }
+        Ok(args) => Ok(Some((args, received.len() - rest.len()))),
         Err(Stop::Incomplete) => Ok(None),
         Err(Stop::Refused(error)) => Err(error),
     }
@@ -96,12 +93,16 @@ impl From<ProtocolError> for Stop {
     }
 }
 
-fn take_array<'a>(rest: &mut &'a [u8]) -> Result<Vec<&'a [u8]>, Stop> {
+fn take_array<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, Stop> {
     let count = take_length(rest, ProtocolError::InvalidCount)?;
     if count > MAX_ARGS {
         return Err(ProtocolError::TooManyArguments.into());
     }
-    (0..count).map(|_| take_bulk(rest)).collect()
+    let mut args = Vec::with_capacity(count);
+    for _ in 0..count {
+        args.push(take_bulk(rest)?);
+    }
+    Ok(args)
 }
 
 fn take_bulk<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Stop> {
@@ -138,7 +139,7 @@ fn take_length(rest: &mut &[u8], invalid: ProtocolError) -> Result<usize, Stop> 
     Ok(length)
 }
 
-fn take_inline<'a>(rest: &mut &'a [u8]) -> Result<Vec<&'a [u8]>, Stop> {
+fn take_inline<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, Stop> {
     let start = &rest[..rest.len().min(MAX_INLINE_BYTES)];
     let Some(newline) = start.iter().position(|byte| *byte == b'\n') else {
         let is_cut = start.len() < MAX_INLINE_BYTES;

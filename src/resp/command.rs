@@ -5,11 +5,12 @@
 //! (`D1-2`) or as a plain number.
 
 use std::fmt;
-use std::sync::Arc;
 
 use crate::resp::catalog::{self, Query, REQUESTS};
 use crate::resp::codec::{MAX_ARG_BYTES, Protocol, Reply, is_word, number};
-use crate::types::{AccountId, MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer, TxnId};
+use crate::types::{
+    AccountId, KeyText, MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer, TxnId,
+};
 
 /// The transfers that `HISTORY` lists without `COUNT`.
 const HISTORY_COUNT: u32 = 10;
@@ -27,23 +28,23 @@ pub enum Command {
         /// The transaction's id, if the client has a session.
         id: Option<TxnId>,
         /// The client's own key, not empty.
-        key: Option<Arc<[u8]>>,
+        key: Option<KeyText>,
     },
     /// Reserve money for a transfer.
     Hold {
         transfer: Transfer,
-        key: Arc<[u8]>,
+        key: KeyText,
         seconds: u64,
     },
     /// Make a transfer with reserved money.
     Post {
         transfer: Transfer,
-        key: Arc<[u8]>,
+        key: KeyText,
     },
     /// Give reserved money back.
     Void {
         account: AccountId,
-        key: Arc<[u8]>,
+        key: KeyText,
     },
     /// Return the balance and what is reserved beside it.
     FullBalance(AccountId),
@@ -115,8 +116,7 @@ pub enum Client {
 ///
 /// The parser checks only the form of an ID. The caller knows whether the shard exists, whether the
 /// session was opened, and which sequences it may use.
-pub fn parse(args: &[Vec<u8>]) -> Result<Command, Reply> {
-    let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+pub fn parse(args: &[&[u8]]) -> Result<Command, Reply> {
     let Some((&name, rest)) = args.split_first() else { return Err(unknown_command(b"", &[])) };
     match (lower(name).as_str(), rest) {
         ("session", []) => Ok(Command::Session),
@@ -219,7 +219,7 @@ fn transfer(
     to: &[u8],
     amount: &[u8],
     id: Option<&[u8]>,
-    key: Option<Arc<[u8]>>,
+    key: Option<KeyText>,
 ) -> Result<Command, Reply> {
     let transfer = parse_transfer(from, to, amount)?;
     Ok(Command::Transfer { transfer, id: id.map(parse_id).transpose()?, key })
@@ -311,9 +311,9 @@ fn parse_id(word: &[u8]) -> Result<TxnId, Reply> {
     id.ok_or_else(|| error(&format!("{shape}, not '{}'", show(word))))
 }
 
-fn parse_key(word: &[u8]) -> Result<Arc<[u8]>, Reply> {
+fn parse_key(word: &[u8]) -> Result<KeyText, Reply> {
     match word.len() {
-        1..=MAX_KEY_BYTES => Ok(word.into()),
+        1..=MAX_KEY_BYTES => Ok(KeyText::from_slice(word)),
         length => Err(error(&format!("a KEY has 1 to {MAX_KEY_BYTES} bytes, not {length}"))),
     }
 }

@@ -30,10 +30,14 @@ pub(crate) mod parameters;
 pub(crate) mod transaction;
 
 pub(crate) use codec::ProtocolError;
-pub use codec::{Args, Protocol, Reply, decode};
+pub use codec::{Protocol, Reply, decode};
 pub use command::{Client, Command, parse};
 pub(crate) use errors::ErrorCounts;
 pub(crate) use transaction::Transaction;
+
+/// A request as it has arrived: a command, the reply that explains its mistake, or a protocol
+/// error, after which nothing more follows.
+pub(crate) type Request = Result<Result<Command, Reply>, ProtocolError>;
 
 #[cfg(test)]
 mod tests;

@@ -5,11 +5,9 @@
 //! while it is queued, and `EXEC` then does nothing and says `EXECABORT`. A balance is refused,
 //! too: it would have to be read at the very moment at which the transfers take effect.
 
-use std::sync::Arc;
-
 use crate::resp::codec::Reply;
 use crate::resp::command::Command;
-use crate::types::{Transfer, TxnId};
+use crate::types::{KeyText, Transfer, TxnId};
 
 /// What to do with a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -20,7 +18,7 @@ pub(crate) enum Step {
     /// Carry out these transfers together.
     Transaction {
         id: Option<TxnId>,
-        key: Option<Arc<[u8]>>,
+        key: Option<KeyText>,
         transfers: Vec<Transfer>,
     },
 }
@@ -37,7 +35,7 @@ struct Queue {
     transfers: Vec<Transfer>,
     /// The id or key of the first transfer, which stands for all of them.
     id: Option<TxnId>,
-    key: Option<Arc<[u8]>>,
+    key: Option<KeyText>,
     /// A request was refused, so nothing will be done.
     is_spoilt: bool,
 }
@@ -94,7 +92,7 @@ impl Transaction {
 }
 
 impl Queue {
-    fn add(&mut self, transfer: Transfer, id: Option<TxnId>, key: &Option<Arc<[u8]>>) -> Reply {
+    fn add(&mut self, transfer: Transfer, id: Option<TxnId>, key: &Option<KeyText>) -> Reply {
         if (id.is_some() || key.is_some()) && !self.transfers.is_empty() {
             return self.spoil(Reply::Error(
                 "ERR the ID or KEY of the first transfer stands for the whole transaction; leave it out here"

@@ -24,10 +24,10 @@ fn op_of(row: &RowReport) -> Op {
             Action::Post => Intent::Post,
             Action::Void => Intent::Void,
         };
-        return Op::Keyed { key: key.as_bytes().into(), transfers, intent };
+        return Op::Keyed { key: key.as_bytes().into(), transfers: transfers[..].into(), intent };
     }
     match (&row.transaction, row.command) {
-        (Some(transfers), _) => Op::Transaction { id: None, transfers: transfers.clone() },
+        (Some(transfers), _) => Op::Transaction { id: None, transfers: transfers[..].into() },
         (None, Command::Balance(account)) => Op::Read(account),
         (None, Command::Transfer(transfer)) => Op::Transfer(transfer),
         (None, Command::Fail(_) | Command::Recover(_)) => unreachable!("the runner changes servers itself"),

@@ -3,21 +3,20 @@
 //! first.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use crate::lab::sim::chaos::Run;
 use crate::protocol::bank::keys::ShardTime;
 use crate::protocol::bank::reservations::{Intent, Ttl};
 use crate::protocol::txn::Op;
-use crate::types::Transfer;
+use crate::types::{KeyText, Transfer, Transfers};
 
 /// Clients repeat one of this many latest transactions.
 const RECENT: u64 = 5;
 
 /// A transaction with a key, and the time of its shard when a client first asked for it.
 pub(super) struct KeyedOp {
-    key: Arc<[u8]>,
-    transfers: Arc<[Transfer]>,
+    key: KeyText,
+    transfers: Transfers,
     since: ShardTime,
     /// The clients that have asked for it.
     clients: BTreeSet<u32>,
@@ -66,7 +65,7 @@ impl Run {
     }
 
     /// Reserves money again, spends all or a part of it, or gives it back.
-    fn go_on(&mut self, client: u32, key: Arc<[u8]>, transfer: Transfer, ttl_ms: u64) -> Op {
+    fn go_on(&mut self, client: u32, key: KeyText, transfer: Transfer, ttl_ms: u64) -> Op {
         let part = Transfer { amount: 1 + transfer.amount / 2, ..transfer };
         let mut is_new = || self.used.insert((client, part.from.0, part.to.0, part.amount));
         let (intent, transfer) = match self.world.rng.below(100) {
@@ -85,8 +84,8 @@ impl Run {
             return None;
         }
         let since = self.world.checker.shard_time(&transfers);
-        let key: Arc<[u8]> = format!("order-{}", self.keyed.len()).into_bytes().into();
-        let transfers: Arc<[Transfer]> = transfers.into();
+        let key: KeyText = format!("order-{}", self.keyed.len()).into_bytes().into();
+        let transfers: Transfers = transfers.into();
         let clients = BTreeSet::from([client]);
         let is_pending = transfers.len() == 1 && self.world.rng.one_in(2);
         let ttl_ms = is_pending.then(|| 100 + self.below(5_000));

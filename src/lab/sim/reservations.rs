@@ -9,14 +9,13 @@
 //! has none yet therefore pays it away before anything else happens.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use crate::config::Topology;
 use crate::lab::history::{Call, Operation, Reply};
 use crate::lab::sim::clients::{Asked, accounts_of};
 use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::Op;
-use crate::types::{AccountId, Transfer};
+use crate::types::{AccountId, KeyText, Transfer};
 
 /// The account of one reservation, and when a client first asked for it.
 struct Reserved {
@@ -31,7 +30,7 @@ pub(crate) struct Reservations {
     later: BTreeSet<AccountId>,
     /// The account behind those of the bank, which takes the first money of those without any.
     sink: AccountId,
-    all: BTreeMap<(AccountId, Arc<[u8]>), Reserved>,
+    all: BTreeMap<(AccountId, KeyText), Reserved>,
 }
 
 impl Reservations {
@@ -40,7 +39,7 @@ impl Reservations {
         let named = asked.clone().flat_map(|asked| accounts_of(&asked.op));
         let later: BTreeSet<AccountId> = named.filter(|account| account.0 > topology.accounts).collect();
         let sink = AccountId(later.last().map_or(topology.accounts, |last| last.0) + 1);
-        let mut all: BTreeMap<(AccountId, Arc<[u8]>), Reserved> = BTreeMap::new();
+        let mut all: BTreeMap<(AccountId, KeyText), Reserved> = BTreeMap::new();
         for asked in asked {
             let Op::Keyed { key, transfers, intent: Intent::Hold(_) } = &asked.op else { continue };
             let account = AccountId(sink.0 + 1 + all.len() as u64);
@@ -59,11 +58,11 @@ impl Reservations {
     }
 
     /// What a request with a key does, in transfers. `None` if it does nothing.
-    pub(crate) fn call(&self, key: &Arc<[u8]>, transfers: &Arc<[Transfer]>, intent: Intent) -> Option<Call> {
+    pub(crate) fn call(&self, key: &KeyText, transfers: &[Transfer], intent: Intent) -> Option<Call> {
         let transfer = transfers[0];
         let reserved = || self.all.get(&(transfer.from, key.clone()));
         Some(match intent {
-            Intent::Pay => Call::Transaction(transfers.clone()),
+            Intent::Pay => Call::Transaction(transfers.into()),
             Intent::Hold(_) => Call::Transfer(Transfer { to: reserved()?.account, ..transfer }),
             Intent::Void => Call::Transfer(reserved()?.back()),
             Intent::Post => {

@@ -2,7 +2,6 @@
 //! and servers.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use crate::config::Topology;
 use crate::lab::history::{self, Call, Failure, Operation, Reply};
@@ -12,7 +11,7 @@ use crate::lab::sim::world::World;
 use crate::protocol::bank::reservations::Intent;
 use crate::protocol::bank::transaction;
 use crate::protocol::txn::{Op, Outcome};
-use crate::types::{AccountId, Reason, TxnId};
+use crate::types::{AccountId, KeyText, Reason, TxnId};
 
 /// The steps that the search may take for one run; nearly all runs need far fewer.
 const BUDGET: u64 = 200_000_000;
@@ -28,7 +27,7 @@ fn aborted(reason: Reason) -> Reply {
 fn operation(client: u32, asked: &Asked, reservations: &Reservations) -> Option<Operation> {
     let call = match &asked.op {
         Op::Transfer(transfer) => Call::Transfer(*transfer),
-        Op::Transaction { id: None, transfers } => Call::Transaction(transfers.clone()),
+        Op::Transaction { id: None, transfers } => Call::Transaction(transfers[..].into()),
         Op::Read(account) | Op::ReadFull(account) => Call::Read(*account),
         // A request with a key that did not take effect itself. `joint_operation` handles the
         // others.
@@ -57,7 +56,7 @@ fn operation(client: u32, asked: &Asked, reservations: &Reservations) -> Option<
 #[derive(PartialEq, Eq, Hash)]
 enum Joint {
     Id(TxnId),
-    Key(AccountId, Arc<[u8]>, Intent),
+    Key(AccountId, KeyText, Intent),
 }
 
 /// What a client asked for under an id that it chose, or with a key.
@@ -65,7 +64,7 @@ fn joint_call(asked: &Asked, reservations: &Reservations) -> Option<(Joint, Call
     match &asked.op {
         Op::Named { id, transfer } => Some((Joint::Id(*id), Call::Transfer(*transfer))),
         Op::Transaction { id: Some(id), transfers } => {
-            Some((Joint::Id(*id), Call::Transaction(transfers.clone())))
+            Some((Joint::Id(*id), Call::Transaction(transfers[..].into())))
         }
         Op::Keyed { key, transfers, intent } if !asked.was_refused() => {
             let joint = Joint::Key(transaction::payer(transfers), key.clone(), *intent);

@@ -1,20 +1,16 @@
 //! Hints for the processor's cache.
 
-#[cfg(target_arch = "x86_64")]
-use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-
 pub(crate) const CACHE_LINE: usize = 64;
 
-/// Requests a value for the cache without waiting for it.
+/// Requests the memory at an address for the cache, without waiting for it.
 #[inline]
-pub(crate) fn prefetch<T: Copy>(value: &T) {
-    // SAFETY: a prefetch has no effect that a program can observe, and every x86-64 processor
-    // supports it.
-    #[cfg(target_arch = "x86_64")]
+pub(crate) fn prefetch<T>(address: *const T) {
+    // SAFETY: a prefetch of any address has no effect that a program can observe, and every
+    // processor of these architectures supports it.
     unsafe {
-        _mm_prefetch::<_MM_HINT_T0>(std::ptr::from_ref(value).cast());
+        #[cfg(target_arch = "x86_64")]
+        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address.cast());
+        #[cfg(target_arch = "aarch64")]
+        std::arch::asm!("prfm pldl1keep, [{}]", in(reg) address, options(nostack, readonly, preserves_flags));
     }
-    // Other processors read the value. Out-of-order execution hides most of that wait.
-    #[cfg(not(target_arch = "x86_64"))]
-    std::hint::black_box(*value);
 }

@@ -2,6 +2,7 @@
 //! travel.
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use crate::protocol::bank::command;
 use crate::protocol::bank::keys::KeyAnswer;
@@ -85,6 +86,9 @@ impl Status {
     }
 }
 
+/// A slot may have thousands of blocks with one transaction, whose results must not allocate.
+pub(crate) type Bytes = SmallVec<[u8; 16]>;
+
 /// The results of one block. Most of them take one bit.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum BlockResult {
@@ -95,9 +99,9 @@ pub enum BlockResult {
         count: u32,
         /// The status of every transaction whose bit is set.
         common: u8,
-        bits: Vec<u8>,
+        bits: Bytes,
         /// The statuses of the other transactions, in order.
-        rest: Vec<u8>,
+        rest: Bytes,
     },
 }
 
@@ -174,7 +178,7 @@ mod tests {
             panic!("statuses are packed as such")
         };
         let result = |count, common, bits: &[u8], rest: &[u8]| {
-            BlockResult::Statuses { count, common, bits: bits.to_vec(), rest: rest.to_vec() }.unpack()
+            BlockResult::Statuses { count, common, bits: bits.into(), rest: rest.into() }.unpack()
         };
         let no = Status::Aborted(Reason::NoQuorum).code();
         assert_eq!(result(count, common, &bits, &rest), Some(statuses.to_vec()));

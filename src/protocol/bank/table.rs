@@ -17,6 +17,8 @@ use crate::protocol::bank::part::{Part, StateTable};
 /// The number of buckets. A snapshot increments one reference count for each.
 const BUCKETS: usize = 1 << 14;
 const MAX_CHUNK_ENTRIES: usize = 1024;
+/// A full chunk makes room for at least so many entries.
+const MIN_GROWTH: usize = 16;
 
 pub trait Entry: Copy + Debug + Send + Sync + 'static {
     /// Any entry. All entries have the same encoded size.
@@ -84,8 +86,10 @@ impl<E: Entry> Chunk<E> {
 
     fn insert(&mut self, rank: usize, entry: E) {
         if self.len() == self.entries.capacity() {
-            // Doubling the memory would leave half of it unused.
-            self.entries.reserve_exact(4 + self.len() / 4);
+            // Doubling the memory would leave half of it unused, and small steps copy it too often.
+            let more = MIN_GROWTH.max(self.len() / 4);
+            self.entries.reserve_exact(more);
+            self.index.reserve(more);
         }
         self.index.insert(rank, Place { prefix: prefix_of(entry.key()), entry: self.len() as u16 });
         self.entries.push(entry);
@@ -204,13 +208,21 @@ impl<E: Entry> Table<E> {
     }
 
     /// Requests the memory that looking these keys up will need, so that the cache misses of all
-    /// keys overlap.
-    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = u128>) {
-        for bucket in keys.filter_map(|key| self.buckets.get(bucket_of(key))) {
-            let Bucket::Small(chunk) = bucket else { continue };
-            let lines = chunk.index.iter().step_by(CACHE_LINE / size_of::<Place>());
-            lines.chain(chunk.index.last()).for_each(prefetch);
-            chunk.entries.last().into_iter().for_each(prefetch);
+    /// keys overlap. A bucket leads to a chunk and that to its index, so there are three rounds.
+    pub(crate) fn prefetch(&self, keys: &[u128]) {
+        let buckets = || keys.iter().filter_map(|key| self.buckets.get(bucket_of(*key)));
+        let chunks = || buckets().filter_map(|bucket| bucket.chunks().first());
+        buckets().for_each(|bucket| prefetch(bucket));
+        for chunk in chunks().map(Arc::as_ptr) {
+            // The reference counts lie in front of the chunk.
+            prefetch(chunk.wrapping_byte_sub(2 * size_of::<usize>()));
+            prefetch(chunk.wrapping_add(1).wrapping_byte_sub(1));
+        }
+        for chunk in chunks() {
+            let (index, free) = (chunk.index.as_ptr_range(), chunk.entries.as_ptr_range().end);
+            let lines = (0..chunk.len()).step_by(CACHE_LINE / size_of::<Place>());
+            lines.map(|rank| index.start.wrapping_add(rank)).chain([index.end]).for_each(prefetch);
+            [free, free.wrapping_add(1)].into_iter().for_each(prefetch);
         }
     }
 

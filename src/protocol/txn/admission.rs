@@ -163,7 +163,13 @@ impl Coordinator {
                 self.look_for(now, txn.participants());
             }
         }
-        self.admission.push(self.begin_wait(now, tag, work));
+        let mut unsent = self.begin_wait(now, tag, work);
+        // Usually a transaction has all that it needs, and overtakes none if it skips the queue.
+        let may_skip = unsent.work.txn().is_some() && self.admission.queue.is_empty();
+        if may_skip && self.prepare(now, &mut unsent, out).is_ok() {
+            return self.go_on(now, unsent, out);
+        }
+        self.admission.push(unsent);
     }
 
     /// Looks at every waiting operation, and lets it go on as far as it can.

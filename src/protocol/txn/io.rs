@@ -1,7 +1,6 @@
 //! The inputs and outputs of a coordinator.
 
 use std::fmt;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +9,9 @@ use crate::protocol::bank::statement::Statement;
 use crate::protocol::bank::{Fingerprint, Span};
 use crate::protocol::txn::message::{Request, Response};
 use crate::protocol::txn::servers::Reach;
-use crate::types::{AccountId, Ballot, NodeId, Reason, Session, ShardId, Time, Transfer, TxnId};
+use crate::types::{
+    AccountId, Ballot, KeyText, NodeId, Reason, Session, ShardId, Time, Transfer, Transfers, TxnId,
+};
 
 /// The operations that clients submit.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -33,13 +34,13 @@ pub enum Op {
     /// stands for the whole list.
     Transaction {
         id: Option<TxnId>,
-        transfers: Arc<[Transfer]>,
+        transfers: Transfers,
     },
     /// The same with a key of the client's own, of 1 to 128 bytes. The transfers take effect at
     /// most once, whoever asks for them with this key, and however often.
     Keyed {
-        key: Arc<[u8]>,
-        transfers: Arc<[Transfer]>,
+        key: KeyText,
+        transfers: Transfers,
         intent: Intent,
     },
     /// Read a balance and what is reserved beside it.

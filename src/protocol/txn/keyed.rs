@@ -12,7 +12,6 @@
 //! A leader without room for another key shortens the limit, so that the attempt is late. The
 //! coordinator then asks for the time again, which tells the two reasons apart.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::Topology;
@@ -28,7 +27,7 @@ use crate::protocol::txn::io::{Outcome, Output};
 use crate::protocol::txn::link::ShardLink;
 use crate::protocol::txn::message::Request;
 use crate::protocol::txn::transaction::Body;
-use crate::types::{AccountId, Reason, ShardId, Time, Transfer};
+use crate::types::{AccountId, KeyText, Reason, ShardId, Time, Transfer};
 
 /// The parts of a request that depend on the time of its key's shard. All attempts have the same.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -43,7 +42,7 @@ struct Terms {
 pub(super) struct Key {
     account: AccountId,
     home: ShardId,
-    text: Arc<[u8]>,
+    text: KeyText,
     contents: u128,
     /// `None` until the time of the shard is known.
     terms: Option<Terms>,
@@ -55,7 +54,7 @@ pub(super) struct Key {
 
 impl Key {
     /// The key of these valid transfers.
-    pub(crate) fn new(topology: &Topology, text: Arc<[u8]>, transfers: &[Transfer]) -> Key {
+    pub(crate) fn new(topology: &Topology, text: KeyText, transfers: &[Transfer]) -> Key {
         let (account, contents) = (transaction::payer(transfers), hash_contents(transfers));
         let home = topology.placement().home_of(account).expect("the transfers are valid");
         Key { account, home, text, contents, terms: None, losses: 0, was_late: false }

@@ -14,7 +14,7 @@ use crate::protocol::bank::reservations::{Deadline, Intent, Ttl};
 use crate::protocol::bank::{Fingerprint, transaction, validate};
 use crate::protocol::txn::io::Outcome;
 use crate::protocol::txn::keyed::Key;
-use crate::types::{AccountId, Reason, ShardId, Transfer, TxnId};
+use crate::types::{AccountId, KeyText, Reason, ShardId, Transfer, Transfers, TxnId};
 
 /// The shards that take part in a transaction, in ascending order.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -55,7 +55,7 @@ impl Deref for Participants {
 pub(super) enum Body {
     Transfer(Transfer),
     /// Two or more transfers that take effect together or not at all.
-    Transfers(Arc<[Transfer]>),
+    Transfers(Transfers),
     /// Reserves the money of a transfer for a limited time.
     Hold {
         transfer: Transfer,
@@ -68,7 +68,7 @@ pub(super) enum Body {
 }
 
 impl Body {
-    fn new(transfers: Arc<[Transfer]>, intent: Intent) -> Body {
+    fn new(transfers: Transfers, intent: Intent) -> Body {
         match (intent, &transfers[..]) {
             (Intent::Pay, &[transfer]) => Body::Transfer(transfer),
             (Intent::Pay, all) if (2..=Transfer::MAX_PER_TRANSACTION).contains(&all.len()) => {
@@ -144,11 +144,7 @@ impl Txn {
     }
 
     /// One or more transfers that take effect together, under their client's id, if there is one.
-    pub(crate) fn transfers(
-        topology: &Topology,
-        id: Option<TxnId>,
-        all: Arc<[Transfer]>,
-    ) -> Result<Txn, Reason> {
+    pub(crate) fn transfers(topology: &Topology, id: Option<TxnId>, all: Transfers) -> Result<Txn, Reason> {
         Txn::without_key(topology, id, Body::new(all, Intent::Pay))
     }
 
@@ -160,8 +156,8 @@ impl Txn {
     /// A transaction with a key. Only these may concern a reservation.
     pub(crate) fn keyed(
         topology: &Topology,
-        key: Arc<[u8]>,
-        transfers: Arc<[Transfer]>,
+        key: KeyText,
+        transfers: Transfers,
         intent: Intent,
     ) -> Result<Txn, Reason> {
         let body = Body::new(transfers, intent);

@@ -1,8 +1,8 @@
 //! Tests that `COMMAND` describes the requests that the parser accepts.
 
-use super::words;
+use super::{parse, words};
 use crate::resp::catalog::{Arg, REQUESTS, answer};
-use crate::resp::{Command, Protocol, parse};
+use crate::resp::{Command, Protocol};
 
 /// All spellings of an argument, with a valid example for each value.
 fn spellings(arg: Arg) -> Vec<String> {

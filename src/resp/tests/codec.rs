@@ -6,9 +6,10 @@ use proptest::prelude::*;
 use redis_protocol::resp2::types::Resp2Frame;
 use redis_protocol::{resp2, resp3};
 
+use super::{Args, decode};
 use super::{error, words};
 use crate::resp::codec::{MAX_ARG_BYTES, MAX_ARGS, MAX_INLINE_BYTES, MAX_REQUEST_BYTES};
-use crate::resp::{Args, Protocol, ProtocolError, Reply, decode};
+use crate::resp::{Protocol, ProtocolError, Reply};
 
 type Decoded = Result<Option<(Args, usize)>, ProtocolError>;
 

@@ -4,10 +4,10 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::{error, words};
+use super::{error, parse, words};
 use crate::resp::catalog::Query;
 use crate::resp::command::Credentials;
-use crate::resp::{Client, Command, Protocol, Reply, outcome, parse};
+use crate::resp::{Client, Command, Protocol, Reply, outcome};
 use crate::types::{AccountId, Reason, Session, ShardId, Transfer, TxnId};
 
 const SESSION: Session = Session(1 << 48 | 2);

@@ -6,10 +6,22 @@ mod command;
 mod parameters;
 mod transaction;
 
-use super::Reply;
+use super::{Command, ProtocolError, Reply};
+
+type Args = Vec<Vec<u8>>;
+
+/// Decodes a request into arguments that outlive its bytes.
+fn decode(received: &[u8]) -> Result<Option<(Args, usize)>, ProtocolError> {
+    let owned = |args: Vec<&[u8]>| args.into_iter().map(<[u8]>::to_vec).collect();
+    Ok(super::decode(received)?.map(|(args, bytes)| (owned(args), bytes)))
+}
+
+fn parse(args: &[Vec<u8>]) -> Result<Command, Reply> {
+    super::parse(&args.iter().map(Vec::as_slice).collect::<Vec<_>>())
+}
 
 /// Splits a line into words, as arguments.
-fn words(line: &str) -> Vec<Vec<u8>> {
+fn words(line: &str) -> Args {
     line.split_whitespace().map(|word| word.as_bytes().to_vec()).collect()
 }
 

@@ -1,8 +1,8 @@
 //! Tests transactions with the requests that libraries send.
 
-use super::words;
+use super::{parse, words};
 use crate::resp::transaction::Step;
-use crate::resp::{Reply, Transaction, parse};
+use crate::resp::{Reply, Transaction};
 use crate::types::Transfer;
 
 /// Returns the first word of each reply, which is the code for errors, `-` for a request that is

@@ -5,8 +5,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use crate::connections::login::{Login, LoginError};
-use crate::resp::codec::Args;
-use crate::resp::{self, Command, Protocol, ProtocolError, Reply, Transaction};
+use crate::resp::{self, Command, Protocol, Reply, Transaction};
 use crate::security::Security;
 use crate::server::gateway::GRANTED;
 use crate::server::gateway::access::LoggingIn;
@@ -32,7 +31,7 @@ pub(super) struct RespClient {
     pub logged_in: Option<Login>,
     pub logging_in: Option<LoggingIn>,
     /// Requests behind a login whose password is being checked.
-    pub held: VecDeque<Result<Args, ProtocolError>>,
+    pub held: VecDeque<resp::Request>,
     /// One entry for each unanswered request, oldest first. A reply uses the protocol version that
     /// was in force when its request arrived.
     replies: VecDeque<(Protocol, Option<Reply>)>,

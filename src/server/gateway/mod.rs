@@ -24,12 +24,11 @@ use crate::protocol::bank::reservations::{Intent, Ttl};
 use crate::protocol::bank::validate;
 use crate::protocol::shard::Shard;
 use crate::protocol::txn::{Coordinator, Input, Op, Output};
-use crate::resp::codec::Args;
 use crate::resp::transaction::Step;
-use crate::resp::{self, Command, ErrorCounts, ProtocolError, Reply};
+use crate::resp::{self, Command, ErrorCounts, Reply};
 use crate::security::Security;
 use crate::server::passwords::Passwords;
-use crate::types::{Time, Transfer};
+use crate::types::{KeyText, Time, Transfer};
 
 mod access;
 mod client;
@@ -52,8 +51,8 @@ const MAX_PENDING: usize = 2 * IN_FLIGHT;
 /// Requests for statements in progress, over all connections. Servers read one after the other.
 const STATEMENTS: usize = 1024;
 
-fn keyed(key: Arc<[u8]>, transfer: Transfer, intent: Intent) -> Op {
-    Op::Keyed { key, transfers: Arc::from([transfer]), intent }
+fn keyed(key: KeyText, transfer: Transfer, intent: Intent) -> Op {
+    Op::Keyed { key, transfers: [transfer].into(), intent }
 }
 
 /// How many requests each connection may have in progress while all connections together have
@@ -245,13 +244,7 @@ impl Gateway {
     }
 
     /// Handles a request, or a protocol error.
-    pub(crate) fn request(
-        &mut self,
-        now: Time,
-        visitor: Visitor,
-        request: Result<Args, ProtocolError>,
-        shard: &Shard,
-    ) {
+    pub(crate) fn request(&mut self, now: Time, visitor: Visitor, request: resp::Request, shard: &Shard) {
         let Visitor { token, remote, login } = visitor;
         let client = self.clients.entry(token).or_insert_with(|| {
             self.connected += 1;
@@ -266,7 +259,7 @@ impl Gateway {
         let login = client.present_login(self.security.as_deref(), login);
         self.requests += 1;
         let from = RequestId { token, number: client.next_number() };
-        let reply = match (request.map(|args| resp::parse(&args)), login) {
+        let reply = match (request, login) {
             (Err(e), _) => {
                 client.is_closing = true;
                 Some(e.into())

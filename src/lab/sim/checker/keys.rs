@@ -1,7 +1,6 @@
 //! The keys of transactions: under one key money moves at most once (B4).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use crate::lab::sim::checker::Checker;
 use crate::lab::sim::coverage::Seen;
@@ -123,7 +122,7 @@ impl Checker {
         &mut self,
         client: u32,
         key: &[u8],
-        transfers: &Arc<[Transfer]>,
+        transfers: &[Transfer],
         intent: Intent,
         outcome: &Outcome,
     ) {

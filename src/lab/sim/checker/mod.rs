@@ -12,7 +12,6 @@ mod mentions;
 mod votes;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use crate::config::{Limits, Topology};
 use crate::lab::sim::acceptances::Acceptances;
@@ -27,7 +26,7 @@ use crate::protocol::bank::{Bank, BlockResult, Committed, Effects, Fingerprint, 
 use crate::protocol::shard::{Divergence, Shard};
 use crate::protocol::txn::Outcome;
 use crate::protocol::txn::message::{Request, Response};
-use crate::types::{AccountId, ClientId, NodeId, Session, ShardId, Slot, Transfer, TxnId, Value};
+use crate::types::{AccountId, ClientId, NodeId, Session, ShardId, Slot, Transfer, Transfers, TxnId, Value};
 
 /// A transaction as its client knows it: the client's number, and transfers that this client never
 /// repeats.
@@ -74,7 +73,7 @@ pub struct Checker {
     /// Those that were submitted before the bank had all accounts of their transfers.
     premature: BTreeSet<TxnId>,
     /// The transfers of each transaction, by its name.
-    transfers_of: BTreeMap<Fingerprint, Arc<[Transfer]>>,
+    transfers_of: BTreeMap<Fingerprint, Transfers>,
     /// The name of the transaction to which a client's transfer belongs.
     transaction_of: BTreeMap<ClientTransfer, Fingerprint>,
     ids: BTreeMap<ClientTransfer, TxnId>,
@@ -332,9 +331,9 @@ impl Checker {
     }
 
     /// Records the transfers that a client wants to take effect together.
-    pub(crate) fn submitted(&mut self, client: u32, transfers: &Arc<[Transfer]>, is_named: bool) {
+    pub(crate) fn submitted(&mut self, client: u32, transfers: &[Transfer], is_named: bool) {
         let name = Fingerprint::of(transfers);
-        self.transfers_of.insert(name, transfers.clone());
+        self.transfers_of.insert(name, transfers.into());
         if !is_named {
             self.transaction_of.extend(transfers.iter().map(|transfer| ((client, (*transfer).into()), name)));
         }

@@ -75,8 +75,8 @@ impl<'a> KeyHashes<'a> {
                 *hash = hash_key(attempt.account, attempt.text);
                 self.unread.end += 1;
             }
-            let hashes = self.hashes[self.unread.clone()].iter().copied();
-            bank.keys.table.prefetch(hashes.clone());
+            let hashes = &self.hashes[self.unread.clone()];
+            bank.keys.table.prefetch(hashes);
             bank.reservations.table().prefetch(hashes);
         }
         self.hashes[self.unread.next().expect("the caller has found a key in the same blocks")]

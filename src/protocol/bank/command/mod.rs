@@ -21,6 +21,7 @@ use crate::protocol::bank::Fingerprint;
 use crate::protocol::bank::expired::Span;
 use crate::protocol::bank::keys::{ONLY_KNOWN, ShardTime};
 use crate::protocol::bank::reservations::{Deadline, Intent};
+use crate::protocol::bank::status::Bytes;
 use crate::types::{
     AccountId, Ballot, Incarnation, MAX_KEY_BYTES, NodeId, Rejoined, Session, ShardId, Transfer, TxnId, Value,
 };
@@ -320,8 +321,8 @@ pub(crate) fn bit(bits: &[u8], i: usize) -> bool {
 }
 
 /// Makes a bit set from booleans. The unused bits of the last byte are zero.
-pub(crate) fn bits(values: impl IntoIterator<Item = bool>) -> Vec<u8> {
-    let (mut out, mut byte, mut count) = (Vec::new(), 0, 0);
+pub(crate) fn bits(values: impl IntoIterator<Item = bool>) -> Bytes {
+    let (mut out, mut byte, mut count) = (Bytes::new(), 0, 0);
     for value in values {
         byte |= u8::from(value) << count;
         count += 1;

@@ -91,7 +91,7 @@ fn blocks_survive_the_way_to_bytes_and_back() {
     assert_eq!((*c, *d), (range(4, 9), range(1 << 60, 5)));
     let yes: Vec<usize> = (0..9).filter(|i| bit(commits, *i)).collect();
     assert_eq!(yes, [0, 2, 5, 7, 8]);
-    assert_eq!(bits((0..9).map(|i| yes.contains(&i))), *commits);
+    assert_eq!(bits((0..9).map(|i| yes.contains(&i)))[..], **commits);
     assert_eq!(transfers_bytes(3), samples()[2].len());
 }
 

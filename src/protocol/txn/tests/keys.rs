@@ -149,7 +149,7 @@ fn a_group_fits_into_one_frame() {
 #[test]
 fn a_group_that_was_never_proposed_is_aborted_only_where_it_has_no_keys() {
     let mut world = client();
-    let transfers = [Transfer { from: AccountId(1), to: AccountId(3), amount: 1 }; 2].into();
+    let transfers = [Transfer { from: AccountId(1), to: AccountId(3), amount: 1 }; 2][..].into();
     let out = world.turn([order(0, 2)]);
     world.turn([clock(&out, 5_000, false)]);
     let out =
@@ -289,7 +289,7 @@ fn a_question_about_the_rules_finds_the_next_leader() {
 fn a_shard_gets_transactions_in_the_order_of_their_submission() {
     let together = |tag, to| {
         let transfer = Transfer { from: AccountId(3), to: AccountId(to), amount: 1 };
-        Input::Submit { tag, op: Op::Transaction { id: None, transfers: [transfer; 2].into() } }
+        Input::Submit { tag, op: Op::Transaction { id: None, transfers: [transfer; 2][..].into() } }
     };
     let out = client().turn([together(1, 4), together(2, 1), together(3, 4)]);
     let (_, blocks) = frame(&out.send, S2);
