@@ -15,7 +15,6 @@ use crate::protocol::txn::clock::ClockAges;
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::io::{Outcome, Output};
 use crate::protocol::txn::link::{Question, TaskKind};
-use crate::protocol::txn::servers::Reach;
 use crate::types::{AccountId, Reason, ShardId, Time};
 
 /// The question whether one account of an operation exists.
@@ -79,13 +78,9 @@ impl Coordinator {
 
     fn await_account(&mut self, now: Time, unsent: Unsent, (account, shard): (AccountId, ShardId)) {
         self.look_for(now, &[shard]);
-        let losses = unsent.check.map_or(self.all_losses(), |earlier| earlier.losses);
+        let losses = unsent.check.map_or(self.links.losses(), |earlier| earlier.losses);
         let check = Some(AccountCheck { account, shard, losses, is_answered: false });
-        self.admission.push(Unsent { first_probe: self.next_request, check, ..unsent });
-    }
-
-    fn all_losses(&self) -> u64 {
-        self.links.iter().map(|link| link.losses).sum()
+        self.admission.push(Unsent { first_probe: self.links.next_request(), check, ..unsent });
     }
 
     /// Finds out whether [`Coordinator::check_account`] may take the next step.
@@ -98,12 +93,12 @@ impl Coordinator {
     ) -> Result<(), Stop> {
         if check.is_answered {
             // This machine may have slept until the bank forgot the key (B4).
-            let is_old = self.all_losses() != check.losses
+            let is_old = self.links.losses() != check.losses
                 || now.since(unsent.since) >= ClockAges::new(&self.limits).usable;
             let has_key = unsent.work.txn().is_some_and(|txn| txn.key().is_some());
             return if has_key && is_old { Err(Stop::Answer(Outcome::Unknown)) } else { Ok(()) };
         }
-        if self.links[check.shard.index()].servers.reach == Reach::NoQuorum {
+        if self.links.lacks_quorum(check.shard) {
             return Err(Stop::Answer(self.accounts.unreachable(&unsent.work)));
         }
         self.await_level(now, unsent, out)
@@ -129,7 +124,7 @@ impl Coordinator {
 
     fn ask_existence(&mut self, tag: u64, check: AccountCheck, local: bool) {
         let question = Question::Exists { account: check.account, local };
-        self.add_task(check.shard, TaskKind::Read { tag, question });
+        self.links.add_task(check.shard, TaskKind::Read { tag, question });
     }
 
     /// An account's shard has answered whether the account exists. `None`: it cannot answer.
@@ -169,8 +164,8 @@ impl Coordinator {
             // T8: the account may exist by the time that another copy arrives. The shards therefore
             // decide, and remember that they refused this name.
             Some(false) if unsent.work.txn().is_some_and(|txn| txn.id().is_some()) => {}
-            Some(false) => return self.answer(tag, Outcome::Aborted(Reason::UnknownAccount), None, out),
-            None => return self.answer(tag, self.accounts.unreachable(&unsent.work), None, out),
+            Some(false) => return out.answer(tag, Outcome::Aborted(Reason::UnknownAccount)),
+            None => return out.answer(tag, self.accounts.unreachable(&unsent.work)),
         }
         self.admission.push(Unsent { check: Some(AccountCheck { is_answered: true, ..check }), ..unsent });
     }

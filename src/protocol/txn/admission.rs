@@ -18,7 +18,6 @@ use crate::protocol::txn::batch::Batches;
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::io::{Outcome, Output};
 use crate::protocol::txn::link::{Question, TaskKind};
-use crate::protocol::txn::servers::Reach;
 use crate::protocol::txn::transaction::Txn;
 use crate::types::{AccountId, Reason, Session, ShardId, Time};
 
@@ -143,7 +142,7 @@ impl Admission {
 impl Coordinator {
     /// An operation that begins to wait now.
     pub(super) fn begin_wait(&self, now: Time, tag: u64, work: Work) -> Unsent {
-        Unsent { tag, work, since: now, first_probe: self.next_request, check: None }
+        Unsent { tag, work, since: now, first_probe: self.links.next_request(), check: None }
     }
 
     /// Accepts an operation without asking whether its accounts exist.
@@ -187,7 +186,7 @@ impl Coordinator {
             match result {
                 Ok(()) => self.go_on(now, unsent, out),
                 Err(Stop::NotYet) => staying.push(unsent),
-                Err(Stop::Answer(outcome)) => self.answer(unsent.tag, outcome, None, out),
+                Err(Stop::Answer(outcome)) => out.answer(unsent.tag, outcome),
             }
         }
         self.admission.queue.extend(staying);
@@ -198,7 +197,7 @@ impl Coordinator {
     fn prepare(&mut self, now: Time, unsent: &mut Unsent, out: &mut Output) -> Result<(), Stop> {
         if let Work::Txn(txn) = &unsent.work {
             let no_session = self.no_session(now).filter(|_| unsent.needs_session());
-            if let Some(why) = self.obstacle(now, txn.participants()).or(no_session) {
+            if let Some(why) = self.links.obstacle(now, txn.participants()).or(no_session) {
                 return Err(Stop::Answer(txn.unsent(why)));
             }
         }
@@ -221,11 +220,11 @@ impl Coordinator {
 
     fn begin_read(&mut self, now: Time, tag: u64, shard: ShardId, question: Question, out: &mut Output) {
         if self.lazy && self.links[shard.index()].tasks.is_empty() {
-            self.search_if_idle(now, shard);
-        } else if self.links[shard.index()].servers.reach == Reach::NoQuorum {
-            return self.answer(tag, Outcome::Aborted(Reason::NoQuorum), None, out);
+            self.links.search_if_idle(now, shard);
+        } else if self.links.lacks_quorum(shard) {
+            return out.answer(tag, Outcome::Aborted(Reason::NoQuorum));
         }
-        self.add_task(shard, TaskKind::Read { tag, question });
+        self.links.add_task(shard, TaskKind::Read { tag, question });
     }
 
     /// When a waiting operation needs a turn: a pause ends, a leader is asked again, or a

@@ -92,8 +92,8 @@ impl Coordinator {
         let own = self.sessions.own();
         let mut batches = std::mem::take(&mut self.admission.batches);
         let mut form = |participants: &[ShardId], batch: &mut dyn Batch| {
-            if let Some(why) = self.obstacle(now, participants).or(self.no_session(now)) {
-                self.refuse_batch(participants, batch, why, out);
+            if let Some(why) = self.links.obstacle(now, participants).or(self.no_session(now)) {
+                Coordinator::refuse_batch(participants, batch, why, out);
             } else if let Some(session) = own {
                 self.number_batch(session, participants, batch);
             }
@@ -112,9 +112,9 @@ impl Coordinator {
             self.sessions.not_wanted();
         }
         match own {
-            None if wants_session => self.open_session(now),
+            None if wants_session => self.sessions.open(now, &mut self.links),
             Some(session) if self.admission.has_waiting() && self.is_window_stuck(session) => {
-                self.renew_session(now, out);
+                self.sessions.renew(now, &mut self.links, out);
             }
             _ => {}
         }
@@ -126,22 +126,16 @@ impl Coordinator {
         self.sessions.is_hopeless(now, self.timeouts.read()).then_some(Reason::NoSession)
     }
 
-    fn refuse_batch(
-        &mut self,
-        participants: &[ShardId],
-        batch: &mut dyn Batch,
-        why: Reason,
-        out: &mut Output,
-    ) {
+    fn refuse_batch(participants: &[ShardId], batch: &mut dyn Batch, why: Reason, out: &mut Output) {
         while let Some((contents, tags)) = batch.take_group(usize::MAX, usize::MAX) {
             for (i, tag) in tags.into_iter().enumerate() {
-                self.answer(tag, contents.txn(i, participants).unsent(why), None, out);
+                out.answer(tag, contents.txn(i, participants).unsent(why));
             }
         }
     }
 
     /// Forms groups while the window of the session has room. The rest of the batch waits until the
-    /// mark moves, or until `renew_session` replaces the session.
+    /// mark moves, or until another session replaces this one.
     fn number_batch(&mut self, session: Session, participants: &[ShardId], batch: &mut dyn Batch) {
         loop {
             let most = self.limits.group_max.min(self.window_left(session, participants));

@@ -8,14 +8,15 @@ use crate::protocol::bank::validate;
 use crate::protocol::txn::accounts::KnownAccounts;
 use crate::protocol::txn::admission::{Admission, Work};
 use crate::protocol::txn::group::Group;
-use crate::protocol::txn::io::{Answer, Input, Op, Outcome, Output};
-use crate::protocol::txn::link::{Question, ShardLink, TaskId, TaskKind};
-use crate::protocol::txn::lookup::Lookup;
+use crate::protocol::txn::io::{Answer, Found, Input, Op, Outcome, Output};
+use crate::protocol::txn::link::{Question, ShardLink, TaskKind};
+use crate::protocol::txn::links::Links;
+use crate::protocol::txn::lookup::Lookups;
 use crate::protocol::txn::repetition::Repetitions;
-use crate::protocol::txn::retire::Retirement;
-use crate::protocol::txn::servers::Reach;
+use crate::protocol::txn::retire::Retirements;
 use crate::protocol::txn::sessions::SessionPool;
 use crate::protocol::txn::transaction::{Participants, Txn};
+use crate::protocol::txn::waiters::Waiters;
 use crate::types::{AccountId, NodeId, Reason, Session, ShardId, Time, TxnId};
 
 /// Drives transactions across shards. [`crate::protocol::txn`] describes the path of a transfer
@@ -32,36 +33,24 @@ pub struct Coordinator {
     /// fields determine this flag, but computing it takes a look at every link. In a large bank, a
     /// server would spend most of its time on that if it did so in each turn.
     pub(super) dormant: bool,
-    /// By index of the shard.
-    pub(super) links: Vec<ShardLink>,
+    pub(super) links: Links,
     pub(super) groups: BTreeMap<u64, Group>,
     pub(super) admission: Admission,
     pub(super) accounts: KnownAccounts,
     pub(super) repetitions: Repetitions,
-    /// The tags of unanswered [`Op::Confirm`] and [`Op::Settle`].
-    pub(super) confirms: Vec<u64>,
-    pub(super) settles: Vec<u64>,
-    /// Questions about ids, by tag.
-    pub(super) lookups: BTreeMap<u64, Lookup>,
+    pub(super) waiters: Waiters,
+    pub(super) lookups: Lookups,
     /// Transactions of other coordinators that this one finishes, with their groups (T4).
     pub(super) recovering: BTreeMap<TxnId, u64>,
-    /// Sessions that this coordinator lets expire (T7).
-    pub(super) retiring: BTreeMap<Session, Retirement>,
+    pub(super) retirements: Retirements,
     /// When each unanswered read was first sent, by tag.
     pub(super) first_sent: BTreeMap<u64, Time>,
     next_group: u64,
-    next_task: TaskId,
-    pub(super) next_request: u64,
 }
 
 impl Coordinator {
     /// A client's coordinator. It opens a session of its own through the log of some shard.
     pub fn new(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
-        let links = topology
-            .roster()
-            .shards()
-            .map(|s| ShardLink::new(s, topology.roster().servers_of(s), now))
-            .collect();
         Coordinator {
             topology,
             timeouts,
@@ -69,20 +58,17 @@ impl Coordinator {
             sessions: SessionPool::new(),
             lazy: false,
             dormant: false,
-            links,
+            links: Links::new(topology.roster(), now),
             groups: BTreeMap::new(),
             admission: Admission::default(),
             accounts: KnownAccounts::default(),
             repetitions: Repetitions::default(),
-            confirms: Vec::new(),
-            settles: Vec::new(),
-            lookups: BTreeMap::new(),
+            waiters: Waiters::default(),
+            lookups: Lookups::default(),
             recovering: BTreeMap::new(),
-            retiring: BTreeMap::new(),
+            retirements: Retirements::default(),
             first_sent: BTreeMap::new(),
             next_group: 1,
-            next_task: 1,
-            next_request: 1,
         }
     }
 
@@ -126,7 +112,7 @@ impl Coordinator {
 
     /// The tag of the operation for which this request to a server reads a balance.
     pub(crate) fn reader_of(&self, server: NodeId, request: u64) -> Option<u64> {
-        let link = &self.links[self.topology.roster().shard_of(server).index()];
+        let link = &self.links[self.links.index_of(server)];
         let tasks = link.sent_reads.get(&request)?.tasks.iter();
         tasks.filter_map(|id| link.tasks.get(id)).find_map(|task| match task.kind {
             TaskKind::Read { tag, .. } => Some(tag),
@@ -137,6 +123,11 @@ impl Coordinator {
     /// Whether all shards but one are known to have rules of this level or a higher one.
     pub(crate) fn others_have_level(&self, except: ShardId, level: u32) -> bool {
         self.links.iter().all(|link| link.shard == except || link.level.reaches(level))
+    }
+
+    /// An upper bound for the bytes that all present retirements may still send to any one shard.
+    pub(crate) fn retiring_bytes(&self) -> u64 {
+        self.retirements.bytes()
     }
 
     /// When this coordinator needs a turn even if nothing arrives.
@@ -152,7 +143,7 @@ impl Coordinator {
 
     /// Whether no client waits for anything that this shard could answer.
     pub(super) fn is_idle(&self, link: &ShardLink) -> bool {
-        self.lazy && link.tasks.is_empty() && !self.admission.has_waiting() && self.confirms.is_empty()
+        self.lazy && link.tasks.is_empty() && !self.admission.has_waiting() && !self.waiters.need_leaders()
     }
 
     /// The single entry point.
@@ -162,14 +153,18 @@ impl Coordinator {
         match input {
             Input::Submit { tag, op } => self.submit(now, tag, op, out),
             Input::Response { from, response } => self.on_response(now, from, response, out),
-            Input::Connected(server) => self.link_of(server).connected(server, true),
+            Input::Connected(server) => self.links.of_server(server).connected(server, true),
             Input::Disconnected(server) => self.on_disconnected(now, server, out),
-            Input::Hint(server) => self.link_of(server).servers.hint = server,
+            Input::Hint(server) => self.links.of_server(server).servers.hint = server,
             Input::Claim(session) => self.touch_anew(now, session, out),
             Input::Recover { id, name, participants, home } => {
                 self.recover(now, id, name, participants, home);
             }
-            Input::Retire { session, live, expired } => self.retire(now, session, live, expired, out),
+            // The leader asks again later.
+            Input::Retire { .. } if self.retirements.len() >= self.limits.recoveries => {}
+            Input::Retire { session, live, expired } => {
+                self.retirements.begin(now, session, (live, expired), &mut self.links, out);
+            }
             Input::Abandon => self.abandon(out),
             Input::TurnEnd if self.dormant => {}
             Input::TurnEnd => self.turn_end(now, out),
@@ -204,23 +199,17 @@ impl Coordinator {
             Op::ReadFull(account) => read(account, Question::FullBalance(account)),
             Op::Statement(account, count) => read(account, Question::Statement(account, count)),
             Op::Open => return self.open_for(now, tag, out),
-            Op::Lookup(id) => return self.submit_lookup(now, tag, id, out),
-            Op::Confirm { anew } => return self.confirm(now, tag, anew),
-            Op::Settle => return self.settles.push(tag),
+            Op::Lookup(id) if id.seq == 0 || !self.issues(id.session) => {
+                return out.answer(tag, Outcome::Found(Found::NeverSeen));
+            }
+            Op::Lookup(id) => return self.lookups.begin(now, tag, id, self.lazy, &mut self.links, out),
+            Op::Confirm { anew } => return self.waiters.confirm(now, tag, anew, &mut self.links),
+            Op::Settle => return self.waiters.settle(tag),
         };
         match work {
             Ok(work) => self.check_accounts_exist(now, tag, work, out),
-            Err(reason) => self.answer(tag, Outcome::Aborted(reason), None, out),
+            Err(reason) => out.answer(tag, Outcome::Aborted(reason)),
         }
-    }
-
-    fn confirm(&mut self, now: Time, tag: u64, anew: bool) {
-        for link in &mut self.links {
-            if anew || link.servers.reach != Reach::NoQuorum {
-                link.search(now, self.next_request);
-            }
-        }
-        self.confirms.push(tag);
     }
 
     /// Looks for the leaders that a transaction of this coordinator needs.
@@ -228,18 +217,8 @@ impl Coordinator {
         if self.lazy {
             // The first shard that answers opens the session.
             let opens = self.session().is_none() && !self.admission.has_waiting();
-            let all = self.topology.roster().shards().filter(|shard| opens || participants.contains(shard));
-            all.for_each(|shard| self.search_if_idle(now, shard));
-        }
-    }
-
-    /// Looks for the leader of a shard whose link was not used for a while.
-    pub(super) fn search_if_idle(&mut self, now: Time, shard: ShardId) {
-        let link = &mut self.links[shard.index()];
-        // A search that is under way goes on, however many ask for the leader.
-        let has_ended = link.was_idle || link.servers.reach == Reach::NoQuorum;
-        if has_ended && link.tasks.is_empty() && link.leader().is_none() {
-            link.search(now, self.next_request);
+            let all = self.links.shards().filter(|shard| opens || participants.contains(shard));
+            all.for_each(|shard| self.links.search_if_idle(now, shard));
         }
     }
 
@@ -253,29 +232,14 @@ impl Coordinator {
     /// Adds a group, and a task for each participant that asks it to execute or to vote.
     pub(super) fn begin_group(&mut self, group: Group) -> u64 {
         for shard in &group.participants {
-            self.add_task(*shard, TaskKind::Execute { group: self.next_group });
+            self.links.add_task(*shard, TaskKind::Execute { group: self.next_group });
         }
         self.add_group(group)
-    }
-
-    pub(super) fn add_task(&mut self, shard: ShardId, kind: TaskKind) -> TaskId {
-        let id = self.next_task;
-        self.next_task += 1;
-        self.links[shard.index()].add(id, kind);
-        id
-    }
-
-    pub(super) fn answer(&mut self, tag: u64, outcome: Outcome, first_sent: Option<Time>, out: &mut Output) {
-        out.answers.push(Answer { tag, outcome, first_sent });
     }
 
     /// Answers a read, and tells when it was first sent.
     pub(super) fn answer_read(&mut self, tag: u64, outcome: Outcome, out: &mut Output) {
         let first_sent = self.first_sent.remove(&tag);
-        self.answer(tag, outcome, first_sent, out);
-    }
-
-    fn link_of(&mut self, server: NodeId) -> &mut ShardLink {
-        &mut self.links[self.topology.roster().shard_of(server).index()]
+        out.answers.push(Answer { tag, outcome, first_sent });
     }
 }

@@ -46,7 +46,7 @@ impl Coordinator {
         }
         if !commits && !named && verdicts.contains(&Verdict::Abort(Reason::IdReused)) {
             // Another client has a session with the same number.
-            self.leave_session(session, false, out);
+            self.sessions.leave(session, false, out);
         }
         let group = self.groups.get_mut(&group_id).expect("it was just read");
         if group.participants.len() == 1 || forgotten {
@@ -80,7 +80,7 @@ impl Coordinator {
             return self.finish(group_id);
         }
         for shard in receivers {
-            self.add_task(shard, TaskKind::Outcome { group: group_id });
+            self.links.add_task(shard, TaskKind::Outcome { group: group_id });
         }
     }
 

@@ -273,3 +273,10 @@ pub struct Output {
     pub answers: Vec<Answer>,
     pub events: Vec<Event>,
 }
+
+impl Output {
+    /// Answers an operation of which nothing was sent.
+    pub(super) fn answer(&mut self, tag: u64, outcome: Outcome) {
+        self.answers.push(Answer { tag, outcome, first_sent: None });
+    }
+}

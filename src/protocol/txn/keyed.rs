@@ -175,16 +175,17 @@ impl Coordinator {
             // Another server may lead by now if this one hangs. If it is only slow, its answer
             // still counts.
             link.clock.forget(|_, at| at + self.timeouts.read() <= now);
-            link.search(now, self.next_request);
+            self.links.search(now, home);
         }
         let readiness = match known {
             Some(clock) => key.learn(now, body, clock, self.limits.attempt_ms),
             None if is_old || now.since(since) >= self.timeouts.read() => Err(TOO_LATE),
             None => Err(Stop::NotYet),
         };
+        let link = &self.links[home];
         let is_due = (known.is_none() || age >= ages.refreshed) && link.clock.next_question() <= now;
         if let Some(leader) = link.leader().filter(|_| is_due) {
-            let request = self.request_number();
+            let request = self.links.request_number();
             self.links[home].clock.asked(now, request, self.timeouts.heartbeat());
             out.send.push((leader, Request::Clock { request }));
         }

@@ -104,10 +104,10 @@ impl Coordinator {
         let Some(leader) = link.leader().filter(|_| is_due) else { return };
         // Another server may lead by now if this one hangs.
         if *link.level.waiting_since.get_or_insert(now) + self.timeouts.unreachable() <= now {
-            return link.search(now, self.next_request);
+            return self.links.search(now, shard.index());
         }
         link.level.next_question = now + self.timeouts.heartbeat();
-        out.send.push((leader, Request::Probe { request: self.request_number(), campaign: false }));
+        out.send.push((leader, Request::Probe { request: self.links.request_number(), campaign: false }));
     }
 
     /// When to ask again for the levels that an operation waits for.

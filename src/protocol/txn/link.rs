@@ -216,11 +216,11 @@ impl ShardLink {
         Some(task)
     }
 
-    /// Removes every task of this kind with the same contents.
-    pub(crate) fn remove_all(&mut self, kind: TaskKind) {
-        while let Some(id) = self.tasks.iter().find(|(_, task)| task.kind == kind).map(|(id, _)| *id) {
-            self.remove(id);
-        }
+    /// Removes every task that `is_over` selects.
+    pub(crate) fn remove_all(&mut self, is_over: impl Fn(TaskKind) -> bool) {
+        let ids: Vec<TaskId> =
+            self.tasks.iter().filter(|(_, task)| is_over(task.kind)).map(|(id, _)| *id).collect();
+        ids.into_iter().for_each(|id| _ = self.remove(id));
     }
 
     /// Removes every task of a group.

@@ -4,15 +4,14 @@
 use std::collections::BTreeMap;
 
 use crate::protocol::bank::{Fingerprint, Status};
-use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::io::{Found, Outcome, Output};
 use crate::protocol::txn::link::{Question, TaskKind};
-use crate::protocol::txn::servers::Reach;
+use crate::protocol::txn::links::Links;
 use crate::types::{ShardId, Time, TxnId};
 
 /// A question about an id, and the answers that have arrived.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Lookup {
+struct Lookup {
     answers: BTreeMap<ShardId, Remembered>,
 }
 
@@ -34,48 +33,53 @@ impl Remembered {
     }
 }
 
-impl Coordinator {
-    pub(super) fn submit_lookup(&mut self, now: Time, tag: u64, id: TxnId, out: &mut Output) {
-        if id.seq == 0 || !self.issues(id.session) {
-            return self.answer(tag, Outcome::Found(Found::NeverSeen), None, out);
+/// The open questions, by tag.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Lookups(BTreeMap<u64, Lookup>);
+
+impl Lookups {
+    /// Asks all shards about an id. A `lazy` coordinator has to find their leaders first.
+    pub(super) fn begin(
+        &mut self,
+        now: Time,
+        tag: u64,
+        id: TxnId,
+        lazy: bool,
+        links: &mut Links,
+        out: &mut Output,
+    ) {
+        if lazy {
+            links.shards().for_each(|shard| links.search_if_idle(now, shard));
         }
-        let shards: Vec<ShardId> = self.topology.roster().shards().collect();
-        self.lookups.insert(tag, Lookup { answers: BTreeMap::new() });
-        for shard in &shards {
-            if self.lazy {
-                self.search_if_idle(now, *shard);
-            }
+        if links.shards().any(|shard| links.lacks_quorum(shard)) {
+            return out.answer(tag, Outcome::NoAnswer);
         }
-        if shards.iter().any(|shard| self.links[shard.index()].servers.reach == Reach::NoQuorum) {
-            return self.drop_lookup(tag, out);
-        }
-        for shard in shards {
-            self.add_task(shard, TaskKind::Read { tag, question: Question::Status(id) });
+        self.0.insert(tag, Lookup { answers: BTreeMap::new() });
+        for shard in links.shards() {
+            links.add_task(shard, TaskKind::Read { tag, question: Question::Status(id) });
         }
     }
 
-    /// A question about an id cannot be answered, because one shard cannot be reached.
-    pub(super) fn drop_lookup(&mut self, tag: u64, out: &mut Output) {
-        if self.lookups.remove(&tag).is_none() {
-            return;
-        }
-        for link in &mut self.links {
-            let asks = |kind: TaskKind| matches!(kind, TaskKind::Read { tag: other, .. } if other == tag);
-            let tasks: Vec<_> =
-                link.tasks.iter().filter(|(_, task)| asks(task.kind)).map(|(id, _)| *id).collect();
-            tasks.into_iter().for_each(|id| _ = link.remove(id));
-        }
-        self.answer_read(tag, Outcome::NoAnswer, out);
+    /// Gives a question up, because one shard cannot be reached. Returns whether it was open.
+    pub(super) fn abandon(&mut self, tag: u64, links: &mut Links) -> bool {
+        links.cancel(|kind| matches!(kind, TaskKind::Read { tag: other, .. } if other == tag));
+        self.0.remove(&tag).is_some()
     }
 
-    pub(super) fn on_status(&mut self, tag: u64, shard: ShardId, remembered: Remembered, out: &mut Output) {
-        let Some(lookup) = self.lookups.get_mut(&tag) else { return };
-        lookup.answers.insert(shard, remembered);
-        if lookup.answers.len() == self.links.len() {
-            let found = lookup.found();
-            self.lookups.remove(&tag);
-            self.answer_read(tag, Outcome::Found(found), out);
+    /// Notes the answer of one shard. Returns the result once all `shards` have answered.
+    pub(super) fn answered(
+        &mut self,
+        tag: u64,
+        shard: ShardId,
+        answer: Remembered,
+        shards: usize,
+    ) -> Option<Found> {
+        let lookup = self.0.get_mut(&tag)?;
+        lookup.answers.insert(shard, answer);
+        if lookup.answers.len() < shards {
+            return None;
         }
+        self.0.remove(&tag).map(|lookup| lookup.found())
     }
 }
 

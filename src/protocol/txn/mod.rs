@@ -31,8 +31,9 @@
 //! If a shard has no majority or no space, `unavailable.rs` decides what the client hears.
 //! `repetition.rs` repeats transfers that failed through no fault of their own.
 //! `recovery.rs` finishes the transactions of dead coordinators, `lookup.rs` answers questions
-//! about ids, `sessions.rs` keeps the sessions, and `retire.rs` ends them. `link.rs` keeps the
-//! tasks of one shard and the requests on their way, and `servers.rs` looks for the shard's leader.
+//! about ids, `sessions.rs` keeps the sessions, and `retire.rs` ends them. All of them reach the
+//! shards through `Links`. Each link (`link.rs`) keeps the tasks of one shard and the requests on
+//! their way, and `servers.rs` looks for the shard's leader.
 //!
 //! # Invariants
 //!
@@ -66,6 +67,7 @@ mod io;
 mod keyed;
 mod levels;
 mod link;
+mod links;
 mod lookup;
 pub mod message;
 mod named;
@@ -79,6 +81,7 @@ mod sessions;
 mod transaction;
 mod turn;
 mod unavailable;
+mod waiters;
 
 pub use coordinator::Coordinator;
 pub(crate) use io::Answer;

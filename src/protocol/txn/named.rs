@@ -51,10 +51,9 @@ impl Coordinator {
                 (false, true) => Reason::NoSession,
                 (false, false) => Reason::NoQuorum,
             };
-            return self.answer(tag, Outcome::Aborted(why), None, out);
+            return out.answer(tag, Outcome::Aborted(why));
         };
-        self.search_if_idle(now, shard);
-        self.add_task(shard, TaskKind::OpenFor { tag });
+        self.links.ask(now, shard, TaskKind::OpenFor { tag });
     }
 
     /// A shard has no room for a session, or cannot be reached. Another one is asked.
@@ -83,12 +82,12 @@ impl Coordinator {
             // there is no such session.
             self.touch_anew(now, session, out);
         }
-        self.answer(tag, Outcome::Opened(session), None, out);
+        out.answer(tag, Outcome::Opened(session));
     }
 
     /// Tells the issuer of a session that it is in use, and ignores the answers to earlier reports.
     pub(super) fn touch_anew(&mut self, now: Time, session: Session, out: &mut Output) {
-        self.links[session.shard().index()].remove_all(TaskKind::Touch { session });
+        self.links[session.shard().index()].remove_all(|kind| kind == TaskKind::Touch { session });
         self.touch(now, session, out);
     }
 
@@ -105,11 +104,11 @@ impl Coordinator {
     fn touch(&mut self, now: Time, session: Session, out: &mut Output) {
         let shard = session.shard();
         self.sessions.begin_touch(session);
-        self.search_if_idle(now, shard);
-        if self.links[shard.index()].servers.reach == Reach::NoQuorum {
+        self.links.search_if_idle(now, shard);
+        if self.links.lacks_quorum(shard) {
             return self.drop_touch(session, out);
         }
-        self.add_task(shard, TaskKind::Touch { session });
+        self.links.add_task(shard, TaskKind::Touch { session });
     }
 
     pub(super) fn on_touched(&mut self, now: Time, session: Session, result: &BlockResult, out: &mut Output) {
@@ -122,14 +121,14 @@ impl Coordinator {
         }
         self.sessions.forget(session);
         let outcome = if status == Some(Status::Expired) { Outcome::Forgotten } else { Outcome::Unknown };
-        waiting.into_iter().for_each(|unsent| self.answer(unsent.tag, outcome.clone(), None, out));
+        waiting.into_iter().for_each(|unsent| out.answer(unsent.tag, outcome.clone()));
     }
 
     /// The issuer of a session has no majority or no disk space, so nobody can tell whether the
     /// session exists.
     fn drop_touch(&mut self, session: Session, out: &mut Output) {
         let waiting = self.end_touch(session);
-        waiting.into_iter().for_each(|unsent| self.answer(unsent.tag, Outcome::Unknown, None, out));
+        waiting.into_iter().for_each(|unsent| out.answer(unsent.tag, Outcome::Unknown));
     }
 
     /// The issuer has answered, or cannot. Returns the transactions that waited for it.
@@ -143,10 +142,10 @@ impl Coordinator {
     pub(super) fn accept_named(&mut self, now: Time, id: TxnId, unsent: Unsent, out: &mut Output) {
         let tag = unsent.tag;
         if id.seq == 0 || id.seq > self.named_max() {
-            return self.answer(tag, Outcome::SessionFull, None, out);
+            return out.answer(tag, Outcome::SessionFull);
         }
         if !self.issues(id.session) {
-            return self.answer(tag, Outcome::Forgotten, None, out);
+            return out.answer(tag, Outcome::Forgotten);
         }
         let session = id.session;
         let Some(touched) = self.sessions.last_touched(session) else {
@@ -176,7 +175,7 @@ impl Coordinator {
     /// Goes on with a transaction whose session is known to exist.
     fn execute_named(&mut self, now: Time, unsent: Unsent, out: &mut Output) {
         let Unsent { tag, work: Work::Txn(txn), .. } = unsent else { unreachable!("reads have no ids") };
-        txn.participants().iter().for_each(|shard| self.search_if_idle(now, *shard));
+        txn.participants().iter().for_each(|shard| self.links.search_if_idle(now, *shard));
         match txn.id() {
             // Every shard supports a single transfer, so it needs nothing else.
             Some(id) if txn.level() == 0 => {

@@ -69,8 +69,7 @@ impl Coordinator {
         });
         self.recovering.insert(id, group_id);
         for shard in asked {
-            self.search_if_idle(now, shard);
-            self.add_task(shard, TaskKind::Fence { group: group_id });
+            self.links.ask(now, shard, TaskKind::Fence { group: group_id });
         }
     }
 
@@ -91,8 +90,7 @@ impl Coordinator {
             None => {
                 // T7: further answers could be younger than that of `home`.
                 self.cancel_tasks(group_id);
-                self.search_if_idle(now, home);
-                self.add_task(home, TaskKind::Fence { group: group_id });
+                self.links.ask(now, home, TaskKind::Fence { group: group_id });
             }
             Some(Status::Yes) => {
                 out.events.push(Event::Recovered { id, commit });
@@ -108,8 +106,7 @@ impl Coordinator {
         let recoveries: Vec<u64> =
             self.groups.iter().filter(|(_, g)| g.home.is_some()).map(|(group_id, _)| *group_id).collect();
         recoveries.into_iter().for_each(|group_id| self.drop_recovery(group_id, out));
-        let retiring: Vec<_> = self.retiring.keys().copied().collect();
-        retiring.into_iter().for_each(|session| self.drop_retirement(session, out));
+        self.retirements.abandon_all(&mut self.links, out);
     }
 
     pub(super) fn drop_recovery(&mut self, group_id: u64, out: &mut Output) {

@@ -10,14 +10,14 @@ use crate::protocol::txn::io::{Event, Outcome, Output};
 use crate::protocol::txn::link::{Question, SentRequest, Task, TaskId, TaskKind};
 use crate::protocol::txn::lookup::Remembered;
 use crate::protocol::txn::message::{Refusal, Response};
-use crate::types::{NodeId, Reason, Time};
+use crate::types::{NodeId, Reason, ShardId, Time};
 
 /// How long a coordinator sends nothing to a shard whose leader was busy.
 const BUSY_PAUSE: Duration = Duration::from_millis(5);
 
 impl Coordinator {
     pub(super) fn on_response(&mut self, now: Time, from: NodeId, response: Response, out: &mut Output) {
-        let index = self.topology.roster().shard_of(from).index();
+        let index = self.links.index_of(from);
         let number = response.number();
         let sent = self.links[index].take_sent(number);
         if sent.is_none()
@@ -44,7 +44,7 @@ impl Coordinator {
                 link.clock.forget(|request, _| request == number);
                 let leads_not = matches!(why, Refusal::NotLeader(_) | Refusal::NoQuorum);
                 if leads_not && link.leader() == Some(from) {
-                    link.search(now, self.next_request);
+                    self.links.search(now, index);
                 }
             }
             // Nobody waits for this answer any more.
@@ -53,7 +53,7 @@ impl Coordinator {
             (Response::Refused { why, .. }, Some(sent)) => self.on_refused(now, index, sent, why, out),
             (Response::Unsure { .. }, Some(sent)) => {
                 self.give_up(now, index, sent, false, out);
-                self.links[index].search(now, self.next_request);
+                self.links.search(now, index);
             }
             (response, Some(sent)) => self.on_read(index, sent, response, out),
         }
@@ -98,7 +98,9 @@ impl Coordinator {
                 self.sessions.opened(*session);
                 out.events.push(Event::SessionOpened(*session));
             }
-            (TaskKind::Open, BlockResult::Statuses { .. }) => self.no_room(now),
+            (TaskKind::Open, BlockResult::Statuses { .. }) => {
+                self.sessions.no_room(now, self.links.len(), self.timeouts.election())
+            }
             (TaskKind::OpenFor { tag }, BlockResult::Opened(session)) => {
                 self.opened_for(now, tag, *session, out);
             }
@@ -107,7 +109,7 @@ impl Coordinator {
             }
             (TaskKind::Touch { session }, _) => self.on_touched(now, session, &result, out),
             (TaskKind::Close { session } | TaskKind::Expire { session }, _) => {
-                self.on_retired(shard, session, kind, result, out);
+                self.retirements.answered(session, shard, kind, &result, &mut self.links, out);
             }
             (TaskKind::Outcome { group }, _) if result.has(Status::Invalid) => {
                 self.on_contradicted(from, group, out);
@@ -131,7 +133,7 @@ impl Coordinator {
         out.events.push(Event::Protocol { from, what });
         match group.home {
             Some(_) => self.drop_recovery(group_id, out),
-            None => self.leave_session(group.range.session, false, out),
+            None => self.sessions.leave(group.range.session, false, out),
         }
     }
 
@@ -174,7 +176,7 @@ impl Coordinator {
                 // does not count any more, but earlier copies still do.
                 let nothing = votes.is_some_and(|votes| votes.iter().all(|v| *v == Status::Busy));
                 self.links[index].pause = now + BUSY_PAUSE;
-                let id = self.add_task(shard, task.kind);
+                let id = self.links.add_task(shard, task.kind);
                 self.links[index].set_copies(id, task.copies.saturating_sub(u32::from(nothing)));
                 self.reconsider(now, index, id, out);
             }
@@ -205,6 +207,12 @@ impl Coordinator {
             _ => return,
         }
         self.links[index].remove(id);
+    }
+
+    fn on_status(&mut self, tag: u64, shard: ShardId, answer: Remembered, out: &mut Output) {
+        if let Some(found) = self.lookups.answered(tag, shard, answer, self.links.len()) {
+            self.answer_read(tag, Outcome::Found(found), out);
+        }
     }
 
     fn on_balance(
@@ -284,17 +292,12 @@ impl Coordinator {
             return;
         }
         self.give_up(now, index, sent, true, out);
-        let link = &mut self.links[index];
         match why {
-            Refusal::Busy => link.pause = now + BUSY_PAUSE,
-            Refusal::NotLeader(known) => {
-                if let Some(leader) = known {
-                    link.servers.hint = leader;
-                }
-                link.search(now, self.next_request);
-            }
-            _ => link.search(now, self.next_request),
+            Refusal::Busy => return self.links[index].pause = now + BUSY_PAUSE,
+            Refusal::NotLeader(Some(leader)) => self.links[index].servers.hint = leader,
+            _ => {}
         }
+        self.links.search(now, index);
     }
 
     /// A request will not be answered. Its tasks wait to be sent again.
@@ -331,7 +334,7 @@ impl Coordinator {
     }
 
     pub(super) fn on_disconnected(&mut self, now: Time, server: NodeId, out: &mut Output) {
-        let index = self.topology.roster().shard_of(server).index();
+        let index = self.links.index_of(server);
         let link = &mut self.links[index];
         link.connected(server, false);
         let was_leader = link.leader() == Some(server);
@@ -341,7 +344,7 @@ impl Coordinator {
             }
         }
         if was_leader {
-            self.links[index].search(now, self.next_request);
+            self.links.search(now, index);
         }
     }
 
@@ -375,12 +378,12 @@ impl Coordinator {
             doubtful |= leader == Some(sent.to);
         }
         if doubtful {
-            link.search(now, self.next_request);
+            self.links.search(now, index);
         }
         for request in self.links[index].lost(now, None) {
             let server = self.send_anew(now, index, request, out);
             if server.is_some() && self.links[index].leader() == server {
-                self.links[index].search(now, self.next_request);
+                self.links.search(now, index);
             }
         }
     }

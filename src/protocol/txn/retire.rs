@@ -14,12 +14,14 @@
 //! the transaction, the transaction is decided there. If both have forgotten it, it stays
 //! *unknown*.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::protocol::bank::{BlockResult, Span, Status, command};
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::io::{Event, Output};
 use crate::protocol::txn::link::{Task, TaskKind};
+use crate::protocol::txn::links::Links;
 use crate::types::{Reason, Session, ShardId, Time};
 
 /// The progress of one session's expiry.
@@ -52,86 +54,91 @@ impl Retirement {
     }
 }
 
-impl Coordinator {
-    pub(super) fn retire(
+/// The sessions that this coordinator lets expire.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Retirements(BTreeMap<Session, Retirement>);
+
+impl Retirements {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The retirement that a task belongs to.
+    pub(super) fn get(&self, session: Session) -> &Retirement {
+        &self.0[&session]
+    }
+
+    /// An upper bound for the bytes that they may still send to any one shard.
+    pub(super) fn bytes(&self) -> u64 {
+        self.0.values().map(|retirement| retirement.block_bytes() as u64).sum()
+    }
+
+    /// Closes a session in every shard, unless its retirement has begun.
+    pub(super) fn begin(
         &mut self,
         now: Time,
         session: Session,
-        live: Vec<Session>,
-        expired_around: Option<Span>,
+        (live, expired_around): (Vec<Session>, Option<Span>),
+        links: &mut Links,
         out: &mut Output,
     ) {
-        // The leader asks again later.
-        if self.retiring.len() >= self.limits.recoveries || self.retiring.contains_key(&session) {
-            return;
-        }
-        let (clean, expired) = (BTreeSet::new(), BTreeSet::new());
-        let retirement = Retirement { live, expired_around, clean, expired };
-        self.retiring.insert(session, retirement);
+        let Entry::Vacant(place) = self.0.entry(session) else { return };
+        place.insert(Retirement { live, expired_around, clean: BTreeSet::new(), expired: BTreeSet::new() });
         out.events.push(Event::Retiring { session });
-        for shard in self.shards() {
-            self.search_if_idle(now, shard);
-            self.add_task(shard, TaskKind::Close { session });
-        }
+        links.shards().for_each(|shard| links.ask(now, shard, TaskKind::Close { session }));
     }
 
-    /// An upper bound for the bytes that all present retirements may still send to any one shard.
-    pub(crate) fn retiring_bytes(&self) -> u64 {
-        self.retiring.values().map(|retirement| retirement.block_bytes() as u64).sum()
-    }
-
-    fn shards(&self) -> Vec<ShardId> {
-        self.links.iter().map(|l| l.shard).collect()
-    }
-
-    pub(super) fn on_retired(
+    /// Takes the next step after a shard has answered a task of this kind.
+    pub(super) fn answered(
         &mut self,
-        shard: ShardId,
         session: Session,
+        shard: ShardId,
         kind: TaskKind,
-        result: BlockResult,
+        result: &BlockResult,
+        links: &mut Links,
         out: &mut Output,
     ) {
-        let Some(retirement) = self.retiring.get_mut(&session) else { return };
+        let Some(retirement) = self.0.get_mut(&session) else { return };
         let status = result.unpack().and_then(|statuses| statuses.first().copied());
         if !matches!(status, Some(Status::Done | Status::Expired)) {
             if status == Some(Status::Yes) {
                 out.events.push(Event::RetirementWaits { session, shard });
             }
-            return self.drop_retirement(session, out);
+            return self.abandon(session, links, out);
         }
         let (done, expires) = match kind {
             TaskKind::Close { .. } => (&mut retirement.clean, false),
             _ => (&mut retirement.expired, true),
         };
         done.insert(shard);
-        let done = done.len();
-        let shards = self.shards();
-        let issuer = session.shard();
-        if expires && done == shards.len() {
-            self.retiring.remove(&session);
+        let (done, issuer) = (done.len(), session.shard());
+        if expires && done == links.len() {
+            self.0.remove(&session);
             out.events.push(Event::SessionExpired { session });
-        } else if expires && done == shards.len() - 1 {
+        } else if expires && done == links.len() - 1 {
             // The issuer comes last, so it always knows every session that another shard knows.
-            self.add_task(issuer, TaskKind::Expire { session });
-        } else if !expires && done == shards.len() {
-            let others = shards.into_iter().filter(|shard| *shard != issuer);
-            let first: Vec<ShardId> = if done == 1 { vec![issuer] } else { others.collect() };
-            first.into_iter().for_each(|shard| _ = self.add_task(shard, TaskKind::Expire { session }));
+            links.add_task(issuer, TaskKind::Expire { session });
+        } else if !expires && done == links.len() {
+            let first = links.shards().filter(|shard| *shard != issuer || done == 1);
+            first.for_each(|shard| _ = links.add_task(shard, TaskKind::Expire { session }));
         }
     }
 
-    pub(super) fn drop_retirement(&mut self, session: Session, out: &mut Output) {
-        if self.retiring.remove(&session).is_none() {
-            return;
-        }
-        out.events.push(Event::RetirementDropped { session });
-        for link in &mut self.links {
-            link.remove_all(TaskKind::Close { session });
-            link.remove_all(TaskKind::Expire { session });
+    pub(super) fn abandon(&mut self, session: Session, links: &mut Links, out: &mut Output) {
+        if self.0.remove(&session).is_some() {
+            out.events.push(Event::RetirementDropped { session });
+            links.cancel(|kind| [TaskKind::Close { session }, TaskKind::Expire { session }].contains(&kind));
         }
     }
 
+    pub(super) fn abandon_all(&mut self, links: &mut Links, out: &mut Output) {
+        while let Some(session) = self.0.keys().next().copied() {
+            self.abandon(session, links, out);
+        }
+    }
+}
+
+impl Coordinator {
     /// Interprets a shard's votes if the coordinator's session was closed or has expired there.
     /// Other votes stay as they are.
     pub(super) fn interpret_votes(
@@ -151,7 +158,7 @@ impl Coordinator {
         let only_copy = matches!(task.kind, TaskKind::Execute { .. }) && task.copies == 1 && !named;
         let expired = votes.contains(&Status::Expired);
         if expired || votes.contains(&Status::Closed) {
-            self.leave_session(session, expired, out);
+            self.sessions.leave(session, expired, out);
         }
         if !expired {
             // No other coordinator sends this transaction, so a decision from before the only copy
@@ -183,7 +190,7 @@ impl Coordinator {
         let shards: Vec<ShardId> = others.iter().map(|other| group.participants[*other]).collect();
         for shard in shards {
             self.links[shard.index()].remove_group(group_id);
-            self.add_task(shard, TaskKind::Fence { group: group_id });
+            self.links.add_task(shard, TaskKind::Fence { group: group_id });
         }
     }
 }

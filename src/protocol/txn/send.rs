@@ -40,7 +40,7 @@ impl Coordinator {
                 continue;
             }
             let bytes = match kind {
-                TaskKind::Expire { session } => self.retiring[&session].block_bytes(),
+                TaskKind::Expire { session } => self.retirements.get(session).block_bytes(),
                 kind => kind.group().map_or(64, |g| self.groups[&g].block_bytes()),
             };
             // A leader without room for a session refuses the whole request.
@@ -84,7 +84,7 @@ impl Coordinator {
             TaskKind::Fence { group } => self.groups[&group].put_fence(out),
             TaskKind::Outcome { group } => self.groups[&group].put_outcome(out),
             TaskKind::Close { session } => command::put_close(out, session),
-            TaskKind::Expire { session } => self.retiring[&session].put_expire(session, out),
+            TaskKind::Expire { session } => self.retirements.get(session).put_expire(session, out),
             TaskKind::Execute { group } => {
                 return self.groups[&group].put_execute(&self.topology, self.links[index].shard, out);
             }
@@ -102,7 +102,7 @@ impl Coordinator {
         question: Question,
         out: &mut Output,
     ) {
-        let request = self.request_number();
+        let request = self.links.request_number();
         let message = match question {
             Question::FullBalance(account) if self.links[index].level.reaches(EXTENDED) => {
                 Request::ReadFull { request, account }
@@ -165,7 +165,8 @@ impl Coordinator {
             // A session cannot expire while one shard is unreachable, and closing it would only
             // fill the logs. Nobody looks for the leader of a shard that has answered already.
             TaskKind::Close { session } => {
-                return self.retiring[&session].is_begun() || self.links.iter().all(|l| l.leader().is_some());
+                return self.retirements.get(session).is_begun()
+                    || self.links.iter().all(|l| l.leader().is_some());
             }
             _ => return true,
         };
@@ -179,7 +180,7 @@ impl Coordinator {
         if frame.tasks.is_empty() && frame.blocks.is_empty() {
             return;
         }
-        let request = self.request_number();
+        let request = self.links.request_number();
         out.send.push((to, Request::Submit { request, blocks: Value::from_slice(&frame.blocks) }));
         self.note_sent(now, index, to, request, frame);
     }
@@ -205,11 +206,6 @@ impl Coordinator {
         }
         let until = now + self.timeouts.unreachable();
         link.sent.insert(request, SentRequest { to, until, check: None, tasks, marks, blocks: counts });
-    }
-
-    pub(super) fn request_number(&mut self) -> u64 {
-        self.next_request += 1;
-        self.next_request - 1
     }
 }
 

@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::protocol::bank::command::Range;
-use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::io::{Event, Output};
 use crate::protocol::txn::link::{ShardLink, TaskKind};
+use crate::protocol::txn::links::Links;
 use crate::protocol::txn::servers::Reach;
 use crate::types::{Session, ShardId, Time};
 
@@ -103,6 +103,48 @@ impl SessionPool {
         }
     }
 
+    /// Asks a shard for a session, preferably one with a known leader.
+    pub(crate) fn open(&mut self, now: Time, links: &mut Links) {
+        if self.own != OwnSession::Missing || self.ask_after > now {
+            return;
+        }
+        let (behind, first) = links.split_at(self.ask_first);
+        let in_turn = || first.iter().chain(behind);
+        let usable = |link: &&ShardLink| link.servers.reach != Reach::NoQuorum && link.full_until <= now;
+        let with_leader = in_turn().find(|link| link.leader().is_some() && link.full_until <= now);
+        let Some(shard) = with_leader.or(in_turn().find(usable)).map(|link| link.shard) else { return };
+        self.own = OwnSession::Requested(shard);
+        links.ask(now, shard, TaskKind::Open);
+    }
+
+    /// The shard that was asked has no room for a session. The next one of all `shards` is asked
+    /// after a pause.
+    pub(crate) fn no_room(&mut self, now: Time, shards: usize, pause: Duration) {
+        if let OwnSession::Requested(shard) = self.own {
+            self.own = OwnSession::Missing;
+            self.ask_first = (shard.index() + 1) % shards;
+            self.ask_after = now + pause;
+            self.no_room_since.get_or_insert(now);
+        }
+    }
+
+    /// Replaces the own session, whose unfinished transactions keep its window from moving.
+    /// Transfers between healthy shards must not wait for those.
+    pub(crate) fn renew(&mut self, now: Time, links: &mut Links, out: &mut Output) {
+        out.events.push(Event::SessionRenewed);
+        self.leave_own();
+        self.open(now, links);
+    }
+
+    /// A shard has closed a session, or let it expire (T7). If it is the own one, this coordinator
+    /// needs another.
+    pub(crate) fn leave(&mut self, session: Session, expired: bool, out: &mut Output) {
+        if self.own() == Some(session) {
+            self.leave_own();
+            out.events.push(Event::SessionLost { session, expired });
+        }
+    }
+
     /// Gives up the own session. The next one begins with sequence number 1.
     fn leave_own(&mut self) {
         self.own = OwnSession::Missing;
@@ -163,50 +205,5 @@ impl SessionPool {
 
     pub(crate) fn end_touch(&mut self, session: Session) {
         self.touching.remove(&session);
-    }
-}
-
-impl Coordinator {
-    /// Replaces the own session, whose unfinished transactions keep its window from moving.
-    /// Transfers between healthy shards must not wait for those.
-    pub(super) fn renew_session(&mut self, now: Time, out: &mut Output) {
-        out.events.push(Event::SessionRenewed);
-        self.sessions.leave_own();
-        self.open_session(now);
-    }
-
-    /// A shard has closed a session, or let it expire (T7). If it is the own one, this coordinator
-    /// needs another.
-    pub(super) fn leave_session(&mut self, session: Session, expired: bool, out: &mut Output) {
-        if self.sessions.own() == Some(session) {
-            self.sessions.leave_own();
-            out.events.push(Event::SessionLost { session, expired });
-        }
-    }
-
-    /// The shard that was asked has no room for a session. Another shard is asked next, after a
-    /// pause.
-    pub(super) fn no_room(&mut self, now: Time) {
-        if let OwnSession::Requested(shard) = self.sessions.own {
-            self.sessions.own = OwnSession::Missing;
-            self.sessions.ask_first = (shard.index() + 1) % self.links.len();
-            self.sessions.ask_after = now + self.timeouts.election();
-            self.sessions.no_room_since.get_or_insert(now);
-        }
-    }
-
-    /// Asks a shard for a session, preferably one with a known leader.
-    pub(super) fn open_session(&mut self, now: Time) {
-        if self.sessions.own != OwnSession::Missing || self.sessions.ask_after > now {
-            return;
-        }
-        let (behind, first) = self.links.split_at(self.sessions.ask_first);
-        let links = || first.iter().chain(behind);
-        let usable = |link: &&ShardLink| link.servers.reach != Reach::NoQuorum && link.full_until <= now;
-        let with_leader = links().find(|link| link.leader().is_some() && link.full_until <= now);
-        let Some(shard) = with_leader.or(links().find(usable)).map(|link| link.shard) else { return };
-        self.sessions.own = OwnSession::Requested(shard);
-        self.search_if_idle(now, shard);
-        self.add_task(shard, TaskKind::Open);
     }
 }

@@ -1,10 +1,9 @@
 //! The end of a turn: time-outs, new groups, requests to the leaders, and probes.
 
 use crate::protocol::txn::coordinator::Coordinator;
-use crate::protocol::txn::io::{Outcome, Output};
+use crate::protocol::txn::io::Output;
 use crate::protocol::txn::link::ShardLink;
 use crate::protocol::txn::message::Request;
-use crate::protocol::txn::servers::Reach;
 use crate::types::Time;
 
 impl Coordinator {
@@ -19,9 +18,9 @@ impl Coordinator {
             let link = &mut self.links[index];
             if std::mem::take(&mut link.was_idle) && link.leader().is_none() {
                 // T8: no server was asked, so its silence until now means nothing.
-                link.search(now, self.next_request);
+                self.links.search(now, index);
             }
-            if link.servers.lacks_quorum(now, &self.timeouts) {
+            if self.links[index].servers.lacks_quorum(now, &self.timeouts) {
                 self.enter_no_quorum(now, index, out);
             }
         }
@@ -31,11 +30,10 @@ impl Coordinator {
             self.flush(now, index, out);
             self.probe(now, index, out);
         }
-        self.answer_waiters(out);
+        self.waiters.answer(&self.links, self.admission.is_at_rest(), out);
         self.dormant = self.lazy
             && self.admission.is_at_rest()
-            && self.confirms.is_empty()
-            && self.settles.is_empty()
+            && self.waiters.is_empty()
             && self.links.iter().all(ShardLink::is_quiet);
         if self.dormant {
             // T8: the last waiter may have been answered after the probes, and no turn follows.
@@ -51,25 +49,10 @@ impl Coordinator {
         for (server, connected) in self.links[index].servers.probes(now, &self.timeouts) {
             if connected {
                 let campaign = self.links[index].servers.may_campaign(now, server, &self.timeouts);
-                let request = self.request_number();
+                let request = self.links.request_number();
                 out.send.push((server, Request::Probe { request, campaign }));
             } else {
                 out.connect.push(server);
-            }
-        }
-    }
-
-    fn answer_waiters(&mut self, out: &mut Output) {
-        if !self.confirms.is_empty() && self.links.iter().all(|l| l.servers.reach != Reach::Searching) {
-            let reaches: Vec<Reach> = self.links.iter().map(|l| l.servers.reach).collect();
-            for tag in std::mem::take(&mut self.confirms) {
-                self.answer(tag, Outcome::Confirmed(reaches.clone()), None, out);
-            }
-        }
-        let settled = |l: &ShardLink| l.tasks.is_empty() || l.servers.reach == Reach::NoQuorum;
-        if !self.settles.is_empty() && self.admission.is_at_rest() && self.links.iter().all(settled) {
-            for tag in std::mem::take(&mut self.settles) {
-                self.answer(tag, Outcome::Settled, None, out);
             }
         }
     }

@@ -18,31 +18,22 @@ use crate::types::{Reason, ShardId, Time, TxnId};
 const FULL_PAUSE: Duration = Duration::from_millis(250);
 
 impl Coordinator {
-    /// Why these shards cannot execute anything at present, if they cannot.
-    pub(super) fn obstacle(&self, now: Time, participants: &[ShardId]) -> Option<Reason> {
-        let mut links = participants.iter().map(|p| &self.links[p.index()]);
-        if links.clone().any(|link| link.servers.reach == Reach::NoQuorum) {
-            return Some(Reason::NoQuorum);
-        }
-        links.any(|link| link.full_until > now).then_some(Reason::StorageFull)
-    }
-
     /// Why a shard cannot execute this operation at present, if the coordinator knows a reason.
     pub(crate) fn trouble(&self, now: Time, op: &Op) -> Option<Reason> {
         let accounts = op.transfers().iter().flat_map(|t| [t.from, t.to]);
         let shards: Vec<ShardId> =
             accounts.filter_map(|account| self.topology.placement().home_of(account)).collect();
-        self.obstacle(now, &shards)
+        self.links.obstacle(now, &shards)
     }
 
     /// The obstacle for a group. A group that is fenced for lack of space stays so.
     pub(super) fn obstacle_of(&self, now: Time, group: &Group) -> Option<Reason> {
-        self.obstacle(now, &group.participants).or(group.full.then_some(Reason::StorageFull))
+        self.links.obstacle(now, &group.participants).or(group.full.then_some(Reason::StorageFull))
     }
 
     /// Whether a participant is known to lack a majority.
     pub(super) fn lacks_participant(&self, group: &Group) -> bool {
-        group.participants.iter().any(|p| self.links[p.index()].servers.reach == Reach::NoQuorum)
+        group.participants.iter().any(|p| self.links.lacks_quorum(*p))
     }
 
     /// A participant without a majority, or without space, has not voted.
@@ -166,9 +157,13 @@ impl Coordinator {
                     self.links[index].remove(id);
                     self.turn_away(now, shard, kind, out);
                 }
-                TaskKind::Read { tag, question: Question::Status(_) } => self.drop_lookup(tag, out),
+                TaskKind::Read { tag, question: Question::Status(_) } => {
+                    if self.lookups.abandon(tag, &mut self.links) {
+                        self.answer_read(tag, Outcome::NoAnswer, out);
+                    }
+                }
                 TaskKind::Close { session } | TaskKind::Expire { session } => {
-                    self.drop_retirement(session, out)
+                    self.retirements.abandon(session, &mut self.links, out)
                 }
                 TaskKind::Read { tag, question: Question::Exists { account, local } } => {
                     self.links[index].remove(id);

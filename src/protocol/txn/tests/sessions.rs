@@ -46,7 +46,7 @@ fn a_session_expires_when_every_shard_has_closed_it_and_has_nothing_in_doubt() {
     assert_eq!(kinds(&out.send, S1), ["expire"]);
     let out = world.turn([done(&out.send, S1, vec![one(Status::Done)])]);
     assert_eq!(out.events, [Event::SessionExpired { session: session(1, 7) }]);
-    assert!(world.coordinator.retiring.is_empty());
+    assert_eq!(world.coordinator.retirements.len(), 0);
 }
 
 /// With thousands of sessions, a list of those that are alive would not fit into a slot.
