@@ -383,7 +383,7 @@ fn list(
     }
     let concerns = |t: &Transfer| account.is_none_or(|account| [t.from, t.to].contains(&account));
     for Committed { slot, id, transfer: t } in part.committed.iter().filter(|c| concerns(&c.transfer)) {
-        let scope = Scope::of_later(t, &identity.topology).map(|scope| scope.to_string()).unwrap_or_default();
+        let scope = Scope::of(t, &identity.topology).map(|scope| scope.to_string()).unwrap_or_default();
         let key = keys.get(id);
         if json {
             let (slot, id, from, to) = (slot.0, id.to_string(), t.from.0, t.to.0);

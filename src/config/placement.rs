@@ -100,18 +100,10 @@ named_enum! {
 }
 
 impl Scope {
-    /// Returns `None` if the bank did not begin with both accounts.
+    /// Returns `None` if no bank can have one of the accounts.
     pub fn of(transfer: &Transfer, topology: &Topology) -> Option<Scope> {
-        topology.placement().first_homes_of(transfer.from, transfer.to).map(Scope::between)
-    }
-
-    /// Like [`Scope::of`], for a bank that may have got the accounts later.
-    pub fn of_later(transfer: &Transfer, topology: &Topology) -> Option<Scope> {
-        topology.placement().homes_of(transfer.from, transfer.to).map(Scope::between)
-    }
-
-    fn between((from, to): (ShardId, ShardId)) -> Scope {
-        if from == to { Scope::IntraShard } else { Scope::CrossShard }
+        let (from, to) = topology.placement().homes_of(transfer.from, transfer.to)?;
+        Some(if from == to { Scope::IntraShard } else { Scope::CrossShard })
     }
 }
 

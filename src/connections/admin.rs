@@ -30,12 +30,6 @@ pub enum AskError {
     Refused(String),
 }
 
-impl From<AskError> for String {
-    fn from(error: AskError) -> String {
-        error.to_string()
-    }
-}
-
 /// The message of a server that has no room for another connection, if `said` is that.
 fn turned_away(said: &[u8]) -> Option<String> {
     let line = said.strip_prefix(b"-ERR ")?.split(|byte| *byte == b'\r').next()?;

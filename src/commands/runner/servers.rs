@@ -255,7 +255,7 @@ impl Servers {
             other => return Err(unexpected(server, other)),
         };
         let line = |l: Committed| {
-            let scope = Scope::of_later(&l.transfer, &self.topology)?;
+            let scope = Scope::of(&l.transfer, &self.topology)?;
             Some(LogLine { slot: l.slot, id: l.id, transfer: l.transfer, scope })
         };
         Ok(Log { lines: committed.into_iter().filter_map(line).collect(), gaps, keys })

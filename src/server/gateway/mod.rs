@@ -174,7 +174,7 @@ impl Gateway {
     fn durations(&mut self, op: &Op) -> Option<&mut Durations> {
         match op {
             Op::Transfer(transfer) | Op::Named { transfer, .. } => {
-                match Scope::of_later(transfer, &self.topology)? {
+                match Scope::of(transfer, &self.topology)? {
                     Scope::IntraShard => Some(&mut self.served.within),
                     Scope::CrossShard => Some(&mut self.served.across),
                 }

@@ -97,7 +97,7 @@ impl State {
 }
 
 pub fn replica(context: &Context, server: NodeId) -> Result<Replica, String> {
-    match admin::ask(context, server, &AdminCommand::Status)? {
+    match admin::ask(context, server, &AdminCommand::Status).map_err(|e| e.to_string())? {
         Report::Status(s) => {
             Ok(Replica { server, level: s.level, applied: s.applied, digest: s.digest, in_doubt: s.in_doubt })
         }
