@@ -3,8 +3,10 @@
 //! Every connection looks its name up again, so a server may move. Look-ups run on a thread of
 //! their own because they may take seconds.
 
+use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
@@ -31,22 +33,39 @@ impl PartialEq for Address {
 
 impl Eq for Address {}
 
-/// A text that is no [`Address`].
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{0:?}: must be an address such as \"10.0.0.1:7001\" or \"bank-1.example:7001\"")]
-pub struct InvalidAddress(String);
+impl PartialOrd for Address {
+    fn partial_cmp(&self, other: &Address) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Address {
+    fn cmp(&self, other: &Address) -> Ordering {
+        self.text.cmp(&other.text)
+    }
+}
+
+impl Hash for Address {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.text.hash(state);
+    }
+}
 
 impl FromStr for Address {
-    type Err = InvalidAddress;
+    type Err = String;
 
-    fn from_str(text: &str) -> Result<Address, InvalidAddress> {
+    fn from_str(text: &str) -> Result<Address, String> {
         let (host, port) = text.rsplit_once(':').unwrap_or_default();
         let is_name = host.len() <= 253
             && host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_'))
             && host.bytes().any(|b| b.is_ascii_alphabetic());
         let address = Address { text: text.into(), security: None };
         let is_valid = address.is_literal() || is_name && port.parse::<u16>().is_ok();
-        if is_valid { Ok(address) } else { Err(InvalidAddress(address.text)) }
+        if is_valid {
+            Ok(address)
+        } else {
+            Err(format!("{text:?}: must be an address such as \"10.0.0.1:7001\" or \"bank-1.example:7001\""))
+        }
     }
 }
 
@@ -132,7 +151,7 @@ impl Address {
     /// # Errors
     ///
     /// `host` is not a valid host.
-    pub(crate) fn with_host(&self, host: &str) -> Result<Address, InvalidAddress> {
+    pub(crate) fn with_host(&self, host: &str) -> Result<Address, String> {
         let (_, port) = self.text.rsplit_once(':').unwrap_or_default();
         let text = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         text.parse()
@@ -208,7 +227,7 @@ mod tests {
         for bad in
             ["", "localhost", ":80", "a:", "a:65536", "a b:1", "1.2.3:80", "::1:80", "http://a:1", "a:b:1"]
         {
-            let text = bad.parse::<Address>().expect_err(bad).to_string();
+            let text = bad.parse::<Address>().expect_err(bad);
             assert!(text.starts_with(&format!("{bad:?}: must be an address")), "{text}");
         }
         let address: Address = "bank-1:7001".parse().expect("an address");
