@@ -76,8 +76,12 @@ impl<E: Entry> Chunk<E> {
 
     /// The rank that a key has or would get.
     fn find(&self, key: u128) -> Result<usize, usize> {
-        let whole = |place: &Place| self.entries[usize::from(place.entry)].key().cmp(&key);
-        self.index.binary_search_by(|place| place.prefix.cmp(&prefix_of(key)).then_with(|| whole(place)))
+        // This search has no branch to mispredict, and it rules out nearly every new key.
+        let first = self.index.partition_point(|place| place.prefix < prefix_of(key));
+        let rest = &self.index[first..];
+        let alike = &rest[..rest.iter().take_while(|place| place.prefix == prefix_of(key)).count()];
+        let found = alike.binary_search_by_key(&key, |place| self.entries[usize::from(place.entry)].key());
+        found.map(|rank| first + rank).map_err(|rank| first + rank)
     }
 
     fn replace(&mut self, rank: usize, entry: E) -> E {

@@ -312,7 +312,10 @@ pub(crate) fn rejoined(value: &Value) -> Vec<(NodeId, Rejoined)> {
         }
         _ => None,
     };
-    blocks(&value.0).filter_map(rejoin).collect()
+    // Every server asks this of every slot, so the other blocks are not decoded.
+    let is_rejoin =
+        |block: &&[u8]| Header::read_from_prefix(block).is_ok_and(|(header, _)| header.kind == REJOIN);
+    encoded_blocks(&value.0).filter(is_rejoin).flat_map(blocks).filter_map(rejoin).collect()
 }
 
 /// Bit `i` of a little-endian bit set.
@@ -380,13 +383,12 @@ impl<'a> Iterator for Blocks<'a> {
     }
 }
 
-/// The bytes of each block of a value, up to the first error.
+/// The bytes of each block of a value, up to the first wrong length. This decodes only headers.
 pub fn encoded_blocks(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = value;
     std::iter::from_fn(move || {
-        let from = rest;
-        take(&mut rest).ok()?;
-        Some(&from[..from.len() - rest.len()])
+        let bytes = Header::read_from_prefix(rest).ok()?.0.bytes.get() as usize;
+        rest.split_off(..bytes).filter(|_| bytes >= HEADER)
     })
 }
 
