@@ -398,6 +398,16 @@ pub type KeyText = SmallVec<[u8; 36]>;
 /// The transfers of a transaction. A single one needs no allocation.
 pub type Transfers = SmallVec<[Transfer; 1]>;
 
+/// Decodes a `SmallVec` by way of a `Vec`. Its own decoder would reserve whatever length a peer
+/// announces.
+pub(crate) fn decode_small<'de, D, A>(from: D) -> Result<SmallVec<A>, D::Error>
+where
+    D: Deserializer<'de>,
+    A: smallvec::Array<Item: Deserialize<'de>>,
+{
+    Vec::deserialize(from).map(SmallVec::from_vec)
+}
+
 /// Size of the longest key that a client may give to a transaction.
 pub const MAX_KEY_BYTES: usize = 128;
 /// The most transfers that a client can list for one account.
@@ -408,6 +418,9 @@ pub const MAX_RESERVATION_SECONDS: u64 = 366 * 24 * 3600;
 impl Transfer {
     /// The most transfers that one transaction may have.
     pub const MAX_PER_TRANSACTION: usize = 1000;
+    /// The name of this limit in release 0.2.0.
+    #[doc(hidden)]
+    pub const MOST_TOGETHER: usize = Transfer::MAX_PER_TRANSACTION;
 }
 
 /// Gives each type the same text for `Display` and `Debug`.

@@ -120,14 +120,14 @@ impl Fault {
 
 /// Reads and checks a configuration file.
 pub fn load(path: &Path) -> Result<ClusterConfig, String> {
-    load_with_certificates(path).map(|(config, _)| config).map_err(|e| e.to_string())
+    load_with_certificates(path).map(|(config, _)| config)
 }
 
 /// Like [`load`]. Also returns the directory for certificates, which an open bank has not created
 /// yet.
-pub fn load_with_certificates(path: &Path) -> Result<(ClusterConfig, PathBuf), ConfigError> {
-    let text = std::fs::read_to_string(path).map_err(|e| ConfigError::Unreadable(path.into(), e))?;
-    check_with_certificates(path, &text)
+pub fn load_with_certificates(path: &Path) -> Result<(ClusterConfig, PathBuf), String> {
+    let text = std::fs::read_to_string(path).map_err(|e| ConfigError::Unreadable(path.into(), e));
+    text.and_then(|text| check_with_certificates(path, &text)).map_err(|e| e.to_string())
 }
 
 /// Checks the text of a configuration file. `path` only appears in errors.

@@ -34,7 +34,8 @@ impl Bank {
     ///
     /// [`Error::Aborted`] without an id if nothing was done by this call. Another call with the
     /// same key may still succeed, and one that did not return, or returned [`Error::UnknownKey`],
-    /// may take effect up to ten minutes later. The reason is
+    /// may take effect up to ten minutes after a server has read it. A suspended server reads it
+    /// only when it resumes, so repeat such a call with the same key. The reason is
     /// [`Reason::IdReused`](crate::types::Reason) if the key stands for other transfers.
     ///
     /// [`Error::UnknownKey`] if the outcome was unknown until the time-out, or for as long as the

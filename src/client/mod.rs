@@ -175,7 +175,8 @@ impl Bank {
             security.check().map_err(|e| Error::Config(e.to_string()))?;
         }
         let relay = Relay::start(&config.context).map_err(|e| Error::Broken(e.to_string()))?;
-        let reply = relay.ask(Op::Confirm { anew: false }, config.context.timeouts.read());
+        let patience = config.context.timeouts.unreachable() * (relay::MAX_WAIT + 1);
+        let reply = relay.ask(Op::Confirm { anew: false }, patience);
         if let Ok(Reply { refusal: Some(why), .. }) = reply {
             return Err(Error::Refused(why));
         }

@@ -114,7 +114,13 @@ fn submit(config: &ClusterConfig, op: Op) -> Result<Reply, CommandError> {
         return Ok(first);
     }
     if first.outcome != Outcome::Unknown {
-        return submit_at(config, reversed, &op);
+        // The abort of a transaction with an id is final.
+        if op.id().is_some() {
+            return Ok(first);
+        }
+        let second = submit_at(config, reversed, &op)?;
+        let earlier = first.refusal.filter(|_| is_unreached(&second.outcome));
+        return Ok(Reply { refusal: second.refusal.or(earlier), ..second });
     }
     // After an attempt with an unknown outcome, only a success says how that one ended.
     let second = may_repeat(&op, &first.outcome).then(|| submit_at(config, reversed, &op).ok());

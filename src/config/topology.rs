@@ -110,6 +110,10 @@ impl Topology {
         self.placement().first_homes_of(one, other)
     }
 
+    pub fn home_of(&self, account: AccountId) -> Option<ShardId> {
+        self.placement().home_of(account)
+    }
+
     pub fn accounts_of(&self, shard: ShardId) -> RangeInclusive<u64> {
         self.placement().first_accounts(shard)
     }

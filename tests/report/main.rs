@@ -33,7 +33,9 @@ fn transfer(from: u64, to: u64, amount: i64) -> Transfer {
 /// A row of the default topology. A `latency_us` of 0 means that there was no reply.
 fn row(n: usize, command: Command, outcome: RowOutcome, latency_us: u64) -> RowReport {
     let scope = match &command {
-        Command::Transfer(t) => Scope::of(t, &Topology::default()),
+        Command::Transfer(t) => {
+            Scope::of(t, &Topology::default()).filter(|_| t.to.0 <= Topology::default().accounts)
+        }
         _ => None,
     };
     RowReport {

@@ -44,7 +44,7 @@ const BUSY_PAUSE: Duration = Duration::from_millis(50);
 const ATTEMPTS_PER_SERVER: usize = 2;
 
 /// How long an operation waits to be sent, in time-outs for unreachable servers.
-const MAX_WAIT: u32 = 4;
+pub(super) const MAX_WAIT: u32 = 4;
 
 /// How often the relay looks at the time while it has work, and while it has none.
 const TICK: Duration = Duration::from_millis(10);
@@ -54,12 +54,15 @@ const IDLE_TICK: Duration = Duration::from_secs(60);
 const PING: u64 = 0;
 const PROBE: u64 = 1;
 
+/// A gateway answers this call itself.
+const PING_CALL: Call = Call { tag: PING, op: Op::Settle };
+
 /// The answer to one operation.
 pub struct Reply {
     /// The caller's number for the operation.
     pub number: usize,
     pub outcome: Outcome,
-    /// Why a server rejected this program, if none has served it since.
+    /// Why a server rejected this program. Only set if a shard could not be reached.
     pub refusal: Option<String>,
     /// Why a shard cannot answer, if the outcome is unknown and the reason is known.
     pub trouble: Option<Reason>,
@@ -194,7 +197,8 @@ struct RelayLoop {
     probe: Option<(Time, Op)>,
     /// How many servers in a row have failed the operations that wait.
     failures: usize,
-    refusal: Option<String>,
+    /// The reason of each server that has rejected this program and not served it since.
+    refusals: BTreeMap<NodeId, String>,
     /// The replies of this turn.
     replies: Vec<(ReplyTo, Vec<Reply>)>,
 }
@@ -212,7 +216,7 @@ impl RelayLoop {
             decided: VecDeque::new(),
             probe: None,
             failures: 0,
-            refusal: None,
+            refusals: BTreeMap::new(),
             replies: Vec::new(),
         }
     }
@@ -224,8 +228,7 @@ impl RelayLoop {
     /// Waits, then runs one turn. Returns `None` to stop.
     fn turn(&mut self, poller: &mut Poller, batches: &Receiver<Batch>) -> Option<()> {
         let timeout = if self.is_idle() { IDLE_TICK } else { TICK };
-        let (now, mut received) = poller.receive(&mut self.conns, timeout)?;
-        self.conns.close_silent_peers(now, &self.servers[..1], &mut received);
+        let (now, received) = poller.receive(&mut self.conns, timeout)?;
         received.into_iter().for_each(|item| self.take(now, item));
         if self.is_idle() {
             (self.gateway.silent_since, self.failures) = (now, 0);
@@ -262,17 +265,18 @@ impl RelayLoop {
             }
             _ if server != self.servers[0] => {}
             Received::CallAnswer(answer) => self.on_answer(now, answer),
-            Received::Reject(why) => self.refusal = Some(why),
+            Received::Reject(why) => _ = self.refusals.insert(server, why),
             Received::Closed => self.change_gateway(now),
             _ => {}
         }
     }
 
     fn on_answer(&mut self, now: Time, CallAnswer { tag, result }: CallAnswer) {
-        self.gateway.silent_since = now;
+        // Any answer counts, because the ping may have found no room behind many calls.
+        (self.gateway.silent_since, self.gateway.is_pinged) = (now, false);
         if tag == PING {
-            (self.gateway.is_pinged, self.gateway.is_ready) = (false, true);
-            (self.failures, self.refusal) = (0, None);
+            (self.gateway.is_ready, self.failures) = (true, 0);
+            self.refusals.remove(&self.servers[0]);
         }
         let Some(pending) = self.sent.remove(&tag) else { return };
         match result {
@@ -309,7 +313,8 @@ impl RelayLoop {
 
     fn reply(&mut self, pending: Pending, outcome: Outcome, trouble: Option<Reason>, denied: Option<String>) {
         let Some((number, to)) = pending.caller else { return };
-        let reply = Reply { number, outcome, refusal: self.refusal.clone(), trouble, denied };
+        let refusal = self.refusals.values().next().filter(|_| is_unreached(&outcome)).cloned();
+        let reply = Reply { number, outcome, refusal, trouble, denied };
         match self.replies.last_mut() {
             Some((last, replies)) if last.same_channel(&to) => replies.push(reply),
             _ => self.replies.push((to, vec![reply])),
@@ -333,7 +338,9 @@ impl RelayLoop {
     fn on_probe_event(&mut self, now: Time, token: usize, received: Received) {
         let Some((until, op)) = self.probe.as_mut().filter(|(until, _)| now < *until) else { return };
         match received {
-            Received::Established(_) => {
+            Received::Established(_) => _ = self.conns.send(token, kind::CALL, &PING_CALL),
+            // A suspended server would carry the copy out when it resumes, however late that is.
+            Received::CallAnswer(CallAnswer { tag: PING, .. }) => {
                 self.conns.send(token, kind::CALL, &Call { tag: PROBE, op: op.clone() });
             }
             Received::CallAnswer(CallAnswer { result: CallResult::Done(outcome, _), .. })
@@ -408,8 +415,7 @@ impl RelayLoop {
         let gateway = &mut self.gateway;
         let is_quiet = now.since(gateway.silent_since) >= self.conns.context.timeouts.election();
         if !gateway.is_pinged && (is_quiet || !gateway.is_ready) {
-            // A gateway answers this operation itself.
-            self.conns.send(token, kind::CALL, &Call { tag: PING, op: Op::Settle });
+            self.conns.send(token, kind::CALL, &PING_CALL);
             (gateway.is_pinged, gateway.silent_since) = (true, now);
         }
         if !gateway.is_ready || gateway.leave_by.is_some() || now < self.resume_at {

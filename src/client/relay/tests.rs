@@ -182,13 +182,13 @@ fn a_gateway_without_a_majority_is_left_only_for_a_server_that_has_one() {
     program.carry_out(&mut first, Op::Transfer(PAYMENT), Outcome::Unknown);
     program.carry_out(&mut first, keyed(), NO_QUORUM);
     program.carry_out(&mut first, READ, NO_QUORUM);
-    let mut second = program.accept(2);
+    let mut second = program.gateway(2);
     second.serve(READ, NO_QUORUM);
     second.stream.shutdown(std::net::Shutdown::Write).expect("a socket");
     assert!(second.call().is_none());
 
     program.carry_out(&mut first, named(1), Outcome::Unknown);
-    let mut third = program.accept(3);
+    let mut third = program.gateway(3);
     third.serve(named(1), Outcome::Committed);
     assert!(first.call().is_none());
     program.submit(&[named(1)]);

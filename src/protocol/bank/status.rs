@@ -99,8 +99,10 @@ pub enum BlockResult {
         count: u32,
         /// The status of every transaction whose bit is set.
         common: u8,
+        #[serde(deserialize_with = "crate::types::decode_small")]
         bits: Bytes,
         /// The statuses of the other transactions, in order.
+        #[serde(deserialize_with = "crate::types::decode_small")]
         rest: Bytes,
     },
 }

@@ -34,12 +34,15 @@ pub enum Op {
     /// stands for the whole list.
     Transaction {
         id: Option<TxnId>,
+        #[serde(deserialize_with = "crate::types::decode_small")]
         transfers: Transfers,
     },
     /// The same with a key of the client's own, of 1 to 128 bytes. The transfers take effect at
     /// most once, whoever asks for them with this key, and however often.
     Keyed {
+        #[serde(deserialize_with = "crate::types::decode_small")]
         key: KeyText,
+        #[serde(deserialize_with = "crate::types::decode_small")]
         transfers: Transfers,
         intent: Intent,
     },
@@ -278,5 +281,26 @@ impl Output {
     /// Answers an operation of which nothing was sent.
     pub(super) fn answer(&mut self, tag: u64, outcome: Outcome) {
         self.answers.push(Answer { tag, outcome, first_sent: None });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec;
+
+    /// A decoder that reserved the memory first would fail for another reason, or exhaust it.
+    #[test]
+    fn an_announced_length_reserves_no_memory() {
+        let error = |length: u64| {
+            let mut bytes = Vec::new();
+            codec::encode(&Op::Transaction { id: None, transfers: Transfers::new() }, &mut bytes);
+            let mut empty = Vec::new();
+            codec::encode(&0_u64, &mut empty);
+            bytes.truncate(bytes.len() - empty.len());
+            codec::encode(&length, &mut bytes);
+            codec::decode::<Op>(&bytes).expect_err("the transfers are missing").to_string()
+        };
+        assert_eq!(error(1 << 50), error(2));
     }
 }
