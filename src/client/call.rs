@@ -116,10 +116,10 @@ impl Bank {
         }
         let mut scheduler = Scheduler::new(MAX_IN_FLIGHT, false);
         let mut accounts = Vec::new();
-        for (number, order) in orders.iter().enumerate() {
+        for order in orders {
             accounts.clear();
             accounts.extend(order.op.transfers().iter().flat_map(|t| [t.from, t.to]));
-            scheduler.push(number, &accounts);
+            scheduler.push(&accounts);
         }
         let op = |number: usize| (number, orders[number].op.clone());
         let mut results: Vec<Option<Result<Receipt, Error>>> = vec![None; orders.len()];

@@ -1,42 +1,46 @@
 //! Decides which rows may run concurrently.
 //!
 //! Every outcome must equal that of running the rows one by one in file order. Two rows can
-//! influence each other only through an account that both use. Each account therefore has a queue
-//! of its unfinished rows in file order, and a row runs once it heads all of its queues. The lowest
-//! unfinished row always heads its queues, so there is no deadlock and no starvation.
+//! influence each other only through an account that both use. A row therefore waits for the
+//! previous row of each of its accounts. The lowest unfinished row waits for none, so there is no
+//! deadlock and no starvation.
 //!
 //! Deliberately absent: clocks and servers. The scheduler knows no failures and recoveries. The
-//! caller waits for [`Scheduler::is_idle`] before it changes which servers are up.
+//! caller lets all rows finish before it changes which servers are up.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, HashMap};
+
+use smallvec::SmallVec;
 
 use crate::types::AccountId;
 
-/// Releases rows in file order, as far as they may run concurrently. Rows are identified by an
-/// ascending index.
-#[derive(Clone, Debug)]
+/// Releases rows in file order, as far as they may run concurrently. Rows are numbered from 0.
+#[derive(Clone, Default, Debug)]
 pub(crate) struct Scheduler {
     max_in_flight: usize,
     race: bool,
-    /// Unfinished rows per account, in file order. Only looked up by key, so the map's own order
-    /// has no effect.
-    queues: HashMap<AccountId, VecDeque<usize>>,
-    /// All unfinished rows, waiting or in flight.
-    rows: HashMap<usize, Held>,
-    /// Rows that head all of their queues and wait only for the limit of rows in flight. The lowest
-    /// runs first.
-    ready: BTreeSet<usize>,
+    rows: Vec<Row>,
+    /// The last row of each account. Only looked up by key, so the map's own order has no effect.
+    last: HashMap<AccountId, usize>,
+    /// Rows that wait only for the limit of rows in flight. The lowest runs first.
+    ready: BinaryHeap<Reverse<usize>>,
     in_flight: usize,
-    last: Option<usize>,
 }
 
 #[derive(Clone, Debug)]
-struct Held {
-    /// The accounts, without duplicates.
-    accounts: Vec<AccountId>,
-    /// Number of queues that the row does not head yet.
-    behind: usize,
-    started: bool,
+struct Row {
+    state: State,
+    /// The rows that wait for this one, once for each account.
+    successors: SmallVec<[usize; 2]>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum State {
+    /// So many of the row's accounts have an earlier row that is unfinished.
+    Waiting(u32),
+    InFlight,
+    Finished,
 }
 
 impl Scheduler {
@@ -44,37 +48,24 @@ impl Scheduler {
     /// rows that share an account run concurrently, too.
     pub(crate) fn new(max_in_flight: usize, race: bool) -> Scheduler {
         assert!(max_in_flight > 0, "with no row in flight nothing would ever run");
-        Scheduler {
-            max_in_flight,
-            race,
-            queues: HashMap::new(),
-            rows: HashMap::new(),
-            ready: BTreeSet::new(),
-            in_flight: 0,
-            last: None,
-        }
+        Scheduler { max_in_flight, race, ..Scheduler::default() }
     }
 
     /// Adds the next row of the file with its accounts.
-    pub(crate) fn push(&mut self, index: usize, accounts: &[AccountId]) {
-        assert!(self.last.is_none_or(|last| last < index), "row {index} pushed out of file order");
-        self.last = Some(index);
-        let mut held = Held { accounts: Vec::new(), behind: 0, started: false };
-        if !self.race {
-            for account in accounts {
-                // A transfer from an account to itself enters the queue once.
-                if !held.accounts.contains(account) {
-                    held.accounts.push(*account);
-                    let queue = self.queues.entry(*account).or_default();
-                    held.behind += usize::from(!queue.is_empty());
-                    queue.push_back(index);
-                }
+    pub(crate) fn push(&mut self, accounts: &[AccountId]) {
+        let (index, mut awaited) = (self.rows.len(), 0);
+        for account in accounts.iter().filter(|_| !self.race) {
+            // A row that names an account twice finds itself, and is not among the rows yet.
+            let previous = self.last.insert(*account, index).and_then(|row| self.rows.get_mut(row));
+            if let Some(previous) = previous.filter(|row| row.state != State::Finished) {
+                previous.successors.push(index);
+                awaited += 1;
             }
         }
-        if held.behind == 0 {
-            self.ready.insert(index);
+        if awaited == 0 {
+            self.ready.push(Reverse(index));
         }
-        self.rows.insert(index, held);
+        self.rows.push(Row { state: State::Waiting(awaited), successors: SmallVec::new() });
     }
 
     /// Returns the next row that may run now. It counts as in flight until it is finished.
@@ -82,41 +73,32 @@ impl Scheduler {
         if self.in_flight == self.max_in_flight {
             return None;
         }
-        let index = self.ready.pop_first()?;
+        let Reverse(index) = self.ready.pop()?;
         self.in_flight += 1;
-        self.rows.get_mut(&index).expect("a ready row is held").started = true;
+        self.rows[index].state = State::InFlight;
         Some(index)
     }
 
     /// Records that the outcome of a row is known, or cannot be known yet. Rows behind it may then
     /// run.
     pub(crate) fn finish(&mut self, index: usize) {
-        let row = self.rows.remove(&index);
-        let row =
-            row.filter(|r| r.started).unwrap_or_else(|| panic!("row {index} finished but not in flight"));
+        assert!(self.is_in_flight(index), "row {index} finished but not in flight");
         self.in_flight -= 1;
-        for account in row.accounts {
-            let queue = self.queues.get_mut(&account).expect("a running row stands in its queues");
-            assert_eq!(
-                queue.pop_front(),
-                Some(index),
-                "row {index} ran ahead of its turn on account {account}"
-            );
-            let Some(head) = queue.front().copied() else {
-                self.queues.remove(&account);
-                continue;
+        self.rows[index].state = State::Finished;
+        for next in std::mem::take(&mut self.rows[index].successors) {
+            let State::Waiting(awaited) = &mut self.rows[next].state else {
+                unreachable!("row {next} ran ahead of row {index}")
             };
-            let held = self.rows.get_mut(&head).expect("a queued row is held");
-            held.behind -= 1;
-            if held.behind == 0 {
-                self.ready.insert(head);
+            *awaited -= 1;
+            if *awaited == 0 {
+                self.ready.push(Reverse(next));
             }
         }
     }
 
     /// Whether this row is in flight.
     pub(crate) fn is_in_flight(&self, index: usize) -> bool {
-        self.rows.get(&index).is_some_and(|row| row.started)
+        self.rows.get(index).is_some_and(|row| row.state == State::InFlight)
     }
 
     /// Number of rows in flight.
@@ -127,6 +109,8 @@ impl Scheduler {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -135,15 +119,15 @@ mod tests {
     fn rows_wait_for_earlier_rows_on_their_accounts() {
         let [a, b, c, d] = [1, 2, 3, 4].map(AccountId);
         let mut s = Scheduler::new(10, false);
-        s.push(0, &[a, b]);
-        s.push(1, &[b, c]);
-        s.push(2, &[c, d]);
-        s.push(3, &[d]);
-        s.push(4, &[AccountId(9)]);
+        s.push(&[a, b]);
+        s.push(&[b, c]);
+        s.push(&[c, d]);
+        s.push(&[d]);
+        s.push(&[AccountId(9)]);
         assert_eq!(s.next(), Some(0));
         assert_eq!(s.next(), Some(4), "shares nothing");
         assert_eq!(s.next(), None, "1 waits for 0, 2 for 1, 3 for 2");
-        assert_eq!((s.in_flight(), s.rows.len()), (2, 5));
+        assert_eq!(s.in_flight(), 2);
         s.finish(0);
         assert_eq!((s.next(), s.next()), (Some(1), None));
         s.finish(1);
@@ -151,16 +135,16 @@ mod tests {
         s.finish(2);
         assert_eq!(s.next(), Some(3));
         s.finish(3);
-        assert!(!s.rows.is_empty());
+        assert!(s.is_in_flight(4) && !s.is_in_flight(3));
         s.finish(4);
-        assert!(s.rows.is_empty());
+        assert_eq!((s.next(), s.in_flight()), (None, 0));
     }
 
     #[test]
     fn an_account_twice_in_a_row_does_not_wait_for_itself() {
         let mut s = Scheduler::new(1, false);
-        s.push(0, &[AccountId(1), AccountId(1)]);
-        s.push(1, &[AccountId(1)]);
+        s.push(&[AccountId(1), AccountId(1)]);
+        s.push(&[AccountId(1)]);
         assert_eq!((s.next(), s.next()), (Some(0), None));
         s.finish(0);
         assert_eq!(s.next(), Some(1));
@@ -169,8 +153,8 @@ mod tests {
     #[test]
     fn a_race_is_bounded_but_holds_nothing_back() {
         let mut s = Scheduler::new(2, true);
-        for row in 0..3 {
-            s.push(row, &[AccountId(1)]);
+        for _ in 0..3 {
+            s.push(&[AccountId(1)]);
         }
         assert_eq!((s.next(), s.next(), s.next()), (Some(0), Some(1), None));
         s.finish(1);
@@ -198,7 +182,7 @@ mod tests {
                 // Adds rows in bursts, so that some arrive while others run.
                 let burst = choices.next().map_or(rows.len(), |c| c.index(4));
                 for _ in 0..burst.min(rows.len() - pushed) {
-                    scheduler.push(pushed, &rows[pushed]);
+                    scheduler.push(&rows[pushed]);
                     pushed += 1;
                 }
                 while let Some(row) = scheduler.next() {
@@ -210,7 +194,6 @@ mod tests {
                     prop_assert!(flying.len() <= bound);
                 }
                 prop_assert_eq!(scheduler.in_flight(), flying.len());
-                prop_assert_eq!(scheduler.rows.len() - scheduler.in_flight, pushed - started.len());
                 if flying.len() < bound {
                     for row in (0..pushed).filter(|r| !started.contains(r)) {
                         let held = (0..row).any(|e| !finished.contains(&e) && conflict(e, row));
@@ -224,7 +207,7 @@ mod tests {
                     finished.insert(row);
                 }
             }
-            prop_assert!(scheduler.rows.is_empty());
+            prop_assert_eq!((scheduler.next(), scheduler.in_flight()), (None, 0));
         }
     }
 }

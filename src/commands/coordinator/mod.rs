@@ -209,9 +209,7 @@ impl CoordinatorLoop {
             match self.commands.try_recv() {
                 Ok(Command::Rows { rows, in_flight, race }) => {
                     let mut scheduler = Scheduler::new(in_flight, race);
-                    for (index, row) in rows.iter().enumerate() {
-                        scheduler.push(index, &row.accounts);
-                    }
+                    rows.iter().for_each(|row| scheduler.push(&row.accounts));
                     let left = rows.len();
                     let segment = Segment::default();
                     let (first_sent, last_done) = (None, now);
@@ -273,7 +271,7 @@ impl CoordinatorLoop {
         // The tags of a run are consecutive, so the tag gives the index.
         let index = self.run.as_ref().and_then(|run| {
             let index = tag.checked_sub(run.rows.first()?.tag)? as usize;
-            (index < run.rows.len() && run.scheduler.is_in_flight(index)).then_some(index)
+            run.scheduler.is_in_flight(index).then_some(index)
         });
         let (Some(run), Some(index)) = (&mut self.run, index) else {
             return self.tell(News::Resolved { tag, outcome });
