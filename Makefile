@@ -27,6 +27,9 @@ SIM_SEEDS    ?= 150
 # The test programs. The long ones wait for nothing, and keep all processors busy for minutes.
 ALL_TESTS  := $(patsubst tests/%.rs,%,$(wildcard tests/*.rs)) $(patsubst tests/%/main.rs,%,$(wildcard tests/*/main.rs))
 LONG_TESTS := cluster model sim
+# The tests with real servers that need a long load or a long wait.
+LONG_E2E   := backup::a_copy_of_a_bank_under_load bench::a_report catch_up:: inspect::a_bank_goes_on kills:: \
+              leaving::a_rolling_restart past::a_cluster_on_empty_volumes statement::a_statement_leads_back
 
 .PHONY: help run test test-long check sim soak kills power model torture overload fuzz mutants mutation mutation-report bench bench-peers deploy pictures perf clean-perf
 .DEFAULT_GOAL := help
@@ -34,7 +37,7 @@ LONG_TESTS := cluster model sim
 help:
 	@echo 'make run              run a set file on nine servers     TESTSET=$(TESTSET)  ARGS="--json"'
 	@echo 'make test             run all tests but the long ones'
-	@echo 'make test-long        run the long tests: the simulator, the model checker, and clusters in virtual time'
+	@echo 'make test-long        run the long tests: the simulator, the model checker, clusters in virtual time, and servers under long loads'
 	@echo 'make check            check the formatting, and run clippy with warnings as errors'
 	@echo 'make sim              run the simulator with a range of seeds     SEEDS=$(SEEDS)'
 	@echo 'make soak             run the simulator with new seeds, from the end of the last soak on     MINUTES=$(MINUTES)'
@@ -59,16 +62,19 @@ run: TRACE = $(if $(filter --config% --trace%,$(ARGS)),,--trace target/trace)
 run:
 	$(CARGO) run --config .cargo/quick.toml --release --bin bank -- run $(TESTSET) $(TRACE) $(ARGS)
 
+# Many tests wait for servers and time-outs, so several of them run at once on each processor.
+threads = RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(1) * $$(nproc)))}
+
 # A test that lacks a program names it, and the others run all the same.
-# Many tests wait for servers and time-outs, so more of them run at once than there are processors.
 # Only a build of all tests includes the examples, which some of them run.
 test:
 	$(CARGO) test --no-run
-	RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$((2 * $$(nproc)))} $(CARGO) test --no-fail-fast --lib --bins \
-		$(addprefix --test ,$(filter-out $(LONG_TESTS),$(ALL_TESTS)))
+	$(call threads,3) $(CARGO) test --no-fail-fast --lib --bins $(addprefix --test ,$(filter-out $(LONG_TESTS),$(ALL_TESTS))) \
+		-- $(addprefix --skip ,$(LONG_E2E))
 	$(CARGO) test --doc
 
 test-long:
+	$(call threads,2) $(CARGO) test --test e2e -- $(LONG_E2E)
 	$(CARGO) test --no-fail-fast $(addprefix --test ,$(LONG_TESTS))
 
 # The tests use small bounds. This target uses the full ones, for one configuration at a time with two threads each.
