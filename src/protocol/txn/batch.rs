@@ -58,7 +58,8 @@ impl Batch for Queue<Txn> {
 /// The transactions that need only a sequence number, by their participants.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(super) struct Batches {
-    plain: BTreeMap<Participants, Queue<Transfer>>,
+    /// By the [`Participants::Pair`], which is faster to compare.
+    plain: BTreeMap<[ShardId; 2], Queue<Transfer>>,
     /// Each shard gets these in the order in which they became ready, so grouping reorders nothing.
     /// A transaction that still waits for its shard's time may be overtaken all the same.
     others: Vec<(Participants, Queue<Txn>)>,
@@ -72,7 +73,7 @@ impl Batches {
     pub(crate) fn push(&mut self, tag: u64, txn: Txn) {
         let participants = txn.participants().clone();
         if let Some(transfer) = txn.as_plain() {
-            return self.push_plain(tag, transfer, participants);
+            return self.push_plain(tag, transfer, (participants[0], participants[participants.len() - 1]));
         }
         let shares_a_shard = |others: &[ShardId]| others.iter().any(|shard| participants.contains(shard));
         match self.others.iter_mut().rfind(|(others, _)| shares_a_shard(others)) {
@@ -81,8 +82,14 @@ impl Batches {
         }
     }
 
-    pub(crate) fn push_plain(&mut self, tag: u64, transfer: Transfer, participants: Participants) {
-        self.plain.entry(participants).or_default().push(tag, transfer);
+    #[inline]
+    pub(crate) fn push_plain(&mut self, tag: u64, transfer: Transfer, (from, to): (ShardId, ShardId)) {
+        let pair = [from.min(to), from.max(to)];
+        // A look-up is cheaper than an entry.
+        match self.plain.get_mut(&pair) {
+            Some(queue) => queue.push(tag, transfer),
+            None => self.plain.entry(pair).or_default().push(tag, transfer),
+        }
     }
 }
 
@@ -102,8 +109,8 @@ impl Coordinator {
             form(participants, queue);
             !queue.tags.is_empty()
         });
-        batches.plain.retain(|participants, queue| {
-            form(participants, queue);
+        batches.plain.retain(|pair, queue| {
+            form(&Participants::Pair(*pair), queue);
             !queue.tags.is_empty()
         });
         self.admission.batches = batches;

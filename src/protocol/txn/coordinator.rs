@@ -15,7 +15,7 @@ use crate::protocol::txn::lookup::Lookups;
 use crate::protocol::txn::repetition::Repetitions;
 use crate::protocol::txn::retire::Retirements;
 use crate::protocol::txn::sessions::SessionPool;
-use crate::protocol::txn::transaction::{Participants, Txn};
+use crate::protocol::txn::transaction::Txn;
 use crate::protocol::txn::waiters::Waiters;
 use crate::types::{AccountId, NodeId, Reason, Session, ShardId, Time, TxnId};
 
@@ -178,10 +178,10 @@ impl Coordinator {
         // with which the bank began.
         if let Op::Transfer(transfer) = op
             && transfer.from.max(transfer.to).0 <= self.topology.accounts
-            && let Ok(participants) = validate(&self.topology, &transfer).map(Participants::pair)
+            && let Ok((from, to)) = validate(&self.topology, &transfer)
         {
-            self.look_for(now, &participants);
-            return self.admission.batches.push_plain(tag, transfer, participants);
+            self.look_for(now, &[from, to]);
+            return self.admission.batches.push_plain(tag, transfer, (from, to));
         }
         let topology = &self.topology;
         let read = |account: AccountId, question| {
