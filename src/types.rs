@@ -393,7 +393,7 @@ pub struct Transfer {
     pub amount: i64,
 }
 
-/// The key that a client gives to a transaction. One of the length of a UUID needs no allocation.
+/// The key that a client gives to a transaction. One no longer than a UUID needs no allocation.
 pub type KeyText = SmallVec<[u8; 36]>;
 /// The transfers of a transaction. A single one needs no allocation.
 pub type Transfers = SmallVec<[Transfer; 1]>;

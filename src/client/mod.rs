@@ -87,7 +87,7 @@
 //! it.
 //!
 //! Deliberately absent: futures; retries under another id, because only the program knows whether
-//! it still wants an aborted transfer; stale reads; orders to servers.
+//! it still wants an aborted transfer; stale reads; admin commands.
 
 mod call;
 pub mod config_file;

@@ -1,5 +1,5 @@
-//! Runs a pure coordinator on real connections. Client programs and the gateway of a server share
-//! this code.
+//! Runs a pure coordinator on real connections. The gateway of a server, the coordinator thread and
+//! `bank bench` share this code.
 
 use std::collections::BTreeMap;
 

@@ -28,7 +28,7 @@ pub enum Outcome {
     Aborted(Reason),
     /// A read with its balance.
     Balance(u64),
-    /// A reservation without reserved money.
+    /// A `POST` or `VOID` that finds no reserved money.
     NotReserved,
     /// A row with a key whose shards have no majority. An earlier attempt might still take effect.
     Unknown,

@@ -8,7 +8,7 @@ use crate::protocol::bank::digest::halves;
 use crate::protocol::bank::keys::hash_contents;
 use crate::types::{AccountId, Transfer};
 
-/// Tells the transactions apart that clients may submit under one id. Such a transaction is
+/// Tells apart the transactions that clients may submit under one id. Such a transaction is
 /// *named*, and its fingerprint is its *name*.
 ///
 /// A fingerprint has the three numbers of a transfer, and a single transfer is its own fingerprint.

@@ -86,7 +86,8 @@ impl Status {
     }
 }
 
-/// A slot may have thousands of blocks with one transaction, whose results must not allocate.
+/// A slot may have thousands of blocks with one transaction each, so their results must not
+/// allocate.
 pub(crate) type Bytes = SmallVec<[u8; 16]>;
 
 /// The results of one block. Most of them take one bit.

@@ -1,8 +1,8 @@
 //! How a cluster changes the rules by which it applies its log.
 //!
 //! A leader proposes the highest level that all servers of its cluster support, once each of them
-//! has said so. A server that does not know the rules in its log has to stop, because it would
-//! compute another state than the others.
+//! has said so, and if it is at least 4. A server that does not know the rules in its log has to
+//! stop, because it would compute another state than the others.
 //!
 //! A new bank need not wait for a silent server if one command formatted all directories. No server
 //! of such a bank is meant to run an older release than that command.

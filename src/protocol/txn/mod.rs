@@ -51,10 +51,10 @@
 //!   that was never proposed anywhere, or that has a decided NO. Any other transaction without an
 //!   answer is *unknown*. It is fenced and never executed, and the fences reveal its outcome later.
 //!
-//! [`Coordinator`] is pure. It runs in the coordinator thread, in the simulator, and inside every
-//! server, where it finishes the transactions of dead clients. Deliberately absent: sockets,
-//! clocks, and a list of servers that an operator believes to be up. The servers themselves are the
-//! only source for that.
+//! [`Coordinator`] is pure. It runs in the coordinator thread, in the simulator, and twice inside
+//! every server: in the gateway, and in the recoverer, which finishes the transactions of dead
+//! coordinators. Deliberately absent: sockets, clocks, and a list of servers that an operator
+//! believes to be up. The servers themselves are the only source for that.
 
 mod accounts;
 mod admission;

@@ -517,7 +517,7 @@ impl Header {
         let (key, rest) = if key_bytes == 0 { (None, rest) } else { take_key(rest, key_bytes)? };
         let transaction = Transaction { participants, records: records(rest, range.count)?, key };
         let ascends = participants.first()?.get() > 0 && participants.is_sorted_by(|one, next| one < next);
-        // A reservation has one transfer only.
+        // A request for a reservation has one transfer only.
         let fits = range.count == 1 || key.is_none_or(|key| key.intent == Intent::Pay);
         let (id, name) = (range.id(range.first), name.first().map(|name| name.get().into()));
         (ascends && fits).then_some(Command::Transaction { id, transaction, name })
