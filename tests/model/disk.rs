@@ -299,6 +299,7 @@ mod tests {
             let expected = Expected { cluster_id: Some(1), topology: TOPOLOGY, server: NodeId(1) };
             let disk = MemDisk::default();
             let mut wal = Wal::format(disk.clone(), IDENTITY, 1 << 16).expect("an empty disk");
+            wal.record_founding_level(HIGHEST_LEVEL).expect("a sound disk");
             let mut model = ModelLog::default();
             let (mut last, mut decided) = (0, 0);
             for (step, op) in ops.iter().chain([&Op::Restart]).enumerate() {
