@@ -17,7 +17,7 @@ use shardpaxosbank::internal::trace::{LIMIT, Recorder, operations};
 const SEEDS: u64 = FULL_COVERAGE;
 /// The first seed. Not every range of five hundred seeds meets all rare situations, and a change to
 /// the code changes which ranges do.
-const FIRST: u64 = 1000;
+const FIRST: u64 = 500;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name)
