@@ -32,8 +32,8 @@ pub const SESSION_WINDOW: u64 = 1 << 16;
 /// Number of unexpired sessions that one shard has issued. Every shard knows each of them. Requests
 /// to open another one are answered *busy*.
 pub const SESSIONS: usize = 1024;
-/// The same number once all shards have left level 0. Each session counts once, and once more
-/// for each [`SESSION_PLACE_BYTES`] that it remembers.
+/// Replaces [`SESSIONS`] once all shards have left level 0. Each session counts once, and once
+/// more for each [`SESSION_PLACE_BYTES`] that it remembers.
 pub const MORE_SESSIONS: usize = 65_536;
 /// Bytes that a session may remember in its own shard before it takes the place of another one.
 /// Sessions with full windows, or with all ids used up, are then about as many as at level 0.
@@ -96,7 +96,7 @@ pub struct Limits {
     pub session_window: u64,
     /// Unexpired sessions that one shard has issued.
     pub sessions: usize,
-    /// The same number once all shards have left level 0, see [`MORE_SESSIONS`].
+    /// Replaces `sessions` once all shards have left level 0; see [`MORE_SESSIONS`].
     pub more_sessions: usize,
     /// Transactions in one block.
     pub group_max: usize,

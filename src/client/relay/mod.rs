@@ -165,7 +165,7 @@ struct Pending {
     caller: Option<(usize, ReplyTo)>,
 }
 
-/// What the relay knows of the server that it uses.
+/// The state of the server that the relay uses.
 #[derive(Default)]
 struct Gateway {
     /// When it last answered, or was pinged, or had nothing to answer.

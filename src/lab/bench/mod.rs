@@ -294,7 +294,7 @@ fn measure(args: &BenchArgs, mut bank: Bank, stop: &AtomicBool) -> Result<Figure
     Ok(Figures { settings, description, checked, measured: finished.measured, costs, floor })
 }
 
-/// The same load for the floor, which runs after the servers have stopped.
+/// Describes the benchmark's load to the floor, which runs after the servers have stopped.
 fn pattern(args: &BenchArgs, topology: &Topology) -> floor::Pattern {
     floor::Pattern {
         followers: topology.roster().cluster_size() - 1,

@@ -136,7 +136,7 @@ fn check_refused(operation: &Operation, reason: Reason) -> Result<(), WrongReply
     }
 }
 
-/// What transfers that happen at one moment add to the balance of each account.
+/// Returns the net change of each account's balance if these transfers happen at one moment.
 fn changes(transfers: &[Transfer]) -> Vec<(u64, i128)> {
     let mut changes: BTreeMap<u64, i128> = BTreeMap::new();
     for Transfer { from, to, amount } in transfers {
