@@ -168,9 +168,9 @@ impl Replica {
         self.repair.as_ref().map_or(self.decided, |repair| repair.loss.known.max(self.decided))
     }
 
-    /// Whether this server still has damage to repair (W2).
+    /// Whether this server still has damage to repair, now or after its next start (W2).
     pub(crate) fn is_repairing(&self) -> bool {
-        self.repair.is_some()
+        self.repair.is_some() || self.owes_vouch
     }
 
     /// Whether the damage keeps some or all of this server's votes from counting (W2).
@@ -255,12 +255,20 @@ impl Replica {
         if loss.votes.is_empty() && loss.hidden <= self.log.last() {
             let (doubted, last) = (*doubted, self.log.last());
             self.repair = None;
-            if doubted && self.fits(&Value::noop(), out) {
-                // Every slot in question has a vote again. Without this record, the next start
-                // would find at least as many votes missing.
-                out.records.push(Record::Vouch(last));
+            if doubted {
+                // Every slot in question has a vote again.
+                self.vouch(last, out);
             }
             out.events.push(Event::LogRepaired);
+        }
+    }
+
+    /// Records that the forgotten votes above `slot` no longer matter. Without the record, the next
+    /// start would find them missing again, so it stays owed until it fits.
+    pub(super) fn vouch(&mut self, slot: Slot, out: &mut Output) {
+        self.owes_vouch = !self.fits(&Value::noop(), out);
+        if !self.owes_vouch {
+            out.records.push(Record::Vouch(slot));
         }
     }
 
@@ -305,10 +313,7 @@ impl Replica {
             loss.votes.clear();
             loss.hidden = Slot::ZERO;
             *doubted = false;
-            if self.fits(&Value::noop(), out) {
-                // Without this record, the next start would find the same votes missing.
-                out.records.push(Record::Vouch(position));
-            }
+            self.vouch(position, out);
             self.repair_log(out);
         }
     }

@@ -82,6 +82,8 @@ pub struct Replica {
     pub(super) membership: Membership,
     /// What this server lost through damage to its log, until all of it is repaired (W2).
     pub(super) repair: Option<Repair>,
+    /// Whether a full disk has kept this server from recording that its doubts are settled (W2).
+    pub(super) owes_vouch: bool,
     /// The highest slot that servers with damaged disks reported as decided.
     pub(super) reported_decided: Slot,
     /// The highest slot that was known to be decided before this server's last campaign began (W2).
@@ -132,6 +134,7 @@ impl Replica {
             full_disk: None,
             membership: Membership::default(),
             repair: None,
+            owes_vouch: false,
             reported_decided: Slot::ZERO,
             decided_before_campaign: Slot::ZERO,
             unreadable: None,
@@ -328,6 +331,9 @@ impl Replica {
     /// Ends a turn whose inputs have all been stepped: sends entries to the followers, and the
     /// leader's acknowledgement of its own appends to itself.
     pub(crate) fn turn_end(&mut self, now: Time, out: &mut Output) {
+        if self.owes_vouch {
+            self.vouch(self.log.last(), out);
+        }
         if self.is_leader() {
             self.replicate(now, out);
             let (me, ballot, position) = (self.me, self.promised, self.position);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::*;
+use crate::protocol::paxos::disk_space::record_bytes;
 use crate::protocol::paxos::repair::choose;
 use crate::protocol::paxos::replica::STEP_DOWN_FOR_FORGOTTEN_VOTES;
 use crate::types::{Loss, Vote};
@@ -169,6 +170,29 @@ fn a_server_that_voted_anew_for_every_doubtful_slot_says_so_on_disk() {
         records = out.records;
     }
     assert_eq!((records.last(), s1.is_repairing()), (Some(&Record::Vouch(Slot(8))), false));
+}
+
+/// The last vote in question takes the last space on the disk.
+#[test]
+fn a_full_disk_puts_off_the_record_of_a_repair() {
+    let (mut s1, now) = (damaged(), Time(0));
+    let vouches = |out: &Output| out.records.iter().filter(|r| matches!(r, Record::Vouch(_))).count();
+    for (decided, slot) in [(4, 4), (5, 5), (5, 6), (5, 7), (5, 8)] {
+        let (ballot, values) = (Ballot::new(2, S2), vec![value(slot as u8)]);
+        let mut out = Output::default();
+        let one_vote = s1.limits.reserve_bytes / 4 + record_bytes(&values[0]);
+        s1.set_free_space(now, Some(one_vote), &mut out);
+        let accept = Accept { ballot, decided: Slot(decided), first: Slot(slot), values };
+        s1.message(now, S2, Message::Accept(accept), &mut out);
+        s1.turn_end(now, &mut out);
+        assert_eq!(vouches(&out), 0);
+    }
+    assert!(s1.is_repairing() && !s1.lacks_votes());
+    let mut out = Output::default();
+    s1.set_free_space(now, None, &mut out);
+    s1.turn_end(now, &mut out);
+    s1.turn_end(now, &mut out);
+    assert_eq!((&out.records[..], s1.is_repairing()), (&[Record::Vouch(Slot(8))][..], false));
 }
 
 /// S1 leads before it has read its own log: two others, which know nothing about the lost slots,
