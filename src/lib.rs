@@ -2,7 +2,7 @@
 //! Multi-Paxos on a cluster of servers of its own, and a transfer across two shards is a two-phase
 //! commit between their logs. `README.md` tells how to run it, `docs/architecture.md` how it works.
 //!
-//! Programs use the module [`client`], with [`config`] and [`types`]. Everything else is private.
+//! Programs use the module [`client`], with [`ledger`], [`config`] and [`types`]. Everything else is private.
 //!
 //! # Map
 //!
@@ -12,6 +12,7 @@
 //! * `storage`: the write-ahead log and snapshots.
 //! * `server`: the event loop of a server, and what it offers to clients and to monitoring.
 //! * [`client`]: the library for programs that use a bank.
+//! * [`ledger`]: the names, requests and answers of named accounts, and their grammar.
 //! * `connections`: what servers and clients share: connections, admin commands, the state
 //!   that a server publishes.
 //! * `commands`: what `bank …` does, with tables, JSON and the prompt.
@@ -59,6 +60,15 @@
 //! * **T6** A balance is read only while no undecided transaction locks its account.
 //! * **T7** A register is forgotten only when every participant has applied the outcome.
 //! * **T8** An abort is definite; what is not known is *unknown*, and is fenced, never executed.
+//! * **L1** No debit takes a named account beyond its limit, and every balance fits into 64 bits,
+//!   whatever becomes of locks and reservations.
+//! * **L2** The balances of each currency add up to zero, `world` included.
+//! * **L3** Stamps are unique, the same in all participants, and a serial order.
+//! * **L4** The wall time in a log is one that a majority of the cluster's clocks has reached, and
+//!   only that time ends a reservation of a named account.
+//! * **L5** Under one key of a named account, at most one request ever takes effect.
+//! * **L6** A frozen or closed account gets no further YES, and a freeze or a new limit is answered
+//!   only when every earlier YES on the account is decided.
 //! * **W1** Only the group of records that a crash interrupted is cut from the log's end.
 //! * **W2** Everything else that does not fit is damage: it is named, and its server vouches for no
 //!   vote that it may have forgotten.
@@ -73,6 +83,7 @@
 
 pub mod client;
 pub mod config;
+pub mod ledger;
 pub mod types;
 
 mod codec;

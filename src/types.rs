@@ -184,7 +184,7 @@ impl Session {
 
 /// Parses a whole number of digits only, with leading zeros allowed. (`str::parse` also accepts a
 /// plus sign.)
-fn digits<T: FromStr>(text: &str) -> Option<T> {
+pub(crate) fn digits<T: FromStr>(text: &str) -> Option<T> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
 }
 

@@ -1,6 +1,7 @@
 //! Executes one call: passes its operations to the relay, and repeats those with an unknown
 //! outcome until all have an answer or the time-out has passed.
 
+use std::borrow::Borrow;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -111,6 +112,22 @@ impl Bank {
 
     /// Executes orders under their ids; see [`Session::submit_all`](super::Session::submit_all).
     pub(super) fn carry_out(&self, orders: &[NamedOp], deadline: Instant) -> Vec<Result<Receipt, Error>> {
+        let ops: Vec<&Op> = orders.iter().map(|order| &order.op).collect();
+        let id = |op: &Op| op.id().expect("these operations have ids");
+        let judge = |op: &Op, reply: &Reply, _| result_of(id(op), &reply.outcome);
+        self.carry_out_all(&ops, deadline, judge, |op, refusal| Error::Unknown { id: id(op), refusal })
+    }
+
+    /// Executes transactions that are safe to repeat. Those of one numbered account keep their order.
+    /// `judge` turns a reply into a result, or returns `None` for another attempt. It also hears
+    /// whether an earlier attempt may take effect. `unknown` makes the error if none has a result.
+    pub(super) fn carry_out_all<T: Clone>(
+        &self,
+        orders: &[impl Borrow<Op>],
+        deadline: Instant,
+        judge: impl Fn(&Op, &Reply, bool) -> Option<Result<T, Error>>,
+        unknown: impl Fn(&Op, Option<String>) -> Error,
+    ) -> Vec<Result<T, Error>> {
         if let Err(e) = self.check() {
             return vec![Err(e); orders.len()];
         }
@@ -118,11 +135,11 @@ impl Bank {
         let mut accounts = Vec::new();
         for order in orders {
             accounts.clear();
-            accounts.extend(order.op.transfers().iter().flat_map(|t| [t.from, t.to]));
+            accounts.extend(order.borrow().transfers().iter().flat_map(|t| [t.from, t.to]));
             scheduler.push(&accounts);
         }
-        let op = |number: usize| (number, orders[number].op.clone());
-        let mut results: Vec<Option<Result<Receipt, Error>>> = vec![None; orders.len()];
+        let op = |number: usize| (number, orders[number].borrow().clone());
+        let mut results: Vec<Option<Result<T, Error>>> = vec![None; orders.len()];
         let mut is_unsure = vec![false; orders.len()];
         let mut left = orders.len();
         // All pauses have the same length, so the queue is sorted by time.
@@ -147,28 +164,27 @@ impl Bank {
                 break;
             }
             for reply in first.into_iter().chain(replies.try_iter()).flatten() {
-                let Reply { number, outcome, refusal: why, denied, .. } = reply;
-                let id = orders[number].id;
-                let denied = denied.map(|why| match is_unsure[number] {
+                let (number, op) = (reply.number, orders[reply.number].borrow());
+                let denied = reply.denied.clone().map(|why| match is_unsure[number] {
                     // The rights have changed since an attempt that may have taken effect.
-                    true => Err(Error::Unknown { id, refusal: Some(why) }),
+                    true => Err(unknown(op, Some(why))),
                     false => Err(Error::Denied(why)),
                 });
-                match denied.or_else(|| result_of(id, outcome)) {
+                match denied.or_else(|| judge(op, &reply, is_unsure[number])) {
                     Some(result) => {
                         results[number] = Some(result);
                         scheduler.finish(number);
                         left -= 1;
                     }
                     None => {
-                        is_unsure[number] = true;
-                        refusal = why.or(refusal);
+                        is_unsure[number] |= reply.outcome == Outcome::Unknown;
+                        refusal = reply.refusal.or(refusal);
                         paused.push_back((Instant::now() + PAUSE, number));
                     }
                 }
             }
         }
-        let unknown = |number: usize| Err(Error::Unknown { id: orders[number].id, refusal: refusal.clone() });
+        let unknown = |number: usize| Err(unknown(orders[number].borrow(), refusal.clone()));
         results.into_iter().enumerate().map(|(n, result)| result.unwrap_or_else(|| unknown(n))).collect()
     }
 
@@ -181,8 +197,8 @@ impl Bank {
 }
 
 /// The result that an outcome stands for; `None` if the outcome is unknown.
-fn result_of(id: TxnId, outcome: Outcome) -> Option<Result<Receipt, Error>> {
-    Some(match outcome {
+fn result_of(id: TxnId, outcome: &Outcome) -> Option<Result<Receipt, Error>> {
+    Some(match *outcome {
         Outcome::Committed => Ok(Receipt { id }),
         Outcome::Aborted(reason) => Err(Error::Aborted { id: Some(id), reason }),
         Outcome::Unknown => return None,
@@ -190,6 +206,6 @@ fn result_of(id: TxnId, outcome: Outcome) -> Option<Result<Receipt, Error>> {
         Outcome::Unsupported => Err(Error::Unsupported { id }),
         Outcome::Closed => Err(Error::SessionExpired { id, ruled_out: true }),
         Outcome::Forgotten => Err(Error::SessionExpired { id, ruled_out: false }),
-        other => unreachable!("a gateway answers a transfer with {other:?}"),
+        ref other => unreachable!("a gateway answers a transfer with {other:?}"),
     })
 }

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use crate::client::keyed::{NOT_RESERVED, UNSUPPORTED};
+use crate::client::keyed::{CANCELLED, NOT_RESERVED, UNSUPPORTED};
+use crate::ledger::{Account, Cause, Invalid};
 use crate::types::{MAX_KEY_BYTES, Reason, Transfer, TxnId};
 
 /// Why a call has no result. [`Error::is_definite`] tells whether the program may send a transfer
@@ -40,9 +41,11 @@ pub enum Error {
     #[error("{id} was not sent: {UNSUPPORTED}")]
     Unsupported { id: TxnId },
     /// Like [`Error::Unknown`], for transfers with a key. Send them again with the same key.
-    /// `refusal` may also say why a shard could not answer.
+    /// `refusal` may also say why a shard could not answer. The key is empty if an account was to be
+    /// opened, which needs none.
     #[error(
-        "unknown: it may or may not take effect; send it again with the key {key}{}",
+        "unknown: it may or may not take effect; send it again{}{key}{}",
+        if .key.is_empty() { "" } else { " with the key " },
         in_brackets(.refusal)
     )]
     UnknownKey { key: String, refusal: Option<String> },
@@ -57,6 +60,15 @@ pub enum Error {
     /// Nothing was done.
     #[error("{NOT_RESERVED}")]
     NotReserved,
+    /// The key of a numbered account was ruled out. Nothing was done.
+    #[error("{CANCELLED}")]
+    Cancelled,
+    /// A request of named accounts, or a part of one, has a mistake. Nothing was sent.
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
+    /// A named account, or its key, stands in the way of the request. This call did nothing.
+    #[error("{}", .cause.explain(.account))]
+    Declined { cause: Cause, account: Account },
     /// The user has no right to do that; the text says why. This call did nothing.
     #[error("not allowed: {0}")]
     Denied(String),

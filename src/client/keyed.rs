@@ -4,6 +4,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use crate::client::call::check_size;
 use crate::client::{Bank, Error};
+use crate::ledger::grammar::check_numbered;
 use crate::protocol::bank::reservations::{Intent, Ttl};
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::{AccountId, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
@@ -78,11 +79,62 @@ impl Bank {
         self.ask_with_key(key.as_ref(), &[Transfer { from, to: from, amount: 0 }], Intent::Void)
     }
 
+    /// Rules an unused key of this account out, for as long as the bank remembers keys. Every request
+    /// with it then ends with [`Error::Cancelled`].
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Bank::transact`]. The reason [`Reason::IdReused`](crate::types::Reason) says that a
+    /// request with the key has taken effect.
+    pub fn cancel(&self, key: impl AsRef<[u8]>, from: AccountId) -> Result<(), Error> {
+        self.ask_with_key(key.as_ref(), &[Transfer { from, to: from, amount: 0 }], Intent::Cancel)
+    }
+
+    /// Like [`Bank::transact`], for a key that belongs to this payer instead of the lowest one. A
+    /// repetition that lists other transfers is then certain to meet the key.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Bank::transact`], and [`Error::Invalid`] if the account pays in no transfer.
+    pub fn transact_for(
+        &self,
+        account: AccountId,
+        key: impl AsRef<[u8]>,
+        transfers: &[Transfer],
+    ) -> Result<(), Error> {
+        self.ask_for(account, key.as_ref(), transfers, Intent::Pay)
+    }
+
+    /// Like [`Bank::post`] for the first transfer, in one transaction with the others, such as a fee.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Bank::post`].
+    pub fn post_all(&self, key: impl AsRef<[u8]>, transfers: &[Transfer]) -> Result<(), Error> {
+        check_size(transfers)?;
+        self.ask_for(transfers[0].from, key.as_ref(), transfers, Intent::Post)
+    }
+
+    fn ask_for(
+        &self,
+        account: AccountId,
+        key: &[u8],
+        transfers: &[Transfer],
+        intent: Intent,
+    ) -> Result<(), Error> {
+        check_size(transfers)?;
+        check_numbered(account, transfers, intent == Intent::Post)?;
+        self.ask_keyed(key, &Op::KeyedBy { account, key: key.into(), transfers: transfers.into(), intent })
+    }
+
     fn ask_with_key(&self, key: &[u8], transfers: &[Transfer], intent: Intent) -> Result<(), Error> {
+        self.ask_keyed(key, &Op::Keyed { key: key.into(), transfers: transfers.into(), intent })
+    }
+
+    fn ask_keyed(&self, key: &[u8], op: &Op) -> Result<(), Error> {
         if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
             return Err(Error::KeyLength { bytes: key.len() });
         }
-        let op = Op::Keyed { key: key.into(), transfers: transfers.into(), intent };
         let mut is_unsure = false;
         let (begun, deadline) = (SystemTime::now(), self.deadline());
         let remembered = Duration::from_millis(self.shared.config.settings.keep.key_ms());
@@ -90,8 +142,9 @@ impl Bank {
         // Later, the bank may have forgotten the key, and would pay again. The deadline alone does
         // not notice that the machine sleeps.
         let is_remembered = || !begun.elapsed().is_ok_and(|passed| passed > most);
-        let answer = self.ask_until(&op, deadline, is_remembered, |outcome| match outcome {
+        let answer = self.ask_until(op, deadline, is_remembered, |outcome| match outcome {
             Outcome::Committed => Some(Ok(())),
+            Outcome::NotReserved if op.intent().is_some_and(Intent::takes_key) => Some(Err(Error::Cancelled)),
             // After an attempt with an unknown outcome, only a success says how that one ended.
             _ if is_unsure => None,
             Outcome::Aborted(reason) => Some(Err(Error::Aborted { id: None, reason })),
@@ -115,3 +168,4 @@ pub(crate) const KEYS_FULL: &str =
     "a shard remembers as many keys as [keep] keys in cluster.toml allows; nothing was done, try again later";
 pub(crate) const UNSUPPORTED: &str = "a cluster still follows the rules of an older release, which does not know this request; all of its servers must be up and run this release";
 pub(crate) const NOT_RESERVED: &str = "no money is reserved under this key: it never was, it was given back, or its time is over; nothing was done";
+pub(crate) const CANCELLED: &str = "this key is ruled out; nothing was done, a new request needs another key";

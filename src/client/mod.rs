@@ -17,6 +17,13 @@
 //! }
 //! ```
 //!
+//! # Named accounts
+//!
+//! Applications open accounts with names and currencies, such as `alice/EUR`. [`Bank::execute`]
+//! carries out a transaction of such accounts, [`Bank::execute_all`] many independent ones, and
+//! [`Bank::account`] reads one. The module [`ledger`](crate::ledger) has their types and an example.
+//! The next three sections are about numbered accounts.
+//!
 //! # Exactly once
 //!
 //! Each transfer has an id, which consists of its session's name and a sequence number. The id is
@@ -93,6 +100,7 @@ mod call;
 pub mod config_file;
 mod error;
 pub(crate) mod keyed;
+pub(crate) mod ledger;
 pub(crate) mod relay;
 mod session;
 

@@ -224,10 +224,16 @@ fn blocks(value: &[u8]) -> Vec<String> {
                 Some(Intent::Hold(_)) => "hold for ".to_string() + &transfers,
                 Some(Intent::Post) => "post of ".to_string() + &transfers,
                 Some(Intent::Void) => "void".to_string(),
+                Some(Intent::Cancel) => "cancel".to_string(),
                 Some(Intent::Pay) | None => transfers,
             };
             format!("{what} of {id} for {}", shards.join(" "))
         }
+        Ok(Command::Ledger(block)) => {
+            let shards: Vec<String> = block.participants().map(|shard| shard.to_string()).collect();
+            format!("named accounts {} for {}", range(block.range), shards.join(" "))
+        }
+        Ok(Command::WallTime(wall)) => format!("wall time {} ms", wall / 1_000_000),
         Ok(Command::Outcome { range: r, .. }) => format!("outcome {}", range(r)),
         Ok(Command::Fence { range: r, .. }) => format!("fence {}", range(r)),
         Ok(Command::Close { session }) => format!("close {session}"),

@@ -2,6 +2,7 @@
 //!
 //! The *first* accounts, with which a bank begins, are cut into one range per shard. The *later*
 //! ones, which `bank grow` adds, go to the shards in turn, a block at a time. No account moves.
+//! The name of a *named* account decides its bucket, and each shard has one range of buckets.
 
 use std::ops::RangeInclusive;
 
@@ -24,6 +25,9 @@ impl Placement {
     /// When a bank grows, the shards get its new accounts in turn, this many at a time.
     pub const BLOCK: u64 = 1024;
 
+    /// The number of buckets for named accounts.
+    pub const BUCKETS: u16 = 1 << 14;
+
     #[inline]
     pub(super) fn new(shards: u16, first: u64) -> Placement {
         let shards = u64::from(shards);
@@ -35,6 +39,16 @@ impl Placement {
     /// accounts. `None` for numbers that no bank can have.
     pub fn home_of(&self, account: AccountId) -> Option<ShardId> {
         self.first_home_of(account).or_else(|| self.later_place(account).map(|(shard, _)| shard))
+    }
+
+    /// Returns the shard that holds the named accounts of a bucket. A bank with one shard need not
+    /// compute the bucket.
+    #[inline]
+    pub(crate) fn home_of_bucket(&self, bucket: impl FnOnce() -> u16) -> ShardId {
+        if self.shards == 1 {
+            return ShardId(1);
+        }
+        ShardId((u64::from(bucket()) * self.shards / u64::from(Self::BUCKETS)) as u16 + 1)
     }
 
     /// Like [`Placement::home_of`], for two accounts.

@@ -12,14 +12,19 @@ use crate::types::named_enum;
 /// * **0**: the rules of log format 7. Every shard begins with them, so old logs keep their
 ///   meaning.
 /// * **4**: [`EXTENDED`].
+/// * **5**: [`LEDGER`].
 ///
-/// No release ended at one of the levels between them. Logs may contain them all the same, so the
+/// No release ended at one of the levels 1 to 3. Logs may contain them all the same, so the
 /// bank applies them, and everything else treats them like level 0.
-pub const HIGHEST_LEVEL: u32 = 4;
+pub const HIGHEST_LEVEL: u32 = 5;
 
 /// The level of release 0.2.0. It adds the choice of [`Locks`], more sessions, transactions of
 /// several transfers, keys, reservations, and more accounts.
 pub(crate) const EXTENDED: u32 = 4;
+
+/// The level that adds named accounts and the wall time. Numbered accounts get `CANCEL`, and further
+/// transfers beside a `POST`.
+pub(crate) const LEDGER: u32 = 5;
 
 named_enum! {
     /// How an undecided transaction affects other transactions on its account (T5).

@@ -1,7 +1,7 @@
 //! The monotonic clock of one thread, in the core's [`Time`]. It goes on while the machine sleeps:
 //! otherwise a coordinator would not notice that the bank has forgotten a key meanwhile (B4).
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use rustix::time::{ClockId, clock_gettime};
 
@@ -39,4 +39,10 @@ pub(crate) fn uptime(now: Time) -> Duration {
 /// The time from `now` until `deadline`.
 pub(crate) fn until(now: Time, deadline: Time) -> Duration {
     deadline.since(now)
+}
+
+/// The nanoseconds since 1970 by this machine's wall clock, which may jump either way.
+pub(crate) fn wall_time() -> u64 {
+    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }

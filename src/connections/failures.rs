@@ -10,16 +10,29 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::kind;
 use crate::connections::Conns;
+use crate::ledger::Cause;
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::shard::witness::Testimony;
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::{NodeId, Reason, Time};
 
 /// The reasons for which a transaction aborts, besides those of [`Reason`].
-const OTHER_REASONS: [&str; 5] =
-    ["not-reserved", "keys-full", "older-rules", "session-closed", "session-full"];
+const OTHER_REASONS: [&str; 11] = [
+    "not-reserved",
+    "keys-full",
+    "older-rules",
+    "session-closed",
+    "session-full",
+    "cancelled",
+    "exists",
+    "closed",
+    "frozen",
+    "not-empty",
+    "overflow",
+];
 
 /// The number of counters on the wire. A further reason needs a new version of the wire format.
-const REASONS: usize = 14;
+const REASONS: usize = 20;
 const _: () = assert!(REASONS == Reason::ALL.len() + OTHER_REASONS.len());
 
 /// The shortest time between two reports of a busy program.
@@ -39,8 +52,12 @@ impl Failures {
     pub fn count(&mut self, op: &Op, outcome: &Outcome) {
         let other = |place: usize| Reason::ALL.len() + place;
         let counter = match outcome {
-            Outcome::Committed => return,
-            _ if op.transfers().is_empty() => return,
+            Outcome::Committed | Outcome::Stamped(_) => return,
+            _ if !op.is_transaction() => return,
+            Outcome::Declined(decline) => &mut self.aborted[place_of(decline.cause)],
+            Outcome::NotReserved if op.intent().is_some_and(Intent::takes_key) => {
+                &mut self.aborted[place_of(Cause::Cancelled)]
+            }
             Outcome::Aborted(reason) => &mut self.aborted[*reason as usize - 1],
             Outcome::NotReserved => &mut self.aborted[other(0)],
             Outcome::KeysFull => &mut self.aborted[other(1)],
@@ -70,9 +87,17 @@ impl Failures {
 
     /// Returns each reason that occurred, with its number of transactions.
     pub(crate) fn aborted(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
-        let names = Reason::ALL.into_iter().map(Reason::name).chain(OTHER_REASONS);
-        names.zip(self.aborted).filter(|(_, count)| *count > 0)
+        reasons().zip(self.aborted).filter(|(_, count)| *count > 0)
     }
+}
+
+/// The names of all counters, in their order.
+fn reasons() -> impl Iterator<Item = &'static str> {
+    Reason::ALL.into_iter().map(Reason::name).chain(OTHER_REASONS)
+}
+
+fn place_of(cause: Cause) -> usize {
+    reasons().position(|name| name == cause.name()).expect("every cause has a counter")
 }
 
 /// Passes the failures of the coordinator thread to a server.

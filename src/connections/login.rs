@@ -118,6 +118,9 @@ impl Login {
             Login::Missing => return Err(Denied::NotLoggedIn),
             Login::User(name, user) => (name, user),
         };
+        if matches!(op, Op::Ledger { .. } | Op::Account(_)) && user.role < UserRole::Operator {
+            return Err(Denied::Role(name.clone()));
+        }
         // Only transfers need a session.
         let is_for_transfers = matches!(op, Op::Open) || !op.transfers().is_empty();
         if is_for_transfers && user.role < UserRole::Transfer {
@@ -126,6 +129,13 @@ impl Login {
         match op.transfers().iter().find(|transfer| !user.may_debit(transfer.from)) {
             Some(transfer) => Err(Denied::Account(name.clone(), transfer.from)),
             None => Ok(()),
+        }
+    }
+
+    /// Names the user in a transaction of named accounts, which records who made it.
+    pub(crate) fn sign(&self, op: &mut Op) {
+        if let (Login::User(name, _), Op::Ledger { user, .. }) = (self, op) {
+            *user = name.as_ref().into();
         }
     }
 

@@ -56,12 +56,17 @@ const fn request(name: &'static str, kind: Kind, args: &'static [Arg], summary: 
     Request { name, kind, args, summary }
 }
 
-const FROM: Arg = Number("from");
-const TO: Arg = Number("to");
+const FROM: Arg = Text("from");
+const TO: Arg = Text("to");
 const AMOUNT: Arg = Number("amount");
-const ACCOUNT: Arg = Number("account");
+const ACCOUNT: Arg = Text("account");
 const ID: Arg = Text("session:seq");
 const KEY: Arg = After("KEY", &Text("key"));
+const MEMO: Arg = Optional(&After("MEMO", &Text("text")));
+const DATE: Arg = Optional(&After("DATE", &Text("date")));
+const FORCE: Arg = Optional(&Word("FORCE"));
+const LIMIT: Arg = OneOf("limit", &[Number("n"), Word("NONE")]);
+const TRANSFER: Arg = All("transfer", &[FROM, TO, AMOUNT]);
 const NAMES: Arg = Optional(&Many(&Text("name")));
 const HELLO: [Arg; 3] = [
     Number("version"),
@@ -81,23 +86,81 @@ pub(super) const REQUESTS: &[Request] = &[
     request(
         "transfer",
         Kind::Write,
-        &[FROM, TO, AMOUNT, Optional(&OneOf("identity", &[After("ID", &ID), KEY]))],
+        &[FROM, TO, AMOUNT, Optional(&OneOf("identity", &[After("ID", &ID), KEY])), FORCE, MEMO, DATE],
         "Moves money. Under one key or id it moves once, however often the request is sent.",
     ),
     request(
         "hold",
         Kind::Write,
-        &[FROM, TO, AMOUNT, KEY, After("TTL", &Number("seconds"))],
+        &[FROM, TO, AMOUNT, KEY, After("TTL", &Number("seconds")), MEMO, DATE],
         "Reserves money for a transfer until POST, VOID or the end of its time.",
     ),
-    request("post", Kind::Write, &[FROM, TO, AMOUNT, KEY], "Transfers reserved money, and returns the rest."),
-    request("void", Kind::Write, &[FROM, KEY], "Gives reserved money back."),
+    request(
+        "post",
+        Kind::Write,
+        &[FROM, TO, AMOUNT, KEY, MEMO, DATE],
+        "Transfers reserved money, and returns the rest.",
+    ),
+    request("void", Kind::Write, &[FROM, KEY, MEMO, DATE], "Gives reserved money back."),
+    request(
+        "transact",
+        Kind::Write,
+        &[
+            ACCOUNT,
+            KEY,
+            Optional(&After("POST", &TRANSFER)),
+            Optional(&Many(&All("transfers", &[Word("TRANSFER"), FROM, TO, AMOUNT]))),
+            FORCE,
+            MEMO,
+            DATE,
+        ],
+        "Makes up to 1000 transfers, all or none. The key belongs to the account.",
+    ),
+    request("cancel", Kind::Write, &[ACCOUNT, KEY, MEMO, DATE], "Rules an unused key out."),
+    request(
+        "open",
+        Kind::Write,
+        &[ACCOUNT, Optional(&After("LIMIT", &LIMIT)), MEMO, DATE],
+        "Opens a named account, such as alice/EUR.",
+    ),
+    request(
+        "deposit",
+        Kind::Write,
+        &[ACCOUNT, AMOUNT, KEY, MEMO, DATE],
+        "Brings money into a named account.",
+    ),
+    request(
+        "withdraw",
+        Kind::Write,
+        &[ACCOUNT, AMOUNT, KEY, FORCE, MEMO, DATE],
+        "Takes money of a named account out of the bank.",
+    ),
+    request(
+        "limit",
+        Kind::Write,
+        &[ACCOUNT, LIMIT, Optional(&KEY), MEMO, DATE],
+        "Sets the overdraft of a named account.",
+    ),
+    request(
+        "freeze",
+        Kind::Write,
+        &[ACCOUNT, Optional(&OneOf("direction", &[Word("IN"), Word("OUT")])), Optional(&KEY), MEMO, DATE],
+        "Stops the credits of a named account, its debits, or both.",
+    ),
+    request("unfreeze", Kind::Write, &[ACCOUNT, Optional(&KEY), MEMO, DATE], "Lifts every freeze."),
+    request(
+        "close",
+        Kind::Write,
+        &[ACCOUNT, Optional(&KEY), MEMO, DATE],
+        "Closes an empty named account for good.",
+    ),
+    request("account", Kind::Read, &[ACCOUNT], "Returns the balance, limit and state of a named account."),
     request("session", Kind::Write, &[], "Opens a session, whose ids make transfers safe to repeat."),
     request(
         "balance",
         Kind::Read,
         &[ACCOUNT, Optional(&OneOf("view", &[Word("FULL"), Word("LOCAL")]))],
-        "Returns what an account can spend. FULL adds what is reserved, and LOCAL may be out of date.",
+        "Returns a balance. For a numbered account, FULL adds what is reserved, and LOCAL may be out of date.",
     ),
     request(
         "history",
@@ -151,12 +214,14 @@ pub(crate) fn answer(query: &Query) -> Reply {
     }
 }
 
-/// The whole form of a request for money, such as `VOID from KEY key`. `None` for the requests of
-/// Redis, whose errors keep the words that libraries know.
+/// The whole form of a request for numbered accounts, such as `VOID from KEY key`. `None` for the
+/// requests of Redis, whose errors keep the words that libraries know.
 pub(super) fn form(name: &str) -> Option<String> {
     let request = REQUESTS.iter().find(|request| request.name == name)?;
     let is_own = matches!(request.kind, Kind::Write | Kind::Read) && !request.args.is_empty();
-    is_own.then(|| format!("{} {}", name.to_uppercase(), All("", request.args)))
+    let for_names = [FORCE, MEMO, DATE].map(|arg| arg.to_string());
+    let args = request.args.iter().map(Arg::to_string).filter(|arg| !for_names.contains(arg));
+    is_own.then(|| format!("{} {}", name.to_uppercase(), args.collect::<Vec<_>>().join(" ")))
 }
 
 fn bulk(text: &str) -> Reply {

@@ -9,15 +9,19 @@ use std::borrow::Cow;
 
 /// Maximum number of arguments of a request, its name included.
 pub(crate) const MAX_ARGS: usize = 16;
-/// Maximum size of an argument.
-pub(crate) const MAX_ARG_BYTES: usize = 256;
+/// Maximum number of arguments of `TRANSACT`. It leaves room for a list that is somewhat too long,
+/// which gets an error without losing its connection.
+pub(crate) const MAX_TRANSACT_ARGS: usize = 8192;
+/// Maximum size of an argument that a request can use.
+pub(crate) const MAX_WORD_BYTES: usize = 256;
+/// Maximum size of an argument after which the connection continues.
+pub(crate) const MAX_ARG_BYTES: usize = 4096;
 /// Maximum size of an inline command, its line end included.
-pub(crate) const MAX_INLINE_BYTES: usize = 1024;
+pub(crate) const MAX_INLINE_BYTES: usize = 2 * MAX_ARG_BYTES;
 /// Maximum size of a line that announces a length, its type and line end included.
 const MAX_LENGTH_LINE_BYTES: usize = 16;
 /// Maximum size of a request. For as many bytes, [`decode`] always returns a request or an error.
-pub const MAX_REQUEST_BYTES: usize =
-    MAX_LENGTH_LINE_BYTES + MAX_ARGS * (MAX_LENGTH_LINE_BYTES + MAX_ARG_BYTES + CRLF.len());
+pub const MAX_REQUEST_BYTES: usize = 384 * 1024;
 
 const CRLF: &[u8] = b"\r\n";
 
@@ -31,8 +35,10 @@ pub enum ProtocolError {
     /// The number of arguments is not a decimal number.
     #[error("invalid multibulk length")]
     InvalidCount,
-    #[error("more than {MAX_ARGS} arguments")]
+    #[error("more than {MAX_ARGS} arguments, or {MAX_TRANSACT_ARGS} for TRANSACT")]
     TooManyArguments,
+    #[error("a request of more than {MAX_REQUEST_BYTES} bytes")]
+    RequestTooLong,
     /// An argument begins with this byte instead of `$`.
     #[error("expected '$', got '{}'", char::from(*.0).escape_default())]
     ExpectedBulk(u8),
@@ -68,14 +74,16 @@ impl From<ProtocolError> for Reply {
 /// An empty line or array gives a request without arguments, which the caller drops without a
 /// reply.
 pub fn decode(received: &[u8]) -> Result<Option<(Args<'_>, usize)>, ProtocolError> {
-    let mut rest = received;
+    let start = &received[..received.len().min(MAX_REQUEST_BYTES)];
+    let mut rest = start;
     let args = match received.first() {
         None => Err(Stop::Incomplete),
         Some(b'*') => take_array(&mut rest),
         Some(_) => take_inline(&mut rest),
     };
     match args {
-        Ok(args) => Ok(Some((args, received.len() - rest.len()))),
+        Ok(args) => Ok(Some((args, start.len() - rest.len()))),
+        Err(Stop::Incomplete) if start.len() == MAX_REQUEST_BYTES => Err(ProtocolError::RequestTooLong),
         Err(Stop::Incomplete) => Ok(None),
         Err(Stop::Refused(error)) => Err(error),
     }
@@ -95,12 +103,15 @@ impl From<ProtocolError> for Stop {
 
 fn take_array<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, Stop> {
     let count = take_length(rest, ProtocolError::InvalidCount)?;
-    if count > MAX_ARGS {
+    if count > MAX_TRANSACT_ARGS {
         return Err(ProtocolError::TooManyArguments.into());
     }
-    let mut args = Vec::with_capacity(count);
+    let mut args = Vec::with_capacity(count.min(MAX_ARGS));
     for _ in 0..count {
         args.push(take_bulk(rest)?);
+        if count > MAX_ARGS && !is_word(args[0], "TRANSACT") {
+            return Err(ProtocolError::TooManyArguments.into());
+        }
     }
     Ok(args)
 }
@@ -148,15 +159,17 @@ fn take_inline<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, Stop> {
     let line = &start[..newline];
     *rest = &rest[newline + 1..];
     let words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
-    let args: Vec<&[u8]> = words.take(MAX_ARGS + 1).collect();
+    let args: Vec<&[u8]> = words.collect();
     // Every request that a browser sends to another site without permission has one of these
-    // before its body. Ours has an account where a browser has a path.
-    let names_a_page = args.get(1).is_none_or(|word| !word[0].is_ascii_digit());
+    // before its body. Ours has an account where a browser has a path, and an amount where the line
+    // of a browser has ended.
+    let names_a_page =
+        args.get(1).is_none_or(|word| word[0] == b'/') || args.len() == 3 && args[2].starts_with(b"HTTP/");
     let is_http = |name: &&[u8]| is_word(name, "POST") && names_a_page || is_word(name, "Host:");
     if args.first().is_some_and(is_http) {
         return Err(ProtocolError::Http.into());
     }
-    if args.len() > MAX_ARGS {
+    if args.len() > MAX_ARGS && !is_word(args[0], "TRANSACT") {
         return Err(ProtocolError::TooManyArguments.into());
     }
     if args.iter().any(|arg| arg.len() > MAX_ARG_BYTES) {

@@ -6,8 +6,10 @@
 
 use std::fmt;
 
+use crate::ledger::grammar;
 use crate::resp::catalog::{self, Query, REQUESTS};
-use crate::resp::codec::{MAX_ARG_BYTES, Protocol, Reply, is_word, number};
+use crate::resp::codec::{MAX_WORD_BYTES, Protocol, Reply, is_word, number};
+use crate::resp::outcome;
 use crate::types::{
     AccountId, KeyText, MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer, TxnId,
 };
@@ -58,6 +60,8 @@ pub enum Command {
         account: AccountId,
         count: u32,
     },
+    /// A request for named accounts, or `TRANSACT` or `CANCEL` for numbered ones.
+    Ledger(grammar::Command),
     /// Return the outcome of a transfer.
     Txn(TxnId),
     Ping(Option<Vec<u8>>),
@@ -118,6 +122,13 @@ pub enum Client {
 /// session was opened, and which sequences it may use.
 pub fn parse(args: &[&[u8]]) -> Result<Command, Reply> {
     let Some((&name, rest)) = args.split_first() else { return Err(unknown_command(b"", &[])) };
+    if let Some(command) = grammar::parse(args) {
+        let checked = command.and_then(|command| command.check().map(|()| command));
+        return checked.map(Command::Ledger).map_err(|mistake| outcome::invalid(&mistake));
+    }
+    if let Some(long) = rest.iter().find(|arg| arg.len() > MAX_WORD_BYTES) {
+        return Err(error(&format!("an argument has at most {MAX_WORD_BYTES} bytes, not {}", long.len())));
+    }
     match (lower(name).as_str(), rest) {
         ("session", []) => Ok(Command::Session),
         ("transfer", [from, to, amount]) => transfer(from, to, amount, None, None),
@@ -332,7 +343,7 @@ fn lower(word: &[u8]) -> String {
 // ---- Errors --------------------------------------------------------------------------------
 
 /// Maximum length of a client's text that an error repeats.
-const SHOWN_BYTES: usize = MAX_ARG_BYTES / 2;
+const SHOWN_BYTES: usize = MAX_WORD_BYTES / 2;
 
 fn show(word: &[u8]) -> String {
     String::from_utf8_lossy(&word[..word.len().min(SHOWN_BYTES)]).into_owned()

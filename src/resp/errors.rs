@@ -3,11 +3,15 @@
 use crate::resp::codec::Reply;
 
 /// The words with which error replies begin.
-const WORDS: [&str; 20] = [
+const WORDS: [&str; 26] = [
     "ERR",
     "BUSY",
+    "CANCELLED",
+    "CLOSED",
     "EXECABORT",
+    "EXISTS",
     "EXPIRED",
+    "FROZEN",
     "IDREQUIRED",
     "IDREUSED",
     "INSUFFICIENT",
@@ -18,6 +22,8 @@ const WORDS: [&str; 20] = [
     "NOPERM",
     "NOPROTO",
     "NOQUORUM",
+    "NOTEMPTY",
+    "OVERFLOW",
     "SESSIONFULL",
     "STORAGEFULL",
     "UNAVAILABLE",

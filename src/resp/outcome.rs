@@ -1,6 +1,7 @@
 //! Replies with the outcome of a request. The text of an error follows its code and says what to
 //! do.
 
+use crate::ledger::{Account, AccountInfo, Cause, Invalid, Stamp};
 use crate::resp::codec::Reply;
 use crate::types::{Reason, Session, TxnId};
 
@@ -33,6 +34,50 @@ pub(crate) fn refused(reason: Reason) -> Reply {
     Reply::Error(text.into())
 }
 
+/// A request has a mistake that no state of the bank would mend.
+pub(crate) fn invalid(mistake: &Invalid) -> Reply {
+    Reply::Error(format!("{} {mistake}", mistake.word()))
+}
+
+/// A named account, or its key, stands in the way of a request.
+pub(crate) fn declined(cause: Cause, account: &Account) -> Reply {
+    Reply::Error(format!("{} {}", cause.word(), cause.explain(account)))
+}
+
+/// A transaction of named accounts has taken effect, now or earlier.
+pub(crate) fn stamped(stamp: Stamp) -> Reply {
+    Reply::Bulk(stamp.to_string().into_bytes())
+}
+
+/// The balance of a named account. That of `world` may be too large for an integer of RESP, and is
+/// text then.
+pub(crate) fn named_balance(balance: i128) -> Reply {
+    i64::try_from(balance).map_or_else(|_| Reply::Bulk(balance.to_string().into_bytes()), Reply::Integer)
+}
+
+/// The state of a named account: each field, followed by its value.
+pub(crate) fn account(info: &AccountInfo) -> Reply {
+    let texts = info.fields().into_iter().flat_map(|(name, value)| [name.into(), value.into_bytes()]);
+    Reply::Array(texts.map(Reply::Bulk).collect())
+}
+
+/// The key of a numbered account was ruled out.
+pub(crate) fn cancelled() -> Reply {
+    Reply::Error("CANCELLED this KEY is ruled out; nothing was done: a new request needs another KEY".into())
+}
+
+/// The key of a numbered account cannot be ruled out any more.
+pub(crate) fn cancel_too_late() -> Reply {
+    Reply::Error(
+        "IDREUSED a request with this KEY has taken effect, so CANCEL came too late; nothing was done".into(),
+    )
+}
+
+/// A request without a key that changes a named account has no known outcome yet.
+pub(crate) fn unknown_change(obstacle: Option<Reason>) -> Reply {
+    unknown_with(obstacle, "send it again, or look at the account with ACCOUNT")
+}
+
 /// The outcome is not known yet. A repetition under another ID could move the money twice.
 /// `obstacle` is what keeps a shard from answering, if that is known.
 pub(crate) fn unknown(id: Option<TxnId>, has_key: bool, obstacle: Option<Reason>) -> Reply {
@@ -43,6 +88,10 @@ pub(crate) fn unknown(id: Option<TxnId>, has_key: bool, obstacle: Option<Reason>
         }
         None => "look at the balances before you send it again".into(),
     };
+    unknown_with(obstacle, &advice)
+}
+
+fn unknown_with(obstacle: Option<Reason>, advice: &str) -> Reply {
     let why = obstacle.map_or(String::new(), |why| format!(" while {}", why.obstacle()));
     Reply::Error(format!("UNKNOWN it may or may not take effect{why}; {advice}"))
 }

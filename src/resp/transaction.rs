@@ -83,6 +83,9 @@ impl Transaction {
             }
             Ok(Command::Exec) => self.queue.take().map_or(Step::Single, Queue::finish),
             Ok(Command::Transfer { transfer, id, key }) => Step::Answer(queue.add(*transfer, *id, key)),
+            Ok(Command::Ledger(_)) => Step::Answer(queue.spoil(Reply::Error(
+                "ERR this request cannot stand between MULTI and EXEC; TRANSACT makes several transfers together".into(),
+            ))),
             Ok(_) => Step::Answer(queue.spoil(Reply::Error(
                 "ERR only TRANSFER can stand between MULTI and EXEC; send this request before or after them".into(),
             ))),

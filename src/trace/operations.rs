@@ -53,11 +53,12 @@ fn described(topology: &Topology, op: &Op) -> Option<Value> {
     let transfers = op.transfers();
     let key = match op {
         Op::Transfer(_) | Op::Named { .. } | Op::Transaction { .. } => None,
-        Op::Keyed { key, intent, .. } => Some((key, intent)),
+        Op::Keyed { key, intent, .. } | Op::KeyedBy { key, intent, .. } => Some((key, intent)),
         Op::Read(account) | Op::ReadFull(account) => {
             return Some(json!({"kind": "balance", "account": account.0}));
         }
         Op::Open | Op::Lookup(_) | Op::Statement(..) | Op::Confirm { .. } | Op::Settle => return None,
+        Op::Ledger { .. } | Op::Account(_) => return None,
     };
     let fields = |t: &Transfer| json!({"from": t.from.0, "to": t.to.0, "amount": t.amount});
     let (kind, mut row) = match (key, transfers) {

@@ -236,6 +236,7 @@ pub(crate) fn coordinator_sends(
             Request::Status { .. }
             | Request::Inquire { .. }
             | Request::Clock { .. }
+            | Request::Account { .. }
             | Request::ReadFull { .. }
             | Request::Statement { .. }
             | Request::Probe { .. } => {}

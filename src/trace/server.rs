@@ -134,7 +134,10 @@ impl<P: Ports, C: Fn(&P) -> Time> Tapped<'_, P, C> {
 /// Whether the page can show a message of this kind. Digests and parts of snapshots would only fill
 /// the recording.
 fn is_shown(message: &Message) -> bool {
-    !matches!(message, Message::Digests(_) | Message::Piece { .. } | Message::GetPiece { .. })
+    !matches!(
+        message,
+        Message::Digests(_) | Message::WallTime(_) | Message::Piece { .. } | Message::GetPiece { .. }
+    )
 }
 
 impl<P: Ports, C: Fn(&P) -> Time> Ports for Tapped<'_, P, C> {

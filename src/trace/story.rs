@@ -322,6 +322,7 @@ impl<'a> Joiner<'a> {
             | Request::Inquire { .. }
             | Request::Clock { .. }
             | Request::ReadFull { .. }
+            | Request::Account { .. }
             | Request::Statement { .. } => return,
         };
         self.carriers[carrier].parts.push((step, Role::Request));

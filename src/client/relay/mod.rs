@@ -135,15 +135,12 @@ pub(crate) fn is_unreached(outcome: &Outcome) -> bool {
 /// Whether another copy of the operation does no harm after this outcome. It would if the outcome
 /// was an abort, or if nothing identifies the transaction.
 pub(crate) fn may_repeat(op: &Op, outcome: &Outcome) -> bool {
-    !moves_money(op) || is_identified(op) && *outcome == Outcome::Unknown
-}
-
-fn moves_money(op: &Op) -> bool {
-    !op.transfers().is_empty()
+    !op.is_transaction() || is_identified(op) && *outcome == Outcome::Unknown
 }
 
 fn is_identified(op: &Op) -> bool {
-    op.id().is_some() || matches!(op, Op::Keyed { .. })
+    // The library gives a key to every request of named accounts that needs one to be repeated.
+    op.id().is_some() || op.has_key() || matches!(op, Op::Ledger { .. })
 }
 
 /// The outcome of an operation that no server has received.
@@ -362,7 +359,7 @@ impl RelayLoop {
     fn must_leave(&self, now: Time) -> bool {
         let Gateway { silent_since, is_pinged, is_ready, leave_by } = self.gateway;
         let is_silent = now.since(silent_since) >= self.conns.context.timeouts.unreachable();
-        let has_transactions = || self.sent.values().any(|pending| moves_money(&pending.op));
+        let has_transactions = || self.sent.values().any(|pending| pending.op.is_transaction());
         is_silent && (is_pinged || !is_ready) || leave_by.is_some_and(|by| now >= by || !has_transactions())
     }
 
@@ -374,7 +371,7 @@ impl RelayLoop {
         for pending in std::mem::take(&mut self.sent).into_values() {
             match pending.caller {
                 None => self.unsent.push_front(pending),
-                Some(_) if moves_money(&pending.op) => self.reply(pending, Outcome::Unknown, None, None),
+                Some(_) if pending.op.is_transaction() => self.reply(pending, Outcome::Unknown, None, None),
                 Some(_) => self.unsent.push_back(pending),
             }
         }

@@ -37,8 +37,12 @@ pub struct Asked {
 pub(crate) fn name_of(op: &Op) -> Option<Fingerprint> {
     match op {
         Op::Transfer(transfer) | Op::Named { transfer, .. } => Some((*transfer).into()),
-        Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } => Some(Fingerprint::of(transfers)),
-        Op::Read(_)
+        Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } | Op::KeyedBy { transfers, .. } => {
+            Some(Fingerprint::of(transfers))
+        }
+        Op::Ledger { .. }
+        | Op::Account(_)
+        | Op::Read(_)
         | Op::ReadFull(_)
         | Op::Statement(..)
         | Op::Open

@@ -64,6 +64,7 @@ impl Reservations {
         Some(match intent {
             Intent::Pay => Call::Transaction(transfers.into()),
             Intent::Hold(_) => Call::Transfer(Transfer { to: reserved()?.account, ..transfer }),
+            Intent::Cancel => return None,
             Intent::Void => Call::Transfer(reserved()?.back()),
             Intent::Post => {
                 let Reserved { account, transfer: held, .. } = *reserved()?;

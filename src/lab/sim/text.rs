@@ -2,7 +2,7 @@
 
 use crate::config::Rules;
 use crate::protocol::bank::command::{self, Command, Range};
-use crate::protocol::bank::{BlockResult, Fingerprint, Span, Status};
+use crate::protocol::bank::{BlockResult, Fingerprint, Note, Span, Status};
 use crate::protocol::paxos::Message;
 use crate::protocol::txn::message::{Refusal, Request, Response};
 use crate::types::{ShardId, Slot, TxnId, Value, Vote};
@@ -40,9 +40,19 @@ fn block(command: Command<'_>) -> String {
             let participants: Vec<ShardId> = transaction.participants().collect();
             format!("transaction {id}{key} {} for {participants:?}", all.join(" "))
         }
-        Command::Outcome { range, commits, .. } => {
-            let word = |i| if command::bit(commits, i) { "commit" } else { "abort" };
-            let words: Vec<&str> = (0..range.count as usize).map(word).collect();
+        Command::Ledger(block) => {
+            let all: Vec<String> = block.entries().map(|entry| entry.to_request().to_string()).collect();
+            let participants: Vec<ShardId> = block.participants().collect();
+            format!("ledger {} {} for {participants:?} at {}", first(block.range), all.join("; "), block.wall)
+        }
+        Command::WallTime(wall) => format!("wall time {wall}"),
+        Command::Outcome { range, commits, stamps, .. } => {
+            let word = |i| match (command::bit(commits, i), stamps.get(i)) {
+                (true, Some(stamp)) => format!("commit {}", stamp.get()),
+                (true, None) => "commit".into(),
+                (false, _) => "abort".into(),
+            };
+            let words: Vec<String> = (0..range.count as usize).map(word).collect();
             format!("outcome {} {}", first(range), words.join(" "))
         }
         Command::Fence { range, .. } if range.count == 1 => format!("fence {}", first(range)),
@@ -115,6 +125,7 @@ pub(crate) fn message(message: &Message) -> String {
         }
         Message::Outdated(m) => format!("Outdated disk {:x} decided={}", m.incarnation.0, m.decided),
         Message::Resign { ballot } => format!("Resign {ballot}"),
+        Message::WallTime(wall) => format!("WallTime {wall}"),
         Message::Fetch(m) => format!("Fetch from {}", m.from),
         Message::Snapshot(cut) => format!("Snapshot(slot {}, {} pieces)", cut.slot, cut.pieces()),
         Message::GetPiece { slot, n } => format!("GetPiece({slot}, {n})"),
@@ -133,7 +144,7 @@ pub(crate) fn message(message: &Message) -> String {
 
 /// Whether messages of this kind are so frequent that a log is easier to read without them.
 pub(crate) fn is_chatter(message: &Message) -> bool {
-    matches!(message, Message::Heartbeat(_) | Message::HeartbeatReply(_))
+    matches!(message, Message::Heartbeat(_) | Message::HeartbeatReply(_) | Message::WallTime(_))
 }
 
 pub(crate) fn request(request: &Request) -> String {
@@ -143,6 +154,8 @@ pub(crate) fn request(request: &Request) -> String {
             format!("Read {account}{}", if *local { " locally" } else { "" })
         }
         Request::Status { id, .. } | Request::Inquire { id, .. } => format!("Status {id}"),
+        Request::Account { account, settled: None, .. } => format!("Read {account}"),
+        Request::Account { account, settled: Some(stamp), .. } => format!("Settle {account} up to {stamp}"),
         Request::Clock { .. } => "Clock".into(),
         Request::ReadFull { account, .. } => format!("Read {account} in full"),
         Request::Statement { account, .. } => format!("Read the transfers of {account}"),
@@ -158,10 +171,21 @@ fn status(status: &Status) -> String {
     }
 }
 
+fn noted(one: &Status, note: Option<Note>) -> String {
+    match note {
+        None => status(one),
+        Some(Note::Stamp(stamp)) => format!("{} {stamp}", status(one)),
+        Some(Note::Decline(decline)) => format!("NO {}", decline.cause),
+    }
+}
+
 pub(crate) fn result(result: &BlockResult) -> String {
     match (result, result.unpack()) {
         (BlockResult::Opened(session), _) => format!("opened {session}"),
-        (_, Some(statuses)) => statuses.iter().map(status).collect::<Vec<_>>().join(" "),
+        (_, Some(statuses)) => {
+            let notes = result.notes().chain(std::iter::repeat(None));
+            statuses.iter().zip(notes).map(|(one, note)| noted(one, note)).collect::<Vec<_>>().join(" ")
+        }
         (_, None) => "unreadable".into(),
     }
 }
@@ -190,6 +214,10 @@ pub(crate) fn response(response: &Response) -> String {
         Response::Clock { now, is_full, .. } => {
             format!("Clock {now}{}", if *is_full { ", full" } else { "" })
         }
+        Response::Account { info: Ok(info), .. } => {
+            format!("Account {}, reserved {}, {}", info.balance, info.reserved, info.state)
+        }
+        Response::Account { info: Err(reason), .. } => format!("Account refused: {reason}"),
         Response::Leading { ballot, decided, .. } => format!("Leading {ballot} decided={decided}"),
         Response::Refused { why, .. } => match why {
             Refusal::NotLeader(Some(leader)) => format!("Refused, {leader} leads"),

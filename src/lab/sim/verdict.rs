@@ -35,7 +35,8 @@ fn operation(client: u32, asked: &Asked, reservations: &Reservations) -> Option<
             reservations.call(key, transfers, *intent)?
         }
         // `joint_operation` handles transactions whose ids clients chose.
-        Op::Named { .. } | Op::Transaction { .. } | Op::Keyed { .. } => return None,
+        Op::Named { .. } | Op::Transaction { .. } | Op::Keyed { .. } | Op::KeyedBy { .. } => return None,
+        Op::Ledger { .. } | Op::Account(_) => return None,
         Op::Open | Op::Lookup(_) | Op::Statement(..) | Op::Confirm { .. } | Op::Settle => return None,
     };
     let reply = match asked.outcomes.last() {

@@ -37,6 +37,15 @@ pub(crate) const CLOCK: u64 = 17;
 pub(crate) const RESERVATION: u64 = 18;
 /// The number of accounts of a bank that has grown.
 pub(crate) const TOTAL: u64 = 19;
+pub(crate) const LEDGER_TIME: u64 = 20;
+/// A named account without its balance.
+pub(crate) const NAMED_ACCOUNT: u64 = 21;
+pub(crate) const NAMED_BALANCE: u64 = 22;
+pub(crate) const NAMED_RESERVATION: u64 = 23;
+pub(crate) const LASTING_KEY: u64 = 24;
+/// An undecided YES to a transaction of named accounts.
+pub(crate) const LEDGER_LOCK: u64 = 25;
+pub(crate) const NOTE: u64 = 26;
 
 #[inline]
 pub(crate) fn share(tag: u64, key: u64, value: u64) -> u64 {
@@ -51,6 +60,14 @@ pub(crate) fn stem(tag: u64, key: u64) -> u64 {
 #[inline]
 pub(crate) fn share_of(stem: u64, value: u64) -> u64 {
     mix(stem.wrapping_add(value))
+}
+
+/// Like [`share_of`], for a value of any length.
+pub(crate) fn bytes_share(stem: u64, bytes: &[u8]) -> u64 {
+    let (words, rest) = bytes.as_chunks();
+    let last = rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
+    let words = words.iter().map(|word| u64::from_le_bytes(*word));
+    words.chain([last, bytes.len() as u64]).fold(stem, share_of)
 }
 
 /// The finaliser of SplitMix64: every input bit affects every output bit.

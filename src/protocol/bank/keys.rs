@@ -14,7 +14,7 @@ use zerocopy::IntoBytes;
 use crate::protocol::bank::command::TransferRecord;
 use crate::protocol::bank::digest::{CLOCK, KEY, halves, share_of, stem};
 use crate::protocol::bank::part::Part;
-use crate::protocol::bank::table::{Entry, Table};
+use crate::protocol::bank::table::{Entry, Stored, Table};
 use crate::types::{AccountId, Transfer};
 
 /// How many ticks of the clock it takes to remove old keys from all buckets.
@@ -41,8 +41,6 @@ pub struct KeyEntry {
 }
 
 impl Entry for KeyEntry {
-    const SAMPLE: KeyEntry = KeyEntry { key: 0, contents: 0, is_done: false, since: 0 };
-
     fn key(&self) -> u128 {
         self.key
     }
@@ -51,6 +49,12 @@ impl Entry for KeyEntry {
         let KeyEntry { key, contents, is_done, since } = *self;
         let ([key, rest], [a, b]) = (halves(key), halves(contents));
         [rest, a, b, u64::from(is_done), since].into_iter().fold(stem(KEY, key), share_of)
+    }
+}
+
+impl Stored for KeyEntry {
+    fn sample() -> KeyEntry {
+        KeyEntry { key: 0, contents: 0, is_done: false, since: 0 }
     }
 
     fn part(entries: Vec<KeyEntry>) -> Part {
@@ -76,7 +80,9 @@ pub enum KeyAnswer {
     Pending = 0x52,
     /// The client asked so long ago that its key may be forgotten.
     Late = 0x53,
-    /// No money is reserved under the key: it never was, or it was given back.
+    /// No money is reserved under the key: it never was, or it was given back. A request that
+    /// needs no reservation hears this if the key was cancelled, because release 0.2.0 knows no
+    /// other answer that would stop it.
     Gone = 0x54,
 }
 
@@ -90,19 +96,19 @@ impl KeyAnswer {
 
 /// A cryptographic hash, because a client that finds two keys or two transactions with one hash
 /// could make the bank take one of them for the other.
-fn finish(hash: Sha256) -> u128 {
+pub(super) fn truncate_hash(hash: Sha256) -> u128 {
     let bytes: [u8; 32] = hash.finalize().into();
     u128::from_le_bytes(*bytes.first_chunk().expect("a hash has 32 bytes"))
 }
 
 pub(crate) fn hash_key(account: AccountId, key: &[u8]) -> u128 {
-    finish(Sha256::new_with_prefix(account.0.to_le_bytes()).chain_update(key))
+    truncate_hash(Sha256::new_with_prefix(account.0.to_le_bytes()).chain_update(key))
 }
 
 pub(crate) fn hash_contents(transfers: &[Transfer]) -> u128 {
     let mut hash = Sha256::new();
     transfers.iter().for_each(|transfer| hash.update(TransferRecord::from(*transfer).as_bytes()));
-    finish(hash)
+    truncate_hash(hash)
 }
 
 /// All keys of one shard.

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::bank::Fingerprint;
 use crate::protocol::bank::digest::{GENERAL_LOCK, LOCK, Shares, fold, halves, share, share_of, stem};
+use crate::protocol::bank::ledger::LedgerLock;
 use crate::protocol::bank::part::{Part, StateTable};
 use crate::types::{AccountId, Session, ShardId, Transfer, TxnId};
 
@@ -24,7 +25,21 @@ const CHUNK: u64 = 16;
 /// fill the memory of every server, because a session may have thousands of transactions in doubt.
 pub(super) const MAX_GENERAL_LOCK_BYTES: u64 = 64 * 1024 * 1024;
 
-/// The net effect of a transaction on one account of this shard.
+/// An account of either kind, as a lock refers to it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum AccountRef {
+    Numbered(AccountId),
+    /// The position of a named account in its shard.
+    Named(u32),
+}
+
+impl From<AccountId> for AccountRef {
+    fn from(account: AccountId) -> AccountRef {
+        AccountRef::Numbered(account)
+    }
+}
+
+/// The net effect of a transaction on one numbered account of this shard.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Leg {
     /// The position of the account in the shard.
@@ -49,12 +64,13 @@ impl Leg {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Lock(Form);
 
-/// Images and digests have a short record for plain transfers, and a general one for all other
-/// transactions.
+/// Images and digests have a short record for plain transfers, a general one for all other
+/// transactions of numbered accounts, and one for those of named accounts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Form {
     Plain(PlainRecord, Leg),
     General(Arc<GeneralRecord>, Arc<[Leg]>),
+    Ledger(Arc<LedgerLock>),
 }
 
 /// The stored form of a lock for a plain transfer.
@@ -123,6 +139,17 @@ impl Lock {
         Lock(Form::General(record, legs.into()))
     }
 
+    pub(super) fn of_ledger(record: Arc<LedgerLock>) -> Lock {
+        Lock(Form::Ledger(record))
+    }
+
+    /// The record, if the transaction is one of named accounts. It then has no legs or transfers of
+    /// the other kind.
+    #[inline]
+    pub fn ledger(&self) -> Option<&LedgerLock> {
+        if let Form::Ledger(record) = &self.0 { Some(record) } else { None }
+    }
+
     /// Whether the transaction came in a block of its own, not in a batch of plain transfers.
     #[inline]
     pub(super) fn is_general(&self) -> bool {
@@ -134,6 +161,7 @@ impl Lock {
         match &self.0 {
             Form::Plain(_, leg) => slice::from_ref(leg),
             Form::General(_, legs) => legs,
+            Form::Ledger(_) => &[],
         }
     }
 
@@ -143,6 +171,7 @@ impl Lock {
         match &self.0 {
             Form::Plain(record, _) => slice::from_ref(&record.transfer),
             Form::General(record, _) => &record.transfers,
+            Form::Ledger(_) => &[],
         }
     }
 
@@ -151,10 +180,17 @@ impl Lock {
         self.transfers().iter().flat_map(|transfer| [transfer.from, transfer.to])
     }
 
+    /// Those accounts, and the named accounts that it locks in this shard.
+    pub(crate) fn account_refs(&self) -> impl Iterator<Item = AccountRef> + '_ {
+        let named = self.ledger().into_iter().flat_map(|lock| &lock.legs);
+        self.accounts().map(AccountRef::Numbered).chain(named.map(|leg| AccountRef::Named(leg.position)))
+    }
+
     pub(crate) fn participants(&self) -> &[ShardId] {
         match &self.0 {
             Form::Plain(record, _) => &record.participants,
             Form::General(record, _) => &record.participants,
+            Form::Ledger(record) => &record.participants,
         }
     }
 
@@ -163,6 +199,7 @@ impl Lock {
         match &self.0 {
             Form::Plain(record, _) => record.named.then_some(record.transfer.into()),
             Form::General(record, _) => record.name,
+            Form::Ledger(_) => None,
         }
     }
 
@@ -170,7 +207,7 @@ impl Lock {
     #[inline]
     pub fn key(&self) -> Option<u128> {
         match &self.0 {
-            Form::Plain(..) => None,
+            Form::Plain(..) | Form::Ledger(_) => None,
             Form::General(record, _) => record.key,
         }
     }
@@ -179,6 +216,7 @@ impl Lock {
         match &self.0 {
             Form::Plain(record, _) => Part::Lock(id, *record),
             Form::General(record, _) => Part::GeneralLock(id, record.clone()),
+            Form::Ledger(record) => Part::LedgerLock(id, record.clone()),
         }
     }
 }
@@ -192,7 +230,7 @@ pub struct LockTable {
     /// The session that changed last. It stays out of `sessions` until [`LockTable::flush`].
     active: Option<Active>,
     plain_len: usize,
-    /// The general locks, and the bytes that they take in an image.
+    /// All other locks, and the bytes that they take in an image.
     general: BTreeMap<TxnId, Lock>,
     general_bytes: u64,
     shares: Shares,

@@ -10,7 +10,7 @@
 //! Invariants kept here: **B1** no negative available balance, **B2** conserved money, **B3**
 //! exactly once, **T1** write-once vote registers, **T5** only outcomes from the log end locks, and
 //! the part of **T7** that concerns one shard: no mark passes an undecided YES, no session expires
-//! with one, and an expired session never comes back.
+//! with one, and an expired session never comes back. [`Ledger`] keeps those of named accounts.
 //!
 //! Deliberately absent: clocks, time-outs and messages. [`crate::protocol::shard`] and
 //! [`crate::protocol::txn`] know who asks and who is answered.
@@ -26,10 +26,12 @@ mod fingerprint;
 pub mod history;
 mod image;
 pub mod keys;
+mod ledger;
 mod locked;
 mod locks;
 pub mod money;
 mod names;
+mod notes;
 mod part;
 pub mod reservations;
 mod session;
@@ -46,7 +48,10 @@ pub(crate) use expired::Span;
 pub use fingerprint::Fingerprint;
 pub(crate) use image::ImageError;
 pub use image::{Image, Incoming, Verifier};
+pub use ledger::{Event, Events, Ledger, Line};
+pub use locks::AccountRef;
 pub(crate) use locks::LockTable;
+pub use notes::Note;
 pub use session::named_window;
 pub use sessions::Sessions;
 pub use status::{BlockResult, Status};

@@ -13,11 +13,14 @@ use crate::config::Rules;
 use crate::config::rules::HIGHEST_LEVEL;
 use crate::protocol::bank::apply::NewerRules;
 use crate::protocol::bank::digest::{
-    EXPIRED, FLOOR, ISSUED, MORE_SESSIONS, RULES, Shares, TOTAL, TRAIL, digest_balances, member_share, share,
+    EXPIRED, FLOOR, ISSUED, LEDGER_TIME, MORE_SESSIONS, RULES, Shares, TOTAL, TRAIL, digest_balances,
+    member_share, share,
 };
 use crate::protocol::bank::image::ImageError;
 use crate::protocol::bank::keys::{Clock, KeyEntry};
+use crate::protocol::bank::ledger::{KeyUse, LedgerLock, NamedReservation, Row, rows_share};
 use crate::protocol::bank::locks::{GeneralRecord, PlainRecord};
+use crate::protocol::bank::notes::{SessionNotes, notes_share};
 use crate::protocol::bank::reservations::Reservation;
 use crate::protocol::bank::session::SessionState;
 use crate::protocol::bank::session_table::session_share;
@@ -79,6 +82,18 @@ pub enum Part {
     /// They precede everything that refers to accounts. Only later accounts are stored in this
     /// form.
     Balances(u64, Vec<u64>),
+    /// The time of the shard, once it has issued a stamp.
+    LedgerTime(u64),
+    /// The position of a named account, and the accounts from there on. They precede everything that
+    /// refers to them.
+    NamedAccounts(u32, Arc<Vec<Row>>),
+    /// The keys of named accounts in one bucket, or as many of them as fit into a part.
+    LastingKeys(Vec<KeyUse>),
+    /// Their reservations, in the same way.
+    NamedReservations(Vec<NamedReservation>),
+    /// Follows its session, its key and its reservation.
+    LedgerLock(TxnId, Arc<LedgerLock>),
+    Notes(Session, Arc<SessionNotes>),
 }
 
 /// The number of [`Part::Rules`] in its encoding, which its level follows.
@@ -137,6 +152,12 @@ impl Part {
             Part::Reservations(all) => all.iter().map(Entry::share).collect::<Shares>().sum(),
             Part::TotalAccounts(total) => share(TOTAL, 0, *total),
             Part::Balances(first, balances) => digest_balances(*first, balances.iter().copied()),
+            Part::LedgerTime(time) => share(LEDGER_TIME, 0, *time),
+            Part::NamedAccounts(first, rows) => rows_share(*first, rows),
+            Part::LastingKeys(keys) => keys.iter().map(Entry::share).collect::<Shares>().sum(),
+            Part::NamedReservations(all) => all.iter().map(Entry::share).collect::<Shares>().sum(),
+            Part::LedgerLock(id, record) => record.share(*id),
+            Part::Notes(session, notes) => notes_share(*session, notes),
         }
     }
 }

@@ -9,12 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::rules::{EXTENDED, LEDGER};
 use crate::protocol::bank::ImageError;
 use crate::protocol::bank::balances::Balances;
 use crate::protocol::bank::digest::{RESERVATION, halves, share_of, stem};
 use crate::protocol::bank::keys::ShardTime;
 use crate::protocol::bank::part::Part;
-use crate::protocol::bank::table::{Entry, Table};
+use crate::protocol::bank::table::{Entry, Stored, Table};
 use crate::types::{AccountId, Transfer};
 
 /// How long a reservation lasts, in milliseconds.
@@ -33,10 +34,12 @@ pub enum Intent<End = Ttl> {
     Pay,
     /// Reserve the money of the only transfer.
     Hold(End),
-    /// Make the only transfer with money that was reserved, and release the rest.
+    /// Make the transfers, the first one with money that was reserved, and release the rest.
     Post,
     /// Release what was reserved.
     Void,
+    /// Rule the key out.
+    Cancel,
 }
 
 impl Intent<Deadline> {
@@ -46,6 +49,7 @@ impl Intent<Deadline> {
             Intent::Hold(Deadline(until)) => [1, until],
             Intent::Post => [2, 0],
             Intent::Void => [3, 0],
+            Intent::Cancel => [4, 0],
         }
     }
 
@@ -55,6 +59,7 @@ impl Intent<Deadline> {
             [1, until] => Intent::Hold(Deadline(until)),
             [2, 0] => Intent::Post,
             [3, 0] => Intent::Void,
+            [4, 0] => Intent::Cancel,
             _ => return None,
         })
     }
@@ -63,12 +68,21 @@ impl Intent<Deadline> {
 impl<End> Intent<End> {
     /// Whether the attempt begins something under its key. The others need a reservation.
     pub(crate) fn takes_key(self) -> bool {
-        matches!(self, Intent::Pay | Intent::Hold(_))
+        matches!(self, Intent::Pay | Intent::Hold(_) | Intent::Cancel)
     }
 
     /// Whether only the payer's shard takes part, wherever the receiver is.
     pub fn is_local(self) -> bool {
-        matches!(self, Intent::Hold(_) | Intent::Void)
+        matches!(self, Intent::Hold(_) | Intent::Void | Intent::Cancel)
+    }
+
+    /// The level of rules that an attempt with so many transfers needs.
+    pub(crate) fn level(self, transfers: usize) -> u32 {
+        match self {
+            Intent::Cancel => LEDGER,
+            Intent::Post if transfers > 1 => LEDGER,
+            _ => EXTENDED,
+        }
     }
 }
 
@@ -85,13 +99,6 @@ pub struct Reservation {
 }
 
 impl Entry for Reservation {
-    const SAMPLE: Reservation = Reservation {
-        key: 0,
-        transfer: Transfer { from: AccountId(0), to: AccountId(0), amount: 0 },
-        until: 0,
-        is_posting: false,
-    };
-
     fn key(&self) -> u128 {
         self.key
     }
@@ -101,6 +108,13 @@ impl Entry for Reservation {
         let [key, rest] = halves(key);
         let fields = [rest, from.0, to.0, amount as u64, until, u64::from(is_posting)];
         fields.into_iter().fold(stem(RESERVATION, key), share_of)
+    }
+}
+
+impl Stored for Reservation {
+    fn sample() -> Reservation {
+        let transfer = Transfer { from: AccountId(0), to: AccountId(0), amount: 0 };
+        Reservation { key: 0, transfer, until: 0, is_posting: false }
     }
 
     fn part(entries: Vec<Reservation>) -> Part {

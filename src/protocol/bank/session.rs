@@ -35,6 +35,8 @@ pub enum Register {
     YesAborted,
     /// The vote is NO because of the transaction's key.
     Keyed(KeyAnswer),
+    /// The vote is NO for the cause in the transaction's note.
+    Declined,
 }
 
 impl Register {
@@ -51,6 +53,7 @@ impl Register {
             0x41 => Register::Yes,
             0x42 => Register::YesCommitted,
             0x43 => Register::YesAborted,
+            0x4b => Register::Declined,
             _ => match KeyAnswer::from_code(code) {
                 Some(answer) => Register::Keyed(answer),
                 None => Register::No(Reason::from_code(code)?),
@@ -74,6 +77,7 @@ impl Register {
             Register::YesCommitted => Status::YesCommitted,
             Register::YesAborted => Status::YesAborted,
             Register::Keyed(answer) => Status::Keyed(answer),
+            Register::Declined => Status::Declined,
         })
     }
 }

@@ -102,6 +102,11 @@ impl Sessions {
         self.floors.get(&issuer).copied().unwrap_or(0)
     }
 
+    /// The sequence number below which a known session has no registers.
+    pub(super) fn mark(&self, session: Session) -> Option<u64> {
+        self.known.get(session).map(SessionState::mark)
+    }
+
     /// Whether this shard knows that a session was closed.
     pub(crate) fn is_closed(&self, session: Session) -> bool {
         self.known.get(session).is_some_and(SessionState::is_closed)

@@ -4,8 +4,8 @@
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use crate::protocol::bank::command;
 use crate::protocol::bank::keys::KeyAnswer;
+use crate::protocol::bank::{Note, command};
 use crate::types::{Reason, Session};
 
 /// The state of one transaction at one shard.
@@ -44,6 +44,8 @@ pub enum Status {
     Invalid,
     /// The transaction has a key, and this is a NO because of it.
     Keyed(KeyAnswer),
+    /// The transaction is one of named accounts, and this is a NO for the cause in its [`Note`].
+    Declined,
 }
 
 impl Status {
@@ -61,6 +63,7 @@ impl Status {
             Status::Invalid => 0x48,
             Status::Closed => 0x49,
             Status::Contended => 0x4a,
+            Status::Declined => 0x4b,
             Status::Keyed(answer) => answer as u8,
         }
     }
@@ -78,6 +81,7 @@ impl Status {
             0x48 => Status::Invalid,
             0x49 => Status::Closed,
             0x4a => Status::Contended,
+            0x4b => Status::Declined,
             _ => match KeyAnswer::from_code(code) {
                 Some(answer) => Status::Keyed(answer),
                 None => Status::Aborted(Reason::from_code(code)?),
@@ -106,6 +110,8 @@ pub enum BlockResult {
         #[serde(deserialize_with = "crate::types::decode_small")]
         rest: Bytes,
     },
+    /// The code of a status and a note for each transaction, if some are of named accounts.
+    Noted(Vec<(u8, Option<Note>)>),
 }
 
 impl BlockResult {
@@ -126,19 +132,34 @@ impl BlockResult {
                 u64::from(*count)
             }
             BlockResult::Statuses { count, common, .. } if *common == Status::Yes.code() => u64::from(*count),
+            BlockResult::Noted(all) => all.len() as u64,
             _ => 0,
         }
     }
 
     /// Whether any transaction has this status.
     pub(crate) fn has(&self, status: Status) -> bool {
-        let BlockResult::Statuses { count, common, rest, .. } = self else { return false };
         let code = status.code();
-        rest.contains(&code) || (*common == code && *count as usize > rest.len())
+        match self {
+            BlockResult::Opened(_) => false,
+            BlockResult::Statuses { count, common, rest, .. } => {
+                rest.contains(&code) || (*common == code && *count as usize > rest.len())
+            }
+            BlockResult::Noted(all) => all.iter().any(|(other, _)| *other == code),
+        }
+    }
+
+    /// The notes in order. There are none for a block without transactions of named accounts.
+    pub fn notes(&self) -> impl Iterator<Item = Option<Note>> + '_ {
+        let all = if let BlockResult::Noted(all) = self { &all[..] } else { &[] };
+        all.iter().map(|(_, note)| *note)
     }
 
     /// The statuses in order, or `None` if the parts of this value contradict each other.
     pub fn unpack(&self) -> Option<Vec<Status>> {
+        if let BlockResult::Noted(all) = self {
+            return all.iter().map(|(code, _)| Status::from_code(*code)).collect();
+        }
         let BlockResult::Statuses { count, common, bits, rest } = self else { return None };
         let count = *count as usize;
         if bits.len() != count.div_ceil(8) {

@@ -20,15 +20,25 @@ const MAX_CHUNK_ENTRIES: usize = 1024;
 /// A full chunk makes room for at least so many entries.
 const MIN_GROWTH: usize = 16;
 
-pub trait Entry: Copy + Debug + Send + Sync + 'static {
-    /// Any entry. All entries have the same encoded size.
-    const SAMPLE: Self;
-
+pub trait Entry: Clone + Debug + Send + Sync + 'static {
     /// A hash that no other entry of the table has.
     fn key(&self) -> u128;
 
     /// The entry's share of the digest.
     fn share(&self) -> u64;
+
+    /// The bytes by which its encoding exceeds that of [`Stored::sample`].
+    fn tail_bytes(&self) -> u64 {
+        0
+    }
+}
+
+/// An entry of a table that is part of the image.
+pub trait Stored: Entry {
+    const MAX_TAIL_BYTES: u64 = 0;
+
+    /// An entry with the shortest encoding.
+    fn sample() -> Self;
 
     /// The part of an image with these entries.
     fn part(entries: Vec<Self>) -> Part;
@@ -167,12 +177,31 @@ pub struct Table<E> {
     /// Empty while there are no entries.
     buckets: Vec<Bucket<E>>,
     len: usize,
+    totals: Totals,
+}
+
+/// The sums over all entries of a table.
+#[derive(Clone, Copy, Default, Debug)]
+struct Totals {
     shares: Shares,
+    tail_bytes: u64,
+}
+
+impl Totals {
+    fn add(&mut self, entry: &impl Entry) {
+        self.shares.add(entry.share());
+        self.tail_bytes += entry.tail_bytes();
+    }
+
+    fn remove(&mut self, entry: &impl Entry) {
+        self.shares.remove(entry.share());
+        self.tail_bytes -= entry.tail_bytes();
+    }
 }
 
 impl<E> Default for Table<E> {
     fn default() -> Table<E> {
-        Table { buckets: Vec::new(), len: 0, shares: Shares::default() }
+        Table { buckets: Vec::new(), len: 0, totals: Totals::default() }
     }
 }
 
@@ -230,6 +259,18 @@ impl<E: Entry> Table<E> {
         }
     }
 
+    /// The fourth round of [`Table::prefetch`], for keys that are likely to be there.
+    pub(crate) fn prefetch_entries(&self, keys: &[u128]) {
+        for key in keys {
+            let Some(bucket) = self.buckets.get(bucket_of(*key)) else { return };
+            let chunk = &bucket.chunks()[0];
+            let rank = chunk.index.partition_point(|place| place.prefix < prefix_of(*key));
+            if let Some(place) = chunk.index.get(rank) {
+                prefetch(chunk.entries.as_ptr().wrapping_add(place.entry.into()));
+            }
+        }
+    }
+
     /// Adds an entry, and returns the one that it replaces.
     pub fn insert(&mut self, entry: E) -> Option<E> {
         if self.buckets.is_empty() {
@@ -238,10 +279,10 @@ impl<E: Entry> Table<E> {
         let bucket = &mut self.buckets[bucket_of(entry.key())];
         let (n, rank) = bucket.find(entry.key());
         let chunk = bucket.chunk_mut(n);
-        self.shares.add(entry.share());
+        self.totals.add(&entry);
         match rank {
             Ok(rank) => {
-                return Some(chunk.replace(rank, entry)).inspect(|old| self.shares.remove(old.share()));
+                return Some(chunk.replace(rank, entry)).inspect(|old| self.totals.remove(old));
             }
             Err(rank) => chunk.insert(rank, entry),
         }
@@ -249,7 +290,7 @@ impl<E: Entry> Table<E> {
         if chunk.len() > MAX_CHUNK_ENTRIES {
             let half = chunk.len() / 2;
             let halves =
-                [0..half, half..chunk.len()].map(|ranks| ranks.map(|rank| *chunk.get(rank)).collect());
+                [0..half, half..chunk.len()].map(|ranks| ranks.map(|rank| chunk.get(rank).clone()).collect());
             bucket.replace(n, halves);
         }
         None
@@ -262,7 +303,7 @@ impl<E: Entry> Table<E> {
         if bucket.chunks()[n].len() == 0 {
             bucket.replace(n, []);
         }
-        self.shares.remove(entry.share());
+        self.totals.remove(&entry);
         self.removed(1);
         Some(entry)
     }
@@ -283,9 +324,9 @@ impl<E: Entry> Table<E> {
             for n in (0..bucket.chunks().len()).rev() {
                 let chunk = &bucket.chunks()[n];
                 if chunk.entries.iter().any(&is_old) {
-                    let mut kept: Vec<E> = chunk.iter().copied().collect();
+                    let mut kept: Vec<E> = chunk.iter().cloned().collect();
                     let old = kept.extract_if(.., |entry| is_old(entry));
-                    count += old.inspect(|entry| self.shares.remove(entry.share())).count();
+                    count += old.inspect(|entry| self.totals.remove(entry)).count();
                     bucket.replace(n, [kept]);
                 }
             }
@@ -313,11 +354,11 @@ impl<E: Entry> Table<E> {
         let (mut part, mut left) = (Vec::with_capacity(bucket.len().min(max)), Vec::new());
         for chunk in bucket.chunks() {
             let taken = chunk.len().min(max - part.len());
-            part.extend(chunk.iter().take(taken));
+            part.extend(chunk.iter().take(taken).cloned());
             if taken == 0 {
                 left.push(chunk.clone());
             } else if taken < chunk.len() {
-                left.push(Arc::new(Chunk::new(chunk.iter().skip(taken).copied().collect())));
+                left.push(Arc::new(Chunk::new(chunk.iter().skip(taken).cloned().collect())));
             }
         }
         if !left.is_empty() {
@@ -326,10 +367,12 @@ impl<E: Entry> Table<E> {
         self.len -= part.len();
         Some(part)
     }
+}
 
-    /// The encoded size of one entry.
+impl<E: Stored> Table<E> {
+    /// The encoded size of one entry without its tail.
     pub(crate) fn entry_bytes() -> u64 {
-        E::part(vec![E::SAMPLE]).bytes() - E::part(Vec::new()).bytes()
+        E::part(vec![E::sample()]).bytes() - E::part(Vec::new()).bytes()
     }
 
     /// The number of entries that fit into one part. Clients can choose keys that all fall into one
@@ -337,18 +380,18 @@ impl<E: Entry> Table<E> {
     /// makes the same image of it.
     fn part_capacity(max_part_bytes: usize) -> usize {
         let room = (Part::LENGTH_BYTES + max_part_bytes) as u64 - E::part(Vec::new()).bytes();
-        (room / Self::entry_bytes()) as usize
+        (room / (Self::entry_bytes() + E::MAX_TAIL_BYTES)) as usize
     }
 }
 
-impl<E: Entry> StateTable for Table<E> {
+impl<E: Stored> StateTable for Table<E> {
     fn share(&self) -> u64 {
-        self.shares.sum()
+        self.totals.shares.sum()
     }
 
     fn image_bytes(&self, max_part_bytes: usize) -> u64 {
         let parts = self.parts(Self::part_capacity(max_part_bytes)) as u64;
-        parts * E::part(Vec::new()).bytes() + self.len as u64 * Self::entry_bytes()
+        parts * E::part(Vec::new()).bytes() + self.len as u64 * Self::entry_bytes() + self.totals.tail_bytes
     }
 
     fn snapshot(&self) -> Box<dyn StateTable> {
@@ -377,14 +420,8 @@ mod tests {
     use super::*;
 
     impl Entry for u128 {
-        const SAMPLE: u128 = 0;
-
         fn share(&self) -> u64 {
             *self as u64
-        }
-
-        fn part(_: Vec<u128>) -> Part {
-            unreachable!("these tests make no image")
         }
 
         fn key(&self) -> u128 {
@@ -426,7 +463,7 @@ mod tests {
         table.sweep(0, 64, is_old);
         model.retain(|key| !is_old(key));
         assert!(table.iter().eq(&model));
-        assert_eq!(table.shares, model.iter().map(Entry::share).collect());
+        assert_eq!(table.totals.shares, model.iter().map(Entry::share).collect());
         assert!(chosen_keys().all(|key| table.get(key) == model.get(&key)));
         assert_eq!(table.len(), model.len());
 

@@ -41,6 +41,9 @@ pub enum Message {
         ballot: Ballot,
     },
     Outdated(Outdated),
+    /// The sender's wall clock shows these nanoseconds since 1970 (L4). This is no part of Paxos,
+    /// and only shards with named accounts send it.
+    WallTime(u64),
 }
 
 impl Message {

@@ -4,7 +4,7 @@
 use std::fmt::Display;
 
 use crate::config::limits::VALUE_BYTES;
-use crate::config::rules::EXTENDED;
+use crate::config::rules::{EXTENDED, LEDGER};
 use crate::protocol::bank::command::{self, Command, Transaction};
 use crate::protocol::bank::validate;
 use crate::protocol::shard::Shard;
@@ -61,9 +61,16 @@ impl Shard {
                     self.check_transaction(&transaction)?;
                     continue;
                 }
+                // `apply` looks at the shard of each name.
+                Command::Ledger(block) => {
+                    self.check_participants(LEDGER, block.participants())?;
+                    continue;
+                }
                 Command::Rejoin { .. } => return malformed("only leaders readmit servers"),
                 Command::Level { .. } => return malformed("only leaders change the rules of a shard"),
-                Command::Clock { .. } => return malformed("only leaders advance the time of a shard"),
+                Command::Clock { .. } | Command::WallTime(_) => {
+                    return malformed("only leaders advance the time of a shard");
+                }
                 Command::Grow { .. } => return malformed("only leaders add accounts"),
                 Command::MoreSessions => return malformed("only leaders let a shard issue more sessions"),
                 Command::Expire { expired: Some(_), .. } if self.bank.rules().level == 0 => {
@@ -89,16 +96,27 @@ impl Shard {
         Ok(size)
     }
 
+    /// Checks that this shard has the level of a transaction, and is one of its participants.
+    fn check_participants(&self, level: u32, shards: impl Iterator<Item = ShardId>) -> Result<(), Refusal> {
+        if self.bank.rules().level < level {
+            return malformed(format!("{} has rules of level {}", self.shard, self.bank.rules().level));
+        }
+        let (mut takes_part, mut are_known) = (false, true);
+        for shard in shards {
+            takes_part |= shard == self.shard;
+            are_known &= shard.0 <= self.topology.clusters;
+        }
+        match takes_part && are_known {
+            true => Ok(()),
+            false => malformed(format!("a transaction of other shards came to {}", self.shard)),
+        }
+    }
+
     /// Checks that the transfers of one transaction belong to its participants, each at least
     /// partly to this shard.
     fn check_transaction(&self, transaction: &Transaction<'_>) -> Result<(), Refusal> {
-        if self.bank.rules().level < EXTENDED {
-            return malformed(format!("{} has rules of level {}", self.shard, self.bank.rules().level));
-        }
-        let is_last = |shard: ShardId| shard.0 > self.topology.clusters;
-        if !transaction.includes(self.shard) || transaction.participants().any(is_last) {
-            return malformed(format!("a transaction of other shards came to {}", self.shard));
-        }
+        let level = transaction.key.map_or(EXTENDED, |key| key.intent.level(transaction.transfers().len()));
+        self.check_participants(level, transaction.participants())?;
         if transaction
             .key
             .is_some_and(|key| self.topology.placement().home_of(key.account) != Some(self.shard))

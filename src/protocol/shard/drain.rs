@@ -25,11 +25,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::protocol::bank::command::Command;
-use crate::protocol::bank::{Bank, Effects};
+use crate::protocol::bank::{AccountRef, Bank, Effects};
 use crate::protocol::shard::later_locks::LaterLocks;
 use crate::protocol::shard::{Event, Output, Requester, Shard};
 use crate::protocol::txn::message::Response;
-use crate::types::{AccountId, ClientId, Time, TxnId};
+use crate::types::{ClientId, Time, TxnId};
 
 /// The shortest limit of a drain, for shards that have not seen a transaction end yet.
 const SHORTEST: Duration = Duration::from_millis(2);
@@ -39,7 +39,7 @@ const SHORTEST: Duration = Duration::from_millis(2);
 pub(super) struct Drain {
     /// The accounts for which reads wait. They need the outcomes of the transactions that locked
     /// the account when its drain began. Empty between two drains.
-    awaited: BTreeSet<AccountId>,
+    awaited: BTreeSet<AccountRef>,
     /// Watches these accounts, and those whose drains some transactions have outlived.
     later: LaterLocks,
     /// Responses with votes on later transactions.
@@ -52,7 +52,7 @@ pub(super) struct Drain {
     /// When a drain was last active.
     last_active: Time,
     /// The accounts whose last drain was in vain, with the limit of that drain.
-    in_vain: BTreeMap<AccountId, Duration>,
+    in_vain: BTreeMap<AccountRef, Duration>,
 }
 
 impl Drain {
@@ -79,6 +79,7 @@ impl Drain {
         let conceals = |block: Command<'a>| match block {
             Command::Prepare { range, .. } => range.seqs().any(|seq| self.conceals(range.id(seq))),
             Command::Transaction { id, .. } => self.conceals(id),
+            Command::Ledger(block) => block.range.seqs().any(|seq| self.conceals(block.range.id(seq))),
             Command::Fence { range, .. } => range.seqs().any(|seq| self.conceals(range.id(seq))),
             _ => false,
         };
@@ -103,7 +104,7 @@ impl Drain {
 
     /// Whether the balance of a drained account includes every transaction that somebody may know
     /// to be committed.
-    pub(crate) fn is_drained(&self, account: AccountId, bank: &Bank) -> bool {
+    pub(crate) fn is_drained(&self, account: AccountRef, bank: &Bank) -> bool {
         self.awaited.contains(&account) && !self.later.has_earlier(account, bank)
     }
 
@@ -121,14 +122,14 @@ impl Drain {
     }
 
     #[cfg(test)]
-    pub(crate) fn accounts_in_vain(&self) -> Vec<AccountId> {
+    pub(crate) fn accounts_in_vain(&self) -> Vec<AccountRef> {
         self.in_vain.keys().copied().collect()
     }
 
     /// Ends the drain although reads still wait for its accounts.
-    fn give_up(&mut self, waiting: &BTreeSet<AccountId>, bank: &Bank) {
+    fn give_up(&mut self, waiting: &BTreeSet<AccountRef>, bank: &Bank) {
         let ended =
-            |account: &AccountId| !waiting.contains(account) && !self.later.has_earlier(*account, bank);
+            |account: &AccountRef| !waiting.contains(account) && !self.later.has_earlier(*account, bank);
         for account in self.in_vain.keys().copied().filter(ended).collect::<Vec<_>>() {
             self.in_vain.remove(&account);
             self.later.unwatch(account);
@@ -144,13 +145,13 @@ impl Shard {
     pub(super) fn drain(
         &mut self,
         now: Time,
-        waiting: &BTreeSet<AccountId>,
-        served: &BTreeSet<AccountId>,
+        waiting: &BTreeSet<AccountRef>,
+        served: &BTreeSet<AccountRef>,
         out: &mut Output,
     ) {
         let mut drain = std::mem::take(&mut self.drain);
         if drain.is_active() {
-            let is_over = |account: &AccountId| !waiting.contains(account) || served.contains(account);
+            let is_over = |account: &AccountRef| !waiting.contains(account) || served.contains(account);
             drain.awaited.extract_if(.., is_over).for_each(|account| drain.later.unwatch(account));
             drain.last_active = now;
             if drain.is_active() && (drain.ends <= now || self.leaves(now).is_some()) {
@@ -173,7 +174,13 @@ impl Shard {
     }
 
     /// Begins a drain of the accounts for which reads wait.
-    fn begin_drain(&mut self, now: Time, drain: &mut Drain, waiting: &BTreeSet<AccountId>, out: &mut Output) {
+    fn begin_drain(
+        &mut self,
+        now: Time,
+        drain: &mut Drain,
+        waiting: &BTreeSet<AccountRef>,
+        out: &mut Output,
+    ) {
         for account in waiting.iter().filter(|account| self.bank.is_locked(**account)) {
             // A transaction that has outlived the last drain would outlive this one, too.
             if !drain.later.has_earlier(*account, &self.bank) {

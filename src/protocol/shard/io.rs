@@ -44,6 +44,8 @@ pub enum Input {
     },
     /// A message from a witness, in this cluster or another one (W4).
     Testimony(Box<Testimony>),
+    /// This server's wall clock shows these nanoseconds since 1970. Drivers send this in each turn.
+    WallTime(u64),
     /// The deadline passed.
     Timer {
         random: u64,
@@ -122,7 +124,7 @@ pub enum Event {
         id: TxnId,
     },
     Recovery(txn::Event),
-    /// A read waits for the outcome of a transaction that locks its account (T6).
+    /// A read waits for the outcome of a transaction that locks its numbered account (T6).
     ReadWaits {
         account: AccountId,
     },

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::protocol::bank::{Bank, Effects};
-use crate::types::{AccountId, Slot, TxnId};
+use crate::protocol::bank::{AccountRef, Bank, Effects};
+use crate::types::{Slot, TxnId};
 
 /// The undecided transactions that came to lock some accounts while these were watched.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct LaterLocks {
-    accounts: BTreeMap<AccountId, Watched>,
+    accounts: BTreeMap<AccountRef, Watched>,
     transactions: BTreeMap<TxnId, Prepared>,
 }
 
@@ -27,16 +27,16 @@ struct Watched {
 struct Prepared {
     slot: Slot,
     /// Those of its accounts that were watched then.
-    accounts: Vec<AccountId>,
+    accounts: Vec<AccountRef>,
 }
 
 impl LaterLocks {
     /// Begins to watch an account, or begins anew: all of its present locks are earlier ones.
-    pub(crate) fn watch(&mut self, account: AccountId, bank: &Bank) {
+    pub(crate) fn watch(&mut self, account: AccountRef, bank: &Bank) {
         self.accounts.insert(account, Watched { since: bank.applied(), later: 0 });
     }
 
-    pub(crate) fn unwatch(&mut self, account: AccountId) {
+    pub(crate) fn unwatch(&mut self, account: AccountRef) {
         self.accounts.remove(&account);
         if self.accounts.is_empty() {
             self.transactions.clear();
@@ -53,14 +53,14 @@ impl LaterLocks {
     }
 
     /// Whether an account is watched, and locked by a transaction from before that.
-    pub(crate) fn has_earlier(&self, account: AccountId, bank: &Bank) -> bool {
+    pub(crate) fn has_earlier(&self, account: AccountRef, bank: &Bank) -> bool {
         self.accounts.get(&account).is_some_and(|watched| watched.later < bank.locks_on(account))
     }
 
     /// The watched accounts for which an undecided transaction is a later one.
-    pub(crate) fn accounts_of(&self, id: TxnId) -> impl Iterator<Item = AccountId> + '_ {
+    pub(crate) fn accounts_of(&self, id: TxnId) -> impl Iterator<Item = AccountRef> + '_ {
         self.transactions.get(&id).into_iter().flat_map(|Prepared { slot, accounts }| {
-            let is_later = |account: &AccountId| self.accounts.get(account).is_some_and(|w| w.since < *slot);
+            let is_later = |account: &AccountRef| self.accounts.get(account).is_some_and(|w| w.since < *slot);
             accounts.iter().copied().filter(is_later)
         })
     }
@@ -83,7 +83,8 @@ impl LaterLocks {
         for id in effects.prepared.iter().flat_map(|range| range.seqs().map(|seq| range.id(seq))) {
             // The same slot may have ended it.
             let Some(lock) = bank.locks().get(&id) else { continue };
-            let mut accounts: Vec<_> = lock.accounts().filter(|a| self.accounts.contains_key(a)).collect();
+            let mut accounts: Vec<_> =
+                lock.account_refs().filter(|a| self.accounts.contains_key(a)).collect();
             // A transaction locks an account once, however many of its transfers name it.
             accounts.sort_unstable();
             accounts.dedup();

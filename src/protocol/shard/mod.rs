@@ -32,6 +32,7 @@ mod snapshot_transfer;
 mod space;
 #[cfg(test)]
 mod tests;
+mod wall;
 pub mod witness;
 
 use std::collections::BTreeMap;
@@ -61,6 +62,7 @@ use requests::{Batch, ProposalQueue, Queued, Requester};
 use rules::Levels;
 use slow_leader::SlowLeaderDetector;
 use snapshot_transfer::SnapshotTransfer;
+use wall::WallClocks;
 
 /// The core of one server. See the module documentation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -82,6 +84,7 @@ pub struct Shard {
     snapshots: SnapshotTransfer,
     recoverer: Coordinator,
     levels: Levels,
+    wall: WallClocks,
     guard: Option<Guard>,
     /// Whether this server is about to stop.
     leaving: bool,
@@ -133,6 +136,7 @@ impl Shard {
             bank,
             recoverer,
             levels: Levels::default(),
+            wall: WallClocks::default(),
             guard: None,
             leaving: false,
             is_recovery_paused: false,
@@ -214,6 +218,7 @@ impl Shard {
             self.comparison.next_deadline(),
             self.next_idle_check(),
             self.next_clock(),
+            self.next_clock_report(),
             self.slow_leader.next_deadline(),
             self.next_testimony(),
         ];
@@ -268,6 +273,7 @@ impl Shard {
                 self.compare_digests();
             }
             Input::Testimony(testimony) => self.on_testimony(now, &testimony, out),
+            Input::WallTime(wall) => self.wall.read(now, self.me, wall),
             Input::Timer { random } => {
                 self.random = random;
                 self.check_own_speed(now, out);
@@ -297,6 +303,9 @@ impl Shard {
     }
 
     fn peer_message(&mut self, now: Time, from: NodeId, message: Message, out: &mut Output) {
+        if let Message::WallTime(wall) = message {
+            return self.wall.read(now, from, wall);
+        }
         let Some(message) = self.unless_aside(from, message) else { return };
         if let Message::Digests(digests) = &message {
             self.comparison.hear(from, digests, out);
@@ -321,6 +330,7 @@ impl Shard {
         self.propose_more_sessions(now, out);
         self.recovery_step(now, txn::Input::TurnEnd, out);
         self.propose_clock(now);
+        self.follow_wall_clocks(now, out);
         self.refuse_for_space(now, out);
         self.propose_rules(now, out);
         self.hold_still(now, out);
@@ -375,6 +385,7 @@ impl Shard {
             Request::ReadFull { account, .. } | Request::Statement { account, .. } => {
                 Question::Balance { account, in_full: true }
             }
+            Request::Account { account, settled, .. } => Question::Account { account, settled },
             Request::Status { id, .. } => Question::Status { id, in_full: false },
             Request::Inquire { id, .. } => Question::Status { id, in_full: true },
             Request::Clock { .. } => Question::Time { logged: self.log_recent_time(now) },

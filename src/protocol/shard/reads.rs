@@ -4,14 +4,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::protocol::bank::Status;
+use crate::ledger::{Account, AccountInfo, Stamp};
 use crate::protocol::bank::keys::ShardTime;
+use crate::protocol::bank::{AccountRef, Bank, Status};
 use crate::protocol::shard::admission::malformed;
 use crate::protocol::shard::{Event, Input, Output, Requester, Shard};
 use crate::protocol::txn::message::{Refusal, Request, Response};
 use crate::types::{AccountId, Reason, ShardId, Slot, Time, TxnId};
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Question {
     /// Whether this server leads, for a probe.
     Leading,
@@ -22,6 +23,9 @@ pub(super) enum Question {
         /// The client also wants to know what is reserved.
         in_full: bool,
     },
+    /// The state of a named account. With a stamp, the answer waits until the account is settled up
+    /// to there (L6). A drain does not help with that, because the votes that it conceals still count.
+    Account { account: Account, settled: Option<Stamp> },
     /// What this shard knows of a transaction, with any number of participants if the client can
     /// read them.
     Status { id: TxnId, in_full: bool },
@@ -43,14 +47,30 @@ pub(super) struct Pending {
     waits: bool,
 }
 
+impl Question {
+    /// The account whose balance is asked for.
+    fn account_to_read(&self, bank: &Bank) -> Option<AccountRef> {
+        match self {
+            Question::Balance { account, .. } => Some((*account).into()),
+            Question::Account { account, settled: None } => {
+                bank.ledger().position(account).map(AccountRef::Named)
+            }
+            _ => None,
+        }
+    }
+}
+
 impl Input {
     /// The account whose balance this input asks a leader for.
-    fn account_to_read(&self) -> Option<AccountId> {
+    fn account_to_read(&self, bank: &Bank) -> Option<AccountRef> {
         let Input::Request { request, .. } = self else { return None };
         match request {
             Request::Read { account, local: false, .. }
             | Request::ReadFull { account, .. }
-            | Request::Statement { account, .. } => Some(*account),
+            | Request::Statement { account, .. } => Some((*account).into()),
+            Request::Account { account, settled: None, .. } => {
+                bank.ledger().position(account).map(AccountRef::Named)
+            }
             _ => None,
         }
     }
@@ -63,15 +83,12 @@ impl Shard {
         if self.drain.is_active() || self.bank.locks().is_empty() {
             return;
         }
-        let asked = inputs.iter().filter_map(Input::account_to_read);
-        let mut accounts: BTreeSet<AccountId> =
+        let asked = inputs.iter().filter_map(|input| input.account_to_read(&self.bank));
+        let mut accounts: BTreeSet<AccountRef> =
             asked.filter(|account| self.bank.is_locked(*account)).collect();
         if !accounts.is_empty() {
             // Earlier reads must not lose their turn to these.
-            accounts.extend(self.reads.iter().filter_map(|read| match read.question {
-                Question::Balance { account, .. } => Some(account),
-                _ => None,
-            }));
+            accounts.extend(self.reads.iter().filter_map(|read| read.question.account_to_read(&self.bank)));
             self.drain(now, &accounts, &BTreeSet::new(), out);
         }
     }
@@ -88,6 +105,11 @@ impl Shard {
             // If the account is not there yet, the answer is for this shard to give (B5).
             Question::Balance { account, .. }
                 if self.topology.placement().home_of(account) != Some(self.shard) =>
+            {
+                return malformed(format!("account {account} is not in {}", self.shard));
+            }
+            Question::Account { ref account, .. }
+                if account.home(&self.topology.placement()).is_some_and(|home| home != self.shard) =>
             {
                 return malformed(format!("account {account} is not in {}", self.shard));
             }
@@ -139,28 +161,19 @@ impl Shard {
             } else {
                 None
             };
+            let account = if may_drain { read.question.account_to_read(&self.bank) } else { None };
             match response {
                 Some(response) => match read.question {
                     Question::Status { id, .. } if self.drain.conceals(id) => {
                         self.drain.keep(read.requester, response);
                     }
-                    question => {
-                        if may_drain
-                            && let Question::Balance { account, .. } = question
-                            && !matches!(
-                                response,
-                                Response::Balance { balance: Err(_), .. } | Response::Refused { .. }
-                            )
-                        {
-                            served.insert(account);
-                        }
+                    _ => {
+                        served.extend(account.filter(|_| !has_failed(&response)));
                         self.reply(now, read.requester, response, out);
                     }
                 },
                 None => {
-                    if may_drain && let Question::Balance { account, .. } = read.question {
-                        waiting.insert(account);
-                    }
+                    waiting.extend(account);
                     self.reads.push(read);
                 }
             }
@@ -170,8 +183,19 @@ impl Shard {
 
     /// Whether somebody may know that a transaction committed whose outcome the balance of this
     /// account lacks (T6).
-    fn may_lack_outcomes(&self, account: AccountId) -> bool {
+    fn may_lack_outcomes(&self, account: AccountRef) -> bool {
         self.bank.is_locked(account) && !self.drain.is_drained(account, &self.bank)
+    }
+
+    /// The state of a named account, or `None` while outcomes are missing (T6, L6).
+    fn account_info(&self, account: &Account, settled: Option<Stamp>) -> Option<Result<AccountInfo, Reason>> {
+        let ledger = self.bank.ledger();
+        let Some(position) = ledger.position(account) else { return Some(Err(Reason::UnknownAccount)) };
+        let waits = match settled {
+            Some(stamp) => ledger.settled(position) < stamp.nanos(),
+            None => self.may_lack_outcomes(AccountRef::Named(position)),
+        };
+        (!waits).then(|| Ok(ledger.info(position)))
     }
 
     /// The answer to a question whose round is confirmed, or `None` if it has to wait for the
@@ -205,7 +229,12 @@ impl Shard {
                     Response::Status { request, status, name, participants }
                 })
             }
-            Question::Balance { account, in_full } => match self.may_lack_outcomes(account) {
+            Question::Account { ref account, settled } => {
+                let info = self.account_info(account, settled);
+                let info = info.or((read.deadline <= now).then_some(Err(Reason::LockContention)))?;
+                Some(Response::Account { request, info: info.map(Box::new) })
+            }
+            Question::Balance { account, in_full } => match self.may_lack_outcomes(account.into()) {
                 false => {
                     let balance = self.bank.balance(account);
                     Some(match balance {
@@ -229,4 +258,14 @@ impl Shard {
             },
         }
     }
+}
+
+/// Whether the response to a read has no balance.
+fn has_failed(response: &Response) -> bool {
+    matches!(
+        response,
+        Response::Balance { balance: Err(_), .. }
+            | Response::Account { info: Err(_), .. }
+            | Response::Refused { .. }
+    )
 }

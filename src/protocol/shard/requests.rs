@@ -192,7 +192,8 @@ impl Shard {
     fn may_follow(&self, next: &Queued) -> bool {
         // The slots of an election may take keys, which nobody has counted.
         let is_uncounted = next.size.new_keys > 0 && !self.replica.phase1_decided();
-        if is_uncounted || next.overdue.is_some_and(|end| !self.have_ended(end)) {
+        let lacks_time = next.size.needs_wall_time && self.wall.agreed.is_none();
+        if is_uncounted || lacks_time || next.overdue.is_some_and(|end| !self.have_ended(end)) {
             return false;
         }
         next.requester != Requester::Nobody || self.replica.entry(self.bank.applied().next()).is_none()
@@ -220,7 +221,7 @@ impl Shard {
         let mut batch = Batch { proposed: now, requests: Vec::new(), opens: 0, new_keys: 0 };
         let mut bytes = Vec::new();
         let mut single = None;
-        let mut sequences = 0;
+        let (mut sequences, mut wall) = (0, None);
         while let Some(next) = self.requests.front().filter(|next| self.may_follow(next)) {
             sequences += next.size.sequences;
             let is_full = sequences > command::MAX_SEQUENCES
@@ -247,13 +248,15 @@ impl Shard {
                 let promised = self.requests.new_keys() + batch.new_keys;
                 batch.new_keys += self.admit_keys(&mut blocks, size.new_keys, promised);
             }
+            wall = wall.or(self.wall.agreed.filter(|_| size.needs_wall_time));
             batch.requests.push(Proposed { requester, request, blocks: size.blocks });
             bytes.extend_from_slice(&blocks.0);
             single = Some(blocks);
         }
+        wall.into_iter().for_each(|wall| command::set_wall_time(&mut bytes, wall));
         let value = match single? {
             // A single request needs no copy.
-            blocks if batch.requests.len() == 1 => blocks,
+            blocks if batch.requests.len() == 1 && wall.is_none() => blocks,
             _ => Value::from_slice(&bytes),
         };
         Some((batch, value))

@@ -27,6 +27,8 @@ pub(super) fn is_new_work(blocks: &Value) -> bool {
             Ok(Command::Transfers { .. }
                 | Command::Prepare { .. }
                 | Command::Transaction { .. }
+                | Command::Ledger(_)
+                | Command::WallTime(_)
                 | Command::Clock { .. }
                 | Command::Grow { .. })
         )

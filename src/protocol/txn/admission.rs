@@ -6,26 +6,36 @@
 //! 2. if its client chose the id, the knowledge that the session exists (`named.rs`),
 //! 3. participants that have a majority and disk space (`unavailable.rs`),
 //! 4. participants whose rules have a sufficient level (`levels.rs`),
-//! 5. if it has a key, the time of the key's shard (`keyed.rs`),
+//! 5. if it has the key of a numbered account, the time of the key's shard (`keyed.rs`),
 //! 6. a sequence number in the coordinator's session (`batch.rs`).
 //!
 //! A transaction that is repeated needs a pause (`repetition.rs`), and then begins at step 3.
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::ledger::Account;
 use crate::protocol::txn::accounts::AccountCheck;
 use crate::protocol::txn::batch::Batches;
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::io::{Outcome, Output};
 use crate::protocol::txn::link::{Question, TaskKind};
-use crate::protocol::txn::transaction::Txn;
+use crate::protocol::txn::transaction::{Participants, Txn};
 use crate::types::{AccountId, Reason, Session, ShardId, Time};
 
 /// A valid operation on accounts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Work {
     Txn(Txn),
-    Read { account: AccountId, shard: ShardId, question: Question },
+    Read {
+        account: AccountId,
+        shard: ShardId,
+        question: Question,
+    },
+    /// A read of a named account, from its shard or from all that may have a part of `world`.
+    Account {
+        account: Account,
+        shards: Participants,
+    },
 }
 
 impl Work {
@@ -149,9 +159,10 @@ impl Coordinator {
     pub(super) fn accept(&mut self, now: Time, tag: u64, mut work: Work, out: &mut Output) {
         match &mut work {
             Work::Read { shard, question: question @ Question::Balance(_), .. } => {
-                return self.begin_read(now, tag, *shard, *question, out);
+                return self.read(now, tag, *shard, *question, out);
             }
             Work::Read { shard, .. } => self.look_for(now, &[*shard]),
+            Work::Account { shards, .. } => self.look_for(now, shards),
             Work::Txn(txn) => {
                 if let Some(id) = txn.id() {
                     return self.accept_named(now, id, self.begin_wait(now, tag, work), out);
@@ -210,7 +221,10 @@ impl Coordinator {
             return self.check_account(now, unsent, check, out);
         }
         match unsent.work {
-            Work::Read { shard, question, .. } => self.begin_read(now, unsent.tag, shard, question, out),
+            Work::Read { shard, question, .. } => self.read(now, unsent.tag, shard, question, out),
+            Work::Account { account, shards } => {
+                self.read_account(now, unsent.tag, (account, None), &shards, out)
+            }
             Work::Txn(txn) => match txn.id() {
                 Some(id) => _ = self.begin_named(unsent.tag, id, txn),
                 None => self.admission.batches.push(unsent.tag, txn),
@@ -218,13 +232,21 @@ impl Coordinator {
         }
     }
 
-    fn begin_read(&mut self, now: Time, tag: u64, shard: ShardId, question: Question, out: &mut Output) {
+    fn read(&mut self, now: Time, tag: u64, shard: ShardId, question: Question, out: &mut Output) {
+        if !self.begin_read(now, tag, shard, question) {
+            out.answer(tag, Outcome::Aborted(Reason::NoQuorum));
+        }
+    }
+
+    /// Adds the task for a question. Returns `false` if the shard is known to lack a majority.
+    pub(super) fn begin_read(&mut self, now: Time, tag: u64, shard: ShardId, question: Question) -> bool {
         if self.lazy && self.links[shard.index()].tasks.is_empty() {
             self.links.search_if_idle(now, shard);
         } else if self.links.lacks_quorum(shard) {
-            return out.answer(tag, Outcome::Aborted(Reason::NoQuorum));
+            return false;
         }
         self.links.add_task(shard, TaskKind::Read { tag, question });
+        true
     }
 
     /// When a waiting operation needs a turn: a pause ends, a leader is asked again, or a

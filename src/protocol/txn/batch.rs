@@ -76,8 +76,11 @@ impl Batches {
             return self.push_plain(tag, transfer, (participants[0], participants[participants.len() - 1]));
         }
         let shares_a_shard = |others: &[ShardId]| others.iter().any(|shard| participants.contains(shard));
+        let is_alike = |first: &Txn| first.request().is_some() == txn.request().is_some();
         match self.others.iter_mut().rfind(|(others, _)| shares_a_shard(others)) {
-            Some((others, queue)) if *others == participants => queue.push(tag, txn),
+            Some((others, queue)) if *others == participants && is_alike(&queue.items[0]) => {
+                queue.push(tag, txn)
+            }
             _ => self.others.push((participants, Queue { tags: vec![tag], items: vec![txn] })),
         }
     }

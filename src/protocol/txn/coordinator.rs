@@ -9,13 +9,14 @@ use crate::protocol::txn::accounts::KnownAccounts;
 use crate::protocol::txn::admission::{Admission, Work};
 use crate::protocol::txn::group::Group;
 use crate::protocol::txn::io::{Answer, Found, Input, Op, Outcome, Output};
+use crate::protocol::txn::ledger::{AccountReads, LedgerBody};
 use crate::protocol::txn::link::{Question, ShardLink, TaskKind};
 use crate::protocol::txn::links::Links;
 use crate::protocol::txn::lookup::Lookups;
 use crate::protocol::txn::repetition::Repetitions;
 use crate::protocol::txn::retire::Retirements;
 use crate::protocol::txn::sessions::SessionPool;
-use crate::protocol::txn::transaction::Txn;
+use crate::protocol::txn::transaction::{Participants, Txn};
 use crate::protocol::txn::waiters::Waiters;
 use crate::types::{AccountId, NodeId, Reason, Session, ShardId, Time, TxnId};
 
@@ -40,6 +41,7 @@ pub struct Coordinator {
     pub(super) repetitions: Repetitions,
     pub(super) waiters: Waiters,
     pub(super) lookups: Lookups,
+    pub(super) account_reads: AccountReads,
     /// Transactions of other coordinators that this one finishes, with their groups (T4).
     pub(super) recovering: BTreeMap<TxnId, u64>,
     pub(super) retirements: Retirements,
@@ -65,6 +67,7 @@ impl Coordinator {
             repetitions: Repetitions::default(),
             waiters: Waiters::default(),
             lookups: Lookups::default(),
+            account_reads: AccountReads::default(),
             recovering: BTreeMap::new(),
             retirements: Retirements::default(),
             first_sent: BTreeMap::new(),
@@ -193,7 +196,18 @@ impl Coordinator {
             Op::Named { id, transfer } => Txn::transfer(topology, Some(id), transfer).map(Work::Txn),
             Op::Transaction { id, transfers } => Txn::transfers(topology, id, transfers).map(Work::Txn),
             Op::Keyed { key, transfers, intent } => {
-                Txn::keyed(topology, key, transfers, intent).map(Work::Txn)
+                Txn::keyed(topology, None, key, transfers, intent).map(Work::Txn)
+            }
+            Op::KeyedBy { account, key, transfers, intent } => {
+                Txn::keyed(topology, Some(account), key, transfers, intent).map(Work::Txn)
+            }
+            Op::Ledger { request, user } => {
+                Ok(Work::Txn(Txn::ledger(topology, LedgerBody { request, user })))
+            }
+            Op::Account(account) => {
+                let home = account.home(&topology.placement());
+                let shards = self.links.shards().filter(|shard| home.is_none_or(|home| home == *shard));
+                Ok(Work::Account { account, shards: Participants::of(&shards.collect::<Vec<_>>()) })
             }
             Op::Read(account) => read(account, Question::Balance(account)),
             Op::ReadFull(account) => read(account, Question::FullBalance(account)),

@@ -30,14 +30,19 @@ impl Coordinator {
             self.repeat_failed(now, group_id, out);
         }
         let group = self.groups.get_mut(&group_id).expect("it was just read");
-        if commits {
+        if commits && group.contents.request(0).is_none() {
             group.tell_committed(out);
         } else {
-            for (i, verdict) in verdicts.iter().enumerate() {
-                let outcome = group.outcome(i, *verdict);
-                group.tell(i, outcome, out);
+            let outcomes: Vec<Outcome> =
+                verdicts.iter().enumerate().map(|(i, v)| group.outcome(i, *v)).collect();
+            for (i, outcome) in outcomes.into_iter().enumerate() {
+                match outcome {
+                    Outcome::Stamped(stamp) if self.await_settled(now, group_id, i, stamp, out) => {}
+                    outcome => self.tell(group_id, i, outcome, out),
+                }
             }
         }
+        let group = &self.groups[&group_id];
         let (session, named) = (group.range.session, group.name.is_some());
         let forgotten = !commits && verdicts.contains(&Verdict::Forgotten);
         if forgotten {

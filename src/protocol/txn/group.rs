@@ -2,10 +2,13 @@
 //! them in one request, and each transaction has its own verdict. They share retries and fences: if
 //! one of them is unknown, the others usually are, too.
 
+use std::collections::BTreeMap;
+
 use crate::config::Topology;
+use crate::ledger::{Decline, Stamp};
 use crate::protocol::bank::command::{self, Range};
 use crate::protocol::bank::keys::KeyAnswer;
-use crate::protocol::bank::{Fingerprint, Status};
+use crate::protocol::bank::{Fingerprint, Note, Status};
 use crate::protocol::txn::io::{Answer, Outcome, Output};
 use crate::protocol::txn::transaction::{Contents, Txn};
 use crate::types::{Reason, ShardId, Time};
@@ -19,6 +22,8 @@ pub(crate) enum Verdict {
     Forgotten,
     /// An abort because of the transaction's key.
     Keyed(KeyAnswer),
+    /// An abort because of a named account or its key.
+    Declined(Decline),
 }
 
 /// The answer that a client has received for one transaction so far.
@@ -42,6 +47,8 @@ pub(super) struct Group {
     pub told: Vec<Told>,
     /// The votes, by participant.
     pub votes: Vec<Option<Vec<Status>>>,
+    /// The notes that came with them, if the transactions are of named accounts.
+    pub notes: BTreeMap<usize, Vec<Option<Note>>>,
     /// Which transactions commit. Set once the votes determine that.
     pub commits: Option<Vec<bool>>,
     /// Whether each participant has applied the outcome.
@@ -65,6 +72,7 @@ impl Group {
             name: None,
             tags,
             votes: vec![None; parts],
+            notes: BTreeMap::new(),
             commits: None,
             confirmed: vec![false; parts],
             participants,
@@ -81,6 +89,15 @@ impl Group {
 
     pub(crate) fn index(&self, shard: ShardId) -> usize {
         self.participants.iter().position(|p| *p == shard).expect("T1: only participants answer for a group")
+    }
+
+    pub(crate) fn set_votes(&mut self, part: usize, votes: Vec<Status>, notes: Vec<Option<Note>>) {
+        self.votes[part] = Some(votes);
+        if notes.is_empty() {
+            self.notes.remove(&part)
+        } else {
+            self.notes.insert(part, notes)
+        };
     }
 
     /// The decision that the present votes determine for transaction `i`: an abort as soon as one
@@ -110,6 +127,9 @@ impl Group {
         let reasons = || votes().filter_map(no);
         if reasons().any(|reason| reason == Reason::IdReused) {
             return Some(Verdict::Abort(Reason::IdReused));
+        }
+        if votes().any(|vote| vote == Status::Declined) {
+            return Some(self.decline(i).map_or(Verdict::Abort(Reason::NoQuorum), Verdict::Declined));
         }
         // A session that was closed is a reason only if there is no other one.
         let closed = || votes().any(|vote| vote == Status::Closed).then_some(Reason::NoQuorum);
@@ -142,10 +162,11 @@ impl Group {
     /// The answer to the client of transaction `i`.
     pub(crate) fn outcome(&self, i: usize, verdict: Verdict) -> Outcome {
         match verdict {
-            Verdict::Commit => Outcome::Committed,
+            Verdict::Commit => self.committed(i, self.stamp(i)),
             Verdict::Abort(_) if self.name.is_some() && self.never_executed(i) => Outcome::Closed,
             // An earlier attempt may have taken effect under the key.
-            Verdict::Abort(reason) if !self.has_judged_key(i, reason) => Outcome::Unknown,
+            Verdict::Abort(_) | Verdict::Declined(_) if !self.has_judged_key(i, verdict) => Outcome::Unknown,
+            Verdict::Declined(decline) => Outcome::Declined(decline),
             Verdict::Abort(reason) => Outcome::Aborted(reason),
             Verdict::Forgotten if self.name.is_some() => Outcome::Forgotten,
             Verdict::Forgotten => Outcome::Unknown,
@@ -153,15 +174,24 @@ impl Group {
         }
     }
 
-    /// Whether the shard of the key has looked at it for transaction `i`, which was refused for
-    /// this reason. A fence does not look at keys.
-    fn has_judged_key(&self, i: usize, refusal: Reason) -> bool {
-        let Some(key) = self.contents.key(i) else { return true };
-        match self.votes[self.index(key.home())].as_ref().map(|votes| votes[i]) {
+    /// The answer to transaction `i`, which has taken effect. One of named accounts needs its stamp,
+    /// and lacks it only if another client has used the same id.
+    pub(crate) fn committed(&self, i: usize, stamp: Option<Stamp>) -> Outcome {
+        match self.contents.request(i) {
+            Some(_) => stamp.map_or(Outcome::Unknown, Outcome::Stamped),
+            None => Outcome::Committed,
+        }
+    }
+
+    /// Whether the shard of the key has looked at it for transaction `i`, which has this refusal. A
+    /// fence does not look at keys.
+    fn has_judged_key(&self, i: usize, refusal: Verdict) -> bool {
+        let Some(home) = self.contents.key_home(i) else { return true };
+        match self.votes[self.index(home)].as_ref().map(|votes| votes[i]) {
             None | Some(Status::Closed | Status::Finished | Status::Expired) => false,
             Some(Status::Aborted(Reason::NoQuorum)) => false,
             // An id that another client has used, too, says nothing about the key either.
-            Some(_) => refusal != Reason::IdReused,
+            Some(_) => refusal != Verdict::Abort(Reason::IdReused),
         }
     }
 
@@ -175,7 +205,8 @@ impl Group {
         }
     }
 
-    /// Like [`Group::tell`], for a group in which everything has committed, and much faster.
+    /// Like [`Group::tell`], for numbered accounts and a group in which everything has committed.
+    /// It is much faster.
     pub(crate) fn tell_committed(&mut self, out: &mut Output) {
         let waiting = self.tags.iter().zip(&self.told).filter(|(_, told)| **told != Told::Final);
         let first_sent = self.first_sent;
@@ -210,6 +241,7 @@ impl Group {
                         | Status::Finished
                         | Status::Expired
                         | Status::Keyed(_)
+                        | Status::Declined
                 )
             })
     }
@@ -249,6 +281,11 @@ impl Group {
     pub(crate) fn put_outcome(&self, out: &mut Vec<u8>) {
         let commits =
             self.commits.as_ref().expect("T2: an outcome is sent after the votes have determined it");
+        if !self.notes.is_empty() {
+            let stamp = |(i, commits): (usize, &bool)| commits.then(|| self.stamp(i).unwrap_or(Stamp::ZERO));
+            let stamps: Vec<Option<Stamp>> = commits.iter().enumerate().map(stamp).collect();
+            return command::put_stamped_outcome(out, self.range, &stamps);
+        }
         let commits = command::bits(commits.iter().copied());
         match self.name {
             None => command::put_outcome(out, self.range, &commits),

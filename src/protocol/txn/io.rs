@@ -1,9 +1,12 @@
 //! The inputs and outputs of a coordinator.
 
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
+use crate::ledger::{self, Account, AccountInfo, Decline, Stamp, grammar};
 use crate::protocol::bank::reservations::Intent;
 use crate::protocol::bank::statement::Statement;
 use crate::protocol::bank::{Fingerprint, Span};
@@ -60,6 +63,24 @@ pub enum Op {
     /// Wait until all earlier operations are finished, outcomes included, in all shards that have a
     /// majority.
     Settle,
+    /// Like [`Op::Keyed`], for a key that belongs to this account instead of the lowest payer.
+    KeyedBy {
+        account: AccountId,
+        #[serde(deserialize_with = "crate::types::decode_small")]
+        key: KeyText,
+        #[serde(deserialize_with = "crate::types::decode_small")]
+        transfers: Transfers,
+        intent: Intent,
+    },
+    /// A transaction of named accounts that has passed [`ledger::Request::check`].
+    Ledger {
+        request: Arc<ledger::Request>,
+        /// The gateway names the user, whatever a program claims. It is empty in an open bank.
+        #[serde(skip)]
+        user: SmolStr,
+    },
+    /// A linearizable read of a named account.
+    Account(Account),
 }
 
 impl Op {
@@ -72,12 +93,58 @@ impl Op {
         }
     }
 
-    /// The transfers that it asks for. Requests for reserved money name them as well.
+    /// The operation for a valid request of named accounts.
+    pub fn ledger(request: impl Into<Arc<ledger::Request>>) -> Op {
+        Op::Ledger { request: request.into(), user: SmolStr::default() }
+    }
+
+    /// The operation for a request that rules the key of a numbered account out, or voids its
+    /// reservation. The log has a whole transfer, of which only the payer matters.
+    pub fn on_key(account: AccountId, key: KeyText, intent: Intent) -> Op {
+        Op::Keyed { key, transfers: [Transfer { from: account, to: account, amount: 0 }].into(), intent }
+    }
+
+    /// The purpose of a transaction of numbered accounts that has a key.
+    pub(crate) fn intent(&self) -> Option<Intent> {
+        if let Op::Keyed { intent, .. } | Op::KeyedBy { intent, .. } = self { Some(*intent) } else { None }
+    }
+
+    /// Whether the client has given it a key.
+    pub(crate) fn has_key(&self) -> bool {
+        self.intent().is_some() || matches!(self, Op::Ledger { request, .. } if request.key.is_some())
+    }
+
+    /// Whether it may change an account or a key.
+    pub(crate) fn is_transaction(&self) -> bool {
+        matches!(self, Op::Ledger { .. }) || !self.transfers().is_empty()
+    }
+
+    /// The transfers of numbered accounts that it asks for. Requests for reserved money name them
+    /// as well.
     pub fn transfers(&self) -> &[Transfer] {
         match self {
             Op::Transfer(transfer) | Op::Named { transfer, .. } => std::slice::from_ref(transfer),
-            Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } => transfers,
+            Op::Transaction { transfers, .. }
+            | Op::Keyed { transfers, .. }
+            | Op::KeyedBy { transfers, .. } => transfers,
             _ => &[],
+        }
+    }
+}
+
+/// The operation for a command that has passed its check.
+impl From<grammar::Command> for Op {
+    fn from(command: grammar::Command) -> Op {
+        match command {
+            grammar::Command::Write(request) => Op::ledger(request),
+            grammar::Command::Balance(account) | grammar::Command::Account(account) => Op::Account(account),
+            grammar::Command::Transact { account, key, transfers, posts } => Op::KeyedBy {
+                account,
+                key,
+                transfers,
+                intent: if posts { Intent::Post } else { Intent::Pay },
+            },
+            grammar::Command::Cancel { account, key } => Op::on_key(account, key, Intent::Cancel),
         }
     }
 }
@@ -154,7 +221,8 @@ pub enum Outcome {
     /// The shard that has to remember the key remembers as many as it may. This request did
     /// nothing.
     KeysFull,
-    /// Nothing is reserved under the key: it never was, it was given back, or its time is over.
+    /// Nothing is reserved under the key: it never was, it was given back, or its time is over. A
+    /// request that needs no reservation hears this if its key was cancelled.
     NotReserved,
     /// Some shard does not support what the client wants yet, because one of its servers runs an
     /// older release. Nothing was sent.
@@ -162,6 +230,12 @@ pub enum Outcome {
     /// By shard. None of them is `Searching`.
     Confirmed(Vec<Reach>),
     Settled,
+    /// A transaction of named accounts has taken effect with this stamp, now or earlier.
+    Stamped(Stamp),
+    /// It did nothing, for a cause that lies in an account or its key.
+    Declined(Decline),
+    /// The answer to [`Op::Account`].
+    Account(Box<AccountInfo>),
 }
 
 /// The answer to a question about a transaction.

@@ -53,9 +53,15 @@ pub(super) struct Key {
 }
 
 impl Key {
-    /// The key of these valid transfers.
-    pub(crate) fn new(topology: &Topology, text: KeyText, transfers: &[Transfer]) -> Key {
-        let (account, contents) = (transaction::payer(transfers), hash_contents(transfers));
+    /// The key of these valid transfers. It belongs to `owner`, or else to the lowest payer.
+    pub(crate) fn new(
+        topology: &Topology,
+        owner: Option<AccountId>,
+        text: KeyText,
+        transfers: &[Transfer],
+    ) -> Key {
+        let (account, contents) =
+            (owner.unwrap_or_else(|| transaction::payer(transfers)), hash_contents(transfers));
         let home = topology.placement().home_of(account).expect("the transfers are valid");
         Key { account, home, text, contents, terms: None, losses: 0, was_late: false }
     }
@@ -117,7 +123,7 @@ impl Group {
     pub(crate) fn keyed_outcome(&self, i: usize, answer: KeyAnswer) -> Outcome {
         let only_known = self.contents.key(i).is_some_and(|key| key.encoded().until == ONLY_KNOWN);
         match answer {
-            KeyAnswer::Done => Outcome::Committed,
+            KeyAnswer::Done => self.committed(i, self.first_stamp(i)),
             KeyAnswer::Gone => Outcome::NotReserved,
             KeyAnswer::Taken => Outcome::Aborted(Reason::IdReused),
             KeyAnswer::Late if only_known => Outcome::KeysFull,

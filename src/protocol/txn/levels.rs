@@ -4,10 +4,13 @@
 //! upgraded, and a new bank leaves its first rules within moments. A coordinator therefore believes
 //! a low level only if a leader has reported it since the operation arrived, and keeps asking while
 //! the operation waits.
+//!
+//! Named accounts wait until all shards have their level, so that none of them is refused for its
+//! name alone. A shard without a majority does not keep them from the others.
 
 use std::slice;
 
-use crate::config::rules::EXTENDED;
+use crate::config::rules::{EXTENDED, LEDGER};
 use crate::protocol::txn::admission::{Stop, Unsent, Work};
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::io::{Outcome, Output};
@@ -26,6 +29,8 @@ pub(super) struct KnownLevel {
     waiting_since: Option<Time>,
     /// The earliest time at which the leader may be asked again.
     next_question: Time,
+    /// Whether the shard has lacked a majority since its last report.
+    was_unreachable: bool,
 }
 
 impl KnownLevel {
@@ -37,7 +42,12 @@ impl KnownLevel {
     pub(crate) fn reported(&mut self, probe: u64, level: u32) {
         self.highest = self.highest.max(level);
         self.last_probe = self.last_probe.max(probe);
+        self.was_unreachable = false;
         self.forget_question();
+    }
+
+    pub(crate) fn unreachable(&mut self) {
+        self.was_unreachable = true;
     }
 
     pub(crate) fn forget_question(&mut self) {
@@ -51,6 +61,8 @@ struct Requirement<'a> {
     level: u32,
     /// Whether the operation goes on once it is certain that the level is lower.
     is_optional: bool,
+    /// Whether all other shards need the level, too, unless they cannot be reached.
+    is_everywhere: bool,
 }
 
 impl Requirement<'_> {
@@ -59,27 +71,33 @@ impl Requirement<'_> {
             // A shard with older rules has no new accounts.
             (Some(check), _) => (slice::from_ref(&check.shard), EXTENDED, true),
             (None, Work::Txn(txn)) => (&txn.participants()[..], txn.level(), false),
+            (None, Work::Account { shards, .. }) => (&shards[..], LEDGER, false),
             (None, Work::Read { shard, question: Question::Statement(..), .. }) => {
                 (slice::from_ref(shard), EXTENDED, false)
             }
             // Where nothing can be reserved, an ordinary read tells the full balance.
             (None, Work::Read { shard, .. }) => (slice::from_ref(shard), EXTENDED, true),
         };
-        Requirement { shards, level, is_optional }
+        let is_everywhere = level == LEDGER && unsent.work.txn().is_none_or(|txn| txn.request().is_some());
+        Requirement { shards, level, is_optional, is_everywhere }
     }
 }
 
 impl Coordinator {
     /// The links to those shards that are not known to have the level that an operation needs.
     pub(super) fn links_below_level(&self, unsent: &Unsent) -> impl Iterator<Item = &ShardLink> + Clone {
-        let Requirement { shards, level, .. } = Requirement::of(unsent);
-        shards.iter().map(|shard| &self.links[shard.index()]).filter(move |link| !link.level.reaches(level))
+        let Requirement { shards, level, is_everywhere, .. } = Requirement::of(unsent);
+        let all = if is_everywhere { &self.links[..] } else { &[] };
+        let is_below = move |link: &&ShardLink| !link.level.reaches(level);
+        let others =
+            all.iter().filter(is_below).filter(|l| !l.level.was_unreachable && !shards.contains(&l.shard));
+        shards.iter().map(|shard| &self.links[shard.index()]).filter(is_below).chain(others)
     }
 
     /// Lets an operation go on if its shards have the level that it needs, or if it can do without.
     /// Otherwise asks their leaders again.
     pub(super) fn await_level(&mut self, now: Time, unsent: &Unsent, out: &mut Output) -> Result<(), Stop> {
-        let Requirement { shards, level, is_optional } = Requirement::of(unsent);
+        let Requirement { level, is_optional, .. } = Requirement::of(unsent);
         let below = || self.links_below_level(unsent);
         let is_current = below().all(|link| link.level.last_probe >= unsent.first_probe);
         if below().next().is_none() || is_current && is_optional {
@@ -93,7 +111,9 @@ impl Coordinator {
         if lacks_quorum || is_overdue && unsent.routed_txn().is_some() {
             return Err(Stop::Answer(unsent.work.unsent(Reason::NoQuorum)));
         }
-        shards.iter().for_each(|shard| self.ask_for_level(now, *shard, level, out));
+        for shard in below().map(|link| link.shard).collect::<Vec<_>>() {
+            self.ask_for_level(now, shard, level, out);
+        }
         Err(Stop::NotYet)
     }
 

@@ -67,6 +67,8 @@ pub(crate) enum Question {
     Status(TxnId),
     /// The last transfers of an account, at most so many.
     Statement(AccountId, u32),
+    /// The state of a named account: see [`AccountReads`](super::ledger::AccountReads).
+    Account,
 }
 
 impl TaskKind {

@@ -137,7 +137,9 @@ impl Lookup {
         }
         let reasons = statuses().filter_map(|s| if let Status::Aborted(why) = s { Some(why) } else { None });
         let reason = reasons.min();
-        if reason.is_some() || statuses().any(|s| matches!(s, Status::YesAborted | Status::Keyed(_))) {
+        if reason.is_some()
+            || statuses().any(|s| matches!(s, Status::YesAborted | Status::Keyed(_) | Status::Declined))
+        {
             return Some(Found::Aborted(reason));
         }
         statuses().any(|s| s == Status::Yes).then_some(Found::InDoubt)

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::ledger::{Account, AccountInfo, Stamp};
 use crate::protocol::bank::keys::ShardTime;
 use crate::protocol::bank::statement::Statement;
 use crate::protocol::bank::{BlockResult, Fingerprint};
@@ -33,6 +34,9 @@ pub enum Request {
     /// Asks for the last transfers of an account. The core answers as to [`Request::ReadFull`], and
     /// the server reads the transfers from its log.
     Statement { request: u64, account: AccountId, count: u32 },
+    /// Like [`Request::Read`], for a named account or this shard's part of `world`. With a stamp, the
+    /// answer waits only until the account is settled up to there (L6).
+    Account { request: u64, account: Account, settled: Option<Stamp> },
 }
 
 impl Request {
@@ -45,6 +49,7 @@ impl Request {
             | Request::Clock { request }
             | Request::ReadFull { request, .. }
             | Request::Statement { request, .. }
+            | Request::Account { request, .. }
             | Request::Probe { request, .. } => *request,
         }
     }
@@ -78,6 +83,8 @@ pub enum Response {
     FullBalance { request: u64, balance: u64, reserved: u64 },
     /// The last transfers of an account.
     Statement { request: u64, statement: Statement },
+    /// The answer to [`Request::Account`].
+    Account { request: u64, info: Result<Box<AccountInfo>, Reason> },
 }
 
 impl Response {
@@ -92,6 +99,7 @@ impl Response {
             | Response::Clock { request, .. }
             | Response::FullBalance { request, .. }
             | Response::Statement { request, .. }
+            | Response::Account { request, .. }
             | Response::Unsure { request } => *request,
         }
     }

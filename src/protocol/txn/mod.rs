@@ -16,7 +16,8 @@
 //!    with the same participants. A group gets one *task* for each participant, which asks that
 //!    shard to execute or to vote.
 //! 4. `flush` (`send.rs`) sends the tasks of each shard to its leader, as blocks of one request.
-//!    The plain transfers of a group share a block, and any other transaction has one of its own.
+//!    The plain transfers of a group share a block, and so do transactions of named accounts. Any
+//!    other transaction has one of its own.
 //! 5. `on_response` (`responses.rs`) finds the tasks that a response belongs to. `on_result` stores
 //!    the votes in the group.
 //! 6. `evaluate` (`decide.rs`) acts on the votes. Once all are known, `decide` answers the clients
@@ -29,6 +30,7 @@
 //! turns into it.
 //!
 //! If a shard has no majority or no space, `unavailable.rs` decides what the client hears.
+//! `ledger.rs` routes the transactions of named accounts, and finds their stamps.
 //! `repetition.rs` repeats transfers that failed through no fault of their own.
 //! `recovery.rs` finishes the transactions of dead coordinators, `lookup.rs` answers questions
 //! about ids, `sessions.rs` keeps the sessions, and `retire.rs` ends them. All of them reach the
@@ -65,6 +67,7 @@ mod decide;
 mod group;
 mod io;
 mod keyed;
+mod ledger;
 mod levels;
 mod link;
 mod links;

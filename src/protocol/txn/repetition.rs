@@ -101,7 +101,7 @@ impl Coordinator {
                 self.repeat(now, group_id, i);
             } else if waits || group.is_contended(i) {
                 let (tag, first_sent) = (group.tags[i], group.first_sent.unwrap_or(now));
-                let has_key = group.contents.key(i).is_some();
+                let has_key = group.contents.key_home(i).is_some();
                 if let Some(end) = self.repetitions.add(now, tag, first_sent, patience, has_key) {
                     self.admission.park(Wait::Pause(end), self.next_attempt(now, group_id, i));
                     self.groups.entry(group_id).and_modify(|group| group.told[i] = Told::Final);

@@ -98,13 +98,11 @@ impl Coordinator {
                 self.sessions.opened(*session);
                 out.events.push(Event::SessionOpened(*session));
             }
-            (TaskKind::Open, BlockResult::Statuses { .. }) => {
-                self.sessions.no_room(now, self.links.len(), self.timeouts.election())
-            }
+            (TaskKind::Open, _) => self.sessions.no_room(now, self.links.len(), self.timeouts.election()),
             (TaskKind::OpenFor { tag }, BlockResult::Opened(session)) => {
                 self.opened_for(now, tag, *session, out);
             }
-            (TaskKind::OpenFor { tag }, BlockResult::Statuses { .. }) => {
+            (TaskKind::OpenFor { tag }, _) => {
                 self.open_elsewhere(now, tag, shard, out);
             }
             (TaskKind::Touch { session }, _) => self.on_touched(now, session, &result, out),
@@ -166,7 +164,7 @@ impl Coordinator {
             {
                 let votes = self.interpret_votes(group_id, part, task, votes, out);
                 if let Some(group) = self.groups.get_mut(&group_id) {
-                    group.votes[part] = Some(votes);
+                    group.set_votes(part, votes, result.notes().collect());
                 }
                 self.evaluate(now, group_id, out);
             }
@@ -204,6 +202,7 @@ impl Coordinator {
             Response::Statement { statement, .. } => {
                 self.answer_read(tag, Outcome::Statement(statement), out)
             }
+            Response::Account { info, .. } => self.on_account(tag, info.map(|info| *info), out),
             _ => return,
         }
         self.links[index].remove(id);

@@ -33,10 +33,10 @@ impl Coordinator {
         frame.blocks.reserve(groups.map(Group::block_bytes).sum::<usize>().min(self.limits.frame_bytes));
         self.put_marks(now, index, &mut frame);
         for (kind, id) in due {
-            if let TaskKind::Read { question, .. } = kind {
+            if let TaskKind::Read { tag, question } = kind {
                 // The read follows the outcomes on the same connection.
                 self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
-                self.send_read(now, index, leader, id, question, out);
+                self.send_read(now, index, leader, id, (tag, question), out);
                 continue;
             }
             let bytes = match kind {
@@ -99,7 +99,7 @@ impl Coordinator {
         index: usize,
         leader: NodeId,
         id: TaskId,
-        question: Question,
+        (tag, question): (u64, Question),
         out: &mut Output,
     ) {
         let request = self.links.request_number();
@@ -112,6 +112,7 @@ impl Coordinator {
                 Request::Read { request, account, local: false }
             }
             Question::Statement(account, count) => Request::Statement { request, account, count },
+            Question::Account => self.account_reads.request(tag, request),
             // Leaders with older rules do not know this request.
             Question::Status(id) if self.links[index].level.reaches(EXTENDED) => {
                 Request::Inquire { request, id }

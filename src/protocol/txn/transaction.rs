@@ -1,19 +1,21 @@
 //! A transaction as a coordinator carries it out: its effect on the accounts, and its identity.
 //!
-//! Clients submit four kinds of [`Op`](super::Op) that move money. All of them become a [`Txn`] at
+//! Every kind of [`Op`](super::Op) that changes an account or a key becomes a [`Txn`] at
 //! the coordinator's entry, and a `Txn` exists only if it is valid and its participants are known.
 
 use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::config::Topology;
-use crate::config::rules::EXTENDED;
+use crate::config::rules::{EXTENDED, LEDGER};
+use crate::ledger::Request;
 use crate::protocol::bank::command::{self, Range};
 use crate::protocol::bank::keys::ShardTime;
 use crate::protocol::bank::reservations::{Deadline, Intent, Ttl};
 use crate::protocol::bank::{Fingerprint, transaction, validate};
 use crate::protocol::txn::io::Outcome;
 use crate::protocol::txn::keyed::Key;
+use crate::protocol::txn::ledger::{self, LedgerBody};
 use crate::types::{AccountId, KeyText, Reason, ShardId, Transfer, Transfers, TxnId};
 
 /// The shards that take part in a transaction, in ascending order.
@@ -29,7 +31,7 @@ impl Participants {
         Participants::Pair([from.min(to), from.max(to)])
     }
 
-    fn of(shards: &[ShardId]) -> Participants {
+    pub(crate) fn of(shards: &[ShardId]) -> Participants {
         match *shards {
             [shard] => Participants::Pair([shard; 2]),
             [first, second] => Participants::Pair([first, second]),
@@ -61,10 +63,14 @@ pub(super) enum Body {
         transfer: Transfer,
         ttl: Ttl,
     },
-    /// Makes a transfer with reserved money, and releases the rest.
-    Post(Transfer),
+    /// Makes one or more transfers, the first one with reserved money, and releases the rest.
+    Post(Transfers),
     /// Releases reserved money. The log has a whole transfer, of which only the payer matters.
     Void(Transfer),
+    /// Rules a key out, in the same form.
+    Cancel(Transfer),
+    /// Any transaction of named accounts.
+    Ledger(LedgerBody),
 }
 
 impl Body {
@@ -75,28 +81,33 @@ impl Body {
                 Body::Transfers(transfers)
             }
             (Intent::Hold(ttl), &[transfer]) => Body::Hold { transfer, ttl },
-            (Intent::Post, &[transfer]) => Body::Post(transfer),
-            (Intent::Void, &[transfer]) => Body::Void(transfer),
+            (Intent::Post, all) if (1..=Transfer::MAX_PER_TRANSACTION).contains(&all.len()) => {
+                Body::Post(transfers)
+            }
+            (Intent::Cancel, &[transfer]) => Body::Cancel(Transfer { to: transfer.from, ..transfer }),
+            (Intent::Void, &[transfer]) => Body::Void(Transfer { to: transfer.from, ..transfer }),
             (_, all) => panic!("callers limit the number of transfers, but {intent:?} has {}", all.len()),
         }
     }
 
     fn transfers(&self) -> &[Transfer] {
         match self {
-            Body::Transfer(one) | Body::Hold { transfer: one, .. } | Body::Post(one) | Body::Void(one) => {
+            Body::Transfer(one) | Body::Hold { transfer: one, .. } | Body::Void(one) | Body::Cancel(one) => {
                 std::slice::from_ref(one)
             }
-            Body::Transfers(all) => all,
+            Body::Transfers(all) | Body::Post(all) => all,
+            Body::Ledger(_) => &[],
         }
     }
 
     /// The form in the log, for a transaction that begins at this time of the payer's shard.
     pub(crate) fn intent(&self, now: ShardTime) -> Intent<Deadline> {
         match self {
-            Body::Transfer(_) | Body::Transfers(_) => Intent::Pay,
+            Body::Transfer(_) | Body::Transfers(_) | Body::Ledger(_) => Intent::Pay,
             Body::Hold { ttl, .. } => Intent::Hold(Deadline(now + ttl.0)),
             Body::Post(_) => Intent::Post,
             Body::Void(_) => Intent::Void,
+            Body::Cancel(_) => Intent::Cancel,
         }
     }
 
@@ -104,10 +115,15 @@ impl Body {
     fn route(&self, topology: &Topology) -> Result<Participants, Reason> {
         let alone = |shard| Participants::of(&[shard]);
         match self {
-            Body::Transfer(one) | Body::Post(one) => validate(topology, one).map(Participants::pair),
-            Body::Transfers(all) => Ok(Participants::of(&transaction::participants(topology, all)?)),
+            Body::Transfer(one) => validate(topology, one).map(Participants::pair),
+            Body::Ledger(body) => {
+                Ok(Participants::of(&ledger::participants(&topology.placement(), &body.request)))
+            }
+            Body::Transfers(all) | Body::Post(all) => {
+                Ok(Participants::of(&transaction::participants(topology, all)?))
+            }
             Body::Hold { transfer, .. } => validate(topology, transfer).map(|(payer, _)| alone(payer)),
-            Body::Void(transfer) => {
+            Body::Void(transfer) | Body::Cancel(transfer) => {
                 topology.placement().home_of(transfer.from).map(alone).ok_or(Reason::UnknownAccount)
             }
         }
@@ -123,6 +139,8 @@ enum Identity {
     Id(TxnId),
     /// The client chose a key, and each attempt gets an id of its own (`keyed.rs`).
     Key(Key),
+    /// The client chose the key of a named account, which this shard remembers for ever.
+    LastingKey(ShardId),
 }
 
 /// A valid transaction.
@@ -153,27 +171,51 @@ impl Txn {
         Ok(Txn { body, identity: id.map_or(Identity::Anonymous, Identity::Id), participants })
     }
 
-    /// A transaction with a key. Only these may concern a reservation.
+    /// A transaction with a key. Only these may concern a reservation. The key belongs to `owner`,
+    /// who pays in one of the transfers, or else to the lowest payer.
     pub(crate) fn keyed(
         topology: &Topology,
+        owner: Option<AccountId>,
         key: KeyText,
         transfers: Transfers,
         intent: Intent,
     ) -> Result<Txn, Reason> {
         let body = Body::new(transfers, intent);
         let participants = body.route(topology)?;
-        let key = Key::new(topology, key, body.transfers());
+        let key = Key::new(topology, owner, key, body.transfers());
         Ok(Txn { body, identity: Identity::Key(key), participants })
+    }
+
+    /// A transaction of named accounts.
+    pub(crate) fn ledger(topology: &Topology, body: LedgerBody) -> Txn {
+        let home = || ledger::owner_home(&topology.placement(), &body.request);
+        let identity =
+            if body.request.key.is_some() { Identity::LastingKey(home()) } else { Identity::Anonymous };
+        let body = Body::Ledger(body);
+        Txn { participants: body.route(topology).expect("every name has a shard"), body, identity }
+    }
+
+    /// The request, if the transaction is one of named accounts.
+    pub(crate) fn request(&self) -> Option<&Request> {
+        if let Body::Ledger(body) = &self.body { Some(&body.request) } else { None }
+    }
+
+    /// The shard that remembers the key, if there is one of either kind.
+    pub(crate) fn key_home(&self) -> Option<ShardId> {
+        match &self.identity {
+            Identity::Key(key) => Some(key.home()),
+            Identity::LastingKey(home) => Some(*home),
+            Identity::Anonymous | Identity::Id(_) => None,
+        }
     }
 
     pub(crate) fn participants(&self) -> &Participants {
         &self.participants
     }
 
-    /// The accounts that have to exist.
+    /// The numbered accounts that have to exist.
     pub(crate) fn accounts(&self) -> impl Iterator<Item = AccountId> + '_ {
-        let is_void = matches!(self.body, Body::Void(_));
-        self.body.transfers().iter().flat_map(move |t| [t.from, if is_void { t.from } else { t.to }])
+        self.body.transfers().iter().flat_map(|transfer| [transfer.from, transfer.to])
     }
 
     /// The id, if the client chose it.
@@ -205,7 +247,12 @@ impl Txn {
 
     /// The level of rules that all participants need.
     pub(crate) fn level(&self) -> u32 {
-        if matches!(self.body, Body::Transfer(_)) && self.key().is_none() { 0 } else { EXTENDED }
+        match (&self.body, &self.identity) {
+            (Body::Ledger(_), _) => LEDGER,
+            (body, Identity::Key(_)) => body.intent(0).level(body.transfers().len()),
+            (Body::Transfer(_), _) => 0,
+            _ => EXTENDED,
+        }
     }
 
     /// The answer if this coordinator gives up before any shard has proposed its copy (T8). An
@@ -214,16 +261,20 @@ impl Txn {
     pub(crate) fn unsent(&self, why: Reason) -> Outcome {
         match self.identity {
             Identity::Anonymous => Outcome::Aborted(why),
-            Identity::Id(_) | Identity::Key(_) => Outcome::Unknown,
+            Identity::Id(_) | Identity::Key(_) | Identity::LastingKey(_) => Outcome::Unknown,
         }
     }
 
     /// An upper bound for the size of its block.
     fn block_bytes(&self) -> usize {
-        command::transaction_bytes(self.participants.len(), self.body.transfers().len())
+        match self.request() {
+            Some(request) => command::ledger_bytes(self.participants.len(), request),
+            None => command::transaction_bytes(self.participants.len(), self.body.transfers().len()),
+        }
     }
 
-    /// Appends the block that asks a participant to execute the transaction, or to vote on it.
+    /// Appends the block that asks a participant to execute the transaction, or to vote on it. One
+    /// of named accounts appends its entry of a shared block.
     fn put(&self, topology: &Topology, id: TxnId, shard: ShardId, out: &mut Vec<u8>) {
         let (shards, name) = (&self.participants[..], self.name());
         let key = self.key().filter(|key| key.home() == shard).map(Key::encoded);
@@ -232,7 +283,10 @@ impl Txn {
                 command::named::put_prepare(out, Range::one(id), [a, b], &[*one]);
             }
             (Body::Transfer(one), Some(_), _) => command::named::put_transfers(out, Range::one(id), &[*one]),
-            (Body::Transfers(all), ..) => {
+            (Body::Ledger(body), ..) => {
+                body.put(&topology.placement(), (shards.len() > 1).then_some(shard), out)
+            }
+            (Body::Transfers(all) | Body::Post(all), ..) => {
                 let is_own = |account| topology.placement().home_of(account) == Some(shard);
                 let own: Vec<_> = all.iter().copied().filter(|t| is_own(t.from) || is_own(t.to)).collect();
                 command::put_transaction(out, id, shards, &own, name, key);
@@ -247,7 +301,7 @@ impl Txn {
 pub(super) enum Contents {
     /// Plain transfers, which share one block.
     Plain(Vec<Transfer>),
-    /// Other transactions, which have a block each.
+    /// Other transactions. Either all are of named accounts and share one block, or each has its own.
     Txns(Vec<Txn>),
 }
 
@@ -279,6 +333,14 @@ impl Contents {
         if let Contents::Txns(txns) = self { txns[i].key() } else { None }
     }
 
+    pub(crate) fn key_home(&self, i: usize) -> Option<ShardId> {
+        if let Contents::Txns(txns) = self { txns[i].key_home() } else { None }
+    }
+
+    pub(crate) fn request(&self, i: usize) -> Option<&Request> {
+        if let Contents::Txns(txns) = self { txns[i].request() } else { None }
+    }
+
     /// An upper bound for the size of all blocks that [`Contents::put`] appends.
     pub(crate) fn bytes(&self) -> usize {
         match self {
@@ -301,8 +363,17 @@ impl Contents {
             (Contents::Plain(transfers), &[a, b]) => command::put_prepare(out, range, [a, b], transfers),
             (Contents::Plain(transfers), _) => command::put_transfers(out, range, transfers),
             (Contents::Txns(txns), _) => {
-                range.seqs().zip(txns).for_each(|(seq, txn)| txn.put(topology, range.id(seq), shard, out));
-                return txns.len();
+                let put_all = |out: &mut Vec<u8>| {
+                    range
+                        .seqs()
+                        .zip(txns)
+                        .for_each(|(seq, txn)| txn.put(topology, range.id(seq), shard, out));
+                };
+                if txns[0].request().is_none() {
+                    put_all(out);
+                    return txns.len();
+                }
+                command::put_ledger(out, range, participants, put_all);
             }
         }
         1

@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::group::Group;
 use crate::protocol::txn::io::{Event, Op, Outcome, Output};
+use crate::protocol::txn::ledger;
 use crate::protocol::txn::link::{Question, SentRequest, TaskId, TaskKind};
 use crate::protocol::txn::servers::Reach;
 use crate::types::{Reason, ShardId, Time, TxnId};
@@ -20,6 +21,9 @@ const FULL_PAUSE: Duration = Duration::from_millis(250);
 impl Coordinator {
     /// Why a shard cannot execute this operation at present, if the coordinator knows a reason.
     pub(crate) fn trouble(&self, now: Time, op: &Op) -> Option<Reason> {
+        if let Op::Ledger { request, .. } = op {
+            return self.links.obstacle(now, &ledger::participants(&self.topology.placement(), request));
+        }
         let accounts = op.transfers().iter().flat_map(|t| [t.from, t.to]);
         let shards: Vec<ShardId> =
             accounts.filter_map(|account| self.topology.placement().home_of(account)).collect();
@@ -144,6 +148,7 @@ impl Coordinator {
     pub(super) fn enter_no_quorum(&mut self, now: Time, index: usize, out: &mut Output) {
         let link = &mut self.links[index];
         link.servers.reach = Reach::NoQuorum;
+        link.level.unreachable();
         out.events.push(Event::NoQuorum { shard: link.shard });
         self.sessions.shard_lost(link.shard);
         let tasks: Vec<(TaskId, TaskKind)> = link.tasks.iter().map(|(id, task)| (*id, task.kind)).collect();
@@ -168,6 +173,10 @@ impl Coordinator {
                 TaskKind::Read { tag, question: Question::Exists { account, local } } => {
                     self.links[index].remove(id);
                     self.on_existence(tag, account, local, None, out);
+                }
+                TaskKind::Read { tag, question: Question::Account } => {
+                    self.links[index].remove(id);
+                    self.on_account(tag, Err(Reason::NoQuorum), out);
                 }
                 TaskKind::Read { tag, .. } => {
                     self.links[index].remove(id);

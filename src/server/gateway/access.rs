@@ -8,19 +8,20 @@ use crate::connections::Conns;
 use crate::connections::call::{Call, CallAnswer, CallResult};
 use crate::connections::login::{Denied, Login};
 use crate::connections::refusals;
+use crate::ledger::grammar;
 use crate::protocol::bank::reservations::{Intent, Ttl};
 use crate::protocol::shard::Shard;
 use crate::protocol::txn::{Input, Op, Outcome};
-use crate::resp::codec::MAX_ARG_BYTES;
+use crate::resp::codec::MAX_WORD_BYTES;
 use crate::resp::command::Credentials;
 use crate::resp::outcome;
 use crate::resp::{Command, Reply};
 use crate::security::users::PASSWORD_BYTES;
-use crate::server::gateway::{Form, Gateway, Pending, RequestId, Requester};
+use crate::server::gateway::{Form, Gateway, RequestId, Requester};
 use crate::server::passwords::{UNCHECKED, Verdict};
 use crate::types::{MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Time, Transfer};
 
-const _: () = assert!(PASSWORD_BYTES <= MAX_ARG_BYTES, "AUTH must be able to carry every password");
+const _: () = assert!(PASSWORD_BYTES <= MAX_WORD_BYTES, "AUTH must be able to carry every password");
 
 /// A login whose password is being checked.
 pub(super) struct LoggingIn {
@@ -121,7 +122,7 @@ impl Gateway {
 
     /// Carries out an operation for a program.
     pub(crate) fn call(&mut self, now: Time, conns: &mut Conns, token: usize, call: Call) {
-        let Call { tag, op } = call;
+        let Call { tag, mut op } = call;
         let result = match conns.login(token).cloned() {
             Err(why) => CallResult::Denied(why.to_string()),
             // RESP and the library check this themselves, and the coordinator relies on it.
@@ -139,13 +140,8 @@ impl Gateway {
                 Ok(()) if self.is_dismissed || !self.has_room(token, &op) => CallResult::Busy,
                 Ok(()) => {
                     self.programs.begun(token, &op);
-                    self.statements += usize::from(matches!(op, Op::Statement(..)));
-                    let own = self.next_tag;
-                    self.next_tag += 1;
-                    let from = Requester::Program { token, tag };
-                    self.pending.insert(own, Pending { from, op: op.clone(), form: Form::One, since: now });
-                    self.io.coordinator.step(now, Input::Submit { tag: own, op }, &mut self.out);
-                    return;
+                    login.sign(&mut op);
+                    return self.begin(now, Requester::Program { token, tag }, op, Form::One);
                 }
             },
         };
@@ -153,7 +149,7 @@ impl Gateway {
     }
 
     fn has_room(&self, token: usize, op: &Op) -> bool {
-        self.programs.may_begin(token, op, self.pending.len(), self.statements)
+        self.programs.may_begin(token, op, self.pending.len(), self.statements) && self.has_room_for_names(op)
     }
 
     /// Sends the outcome of an operation to the program that wants it.
@@ -190,6 +186,12 @@ fn is_well_formed(op: &Op) -> bool {
             };
             lasts && (1..=MAX_KEY_BYTES).contains(&key.len()) && (1..=most).contains(&transfers.len())
         }
+        Op::KeyedBy { account, key, transfers, intent } => {
+            matches!(intent, Intent::Pay | Intent::Post)
+                && (1..=MAX_KEY_BYTES).contains(&key.len())
+                && grammar::check_numbered(*account, transfers, *intent == Intent::Post).is_ok()
+        }
+        Op::Ledger { request, .. } => request.check().is_ok(),
         Op::Statement(_, count) => *count <= MAX_HISTORY,
         _ => true,
     }

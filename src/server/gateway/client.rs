@@ -176,6 +176,7 @@ impl RespClient {
             | Command::Hold { .. }
             | Command::Post { .. }
             | Command::Void { .. }
+            | Command::Ledger(_)
             | Command::Transfer { .. }
             | Command::Balance { .. }
             | Command::Info(_)

@@ -19,6 +19,7 @@ use crate::connections::coordinator_io::{CoordinatorIo, Refusals};
 use crate::connections::failures::Failures;
 use crate::connections::login::Visitor;
 use crate::connections::{Conns, Item, Role};
+use crate::ledger::grammar;
 use crate::metrics::{Durations, Served};
 use crate::protocol::bank::reservations::{Intent, Ttl};
 use crate::protocol::bank::validate;
@@ -50,6 +51,15 @@ const GRANTED: usize = 16;
 const MAX_PENDING: usize = 2 * IN_FLIGHT;
 /// Requests for statements in progress, over all connections. Servers read one after the other.
 const STATEMENTS: usize = 1024;
+/// The bytes of names in all transactions in progress, above which large ones are refused with
+/// `BUSY`. The number of requests limits the small ones.
+const NAMES_BYTES: usize = 64 * 1024 * 1024;
+const SMALL_NAMES_BYTES: usize = 1024;
+
+/// The bytes of the names in an operation.
+fn names_bytes(op: &Op) -> usize {
+    if let Op::Ledger { request, .. } = op { request.names_bytes() } else { 0 }
+}
 
 fn keyed(key: KeyText, transfer: Transfer, intent: Intent) -> Op {
     Op::Keyed { key, transfers: [transfer].into(), intent }
@@ -87,11 +97,11 @@ struct Pending {
     since: Time,
 }
 
-/// The form of the reply to a committed transaction.
+/// The form of the reply to a committed transaction, or to a read of a named account.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     One,
-    /// A list with one reply for each transfer.
+    /// A list with one reply for each transfer, or with all fields of the account.
     Each,
 }
 
@@ -104,6 +114,8 @@ pub(crate) struct Gateway {
     pending: HashMap<u64, Pending>,
     /// How many of them are requests for statements.
     statements: usize,
+    /// The bytes of the names in them.
+    names_bytes: usize,
     programs: Programs,
     next_tag: u64,
     out: Output,
@@ -141,6 +153,7 @@ impl Gateway {
             clients: HashMap::new(),
             pending: HashMap::new(),
             statements: 0,
+            names_bytes: 0,
             next_tag: 1,
             out: Output::default(),
             ready: Vec::new(),
@@ -179,7 +192,9 @@ impl Gateway {
                     Scope::CrossShard => Some(&mut self.served.across),
                 }
             }
-            Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } => {
+            Op::Transaction { transfers, .. }
+            | Op::Keyed { transfers, .. }
+            | Op::KeyedBy { transfers, .. } => {
                 let (home, mut is_within) =
                     (self.topology.placement().home_of(transfers.first()?.from)?, true);
                 for transfer in transfers.iter() {
@@ -187,7 +202,17 @@ impl Gateway {
                 }
                 Some(if is_within { &mut self.served.within } else { &mut self.served.across })
             }
-            Op::Read(_) | Op::ReadFull(_) | Op::Statement(..) => Some(&mut self.served.reads),
+            Op::Ledger { request, .. } => {
+                let placement = self.topology.placement();
+                let accounts = request.transfers().iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
+                let mut homes = accounts.filter_map(|account| account.home(&placement));
+                let first = homes.next().filter(|_| request.kind().pays())?;
+                let is_within = homes.all(|home| home == first);
+                Some(if is_within { &mut self.served.within } else { &mut self.served.across })
+            }
+            Op::Read(_) | Op::ReadFull(_) | Op::Statement(..) | Op::Account(_) => {
+                Some(&mut self.served.reads)
+            }
             Op::Open | Op::Lookup(_) | Op::Confirm { .. } | Op::Settle => None,
         }
     }
@@ -331,8 +356,12 @@ impl Gateway {
                 self.submit(now, from, keyed(key, transfer, Intent::Post), Form::One)
             }
             Command::Void { account, key } => {
-                let transfer = Transfer { from: account, to: account, amount: 0 };
-                self.submit(now, from, keyed(key, transfer, Intent::Void), Form::One)
+                self.submit(now, from, Op::on_key(account, key, Intent::Void), Form::One)
+            }
+            Command::Ledger(command) => {
+                let form =
+                    if matches!(command, grammar::Command::Account(_)) { Form::Each } else { Form::One };
+                self.submit(now, from, command.into(), form)
             }
             Command::Session => self.submit(now, from, Op::Open, Form::One),
             Command::Txn(id) => self.submit(now, from, Op::Lookup(id), Form::One),
@@ -375,23 +404,34 @@ impl Gateway {
     }
 
     /// Passes an operation to the coordinator, or returns the reply that refuses it.
-    fn submit(&mut self, now: Time, from: RequestId, op: Op, form: Form) -> Option<Reply> {
+    fn submit(&mut self, now: Time, from: RequestId, mut op: Op, form: Form) -> Option<Reply> {
         if let Some(refusal) = self.forbid(from.token, &op) {
             return Some(refusal);
         }
+        let has_room = self.has_room_for_names(&op);
         let client = self.clients.entry(from.token).or_default();
-        if client.under_way >= GRANTED && self.pending.len() >= MAX_PENDING {
+        if client.under_way >= GRANTED && self.pending.len() >= MAX_PENDING || !has_room {
             self.served.refused += 1;
             return Some(resp::outcome::overloaded(op.id()));
         }
         client.under_way += 1;
+        client.login.sign(&mut op);
+        self.begin(now, Requester::Resp(from), op, form);
+        None
+    }
+
+    fn has_room_for_names(&self, op: &Op) -> bool {
+        self.names_bytes < NAMES_BYTES || names_bytes(op) <= SMALL_NAMES_BYTES
+    }
+
+    /// Lets the coordinator execute an operation that was accepted.
+    fn begin(&mut self, now: Time, from: Requester, op: Op, form: Form) {
         self.statements += usize::from(matches!(op, Op::Statement(..)));
+        self.names_bytes += names_bytes(&op);
         let tag = self.next_tag;
         self.next_tag += 1;
-        let from = Requester::Resp(from);
         self.pending.insert(tag, Pending { from, op: op.clone(), form, since: now });
         self.io.coordinator.step(now, Input::Submit { tag, op }, &mut self.out);
-        None
     }
 
     fn answer(&mut self, token: usize, number: u64, reply: Reply) {
@@ -433,6 +473,7 @@ impl Gateway {
                 }
                 self.failures.count(&op, &answer.outcome);
                 self.statements -= usize::from(matches!(op, Op::Statement(..)));
+                self.names_bytes -= names_bytes(&op);
                 let RequestId { token, number } = match from {
                     Requester::Resp(from) => from,
                     Requester::Program { token, tag } => {

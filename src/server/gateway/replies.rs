@@ -1,5 +1,6 @@
 //! Chooses the replies for outcomes and balances.
 
+use crate::ledger::Cause;
 use crate::protocol::bank::reservations::Intent;
 use crate::protocol::bank::statement::{End, Movement, Statement};
 use crate::protocol::shard::Shard;
@@ -23,6 +24,19 @@ pub(super) fn to_outcome(
             }
             _ => Reply::OK,
         },
+        Outcome::Stamped(stamp) => resp::outcome::stamped(stamp),
+        Outcome::Declined(decline) => match op {
+            Op::Ledger { request, .. } => {
+                resp::outcome::declined(decline.cause, request.account_at(decline.mention))
+            }
+            _ => unreachable!("only transactions of named accounts are declined"),
+        },
+        Outcome::Account(info) if form == Form::Each => resp::outcome::account(&info),
+        Outcome::Account(info) => resp::outcome::named_balance(info.balance),
+        Outcome::Aborted(Reason::UnknownAccount) if let Op::Account(account) = op => {
+            resp::outcome::declined(Cause::UnknownAccount, account)
+        }
+        Outcome::NotReserved if op.intent().is_some_and(Intent::takes_key) => resp::outcome::cancelled(),
         Outcome::NotReserved => resp::outcome::not_reserved(),
         Outcome::KeysFull => resp::outcome::keys_full(),
         Outcome::Unsupported => resp::outcome::unsupported(),
@@ -35,11 +49,17 @@ pub(super) fn to_outcome(
             resp::outcome::history_timed_out()
         }
         Outcome::Statement(statement) => listed(&statement),
+        Outcome::Aborted(Reason::IdReused) if op.intent() == Some(Intent::Cancel) => {
+            resp::outcome::cancel_too_late()
+        }
         Outcome::Aborted(Reason::IdReused) if is_pending(op) => resp::outcome::key_spent(),
         Outcome::Aborted(reason) => resp::outcome::refused(reason),
         Outcome::Unknown => {
             let trouble = coordinator.trouble(now, op);
-            resp::outcome::unknown(op.id(), matches!(op, Op::Keyed { .. }), trouble)
+            match op {
+                Op::Ledger { .. } if !op.has_key() => resp::outcome::unknown_change(trouble),
+                _ => resp::outcome::unknown(op.id(), op.has_key(), trouble),
+            }
         }
         Outcome::NoAnswer => resp::outcome::no_answer(),
         Outcome::Opened(session) => resp::outcome::opened(session),
@@ -52,7 +72,7 @@ pub(super) fn to_outcome(
 }
 
 fn is_pending(op: &Op) -> bool {
-    matches!(op, Op::Keyed { intent, .. } if *intent != Intent::Pay)
+    op.intent().is_some_and(|intent| !matches!(intent, Intent::Pay | Intent::Cancel))
 }
 
 /// For each transfer: what the account got, or negative, what it paid; the other account; the key,

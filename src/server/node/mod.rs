@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use crate::codec::{Capabilities, Hello, Opener, kind};
 use crate::config::Settings;
 use crate::connections::admin_command::{AdminCommand, Report};
-use crate::connections::clock::{Clock, until, uptime};
+use crate::connections::clock::{Clock, until, uptime, wall_time};
 use crate::connections::coordinator_io::Refusals;
 use crate::connections::refusals;
 use crate::connections::status::Status;
@@ -278,6 +278,7 @@ impl<D: SharedDisk> Node<D> {
         for peer in self.peers.clone() {
             self.conns.dial(now, peer, self.opener);
         }
+        inputs.push(Input::WallTime(wall_time()));
         if self.shard.next_deadline() <= now {
             inputs.push(Input::Timer { random: rand::random() });
         }

@@ -119,6 +119,8 @@ impl Checker {
             Command::Transaction { id, transaction, .. } => {
                 (Range::one(id), transaction.participants().collect(), None)
             }
+            Command::Ledger(block) => (block.range, block.participants().collect(), None),
+            Command::WallTime(_) => return,
             Command::Fence { range, .. } => (range, Vec::new(), None),
             Command::Outcome { range, commits, .. } => (range, Vec::new(), Some(commits)),
         };

@@ -6,13 +6,15 @@ use std::sync::Arc;
 use super::keys::KeyChange;
 use super::plan::{Partner, Refusal};
 use super::{Bank, Effects, TxnRef, check_form};
-use crate::protocol::bank::Status;
+use crate::config::rules::LEDGER;
+use crate::ledger::Stamp;
 use crate::protocol::bank::apply::rules::TRANSACTIONS;
 use crate::protocol::bank::command::{Range, Transaction};
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::bank::locks::{GeneralRecord, Leg, Lock, PlainRecord};
 use crate::protocol::bank::session::Register;
 use crate::protocol::bank::session_table::ActiveSession;
+use crate::protocol::bank::{Note, Status};
 use crate::types::{Reason, Transfer};
 
 impl Bank {
@@ -89,7 +91,8 @@ impl Bank {
         key: Option<u128>,
         effects: &mut Effects,
     ) -> Status {
-        if self.rules.level < TRANSACTIONS {
+        let level = transaction.key.map_or(0, |key| key.intent.level(transaction.transfers().len()));
+        if self.rules.level < if level == LEDGER { LEDGER } else { TRANSACTIONS } {
             return Status::Invalid;
         }
         if let Some(status) = existing_answer(session, txn, true) {
@@ -121,8 +124,8 @@ impl Bank {
         change: Option<KeyChange>,
         effects: &mut Effects,
     ) -> Status {
-        // Making or voiding a reservation pays nobody, so it is no transaction of the history.
-        let pays = !matches!(change, Some(KeyChange::Reserve(_) | KeyChange::Void(_)));
+        // A request that pays nobody is no transaction of the history.
+        let pays = !matches!(change, Some(KeyChange::Reserve(_) | KeyChange::Void(_) | KeyChange::Cancel(_)));
         if transaction.is_local() || !pays {
             legs.iter().for_each(|leg| self.balances.change(leg.index, leg.change));
             change.into_iter().for_each(|change| self.commit_key(change));
@@ -132,7 +135,7 @@ impl Bank {
                 answer_by_key(session, txn, KeyAnswer::Done)
             };
         }
-        // The limit on reservations also limits the locks that spend them, and these have no name.
+        // The limit on reservations also limits the locks that only spend them. These have no name.
         let is_post = matches!(change, Some(KeyChange::Post(..)));
         let record = GeneralRecord {
             transfers: transaction.transfers().collect(),
@@ -141,7 +144,7 @@ impl Bank {
             key: change.map(KeyChange::key),
         };
         let lock = Lock::general(Arc::new(record), legs);
-        if !is_post && !self.locks.has_room(txn.id, &lock) {
+        if (!is_post || lock.transfers().len() > 1) && !self.locks.has_room(txn.id, &lock) {
             return Status::Busy;
         }
         change.into_iter().for_each(|change| self.lock_key(change));
@@ -150,7 +153,7 @@ impl Bank {
 
     /// Locks the accounts of a transaction until its outcome is applied (T1, T5).
     #[inline(always)]
-    fn vote_yes(
+    pub(super) fn vote_yes(
         &mut self,
         session: &mut ActiveSession,
         txn: TxnRef,
@@ -182,13 +185,15 @@ impl Bank {
         leg.is_debit() && self.rules.debits_at_vote()
     }
 
-    /// Applies the decision on a prepared transaction.
+    /// Applies the decision on a prepared transaction. `stamp` is [`Stamp::ZERO`] if the block has
+    /// none.
     #[inline]
     pub(super) fn outcome(
         &mut self,
         session: &mut ActiveSession,
         txn: TxnRef,
         commit: bool,
+        stamp: Stamp,
         effects: &mut Effects,
     ) -> Status {
         match (existing_answer(session, txn, false), commit) {
@@ -198,14 +203,23 @@ impl Bank {
                 Status::Done
             }
             (Some(Status::Yes), _) => {
-                self.settle(session, txn, commit, effects);
+                let lock = self.locks.remove(txn.id).expect("T5: an undecided YES has its lock");
+                if lock.ledger().is_some() {
+                    return self.settle_entry(session, txn, lock, commit.then_some(stamp), effects);
+                }
+                self.settle(session, txn, &lock, commit, effects);
                 if !commit {
                     effects.aborted.push(None);
                 }
                 Status::Done
             }
+            // L3: a second commit has the stamp of the first.
             (Some(Status::YesCommitted), true)
-            | (Some(Status::YesAborted), false)
+                if self.notes.get(txn.id).is_none_or(|first| first == Note::Stamp(stamp)) =>
+            {
+                Status::Done
+            }
+            (Some(Status::YesAborted | Status::Declined), false)
             | (Some(Status::Aborted(_) | Status::Closed | Status::Keyed(_)), false) => Status::Done,
             (Some(status @ (Status::Finished | Status::Expired | Status::Busy)), _) => status,
             // T2: no commit without this shard's YES, and no second, different decision.
@@ -216,8 +230,14 @@ impl Bank {
     /// Ends the lock of an undecided YES. A commit makes the legs that the vote has not made, and
     /// an abort undoes the others.
     #[inline(always)]
-    fn settle(&mut self, session: &mut ActiveSession, txn: TxnRef, commit: bool, effects: &mut Effects) {
-        let lock = self.locks.remove(txn.id).expect("T5: an undecided YES has its lock");
+    fn settle(
+        &mut self,
+        session: &mut ActiveSession,
+        txn: TxnRef,
+        lock: &Lock,
+        commit: bool,
+        effects: &mut Effects,
+    ) {
         for &leg in lock.legs() {
             assert!(self.balances.get(leg.index).is_locked(), "T5: an undecided YES locks its accounts");
             if self.locked.remove(leg) {
@@ -255,7 +275,7 @@ impl Bank {
 
     /// Answers a repeated request for a vote. An undecided YES counts only for the transaction that
     /// got it, because two clients may have a session with the same number (T2).
-    fn repeat_vote(&self, txn: TxnRef, status: Status, is_same: impl Fn(&Lock) -> bool) -> Status {
+    pub(super) fn repeat_vote(&self, txn: TxnRef, status: Status, is_same: impl Fn(&Lock) -> bool) -> Status {
         let is_taken = status == Status::Yes && !self.locks.get(&txn.id).is_some_and(is_same);
         if is_taken { Status::Aborted(Reason::IdReused) } else { self.refusal(status) }
     }
@@ -266,7 +286,7 @@ impl Bank {
         if may_succeed { Status::Contended } else { status }
     }
 
-    fn abort(
+    pub(super) fn abort(
         &self,
         session: &mut ActiveSession,
         txn: TxnRef,
@@ -285,7 +305,7 @@ impl Bank {
 /// `within_window` is set for transfers and prepares. Outcomes and fences may also set registers
 /// beyond the window.
 #[inline(always)]
-fn existing_answer(session: &ActiveSession, txn: TxnRef, within_window: bool) -> Option<Status> {
+pub(super) fn existing_answer(session: &ActiveSession, txn: TxnRef, within_window: bool) -> Option<Status> {
     let (id, state) = (txn.id, session.state());
     if id.seq < state.mark() {
         return Some(Status::Finished);
@@ -313,7 +333,7 @@ fn committed(session: &mut ActiveSession, txn: TxnRef, effects: &mut Effects) ->
 }
 
 /// Votes NO on a transaction, and remembers what its key says.
-fn answer_by_key(session: &mut ActiveSession, txn: TxnRef, answer: KeyAnswer) -> Status {
+pub(super) fn answer_by_key(session: &mut ActiveSession, txn: TxnRef, answer: KeyAnswer) -> Status {
     session.record(txn.id, txn.name, Register::Keyed(answer));
     Status::Keyed(answer)
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::bank::command::Range;
 use crate::protocol::bank::locks::Leg;
-use crate::protocol::bank::{BlockResult, Status, history};
+use crate::protocol::bank::{BlockResult, Events, Note, Status, history};
 use crate::types::{Reason, Session, ShardId, Slot, Transfer, TxnId, Value};
 
 /// A transaction that took effect at this shard, in log order.
@@ -48,6 +48,9 @@ pub struct Effects {
     /// The committed transactions of several transfers that other shards took part in, too, each
     /// with all participants.
     pub transactions: Vec<(TxnId, Vec<ShardId>)>,
+    /// Everything that has happened to named accounts. Their transactions count in `commits` and
+    /// `transactions` if they move money, but are no part of `history`.
+    pub events: Events,
     /// Transactions that became in doubt; consecutive ones form one range.
     pub prepared: Vec<Range>,
     /// Transactions that are no longer in doubt, in the same form.
@@ -63,6 +66,7 @@ pub struct Effects {
     pub newer_rules: Option<NewerRules>,
     /// Scratch space for the current block.
     pub(super) statuses: Vec<Status>,
+    pub(super) notes: Vec<Option<Note>>,
     pub(super) legs: Vec<Leg>,
     pub(super) block_commits: history::BlockCommits,
 }
@@ -80,6 +84,7 @@ impl Effects {
         self.singles_across = 0;
         self.history.clear();
         self.transactions.clear();
+        self.events.clear();
         self.prepared.clear();
         self.settled.clear();
         self.aborted.clear();

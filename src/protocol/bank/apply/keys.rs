@@ -10,6 +10,7 @@
 
 use super::plan::Refusal;
 use super::{Bank, check_form};
+use crate::config::rules::LEDGER;
 use crate::protocol::bank::Status;
 use crate::protocol::bank::apply::rules::{DECIDED_KEYS, GROWTH};
 use crate::protocol::bank::command::Keyed;
@@ -19,6 +20,8 @@ use crate::types::Transfer;
 
 /// The contents of a key whose reservation was given up.
 const RELEASED: u128 = 0;
+/// The contents of a key that was ruled out.
+const CANCELLED: u128 = 1;
 /// The most reservations that end in one step. The leader goes on at once.
 const MAX_ENDED: usize = 4096;
 
@@ -28,9 +31,11 @@ pub(super) enum KeyChange {
     /// Takes the key, with this undecided entry.
     Pay(KeyEntry),
     Reserve(Reservation),
-    /// Spends the reservation with this transfer.
-    Post(Reservation, Transfer),
+    /// Spends the reservation with this transfer. If the transaction has further transfers, here or
+    /// in other shards, the hash of all of them follows.
+    Post(Reservation, Transfer, Option<u128>),
     Void(Reservation),
+    Cancel(u128),
 }
 
 impl KeyChange {
@@ -38,8 +43,9 @@ impl KeyChange {
         match self {
             KeyChange::Pay(entry) => entry.key,
             KeyChange::Reserve(reservation)
-            | KeyChange::Post(reservation, _)
+            | KeyChange::Post(reservation, ..)
             | KeyChange::Void(reservation) => reservation.key,
+            KeyChange::Cancel(key) => key,
         }
     }
 }
@@ -72,8 +78,9 @@ impl Attempt<'_> {
         if self.reservation.is_some() {
             return Err(KeyAnswer::Taken);
         }
-        let contents = self.keyed.contents;
+        let contents = if self.intent() == Intent::Cancel { CANCELLED } else { self.keyed.contents };
         match self.entry {
+            Some(known) if known.contents != contents && self.is_cancelled() => Err(KeyAnswer::Gone),
             Some(known) if known.contents != contents => Err(KeyAnswer::Taken),
             Some(known) if known.is_done => Err(KeyAnswer::Done),
             Some(_) => Err(KeyAnswer::Pending),
@@ -97,6 +104,11 @@ impl Attempt<'_> {
         }
     }
 
+    /// The hash of all transfers, if there are more than this one.
+    pub(crate) fn contents_beyond(&self, transfer: Transfer) -> Option<u128> {
+        Some(self.keyed.contents).filter(|all| self.level >= LEDGER && *all != hash_contents(&[transfer]))
+    }
+
     /// Returns the reservation that this transfer spends.
     pub(crate) fn post(&self, transfer: &Transfer) -> Result<Reservation, Refusal> {
         let reservation = self.find_reservation(self.keyed.contents)?;
@@ -118,7 +130,7 @@ impl Attempt<'_> {
         self.reservation.ok_or(match self.entry {
             Some(known) if !known.is_done => KeyAnswer::Pending,
             Some(known) if known.contents == contents => KeyAnswer::Done,
-            Some(known) if known.contents == RELEASED => KeyAnswer::Gone,
+            Some(known) if known.contents == RELEASED || self.is_cancelled() => KeyAnswer::Gone,
             Some(_) => KeyAnswer::Taken,
             // Another attempt may have used the reservation so long ago that the key is forgotten.
             None if self.is_late() && self.level >= GROWTH => KeyAnswer::Late,
@@ -132,6 +144,10 @@ impl Attempt<'_> {
             return Err(KeyAnswer::Late);
         }
         if reservation.is_posting { Err(KeyAnswer::Pending) } else { Ok(reservation) }
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.level >= LEDGER && self.entry.is_some_and(|known| known.contents == CANCELLED)
     }
 
     /// Whether the client gave up long ago.
@@ -161,11 +177,12 @@ impl Bank {
         match change {
             KeyChange::Pay(entry) => self.finish_key(entry.key, entry.contents),
             KeyChange::Reserve(reservation) => self.reservations.insert(reservation),
-            KeyChange::Post(reservation, transfer) => {
+            KeyChange::Post(reservation, transfer, contents) => {
                 self.reservations.remove(reservation.key);
-                self.finish_key(reservation.key, hash_contents(&[transfer]));
+                self.finish_key(reservation.key, contents.unwrap_or_else(|| hash_contents(&[transfer])));
             }
             KeyChange::Void(reservation) => self.release(reservation.key),
+            KeyChange::Cancel(key) => self.finish_key(key, CANCELLED),
         }
     }
 
@@ -173,22 +190,38 @@ impl Bank {
     pub(super) fn lock_key(&mut self, change: KeyChange) {
         match change {
             KeyChange::Pay(entry) => _ = self.keys.table.insert(entry),
-            KeyChange::Post(reservation, _) => {
+            KeyChange::Post(reservation, _, contents) => {
                 self.reservations.insert(Reservation { is_posting: true, ..reservation });
+                // The lock has only this shard's transfers, so an undecided entry keeps their hash.
+                let (key, since) = (reservation.key, self.keys.clock().now);
+                if let Some(contents) = contents {
+                    self.keys.table.insert(KeyEntry { key, contents, is_done: false, since });
+                }
             }
-            KeyChange::Reserve(_) | KeyChange::Void(_) => unreachable!("these concern one shard only"),
+            KeyChange::Reserve(_) | KeyChange::Void(_) | KeyChange::Cancel(_) => {
+                unreachable!("these concern one shard only")
+            }
         }
     }
 
     /// Applies the outcome of the transaction that has locked a key. `transfer` is its first one.
     pub(super) fn settle_key(&mut self, key: u128, transfer: Transfer, commit: bool) {
+        let undecided = self.keys.get(key).copied().filter(|entry| !entry.is_done);
+        if !commit && undecided.is_some() {
+            self.keys.table.remove(key);
+        }
         match (self.reservations.get(key).copied(), commit) {
             (None, true) => {
-                let entry = *self.keys.get(key).expect("B3: an undecided attempt keeps its key");
-                self.commit_key(KeyChange::Pay(entry));
+                self.commit_key(KeyChange::Pay(undecided.expect("B3: an undecided attempt keeps its key")));
             }
-            (None, false) => _ = self.keys.table.remove(key),
-            (Some(reservation), true) => self.commit_key(KeyChange::Post(reservation, transfer)),
+            (None, false) => {}
+            (Some(reservation), true) => {
+                self.commit_key(KeyChange::Post(
+                    reservation,
+                    transfer,
+                    undecided.map(|entry| entry.contents),
+                ));
+            }
             (Some(reservation), false) if reservation.until <= self.keys.clock().now => self.release(key),
             (Some(reservation), false) => {
                 self.reservations.insert(Reservation { is_posting: false, ..reservation });

@@ -9,12 +9,13 @@
 //!    take part. The outcome then settles the lock.
 //!
 //! The other files of this folder serve these steps: [`keys`] uses keys and reservations up,
-//! `prefetch` hides cache misses, `parts` lists the state for digests and snapshots, and `restored`
+//! `ledger` takes the steps for named accounts, `prefetch` hides cache misses, `parts` lists the state for digests and snapshots, and `restored`
 //! turns a copy into a new bank.
 
 mod commit;
 mod effects;
 mod keys;
+mod ledger;
 mod parts;
 mod plan;
 mod prefetch;
@@ -26,7 +27,9 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use crate::config::rules::LEDGER;
 use crate::config::{Rules, Topology};
+use crate::ledger::Stamp;
 use crate::protocol::bank::apply::rules::GROWTH;
 use crate::protocol::bank::balances::Balances;
 use crate::protocol::bank::command::{self, Command, Range};
@@ -34,10 +37,11 @@ use crate::protocol::bank::digest::{TRAIL, share};
 use crate::protocol::bank::keys::Keys;
 use crate::protocol::bank::locked::LockedAccounts;
 use crate::protocol::bank::locks::LockTable;
+use crate::protocol::bank::notes::Notes;
 use crate::protocol::bank::reservations::Reservations;
 use crate::protocol::bank::session_table::ActiveSession;
 use crate::protocol::bank::sessions::Sessions;
-use crate::protocol::bank::{BlockResult, Fingerprint, Status};
+use crate::protocol::bank::{BlockResult, Fingerprint, Ledger, Status};
 use crate::types::{NodeId, Reason, Rejoined, ShardId, Slot, Transfer, TxnId, Value};
 
 pub(crate) use effects::NewerRules;
@@ -62,6 +66,8 @@ pub struct Bank {
     keys: Keys,
     /// Money that has left an available balance without a transaction.
     reservations: Reservations,
+    ledger: Ledger,
+    notes: Notes,
     /// The replaced disks of this cluster's servers (W3).
     members: BTreeMap<NodeId, Rejoined>,
     /// A hash chain over all earlier states and committed transactions: see [`Bank::digest`].
@@ -163,7 +169,12 @@ impl Bank {
             Ok(session) => self.execute_block(command, range, key, session, &mut statuses, effects),
             Err(status) => statuses.resize(range.count as usize, status),
         }
-        let result = BlockResult::pack(usual_status(command), &statuses);
+        let result = match effects.notes.is_empty() {
+            true => BlockResult::pack(usual_status(command), &statuses),
+            false => {
+                BlockResult::Noted(statuses.iter().map(|s| s.code()).zip(effects.notes.drain(..)).collect())
+            }
+        };
         effects.statuses = statuses;
         effects.commits += effects.block_commits.count();
         effects.singles_across += effects.block_commits.singles_across();
@@ -198,10 +209,18 @@ impl Bank {
             Command::Transaction { ref transaction, .. } => {
                 statuses.extend(txns.map(|txn| self.transact(session, txn, transaction, key, effects)));
             }
-            Command::Fence { .. } => statuses.extend(txns.map(|txn| self.fence(session, txn, effects))),
-            Command::Outcome { commits, .. } => statuses.extend(txns.map(|txn| {
+            Command::Ledger(ref block) => self.execute_entries(block, session, statuses, effects),
+            Command::Fence { .. } => {
+                statuses.extend(txns.map(|txn| self.fence(session, txn, effects)));
+                let notes = range.seqs().map(|seq| self.notes.get(range.id(seq)));
+                if self.notes.has(range.session) && notes.clone().any(|note| note.is_some()) {
+                    effects.notes.extend(notes);
+                }
+            }
+            Command::Outcome { commits, stamps, .. } => statuses.extend(txns.map(|txn| {
                 self.prefetch_locks(range, txn.index);
-                self.outcome(session, txn, command::bit(commits, txn.index), effects)
+                let stamp = stamps.get(txn.index).map_or(Stamp::ZERO, |stamp| stamp.get());
+                self.outcome(session, txn, command::bit(commits, txn.index), stamp, effects)
             })),
             _ => unreachable!("other blocks have no transactions"),
         }
@@ -240,8 +259,16 @@ impl Bank {
                 self.balances.grow(total, 0);
                 Status::Done
             }
+            Command::WallTime(_) if level < LEDGER => Status::Invalid,
+            Command::WallTime(wall) => {
+                self.ledger.end_overdue(wall, &mut effects.events);
+                Status::Done
+            }
             _ => unreachable!("other blocks have transactions"),
         };
+        if let Some(session) = command.session().filter(|session| self.notes.has(*session)) {
+            self.notes.forget(session, self.sessions.mark(session));
+        }
         BlockResult::pack(Status::Done, &[status])
     }
 

@@ -9,15 +9,16 @@ use std::sync::Arc;
 use super::Bank;
 use crate::config::rules::HIGHEST_LEVEL;
 use crate::config::{Rules, Topology};
-use crate::protocol::bank::ImageError;
 use crate::protocol::bank::balances::Balances;
 use crate::protocol::bank::digest::Shares;
 use crate::protocol::bank::keys::{Clock, Keys};
 use crate::protocol::bank::locked::LockedAccounts;
 use crate::protocol::bank::locks::{GeneralRecord, Lock, LockTable, PlainRecord};
+use crate::protocol::bank::notes::Notes;
 use crate::protocol::bank::part::{Part, StateTable};
 use crate::protocol::bank::reservations::Reservations;
 use crate::protocol::bank::sessions::Sessions;
+use crate::protocol::bank::{ImageError, Ledger};
 use crate::types::{ShardId, Slot, SnapshotInfo, TxnId};
 
 impl Bank {
@@ -36,9 +37,11 @@ impl Bank {
     }
 
     /// The tables in the order of an image.
-    pub(in crate::protocol::bank) fn tables(&self) -> [&dyn StateTable; 5] {
-        let [expired, known] = self.sessions.tables();
-        [expired, self.reservations.table(), known, &self.locks, &self.keys.table]
+    pub(in crate::protocol::bank) fn tables(&self) -> [&dyn StateTable; 9] {
+        let ([expired, known], [accounts, keys, reservations]) =
+            (self.sessions.tables(), self.ledger.tables());
+        let numbered = self.reservations.table();
+        [expired, numbered, known, accounts, keys, reservations, &self.locks, &self.keys.table, &self.notes]
     }
 
     /// The few parts that precede the tables. A part that has its first value is left out, so that
@@ -51,6 +54,7 @@ impl Bank {
             (self.rules != Rules::FIRST).then_some(Part::Rules(self.rules)),
             self.sessions.issues_more().then_some(Part::MoreSessions),
             (clock != Clock::default()).then_some(Part::Clock(clock)),
+            self.ledger.time_part(),
         ];
         numbers.into_iter().flatten().chain(self.sessions.floor_parts()).chain(self.balances.total_part())
     }
@@ -74,6 +78,8 @@ impl Bank {
             sessions: Sessions::new(shard, topology.clusters),
             keys: Keys::default(),
             reservations: Reservations::default(),
+            ledger: Ledger::new(topology.placement(), shard),
+            notes: Notes::default(),
             members: BTreeMap::new(),
             trail: 0,
             applied: Slot::ZERO,
@@ -92,12 +98,18 @@ impl Bank {
         self.sessions.restore(&part)?;
         self.keys.restore(&part);
         self.reservations.restore(&part, &self.balances)?;
+        self.ledger.restore(&part)?;
+        self.notes.restore(&part)?;
         match part {
             Part::Trail(trail) => self.trail = trail,
             Part::Rules(rules) => self.rules = rules,
             Part::Member(server, member) => _ = self.members.insert(server, member),
             Part::Lock(id, record) => self.restore_lock(id, self.plain_lock(record))?,
             Part::GeneralLock(id, record) => self.restore_lock(id, self.general_lock(record))?,
+            Part::LedgerLock(id, record) => {
+                let lock = self.ledger.restore_lock(&record).then(|| Lock::of_ledger(record));
+                self.restore_lock(id, lock)?;
+            }
             _ => {}
         }
         Ok(())
@@ -111,8 +123,8 @@ impl Bank {
     fn general_lock(&self, record: Arc<GeneralRecord>) -> Option<Lock> {
         let mut legs = Vec::new();
         match (record.key.and_then(|key| self.reservations.get(key)), &record.transfers[..]) {
-            (Some(reservation), [transfer]) if reservation.covers(transfer) => {
-                legs.extend(self.post_legs(reservation, transfer));
+            (Some(reservation), all @ [first, ..]) if reservation.covers(first) => {
+                self.post_legs(reservation, all.iter().copied(), |_| true, &mut legs).ok()?;
             }
             (Some(_), _) => return None,
             (None, transfers) => self.net_legs(transfers.iter().copied(), |_| true, &mut legs).ok()?,

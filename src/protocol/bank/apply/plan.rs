@@ -71,14 +71,16 @@ impl Bank {
             }
             Intent::Post => {
                 let reservation = attempt.post(&transfer)?;
-                if !takes_part(transfer.to) {
-                    return Err(Reason::UnknownAccount.into());
-                }
-                legs.extend(self.post_legs(&reservation, &transfer));
-                KeyChange::Post(reservation, transfer)
+                self.post_legs(&reservation, transaction.transfers(), takes_part, legs)?;
+                KeyChange::Post(reservation, transfer, attempt.contents_beyond(transfer))
             }
             // The money comes back as it does at the end of its time, which no lock prevents.
             Intent::Void => KeyChange::Void(attempt.void()?),
+            Intent::Cancel => {
+                let entry = attempt.pay()?;
+                self.leg(transfer.from, 0).ok_or(Reason::UnknownAccount)?;
+                KeyChange::Cancel(entry.key)
+            }
         };
         Ok(Some(change))
     }
@@ -149,15 +151,17 @@ impl Bank {
         add_up(legs)
     }
 
-    /// The legs of a transfer that spends a reservation. The money has left the payer's account
-    /// before, and what is not spent comes back.
+    /// Like [`Bank::net_legs`], for transfers that spend a reservation. Its money has left the
+    /// payer's account before, so it comes back first.
     pub(super) fn post_legs(
         &self,
         reservation: &Reservation,
-        transfer: &Transfer,
-    ) -> impl Iterator<Item = Leg> {
-        let rest = reservation.transfer.amount - transfer.amount;
-        self.leg(transfer.from, rest).into_iter().chain(self.leg(transfer.to, transfer.amount))
+        transfers: impl Iterator<Item = Transfer>,
+        takes_part: impl Fn(AccountId) -> bool,
+        legs: &mut Vec<Leg>,
+    ) -> Result<(), Reason> {
+        legs.extend(self.leg(reservation.transfer.from, reservation.transfer.amount));
+        self.net_legs(transfers, takes_part, legs)
     }
 
     /// The leg of a transfer with one account in this shard.

@@ -1,7 +1,7 @@
 //! Turns the shards of a copied bank into the beginning of a new bank.
 //!
 //! The copied bank may have continued after the copy was made, and its clients may connect to the
-//! new bank. Three changes keep their transactions apart from those of the new bank (B3, T7):
+//! new bank. Four changes keep their transactions apart from those of the new bank (B3, T7):
 //!
 //! * Transactions in doubt are finished the way a recoverer finishes them (T4), and every session
 //!   is closed. Outcomes stay known, but nothing new is executed in these sessions. Otherwise, a
@@ -10,11 +10,15 @@
 //! * Session numbers continue above all numbers that the copied bank can have issued. Otherwise,
 //!   two clients could share registers.
 //! * Sessions that the copied bank opened after the copy count as expired in every shard.
+//! * All shards get one time beyond the clock and beyond their own times, so that no stamp of the
+//!   copied bank is issued again (L3).
 
 use super::{Bank, Effects};
+use crate::config::rules::LEDGER;
+use crate::ledger::Stamp;
 use crate::protocol::bank::command::{self, Range};
 use crate::protocol::bank::locks::Lock;
-use crate::protocol::bank::{Fingerprint, Sessions, Status};
+use crate::protocol::bank::{BlockResult, Fingerprint, Note, Sessions, Status};
 use crate::types::{Session, ShardId, Slot, TxnId, Value};
 
 /// More sessions than any shard opens in a second. Session numbers follow the clock. They are
@@ -56,15 +60,30 @@ pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<(), Numbers
         }
     }
     finish_doubts(banks);
+    raise_times(banks, seconds);
     let issuers: Vec<Sessions> = banks.iter().map(|bank| bank.sessions.clone()).collect();
-    for Bank { sessions, locks, rules, .. } in banks {
+    for Bank { sessions, locks, rules, notes, .. } in banks {
         issuers.iter().for_each(|issuer| sessions.follow(issuer, rules.level));
+        for session in notes.sessions().collect::<Vec<_>>() {
+            notes.forget(session, sessions.mark(session));
+        }
         for session in sessions.known().collect::<Vec<_>>() {
             let closed = sessions.close(session, locks, rules.level);
             assert_eq!(closed, Status::Done, "T7: nothing of {session} is in doubt");
         }
     }
     Ok(())
+}
+
+/// Sets the time of all shards, if the bank has ever issued a stamp.
+fn raise_times(banks: &mut [Bank], seconds: u64) {
+    let latest = banks.iter().map(|bank| bank.ledger.time()).max().unwrap_or_default();
+    // The present second has begun, so the next one is beyond the clock.
+    let clock = seconds.saturating_add(1).saturating_mul(1_000_000_000).min(Stamp::MAX_WALL_NANOS);
+    if latest > 0 {
+        let banks = banks.iter_mut().filter(|bank| bank.rules.level >= LEDGER);
+        banks.for_each(|bank| bank.ledger.raise_time(clock.max(latest + 1)));
+    }
 }
 
 /// Finishes every transaction that is in doubt in any shard: a fence in each participant, then the
@@ -77,13 +96,13 @@ fn finish_doubts(banks: &mut [Bank]) {
     let in_doubt: Vec<Doubt> = banks.iter().flat_map(|bank| bank.locks.iter().map(doubt)).collect();
     for (id, participants, name) in in_doubt {
         let range = Range::one(id);
-        let mut apply = |put: &dyn Fn(&mut Vec<u8>)| -> Vec<Status> {
+        let mut apply = |put: &dyn Fn(&mut Vec<u8>)| -> Vec<BlockResult> {
             let one = |shard: &ShardId| {
                 let (bank, mut bytes, mut effects) =
                     (&mut banks[shard.index()], Vec::new(), Effects::default());
                 put(&mut bytes);
                 bank.apply(bank.applied.next(), &Value(bytes.into()), &mut effects);
-                effects.results.remove(0).unpack().expect("a fence and an outcome have a status each")[0]
+                effects.results.remove(0)
             };
             participants.iter().map(one).collect()
         };
@@ -91,10 +110,12 @@ fn finish_doubts(banks: &mut [Bank]) {
             Some(name) => command::named::put_fence(out, range, &[name]),
             None => command::put_fence(out, range),
         });
-        let commits = votes.iter().all(|vote| matches!(vote, Status::Yes | Status::YesCommitted));
+        let commits = votes.iter().all(|vote| vote.has(Status::Yes) || vote.has(Status::YesCommitted));
+        let stamp = votes.iter().flat_map(BlockResult::notes).flatten().filter_map(Note::stamp).max();
         let bits = command::bits([commits]);
         apply(&|out| match name {
             Some(name) => command::named::put_outcome(out, range, &bits, &[name]),
+            None if commits && stamp.is_some() => command::put_stamped_outcome(out, range, &[stamp]),
             None => command::put_outcome(out, range, &bits),
         });
     }
@@ -104,7 +125,7 @@ fn finish_doubts(banks: &mut [Bank]) {
 mod tests {
     use super::*;
     use crate::config::Topology;
-    use crate::protocol::bank::{BlockResult, Incoming};
+    use crate::protocol::bank::Incoming;
     use crate::types::{AccountId, Transfer};
 
     const TOPOLOGY: Topology =

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Bank;
 use crate::config::rules::HIGHEST_LEVEL;
 use crate::config::{Limits, Topology};
-use crate::protocol::bank::{LockTable, Sessions};
+use crate::protocol::bank::{AccountRef, LockTable, Sessions};
 use crate::types::{AccountId, NodeId, Rejoined, ShardId, Slot};
 
 impl Bank {
@@ -51,14 +51,18 @@ impl Bank {
     }
 
     /// The number of undecided transactions that lock an account.
-    pub(crate) fn locks_on(&self, account: AccountId) -> u32 {
+    pub(crate) fn locks_on(&self, account: impl Into<AccountRef>) -> u32 {
+        let account = match account.into() {
+            AccountRef::Numbered(account) => account,
+            AccountRef::Named(position) => return self.ledger.locks_on(position),
+        };
         let locked = self.balances.index(account).filter(|index| self.balances.get(*index).is_locked());
         locked.map_or(0, |index| self.locked.count(index))
     }
 
     /// Whether an undecided transaction locks an account.
-    pub fn is_locked(&self, account: AccountId) -> bool {
-        self.balances.index(account).is_some_and(|index| self.balances.get(index).is_locked())
+    pub fn is_locked(&self, account: impl Into<AccountRef>) -> bool {
+        self.locks_on(account) > 0
     }
 
     pub fn sessions(&self) -> &Sessions {
@@ -75,7 +79,7 @@ impl Bank {
         &self.members
     }
 
-    /// The sum of all balances and reservations of this shard.
+    /// The sum of all balances and reservations of the numbered accounts of this shard.
     pub fn total(&self) -> u128 {
         let accounts = self.balances.accounts().iter();
         let available: u128 = accounts.map(|account| u128::from(account.available())).sum();

@@ -22,7 +22,7 @@ impl Kind {
     }
 }
 
-fn put(out: &mut Vec<u8>, kind: u8, participants: [ShardId; 2], range: Range, body: &[u8]) {
+pub(super) fn put(out: &mut Vec<u8>, kind: u8, participants: [ShardId; 2], range: Range, body: &[u8]) {
     put_header(out, Kind::plain(kind), participants, range, body.len());
     out.extend_from_slice(body);
 }
@@ -132,6 +132,19 @@ pub fn put_prepare(out: &mut Vec<u8>, range: Range, participants: [ShardId; 2], 
 /// `commits` has one bit for each sequence number of the range.
 pub fn put_outcome(out: &mut Vec<u8>, range: Range, commits: &[u8]) {
     put(out, OUTCOME, NOBODY, range, commits);
+}
+
+/// Appends the outcomes of transactions of named accounts: the stamp of each commit, and `None` for
+/// each abort.
+pub fn put_stamped_outcome(out: &mut Vec<u8>, range: Range, commits: &[Option<Stamp>]) {
+    let stamps: Vec<StampRecord> = commits.iter().map(|stamp| stamp.unwrap_or(Stamp::ZERO).into()).collect();
+    let bits = bits(commits.iter().map(Option::is_some));
+    put(out, STAMPED_OUTCOME, NOBODY, range, &[&bits, stamps.as_bytes()].concat());
+}
+
+/// Appends a block for [`set_wall_time`] to fill in.
+pub fn put_wall_time(out: &mut Vec<u8>) {
+    put(out, WALL_TIME, NOBODY, NOTHING, &0u64.to_le_bytes());
 }
 
 pub fn put_fence(out: &mut Vec<u8>, range: Range) {

@@ -9,6 +9,7 @@
 //! their shape.
 
 mod encode;
+mod ledger;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::config::limits::{SESSION_WINDOW, VALUE_BYTES};
 use crate::config::rules::{HIGHEST_LEVEL, Locks, Rules};
+use crate::ledger::Stamp;
 use crate::protocol::bank::Fingerprint;
 use crate::protocol::bank::expired::Span;
 use crate::protocol::bank::keys::{ONLY_KNOWN, ShardTime};
@@ -27,6 +29,10 @@ use crate::types::{
 };
 
 pub use encode::*;
+pub use ledger::{
+    EntryTransfer, LedgerBlock, LedgerEntry, StampRecord, put_entry, put_ledger, set_wall_time,
+};
+pub(crate) use ledger::{MAX_SINGLE_ENTRY_BYTES, ledger_bytes};
 
 /// The header of every block. `bytes` includes the header, so a reader can step from block to
 /// block.
@@ -137,7 +143,7 @@ pub struct Transaction<'a> {
 /// The key of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Keyed<'a> {
-    /// The account that pays. Of several, the one with the lowest number.
+    /// The account to which the key belongs.
     pub account: AccountId,
     pub text: &'a [u8],
     /// The hash of all transfers.
@@ -204,8 +210,9 @@ pub enum Command<'a> {
     /// take part, too (T1). `name` stands for the whole transaction if a client chose its id.
     Transaction { id: TxnId, transaction: Transaction<'a>, name: Option<Fingerprint> },
     /// The decision on prepared transfers. Bit i of `commits` belongs to sequence number `first +
-    /// i`. `names` has the fingerprints if the transactions are named.
-    Outcome { range: Range, commits: &'a [u8], names: &'a [TransferRecord] },
+    /// i`. `names` has the fingerprints if the transactions are named, and `stamps` the stamps if
+    /// they are of named accounts.
+    Outcome { range: Range, commits: &'a [u8], names: &'a [TransferRecord], stamps: &'a [StampRecord] },
     /// Sets every empty vote register of the range to NO (T1, T4).
     Fence { range: Range, names: &'a [TransferRecord] },
     /// From now on every empty register of the session counts as a NO (T7). The answer tells
@@ -230,6 +237,11 @@ pub enum Command<'a> {
     MoreSessions,
     /// From now on the bank has at least `total` accounts (B5). Only leaders propose this.
     Grow { total: u64 },
+    /// Executes transactions of named accounts, or asks for this shard's votes on them (T1).
+    Ledger(LedgerBlock<'a>),
+    /// Ends the reservations of named accounts whose time is over at these nanoseconds since 1970
+    /// (L4). Only leaders propose this.
+    WallTime(u64),
 }
 
 impl<'a> Command<'a> {
@@ -246,6 +258,7 @@ impl<'a> Command<'a> {
             | Command::Outcome { range, .. }
             | Command::Fence { range, .. } => Some(*range),
             Command::Transaction { id, .. } => Some(Range::one(*id)),
+            Command::Ledger(block) => Some(block.range),
             _ => None,
         }
     }
@@ -303,6 +316,9 @@ const MORE_SESSIONS: u8 = 12;
 const TRANSACTION: u8 = 13;
 const CLOCK: u8 = 14;
 const GROW: u8 = 15;
+const LEDGER: u8 = 16;
+const STAMPED_OUTCOME: u8 = 17;
+const WALL_TIME: u8 = 18;
 
 /// The servers that a value readmits, in order.
 pub(crate) fn rejoined(value: &Value) -> Vec<(NodeId, Rejoined)> {
@@ -403,6 +419,8 @@ pub struct Size {
     /// The number of attempts that may take a key, and of those that spend a reservation.
     pub new_keys: usize,
     pub posts: usize,
+    /// Whether the leader has to write the wall time into some block.
+    pub needs_wall_time: bool,
 }
 
 /// Checks bytes from outside, block by block, and returns their size.
@@ -411,6 +429,10 @@ pub fn check(value: &[u8]) -> Result<Size, ValueError> {
     for block in blocks(value) {
         let block = block.map_err(|error| ValueError::Block(size.blocks + 1, error))?;
         size.blocks += 1;
+        if matches!(block, Command::Ledger(block) if !block.is_valid()) {
+            return Err(ValueError::Block(size.blocks, BlockError::Fields(LEDGER)));
+        }
+        size.needs_wall_time |= matches!(block, Command::Ledger(_) | Command::WallTime(_));
         size.sequences += block.work();
         size.opens += usize::from(matches!(block, Command::Open { named: true }));
         size.new_keys += usize::from(block.attempt().is_some_and(|attempt| attempt.may_take_key()));
@@ -432,10 +454,12 @@ fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, BlockError> {
     let can_be_named = matches!(header.kind, OPEN | TRANSFERS | PREPARE | OUTCOME | FENCE | TRANSACTION);
     let command = match header.kind {
         _ if header.named > u8::from(can_be_named) || header.zero2.get() != 0 => None,
-        TRANSFERS | PREPARE | OUTCOME | FENCE => header.batch(header.range(MAX_COUNT)?, body),
+        TRANSFERS | PREPARE | OUTCOME | FENCE | LEDGER | STAMPED_OUTCOME => {
+            header.batch(header.range(MAX_COUNT)?, body)
+        }
         TRANSACTION => header.transaction(header.range(Transfer::MAX_PER_TRANSACTION)?, body),
         MARK | CLOSE | TOUCH | EXPIRE => header.session_command(header.session()?, body),
-        OPEN | REJOIN | LEVEL | MORE_SESSIONS | CLOCK | GROW => header.shard_command(body),
+        OPEN | REJOIN | LEVEL | MORE_SESSIONS | CLOCK | GROW | WALL_TIME => header.shard_command(body),
         kind => return Err(BlockError::UnknownKind(kind)),
     };
     command.ok_or(BlockError::Fields(header.kind))
@@ -477,6 +501,9 @@ impl Header {
             (MORE_SESSIONS, 0, 0, 0, [0, 0], []) => Command::MoreSessions,
             (CLOCK, forgotten, now, 0, [0, 0], []) if forgotten <= now => Command::Clock { now, forgotten },
             (GROW, 0, total, 0, [0, 0], []) => Command::Grow { total },
+            (WALL_TIME, 0, 0, 0, [0, 0], wall) if wall.len() == size_of::<u64>() => {
+                Command::WallTime(ledger::take_wall_time(wall)?.0)
+            }
             (REJOIN, 0, round, 0, [server @ (1..), leader @ (1..)], incarnation) => Command::Rejoin {
                 server: NodeId(server),
                 incarnation: Incarnation(u128::from_le_bytes(incarnation.try_into().ok()?)),
@@ -517,8 +544,8 @@ impl Header {
         let (key, rest) = if key_bytes == 0 { (None, rest) } else { take_key(rest, key_bytes)? };
         let transaction = Transaction { participants, records: records(rest, range.count)?, key };
         let ascends = participants.first()?.get() > 0 && participants.is_sorted_by(|one, next| one < next);
-        // A request for a reservation has one transfer only.
-        let fits = range.count == 1 || key.is_none_or(|key| key.intent == Intent::Pay);
+        // Only a request that pays may have several transfers.
+        let fits = range.count == 1 || key.is_none_or(|key| !key.intent.is_local());
         let (id, name) = (range.id(range.first), name.first().map(|name| name.get().into()));
         (ascends && fits).then_some(Command::Transaction { id, transaction, name })
     }
@@ -533,7 +560,16 @@ impl Header {
             }
             OUTCOME => {
                 let (commits, rest) = body.split_at_checked((range.count as usize).div_ceil(8))?;
-                Command::Outcome { range, commits, names: names(rest)? }
+                Command::Outcome { range, commits, names: names(rest)?, stamps: &[] }
+            }
+            STAMPED_OUTCOME => {
+                let (commits, rest) = body.split_at_checked((range.count as usize).div_ceil(8))?;
+                let stamps = <[StampRecord]>::ref_from_bytes_with_elems(rest, range.count as usize).ok()?;
+                let are_possible = stamps.iter().all(|stamp| stamp.get().nanos() <= Stamp::MAX_NANOS);
+                are_possible.then_some(Command::Outcome { range, commits, names: &[], stamps })?
+            }
+            LEDGER if participants[1].0 == 0 => {
+                Command::Ledger(LedgerBlock::decode(range, participants[0].0.into(), body)?)
             }
             FENCE => Command::Fence { range, names: names(body)? },
             _ => return None,

@@ -1,0 +1,96 @@
+//! Transactions and reads of named accounts.
+
+use crate::client::keyed::UNSUPPORTED;
+use crate::client::relay::Reply;
+use crate::client::{Bank, Error};
+use crate::ledger::{Account, AccountInfo, Cause, Invalid, Request, Stamp};
+use crate::protocol::txn::{Op, Outcome};
+use crate::types::Reason;
+
+impl Bank {
+    /// Carries out a transaction of named accounts, and returns its stamp.
+    ///
+    /// While the outcome is unknown, the call repeats the request until its time-out. A program that
+    /// lost track calls this again with the same request, and gets the first stamp if there is one.
+    /// A change of an account without a key gets a random one, so that it takes effect once.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if the request has a mistake, [`Error::Declined`] if an account or the key
+    /// stands in its way, and [`Error::Aborted`] if undecided transactions do. This call has done
+    /// nothing then. An earlier one that did not return, or returned [`Error::UnknownKey`], may take
+    /// effect at any later time, unless [`Request::cancel`] rules its key out.
+    ///
+    /// [`Error::UnknownKey`] if the outcome was unknown until the time-out; [`Error::Denied`];
+    /// [`Error::KeyRefused`] if a server runs an older release; [`Error::Broken`].
+    pub fn execute(&self, request: Request) -> Result<Stamp, Error> {
+        self.execute_all([request]).remove(0)
+    }
+
+    /// Like [`Bank::execute`], for many independent transactions at once, which is much faster. Each
+    /// has its own result, and they may take effect in any order. All share one time-out.
+    pub fn execute_all(&self, requests: impl IntoIterator<Item = Request>) -> Vec<Result<Stamp, Error>> {
+        let mut ops = Vec::new();
+        let checked: Vec<Result<(), Invalid>> = requests
+            .into_iter()
+            .map(|request| request.check().map(|()| ops.push(Op::ledger(with_made_up_key(request)))))
+            .collect();
+        let mut results = self.carry_out_all(&ops, self.deadline(), judge, unknown).into_iter();
+        let result = |checked: Result<(), Invalid>| {
+            checked?;
+            results.next().expect("each valid request has a result")
+        };
+        checked.into_iter().map(result).collect()
+    }
+
+    /// The balance, limit and state of a named account. The read is linearizable, except that the
+    /// parts of `world` are read one by one.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Declined`] if nobody has opened the account, [`Error::Refused`] if a server runs an
+    /// older release, and otherwise those of [`Bank::balance`].
+    pub fn account(&self, account: &Account) -> Result<AccountInfo, Error> {
+        match self.ask(Op::Account(account.clone()), self.deadline()) {
+            Ok(Outcome::Account(info)) => Ok(*info),
+            Ok(Outcome::Unsupported) => Err(Error::Refused(UNSUPPORTED.into())),
+            Ok(other) => unreachable!("a gateway answers a read with {other:?}"),
+            Err(Error::Aborted { reason: Reason::UnknownAccount, .. }) => {
+                Err(Error::Declined { cause: Cause::UnknownAccount, account: account.clone() })
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Gives a random key to a request that has none and would be safe to repeat with one.
+pub(crate) fn with_made_up_key(request: Request) -> Request {
+    if request.lacks_key() { request.key(&format!("{:032x}", rand::random::<u128>())) } else { request }
+}
+
+fn request_of(op: &Op) -> &Request {
+    let Op::Ledger { request, .. } = op else { unreachable!("these operations were made from requests") };
+    request
+}
+
+/// The result that a reply stands for, or `None` if the request has to be sent again. After an
+/// attempt with an unknown outcome, which `is_unsure` reports, only a refusal that lasts for ever
+/// says that this attempt will fail, too.
+fn judge(op: &Op, reply: &Reply, is_unsure: bool) -> Option<Result<Stamp, Error>> {
+    let lasts = |cause| matches!(cause, Cause::Cancelled | Cause::KeyReused | Cause::Exists | Cause::Closed);
+    Some(match reply.outcome {
+        Outcome::Stamped(stamp) => Ok(stamp),
+        Outcome::Declined(decline) if !is_unsure || lasts(decline.cause) => Err(Error::Declined {
+            cause: decline.cause,
+            account: request_of(op).account_at(decline.mention).clone(),
+        }),
+        _ if is_unsure => return None,
+        Outcome::Aborted(reason @ Reason::LockContention) => Err(Error::Aborted { id: None, reason }),
+        Outcome::Unsupported => Err(Error::KeyRefused(UNSUPPORTED.into())),
+        _ => return None,
+    })
+}
+
+fn unknown(op: &Op, refusal: Option<String>) -> Error {
+    Error::UnknownKey { key: request_of(op).key.as_deref().unwrap_or_default().into(), refusal }
+}

@@ -1,0 +1,266 @@
+//! The name of an account, and its state.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use smol_str::{SmolStr, format_smolstr};
+
+use crate::config::Placement;
+use crate::ledger::invalid::shown;
+use crate::ledger::{Invalid, Limit, Stamp};
+use crate::types::{ShardId, named_enum};
+
+/// The holder of the accounts through which money enters and leaves the bank.
+const WORLD: &str = "world";
+
+/// The name of an account, such as `alice/EUR` or `customer:42:savings/USD`.
+///
+/// The currency follows the last `/`. Names are compared byte by byte. Accounts whose names have
+/// the same part in braces, such as `{alice}:cash/EUR` and `{alice}:card/USD`, live in one shard.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "SmolStr")]
+pub struct Account(SmolStr);
+
+impl Account {
+    /// The size of the longest name, its currency included.
+    pub const MAX_BYTES: usize = 128;
+    /// The length of the longest currency.
+    pub const MAX_CURRENCY_BYTES: usize = 12;
+
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    pub fn currency(&self) -> &str {
+        &self.0[self.0.len() - currency_of(self.as_bytes()).len()..]
+    }
+
+    /// The account through which money of this currency enters and leaves the bank.
+    pub fn world(&self) -> Account {
+        Account(format_smolstr!("{WORLD}/{}", self.currency()))
+    }
+
+    /// Whether this is `world` of some currency. It always exists and has no limit.
+    pub fn is_world(&self) -> bool {
+        is_world(self.as_bytes())
+    }
+
+    /// The shard that holds the account. `world` has a part in every shard, and so has no home.
+    pub fn home(&self, placement: &Placement) -> Option<ShardId> {
+        (!self.is_world()).then(|| placement.home_of_bucket(|| bucket_of(self.as_bytes())))
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        self.0.as_bytes()
+    }
+
+    /// Parses a name that may not be UTF-8.
+    pub(crate) fn from_bytes(name: &[u8]) -> Result<Account, Invalid> {
+        Account::check(name).map(|name| Account(name.into()))
+    }
+
+    /// Returns the name as text if an account can have it.
+    pub(crate) fn check(name: &[u8]) -> Result<&str, Invalid> {
+        if name.len() > Account::MAX_BYTES {
+            return Err(Invalid::NameLength { bytes: name.len() });
+        }
+        let is_printable = |text: &&str| !text.chars().any(char::is_control) && !text.starts_with('/');
+        let text =
+            str::from_utf8(name).ok().filter(is_printable).ok_or_else(|| Invalid::Name(shown(name)))?;
+        match currency_of(name) {
+            currency if currency.is_empty() || currency.len() == name.len() => {
+                Err(Invalid::NoCurrency(text.trim_end_matches('/').into()))
+            }
+            currency if is_currency(currency) => Ok(text),
+            _ => Err(Invalid::Currency(text.into())),
+        }
+    }
+}
+
+/// Small letters are no currency, because a slip would found a second euro.
+fn is_currency(text: &[u8]) -> bool {
+    text.len() <= Account::MAX_CURRENCY_BYTES
+        && text.first().is_some_and(u8::is_ascii_uppercase)
+        && text.iter().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit())
+}
+
+/// The part of a name behind its last slash.
+pub(crate) fn currency_of(name: &[u8]) -> &[u8] {
+    name.rsplit(|byte| *byte == b'/').next().unwrap_or_default()
+}
+
+/// The part of a name before its currency.
+fn holder_of(name: &[u8]) -> &[u8] {
+    &name[..name.len().saturating_sub(currency_of(name).len() + 1)]
+}
+
+pub(crate) fn is_world(name: &[u8]) -> bool {
+    name.starts_with(WORLD.as_bytes()) && holder_of(name).len() == WORLD.len()
+}
+
+/// The bucket of an account, which decides its shard. Banks have stored their accounts by this
+/// function, so it never changes.
+pub(crate) fn bucket_of(name: &[u8]) -> u16 {
+    let holder = holder_of(name);
+    let tag = holder.iter().position(|byte| *byte == b'{').and_then(|open| {
+        let rest = &holder[open + 1..];
+        Some(&rest[..rest.iter().position(|byte| *byte == b'}')?]).filter(|tag| !tag.is_empty())
+    });
+    (crc32c::crc32c(tag.unwrap_or(holder)) % u32::from(Placement::BUCKETS)) as u16
+}
+
+impl FromStr for Account {
+    type Err = Invalid;
+
+    fn from_str(name: &str) -> Result<Account, Invalid> {
+        Account::from_bytes(name.as_bytes())
+    }
+}
+
+impl TryFrom<SmolStr> for Account {
+    type Error = Invalid;
+
+    fn try_from(name: SmolStr) -> Result<Account, Invalid> {
+        Account::check(name.as_bytes())?;
+        Ok(Account(name))
+    }
+}
+
+impl fmt::Display for Account {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0)
+    }
+}
+
+impl fmt::Debug for Account {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+named_enum! {
+    /// The transfers that a freeze stops.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+    pub enum Direction {
+        /// Credits.
+        In => "in",
+        /// Debits.
+        Out => "out",
+        Both => "both",
+    }
+}
+
+named_enum! {
+    /// Whether an account takes part in transfers.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+    #[non_exhaustive]
+    pub enum State {
+        Open => "open",
+        FrozenIn => "frozen-in",
+        FrozenOut => "frozen-out",
+        Frozen => "frozen",
+        Closed => "closed",
+    }
+}
+
+impl State {
+    /// The state after a freeze, which adds to what is frozen.
+    pub(crate) fn frozen(self, direction: Direction) -> State {
+        match (self, direction) {
+            (State::Closed, _) => State::Closed,
+            (State::Open | State::FrozenIn, Direction::In) => State::FrozenIn,
+            (State::Open | State::FrozenOut, Direction::Out) => State::FrozenOut,
+            _ => State::Frozen,
+        }
+    }
+
+    /// Whether transfers in this direction are stopped.
+    pub(crate) fn stops(self, direction: Direction) -> bool {
+        self.frozen(direction) == self
+    }
+}
+
+/// An account at one moment. Amounts are in minor units.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AccountInfo {
+    /// It includes what is reserved. Only that of `world` may exceed 64 bits.
+    pub balance: i128,
+    pub reserved: i128,
+    pub limit: Limit,
+    pub state: State,
+    /// [`Stamp::ZERO`] for `world`.
+    pub opened: Stamp,
+}
+
+impl AccountInfo {
+    /// `world` before any money has passed through it.
+    pub(crate) const WORLD: AccountInfo =
+        AccountInfo { balance: 0, reserved: 0, limit: Limit::NONE, state: State::Open, opened: Stamp::ZERO };
+
+    /// The balance without what is reserved. A debit may take this much, and the limit on top.
+    pub fn available(&self) -> i128 {
+        self.balance - self.reserved
+    }
+
+    /// The names and values that `ACCOUNT` shows.
+    pub(crate) fn fields(&self) -> [(&'static str, String); 6] {
+        [
+            ("balance", self.balance.to_string()),
+            ("reserved", self.reserved.to_string()),
+            ("available", self.available().to_string()),
+            ("limit", self.limit.to_string()),
+            ("state", self.state.to_string()),
+            ("opened", self.opened.to_string()),
+        ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_needs_a_holder_and_a_currency_in_capitals() {
+        let longest = format!("{}/EUR", "x".repeat(124));
+        for name in ["a/E", "customer:42/savings/USD", "Zoë Müller/EUR", "42/A23456789012", &longest] {
+            assert_eq!(name.parse::<Account>().map(|account| account.to_string()).as_deref(), Ok(name));
+        }
+        let why = |name: &[u8]| Account::from_bytes(name).expect_err("no name");
+        assert_eq!([why(b"alice"), why(b"alice/")], [0; 2].map(|_| Invalid::NoCurrency("alice".into())));
+        for name in ["alice/eur", "alice/1EUR", "alice/EUR ", "alice/€", "a/A234567890123"] {
+            assert_eq!(why(name.as_bytes()), Invalid::Currency(name.into()));
+        }
+        for name in [&b"/EUR"[..], b"/a/EUR", b"a\n/EUR", b"\xff/EUR", "a\u{85}/EUR".as_bytes()] {
+            assert!(matches!(why(name), Invalid::Name(_)), "{name:?}");
+        }
+        assert_eq!(why(format!("x{longest}").as_bytes()), Invalid::NameLength { bytes: 129 });
+    }
+
+    #[test]
+    fn only_the_holder_world_is_the_world() {
+        assert!(is_world(b"world/EUR"));
+        assert!(
+            ![&b"World/EUR"[..], b"worlds/EUR", b"world/x/EUR", b"{world}/EUR"].into_iter().any(is_world)
+        );
+    }
+
+    #[test]
+    fn the_holder_or_its_part_in_braces_decides_the_bucket() {
+        // The check value of CRC-32C is 0xe3069283.
+        assert_eq!(bucket_of(b"123456789/EUR"), 0x1283);
+        for name in ["123456789/USD", "{123456789}/EUR", "x{123456789}{y}/z/EUR"] {
+            assert_eq!(bucket_of(name.as_bytes()), 0x1283, "{name}");
+        }
+        assert_ne!(bucket_of(b"{}a/EUR"), bucket_of(b"{}b/EUR"));
+    }
+
+    #[test]
+    fn a_freeze_adds_to_what_is_frozen() {
+        let state = State::Open.frozen(Direction::In);
+        assert!(state.stops(Direction::In) && !state.stops(Direction::Out));
+        assert_eq!(state.frozen(Direction::Out), State::Frozen);
+        assert_eq!(State::Frozen.frozen(Direction::In), State::Frozen);
+    }
+}

@@ -1,0 +1,107 @@
+//! The reasons for which shards refuse a valid request.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ledger::Account;
+use crate::types::named_enum;
+
+named_enum! {
+    /// Why the bank did nothing for a request. If several causes apply, the first in this order is
+    /// reported.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+    #[non_exhaustive]
+    #[repr(u8)]
+    pub enum Cause {
+        /// The key was ruled out.
+        Cancelled = 1 => "cancelled",
+        /// The key stands for another request.
+        KeyReused = 2 => "id-reused",
+        /// No money is reserved under the key.
+        NotReserved = 3 => "not-reserved",
+        /// Nobody has opened the account.
+        UnknownAccount = 4 => "unknown-account",
+        /// The account was opened with another limit.
+        Exists = 5 => "exists",
+        Closed = 6 => "closed",
+        Frozen = 7 => "frozen",
+        /// The account cannot be closed, because it has money, debts or reservations.
+        NotEmpty = 8 => "not-empty",
+        /// The available balance and the limit do not cover the debit.
+        Insufficient = 9 => "insufficient-balance",
+        /// The balance would not fit into 64 signed bits.
+        Overflow = 10 => "overflow",
+    }
+}
+
+impl Cause {
+    /// The word with which the error reply begins.
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            Cause::Cancelled => "CANCELLED",
+            Cause::KeyReused => "IDREUSED",
+            Cause::NotReserved => "NOHOLD",
+            Cause::UnknownAccount => "UNKNOWNACCOUNT",
+            Cause::Exists => "EXISTS",
+            Cause::Closed => "CLOSED",
+            Cause::Frozen => "FROZEN",
+            Cause::NotEmpty => "NOTEMPTY",
+            Cause::Insufficient => "INSUFFICIENT",
+            Cause::Overflow => "OVERFLOW",
+        }
+    }
+
+    /// Says what is wrong with the account, and what to do.
+    pub(crate) fn explain(self, account: &Account) -> String {
+        let (fault, remedy) = match self {
+            Cause::Cancelled => ("has ruled this KEY out", "a new request needs another KEY"),
+            Cause::KeyReused => (
+                "has used this KEY for another request, which has taken effect",
+                "repeat that one as it was, POST no more than it reserved, or give a new request its own KEY",
+            ),
+            Cause::NotReserved => {
+                ("has no reservation under this KEY", "it never had one, or that was voided or has ended")
+            }
+            Cause::UnknownAccount => ("was never opened", "check the spelling, or OPEN it"),
+            Cause::Exists => ("was opened with another limit", "LIMIT changes that"),
+            Cause::Closed => ("is closed", "choose another account"),
+            Cause::Frozen => ("is frozen", "UNFREEZE lifts that"),
+            Cause::NotEmpty => {
+                ("has a balance or reservations", "VOID those, and bring the balance to 0 before CLOSE")
+            }
+            Cause::Insufficient => ("has too little available", "choose a lower amount, or raise its LIMIT"),
+            Cause::Overflow => ("would have a balance beyond 64 bits", "choose a lower amount"),
+        };
+        format!("{account} {fault}; nothing was done: {remedy}")
+    }
+}
+
+/// A place at which a request names an account.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+pub struct Mention(pub(crate) u16);
+
+impl Mention {
+    /// The account to which the request and its key belong.
+    pub const OWNER: Mention = Mention(0);
+
+    /// The sender of the transfer at this place of the list, counted from 0.
+    pub fn sender(place: u16) -> Mention {
+        Mention(2 * place + 1)
+    }
+
+    pub fn receiver(place: u16) -> Mention {
+        Mention(2 * place + 2)
+    }
+}
+
+/// A refusal, and the account that it concerns: see [`Request::account_at`](super::Request::account_at).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+pub struct Decline {
+    pub cause: Cause,
+    pub mention: Mention,
+}
+
+impl From<Cause> for Decline {
+    fn from(cause: Cause) -> Decline {
+        Decline { cause, mention: Mention::OWNER }
+    }
+}

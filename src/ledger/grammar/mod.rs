@@ -1,0 +1,361 @@
+//! Parses the words of a request. Redis clients, `bank client` and the prompts share this grammar.
+//!
+//! Keywords may be in either letter case, and the options of a request in any order. Requests that
+//! numbered accounts had before named ones existed keep their own parsers, so [`parse`] leaves
+//! those alone.
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use smol_str::SmolStr;
+
+use crate::ledger::invalid::shown;
+use crate::ledger::{Account, Amount, Direction, Invalid, Kind, Limit, NamedTransfer, Request};
+use crate::types::{AccountId, KeyText, MAX_KEY_BYTES, Transfer, Transfers, digits, named_enum};
+
+named_enum! {
+    /// The first word of a request.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub(crate) enum Verb {
+        Transfer => "transfer",
+        Balance => "balance",
+        Open => "open",
+        Deposit => "deposit",
+        Withdraw => "withdraw",
+        Transact => "transact",
+        Hold => "hold",
+        Post => "post",
+        Void => "void",
+        Cancel => "cancel",
+        Limit => "limit",
+        Freeze => "freeze",
+        Unfreeze => "unfreeze",
+        Close => "close",
+        Account => "account",
+        History => "history",
+    }
+}
+
+impl Verb {
+    /// The form of the request for named accounts, without the memo and the date that may follow.
+    pub(crate) fn form(self) -> &'static str {
+        match self {
+            Verb::Transfer => "TRANSFER from to amount KEY key [FORCE]",
+            Verb::Balance => "BALANCE account",
+            Verb::Open => "OPEN account [LIMIT n|NONE]",
+            Verb::Deposit => "DEPOSIT account amount KEY key",
+            Verb::Withdraw => "WITHDRAW account amount KEY key [FORCE]",
+            Verb::Transact => {
+                "TRANSACT account KEY key [POST from to amount] [TRANSFER from to amount]... [FORCE]"
+            }
+            Verb::Hold => "HOLD from to amount KEY key TTL seconds",
+            Verb::Post => "POST from to amount KEY key",
+            Verb::Void => "VOID account KEY key",
+            Verb::Cancel => "CANCEL account KEY key",
+            Verb::Limit => "LIMIT account n|NONE [KEY key]",
+            Verb::Freeze => "FREEZE account [IN|OUT] [KEY key]",
+            Verb::Unfreeze => "UNFREEZE account [KEY key]",
+            Verb::Close => "CLOSE account [KEY key]",
+            Verb::Account | Verb::History => "ACCOUNT account",
+        }
+    }
+
+    /// Whether the request is one for numbered accounts that has a parser of its own.
+    fn is_for_numbers(self, words: &[&[u8]]) -> bool {
+        let accounts = match self {
+            Verb::Transfer | Verb::Hold | Verb::Post => 2,
+            Verb::Void | Verb::Balance | Verb::History => 1,
+            _ => return false,
+        };
+        words.iter().take(accounts).all(|word| looks_numbered(word))
+    }
+}
+
+/// Whether a word is meant as the number of an account, if perhaps as a wrong one.
+fn looks_numbered(word: &[u8]) -> bool {
+    word.iter().all(|byte| byte.is_ascii_digit() || b"+-.,".contains(byte))
+}
+
+/// A request that has the right form.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum Command {
+    /// The caller may add a missing key, and then calls [`Command::check`].
+    Write(Arc<Request>),
+    Balance(Account),
+    Account(Account),
+    /// `TRANSACT` for numbered accounts. If it `posts`, the first transfer spends a reservation.
+    Transact {
+        account: AccountId,
+        key: KeyText,
+        transfers: Transfers,
+        posts: bool,
+    },
+    /// `CANCEL` for a numbered account.
+    Cancel {
+        account: AccountId,
+        key: KeyText,
+    },
+}
+
+impl Command {
+    /// Checks everything that does not depend on the state of the bank.
+    pub(crate) fn check(&self) -> Result<(), Invalid> {
+        if let Command::Write(request) = self { request.check() } else { Ok(()) }
+    }
+}
+
+/// Parses a request. Returns `None` if it is not one of this grammar.
+pub(crate) fn parse(words: &[&[u8]]) -> Option<Result<Command, Invalid>> {
+    let (first, rest) = words.split_first()?;
+    let verb = Verb::ALL.into_iter().find(|verb| first.eq_ignore_ascii_case(verb.name().as_bytes()))?;
+    (!verb.is_for_numbers(rest)).then(|| Words { verb, rest }.command())
+}
+
+/// The words of a request that are still to be read.
+struct Words<'a> {
+    verb: Verb,
+    rest: &'a [&'a [u8]],
+}
+
+/// The words behind the fixed part of a request.
+#[derive(Default)]
+struct Options<'a> {
+    key: Option<&'a [u8]>,
+    memo: Option<&'a [u8]>,
+    date: Option<&'a [u8]>,
+    limit: Option<&'a [u8]>,
+    ttl: Option<&'a [u8]>,
+    directions: [bool; 2],
+    is_forced: bool,
+    /// Sender, receiver and amount of each transfer of `TRANSACT`.
+    transfers: Vec<[&'a [u8]; 3]>,
+    posts: bool,
+}
+
+impl<'a> Words<'a> {
+    fn command(mut self) -> Result<Command, Invalid> {
+        let first = self.next("an account")?;
+        let request = match self.verb {
+            Verb::Balance | Verb::Account | Verb::History => return self.read(first),
+            Verb::Transact | Verb::Cancel if looks_numbered(first) => return self.numbered(first),
+            Verb::Transfer | Verb::Hold | Verb::Post => {
+                let transfer = named_transfer([first, self.next("the receiver")?, self.next("the amount")?])?;
+                Request::single(if self.verb == Verb::Post { Kind::Post } else { Kind::Transfer }, transfer)
+            }
+            verb => {
+                let account = self.named(first)?;
+                match verb {
+                    Verb::Deposit | Verb::Withdraw => self.with_world(account)?,
+                    Verb::Open => Request::open(&account, Limit::ZERO),
+                    Verb::Void => Request::new(Kind::Void, &account),
+                    Verb::Cancel => Request::new(Kind::Cancel, &account),
+                    Verb::Limit => Request::limit(&account, text(self.next("the limit")?).parse()?),
+                    Verb::Freeze => Request::freeze(&account, Direction::Both),
+                    Verb::Unfreeze => Request::unfreeze(&account),
+                    Verb::Close => Request::close(&account),
+                    _ => Request::new(Kind::Transfer, &account),
+                }
+            }
+        };
+        let options = self.options()?;
+        self.complete(request, &options).map(|request| Command::Write(Arc::new(request)))
+    }
+
+    fn read(&self, account: &[u8]) -> Result<Command, Invalid> {
+        let account = self.named(account)?;
+        match (self.verb, self.rest) {
+            (Verb::History, _) => Err(syntax("named accounts have no HISTORY; ACCOUNT shows their state")),
+            (Verb::Balance, []) => Ok(Command::Balance(account)),
+            (_, []) => Ok(Command::Account(account)),
+            (_, [word, ..]) if is(word, "FULL") || is(word, "LOCAL") => Err(syntax(
+                "named accounts take neither FULL nor LOCAL; ACCOUNT shows what is reserved, and is never out of date",
+            )),
+            (_, [word, ..]) => Err(self.unexpected(word)),
+        }
+    }
+
+    fn with_world(&mut self, account: Account) -> Result<Request, Invalid> {
+        if account.is_world() {
+            return Err(Invalid::World(account));
+        }
+        let (amount, world) = (text(self.next("the amount")?).parse()?, account.world());
+        let (from, to) = if self.verb == Verb::Deposit { (world, account) } else { (account, world) };
+        Ok(Request::single(Kind::Transfer, NamedTransfer { from, to, amount }))
+    }
+
+    /// Adds the options to the fixed part of a request.
+    fn complete(&self, mut request: Request, options: &Options<'_>) -> Result<Request, Invalid> {
+        for transfer in &options.transfers {
+            request.transfers.push(named_transfer(*transfer)?);
+        }
+        request.kind = match (self.verb, options.limit, options.directions) {
+            (Verb::Transact, ..) if options.posts => Kind::Post,
+            (Verb::Hold, ..) => {
+                let ttl = options.ttl.ok_or_else(|| self.missing("TTL"))?;
+                Kind::Hold { seconds: digits(&text(ttl)).ok_or_else(|| Invalid::Ttl(shown(ttl)))? }
+            }
+            (_, Some(limit), _) => Kind::Open(text(limit).parse()?),
+            (_, _, [true, false]) => Kind::Freeze(Direction::In),
+            (_, _, [false, true]) => Kind::Freeze(Direction::Out),
+            _ => request.kind,
+        };
+        request.key = options.key.map(|key| utf8(key, "KEY")).transpose()?;
+        request.memo = options.memo.map(|memo| utf8(memo, "MEMO")).transpose()?.unwrap_or_default();
+        request.date = options.date.map(|date| text(date).parse()).transpose()?;
+        request.is_forced = options.is_forced;
+        Ok(request)
+    }
+
+    fn numbered(&mut self, account: &[u8]) -> Result<Command, Invalid> {
+        let (account, options) = (number(account)?, self.options()?);
+        if options.memo.is_some() || options.date.is_some() || options.is_forced {
+            return Err(syntax("only named accounts, such as alice/EUR, take MEMO, DATE and FORCE"));
+        }
+        let key = match options.key.ok_or(Invalid::NoKey)? {
+            key if (1..=MAX_KEY_BYTES).contains(&key.len()) => KeyText::from_slice(key),
+            key => return Err(Invalid::KeyLength { bytes: key.len() }),
+        };
+        if self.verb == Verb::Cancel {
+            return Ok(Command::Cancel { account, key });
+        }
+        let one = |words| numbered_transfer(account, words);
+        let transfers = options.transfers.iter().map(one).collect::<Result<Transfers, Invalid>>()?;
+        check_numbered(account, &transfers, options.posts)?;
+        Ok(Command::Transact { account, key, transfers, posts: options.posts })
+    }
+
+    fn options(&mut self) -> Result<Options<'a>, Invalid> {
+        let mut options = Options::default();
+        while let Some((word, rest)) = self.rest.split_first() {
+            self.rest = rest;
+            let value = match self.verb {
+                _ if is(word, "KEY") => &mut options.key,
+                _ if is(word, "MEMO") => &mut options.memo,
+                _ if is(word, "DATE") => &mut options.date,
+                Verb::Open if is(word, "LIMIT") => &mut options.limit,
+                Verb::Hold if is(word, "TTL") => &mut options.ttl,
+                _ => {
+                    self.other_option(word, &mut options)?;
+                    continue;
+                }
+            };
+            let Some((next, rest)) = self.rest.split_first() else {
+                return Err(self.missing(&format!("the value of {}", shown(word).to_uppercase())));
+            };
+            self.rest = rest;
+            if value.replace(next).is_some() {
+                return Err(syntax(&format!("{} comes twice; give it once", shown(word).to_uppercase())));
+            }
+        }
+        Ok(options)
+    }
+
+    /// Reads an option that has no value, or a transfer.
+    fn other_option(&mut self, word: &[u8], options: &mut Options<'a>) -> Result<(), Invalid> {
+        match self.verb {
+            Verb::Transfer | Verb::Withdraw | Verb::Transact if is(word, "FORCE") => options.is_forced = true,
+            Verb::Freeze if is(word, "IN") => options.directions[0] = true,
+            Verb::Freeze if is(word, "OUT") => options.directions[1] = true,
+            Verb::Transact if is(word, "POST") && !options.transfers.is_empty() => {
+                return Err(syntax("a TRANSACT has one POST at most, before its transfers"));
+            }
+            Verb::Transact if is(word, "POST") || is(word, "TRANSFER") => {
+                options.posts |= is(word, "POST");
+                let words = [self.next("a sender")?, self.next("a receiver")?, self.next("an amount")?];
+                options.transfers.push(words);
+            }
+            _ if is(word, "ID") => return Err(syntax("this request takes no ID; give it a KEY of its own")),
+            _ => return Err(self.unexpected(word)),
+        }
+        Ok(())
+    }
+
+    fn named(&self, word: &[u8]) -> Result<Account, Invalid> {
+        if word.is_empty() || !looks_numbered(word) {
+            return Account::from_bytes(word);
+        }
+        let verb = self.verb.name().to_uppercase();
+        Err(syntax(&format!(
+            "{verb} takes a named account such as alice/EUR, not the number {}",
+            shown(word)
+        )))
+    }
+
+    fn next(&mut self, what: &str) -> Result<&'a [u8], Invalid> {
+        self.rest.split_off_first().copied().ok_or_else(|| self.missing(what))
+    }
+
+    fn missing(&self, what: &str) -> Invalid {
+        syntax(&format!("{what} is missing; the form is {}", self.verb.form()))
+    }
+
+    fn unexpected(&self, word: &[u8]) -> Invalid {
+        syntax(&format!("syntax error at '{}'; the form is {}", shown(word), self.verb.form()))
+    }
+}
+
+/// Checks that a numbered account may own the key of these transfers.
+pub(crate) fn check_numbered(account: AccountId, transfers: &[Transfer], posts: bool) -> Result<(), Invalid> {
+    match transfers {
+        _ if !(1..=Transfer::MAX_PER_TRANSACTION).contains(&transfers.len()) => {
+            Err(Invalid::TransactionSize { transfers: transfers.len() })
+        }
+        [first, ..] if posts && first.from != account => {
+            Err(Invalid::ForeignReservation { account: account.to_string(), payer: first.from.to_string() })
+        }
+        _ if transfers.iter().all(|transfer| transfer.from != account) => {
+            Err(Invalid::NoPayer(account.to_string()))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn named_transfer([from, to, amount]: [&[u8]; 3]) -> Result<NamedTransfer, Invalid> {
+    let named = |word: &[u8], other: &[u8]| match !word.is_empty() && looks_numbered(word) {
+        false => Account::from_bytes(word),
+        true if looks_numbered(other) => Err(syntax(&format!(
+            "{} and {} are numbered accounts; a transaction has accounts of one kind",
+            shown(from),
+            shown(to)
+        ))),
+        true => Err(Invalid::Mixed { numbered: shown(word), named: Account::from_bytes(other)? }),
+    };
+    Ok(NamedTransfer { from: named(from, to)?, to: named(to, from)?, amount: text(amount).parse()? })
+}
+
+fn numbered_transfer(owner: AccountId, [from, to, amount]: &[&[u8]; 3]) -> Result<Transfer, Invalid> {
+    let numbered = |word: &[u8]| match looks_numbered(word) {
+        true => number(word),
+        false => Err(Invalid::Mixed { numbered: owner.to_string(), named: Account::from_bytes(word)? }),
+    };
+    Ok(Transfer {
+        from: numbered(from)?,
+        to: numbered(to)?,
+        amount: text(amount).parse::<Amount>()?.0 as i64,
+    })
+}
+
+fn number(word: &[u8]) -> Result<AccountId, Invalid> {
+    let wrong =
+        || syntax(&format!("an account is a whole number or a name like alice/EUR, not '{}'", shown(word)));
+    digits(&text(word)).map(AccountId).ok_or_else(wrong)
+}
+
+fn text(word: &[u8]) -> std::borrow::Cow<'_, str> {
+    String::from_utf8_lossy(word)
+}
+
+fn utf8(word: &[u8], what: &str) -> Result<SmolStr, Invalid> {
+    let wrong = |_| syntax(&format!("a {what} is text in UTF-8, and '{}' is not; convert it", shown(word)));
+    str::from_utf8(word).map(SmolStr::new).map_err(wrong)
+}
+
+fn is(word: &[u8], keyword: &str) -> bool {
+    word.eq_ignore_ascii_case(keyword.as_bytes())
+}
+
+fn syntax(text: &str) -> Invalid {
+    Invalid::Syntax(text.into())
+}

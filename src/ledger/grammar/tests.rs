@@ -1,0 +1,117 @@
+//! The words of each request, and the mistakes that people make in them.
+
+use std::time::Duration;
+
+use super::*;
+
+fn parsed(line: &str) -> Option<Result<Command, Invalid>> {
+    parse(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
+}
+
+fn checked(line: &str) -> Result<Command, Invalid> {
+    let command = parsed(line).expect("a request of this grammar")?;
+    command.check().map(|()| command)
+}
+
+#[test]
+fn the_words_give_the_request_that_a_program_would_build() {
+    let [a, b] = ["a/EUR", "b/EUR"].map(|name| name.parse::<Account>().expect("a name"));
+    let (five, date) = (Amount(5), "2026-11-30".parse().expect("a date"));
+    let both = [NamedTransfer::new(&b, &a, five), NamedTransfer::new(&a, &b, five)];
+    for (line, request) in [
+        ("OPEN a/EUR", Request::open(&a, Limit::ZERO)),
+        ("open a/EUR limit none memo hi", Request::open(&a, Limit::NONE).memo("hi")),
+        ("TRANSFER a/EUR b/EUR 5 DATE 2026-11-30 KEY k", Request::transfer("k", &a, &b, five).date(date)),
+        ("TRANSFER world/EUR a/EUR 005 KEY k", Request::deposit("k", &a, five)),
+        ("DEPOSIT a/EUR 5 KEY k", Request::deposit("k", &a, five)),
+        ("WITHDRAW a/EUR 5 KEY force FORCE", Request::withdraw("force", &a, five).force()),
+        ("HOLD a/EUR b/EUR 5 TTL 9 KEY k", Request::hold("k", &a, &b, five, Duration::from_millis(8001))),
+        ("POST a/EUR b/EUR 5 KEY k", Request::post("k", &a, &b, five)),
+        ("TRANSACT a/EUR KEY k POST a/EUR b/EUR 5", Request::post("k", &a, &b, five)),
+        (
+            "TRANSACT a/EUR KEY k TRANSFER b/EUR a/EUR 5 TRANSFER a/EUR b/EUR 5",
+            Request::transact("k", &a, both),
+        ),
+        ("VOID a/EUR KEY k", Request::void("k", &a)),
+        ("CANCEL a/EUR KEY k", Request::cancel("k", &a)),
+        ("LIMIT a/EUR 5 KEY k", Request::limit(&a, Limit::of(five)).key("k")),
+        ("FREEZE a/EUR", Request::freeze(&a, Direction::Both)),
+        ("FREEZE a/EUR out", Request::freeze(&a, Direction::Out)),
+        ("FREEZE a/EUR IN", Request::freeze(&a, Direction::In)),
+        ("UNFREEZE a/EUR", Request::unfreeze(&a)),
+        ("CLOSE a/EUR", Request::close(&a)),
+    ] {
+        assert_eq!(checked(line), Ok(Command::Write(request.into())), "{line}");
+    }
+    assert_eq!(checked("BALANCE a/EUR"), Ok(Command::Balance(a.clone())));
+    assert_eq!(checked("ACCOUNT a/EUR"), Ok(Command::Account(a)));
+}
+
+#[test]
+fn numbered_accounts_come_here_only_for_transact_and_cancel() {
+    for line in ["TRANSFER 1 2 3", "TRANSFER -1 2.0 x", "HOLD 1", "BALANCE 7 FULL", "HISTORY", "PING a/EUR"] {
+        assert_eq!(parsed(line), None, "{line}");
+    }
+    let (account, key) = (AccountId(2), KeyText::from_slice(b"k"));
+    assert_eq!(checked("CANCEL 2 KEY k"), Ok(Command::Cancel { account, key: key.clone() }));
+    let transfers =
+        [(2, 3), (1, 2)].map(|(a, b)| Transfer { from: AccountId(a), to: AccountId(b), amount: 5 });
+    let expected = Command::Transact { account, key, transfers: transfers[..].into(), posts: true };
+    assert_eq!(checked("TRANSACT 2 KEY k POST 2 3 5 TRANSFER 1 2 5"), Ok(expected));
+}
+
+#[test]
+fn a_mistake_gets_its_cause_and_a_remedy() {
+    let long_memo = format!("CLOSE a/EUR MEMO {}", "é".repeat(129));
+    let long_key = format!("VOID a/EUR KEY {}", "k".repeat(129));
+    for (line, word, part) in [
+        ("DEPOSIT a/EUR 10.50 KEY k", "ERR", "'10.50' is no amount; write whole minor units"),
+        ("DEPOSIT a/EUR -5 KEY k", "ERR", "'-5' is no amount"),
+        ("DEPOSIT a/EUR 9223372036854775808 KEY k", "ERR", "is no amount"),
+        ("DEPOSIT a/EUR 0 KEY k", "INVALID", "at least 1"),
+        ("DEPOSIT a/EUR 5", "IDREQUIRED", "add KEY"),
+        ("DEPOSIT a/EUR 5 KEY", "ERR", "the value of KEY is missing"),
+        ("DEPOSIT a/EUR 5 KEY k key l", "ERR", "KEY comes twice"),
+        ("DEPOSIT a/EUR 5 KEY k FORCE", "ERR", "syntax error at 'FORCE'; the form is DEPOSIT"),
+        ("DEPOSIT world/EUR 5 KEY k", "INVALID", "world/EUR always exists"),
+        ("DEPOSIT 7 5 KEY k", "ERR", "DEPOSIT takes a named account"),
+        ("OPEN alice/eur", "ERR", "capital"),
+        ("OPEN alice", "ERR", "'alice' has no currency"),
+        ("OPEN a/EUR KEY k", "ERR", "takes no KEY"),
+        ("OPEN a/EUR LIMIT -500", "ERR", "'-500' is no limit"),
+        ("FREEZE world/EUR", "INVALID", "name another account"),
+        ("TRANSFER a/EUR 7 5 KEY k", "INVALID", "7 is a numbered account and a/EUR a named one"),
+        ("TRANSFER 7 a/EUR 5", "INVALID", "7 is a numbered account and a/EUR a named one"),
+        ("TRANSFER a/EUR b/USD 5 KEY k", "INVALID", "different currencies"),
+        ("TRANSFER a/EUR a/EUR 5 KEY k", "INVALID", "both sender and receiver"),
+        ("TRANSFER a/EUR b/EUR 5 ID D1-1:1", "ERR", "give it a KEY"),
+        ("TRANSFER a/EUR b/EUR 5 KEY k DATE 30.11.2026", "ERR", "as in 2026-11-30"),
+        ("HOLD a/EUR b/EUR 5 KEY k", "ERR", "TTL is missing"),
+        ("HOLD a/EUR b/EUR 5 KEY k TTL 0", "ERR", "a TTL is 1 to"),
+        ("TRANSACT a/EUR KEY k", "ERR", "1 to 1000 transfers, not 0"),
+        ("TRANSACT a/EUR KEY k TRANSFER b/EUR a/EUR 5", "INVALID", "name a payer"),
+        ("TRANSACT a/EUR KEY k POST b/EUR a/EUR 5", "INVALID", "name b/EUR first"),
+        ("TRANSACT a/EUR KEY k TRANSFER a/EUR b/EUR 5 POST a/EUR b/EUR 5", "ERR", "one POST at most"),
+        ("TRANSACT a/EUR KEY k TRANSFER 1 2 5", "ERR", "accounts of one kind"),
+        ("TRANSACT 1 KEY k TRANSFER a/EUR b/EUR 5", "INVALID", "1 is a numbered account"),
+        ("TRANSACT 1 KEY k TRANSFER 2 1 5", "INVALID", "name a payer"),
+        ("TRANSACT 1 KEY k TRANSFER 1 2 5 MEMO hi", "ERR", "only named accounts"),
+        ("BALANCE a/EUR FULL", "ERR", "ACCOUNT shows what is reserved"),
+        ("HISTORY a/EUR", "ERR", "ACCOUNT shows"),
+        (&long_memo, "ERR", "at most 256 bytes, not 258"),
+        (&long_key, "ERR", "not 129"),
+    ] {
+        let error = checked(line).expect_err(line);
+        assert!(error.word() == word && error.to_string().contains(part), "{line}: {} {error}", error.word());
+    }
+}
+
+#[test]
+fn a_transaction_has_limits_on_its_transfers_and_their_names() {
+    let line = |count, name: &str| {
+        format!("TRANSACT a{name}/E KEY k{}", format!(" TRANSFER a{name}/E b{name}/E 1").repeat(count))
+    };
+    assert!(checked(&line(1000, &"x".repeat(97))).is_ok());
+    assert_eq!(checked(&line(1000, &"x".repeat(98))), Err(Invalid::NamesLength { bytes: 202_000 }));
+    assert_eq!(checked(&line(1001, "")), Err(Invalid::TransactionSize { transfers: 1001 }));
+}

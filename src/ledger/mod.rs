@@ -1,0 +1,38 @@
+//! Named accounts as their users see them: names, amounts, stamps, requests and answers.
+//!
+//! A *named* account such as `alice/EUR` is opened by an application. It has a currency and a
+//! limit, and money enters and leaves the bank through `world/EUR`. A [`Request`] is one
+//! transaction of such accounts, and its [`Stamp`] says when it took effect. Numbered accounts
+//! exist beside them, and money never moves between the two kinds.
+//!
+//! ```no_run
+//! use shardpaxosbank::client::Bank;
+//! use shardpaxosbank::ledger::{Account, Amount, Limit, Request};
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let bank = Bank::connect("mybank/cluster.toml")?;
+//! let alice: Account = "alice/EUR".parse()?;
+//! bank.execute(Request::open(&alice, Limit::ZERO))?;
+//! let stamp = bank.execute(Request::deposit("webhook-17", &alice, Amount(5000)).memo("salary"))?;
+//! println!("since {stamp}, {alice} has {} cents", bank.account(&alice)?.balance);
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! The types here are plain data. Shards apply the rules in `protocol/bank/ledger`.
+
+mod account;
+mod amount;
+mod decline;
+pub(crate) mod grammar;
+mod invalid;
+mod request;
+mod stamp;
+
+pub use account::{Account, AccountInfo, Direction, State};
+pub(crate) use account::{bucket_of, currency_of, is_world};
+pub use amount::{Amount, Limit};
+pub use decline::{Cause, Decline, Mention};
+pub use invalid::Invalid;
+pub use request::{Kind, NamedTransfer, Request};
+pub use stamp::{Date, Stamp};

@@ -1,0 +1,341 @@
+//! A transaction of named accounts, as a client asks for it.
+
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+use smol_str::SmolStr;
+
+use crate::ledger::{Account, Amount, Date, Direction, Invalid, Limit, Mention};
+use crate::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
+
+/// A movement of money between two named accounts of one currency.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct NamedTransfer {
+    pub from: Account,
+    pub to: Account,
+    pub amount: Amount,
+}
+
+impl NamedTransfer {
+    pub fn new(from: &Account, to: &Account, amount: Amount) -> NamedTransfer {
+        NamedTransfer { from: from.clone(), to: to.clone(), amount }
+    }
+
+    /// The first account other than `world`.
+    fn owner(&self) -> &Account {
+        if self.from.is_world() { &self.to } else { &self.from }
+    }
+
+    fn check(&self) -> Result<(), Invalid> {
+        let NamedTransfer { from, to, amount } = self;
+        match *amount {
+            Amount(0) => Err(Invalid::ZeroAmount),
+            _ if *amount > Amount::MAX => Err(Invalid::Amount(amount.to_string())),
+            _ if from == to => Err(Invalid::SameAccount(from.clone())),
+            _ if from.currency() != to.currency() => {
+                Err(Invalid::Currencies { from: from.clone(), to: to.clone() })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The effect that a request asks for.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Kind {
+    Open(Limit),
+    /// Makes all transfers, or none.
+    Transfer,
+    /// Reserves the money of the only transfer.
+    Hold {
+        seconds: u64,
+    },
+    /// Makes all transfers or none, and the first one with reserved money.
+    Post,
+    Void,
+    Cancel,
+    Limit(Limit),
+    Freeze(Direction),
+    Unfreeze,
+    Close,
+}
+
+impl Kind {
+    /// The word for the kind in listings.
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Open(_) => "open",
+            Kind::Transfer => "transfer",
+            Kind::Hold { .. } => "hold",
+            Kind::Post => "post",
+            Kind::Void => "void",
+            Kind::Cancel => "cancel",
+            Kind::Limit(_) => "limit",
+            Kind::Freeze(_) => "freeze",
+            Kind::Unfreeze => "unfreeze",
+            Kind::Close => "close",
+        }
+    }
+
+    /// The most transfers that such a request lists. It lists at least one, unless this is 0.
+    pub(crate) fn max_transfers(self) -> usize {
+        match self {
+            Kind::Transfer | Kind::Post => Transfer::MAX_PER_TRANSACTION,
+            Kind::Hold { .. } => 1,
+            _ => 0,
+        }
+    }
+
+    /// Whether such a request moves money. Only these may concern several shards.
+    pub(crate) fn pays(self) -> bool {
+        matches!(self, Kind::Transfer | Kind::Post)
+    }
+
+    /// Whether the key is that of an earlier request, so that a made-up one is of no use.
+    pub(crate) fn refers_to_key(self) -> bool {
+        matches!(self, Kind::Post | Kind::Void | Kind::Cancel)
+    }
+
+    pub(crate) fn needs_key(self) -> bool {
+        self.max_transfers() > 0 || self.refers_to_key()
+    }
+}
+
+/// One transaction of named accounts.
+///
+/// Whatever moves or reserves money has a *key* of 1 to 128 bytes, such as the number of an order.
+/// The key belongs to the request's first account other than `world`, and is remembered for ever.
+/// A request that repeats an earlier one under its key changes nothing and gets the first stamp.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[must_use = "a request does nothing until a bank executes it"]
+pub struct Request {
+    pub(crate) kind: Kind,
+    /// The account to which the request and its key belong.
+    pub(crate) account: Account,
+    #[serde(deserialize_with = "crate::types::decode_small")]
+    pub(crate) transfers: SmallVec<[NamedTransfer; 1]>,
+    pub(crate) key: Option<SmolStr>,
+    pub(crate) memo: SmolStr,
+    pub(crate) date: Option<Date>,
+    pub(crate) is_forced: bool,
+}
+
+impl Request {
+    /// The size of the longest memo.
+    pub const MAX_MEMO_BYTES: usize = 256;
+    /// The size of all names in the transfers of one request, which has to fit into a slot.
+    pub const MAX_NAMES_BYTES: usize = 200_000;
+
+    pub(crate) fn new(kind: Kind, account: &Account) -> Request {
+        let (transfers, memo) = Default::default();
+        Request { kind, account: account.clone(), transfers, key: None, memo, date: None, is_forced: false }
+    }
+
+    pub(crate) fn single(kind: Kind, transfer: NamedTransfer) -> Request {
+        let request = Request::new(kind, transfer.owner());
+        Request { transfers: [transfer].into(), ..request }
+    }
+
+    /// Opens an account. Opening it again with the same limit is a repetition.
+    pub fn open(account: &Account, limit: Limit) -> Request {
+        Request::new(Kind::Open(limit), account)
+    }
+
+    pub fn transfer(key: &str, from: &Account, to: &Account, amount: Amount) -> Request {
+        Request::single(Kind::Transfer, NamedTransfer::new(from, to, amount)).key(key)
+    }
+
+    /// Brings money into the bank, from `world` of the account's currency.
+    pub fn deposit(key: &str, account: &Account, amount: Amount) -> Request {
+        Request::transfer(key, &account.world(), account, amount)
+    }
+
+    /// Takes money out of the bank, to `world` of the account's currency.
+    pub fn withdraw(key: &str, account: &Account, amount: Amount) -> Request {
+        Request::transfer(key, account, &account.world(), amount)
+    }
+
+    /// Makes up to 1000 transfers, all or none. Only the net change of each account must be
+    /// covered. `account` owns the key, and has to pay in one of them or receive from `world`.
+    pub fn transact(
+        key: &str,
+        account: &Account,
+        transfers: impl IntoIterator<Item = NamedTransfer>,
+    ) -> Request {
+        Request { transfers: transfers.into_iter().collect(), ..Request::new(Kind::Transfer, account) }
+            .key(key)
+    }
+
+    /// Reserves the money of a transfer until it is posted or voided, or until `ttl` has passed by
+    /// the bank's clock. The time is rounded up to whole seconds.
+    pub fn hold(key: &str, from: &Account, to: &Account, amount: Amount, ttl: Duration) -> Request {
+        let seconds = ttl.as_secs().saturating_add(u64::from(ttl.subsec_nanos() > 0));
+        Request::single(Kind::Hold { seconds }, NamedTransfer::new(from, to, amount)).key(key)
+    }
+
+    /// Makes a transfer with the money that is reserved under the key, and releases the rest.
+    pub fn post(key: &str, from: &Account, to: &Account, amount: Amount) -> Request {
+        Request::single(Kind::Post, NamedTransfer::new(from, to, amount)).key(key)
+    }
+
+    /// Releases the money that is reserved under the key.
+    pub fn void(key: &str, account: &Account) -> Request {
+        Request::new(Kind::Void, account).key(key)
+    }
+
+    /// Rules an unused key out, so that no request with it ever takes effect.
+    pub fn cancel(key: &str, account: &Account) -> Request {
+        Request::new(Kind::Cancel, account).key(key)
+    }
+
+    /// Changes the limit. One below a present debt is accepted, and stops further debits.
+    pub fn limit(account: &Account, limit: Limit) -> Request {
+        Request::new(Kind::Limit(limit), account)
+    }
+
+    /// Stops transfers in a direction, in addition to those that are stopped already.
+    pub fn freeze(account: &Account, direction: Direction) -> Request {
+        Request::new(Kind::Freeze(direction), account)
+    }
+
+    pub fn unfreeze(account: &Account) -> Request {
+        Request::new(Kind::Unfreeze, account)
+    }
+
+    /// Closes an account for good. It must have the balance 0 and no reservation.
+    pub fn close(account: &Account) -> Request {
+        Request::new(Kind::Close, account)
+    }
+
+    /// Adds a transfer to the transaction, such as the fee of a payment or of a [`Request::post`].
+    pub fn and_transfer(mut self, from: &Account, to: &Account, amount: Amount) -> Request {
+        self.transfers.push(NamedTransfer::new(from, to, amount));
+        self
+    }
+
+    /// Sets the key. Opening an account takes none.
+    pub fn key(self, key: &str) -> Request {
+        Request { key: Some(key.into()), ..self }
+    }
+
+    /// Sets a text that is recorded with the transaction. A repetition may have another one.
+    pub fn memo(self, memo: &str) -> Request {
+        Request { memo: memo.into(), ..self }
+    }
+
+    /// Sets the value date. A repetition may have another one.
+    pub fn date(self, date: Date) -> Request {
+        Request { date: Some(date), ..self }
+    }
+
+    /// Lets the transfers pass limits and freezing, as a chargeback must.
+    pub fn force(self) -> Request {
+        Request { is_forced: true, ..self }
+    }
+
+    pub fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    /// The account to which the request and its key belong.
+    pub fn account(&self) -> &Account {
+        &self.account
+    }
+
+    pub fn transfers(&self) -> &[NamedTransfer] {
+        &self.transfers
+    }
+
+    /// The account that the request names at this place.
+    pub fn account_at(&self, mention: Mention) -> &Account {
+        let mut accounts = self.transfers.iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
+        usize::from(mention.0).checked_sub(1).and_then(|n| accounts.nth(n)).unwrap_or(&self.account)
+    }
+
+    /// Whether the request has no key, and a made-up one would make it safe to repeat.
+    pub(crate) fn lacks_key(&self) -> bool {
+        self.key.is_none() && !self.kind.refers_to_key() && !matches!(self.kind, Kind::Open(_))
+    }
+
+    /// The size of all names in the transfers.
+    pub(crate) fn names_bytes(&self) -> usize {
+        self.transfers
+            .iter()
+            .map(|transfer| transfer.from.as_bytes().len() + transfer.to.as_bytes().len())
+            .sum()
+    }
+
+    /// Checks everything that does not depend on the state of the bank.
+    ///
+    /// # Errors
+    ///
+    /// The first mistake.
+    pub fn check(&self) -> Result<(), Invalid> {
+        self.check_transfers()?;
+        let syntax = |text: &str| Err(Invalid::Syntax(text.into()));
+        match (self.kind, self.key.as_ref().map(SmolStr::len)) {
+            _ if self.account.is_world() => Err(Invalid::World(self.account.clone())),
+            (Kind::Open(_), Some(_)) => syntax("OPEN takes no KEY, because it is safe to repeat without one"),
+            (Kind::Open(limit) | Kind::Limit(limit), _) if Limit::from_code(limit.code()).is_none() => {
+                Err(Invalid::Limit(limit.code().to_string()))
+            }
+            (Kind::Hold { seconds }, _) if !(1..=MAX_RESERVATION_SECONDS).contains(&seconds) => {
+                Err(Invalid::Ttl(seconds.to_string()))
+            }
+            (kind, None) if kind.needs_key() => Err(Invalid::NoKey),
+            (_, Some(bytes)) if !(1..=MAX_KEY_BYTES).contains(&bytes) => Err(Invalid::KeyLength { bytes }),
+            (kind, _) if self.is_forced && !kind.pays() => syntax("only transfers can be forced"),
+            _ if self.memo.len() > Request::MAX_MEMO_BYTES => {
+                Err(Invalid::MemoLength { bytes: self.memo.len() })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_transfers(&self) -> Result<(), Invalid> {
+        let (account, transfers) = (&self.account, self.transfers.len());
+        match self.kind.max_transfers() {
+            0 if transfers == 0 => return Ok(()),
+            most if (1..=most).contains(&transfers) => {}
+            0 | 1 => return Err(Invalid::Syntax(format!("{} takes no further transfers", self.kind.name()))),
+            _ => return Err(Invalid::TransactionSize { transfers }),
+        }
+        self.transfers.iter().try_for_each(NamedTransfer::check)?;
+        let (first, bytes) = (self.transfers[0].owner(), self.names_bytes());
+        if bytes > Request::MAX_NAMES_BYTES {
+            Err(Invalid::NamesLength { bytes })
+        } else if first == account || account.is_world() {
+            Ok(())
+        } else if self.kind != Kind::Transfer {
+            Err(Invalid::ForeignReservation { account: account.to_string(), payer: first.to_string() })
+        } else if self.transfers.iter().all(|transfer| transfer.owner() != account) {
+            Err(Invalid::NoPayer(account.to_string()))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Describes the request for people, without its memo and date.
+impl fmt::Display for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.kind.name())?;
+        if self.transfers.is_empty() {
+            write!(f, " {}", self.account)?;
+        }
+        for NamedTransfer { from, to, amount } in &self.transfers {
+            write!(f, " ({from}, {to}, {amount})")?;
+        }
+        match self.kind {
+            Kind::Open(limit) | Kind::Limit(limit) => write!(f, " limit {limit}")?,
+            Kind::Hold { seconds } => write!(f, " ttl {seconds}")?,
+            Kind::Freeze(direction) => write!(f, " {direction}")?,
+            _ => {}
+        }
+        f.write_str(if self.is_forced { " forced" } else { "" })?;
+        self.key.iter().try_for_each(|key| write!(f, " key {key:?}"))
+    }
+}

@@ -1,0 +1,233 @@
+//! The named accounts of a shard, in the order of their opening, and an index by name.
+//!
+//! The rows lie in chunks that a snapshot shares with the living state until they change. The index
+//! follows from them, so no snapshot shares it, and opening an account copies at most one chunk.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::ledger::{Account, Limit, State};
+use crate::protocol::bank::ImageError;
+use crate::protocol::bank::cache::prefetch;
+use crate::protocol::bank::digest::{
+    NAMED_ACCOUNT, NAMED_BALANCE, Shares, bytes_share, halves, share_of, stem,
+};
+use crate::protocol::bank::keys::truncate_hash;
+use crate::protocol::bank::part::{Part, StateTable};
+use crate::protocol::bank::table::{Entry, Table};
+
+/// The number of rows in a chunk. A snapshot increments one reference count for each chunk, and the
+/// first change afterwards copies 10 KiB.
+const CHUNK: usize = 128;
+
+/// An account, or a shard's part of `world`.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Row {
+    pub name: Account,
+    /// It includes what is reserved, and no undecided transaction.
+    pub balance: i128,
+    pub limit: Limit,
+    /// The limit with which the account was opened, by which a repetition is recognised.
+    pub first_limit: Limit,
+    /// The nanoseconds of the stamp of its opening.
+    pub opened: u64,
+    pub state: State,
+}
+
+impl Row {
+    pub(super) fn new(name: Account, limit: Limit, opened: u64) -> Row {
+        Row { name, balance: 0, limit, first_limit: limit, opened, state: State::Open }
+    }
+
+    fn share(&self, position: u32) -> u64 {
+        let fields = [self.limit.code(), self.first_limit.code(), self.opened, self.state as u64];
+        let named = bytes_share(stem(NAMED_ACCOUNT, position.into()), self.name.as_bytes());
+        fields.into_iter().fold(named, share_of).wrapping_add(balance_share(position, self.balance))
+    }
+}
+
+fn balance_share(position: u32, balance: i128) -> u64 {
+    halves(balance as u128).into_iter().fold(stem(NAMED_BALANCE, position.into()), share_of)
+}
+
+/// The share of consecutive rows, beginning at the position `first`.
+pub(crate) fn rows_share(first: u32, rows: &[Row]) -> u64 {
+    let shares = rows.iter().enumerate().map(|(n, row)| row.share(first.wrapping_add(n as u32)));
+    shares.collect::<Shares>().sum()
+}
+
+/// A cryptographic hash, so that users cannot choose names that slow the index down.
+pub(super) fn hash_name(name: &[u8]) -> u128 {
+    truncate_hash(Sha256::new_with_prefix(name))
+}
+
+/// An entry of the index.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct Position {
+    /// The hash of the name, in halves, which need no padding.
+    hash: [u64; 2],
+    position: u32,
+}
+
+impl Entry for Position {
+    fn key(&self) -> u128 {
+        u128::from(self.hash[1]) << 64 | u128::from(self.hash[0])
+    }
+
+    fn share(&self) -> u64 {
+        0
+    }
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Accounts {
+    rows: Rows,
+    index: Table<Position>,
+    /// The number of rows that are parts of `world`.
+    worlds: u32,
+}
+
+impl Accounts {
+    pub(super) fn len(&self) -> u32 {
+        self.rows.len
+    }
+
+    pub(super) fn opened(&self) -> u64 {
+        u64::from(self.len() - self.worlds)
+    }
+
+    pub(super) fn rows(&self) -> &dyn StateTable {
+        &self.rows
+    }
+
+    pub(super) fn find(&self, name: &[u8]) -> Option<u32> {
+        self.find_hashed(name, hash_name(name))
+    }
+
+    /// Compares the whole name. With the hash alone, two names that share one would share their
+    /// money, across currencies (L2).
+    pub(super) fn find_hashed(&self, name: &[u8], hash: u128) -> Option<u32> {
+        let position = self.index.get(hash)?.position;
+        (self.get(position).name.as_bytes() == name).then_some(position)
+    }
+
+    /// Whether some account has a name with this hash.
+    pub(super) fn is_taken(&self, hash: u128) -> bool {
+        self.index.get(hash).is_some()
+    }
+
+    /// Requests the memory that finding these accounts will need.
+    pub(super) fn prefetch(&self, hashes: &[u128]) {
+        self.index.prefetch(hashes);
+        self.index.prefetch_entries(hashes);
+        let found = hashes.iter().filter_map(|hash| self.index.get(*hash));
+        for row in found.map(|found| std::ptr::from_ref(self.get(found.position))) {
+            prefetch(row);
+            prefetch(row.wrapping_add(1).wrapping_byte_sub(1));
+        }
+    }
+
+    pub(super) fn get(&self, position: u32) -> &Row {
+        &self.rows.chunks[position as usize / CHUNK][position as usize % CHUNK]
+    }
+
+    fn get_mut(&mut self, position: u32) -> &mut Row {
+        &mut Arc::make_mut(&mut self.rows.chunks[position as usize / CHUNK])[position as usize % CHUNK]
+    }
+
+    /// Adds an account whose hash is not taken, and returns its position.
+    pub(super) fn push(&mut self, row: Row) -> u32 {
+        let (position, rows) = (self.rows.len, &mut self.rows);
+        self.index.insert(Position { hash: halves(hash_name(row.name.as_bytes())), position });
+        self.worlds += u32::from(row.name.is_world());
+        rows.shares.add(row.share(position));
+        rows.name_bytes += row.name.as_bytes().len() as u64;
+        rows.len += 1;
+        match rows.chunks.back_mut().filter(|last| last.len() < CHUNK) {
+            Some(last) => Arc::make_mut(last).push(row),
+            None => rows.chunks.push_back(Arc::new(vec![row])),
+        }
+        position
+    }
+
+    pub(super) fn add_to_balance(&mut self, position: u32, change: i128) {
+        let row = self.get_mut(position);
+        row.balance += change;
+        let balance = row.balance;
+        assert!(i64::try_from(balance).is_ok() || row.name.is_world(), "L1: a balance fits into 64 bits");
+        self.rows.shares.remove(balance_share(position, balance - change));
+        self.rows.shares.add(balance_share(position, balance));
+    }
+
+    /// Changes the limit or the state of an account.
+    pub(super) fn edit(&mut self, position: u32, change: impl FnOnce(&mut Row)) {
+        self.rows.shares.remove(self.get(position).share(position));
+        change(self.get_mut(position));
+        self.rows.shares.add(self.get(position).share(position));
+    }
+
+    /// Adds the rows of an image, which begin at the position `first`.
+    pub(super) fn restore(&mut self, first: u32, rows: &[Row]) -> Result<(), ImageError> {
+        if first != self.len() {
+            return Err(ImageError::Impossible("its named accounts are out of order"));
+        }
+        rows.iter().for_each(|row| _ = self.push(row.clone()));
+        let are_distinct = self.index.len() == self.len() as usize;
+        if are_distinct { Ok(()) } else { Err(ImageError::Impossible("a named account comes twice")) }
+    }
+}
+
+/// All rows. Only the last chunk may be shorter than [`CHUNK`].
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+struct Rows {
+    chunks: VecDeque<Arc<Vec<Row>>>,
+    len: u32,
+    name_bytes: u64,
+    shares: Shares,
+    /// The number of rows that an image has taken out.
+    taken: u32,
+}
+
+impl StateTable for Rows {
+    fn share(&self) -> u64 {
+        self.shares.sum()
+    }
+
+    fn image_bytes(&self, _: usize) -> u64 {
+        let Some(first) = self.chunks.front().map(|chunk| &chunk[0]) else { return 0 };
+        let part = |rows| Part::NamedAccounts(0, Arc::new(rows)).bytes();
+        let row = part(vec![first.clone()]) - part(Vec::new()) - first.name.as_bytes().len() as u64;
+        self.chunks.len() as u64 * part(Vec::new()) + u64::from(self.len) * row + self.name_bytes
+    }
+
+    fn snapshot(&self) -> Box<dyn StateTable> {
+        Box::new(self.clone())
+    }
+
+    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
+        let (first, rows) = (self.taken, self.chunks.pop_front()?);
+        self.taken += rows.len() as u32;
+        write(Part::NamedAccounts(first, rows));
+        Some(())
+    }
+
+    fn free_some(&mut self) -> Option<()> {
+        self.chunks.pop_front().map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_with_the_hash_of_another_one_is_not_that_account() {
+        let mut accounts = Accounts::default();
+        accounts.push(Row::new("y/EUR".parse().expect("a name"), Limit::ZERO, 1));
+        let hash = hash_name(b"y/EUR");
+        assert_eq!([&b"y/EUR"[..], b"x/JPY"].map(|name| accounts.find_hashed(name, hash)), [Some(0), None]);
+    }
+}

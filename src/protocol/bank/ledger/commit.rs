@@ -1,0 +1,228 @@
+//! Carries plans out: at once, or by a lock that an outcome settles. Ends reservations.
+
+use serde::{Deserialize, Serialize};
+
+use super::accounts::{Row, hash_name};
+use super::events::{Events, Facts, Line};
+use super::keys::{KeyUse, Purpose, end_of};
+use super::plan::{Hashes, OwnKey, Plan};
+use super::{Ledger, Leg, NamedReservation};
+use crate::ledger::{Account, Kind, Limit, Stamp, State};
+use crate::protocol::bank::command::{LedgerBlock, LedgerEntry};
+use crate::protocol::bank::digest::{LEDGER_LOCK, bytes_share, halves, share, share_of};
+use crate::types::{ShardId, TxnId, Value};
+
+/// The most reservations that end in one block, apart from those whose keys it names.
+const MAX_ENDED: usize = 4096;
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
+
+/// An undecided YES to a transaction of named accounts. It stores its changes, so its outcome finds
+/// no account by name.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct LedgerLock {
+    /// The transaction's stamp is the highest one of its votes (L3).
+    pub vote: Stamp,
+    pub participants: Vec<ShardId>,
+    pub legs: Vec<Leg>,
+    key: Option<OwnKey>,
+    entry: Value,
+}
+
+impl LedgerLock {
+    pub fn entry(&self) -> LedgerEntry<'_> {
+        LedgerEntry::decode(&self.entry.0).expect("P4: a lock keeps a checked entry")
+    }
+
+    pub(in crate::protocol::bank) fn share(&self, id: TxnId) -> u64 {
+        let vote = [self.vote.nanos(), self.vote.shard().0.into(), self.legs.len() as u64];
+        let shards = self.participants.iter().map(|shard| shard.0.into());
+        let key = self.key.into_iter().flat_map(|key| halves(key.hash).into_iter().chain([key.owner.into()]));
+        let legs = self.legs.iter().flat_map(|leg| {
+            halves(leg.change as u128).into_iter().chain([leg.reserved, leg.position.into()])
+        });
+        let fields = vote.into_iter().chain(shards).chain(key).chain(legs);
+        bytes_share(fields.fold(share(LEDGER_LOCK, id.session.0, id.seq), share_of), &self.entry.0)
+    }
+}
+
+impl Ledger {
+    /// Carries out a transaction of this shard alone, and returns its stamp.
+    pub(in crate::protocol::bank) fn commit(
+        &mut self,
+        wall: u64,
+        entry: &LedgerEntry<'_>,
+        Plan { key, mut legs }: Plan,
+        events: &mut Events,
+    ) -> Stamp {
+        let (stamp, mut until) = (self.next_stamp(wall), None);
+        match (entry.kind, key, legs.first().map(|leg| leg.position)) {
+            (Kind::Open(limit), ..) => legs.push(Leg::on(self.open(entry.account, limit, stamp))),
+            (Kind::Hold { seconds }, Some(OwnKey { hash, owner }), Some(payer)) => {
+                // Another shard with a wrong clock may have raised the time of this one (L4).
+                let until = *until.insert(wall + seconds * NANOS_PER_SECOND);
+                let entry = Value::from_slice(entry.bytes);
+                self.reserve(NamedReservation { key: hash, owner, payer, until, is_posting: false, entry });
+            }
+            (Kind::Limit(limit), _, Some(own)) => self.accounts.edit(own, |row| row.limit = limit),
+            (Kind::Freeze(direction), _, Some(own)) => {
+                self.accounts.edit(own, |row| row.state = row.state.frozen(direction));
+            }
+            (Kind::Unfreeze, _, Some(own)) => self.accounts.edit(own, |row| row.state = State::Open),
+            (Kind::Close, _, Some(own)) => self.accounts.edit(own, |row| row.state = State::Closed),
+            _ => {}
+        }
+        self.take_effect(stamp, entry, key, &legs);
+        self.emit(Facts { until, ..self.facts(stamp) }, entry, &legs, events);
+        stamp
+    }
+
+    /// Opens an account, and this shard's part of `world` if it is the first one of its currency.
+    fn open(&mut self, name: &[u8], limit: Limit, stamp: Stamp) -> u32 {
+        let account = Account::from_bytes(name).expect("P4: the leader has checked the entry");
+        let world = account.world();
+        if !self.accounts.is_taken(hash_name(world.as_bytes())) {
+            self.accounts.push(Row::new(world, Limit::NONE, 0));
+        }
+        self.accounts.push(Row::new(account, limit, stamp.nanos()))
+    }
+
+    /// Changes the balances, and uses the key up.
+    fn take_effect(&mut self, stamp: Stamp, entry: &LedgerEntry<'_>, key: Option<OwnKey>, legs: &[Leg]) {
+        for leg in legs.iter().filter(|leg| leg.change != 0) {
+            self.accounts.add_to_balance(leg.position, leg.change);
+        }
+        let Some(OwnKey { mut hash, owner }) = key else { return };
+        if matches!(entry.kind, Kind::Post | Kind::Void) {
+            self.release(hash);
+            hash = end_of(hash);
+        }
+        self.keys.insert(KeyUse::new(hash, owner, entry.contents, Purpose::of(entry.kind), stamp));
+    }
+
+    /// The lock that a plan would get now.
+    pub(in crate::protocol::bank) fn lock_for(
+        &self,
+        block: &LedgerBlock<'_>,
+        entry: &LedgerEntry<'_>,
+        Plan { key, legs }: Plan,
+    ) -> LedgerLock {
+        let (vote, participants) = (self.stamp_at(block.wall), block.participants().collect());
+        LedgerLock { vote, participants, legs: legs.into_vec(), key, entry: Value::from_slice(entry.bytes) }
+    }
+
+    /// Claims the money and the key of a lock from [`Ledger::lock_for`].
+    pub(in crate::protocol::bank) fn lock(&mut self, lock: &LedgerLock) {
+        self.raise_time(lock.vote.nanos());
+        self.claims.lock(lock.vote.nanos(), &lock.legs);
+        let Some(OwnKey { hash, owner }) = lock.key else { return };
+        match lock.entry() {
+            LedgerEntry { kind: Kind::Post, .. } => self.reservations.set_posting(hash, true),
+            entry => {
+                _ = self.keys.insert(KeyUse::new(hash, owner, entry.contents, Purpose::Undecided, lock.vote))
+            }
+        }
+    }
+
+    /// Adds the claims of a lock from an image. Returns `false` if no log leads to this lock.
+    pub(in crate::protocol::bank) fn restore_lock(&mut self, lock: &LedgerLock) -> bool {
+        let Some(entry) = LedgerEntry::decode(&lock.entry.0).filter(LedgerEntry::is_valid) else {
+            return false;
+        };
+        let is_taken = |key: OwnKey| match entry.kind {
+            Kind::Post => self.reservations.get(key.hash).is_some_and(|reservation| reservation.is_posting),
+            _ => self.keys.get(key.hash).is_some_and(|known| known.purpose == Purpose::Undecided),
+        };
+        let is_possible = (1..=self.time).contains(&lock.vote.nanos())
+            && lock.key.is_none_or(is_taken)
+            && lock.legs.iter().all(|leg| leg.position < self.accounts.len());
+        if is_possible {
+            self.claims.lock(lock.vote.nanos(), &lock.legs);
+        }
+        is_possible
+    }
+
+    /// Ends a lock: with a commit if there is a stamp, and otherwise with an abort.
+    pub(in crate::protocol::bank) fn settle(
+        &mut self,
+        lock: &LedgerLock,
+        stamp: Option<Stamp>,
+        events: &mut Events,
+    ) {
+        self.claims.unlock(lock.vote.nanos(), &lock.legs);
+        let entry = lock.entry();
+        match (stamp, lock.key) {
+            (Some(stamp), key) => {
+                // Otherwise this money could be spent, by the stamps, before it came (L3).
+                self.raise_time(stamp.nanos());
+                self.take_effect(stamp, &entry, key, &lock.legs);
+                self.emit(self.facts(stamp), &entry, &lock.legs, events);
+            }
+            (None, Some(key)) if entry.kind == Kind::Post => self.reservations.set_posting(key.hash, false),
+            (None, Some(key)) => _ = self.keys.remove(key.hash),
+            (None, None) => {}
+        }
+    }
+
+    pub(super) fn reserve(&mut self, reservation: NamedReservation) {
+        self.claims.reserve(reservation.payer, reservation.transfer().amount.into());
+        self.reservations.insert(reservation);
+    }
+
+    fn release(&mut self, key: u128) -> NamedReservation {
+        let reservation = self.reservations.remove(key);
+        self.claims.reserve(reservation.payer, -i128::from(reservation.transfer().amount));
+        reservation
+    }
+
+    /// Ends reservations whose time is over at this wall time (L4).
+    pub(in crate::protocol::bank) fn end_overdue(&mut self, wall: u64, events: &mut Events) {
+        for _ in 0..MAX_ENDED {
+            let Some((_, key)) = self.reservations.first_end().filter(|(until, _)| *until <= wall) else {
+                break;
+            };
+            self.expire(wall, key, events);
+        }
+    }
+
+    /// Ends the reservation under a request's key if its time is over. [`Ledger::end_overdue`] may
+    /// have left it for a later block.
+    pub(in crate::protocol::bank) fn end_if_overdue(
+        &mut self,
+        wall: u64,
+        hashes: Hashes,
+        events: &mut Events,
+    ) {
+        if self.reservations.first_end().is_some_and(|(until, _)| until <= wall)
+            && self.reservations.get(hashes.key).is_some_and(|held| held.until <= wall && !held.is_posting)
+        {
+            self.expire(wall, hashes.key, events);
+        }
+    }
+
+    fn expire(&mut self, wall: u64, key: u128, events: &mut Events) {
+        // Each end has a stamp of its own, and none is dated back to its deadline (L3).
+        let (reservation, stamp) = (self.release(key), self.next_stamp(wall));
+        self.keys.insert(KeyUse::new(end_of(key), reservation.owner, 0, Purpose::Released, stamp));
+        let facts = Facts { is_expiry: true, ..self.facts(stamp) };
+        self.emit(facts, &reservation.entry(), &[Leg::on(reservation.payer)], events);
+    }
+
+    fn facts(&self, stamp: Stamp) -> Facts {
+        Facts {
+            stamp,
+            is_expiry: false,
+            until: None,
+            shard_time: self.time,
+            shard_settled: self.all_settled(),
+        }
+    }
+
+    fn emit(&self, facts: Facts, entry: &LedgerEntry<'_>, legs: &[Leg], events: &mut Events) {
+        let line = |leg: &Leg| {
+            let Row { name, balance, .. } = self.accounts.get(leg.position);
+            let settled = self.settled(leg.position);
+            Line { account: name.clone(), change: leg.change, balance: *balance, settled }
+        };
+        events.push(facts, entry, legs.iter().map(line));
+    }
+}

@@ -1,0 +1,175 @@
+//! The parts of a coordinator that only named accounts need: routing by name, stamps, and reads.
+//!
+//! Their transactions take the path of all others. A key of a named account is remembered for ever,
+//! so its attempts need no time limit, and the coordinator asks no shard for its time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+use smol_str::SmolStr;
+
+use crate::config::Placement;
+use crate::ledger::{Account, AccountInfo, Decline, Kind, NamedTransfer, Request, Stamp};
+use crate::protocol::bank::{Note, Status, command};
+use crate::protocol::txn::coordinator::Coordinator;
+use crate::protocol::txn::group::{Group, Told};
+use crate::protocol::txn::io::{Outcome, Output};
+use crate::protocol::txn::link::{Question, TaskKind};
+use crate::protocol::txn::message;
+use crate::types::{Reason, ShardId, Time};
+
+/// A valid request of named accounts, and the user who made it.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct LedgerBody {
+    pub request: Arc<Request>,
+    pub user: SmolStr,
+}
+
+/// The shards of the accounts of a transfer. `world` has its part beside the other account.
+fn homes<'a>(placement: &'a Placement, transfer: &'a NamedTransfer) -> impl Iterator<Item = ShardId> + 'a {
+    [&transfer.from, &transfer.to].into_iter().filter_map(|account| account.home(placement))
+}
+
+/// The shard of the account to which a valid request belongs.
+pub(super) fn owner_home(placement: &Placement, request: &Request) -> ShardId {
+    request.account().home(placement).expect("callers check a request, and `world` owns none")
+}
+
+/// The shards that take part in a request, in ascending order.
+pub(super) fn participants(placement: &Placement, request: &Request) -> SmallVec<[ShardId; 4]> {
+    if !request.kind().pays() {
+        return [owner_home(placement, request)].into_iter().collect();
+    }
+    let mut shards: SmallVec<_> = request.transfers().iter().flat_map(|t| homes(placement, t)).collect();
+    shards.sort_unstable();
+    shards.dedup();
+    shards
+}
+
+impl LedgerBody {
+    /// Appends the entry for one participant. `None` stands for the only one.
+    pub(super) fn put(&self, placement: &Placement, shard: Option<ShardId>, out: &mut Vec<u8>) {
+        let is_own =
+            |t: &NamedTransfer| shard.is_none_or(|shard| homes(placement, t).any(|home| home == shard));
+        command::put_entry(out, &self.request, &self.user, is_own);
+    }
+}
+
+impl Group {
+    /// The notes of those votes on transaction `i` that `is_wanted` selects.
+    fn notes_of(&self, i: usize, is_wanted: impl Fn(Status) -> bool) -> impl Iterator<Item = Note> {
+        self.notes.iter().filter_map(move |(part, notes)| {
+            self.votes[*part].as_ref().filter(|votes| is_wanted(votes[i])).and_then(|_| notes[i])
+        })
+    }
+
+    /// The stamp with which transaction `i` commits: the highest one of its votes (L3). A shard that
+    /// has committed already tells that very stamp.
+    pub(super) fn stamp(&self, i: usize) -> Option<Stamp> {
+        let is_yes = |vote| matches!(vote, Status::Committed | Status::Yes | Status::YesCommitted);
+        self.notes_of(i, is_yes).filter_map(Note::stamp).max()
+    }
+
+    /// The stamp of the earlier request that transaction `i` repeats.
+    pub(super) fn first_stamp(&self, i: usize) -> Option<Stamp> {
+        self.notes_of(i, |vote| matches!(vote, Status::Keyed(_))).find_map(Note::stamp)
+    }
+
+    /// The first cause for which a shard has declined transaction `i`.
+    pub(super) fn decline(&self, i: usize) -> Option<Decline> {
+        let decline = |note| if let Note::Decline(decline) = note { Some(decline) } else { None };
+        self.notes_of(i, |vote| vote == Status::Declined).filter_map(decline).min()
+    }
+}
+
+/// A question about a named account that some shards have not answered yet.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct AccountRead {
+    account: Account,
+    /// The stamp of a change whose answer waits until the account is settled up to there (L6).
+    change: Option<Stamp>,
+    missing: usize,
+    /// The sum of the parts of `world` so far.
+    world: AccountInfo,
+}
+
+/// The open questions about named accounts, by tag.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct AccountReads(BTreeMap<u64, AccountRead>);
+
+impl AccountReads {
+    pub(super) fn request(&self, tag: u64, request: u64) -> message::Request {
+        let AccountRead { account, change, .. } = &self.0[&tag];
+        message::Request::Account { request, account: account.clone(), settled: *change }
+    }
+}
+
+impl Coordinator {
+    /// Asks these shards about an account: its own one, or all of them for `world`.
+    pub(super) fn read_account(
+        &mut self,
+        now: Time,
+        tag: u64,
+        (account, change): (Account, Option<Stamp>),
+        shards: &[ShardId],
+        out: &mut Output,
+    ) {
+        let read = AccountRead { account, change, missing: shards.len(), world: AccountInfo::WORLD };
+        self.account_reads.0.insert(tag, read);
+        for shard in shards {
+            if !self.begin_read(now, tag, *shard, Question::Account) {
+                return self.on_account(tag, Err(Reason::NoQuorum), out);
+            }
+        }
+    }
+
+    /// Handles the answer of one shard, or the reason why there is none.
+    pub(super) fn on_account(&mut self, tag: u64, answer: Result<AccountInfo, Reason>, out: &mut Output) {
+        let Some(mut read) = self.account_reads.0.remove(&tag) else { return };
+        let outcome = match (answer, read.change) {
+            (Ok(_), Some(stamp)) => Outcome::Stamped(stamp),
+            // The change has taken effect, so no other answer is true.
+            (Err(_), Some(_)) => Outcome::Unknown,
+            (Ok(info), None) if !read.account.is_world() => Outcome::Account(Box::new(info)),
+            // A shard has no part of `world` before its first account of that currency.
+            (answer @ (Ok(_) | Err(Reason::UnknownAccount)), None) if read.account.is_world() => {
+                let part = answer.unwrap_or(AccountInfo::WORLD);
+                read.world.balance += part.balance;
+                read.world.reserved += part.reserved;
+                read.missing -= 1;
+                if read.missing > 0 {
+                    self.account_reads.0.insert(tag, read);
+                    return;
+                }
+                Outcome::Account(Box::new(read.world))
+            }
+            (answer, None) => Outcome::Aborted(answer.err().unwrap_or(Reason::UnknownAccount)),
+        };
+        if read.missing > 1 {
+            self.links.cancel(|kind| kind == TaskKind::Read { tag, question: Question::Account });
+        }
+        self.answer_read(tag, outcome, out);
+    }
+
+    /// Lets the answer to a freeze or a new limit wait until no earlier YES on the account is
+    /// undecided (L6). Returns `false` if transaction `i` of the group is neither.
+    pub(super) fn await_settled(
+        &mut self,
+        now: Time,
+        group_id: u64,
+        i: usize,
+        stamp: Stamp,
+        out: &mut Output,
+    ) -> bool {
+        let group = self.groups.get_mut(&group_id).expect("T3: a group is told before it finishes");
+        let is_change = |request: &&Request| matches!(request.kind(), Kind::Freeze(_) | Kind::Limit(_));
+        let Some(change) = group.contents.request(i).filter(is_change) else { return false };
+        let (account, shard, tag) = (change.account().clone(), group.participants[0], group.tags[i]);
+        if std::mem::replace(&mut group.told[i], Told::Final) != Told::Final {
+            self.first_sent.extend(group.first_sent.map(|sent| (tag, sent)));
+            self.read_account(now, tag, (account, Some(stamp)), &[shard], out);
+        }
+        true
+    }
+}
