@@ -66,6 +66,7 @@ pub fn kind(block: &Command<'_>) -> &'static str {
                 (Some(Intent::Post), true) => "post",
                 (Some(Intent::Post), false) => "post across shards",
                 (Some(Intent::Void), _) => "void",
+                (Some(Intent::Cancel), _) => "cancel",
             }
         }
         Command::Close { .. } => "close",
@@ -77,6 +78,9 @@ pub fn kind(block: &Command<'_>) -> &'static str {
         Command::Clock { .. } => "clock that forgets keys",
         Command::MoreSessions => "more sessions",
         Command::Grow { .. } => "growth",
+        Command::Ledger(block) if block.is_local() => "named accounts",
+        Command::Ledger(_) => "named accounts across shards",
+        Command::WallTime(_) => "wall time",
     }
 }
 

@@ -351,6 +351,7 @@ pub fn note_answer(world: &World, state: &mut State, response: &Response) {
         | Response::Found { .. }
         | Response::FullBalance { .. }
         | Response::Statement { .. }
+        | Response::Account { .. }
         | Response::Clock { .. } => {}
     }
 }

@@ -69,7 +69,7 @@ fn blocks_survive_the_way_to_bytes_and_back() {
     };
     assert_eq!((*b, got(prepared)), (range(4, 2), transfers(2)));
     let [
-        Command::Outcome { range: c, commits, names: [] },
+        Command::Outcome { range: c, commits, names: [], stamps: [] },
         Command::Fence { range: d, names: [] },
         rest @ ..,
     ] = rest

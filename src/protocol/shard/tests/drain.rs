@@ -245,7 +245,7 @@ fn a_leader_forgets_drains_in_vain_that_matter_no_more() {
         turn(&mut shard, now, read(2, account));
         now = now + Duration::from_millis(100);
         turn(&mut shard, now, Input::Timer { random: 1 });
-        assert_eq!(shard.drain.accounts_in_vain(), [AccountId(account)]);
+        assert_eq!(shard.drain.accounts_in_vain(), [AccountId(account).into()]);
         turn(&mut shard, now, submit(3, commit(account)));
         assert!(shard.drain.watches_nothing());
         now = now + Duration::from_millis(100);

@@ -172,6 +172,8 @@ fn kinds(sent: &[(NodeId, Request)], to: NodeId) -> Vec<&'static str> {
         Command::Clock { .. } => "clock",
         Command::MoreSessions => "more sessions",
         Command::Grow { .. } => "grow",
+        Command::Ledger(_) => "ledger",
+        Command::WallTime(_) => "wall time",
     };
     command::blocks(&blocks.0).map(kind).collect()
 }
