@@ -1,8 +1,9 @@
 //! The arguments of `bank cert` and `bank user`.
 
 use clap::{Args, Subcommand};
-use shardpaxosbank::internal::commands::access::{self, NewUser};
+use shardpaxosbank::internal::commands::access::{self, Choice, NewUser};
 use shardpaxosbank::internal::commands::exit::CommandError;
+use shardpaxosbank::internal::security::names::Names;
 use shardpaxosbank::internal::security::users::{Accounts, UserRole};
 
 use crate::Config;
@@ -68,10 +69,23 @@ pub enum User {
         /// commands to servers too.
         #[arg(long)]
         role: UserRole,
-        /// The accounts that the user may take money from, such as "1-1000, 2001", or "all", which
-        /// is the default for a new user. Another role does not lift this limit.
+        /// The numbered accounts that the user may take money from, such as "1-1000, 2001", "all"
+        /// or "none". A user with such a list has no named accounts unless --names gives it some. A
+        /// new user without either flag has all accounts. Another role does not lift a limit.
         #[arg(long)]
-        accounts: Option<Accounts>,
+        accounts: Option<Choice<Accounts>>,
+        /// The named accounts that the user may read, debit, open and change, such as
+        /// "customer:42:*, shop/EUR", "all" or "none". * matches any text. A user with such a list
+        /// has no numbered accounts unless --accounts gives it some.
+        #[arg(long, value_name = "PATTERNS")]
+        names: Option<Choice<Names>>,
+        /// Let the user take money from world, as a deposit does, set limits above 0, force
+        /// transfers, and freeze and close accounts. Operators always have this right.
+        #[arg(long)]
+        treasury: bool,
+        /// Take the right treasury away.
+        #[arg(long, conflicts_with = "treasury")]
+        no_treasury: bool,
         /// Read a password from standard input, for clients of the Redis protocol and for the HTTP
         /// pages.
         #[arg(long)]
@@ -93,8 +107,10 @@ pub enum User {
 impl User {
     pub fn run(self) -> Result<String, CommandError> {
         match self {
-            User::Add { config, name, role, accounts, password } => {
-                access::add_user(&config.path, NewUser { name, role, accounts, has_password: password })
+            User::Add { config, name, role, accounts, names, treasury, no_treasury, password } => {
+                let treasury = (treasury || no_treasury).then_some(treasury);
+                let new = NewUser { name, role, accounts, names, treasury, has_password: password };
+                access::add_user(&config.path, new)
             }
             User::Remove { config, name } => access::remove_user(&config.path, &name),
             User::List { config } => access::list_users(&config.path),

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{self, BufRead, IsTerminal};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
+use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
@@ -15,6 +16,7 @@ use crate::connections::Context;
 use crate::print;
 use crate::security::authority::{self, Authority};
 use crate::security::certificate::{self, AUTHORITY, Certificate, Subject};
+use crate::security::names::Names;
 use crate::security::users::{
     self, Accounts, PASSWORD_BYTES, User, UserRole, Users, check_name, hash_password,
 };
@@ -116,7 +118,7 @@ pub fn create_certificates(path: &Path) -> Result<String, CommandError> {
     let first = Subject::User(OPERATOR.into());
     if !bank.dir.join(users::FILE).exists() {
         let generation = bank.certificate(&first).and_then(|found| found.generation);
-        let operator = User { role: UserRole::Operator, accounts: None, password: None, generation };
+        let operator = User { generation, ..User::new(UserRole::Operator) };
         let users = Users([(OPERATOR.to_string(), operator)].into());
         users.store(&bank.dir).map_err(CommandError::usage)?;
     }
@@ -223,27 +225,58 @@ pub fn list_certificates(path: &Path) -> Result<String, CommandError> {
 
 // ---- users ----
 
-/// A new user, as the command line describes it.
+/// The accounts of one kind that the command line gives to a user.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Choice<T> {
+    All,
+    Nothing,
+    Listed(T),
+}
+
+impl<T: FromStr> FromStr for Choice<T> {
+    type Err = T::Err;
+
+    fn from_str(text: &str) -> Result<Choice<T>, T::Err> {
+        match text.trim().to_ascii_lowercase().as_str() {
+            "all" => Ok(Choice::All),
+            "none" => Ok(Choice::Nothing),
+            _ => text.parse().map(Choice::Listed),
+        }
+    }
+}
+
+impl<T> Choice<T> {
+    fn into_list(self, all: T) -> Option<T> {
+        match self {
+            Choice::All => Some(all),
+            Choice::Nothing => None,
+            Choice::Listed(list) => Some(list),
+        }
+    }
+}
+
+/// A new or changed user, as the command line describes it. A right that is `None` stays as it is.
 pub struct NewUser {
     pub name: String,
     pub role: UserRole,
-    /// The accounts that the user may debit; `None` for all.
-    pub accounts: Option<Accounts>,
+    pub accounts: Option<Choice<Accounts>>,
+    pub names: Option<Choice<Names>>,
+    pub treasury: Option<bool>,
     /// Ask for a password, instead of issuing a certificate.
     pub has_password: bool,
 }
 
-/// Adds a user, or changes its role, accounts and password.
+/// Adds a user, or changes its rights and password.
 ///
 /// # Errors
 ///
 /// The name is invalid, or the files of the bank's secrets cannot be read or written.
 pub fn add_user(path: &Path, new: NewUser) -> Result<String, CommandError> {
-    let NewUser { name, role, accounts, has_password } = new;
+    let (name, role) = (new.name.clone(), new.role);
     check_name(&name).map_err(CommandError::usage)?;
     let bank = Bank::open(path)?;
     // Others need not wait for the lock while somebody types.
-    let password = match has_password {
+    let password = match new.has_password {
         true => Some(hash_password(&ask_password(&name)?)),
         false => None,
     };
@@ -252,10 +285,9 @@ pub fn add_user(path: &Path, new: NewUser) -> Result<String, CommandError> {
     let before = users.0.get(&name).cloned();
     let generation = before.as_ref().map_or(Some(User::new_generation()), |user| user.generation.clone());
     let user = User {
-        role,
-        accounts: choose_accounts(&name, role, accounts, before.as_ref())?,
         password: password.or_else(|| before.as_ref()?.password.clone()),
         generation,
+        ..choose_rights(new, before.as_ref())?
     };
     users.0.insert(name.clone(), user.clone());
     let subject = Subject::User(name.clone());
@@ -270,34 +302,84 @@ pub fn add_user(path: &Path, new: NewUser) -> Result<String, CommandError> {
     }
     users.store(&bank.dir).map_err(CommandError::usage)?;
     let done = if before.is_none() { "Added" } else { "Changed" };
-    let limit = match (user.accounts, role) {
-        (None, _) => String::new(),
+    Ok(format!("{done} the user {name} with the role {role}{}{how}", describe_rights(&user)))
+}
+
+/// The rights of a user beyond its role, to follow the name of the role in a sentence.
+fn describe_rights(user: &User) -> String {
+    let treasury = if user.treasury && user.has_treasury() { " and the right treasury" } else { "" };
+    let numbered = match (&user.accounts, user.role) {
+        (Some(accounts), _) if *accounts == Accounts::all() => "; it has all numbered accounts".into(),
         (Some(accounts), UserRole::Read) => {
             format!("; with the role transfer, it may debit {accounts} again")
         }
         (Some(accounts), _) => format!(", which may debit {accounts}"),
+        (None, _) if user.has_numbers() => String::new(),
+        (None, _) => "; it has no numbered accounts".into(),
     };
-    Ok(format!("{done} the user {name} with the role {role}{limit}{how}"))
+    let named = user.names.as_ref().map(|names| format!("; its named accounts are {names}"));
+    format!("{treasury}{numbered}{}", named.unwrap_or_default())
 }
 
-/// The accounts that a user may debit after a change. Only `--accounts` lifts a limit.
-fn choose_accounts(
-    name: &str,
-    role: UserRole,
-    given: Option<Accounts>,
-    before: Option<&User>,
-) -> Result<Option<Accounts>, CommandError> {
-    match (given, before.and_then(|user| user.accounts.clone())) {
-        (Some(given), _) if given.are_all() => Ok(None),
-        (Some(given), _) if role == UserRole::Transfer => Ok(Some(given)),
-        (Some(_), _) => Err(CommandError::usage(format!(
+/// The role and rights of a user after a change. Only a flag lifts a limit or takes a right away.
+fn choose_rights(new: NewUser, before: Option<&User>) -> Result<User, CommandError> {
+    let NewUser { name, role, accounts, names, treasury, .. } = new;
+    let refuse = |why: String| Err(CommandError::usage(why));
+    if matches!(&accounts, Some(Choice::Listed(list)) if *list != Accounts::all())
+        && role != UserRole::Transfer
+    {
+        return refuse(format!(
             "a list of accounts limits what a user with the role transfer may debit; the role {role} has none"
-        ))),
-        (None, Some(kept)) if role == UserRole::Operator => Err(CommandError::usage(format!(
-            "{name} may debit only {kept}, but an operator may debit all accounts; `--accounts all` lifts the limit"
-        ))),
-        (None, kept) => Ok(kept),
+        ));
     }
+    let mut user = User { role, ..before.cloned().unwrap_or(User::new(role)) };
+    user.treasury = treasury.unwrap_or(user.treasury);
+    match treasury {
+        Some(true) if role == UserRole::Read => {
+            return refuse("the right treasury moves money, so it needs `--role transfer`".into());
+        }
+        Some(false) if role == UserRole::Operator => {
+            return refuse("an operator always has the right treasury; choose `--role transfer`".into());
+        }
+        _ => {}
+    }
+    if bind(&mut user, accounts, names).is_none() {
+        return refuse(format!(
+            "{name} would have no account at all; give it some with --accounts or --names"
+        ));
+    }
+    let (kept, flags) = match (&user.accounts, &user.names) {
+        _ if role != UserRole::Operator => return Ok(user),
+        (None, None) => return Ok(user),
+        (Some(accounts), None) => (accounts.to_string(), "--accounts all"),
+        (_, Some(names)) => (names.to_string(), "--accounts all --names all"),
+    };
+    refuse(format!(
+        "{name} is bound to {kept}, but an operator may debit all accounts; `{flags}` lifts the limit"
+    ))
+}
+
+/// Changes the two lists of a user. Returns `None` if the user would be left without accounts.
+fn bind(user: &mut User, accounts: Option<Choice<Accounts>>, names: Option<Choice<Names>>) -> Option<()> {
+    let was_bound = user.is_bound();
+    match (accounts, names) {
+        (None, None) => return Some(()),
+        // These lift the only limit.
+        (Some(Choice::All), None) if user.names.is_none() => user.accounts = None,
+        (None, Some(Choice::All)) if !was_bound => {}
+        // These take one kind from a user who has everything.
+        (Some(Choice::Nothing), None) if !was_bound => user.names = Some(Names::all()),
+        (None, Some(Choice::Nothing)) if !was_bound => user.accounts = Some(Accounts::all()),
+        (accounts, names) => {
+            user.accounts = accounts.map_or(user.accounts.take(), |given| given.into_list(Accounts::all()));
+            user.names = names.map_or(user.names.take(), |given| given.into_list(Names::all()));
+            user.is_bound().then_some(())?;
+        }
+    }
+    if user.accounts == Some(Accounts::all()) && user.names == Some(Names::all()) {
+        (user.accounts, user.names) = (None, None);
+    }
+    Some(())
 }
 
 /// Removes a user, and its certificate if that is here.
@@ -325,19 +407,25 @@ pub fn remove_user(path: &Path, name: &str) -> Result<String, CommandError> {
 pub fn list_users(path: &Path) -> Result<String, CommandError> {
     let bank = Bank::open(path)?;
     let users = bank.users()?;
-    let mut grid = Grid::new(["user", "role", "may debit", "logs in with"]);
+    let mut grid = Grid::new(["user", "role", "may debit", "logs in with", "named accounts", "treasury"]);
     for (name, user) in &users.0 {
         let accounts = match (&user.accounts, user.role) {
             (_, UserRole::Read) => "—".to_string(),
-            (None, _) => "all accounts".into(),
+            (None, _) if user.has_numbers() => "all accounts".into(),
+            (None, _) => "no numbered account".into(),
             (Some(accounts), _) => accounts.to_string(),
         };
+        let names = match &user.names {
+            Some(names) => names.to_string(),
+            None => if user.has_names() { "all" } else { "none" }.into(),
+        };
+        let treasury = if user.has_treasury() { "yes" } else { "no" };
         let login = match (user.password.is_some(), bank.has_certificate(name, user)) {
             (true, true) => "certificate or password",
             (true, false) => "password",
             (false, _) => "certificate",
         };
-        grid.add([name.clone(), user.role.to_string(), accounts, login.into()]);
+        grid.add([name.clone(), user.role.to_string(), accounts, login.into(), names, treasury.into()]);
     }
     Ok(grid.to_string())
 }

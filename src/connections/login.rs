@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+use crate::connections::rights::{self, Lack};
 use crate::connections::{Conn, Conns};
 use crate::protocol::txn::Op;
 use crate::security::certificate::{Certificate, Subject};
 use crate::security::users::{User, UserRole, Users};
 use crate::security::{Security, SecurityError};
-use crate::types::{AccountId, NodeId};
+use crate::types::NodeId;
 
 /// Why a connection is refused, or ends.
 #[derive(Debug, Error)]
@@ -57,8 +58,8 @@ pub(crate) enum Denied {
     NotLoggedIn,
     #[error("the role of {0} does not allow this")]
     Role(Arc<str>),
-    #[error("{0} may not take money from account {1}")]
-    Account(Arc<str>, AccountId),
+    #[error("{0} {1}")]
+    Right(Arc<str>, Lack),
 }
 
 impl Login {
@@ -113,22 +114,26 @@ impl Login {
     ///
     /// The first reason against it.
     pub(crate) fn check(&self, op: &Op) -> Result<(), Denied> {
-        let (name, user) = match self {
-            Login::Open | Login::Server(_) => return Ok(()),
-            Login::Missing => return Err(Denied::NotLoggedIn),
-            Login::User(name, user) => (name, user),
-        };
-        if matches!(op, Op::Ledger { .. } | Op::Account(_)) && user.role < UserRole::Operator {
-            return Err(Denied::Role(name.clone()));
-        }
-        // Only transfers need a session.
-        let is_for_transfers = matches!(op, Op::Open) || !op.transfers().is_empty();
-        if is_for_transfers && user.role < UserRole::Transfer {
-            return Err(Denied::Role(name.clone()));
-        }
-        match op.transfers().iter().find(|transfer| !user.may_debit(transfer.from)) {
-            Some(transfer) => Err(Denied::Account(name.clone(), transfer.from)),
-            None => Ok(()),
+        self.check_with(|user| rights::check(user, op))
+    }
+
+    /// Checks whether the other end may see numbered accounts, where no operation is submitted.
+    ///
+    /// # Errors
+    ///
+    /// It has not logged in, or is bound to names only.
+    pub(crate) fn check_numbered(&self) -> Result<(), Denied> {
+        self.check_with(rights::check_numbered)
+    }
+
+    fn check_with(&self, check: impl FnOnce(&User) -> Result<(), Lack>) -> Result<(), Denied> {
+        match self {
+            Login::Open | Login::Server(_) => Ok(()),
+            Login::Missing => Err(Denied::NotLoggedIn),
+            Login::User(name, user) => check(user).map_err(|lack| match lack {
+                Lack::Role => Denied::Role(name.clone()),
+                lack => Denied::Right(name.clone(), lack),
+            }),
         }
     }
 

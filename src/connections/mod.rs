@@ -22,6 +22,7 @@ pub(crate) mod reach;
 mod read;
 mod received;
 pub(crate) mod refusals;
+pub(crate) mod rights;
 pub mod status;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

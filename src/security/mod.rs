@@ -20,6 +20,7 @@ pub mod certificate;
 mod credentials;
 mod error;
 mod files;
+pub mod names;
 mod reloaded;
 pub(crate) mod session;
 pub mod users;

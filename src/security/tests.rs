@@ -159,7 +159,7 @@ fn a_wrong_certificate_is_refused_with_its_cause() {
 #[test]
 fn changed_secrets_are_read_again() {
     let dir = secrets(usual_expiry());
-    let user = User { role: UserRole::Read, accounts: None, password: None, generation: None };
+    let user = User::new(UserRole::Read);
     let mut users = Users([("alice".to_string(), user)].into());
     users.store(dir.path()).expect("users");
     let security = of(&dir, Subject::Server(S1));

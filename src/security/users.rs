@@ -14,11 +14,13 @@ use super::CREATE;
 use super::certificate::{read_secret, require};
 use super::error::{SecurityError, invalid};
 use super::files::{SECRET, write};
+use super::names::Names;
+use crate::ledger::Account;
 use crate::types::{AccountId, named_enum};
 
 pub(crate) const FILE: &str = "users.toml";
 
-/// Begins a line with a field that servers of release 0.2.0 would refuse. They take it for a
+/// Begins a line that servers of release 0.2.0 would refuse or misunderstand. They take it for a
 /// comment, and later ones read it like any other line.
 const NEWER: &str = "#: ";
 
@@ -38,8 +40,16 @@ pub enum UserError {
     Role(String),
     #[error("{0:?} is no account or range; a list of accounts looks like \"1-1000, 2001\"")]
     Accounts(String),
+    #[error(
+        "{0:?} matches no named account, whose name ends with a currency such as /EUR; a list of patterns looks like \"customer:42:*, shop/EUR\""
+    )]
+    Names(String),
     #[error("an operator may debit all accounts, so it cannot have a list of them")]
     LimitedOperator,
+    #[error(
+        "release 0.2.0 would see this user without its names, and allow it all accounts; begin all its lines with {NEWER:?}, or none"
+    )]
+    HiddenNames,
     #[error("a password stands here as its hash, which `bank user add --password` writes")]
     PlainPassword,
 }
@@ -80,9 +90,8 @@ impl TryFrom<String> for UserRole {
 pub struct Accounts(Vec<RangeInclusive<u64>>);
 
 impl Accounts {
-    /// Whether this is no limit.
-    pub(crate) fn are_all(&self) -> bool {
-        self.0 == [1..=u64::MAX]
+    pub(crate) fn all() -> Accounts {
+        Accounts(vec![1..=u64::MAX])
     }
 }
 
@@ -98,7 +107,7 @@ impl FromStr for Accounts {
             range.filter(|range| !range.is_empty()).ok_or_else(|| wrong(part.trim()))
         };
         if text.trim().eq_ignore_ascii_case("all") {
-            return Ok(Accounts(vec![1..=u64::MAX]));
+            return Ok(Accounts::all());
         }
         let parts = text.split([',', ';']).filter(|part| !part.trim().is_empty());
         let ranges: Vec<_> = parts.map(range).collect::<Result<_, _>>()?;
@@ -116,6 +125,9 @@ impl TryFrom<String> for Accounts {
 
 impl fmt::Display for Accounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == Accounts::all() {
+            return f.write_str("all");
+        }
         for (index, range) in self.0.iter().enumerate() {
             let (first, last) = (range.start(), range.end());
             f.write_str(if index > 0 { ", " } else { "" })?;
@@ -131,14 +143,22 @@ impl From<Accounts> for String {
     }
 }
 
+/// A user with neither `accounts` nor `names` has all accounts of both kinds. One with only one of
+/// the two lists has no account of the other kind.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct User {
     pub role: UserRole,
-    /// The accounts that the user may debit. `None` stands for all. A user who may only read keeps
-    /// the list for a later change of its role.
+    /// The numbered accounts that the user may debit; it reads all of them. A user who may only
+    /// read keeps the list for a later change of its role.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accounts: Option<Accounts>,
+    /// The named accounts that the user may read, and with the role `transfer` debit and change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub names: Option<Names>,
+    /// The right to create money and to freeze or close accounts: see [`User::has_treasury`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub treasury: bool,
     /// The salted hash of the password, in the form of the PHC. `None` if the user logs in with a
     /// certificate only.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -150,6 +170,11 @@ pub struct User {
 }
 
 impl User {
+    /// A user who is bound to no accounts, and has no password and no generation.
+    pub(crate) fn new(role: UserRole) -> User {
+        User { role, accounts: None, names: None, treasury: false, password: None, generation: None }
+    }
+
     /// A generation that no user has had.
     pub(crate) fn new_generation() -> String {
         format!("{:016x}", rand::random::<u64>())
@@ -159,12 +184,10 @@ impl User {
     ///
     /// # Errors
     ///
-    /// An operator has a list of accounts, or the password is no hash.
+    /// An operator is bound to accounts, or the password is no hash.
     pub fn check(&self) -> Result<(), UserError> {
         match self.password.as_deref().map(PasswordHash::new) {
-            _ if self.accounts.is_some() && self.role == UserRole::Operator => {
-                Err(UserError::LimitedOperator)
-            }
+            _ if self.is_bound() && self.role == UserRole::Operator => Err(UserError::LimitedOperator),
             Some(Err(_)) => Err(UserError::PlainPassword),
             _ => Ok(()),
         }
@@ -173,7 +196,39 @@ impl User {
     /// Whether the user may take money from this account.
     pub(crate) fn may_debit(&self, account: AccountId) -> bool {
         let is_listed = |listed: &Accounts| listed.0.iter().any(|range| range.contains(&account.0));
-        self.role >= UserRole::Transfer && self.accounts.as_ref().is_none_or(is_listed)
+        self.role >= UserRole::Transfer && self.accounts.as_ref().map_or(!self.is_bound(), is_listed)
+    }
+
+    pub(crate) fn is_bound(&self) -> bool {
+        self.accounts.is_some() || self.names.is_some()
+    }
+
+    /// Whether the user may read numbered accounts.
+    pub(crate) fn has_numbers(&self) -> bool {
+        self.accounts.is_some() || !self.is_bound()
+    }
+
+    /// Whether the user may read any named account.
+    pub(crate) fn has_names(&self) -> bool {
+        self.names.is_some() || !self.is_bound()
+    }
+
+    /// Whether the user may read this account, and do with it what its role allows.
+    pub(crate) fn has_name(&self, account: &Account) -> bool {
+        self.names.as_ref().map_or(!self.is_bound(), |names| names.contain(account))
+    }
+
+    /// Whether the right `treasury` is in force. Operators always have it, and a user who may only
+    /// read keeps it for a later change of its role.
+    pub fn has_treasury(&self) -> bool {
+        self.role == UserRole::Operator || self.role == UserRole::Transfer && self.treasury
+    }
+
+    /// Whether release 0.2.0, which knows no names, would take this bound user for an unbound one.
+    /// It must then not see the user at all.
+    fn depends_on_names(&self) -> bool {
+        let has_list = self.accounts.as_ref().is_some_and(|accounts| *accounts != Accounts::all());
+        self.names.is_some() && !(has_list && self.role == UserRole::Transfer)
     }
 }
 
@@ -192,7 +247,10 @@ impl Users {
         let path = dir.join(FILE);
         require(&path, CREATE)?;
         let text = read_secret(&path)?;
-        let lines = text.trim_start_matches('\u{feff}').split_inclusive('\n');
+        let text = text.trim_start_matches('\u{feff}');
+        // The file as release 0.2.0 sees it.
+        let older: toml::Table = text.parse().unwrap_or_default();
+        let lines = text.split_inclusive('\n');
         let text: String = lines.map(|line| line.trim_start().strip_prefix(NEWER).unwrap_or(line)).collect();
         let users: Users = toml::from_str(&text).map_err(|e| {
             let line =
@@ -200,7 +258,11 @@ impl Users {
             SecurityError::Syntax { path: path.clone(), line, message: e.message().replace('\n', " ") }
         })?;
         for (name, user) in &users.0 {
-            let checked = check_name(name).and_then(|()| user.check());
+            let hides_names = older.get(name).is_some_and(|seen| seen.get("names").is_none());
+            let checked = match hides_names && user.depends_on_names() {
+                true => Err(UserError::HiddenNames),
+                false => check_name(name).and_then(|()| user.check()),
+            };
             checked.map_err(|e| invalid(&path, format!("[{name}]: {e}")))?;
         }
         Ok(users)
@@ -218,9 +280,11 @@ impl Users {
             NEWER.trim()
         );
         for (name, user) in &self.0 {
-            text += &format!("\n[{name}]\n");
-            for line in toml::to_string(user).expect("a table of texts").lines() {
-                let is_newer = line.starts_with("generation ")
+            text.push('\n');
+            let fields = toml::to_string(user).expect("a table of texts");
+            for line in format!("[{name}]\n{fields}").lines() {
+                let is_newer = user.depends_on_names()
+                    || ["generation ", "names ", "treasury "].iter().any(|field| line.starts_with(field))
                     || line.starts_with("accounts ") && user.role == UserRole::Read;
                 text += &format!("{}{line}\n", if is_newer { NEWER } else { "" });
             }
@@ -274,7 +338,7 @@ mod tests {
     fn a_role_includes_the_lower_ones_and_accounts_limit_it() {
         let user = |role, accounts: Option<&str>| {
             let accounts = accounts.map(|text| text.parse().expect("accounts"));
-            User { role, accounts, password: None, generation: None }
+            User { accounts, ..User::new(role) }
         };
         assert!(!user(UserRole::Read, None).may_debit(AccountId(1)));
         assert!(user(UserRole::Transfer, None).may_debit(AccountId(1)));
@@ -291,7 +355,7 @@ mod tests {
     fn fields_that_older_servers_would_refuse_are_comments_for_them() {
         let dir = tempfile::tempdir().expect("a directory");
         let (accounts, generation) = ("2-4".parse().ok(), Some(User::new_generation()));
-        let shop = User { role: UserRole::Transfer, accounts, password: None, generation };
+        let shop = User { accounts, generation, treasury: true, ..User::new(UserRole::Transfer) };
         let paused = User { role: UserRole::Read, ..shop.clone() };
         let users = Users([("shop".into(), shop), ("7".into(), paused)].into());
         users.store(dir.path()).expect("a file");
@@ -299,6 +363,33 @@ mod tests {
         let text = std::fs::read_to_string(dir.path().join(FILE)).expect("the file");
         let older = "[7]\nrole = 'read'\n[shop]\nrole = 'transfer'\naccounts = '2-4'";
         assert_eq!(text.parse::<toml::Table>(), older.parse::<toml::Table>());
+    }
+
+    #[test]
+    fn older_servers_never_take_a_user_with_names_for_an_unbound_one() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let names = r#"o'b"r\ien#*, shop/EUR"#.parse().ok();
+        let app = User { names, password: Some(hash_password("x")), ..User::new(UserRole::Transfer) };
+        let both = User { accounts: "2-4".parse().ok(), password: None, ..app.clone() };
+        let wide = User { accounts: Some(Accounts::all()), ..both.clone() };
+        let viewer = User { role: UserRole::Read, ..both.clone() };
+        let users = [("app", app), ("both", both), ("viewer", viewer), ("wide", wide)];
+        let users = Users(users.map(|(name, user)| (name.into(), user)).into());
+        users.store(dir.path()).expect("a file");
+        assert_eq!(Users::load(dir.path()).ok(), Some(users));
+        let file = dir.path().join(FILE);
+        let older = "[both]\nrole = 'transfer'\naccounts = '2-4'".parse::<toml::Table>();
+        assert_eq!(std::fs::read_to_string(&file).expect("the file").parse(), older);
+
+        // Release 0.2.0 refuses the first of these files, and would misunderstand the second.
+        let edited = |text: &str| {
+            write(&file, text, SECRET).expect("a file");
+            Users::load(dir.path()).map(drop).map_err(|e| e.to_string())
+        };
+        assert_eq!(edited("[app]\nrole = 'read'\nnames = 'a*'"), Ok(()));
+        let refusal = edited("[app]\nrole = 'read'\n#: names = 'a*'").expect_err("a refusal");
+        assert!(refusal.contains("[app]: release 0.2.0 would see this user without its names"), "{refusal}");
+        assert!(edited("[app]\nrole = 'operator'\nnames = 'a*'").is_err());
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Banks with encryption, certificates, users and roles.
 
+mod rights;
 mod secrets;
 
 use std::io::{BufRead, BufReader, Read, Write};
@@ -205,8 +206,8 @@ fn a_handshake_that_stalls_holds_up_nobody() {
     drop(strangers);
 }
 
-#[test]
-fn pages_ask_for_a_login_and_health_checks_do_not() {
+/// A secured bank whose servers do not run yet, and the port of the pages of S1.
+fn with_pages() -> (Processes, u16) {
     let ports = free_ports(6);
     let mut text = secured(1, &ports[..3], "required");
     for (server, port) in ports[..3].iter().enumerate() {
@@ -216,8 +217,14 @@ fn pages_ask_for_a_login_and_health_checks_do_not() {
             format!("{name}{{ peer = {address}, client = {address}, admin = \"127.0.0.1:{admin}\" }}");
         text = text.replace(&own, &table);
     }
-    let mut all = Processes::of(&text);
+    let all = Processes::of(&text);
     run(&["cert", "create", "--config", &all.path]).with_code(0);
+    (all, ports[3])
+}
+
+#[test]
+fn pages_ask_for_a_login_and_health_checks_do_not() {
+    let (mut all, port) = with_pages();
     add_user(&all, "prometheus", "read", "", Some("scrape")).with_code(0);
     (1..=3).for_each(|server| all.launch(server));
     (1..=3).for_each(|server| all.listens(server));
@@ -225,7 +232,7 @@ fn pages_ask_for_a_login_and_health_checks_do_not() {
     let (ca, certificate, key) =
         (format!("{secrets}/ca.crt"), format!("{secrets}/operator.crt"), format!("{secrets}/operator.key"));
     let get = |login: &[&str], scheme: &str, page: &str| {
-        let url = format!("{scheme}://localhost:{}{page}", ports[3]);
+        let url = format!("{scheme}://localhost:{port}{page}");
         let own = ["-s", "-w", " %{http_code}", "--cacert", &ca];
         tool("curl", &[&own, login, &[url.as_str()]].concat())
     };
@@ -239,7 +246,7 @@ fn pages_ask_for_a_login_and_health_checks_do_not() {
         assert!(get(&[], scheme, "/livez").ends_with(" 200"), "{scheme}");
     }
     // Browsers fetch nothing from an address with a password, so the page must leave it out.
-    let mut browser = Browser::open(&format!("https://prometheus:scrape@localhost:{}/", ports[3]));
+    let mut browser = Browser::open(&format!("https://prometheus:scrape@localhost:{port}/"));
     browser.until("document.querySelector('#verdict').textContent.startsWith('The cluster works')");
 }
 

@@ -378,7 +378,9 @@ impl Gateway {
                 }
                 self.submit(now, from, Op::Statement(account, count), Form::One)
             }
-            Command::Balance { account, local: true } => Some(replies::local_balance(account, shard)),
+            Command::Balance { account, local: true } => self
+                .forbid(from.token, &Op::Read(account))
+                .or_else(|| Some(replies::local_balance(account, shard))),
             Command::Auth(credentials) => self.log_in(from, credentials, None),
             Command::Hello { credentials: Some(credentials), protocol, name } => {
                 self.log_in(from, credentials, Some(Command::Hello { credentials: None, protocol, name }))

@@ -12,6 +12,8 @@ use crate::server::http::pages::Answer;
 use crate::server::http::request::Request;
 
 const UNGUARDED: [&str; 2] = ["/livez", "/readyz"];
+/// The pages that show numbered accounts and their transfers.
+const CONSOLE: [&str; 2] = ["/", "/console.json"];
 
 /// The result of a look at a request.
 pub(super) enum Entry {
@@ -23,13 +25,12 @@ pub(super) enum Entry {
 
 /// Judges a request by its connection and its login.
 pub(super) fn judge(security: Option<&Arc<Security>>, connection: &Connection, request: &Request) -> Entry {
-    let path = request.target.split('?').next().unwrap_or_default();
-    if UNGUARDED.contains(&path) {
+    if UNGUARDED.contains(&path_of(request)) {
         return Entry::Granted;
     }
     match Login::of(security.map(|security| &**security), connection.is_encrypted(), connection.peer()) {
         Ok(Login::Missing) => {}
-        Ok(_) => return Entry::Granted,
+        Ok(login) => return forbid(&login, request).map_or(Entry::Granted, Entry::Refused),
         Err(LoginError::Unencrypted) => {
             return Entry::Refused(Answer::new(403, "this bank encrypts its pages: use https"));
         }
@@ -39,6 +40,23 @@ pub(super) fn judge(security: Option<&Arc<Security>>, connection: &Connection, r
         Some(credentials) => Entry::Asked(credentials.clone()),
         None => Entry::Refused(no_login()),
     }
+}
+
+fn path_of(request: &Request) -> &str {
+    request.target.split('?').next().unwrap_or_default()
+}
+
+/// The answer to a request for a page that this login may not see.
+pub(super) fn forbid(login: &Login, request: &Request) -> Option<Answer> {
+    let denied = login.check_numbered().err().filter(|_| CONSOLE.contains(&path_of(request)))?;
+    Some(Answer::new(403, &format!("the console shows numbered accounts: {denied}")))
+}
+
+/// The login of a user whose password fits `hash`, unless the password has changed meanwhile.
+pub(super) fn login_of(security: Option<&Arc<Security>>, name: &str, hash: Option<&str>) -> Option<Login> {
+    let users = security?.users().ok()?;
+    let user = users.0.get(name).filter(|user| user.password.as_deref() == hash)?;
+    Some(Login::User(name.into(), user.clone().into()))
 }
 
 /// The hash that the password of a user has to fit at present.

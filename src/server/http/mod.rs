@@ -272,16 +272,16 @@ impl Server {
             let Some(conn) = self.conns.get_mut(&token) else { continue };
             let Stage::LoggingIn(request, hash) = &conn.stage else { continue };
             let user = request.credentials.as_ref().map_or("", |credentials| &credentials.user);
-            // The password may have changed meanwhile.
-            let is_current = access::hash_of(self.pages.security(), user) == *hash;
-            let is_granted = is_current && matches!(verdict, Verdict::Right);
-            if let Some(security) = self.pages.security().filter(|_| !is_granted) {
+            let login = access::login_of(self.pages.security(), user, hash.as_deref());
+            let login = login.filter(|_| verdict == Verdict::Right);
+            if let Some(security) = self.pages.security().filter(|_| login.is_none()) {
                 security.count_failed_login();
             }
-            let answer = match verdict {
-                _ if is_granted => self.pages.answer(&request.method, &request.target),
-                Verdict::Right | Verdict::Wrong => access::no_login(),
-                Verdict::Unchecked => Answer::new(429, UNCHECKED),
+            let answer = match (login, verdict) {
+                (Some(login), _) => access::forbid(&login, request)
+                    .unwrap_or_else(|| self.pages.answer(&request.method, &request.target)),
+                (None, Verdict::Right | Verdict::Wrong) => access::no_login(),
+                (None, Verdict::Unchecked) => Answer::new(429, UNCHECKED),
             };
             conn.answer(&answer, request.method == "HEAD", now + self.patience);
             self.step(token, now);

@@ -89,6 +89,13 @@ impl<D: SharedDisk> Node<D> {
             let why = format!("{}: this command needs a user with the role operator", self.me);
             return self.report(reply, Report::Failed(why));
         }
+        // An activity lists the transfers that are in doubt.
+        if matches!(command, AdminCommand::Balances(_) | AdminCommand::Activity { .. })
+            && let Err(denied) = self.conns.login(token).unwrap_or(&Login::Missing).check_numbered()
+        {
+            refusals::LOGINS.log(format_args!("{}: refused {who}: {denied}", self.me));
+            return self.report(reply, Report::Failed(format!("{}: {denied}", self.me)));
+        }
         if matches!(
             command,
             AdminCommand::Fail | AdminCommand::Recover | AdminCommand::Accounts { at_least: 1.. }

@@ -16,13 +16,13 @@ use crate::process::{Processes, free_ports};
 use crate::resp::tool;
 
 /// A secured bank whose servers do not run.
-fn stopped() -> Processes {
+pub(super) fn stopped() -> Processes {
     let all = Processes::of(&secured(1, &free_ports(3), "required"));
     command(&all, "cert create").with_code(0);
     all
 }
 
-fn command(all: &Processes, words: &str) -> Ran {
+pub(super) fn command(all: &Processes, words: &str) -> Ran {
     run(&[words.split(' ').collect(), vec!["--config", &all.path]].concat())
 }
 

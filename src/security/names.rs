@@ -1,0 +1,107 @@
+//! Patterns that bind a user to some of the named accounts.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use super::users::UserError;
+use crate::ledger::Account;
+
+/// Named accounts, as a list of patterns such as `customer:42:*, shop/EUR`.
+///
+/// A pattern has to match the whole name, with its currency. `*` matches any text, and every other
+/// character only itself.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Names(Vec<String>);
+
+impl Names {
+    pub(crate) fn all() -> Names {
+        Names(vec!["*".into()])
+    }
+
+    pub(crate) fn contain(&self, account: &Account) -> bool {
+        self.0.iter().any(|pattern| matches(pattern, account.as_str()))
+    }
+}
+
+/// Looks for each part between two stars once, so that no pattern and no name takes long.
+fn matches(pattern: &str, name: &str) -> bool {
+    let Some((start, pattern)) = pattern.split_once('*') else { return pattern == name };
+    let (middle, end) = pattern.rsplit_once('*').unwrap_or(("", pattern));
+    let between = name.strip_prefix(start).and_then(|rest| rest.strip_suffix(end));
+    let behind = |rest| middle.split('*').try_fold(rest, |rest: &str, part| Some(rest.split_once(part)?.1));
+    between.and_then(behind).is_some()
+}
+
+/// Whether the pattern matches any valid name. `shop` and `*/eur` do not.
+fn can_match(pattern: &str) -> bool {
+    let with = |text| Account::check(pattern.replace('*', text).as_bytes()).is_ok();
+    ["", "X", "/X", "X/X"].into_iter().any(with)
+}
+
+impl FromStr for Names {
+    type Err = UserError;
+
+    fn from_str(text: &str) -> Result<Names, UserError> {
+        let patterns: Vec<&str> = text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
+        match patterns.iter().find(|pattern| !can_match(pattern)) {
+            Some(wrong) => Err(UserError::Names((*wrong).into())),
+            None if patterns.is_empty() => Err(UserError::Names(text.into())),
+            None => Ok(Names(patterns.into_iter().map(String::from).collect())),
+        }
+    }
+}
+
+impl TryFrom<String> for Names {
+    type Error = UserError;
+
+    fn try_from(text: String) -> Result<Names, UserError> {
+        text.parse()
+    }
+}
+
+impl fmt::Display for Names {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.join(", "))
+    }
+}
+
+impl From<Names> for String {
+    fn from(names: Names) -> String {
+        names.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_matches_whole_names() {
+        for (pattern, inside, outside) in [
+            ("shop/EUR", &["shop/EUR"][..], &["shop/EUR2", "myshop/EUR", "Shop/EUR"][..]),
+            ("customer:42:*", &["customer:42:/EUR", "customer:42:a/b/USD"], &["customer:421:a/EUR"]),
+            ("*/EUR", &["a/EUR", "world/EUR"], &["a/EUR/USD", "a/XEUR"]),
+            ("a/A*A", &["a/AA", "a/A1A"], &["a/A"]),
+            ("*a*b*/EUR", &["ab/EUR", "bäaäbä/EUR"], &["ba/EUR", "a/EUR"]),
+            ("*ab*ba*", &["abba/EUR"], &["aba/EUR"]),
+            ("[ab]?/**", &["[ab]?/EUR"], &["ax/EUR"]),
+            ("a/EUR, b/*", &["a/EUR", "b/USD"], &["a/USD"]),
+        ] {
+            let names: Names = pattern.parse().expect(pattern);
+            let has = |name: &&str| names.contain(&name.parse().expect(name));
+            assert!(inside.iter().all(has) && !outside.iter().any(has), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_that_can_match_no_name_is_a_mistake() {
+        assert_eq!(" a b/EUR ,c*, ".parse::<Names>().map(String::from).as_deref(), Ok("a b/EUR, c*"));
+        for wrong in ["", "shop", "*/eur", "*:savings", "/*", "a\n*", "1-1000"] {
+            assert_eq!(wrong.parse::<Names>(), Err(UserError::Names(wrong.into())));
+        }
+        assert!(format!("{}/EUR*", "x".repeat(124)).parse::<Names>().is_ok());
+    }
+}

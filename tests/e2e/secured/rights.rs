@@ -1,0 +1,184 @@
+//! The right `treasury`, and users who are bound to patterns of names.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use shardpaxosbank::client::{AccountId, Error};
+use shardpaxosbank::internal::connections::admin;
+use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
+use shardpaxosbank::internal::protocol::bank::command::{self, Command};
+use shardpaxosbank::internal::protocol::txn::{Op, Outcome};
+use shardpaxosbank::internal::relay::Relay;
+use shardpaxosbank::internal::storage::{FileDisk, survey};
+use shardpaxosbank::ledger::{Account, Amount, Direction, Limit, Request};
+use shardpaxosbank::types::NodeId;
+
+use super::secrets::{command, stopped};
+use super::{Encrypted, add_user, config_of, connect, with_pages};
+use crate::common::{LIMIT, eventually};
+use crate::process::Processes;
+use crate::resp::tool;
+
+/// Adds four users with the role transfer, and starts the servers.
+fn start(mut all: Processes) -> Processes {
+    for user in ["app --names alice/*", "hook --names world/EUR --treasury", "shop --accounts 1-3", "plain"] {
+        command(&all, &format!("user add --role transfer {user}")).with_code(0);
+    }
+    (1..=3).for_each(|server| all.launch(server));
+    (1..=3).for_each(|server| all.listens(server));
+    all
+}
+
+/// The key and the user of each request for named accounts in the log of S1.
+fn recorded(all: &Processes) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    let surveyed = survey(&FileDisk::look(&all.place(1)), |seen| {
+        let value = if matches!(seen.kind, "accept" | "learn") { seen.payload } else { &[] };
+        for block in command::blocks(value) {
+            let Ok(Command::Ledger(block)) = block else { continue };
+            for entry in block.entries().filter(|entry| !entry.key.is_empty()) {
+                found.insert(format!("{} by {}", entry.key.escape_ascii(), entry.user.escape_ascii()));
+            }
+        }
+    });
+    surveyed.expect("a log");
+    found
+}
+
+#[test]
+fn programs_and_redis_clients_get_their_rights_and_the_log_names_them() {
+    let all = start(stopped());
+    let [alice, bob, world] =
+        &["alice/EUR", "bob/EUR", "world/EUR"].map(|name| name.parse().expect("a name"));
+    let [app, hook, shop, plain] = ["app", "hook", "shop", "plain"].map(|user| connect(&all, user));
+    app.execute(Request::open(alice, Limit::ZERO)).expect("its own account");
+    plain.execute(Request::open(bob, Limit::ZERO)).expect("an unbound user opens any account");
+    hook.execute(Request::deposit("in", alice, Amount(50))).expect("the treasury uses any key");
+    app.execute(Request::transfer("pay", alice, bob, Amount(5))).expect("its own money");
+    for (bank, request, why) in [
+        (&plain, Request::deposit("no", bob, Amount(1)), "plain may not take money from world;"),
+        (&app, Request::open(bob, Limit::ZERO), "app may not open bob/EUR;"),
+        (&app, Request::cancel("no", bob), "app may not use the keys of bob/EUR;"),
+        (&hook, Request::freeze(bob, Direction::Both), "hook may not change bob/EUR;"),
+        (&shop, Request::withdraw("no", bob, Amount(1)), "shop may not take money from bob/EUR;"),
+    ] {
+        let result = bank.execute(request);
+        assert!(matches!(&result, Err(Error::Denied(said)) if said.starts_with(why)), "{result:?}");
+    }
+    let reads = |account: &Account| [&app, &hook, &shop, &plain].map(|bank| bank.account(account).is_ok());
+    assert_eq!([reads(alice), reads(world)], [[true, false, false, true], [false, true, false, true]]);
+    assert!(matches!(app.balance(AccountId(1)), Err(Error::Denied(_))));
+
+    let mut redis = Encrypted::of(&all, "app");
+    for request in [
+        "DEPOSIT alice/EUR 1 KEY no",
+        "TRANSFER alice/EUR bob/EUR 99 KEY no FORCE",
+        "LIMIT alice/EUR 1",
+        "CLOSE alice/EUR",
+        "TRANSACT alice/EUR KEY no TRANSFER alice/EUR bob/EUR 1 TRANSFER bob/EUR alice/EUR 2",
+        "VOID bob/EUR KEY no",
+        "BALANCE bob/EUR",
+        "ACCOUNT world/EUR",
+    ] {
+        let reply = redis.ask(&format!("{request}\n")).remove(0);
+        assert!(reply.starts_with("-NOPERM app may not "), "{request}: {reply}");
+    }
+    assert_eq!(redis.ask("WITHDRAW alice/EUR 3 KEY out\n"), ["$26"]);
+    let replies =
+        Encrypted::of(&all, "shop").ask("CANCEL 3 KEY a\nCANCEL 4 KEY a\nTRANSACT 4 KEY b TRANSFER 4 1 1\n");
+    assert_eq!(replies[0], "+OK");
+    assert!(replies[1..].iter().all(|reply| reply.starts_with("-NOPERM shop may not")), "{replies:?}");
+
+    let program = Relay::start(&config_of(&all, "app").context).expect("a thread");
+    let request = Arc::new(Request::withdraw("claim", alice, Amount(2)));
+    let outcome =
+        program.ask(Op::Ledger { request, user: "operator".into() }, LIMIT).expect("an answer").outcome;
+    assert!(matches!(outcome, Outcome::Stamped(_)), "{outcome:?}");
+    assert_eq!(Encrypted::of(&all, "app").ask("BALANCE alice/EUR\n"), [":40"]);
+    let log = eventually("S1 has the last request", || Some(recorded(&all)).filter(|log| log.len() >= 4));
+    assert_eq!(Vec::from_iter(log), ["claim by app", "in by hook", "out by app", "pay by app"]);
+}
+
+#[test]
+fn a_user_who_is_bound_to_names_finds_no_way_to_numbered_accounts() {
+    let (all, port) = with_pages();
+    let all = start(all);
+    let mut redis = Encrypted::of(&all, "app");
+    for request in [
+        "BALANCE 1",
+        "BALANCE 1 LOCAL",
+        "BALANCE 1 FULL",
+        "HISTORY 1",
+        "TXN D1-2:7",
+        "SESSION",
+        "TRANSFER 1 2 1",
+        "TRANSACT 1 KEY k TRANSFER 1 2 1",
+        "CANCEL 1 KEY k",
+    ] {
+        let reply = redis.ask(&format!("{request}\n")).remove(0);
+        assert!(reply.starts_with("-NOPERM app is bound to names"), "{request}: {reply}");
+    }
+    assert_eq!(Encrypted::of(&all, "shop").ask("BALANCE 9\n"), [":100"], "a list limits only debits");
+
+    let is_answered = |user, question: &AdminCommand| {
+        let report = admin::ask(&config_of(&all, user).context, NodeId(1), question).expect("a report");
+        !matches!(report, Report::Failed(why) if why.contains("is bound to names"))
+    };
+    for question in [AdminCommand::Balances(vec![AccountId(1)]), AdminCommand::Activity { after: None }] {
+        assert!(is_answered("shop", &question) && !is_answered("app", &question), "{question:?}");
+    }
+    assert!(is_answered("app", &AdminCommand::Status));
+
+    add_user(&all, "app", "transfer", "", Some("secret")).with_code(0);
+    let file = |name: &str| all.dir.path().join("certificates").join(name).display().to_string();
+    let code = |login: &[&str], page: &str| {
+        let (url, ca) = (format!("https://localhost:{port}{page}"), file("ca.crt"));
+        tool(
+            "curl",
+            &[&["-s", "-o", "/dev/null", "-w", "%{http_code}", "--cacert", &ca, &url], login].concat(),
+        )
+    };
+    let [app, app_key, shop, shop_key] = &["app.crt", "app.key", "shop.crt", "shop.key"].map(file);
+    eventually("the password counts", || (code(&["-u", "app:secret"], "/status") == "200").then_some(()));
+    for page in ["/", "/console.json?account=1"] {
+        assert_eq!(code(&["--cert", shop, "--key", shop_key], page), "200");
+        assert_eq!(
+            [code(&["--cert", app, "--key", app_key], page), code(&["-u", "app:secret"], page)],
+            ["403"; 2]
+        );
+    }
+}
+
+#[test]
+fn a_change_of_a_user_keeps_the_rights_that_it_does_not_name() {
+    let all = stopped();
+    let add = |flags: &str| command(&all, &format!("user add app --role {flags}"));
+    for (flags, listed) in [
+        ("transfer --names a:*,b/EUR --treasury", "transfer no numbered account certificate a:*, b/EUR yes"),
+        ("read", "read — certificate a:*, b/EUR no"),
+        ("transfer --accounts 1-3", "transfer 1-3 certificate a:*, b/EUR yes"),
+        ("transfer --accounts all --no-treasury", "transfer all certificate a:*, b/EUR no"),
+        ("transfer --accounts none --names all", "transfer no numbered account certificate * no"),
+        ("transfer --accounts 5 --names none", "transfer 5 certificate none no"),
+        ("operator --accounts all", "operator all accounts certificate all yes"),
+        ("transfer", "transfer all accounts certificate all no"),
+        ("transfer --names none", "transfer all certificate none no"),
+        ("operator --accounts all --names all", "operator all accounts certificate all yes"),
+        ("transfer --accounts none", "transfer no numbered account certificate * no"),
+    ] {
+        add(flags).with_code(0);
+        let list = command(&all, "user list").with_code(0).out;
+        let words = list.split_whitespace().filter(|word| *word != "│").collect::<Vec<_>>().join(" ");
+        assert!(words.contains(&format!("app {listed}")), "{flags}:\n{list}");
+    }
+    for (flags, why) in [
+        ("operator", "`--accounts all --names all` lifts the limit"),
+        ("transfer --names none", "would have no account at all"),
+        ("transfer --names alice", "\"alice\" matches no named account"),
+        ("read --treasury", "needs `--role transfer`"),
+        ("operator --no-treasury", "always has the right treasury"),
+    ] {
+        let said = add(flags).with_code(2).err;
+        assert!(said.contains(why), "{flags}: {said}");
+    }
+}
