@@ -407,12 +407,12 @@ pub fn remove_user(path: &Path, name: &str) -> Result<String, CommandError> {
 pub fn list_users(path: &Path) -> Result<String, CommandError> {
     let bank = Bank::open(path)?;
     let users = bank.users()?;
-    let mut grid = Grid::new(["user", "role", "may debit", "logs in with", "named accounts", "treasury"]);
+    let mut grid = Grid::new(["user", "role", "may debit", "logs in with", "names", "treasury"]);
     for (name, user) in &users.0 {
         let accounts = match (&user.accounts, user.role) {
             (_, UserRole::Read) => "—".to_string(),
             (None, _) if user.has_numbers() => "all accounts".into(),
-            (None, _) => "no numbered account".into(),
+            (None, _) => "names only".into(),
             (Some(accounts), _) => accounts.to_string(),
         };
         let names = match &user.names {

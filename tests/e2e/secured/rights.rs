@@ -154,21 +154,21 @@ fn a_change_of_a_user_keeps_the_rights_that_it_does_not_name() {
     let all = stopped();
     let add = |flags: &str| command(&all, &format!("user add app --role {flags}"));
     for (flags, listed) in [
-        ("transfer --names a:*,b/EUR --treasury", "transfer no numbered account certificate a:*, b/EUR yes"),
+        ("transfer --names a:*,b/EUR --treasury", "transfer names only certificate a:*, b/EUR yes"),
         ("read", "read — certificate a:*, b/EUR no"),
         ("transfer --accounts 1-3", "transfer 1-3 certificate a:*, b/EUR yes"),
         ("transfer --accounts all --no-treasury", "transfer all certificate a:*, b/EUR no"),
-        ("transfer --accounts none --names all", "transfer no numbered account certificate * no"),
+        ("transfer --accounts none --names all", "transfer names only certificate * no"),
         ("transfer --accounts 5 --names none", "transfer 5 certificate none no"),
         ("operator --accounts all", "operator all accounts certificate all yes"),
         ("transfer", "transfer all accounts certificate all no"),
         ("transfer --names none", "transfer all certificate none no"),
         ("operator --accounts all --names all", "operator all accounts certificate all yes"),
-        ("transfer --accounts none", "transfer no numbered account certificate * no"),
+        ("transfer --accounts none", "transfer names only certificate * no"),
     ] {
         add(flags).with_code(0);
         let list = command(&all, "user list").with_code(0).out;
-        let words = list.split_whitespace().filter(|word| *word != "│").collect::<Vec<_>>().join(" ");
+        let words = list.split_whitespace().filter(|word| *word != "┆").collect::<Vec<_>>().join(" ");
         assert!(words.contains(&format!("app {listed}")), "{flags}:\n{list}");
     }
     for (flags, why) in [
