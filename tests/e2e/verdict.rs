@@ -1,6 +1,8 @@
 //! The verdict of the shared [`load`](crate::load) accepts a correct run, and finds each fault in a
 //! doctored one.
 
+mod named;
+
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::types::{AccountId, NodeId, Reason, ShardId, Slot, Transfer};
@@ -66,6 +68,7 @@ impl Run {
         run.list("several", 1, &several);
         run.list("several", 2, &several[1..]);
         run.list("posted", 2, &[transfer(3, 4, 6)]);
+        run.add_named_accounts();
         run
     }
 

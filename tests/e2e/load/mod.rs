@@ -3,13 +3,14 @@
 //!
 //! Eight [`redis`] clients send transfers under ids or keys, singly or several in one transaction,
 //! and reserve money. A ninth client is its own [`coordinator`], like `bank run`, and sends plain
-//! transfers. All of them read balances, and each keeps a [`record`] of its requests and their
-//! answers. The [`verdict`] compares these records with each other and with the final [`state`] of
-//! the servers.
+//! transfers. All of these read balances. Two further Redis clients use [`named`] accounts. Each
+//! client keeps a [`record`] of its requests and their answers. The [`verdict`] compares these
+//! records with each other and with the final [`state`] of the servers.
 
 mod connection;
 mod coordinator;
 pub mod draw;
+pub mod named;
 pub mod record;
 mod redis;
 mod reservations;
@@ -31,7 +32,9 @@ use shardpaxosbank::types::ShardId;
 use record::{Answer, Entry, Feature, Record, Request};
 
 /// The number of clients, of which all but the first speak RESP.
-pub const CLIENTS: u32 = 9;
+pub const CLIENTS: u32 = 11;
+/// The clients from this number on use named accounts.
+const FIRST_NAMED_CLIENT: u32 = 9;
 /// The interval at which conditions are checked.
 const POLL: Duration = Duration::from_millis(5);
 
@@ -94,7 +97,7 @@ impl Load {
         self.shared.interval_us.store(interval.as_micros() as u64, Ordering::Relaxed);
     }
 
-    /// The number of payments that have been committed.
+    /// The number of payments between numbered accounts that have been committed.
     pub fn committed(&self) -> u64 {
         self.shared.commits.lock().by_shard.values().sum()
     }
@@ -182,7 +185,7 @@ impl Shared {
     fn answer(&self, entry: &mut Entry, answer: Answer) {
         entry.answer = Some((self.now(), answer));
         let mut commits = self.commits.lock();
-        if let Some(feature) = entry.feature() {
+        if let Some(feature) = entry.feature(self.topology()) {
             *commits.by_feature.entry(feature).or_default() += 1;
         }
         if matches!((&entry.request, answer), (Request::Pay(_), Answer::Done)) {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use shardpaxosbank::config::Topology;
+use shardpaxosbank::ledger::{self, Kind, Stamp};
 use shardpaxosbank::types::{AccountId, Reason, ShardId, Transfer};
 
 #[derive(Clone, Default, Debug)]
@@ -38,6 +39,7 @@ pub enum Request {
     },
     Post(Transfer),
     Void(AccountId),
+    Named(Arc<ledger::Request>),
 }
 
 /// The means by which the bank recognizes a repeated request.
@@ -54,6 +56,8 @@ pub enum Answer {
     Balance(u64),
     Refused(Reason),
     NotReserved,
+    Stamped(Stamp),
+    Cancelled,
 }
 
 /// The features of the bank that every run must use.
@@ -68,16 +72,75 @@ pub enum Feature {
     Post,
     Void,
     Expiry,
+    Open,
+    Deposit,
+    Withdrawal,
+    NamedWithin,
+    NamedAcross,
+    NamedSeveral,
+    NamedPost,
+    NamedVoid,
+    NamedExpiry,
+    Cancel,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 9] = {
+    pub const ALL: [Feature; 19] = {
         use Feature::*;
-        [Read, Plain, Id, Key, SeveralWithId, SeveralWithKey, Post, Void, Expiry]
+        [
+            Read,
+            Plain,
+            Id,
+            Key,
+            SeveralWithId,
+            SeveralWithKey,
+            Post,
+            Void,
+            Expiry,
+            Open,
+            Deposit,
+            Withdrawal,
+            NamedWithin,
+            NamedAcross,
+            NamedSeveral,
+            NamedPost,
+            NamedVoid,
+            NamedExpiry,
+            Cancel,
+        ]
     };
+
+    /// The feature that a request of named accounts shows at work if it gets a stamp.
+    fn of_named(request: &ledger::Request, topology: &Topology) -> Option<Feature> {
+        let placement = topology.placement();
+        Some(match (request.kind(), request.transfers()) {
+            (Kind::Open(_), _) => Feature::Open,
+            (Kind::Transfer, [one]) => match (one.from.home(&placement), one.to.home(&placement)) {
+                (None, _) => Feature::Deposit,
+                (_, None) => Feature::Withdrawal,
+                (from, to) if from == to => Feature::NamedWithin,
+                _ => Feature::NamedAcross,
+            },
+            (Kind::Transfer, _) => Feature::NamedSeveral,
+            (Kind::Post, _) => Feature::NamedPost,
+            (Kind::Void, _) => Feature::NamedVoid,
+            (Kind::Cancel, _) => Feature::Cancel,
+            _ => return None,
+        })
+    }
+}
+
+impl Identity {
+    pub fn key(&self) -> Option<&str> {
+        if let Identity::Key(key) = self { Some(key) } else { None }
+    }
 }
 
 impl Request {
+    pub fn named(&self) -> Option<&Arc<ledger::Request>> {
+        if let Request::Named(request) = self { Some(request) } else { None }
+    }
+
     /// The shard of a payment whose accounts are all in one.
     pub fn only_shard(&self, topology: &Topology) -> Option<ShardId> {
         let Request::Pay(transfers) = self else { return None };
@@ -94,7 +157,7 @@ impl Entry {
     }
 
     /// The feature that the answer shows at work.
-    pub fn feature(&self) -> Option<Feature> {
+    pub fn feature(&self, topology: &Topology) -> Option<Feature> {
         Some(match (&self.request, self.answer?.1) {
             (Request::Read(_), Answer::Balance(_)) => Feature::Read,
             (Request::Pay(transfers), Answer::Done) => match (&self.identity, transfers.len()) {
@@ -107,6 +170,8 @@ impl Entry {
             (Request::Post(_), Answer::Done) => Feature::Post,
             (Request::Void(_), Answer::Done) => Feature::Void,
             (Request::Hold { expires: true, .. }, Answer::Refused(Reason::IdReused)) => Feature::Expiry,
+            (Request::Named(request), Answer::Stamped(_)) => Feature::of_named(request, topology)?,
+            (Request::Named(_), Answer::NotReserved) => Feature::NamedExpiry,
             _ => return None,
         })
     }

@@ -1,21 +1,23 @@
 //! Clients that speak RESP, identify their transfers by ids or keys, and repeat requests until they
-//! know the outcome. Those with keys also reserve money.
+//! know the outcome. Those with keys also reserve money, and the last ones use [`named`] accounts.
 //!
 //! The refusal of a request with a key says nothing about an earlier attempt whose reply was lost,
-//! which may still take effect. The client then *seals* the key: it spends it on a transaction that
-//! changes no balance. If that commits, the earlier attempt never will. If the key is taken, the
-//! earlier attempt has taken it.
+//! which may still take effect. A client of numbered accounts then *seals* the key: it spends it on
+//! a transaction that changes no balance. If that commits, the earlier attempt never will. If the
+//! key is taken, the earlier attempt has taken it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::time::{Duration, Instant};
 
 use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::ledger::Kind;
 use shardpaxosbank::types::{AccountId, MAX_RESERVATION_SECONDS, NodeId, Reason, Transfer};
 
 use super::connection::Connection;
+use super::named::{self, Customers};
 use super::record::{Answer, Entry, Identity, Record, Request};
-use super::{POLL, Shared, draw, pause};
+use super::{FIRST_NAMED_CLIENT, POLL, Shared, draw, pause};
 
 /// The requests that each client has under way.
 const WINDOW: usize = 24;
@@ -30,6 +32,8 @@ const BACKOFF: Duration = Duration::from_millis(10);
 const MAX_RESERVED_MS: u64 = 1500;
 /// The interval at which a client asks whether a reservation has expired.
 const EXPIRY_POLL: Duration = Duration::from_millis(100);
+/// At the end, a client of named accounts repeats about so many requests from the whole run.
+const LAST_REPETITIONS: usize = 300;
 
 /// Sends requests until the load ends, and moves on to the next server whenever one fails.
 pub fn run(shared: &Shared, rng: SplitMix64, number: u32) -> Record {
@@ -45,6 +49,8 @@ pub fn run(shared: &Shared, rng: SplitMix64, number: u32) -> Record {
         next_at: Instant::now(),
         planned: BTreeMap::new(),
         expiring: None,
+        customers: (number >= FIRST_NAMED_CLIENT).then(Customers::default),
+        has_looked_back: false,
     };
     let servers: Vec<NodeId> = shared.topology().roster().servers().collect();
     for server in servers.iter().cycle().skip(number as usize) {
@@ -70,8 +76,8 @@ enum Purpose {
     New,
     /// It seals the key of the request with this index, which was refused for this reason.
     Seal(usize, Reason),
-    /// It follows the reservation with this index.
-    Reservation(usize),
+    /// It follows the request with this index, which made a reservation or is for named accounts.
+    Sequel(usize),
     /// It comes under a key that is spent, and must change nothing.
     Probe,
 }
@@ -90,17 +96,21 @@ struct Client<'a> {
     backs_off: bool,
     /// The earliest moment for a new request.
     next_at: Instant,
-    /// The next request for each reservation, by its moment and the index of the reservation.
+    /// The next request under some keys, by its moment and the index of the key's first request.
     planned: BTreeMap<(Instant, usize), Request>,
     /// The key of the one reservation that may expire. Nobody knows when its money returns, and
     /// many such transfers at once would make the verdict slow.
     expiring: Option<Identity>,
+    /// `None` for a client of numbered accounts.
+    customers: Option<Customers>,
+    /// Whether the last repetitions have been planned.
+    has_looked_back: bool,
 }
 
 impl Client<'_> {
-    /// Half of the clients use keys, which need no session.
+    /// Half of the clients of numbered accounts use keys, which need no session.
     fn uses_keys(&self) -> bool {
-        self.number % 2 == 1
+        self.number % 2 == 1 || self.customers.is_some()
     }
 
     fn needs_session(&self) -> bool {
@@ -109,7 +119,8 @@ impl Client<'_> {
 
     /// Reservations that do not expire may remain, and the verdict expects their money.
     fn is_finished(&self) -> bool {
-        let is_settled = self.open.is_empty() && self.expiring.is_none();
+        let has_plans = self.customers.is_some() && !(self.has_looked_back && self.planned.is_empty());
+        let is_settled = self.open.is_empty() && self.expiring.is_none() && !has_plans;
         is_settled && self.shared.is_ending() || self.shared.is_past_deadline()
     }
 
@@ -131,6 +142,8 @@ impl Client<'_> {
                     self.session = Some((open_session(&mut connection)?, 0));
                 }
                 self.send_new();
+            } else if !std::mem::replace(&mut self.has_looked_back, true) {
+                self.look_back();
             }
             if std::mem::take(&mut self.backs_off) {
                 pause(BACKOFF);
@@ -167,9 +180,25 @@ impl Client<'_> {
         while self.open.len() < WINDOW
             && let Some(due) = self.planned.first_entry().filter(|first| first.key().0 <= Instant::now())
         {
-            let ((_, hold), request) = due.remove_entry();
-            self.follow(hold, request, Purpose::Reservation(hold));
+            let ((_, first), request) = due.remove_entry();
+            self.follow(first, request, Purpose::Sequel(first));
         }
+    }
+
+    /// Plans to repeat payments of named accounts, whose keys have to outlast all harm.
+    fn look_back(&mut self) {
+        let (entries, now) = (&self.record.entries, Instant::now());
+        let is_paid = |(_, entry): &(usize, &Entry)| {
+            entry.request.named().is_some_and(|request| request.kind() == Kind::Transfer)
+                && matches!(entry.answer, Some((_, Answer::Stamped(_))))
+        };
+        let paid: Vec<_> = entries.iter().enumerate().filter(is_paid).collect();
+        let chosen = paid.iter().step_by(1 + paid.len() / LAST_REPETITIONS);
+        self.planned.extend(chosen.map(|(index, entry)| ((now, *index), entry.request.clone())));
+    }
+
+    fn new_key(&self) -> String {
+        format!("order-{}-{}", self.number, self.record.entries.len())
     }
 
     fn send_new(&mut self) {
@@ -178,8 +207,11 @@ impl Client<'_> {
         self.next_at = self.next_at.max(now.checked_sub(interval * 8).unwrap_or(now));
         while self.open.len() < WINDOW && self.next_at <= now && !self.needs_session() {
             self.next_at += interval;
-            let topology = self.shared.topology();
-            let request = if self.uses_keys() && self.rng.one_in(6) {
+            let (topology, key) = (self.shared.topology(), self.new_key());
+            let request = if let Some(customers) = &mut self.customers {
+                let Some(request) = customers.draw(&mut self.rng, &key) else { break };
+                Request::Named(request.into())
+            } else if self.uses_keys() && self.rng.one_in(6) {
                 let transfer = draw::transfer(topology, &mut self.rng);
                 Request::Hold { transfer, expires: self.expiring.is_none() }
             } else {
@@ -187,11 +219,14 @@ impl Client<'_> {
             };
             let identity = match (&request, &mut self.session) {
                 (Request::Read(_), _) => Identity::Anonymous,
+                (Request::Named(request), _) if matches!(request.kind(), Kind::Open(_)) => {
+                    Identity::Anonymous
+                }
                 (_, Some((session, used))) => {
                     *used += 1;
                     Identity::Id(format!("{session}:{used}"))
                 }
-                (_, None) => Identity::Key(format!("order-{}-{}", self.number, self.record.entries.len())),
+                (_, None) => Identity::Key(key),
             };
             if matches!(request, Request::Hold { expires: true, .. }) {
                 self.expiring = Some(identity.clone());
@@ -238,6 +273,17 @@ impl Client<'_> {
 
     /// Handles a definite answer.
     fn take(&mut self, Open { index, purpose }: Open, answer: Answer) {
+        if let Some(customers) = &mut self.customers {
+            self.shared.answer(&mut self.record.entries[index], answer);
+            let first = if let Purpose::Sequel(first) = purpose { first } else { index };
+            let request = self.record.entries[first].request.named().expect("it uses only named accounts");
+            if let Some((delay, next)) =
+                customers.follow_up(&mut self.rng, request, &self.record.entries[index])
+            {
+                self.planned.insert((Instant::now() + delay, first), Request::Named(next));
+            }
+            return;
+        }
         let entry = &self.record.entries[index];
         // Refusals after a lost reply are rare, so the client also seals some other keys.
         let seals = matches!(entry.identity, Identity::Key(_)) && (entry.was_unknown || self.rng.one_in(2));
@@ -249,7 +295,7 @@ impl Client<'_> {
         }
     }
 
-    /// Records the final answer to a request, and does what follows from it.
+    /// Records the final answer to a request of numbered accounts, and does what follows from it.
     fn conclude(&mut self, index: usize, purpose: Purpose, answer: Answer) {
         let entry = &mut self.record.entries[index];
         self.shared.answer(entry, answer);
@@ -275,8 +321,8 @@ impl Client<'_> {
                 }
             }
             (Purpose::New, Request::Hold { .. }, _) => self.forget(index),
-            (Purpose::Reservation(hold), Request::Hold { .. }, Answer::Done) => self.await_expiry(hold),
-            (Purpose::Reservation(hold), ..) => {
+            (Purpose::Sequel(hold), Request::Hold { .. }, Answer::Done) => self.await_expiry(hold),
+            (Purpose::Sequel(hold), ..) => {
                 self.forget(hold);
                 let request = self.record.entries[hold].request.clone();
                 let Request::Hold { transfer, .. } = request else { unreachable!("it made a reservation") };
@@ -343,6 +389,7 @@ fn text(entry: &Entry) -> String {
         }
         Request::Post(transfer) => format!("POST {} {identity}\r\n", words(transfer)),
         Request::Void(account) => format!("VOID {} {identity}\r\n", account.0),
+        Request::Named(request) => named::text(request, &identity) + "\r\n",
     }
 }
 
@@ -350,12 +397,14 @@ fn text(entry: &Entry) -> String {
 fn answer(code: &str) -> Option<Answer> {
     Some(match code {
         "+OK" => Answer::Done,
+        "-CANCELLED" => Answer::Cancelled,
         "-NOHOLD" => Answer::NotReserved,
         "-IDREUSED" => Answer::Refused(Reason::IdReused),
         "-INSUFFICIENT" => Answer::Refused(Reason::InsufficientBalance),
         "-LOCKED" => Answer::Refused(Reason::LockContention),
         "-NOQUORUM" => Answer::Refused(Reason::NoQuorum),
         "-STORAGEFULL" => Answer::Refused(Reason::StorageFull),
+        _ if let Ok(stamp) = code.parse() => Answer::Stamped(stamp),
         _ => Answer::Balance(code.strip_prefix(':')?.parse().ok()?),
     })
 }

@@ -1,11 +1,12 @@
 //! The state of a bank after the load, as its servers report it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use shardpaxosbank::internal::connections::Context;
 use shardpaxosbank::internal::connections::admin;
 use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
+use shardpaxosbank::ledger::{Account, Stamp};
 use shardpaxosbank::types::{NodeId, ShardId, Slot, Transfer};
 
 use super::connection::Connection;
@@ -23,6 +24,8 @@ pub struct State {
     pub funds: BTreeMap<u64, Funds>,
     /// The available balance of each account on each server of its cluster.
     pub local: BTreeMap<(u64, NodeId), i64>,
+    /// The named accounts that the clients have used, and `world` of their currencies.
+    pub named: BTreeMap<Account, NamedFunds>,
     pub replicas: Vec<Replica>,
     /// The replies to `TXN`, by id.
     pub found: BTreeMap<String, String>,
@@ -38,6 +41,28 @@ pub type Logs = BTreeMap<String, Vec<(ShardId, Vec<Transfer>)>>;
 pub struct Funds {
     pub available: i64,
     pub reserved: i64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct NamedFunds {
+    /// It includes what is reserved.
+    pub balance: i64,
+    pub reserved: i64,
+    pub opened: Stamp,
+}
+
+impl NamedFunds {
+    pub const UNOPENED: NamedFunds = NamedFunds { balance: 0, reserved: 0, opened: Stamp::ZERO };
+
+    /// Parses the reply to `ACCOUNT`.
+    fn parse(reply: &str) -> Option<NamedFunds> {
+        let field = |name| reply.split(' ').skip_while(|word| *word != name).nth(1);
+        Some(NamedFunds {
+            balance: field("balance")?.parse().ok()?,
+            reserved: field("reserved")?.parse().ok()?,
+            opened: field("opened")?.parse().ok()?,
+        })
+    }
 }
 
 /// The parts of a server's status that the verdict needs.
@@ -64,6 +89,12 @@ impl State {
             state
                 .funds
                 .insert(account, Funds { available: integer(available)?, reserved: integer(reserved)? });
+        }
+        let named = named_accounts(records);
+        let replies = ask(NodeId(1), named.iter().map(|account| format!("ACCOUNT {account}")).collect())?;
+        for (account, reply) in named.into_iter().zip(replies) {
+            let funds = NamedFunds::parse(&reply).ok_or_else(|| format!("{reply:?} describes no account"))?;
+            state.named.insert(account, funds);
         }
         for shard in topology.roster().shards() {
             // The verdict reports servers that still differ at the end.
@@ -94,6 +125,13 @@ impl State {
         }
         Ok(state)
     }
+}
+
+fn named_accounts(records: &[Record]) -> BTreeSet<Account> {
+    let requests =
+        records.iter().flat_map(|record| &record.entries).filter_map(|entry| entry.request.named());
+    let owners: BTreeSet<&Account> = requests.map(|request| request.account()).collect();
+    owners.into_iter().flat_map(|account| [account.clone(), account.world()]).collect()
 }
 
 pub fn replica(context: &Context, server: NodeId) -> Result<Replica, String> {

@@ -8,6 +8,7 @@
 //! * All servers follow the shipped rules, those of a cluster have the same state (P4), and no
 //!   transaction is in doubt.
 //! * Lookups of ids confirm the answers, and the logs list exactly the committed transfers.
+//! * Named accounts pass [their own checks](named::verdict).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +17,7 @@ use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::lab::history::{self, Call, Failure, Operation, Reply};
 use shardpaxosbank::types::{AccountId, Reason, ShardId, Transfer};
 
+use super::named;
 use super::record::{Answer, Entry, Identity, Record, Request};
 use super::reservations::{Effect, Reservation};
 use super::state::{Funds, Logs, Replica, State};
@@ -36,7 +38,8 @@ pub fn judge(topology: &Topology, records: &[Record], state: &State) -> Vec<Stri
         check_lookups(records, &state.found),
         state.logs.as_ref().map_or(Vec::new(), |logs| ledger.check_logs(logs)),
     ];
-    checks.into_iter().flat_map(|faults| faults.into_iter().take(MAX_FAULTS)).collect()
+    let named = named::verdict::judge(records, &state.named);
+    checks.into_iter().chain(named).flat_map(|faults| faults.into_iter().take(MAX_FAULTS)).collect()
 }
 
 /// The movements of money that follow from the records.
@@ -89,13 +92,14 @@ impl<'a> Ledger<'a> {
 
     /// Returns the effects of an entry, or `None` if no correct bank gives its answer.
     fn take(&mut self, entry: &'a Entry, answer: Answer) -> Option<Vec<Effect>> {
-        let key = if let Identity::Key(key) = &entry.identity { Some(key.as_str()) } else { None };
+        let key = entry.identity.key();
         let is_taken = key.is_some_and(|key| self.used_keys.contains(key));
         if answer == Answer::Done {
             self.used_keys.extend(key);
         }
         let call = match &entry.request {
             Request::Read(account) => Call::Read(*account),
+            Request::Named(_) => return Some(Vec::new()),
             // A payment gets `IDREUSED` exactly if another request has taken its key.
             Request::Pay(_) if is_taken != (answer == Answer::Refused(Reason::IdReused)) => return None,
             // The checker of histories would take an unknown account for an escrow account.
@@ -127,7 +131,7 @@ impl<'a> Ledger<'a> {
             Answer::Done => Reply::Committed,
             Answer::Balance(balance) => Reply::Balance(balance),
             Answer::Refused(reason) => Reply::Aborted(reason),
-            Answer::NotReserved => return None,
+            Answer::NotReserved | Answer::Stamped(_) | Answer::Cancelled => return None,
         };
         Some(vec![(call, reply, entry.invoked)])
     }

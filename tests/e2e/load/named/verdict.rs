@@ -1,0 +1,202 @@
+//! The part of the [verdict](super::super::verdict) that concerns named accounts.
+//!
+//! * At most one request takes effect under a key, and at most one ends its reservation. Each
+//!   repetition gets the first stamp, and each refusal fits what has taken the key (L5).
+//! * Stamps are unique, and in their order no account ever exceeds its limit (L1, L3).
+//! * Every account has exactly the money that follows from the acknowledged requests, so none of
+//!   them is lost or done twice. Each currency adds up to zero with `world` (L2).
+
+use std::collections::BTreeMap;
+
+use shardpaxosbank::ledger::{Account, Kind, NamedTransfer, Request, Stamp};
+use shardpaxosbank::types::Reason;
+
+use super::super::record::{Answer, Entry, Record};
+use super::super::state::NamedFunds;
+use super::SHORT_TTL;
+
+/// Returns the faults that each check finds.
+pub fn judge(records: &[Record], found: &BTreeMap<Account, NamedFunds>) -> [Vec<String>; 5] {
+    let entries = records.iter().flat_map(|record| &record.entries);
+    let answered: Vec<Answered> = entries.filter_map(Answered::of).collect();
+    let mut effects = Effects::default();
+    let stamps = answered.iter().filter_map(|one| effects.take(one).err()).collect();
+    let impossible = answered.iter().filter(|one| !effects.allow(one));
+    let refusals = impossible.map(|one| format!("{:?} has an impossible answer", one.entry)).collect();
+    let (expected, order) = effects.replay();
+    [stamps, refusals, order, check_funds(&expected, found), check_sums(found)]
+}
+
+/// A request of named accounts and its final answer.
+struct Answered<'a> {
+    entry: &'a Entry,
+    request: &'a Request,
+    replied: u64,
+    answer: Answer,
+}
+
+/// The part of a key that one request can take.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Place<'a> {
+    account: &'a Account,
+    /// `None` for the opening of the account.
+    key: Option<&'a str>,
+    /// Whether this is the end of the key's reservation.
+    is_end: bool,
+}
+
+impl<'a> Answered<'a> {
+    fn of(entry: &'a Entry) -> Option<Answered<'a>> {
+        let (replied, answer) = entry.answer?;
+        Some(Answered { entry, request: entry.request.named()?, replied, answer })
+    }
+
+    fn place(&self) -> Place<'a> {
+        let is_end = matches!(self.request.kind(), Kind::Post | Kind::Void);
+        Place { account: self.request.account(), key: self.entry.identity.key(), is_end }
+    }
+}
+
+/// The requests that have taken effect, each with the first entry that got its stamp.
+#[derive(Default)]
+struct Effects<'a>(BTreeMap<Place<'a>, (Stamp, &'a Answered<'a>)>);
+
+impl<'a> Effects<'a> {
+    /// Notes an answer if it is a stamp.
+    fn take(&mut self, one: &'a Answered<'a>) -> Result<(), String> {
+        let Answer::Stamped(stamp) = one.answer else { return Ok(()) };
+        let (first_stamp, first) = *self.0.entry(one.place()).or_insert((stamp, one));
+        if first.request != one.request {
+            Err(format!("both {} and {} have taken effect", first.request, one.request))
+        } else if first_stamp != stamp {
+            Err(format!("{} has the stamp {first_stamp}, and its repetition gets {stamp}", one.request))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The `HOLD` that has taken the key of this place.
+    fn hold(&self, place: Place<'a>) -> Option<&'a Request> {
+        let (_, first) = self.0.get(&Place { is_end: false, ..place })?;
+        Some(first.request).filter(|request| matches!(request.kind(), Kind::Hold { .. }))
+    }
+
+    /// Whether a correct bank may give this answer, given everything that has taken effect.
+    fn allow(&self, one: &Answered<'a>) -> bool {
+        let place = one.place();
+        let taker = self.0.get(&place).map(|(_, taker)| *taker);
+        let rival = taker.filter(|taker| taker.request != one.request);
+        let rival_is = |kind| rival.is_some_and(|rival| rival.request.kind() == kind);
+        match one.answer {
+            Answer::Stamped(_) => !place.is_end || self.hold(place).is_some(),
+            Answer::Cancelled => rival_is(Kind::Cancel),
+            Answer::NotReserved => {
+                let short = Kind::Hold { seconds: SHORT_TTL.as_secs() };
+                let expires = self.hold(place).is_some_and(|hold| hold.kind() == short);
+                rival_is(Kind::Void)
+                    && (expires || rival.is_some_and(|void| void.entry.invoked <= one.replied))
+            }
+            Answer::Refused(Reason::IdReused) => {
+                rival.is_some() && !rival_is(Kind::Cancel) && !rival_is(Kind::Void)
+            }
+            // A key that is known to be taken answers before any balance does.
+            Answer::Refused(Reason::InsufficientBalance) => {
+                !place.is_end && taker.is_none_or(|taker| taker.replied >= one.entry.invoked)
+            }
+            Answer::Refused(Reason::LockContention | Reason::NoQuorum | Reason::StorageFull) => true,
+            Answer::Refused(_) | Answer::Done | Answer::Balance(_) => false,
+        }
+    }
+
+    /// Applies the effects in the order of their stamps. Returns the resulting accounts, and the
+    /// faults of this order.
+    fn replay(&self) -> (BTreeMap<Account, NamedFunds>, Vec<String>) {
+        let mut order: Vec<(Stamp, &Answered)> = self.0.values().copied().collect();
+        order.sort_by_key(|(stamp, _)| *stamp);
+        let twins = order.array_windows().filter(|[(a, _), (b, _)]| a == b);
+        let mut faults: Vec<String> = twins
+            .map(|[(stamp, a), (_, b)]| format!("{} and {} share the stamp {stamp}", a.request, b.request))
+            .collect();
+        let mut books = Books::default();
+        for (stamp, one) in order {
+            let ended = Some(one.place()).filter(|place| place.is_end).and_then(|place| self.hold(place));
+            let fault = books.apply(stamp, one.request, ended).err();
+            faults.extend(
+                fault.map(|why| format!("in the order of stamps, {why} at {stamp}: {}", one.request)),
+            );
+        }
+        (books.funds, faults)
+    }
+}
+
+/// The accounts after some of the effects.
+#[derive(Default)]
+struct Books {
+    funds: BTreeMap<Account, NamedFunds>,
+    /// The limits of the accounts that have one.
+    limits: BTreeMap<Account, i64>,
+}
+
+impl Books {
+    /// Applies a request. `ended` is the `HOLD` whose reservation it ends.
+    fn apply(&mut self, stamp: Stamp, request: &Request, ended: Option<&Request>) -> Result<(), String> {
+        let (account, transfers) = (request.account(), request.transfers());
+        if let Some(hold) = ended {
+            self.funds(account).reserved -= hold.transfers()[0].amount.0 as i64;
+        }
+        match request.kind() {
+            Kind::Open(limit) => {
+                self.limits.extend(limit.amount().map(|amount| (account.clone(), amount.0 as i64)));
+                self.funds(account).opened = stamp;
+                self.funds(&account.world());
+            }
+            Kind::Hold { .. } => self.funds(account).reserved += transfers[0].amount.0 as i64,
+            _ => {
+                for NamedTransfer { from, to, amount } in transfers {
+                    self.funds(from).balance -= amount.0 as i64;
+                    self.funds(to).balance += amount.0 as i64;
+                }
+            }
+        }
+        let payers = transfers.iter().map(|transfer| &transfer.from);
+        payers.chain([account]).filter(|payer| !payer.is_world()).try_for_each(|payer| self.check(payer))
+    }
+
+    fn funds(&mut self, account: &Account) -> &mut NamedFunds {
+        self.funds.entry(account.clone()).or_insert(NamedFunds::UNOPENED)
+    }
+
+    fn check(&self, account: &Account) -> Result<(), String> {
+        let NamedFunds { balance, reserved, opened } =
+            *self.funds.get(account).unwrap_or(&NamedFunds::UNOPENED);
+        if opened == Stamp::ZERO {
+            Err(format!("{account} is not open yet"))
+        } else if reserved < 0 {
+            Err(format!("a reservation of {account} ends before it begins"))
+        } else if self.limits.get(account).is_some_and(|limit| balance - reserved < -limit) {
+            Err(format!("{account} exceeds its limit"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+fn check_funds(
+    expected: &BTreeMap<Account, NamedFunds>,
+    found: &BTreeMap<Account, NamedFunds>,
+) -> Vec<String> {
+    let wrong = expected.iter().filter(|(account, funds)| found.get(account) != Some(funds));
+    let fault = |(account, funds)| {
+        format!("{account} has {:?}, and the answers add up to {funds:?}", found.get(account))
+    };
+    wrong.map(fault).collect()
+}
+
+fn check_sums(found: &BTreeMap<Account, NamedFunds>) -> Vec<String> {
+    let mut sums: BTreeMap<&str, i64> = BTreeMap::new();
+    found.iter().for_each(|(account, funds)| *sums.entry(account.currency()).or_default() += funds.balance);
+    let wrong = sums.into_iter().filter(|(_, sum)| *sum != 0);
+    wrong
+        .map(|(currency, sum)| format!("the balances in {currency} add up to {sum}, world included"))
+        .collect()
+}
