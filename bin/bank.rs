@@ -2,6 +2,7 @@
 //! reach them.
 
 mod access;
+mod arguments;
 mod bench;
 mod manual;
 mod request;
@@ -16,7 +17,7 @@ use clap_complete::Shell;
 use shardpaxosbank::config::{Keep, Locks, Topology};
 use shardpaxosbank::internal::commands::allocator;
 use shardpaxosbank::internal::commands::backup;
-use shardpaxosbank::internal::commands::client;
+use shardpaxosbank::internal::commands::client::{self, ClientRequest};
 use shardpaxosbank::internal::commands::configuration;
 use shardpaxosbank::internal::commands::exit::{CommandError, Exit};
 use shardpaxosbank::internal::commands::grow;
@@ -26,6 +27,7 @@ use shardpaxosbank::internal::commands::node::{self, NodeArgs};
 use shardpaxosbank::internal::commands::run::{self, RunArgs};
 use shardpaxosbank::internal::commands::runner::Options;
 use shardpaxosbank::internal::commands::status::{self, Form};
+use shardpaxosbank::internal::commands::typed::Typed;
 use shardpaxosbank::internal::print;
 use shardpaxosbank::internal::sim::soak::{self, Plan};
 use shardpaxosbank::types::{AccountId, MAX_KEY_BYTES};
@@ -106,6 +108,7 @@ enum Command {
         accounts: u64,
     },
     /// Move money and read balances in a running bank.
+    #[command(override_usage = "bank client [BANK | --config <BANK>] [COMMAND]")]
     #[command(after_help = "Without a request, this starts a prompt, for which the configuration must set \
         allow_admin.")]
     Client {
@@ -507,20 +510,31 @@ impl Sim {
     }
 }
 
+/// All commands and their arguments.
+fn definitions() -> clap::Command {
+    Cli::command().mut_subcommand("client", manual::with_named_accounts)
+}
+
 fn main() -> ExitCode {
     allocator::merge_at_once();
     print::obey_dumb_terminals();
-    let parsed = manual::grouped(Cli::command()).try_get_matches();
+    let mut words = std::env::args_os().collect();
+    let typed = match arguments::take_request(&mut words) {
+        Ok(typed) => typed,
+        Err(e) => return ExitCode::from(e.report() as u8),
+    };
+    let parsed = manual::grouped(definitions()).try_get_matches_from(words);
     let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(e) => return ExitCode::from(manual::bad_arguments(&e) as u8),
     };
     let default = if matches!(cli.command, Command::Node(_)) { "info" } else { "error" };
     shardpaxosbank::internal::commands::logs::begin(default);
-    ExitCode::from(execute(cli.command).unwrap_or_else(|e| e.report()) as u8)
+    ExitCode::from(execute(cli.command, typed).unwrap_or_else(|e| e.report()) as u8)
 }
 
-fn execute(command: Command) -> Result<Exit, CommandError> {
+/// `typed` is the request of `bank client`, if clap has not seen it.
+fn execute(command: Command, typed: Option<Typed>) -> Result<Exit, CommandError> {
     Ok(match command {
         Command::Demo(Demo { load, mode }) => {
             let args = RunArgs::demo(mode.is_interactive(), mode.json);
@@ -552,10 +566,12 @@ fn execute(command: Command) -> Result<Exit, CommandError> {
             status::status(&bank.path(), if json { Form::Json } else { form })?
         }
         Command::Grow { config, accounts } => done(grow::grow(&config.path, accounts)?),
-        Command::Client { config, request: Some(request) } => {
-            client::client(&config.path, &request.into_request())
+        Command::Client { config, request } => {
+            match typed.map(ClientRequest::Typed).or(request.map(Request::into_request)) {
+                Some(request) => client::client(&config.path, &request),
+                None => run::prompt(&config.path)?,
+            }
         }
-        Command::Client { config, request: None } => run::prompt(&config.path)?,
         Command::Up(Local { bank, data_dir }) => done(local::up(&bank.path(), data_dir)?),
         Command::Down(Local { bank, data_dir }) => done(local::down(&bank.path(), data_dir)?),
         Command::Cert(cert) => done(cert.run()?),
@@ -571,7 +587,7 @@ fn execute(command: Command) -> Result<Exit, CommandError> {
         Command::Restore { backup: from, to, cluster_id } => backup::restore(&from, &to, cluster_id)?,
         Command::Sim(sim) => sim.run(),
         Command::Bench(bench) => shardpaxosbank::internal::bench::run(&bench.args())?,
-        Command::Completions { shell } => manual::completions(Cli::command(), shell),
-        Command::Man { dir } => manual::man(Cli::command(), dir.as_deref())?,
+        Command::Completions { shell } => manual::completions(definitions(), shell),
+        Command::Man { dir } => manual::man(definitions(), dir.as_deref())?,
     })
 }

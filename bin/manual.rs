@@ -3,10 +3,12 @@
 use std::path::Path;
 
 use clap::error::{ContextKind, ErrorKind};
+use clap::{Arg, ArgAction};
 use clap_complete::Shell;
 use clap_mangen::Man;
 use shardpaxosbank::internal::commands::configuration;
 use shardpaxosbank::internal::commands::exit::{CommandError, Exit, ResultExt, deliver};
+use shardpaxosbank::internal::commands::typed::{Keyword, MANUAL, NOTES, Page};
 use shardpaxosbank::internal::print;
 
 /// The commands by purpose. The help has one line for each, so that it fits 24 rows.
@@ -34,6 +36,30 @@ pub fn grouped(command: clap::Command) -> clap::Command {
     help += "\nUsage: bank COMMAND. See also: bank help COMMAND, man, completions, --version.\n";
     help += &format!("Begin with the tour: {literal}bank demo{literal:#}\n");
     command.override_help(help)
+}
+
+/// Adds the requests of the grammar to `bank client`. Clap only shows and suggests them, because
+/// [`take_request`](crate::arguments::take_request) parses them before.
+pub fn with_named_accounts(client: clap::Command) -> clap::Command {
+    let ending = format!("{NOTES}\n\n{}", client.get_after_help().cloned().unwrap_or_default());
+    MANUAL.iter().fold(client.after_help(ending), |client, page| {
+        let details = format!("  {}\n\nFor example:\n  {}\n\n{NOTES}", page.usage(), page.example);
+        if client.find_subcommand(page.name).is_none() {
+            return client.subcommand(request(page).after_help(format!("The form:\n{details}")));
+        }
+        let details = format!("{}. The form for named accounts:\n{details}", page.about);
+        client.mut_subcommand(page.name, |numbered| numbered.after_help(details))
+    })
+}
+
+fn request(page: &'static Page) -> clap::Command {
+    let operands = page.operands.iter().map(|operand| Arg::new(*operand).required(true));
+    let flags = page.keywords.iter().filter_map(|Keyword { word, values, flag }| {
+        let same = format!("The same as `{}`", [&[*word], &values[..]].concat().join(" "));
+        let flag = Arg::new(*word).long(flag.as_deref()?).help(same);
+        Some(if let [value] = values[..] { flag.value_name(value) } else { flag.action(ArgAction::SetTrue) })
+    });
+    clap::Command::new(page.name).about(page.about).args(operands).args(flags)
 }
 
 /// Prints help as it is, and an invalid argument as one line, like all other errors.

@@ -1,4 +1,4 @@
-//! The requests of `bank client`, as people type them.
+//! The requests of `bank client` for numbered accounts. The grammar has all others.
 
 use clap::Subcommand;
 use shardpaxosbank::internal::commands::client::ClientRequest;

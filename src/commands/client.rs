@@ -7,18 +7,17 @@ use std::time::Duration;
 use crossbeam::channel::RecvTimeoutError;
 
 use crate::client::config_file::ClusterConfig;
-use crate::client::keyed::{KEYS_FULL, NOT_RESERVED, UNSUPPORTED};
 use crate::client::relay::{Relay, Reply, is_unreached, may_repeat, shuffled_servers};
+use crate::commands::answer::{self, aborted, unknown};
 use crate::commands::configuration::{self, advise_start};
 use crate::commands::exit::{CommandError, Exit, ResultExt, deliver};
 use crate::commands::interactive::lacks;
-use crate::commands::report::layout::{Tone, key_text};
-use crate::commands::report::tables;
+use crate::commands::report::layout::Tone;
+use crate::commands::typed::Typed;
 use crate::connections::Context;
 use crate::connections::admin;
 use crate::connections::admin_command::{AdminCommand, Report};
 use crate::print;
-use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::{AccountId, NodeId, Reason, ShardId, Transfer};
 
@@ -29,6 +28,8 @@ const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
 /// A request of `bank client`.
 pub enum ClientRequest {
     Op(Op),
+    /// A request of the grammar that Redis clients use, too.
+    Typed(Typed),
     /// Show the balance that each server of the account's cluster has applied, which may be stale.
     /// This needs `allow_admin`.
     LocalBalances(AccountId),
@@ -36,32 +37,35 @@ pub enum ClientRequest {
 
 /// Executes a request, and prints its result or error.
 pub fn client(path: &Path, request: &ClientRequest) -> Exit {
-    match execute(path, request) {
-        // The exit code reports the transfer. A failure to print must not suggest that it failed.
-        Ok(text) if matches!(request, ClientRequest::Op(op) if !op.transfers().is_empty()) => {
-            print::remark(Tone::Good.paint(text));
-            Exit::Success
-        }
-        Ok(text) => deliver(text, Exit::Success),
-        Err(CommandError { exit, message }) => {
-            let tone = if exit == Exit::Unknown { Tone::Unsure } else { Tone::Bad };
-            print::note(tone.paint(message));
-            exit
-        }
-    }
+    execute(path, request).unwrap_or_else(|error| {
+        print::note(answer::painted(&error));
+        error.exit
+    })
 }
 
-fn execute(path: &Path, request: &ClientRequest) -> Result<String, CommandError> {
+fn execute(path: &Path, request: &ClientRequest) -> Result<Exit, CommandError> {
     let config = configuration::load(path)?;
-    let max = Transfer::MAX_PER_TRANSACTION;
-    match request {
-        ClientRequest::Op(op) if op.transfers().len() > max => {
-            let count = op.transfers().len();
-            Err(CommandError::usage(format!("error: {count} transfers; a transaction has at most {max}")))
+    let (op, made_up) = match request {
+        ClientRequest::Op(op) => (op.clone(), None),
+        ClientRequest::Typed(typed) => typed.operation(),
+        ClientRequest::LocalBalances(account) => {
+            return Ok(deliver(local_balances(&config, path, *account)?, Exit::Success));
         }
-        ClientRequest::Op(op) => ask(&config, path, op.clone()),
-        ClientRequest::LocalBalances(account) => local_balances(&config, path, *account),
+    };
+    let (count, max) = (op.transfers().len(), Transfer::MAX_PER_TRANSACTION);
+    if count > max {
+        return Err(CommandError::usage(format!(
+            "error: {count} transfers; a transaction has at most {max}"
+        )));
     }
+    made_up.into_iter().for_each(print::note);
+    let text = ask(&config, path, request, &op)?;
+    if !op.is_transaction() {
+        return Ok(deliver(text, Exit::Success));
+    }
+    // The exit code reports the transaction. A failure to print must not suggest that it failed.
+    print::remark(Tone::Good.paint(text));
+    Ok(Exit::Success)
 }
 
 /// Whether no server of the first cluster accepts a connection, as before the bank is started.
@@ -72,21 +76,26 @@ fn is_down(context: &Context) -> bool {
 }
 
 /// Executes an operation and describes its outcome. If no server runs, the error says so.
-fn ask(config: &ClusterConfig, path: &Path, op: Op) -> Result<String, CommandError> {
+fn ask(
+    config: &ClusterConfig,
+    path: &Path,
+    request: &ClientRequest,
+    op: &Op,
+) -> Result<String, CommandError> {
     let reply = submit(config, op.clone())?;
     let hint = if is_unreached(&reply.outcome) && reply.refusal.is_none() && is_down(&config.context) {
         format!("\n{}", advise_start(&config.context, path))
     } else {
-        explain(config, &op, &reply.outcome).map_or(String::new(), |why| format!("\n{why}"))
+        explain(config, op, &reply.outcome).map_or(String::new(), |why| format!("\n{why}"))
     };
-    describe(op, reply).map_err(|e| CommandError { message: e.message + &hint, ..e })
+    describe(request, op, reply).map_err(|e| CommandError { message: e.message + &hint, ..e })
 }
 
 /// Why a transfer aborted, in numbers.
 fn explain(config: &ClusterConfig, op: &Op, outcome: &Outcome) -> Option<String> {
     let transfer = match op {
         Op::Transfer(transfer) | Op::Named { transfer, .. } => transfer,
-        Op::Keyed { transfers, .. } if transfers.len() == 1 => &transfers[0],
+        Op::Keyed { transfers, .. } | Op::KeyedBy { transfers, .. } if transfers.len() == 1 => &transfers[0],
         _ => return None,
     };
     match outcome {
@@ -124,7 +133,7 @@ fn submit(config: &ClusterConfig, op: Op) -> Result<Reply, CommandError> {
     }
     // After an attempt with an unknown outcome, only a success says how that one ended.
     let second = may_repeat(&op, &first.outcome).then(|| submit_at(config, reversed, &op).ok());
-    Ok(second.flatten().filter(|second| second.outcome == Outcome::Committed).unwrap_or(first))
+    Ok(second.flatten().filter(|second| answer::took_effect(&second.outcome)).unwrap_or(first))
 }
 
 /// Executes an operation at the first of these servers that answers.
@@ -135,23 +144,15 @@ fn submit_at(config: &ClusterConfig, servers: Vec<NodeId>, op: &Op) -> Result<Re
             RecvTimeoutError::Timeout => format!("nothing happened for {} s", PATIENCE.as_secs()),
             RecvTimeoutError::Disconnected => "the client has stopped; see the log above".into(),
         };
-        match op.transfers() {
-            [] => CommandError::failure(format!("error: {what}")),
-            _ => unknown(format!("it may or may not take effect; {what}")),
+        match op.is_transaction() {
+            true => unknown(format!("it may or may not take effect; {what}; {}", answer::next_step(op))),
+            false => CommandError::failure(format!("error: {what}")),
         }
     })
 }
 
-fn unknown(what: impl std::fmt::Display) -> CommandError {
-    CommandError::new(Exit::Unknown, format!("unknown: {what}"))
-}
-
-fn aborted(why: impl std::fmt::Display) -> CommandError {
-    CommandError::failure(format!("aborted: {why}"))
-}
-
-/// The text for an outcome that is a success, or the error for any other.
-fn describe(op: Op, reply: Reply) -> Result<String, CommandError> {
+/// The text for a reply that is a success, or the error for any other.
+fn describe(request: &ClientRequest, op: &Op, reply: Reply) -> Result<String, CommandError> {
     let Reply { outcome, refusal, trouble, denied, .. } = reply;
     if let Some(why) = denied {
         return Err(CommandError::failure(format!("not allowed: {why}")));
@@ -160,52 +161,9 @@ fn describe(op: Op, reply: Reply) -> Result<String, CommandError> {
         let exit = if outcome == Outcome::Unknown { Exit::Unknown } else { Exit::Usage };
         return Err(CommandError::new(exit, format!("error: {why}")));
     }
-    match outcome {
-        Outcome::Committed => Ok(match op {
-            Op::Keyed { intent: Intent::Hold(_), .. } => "reserved".into(),
-            Op::Keyed { intent: Intent::Void, .. } => "released".into(),
-            _ => "committed".into(),
-        }),
-        Outcome::Stamped(stamp) => Ok(stamp.to_string()),
-        Outcome::Declined(decline) => Err(aborted(decline.cause)),
-        Outcome::Account(info) => Ok(info.balance.to_string()),
-        Outcome::Balance(balance) => Ok(balance.to_string()),
-        Outcome::FullBalance { balance, reserved } => Ok(format!("{balance}, and {reserved} reserved")),
-        Outcome::Statement(statement) => Ok(tables::statement(&statement)),
-        Outcome::Opened(session) => Ok(session.to_string()),
-        Outcome::Found(found) => Ok(found.to_string()),
-        Outcome::Aborted(Reason::IdReused) if matches!(op, Op::Keyed { intent, .. } if intent != Intent::Pay) =>
-        {
-            let why = "less is reserved under this key, for another account, or it was spent or given back, or its \
-                       time is over";
-            Err(aborted(format!("{}: {why}", Reason::IdReused)))
-        }
-        Outcome::Aborted(reason) => Err(aborted(reason.name())),
-        Outcome::Closed => Err(aborted("the session is closed; open another one")),
-        Outcome::SessionFull => Err(aborted("the session has no ids as high as this one; open another one")),
-        Outcome::NoAnswer => Err(unknown(
-            "a shard has too few servers up to be asked; ask again, and do not send it under another id before",
-        )),
-        Outcome::Forgotten => Err(unknown(
-            "the session was never opened, or the bank has forgotten it and what became of its transfers",
-        )),
-        Outcome::Unknown => {
-            let advice = match op {
-                Op::Named { id, .. } | Op::Transaction { id: Some(id), .. } => {
-                    format!("send it again under the id {id}, or ask with txn {id}")
-                }
-                Op::Keyed { key, .. } => format!("send it again with the key {}", key_text(&key)),
-                _ => "look at the balances before you send it again".into(),
-            };
-            let why = trouble.map_or(String::new(), |why| format!(" while {}", why.obstacle()));
-            Err(unknown(format!("it may or may not take effect{why}; {advice}")))
-        }
-        Outcome::NotReserved => Err(aborted(NOT_RESERVED)),
-        Outcome::KeysFull => Err(CommandError::failure(format!("error: {KEYS_FULL}"))),
-        Outcome::Unsupported => Err(CommandError::failure(format!("error: {UNSUPPORTED}"))),
-        Outcome::Confirmed(_) | Outcome::Settled => {
-            Err(CommandError::failure("error: an answer to another question"))
-        }
+    match request {
+        ClientRequest::Typed(typed) => typed.describe(op, outcome, trouble),
+        _ => answer::describe(op, outcome, trouble),
     }
 }
 

@@ -12,9 +12,11 @@
 //!
 //! [`exit`] has the exit codes, and [`report`] the output of a run as tables, as JSON and at the
 //! prompt. `tour` guides through a run, and `demo` has the addresses and the load of `bank demo`.
+//! `bank client` and the prompts read requests with [`typed`], and word outcomes with `answer`.
 
 pub mod access;
 pub mod allocator;
+mod answer;
 pub mod backup;
 pub(crate) mod capacity;
 pub mod client;
@@ -38,3 +40,4 @@ pub(crate) mod signals;
 pub mod status;
 mod tour;
 pub(crate) mod tracing;
+pub mod typed;

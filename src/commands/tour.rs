@@ -19,6 +19,14 @@ pub(super) const FILE: &str = include_str!("../../data/demo.csv");
 
 const FIGURES: &str = "Throughput and latency";
 
+/// The commands that bring money into the bank and pay with it, in this order.
+pub(super) const PAYMENT: [(&str, &str); 4] = [
+    ("open alice/EUR", "open an account with a name and a currency"),
+    ("open bob/EUR", "open a second one"),
+    ("deposit alice/EUR 5000", "bring 50.00 euros into the bank"),
+    ("transfer alice/EUR bob/EUR 1250", "pay 12.50; `account bob/EUR` then shows it"),
+];
+
 /// Parses the tour. Flags may choose a bank that has its accounts in one shard, where `CF` is an
 /// error. Users cannot change the tour, so it then runs without that word.
 pub(super) fn parse(name: &str, topology: &Topology) -> Result<SetFile, ParseError> {
@@ -88,7 +96,8 @@ fn titled(title: &str, note: Note, text: String) -> String {
 
 /// A line for each command to type, with what it does.
 pub(super) fn examples(examples: &[(&str, &str)]) -> String {
-    let typed = |text| Tone::Leader.paint(format!("{text:20}"));
+    let width = examples.iter().map(|(text, _)| text.len() + 2).fold(20, usize::max);
+    let typed = |text| Tone::Leader.paint(format!("{text:width$}"));
     stack(examples.iter().map(|(text, what)| format!("  {}{what}", typed(text))))
 }
 
@@ -111,6 +120,8 @@ pub(super) fn ending(page: &Path, has_prompt: bool) -> String {
         format!("\n{open}\ntrace: {}", std::path::absolute(page).as_deref().unwrap_or(page).display()),
         format!("\n{}", Tone::Title.paint("Try next:")),
         examples(if has_prompt { &AT_PROMPT } else { &IN_SHELL }),
+        Tone::Title.paint(if has_prompt { "Make a payment:" } else { "At the prompt, make a payment:" }),
+        examples(&PAYMENT),
     ];
     // After `make run`, the program is not installed.
     let program = std::env::args_os().next().map(|name| name.to_string_lossy().into_owned());

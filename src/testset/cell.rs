@@ -36,6 +36,21 @@ pub(super) enum Said {
 
 /// Parses a transaction as written in a set file.
 pub(super) fn transaction(text: &str, topology: &Topology) -> Result<Said, Mistake> {
+    numbered(text, topology).map_err(|mistake| named_account(text).unwrap_or(mistake))
+}
+
+/// The error for a text that has a word like `alice/EUR` before its key.
+fn named_account(text: &str) -> Option<Mistake> {
+    let is_currency = |end: &str| end.len() > 1 && end.starts_with(|c: char| c.is_ascii_alphabetic());
+    let text = plain(text);
+    let words = text.split(|c: char| c.is_whitespace() || "(),;'\"".contains(c));
+    let mut before_key = words.take_while(|word| !word.eq_ignore_ascii_case("key"));
+    let name = before_key.find(|word| word.rsplit_once('/').is_some_and(|(_, end)| is_currency(end)))?;
+    Some(Mistake::NamedAccount(name.into()))
+}
+
+/// Parses a transaction, and takes a named account for any other mistake.
+fn numbered(text: &str, topology: &Topology) -> Result<Said, Mistake> {
     let cleaned = plain(text);
     let cleaned = cleaned.trim_matches(['\'', '"']);
     let Some(rest) = coordinator::strip_word(cleaned) else { return ordinary(text, topology) };
@@ -134,7 +149,7 @@ pub(crate) fn account(text: &str) -> Result<AccountId, Mistake> {
         _ => None,
     };
     let wrong = || malformed("account", text, format!("an integer from 0 to {}, or A to J", u64::MAX));
-    number.map(AccountId).ok_or_else(wrong)
+    number.map(AccountId).ok_or_else(|| named_account(text).unwrap_or_else(wrong))
 }
 
 fn amount(text: &str) -> Result<i64, Mistake> {

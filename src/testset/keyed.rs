@@ -29,7 +29,7 @@ pub struct Keyed {
 }
 
 /// The quotes that people and word processors put around a text.
-pub(super) const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('„', '“'), ('‘', '’')];
+pub(crate) const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('„', '“'), ('‘', '’')];
 
 const ACCEPTED: &str = "\"(100, 501, 8) KEY rent\", \"HOLD (100, 501, 8) KEY table-4 TTL 60\", \
                         \"POST (100, 501, 5) KEY table-4\", \"VOID (100) KEY table-4\"";

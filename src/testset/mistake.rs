@@ -15,6 +15,12 @@ pub enum Mistake {
     Invalid { what: String, accepted: String },
     #[error("a transfer is FROM,TO,AMOUNT, as in 100,501,8")]
     NoTransfer,
+    #[error(
+        "{} is a named account, which set files and lists of transfers do not take; accepted: numbered accounts. \
+         Named ones work in requests of `bank client`, the prompt and Redis clients, such as `transfer alice/EUR bob/EUR 5`",
+        excerpt(.0)
+    )]
+    NamedAccount(String),
 }
 
 /// A mistake with its line.

@@ -72,6 +72,7 @@ fn purpose(command: &Command<'_>, i: usize) -> Purpose {
     match command {
         Command::Prepare { .. } => Purpose::Prepare,
         Command::Transaction { transaction, .. } if !transaction.is_local() => Purpose::Prepare,
+        Command::Ledger(block) if !block.is_local() => Purpose::Prepare,
         Command::Outcome { commits, .. } if command::bit(commits, i) => Purpose::Commit,
         Command::Outcome { .. } => Purpose::Abort,
         Command::Fence { .. } => Purpose::Fence,
@@ -161,6 +162,12 @@ impl Ledger {
                 }
                 continue;
             };
+            if is_of_named_accounts(&command) {
+                // No row shows them, so they need not be applied one by one.
+                self.apply_bytes(block)?;
+                all.extend(entries(block));
+                continue;
+            }
             for (i, seq) in range.seqs().enumerate() {
                 let (id, purpose) = (range.id(seq), purpose(&command, i));
                 let mut transfers = transfers(&command, i);
@@ -241,6 +248,11 @@ impl Ledger {
         let is_repetition = !is_new && purpose != Purpose::Fence;
         Some(Effect { status, is_repetition, changes })
     }
+}
+
+/// Whether a block has transactions of named accounts, or outcomes with their stamps.
+fn is_of_named_accounts(command: &Command<'_>) -> bool {
+    matches!(command, Command::Ledger(_) | Command::Outcome { stamps: [_, ..], .. })
 }
 
 /// The transfers of transaction `i`, as far as the block has them. An outcome may have none, or

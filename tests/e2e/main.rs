@@ -45,6 +45,7 @@ mod stored;
 mod syncs;
 mod trace;
 mod twins;
+mod typed_requests;
 mod typing;
 mod upgrade;
 mod verdict;

@@ -164,6 +164,7 @@ fn the_demo_leads_to_a_failure_and_its_reason() {
         "performance",
         "fail S1",
         "status",
+        "deposit alice/EUR 5000",
         "account 100 has only 2 units left",
     ] {
         assert!(greeting.contains(part), "no {part:?} in\n{greeting}");

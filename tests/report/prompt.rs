@@ -7,6 +7,7 @@ use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::commands::report::Change;
 use shardpaxosbank::internal::commands::report::prompt::{Language, PromptCommand};
 use shardpaxosbank::internal::commands::report::tables::Rows;
+use shardpaxosbank::internal::commands::typed::{MANUAL, Page, Typed};
 use shardpaxosbank::types::{AccountId, NodeId};
 
 use crate::{assert_fits, plain, transfer};
@@ -172,6 +173,31 @@ fn lists_are_understood_as_people_type_them() {
     ]);
 }
 
+fn request(words: &[&str]) -> PromptCommand {
+    let words: Vec<String> = words.iter().map(|word| word.to_string()).collect();
+    PromptCommand::Request(Typed::parse(&words).expect("a request").expect("a valid one"))
+}
+
+#[test]
+fn a_named_account_makes_a_line_a_request() {
+    assert_understood(vec![
+        (
+            request(&["transfer", "a/EUR", "b c/EUR", "5", "key", "k", "memo", "it's May"]),
+            &[
+                r#"transfer a/EUR "b c/EUR" 5 KEY k MEMO "it's May""#,
+                r#"TransFer --key=k a/EUR 'b c/EUR' 5 --memo='it's May'"#,
+                "transfer\ta/EUR “b c/EUR”\u{a0}5 memo „it's May“ --key k ",
+            ],
+        ),
+        (request(&["balance", "a/EUR"]), &["balance a/EUR", "PrintBalance a/EUR"]),
+        (request(&["balance", "{a}(1,2)/EUR"]), &["balance {a}(1,2)/EUR"]),
+        (request(&["freeze", "a/EUR", "in"]), &["FREEZE a/EUR In", "freeze --in a/EUR"]),
+        (request(&["cancel", "7", "key", "k"]), &["cancel 7 --key k"]),
+        (PromptCommand::Transfer(transfer(1, 2, 5)), &["transfer a b 5"]),
+    ]);
+    assert!(matches!(parse("transfer 1 2 5 KEY a/EUR"), Ok(Some(PromptCommand::Keyed(..)))));
+}
+
 #[test]
 fn errors_say_what_is_accepted() {
     let cases = [
@@ -209,6 +235,20 @@ fn errors_say_what_is_accepted() {
         ("transfer 1 -2 3", "transfer A B X: malformed account \"-2\""),
         ("(1, 2)", "three numbers are needed, as in `transfer 100 501 8`, got `(1, 2)`"),
         ("-100501800", "malformed"),
+        ("depost a/EUR 5", "did you mean `deposit`?"),
+        ("deposit a/EUR 10.50", "deposit: '10.50' is no amount; write whole minor units"),
+        ("deposit 7 5", "DEPOSIT takes a named account such as alice/EUR"),
+        ("balance alice/eur", "write a capital letter"),
+        ("transfer alice bob 5", "'alice' has no currency"),
+        ("hold 1 a/EUR 5 KEY k TTL 9", "1 is a numbered account and a/EUR a named one"),
+        ("open \"\"", "'' has no currency"),
+        ("open \"a/EUR", "the quote \" is not closed"),
+        ("void a/EUR", "the KEY is missing"),
+        ("history a/EUR", "ACCOUNT shows their state"),
+        ("(a/EUR, b/EUR, 5)", "leave out parentheses and commas, as in `transfer alice/EUR bob/EUR"),
+        ("transfer(a/EUR,b/EUR,5)", "leave out parentheses"),
+        ("transfer (a/EUR b/EUR 5)", "leave out parentheses"),
+        ("(a/EUR)", "as in `balance alice/EUR`"),
         ("next 3", "next: nothing may follow it, got `3`"),
         ("save", "save FILE: the name of the file to write is missing"),
         ("\u{1b}[31m", "`\\u{1b}`"),
@@ -226,7 +266,9 @@ fn help_fits_a_screen_and_names_every_command() {
     assert_fits(&help, 22);
     for name in language().completions("").1 {
         let heads = |line: &str| line.split("  ").any(|cell| cell.trim().split(' ').next() == Some(&name));
-        assert!(help.lines().any(heads), "{name} is missing:\n{help}");
+        let (_, named) = help.split_once("Named accounts").expect("a heading");
+        let is_listed = Page::of(&name).is_some() && named.split_whitespace().any(|word| word == name);
+        assert!(is_listed || help.lines().any(heads), "{name} is missing:\n{help}");
     }
 }
 
@@ -242,6 +284,12 @@ fn each_command_is_explained_with_examples_that_work() {
         }
     }
     assert_eq!(explanation("PrintDatastore"), explanation("log"));
+    let named = explanation("named");
+    assert_fits(&named, 22);
+    for page in MANUAL.iter() {
+        assert!(named.contains(&format!("\n{} ", page.name)), "{named}");
+        assert!(explanation(page.name).contains(page.example), "{}", page.name);
+    }
 }
 
 /// The table of commands has one row for each, with its usage and its other names.
@@ -259,6 +307,11 @@ fn the_reference_has_the_words_of_the_prompt() {
         vec![text.lines().next().expect("a usage").to_string(), others.unwrap_or("").to_string()]
     };
     let mut offered: Vec<Vec<String>> = language().completions("").1.into_iter().map(words).collect();
+    // The requests of the grammar have a list of their own.
+    for usage in MANUAL.iter().map(Page::usage) {
+        assert!(include_str!("../../docs/commands.md").contains(&format!("\n{usage}\n")), "{usage}");
+        offered.retain(|row| !usage.starts_with(&row[0]));
+    }
     documented.sort();
     offered.sort();
     assert_eq!(documented, offered);
@@ -289,6 +342,8 @@ fn hints_show_what_is_still_to_be_typed() {
     assert_eq!(hint("transfer(100, "), shown("B X", 0));
     assert_eq!(hint("PrintBalance"), shown(" A…", 0));
     assert_eq!(hint("restart S3"), shown(" [--rejoin]", 0));
+    assert_eq!(hint("dep"), shown("osit account amount", 4));
+    assert_eq!(hint("deposit a/EUR "), shown("amount", 0));
     assert_eq!(hint("tot"), shown("al", 2));
     assert_eq!(hint("log"), shown(" [S…] [--all]", 0));
     assert_eq!(hint("help "), shown("[COMMAND]", 0));
@@ -302,8 +357,12 @@ fn completion_offers_commands_and_servers() {
     let complete = |typed| language().completions(typed);
     assert_eq!(complete("re"), (0, vec!["recover".into(), "restart".into(), "reshard".into()]));
     assert_eq!(complete("printd"), (0, vec!["PrintDatastore".into(), "PrintDB".into()]));
-    assert_eq!(complete("f"), (0, vec!["fail".into()]));
-    assert_eq!(complete("").1.len(), 26);
+    assert_eq!(complete("f"), (0, vec!["fail".into(), "freeze".into()]));
+    assert_eq!(complete("").1.len(), 36);
+    assert_eq!(complete("freeze a/EUR ").1, ["IN", "OUT", "KEY", "MEMO", "DATE"]);
+    assert_eq!(complete("transfer a/EUR b/EUR 5 m").1, ["MEMO"]);
+    assert_eq!(complete("transfer a/EUR m").1, Vec::<String>::new());
+    assert_eq!(complete("help na").1, ["named"]);
     assert_eq!(complete("log s").0, 4);
     assert_eq!(complete("log s").1.len(), 9);
     assert_eq!(complete("PrintLog(S3"), (9, vec!["S3".into()]));
@@ -320,8 +379,8 @@ fn completion_offers_commands_and_servers() {
 proptest! {
     #[test]
     fn no_line_breaks_the_prompt(
-        name in "(PrintBalance|log|transfer|save|F|next|help|restart|\\PC{0,8})",
-        rest in "([ (,)]|[0-9]{1,30}|[-+sSnNcC.\"']|--all|--rejoin|\\PC){0,12}",
+        name in "(PrintBalance|log|transfer|save|F|next|help|restart|open |deposit a/E |\\PC{0,8})",
+        rest in "([ (,)]|[0-9]{1,30}|[-+sSnNcC.\"']|--all|--rejoin| --key=|/EUR|[“”]|\\PC){0,12}",
     ) {
         let line = name + &rest;
         if let Err(error) = parse(&line) {

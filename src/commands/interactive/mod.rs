@@ -3,6 +3,7 @@
 mod changes;
 mod pager;
 mod queries;
+mod requests;
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -56,6 +57,10 @@ pub(super) fn interact(runner: &mut Runner, file: &SetFile) -> Result<(), Ended>
                 Err(e) => print::line(fold(&format!("error: {e}")))?,
             },
         }
+        let late = requests::late_outcomes(session.runner);
+        if !late.is_empty() {
+            print::line(late)?;
+        }
     }
     // The path of the trace page may be among the parts that were never shown.
     let unseen = if session.pager.is_empty() { String::new() } else { session.traced(false) };
@@ -104,7 +109,8 @@ impl Session<'_> {
             ("help", "list all commands"),
         ];
         let offered = &examples[usize::from(sets == 0)..];
-        format!("{bank}, with accounts 1 to {accounts}. For example:\n{}", tour::examples(offered))
+        let (offered, payment) = (tour::examples(offered), tour::examples(&tour::PAYMENT));
+        format!("{bank}, with accounts 1 to {accounts}. For example:\n{offered}\n{payment}")
     }
 
     fn waiting(&self) -> String {
@@ -125,6 +131,7 @@ impl Session<'_> {
             PromptCommand::Transfer(transfer) => self.transact(vec![transfer], None)?,
             PromptCommand::Transaction(transfers) => self.transact(transfers, None)?,
             PromptCommand::Keyed(transfers, keyed) => self.transact(transfers, Some(keyed))?,
+            PromptCommand::Request(typed) => requests::execute(runner, &typed)?,
             PromptCommand::Balance(accounts) => queries::balances(runner, &accounts)?,
             PromptCommand::History(accounts) => queries::histories(runner, &accounts)?,
             PromptCommand::Log(servers, rows) => queries::logs_of(runner, &servers, rows)?,

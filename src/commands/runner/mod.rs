@@ -5,6 +5,7 @@
 
 mod coordinator_failure;
 mod failover;
+mod requests;
 mod rows;
 mod servers;
 
@@ -35,6 +36,7 @@ use crate::trace::story::Subject;
 use crate::types::{AccountId, NodeId, ShardId, Time, Transfer};
 
 use failover::Stopwatch;
+use requests::Unsure;
 use rows::{add, for_coordinator, outcome_of};
 pub(crate) use servers::Servers;
 
@@ -108,6 +110,7 @@ pub struct Runner {
     fresh: bool,
     open: BTreeMap<u64, Open>,
     resolved: Vec<Resolved>,
+    unsure: Unsure,
     whole: Performance,
     tracing: Option<Tracing>,
     /// What the page of a traced set shows for each row.
@@ -134,6 +137,7 @@ impl Runner {
             fresh: true,
             open: BTreeMap::new(),
             resolved: Vec::new(),
+            unsure: Unsure::default(),
             whole: Performance::default(),
             tracing: None,
             subjects: Vec::new(),
@@ -165,9 +169,9 @@ impl Runner {
         &self.whole
     }
 
-    /// Whether the outcome of a transfer is still unknown.
+    /// Whether the outcome of a transaction is still unknown.
     pub(crate) fn has_unknown(&self) -> bool {
-        !self.open.is_empty()
+        !self.open.is_empty() || self.unsure.has_open()
     }
 
     /// Runs a set of a file, which may say more about some of its rows.
@@ -333,7 +337,7 @@ impl Runner {
     }
 
     fn resolve(&mut self, tag: u64, outcome: Outcome) {
-        let Some(open) = self.open.remove(&tag) else { return };
+        let Some(open) = self.open.remove(&tag) else { return self.unsure.resolve(tag, &outcome) };
         let outcome = match outcome {
             Outcome::Committed => Ok(()),
             Outcome::Aborted(reason) => Err(reason),

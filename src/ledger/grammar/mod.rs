@@ -62,6 +62,44 @@ impl Verb {
         }
     }
 
+    /// What the request does and an example, for the help of `bank client` and the prompts. `None`
+    /// if named accounts have no such request.
+    pub(crate) fn help(self) -> Option<(&'static str, &'static str)> {
+        Some(match self {
+            Verb::Transfer => (
+                "Move money between two accounts of one currency",
+                r#"transfer alice/EUR bob/EUR 300 KEY order-1 MEMO "rent for May""#,
+            ),
+            Verb::Balance => ("Show the balance, which includes reserved money", "balance alice/EUR"),
+            Verb::Open => ("Open an account, with an overdraft up to its limit", "open alice/EUR LIMIT 500"),
+            Verb::Deposit => ("Bring money into the bank", "deposit alice/EUR 5000 KEY salary-5"),
+            Verb::Withdraw => ("Take money out of the bank", "withdraw alice/EUR 2000 KEY payout-1"),
+            Verb::Transact => (
+                "Make transfers of named or of numbered accounts, all or none",
+                "transact a/EUR KEY k TRANSFER a/EUR b/EUR 95 TRANSFER a/EUR fees/EUR 5",
+            ),
+            Verb::Hold => ("Reserve money for a transfer", "hold alice/EUR bob/EUR 500 KEY table-4 TTL 60"),
+            Verb::Post => {
+                ("Spend reserved money, and release the rest", "post alice/EUR bob/EUR 450 KEY table-4")
+            }
+            Verb::Void => ("Release reserved money", "void alice/EUR KEY table-4"),
+            Verb::Cancel => {
+                ("Rule out an unused key of a named or numbered account", "cancel alice/EUR KEY order-2")
+            }
+            Verb::Limit => ("Change the overdraft of an account", "limit alice/EUR 10000"),
+            Verb::Freeze => ("Stop the credits of an account, its debits, or both", "freeze alice/EUR OUT"),
+            Verb::Unfreeze => ("Lift every freeze of an account", "unfreeze alice/EUR"),
+            Verb::Close => ("Close an empty account for good", "close alice/EUR"),
+            Verb::Account => ("Show the money, limit and state of an account", "account alice/EUR"),
+            Verb::History => return None,
+        })
+    }
+
+    /// Whether the request only reads, and so takes no memo and no date.
+    pub(crate) fn is_read(self) -> bool {
+        matches!(self, Verb::Balance | Verb::Account | Verb::History)
+    }
+
     /// Whether the request is one for numbered accounts that has a parser of its own.
     fn is_for_numbers(self, words: &[&[u8]]) -> bool {
         let accounts = match self {
@@ -138,7 +176,7 @@ impl<'a> Words<'a> {
     fn command(mut self) -> Result<Command, Invalid> {
         let first = self.next("an account")?;
         let request = match self.verb {
-            Verb::Balance | Verb::Account | Verb::History => return self.read(first),
+            verb if verb.is_read() => return self.read(first),
             Verb::Transact | Verb::Cancel if looks_numbered(first) => return self.numbered(first),
             Verb::Transfer | Verb::Hold | Verb::Post => {
                 let transfer = named_transfer([first, self.next("the receiver")?, self.next("the amount")?])?;
@@ -267,6 +305,12 @@ impl<'a> Words<'a> {
                 options.transfers.push(words);
             }
             _ if is(word, "ID") => return Err(syntax("this request takes no ID; give it a KEY of its own")),
+            _ if options.memo.is_some() => {
+                return Err(syntax(&format!(
+                    "{}, and a MEMO with spaces needs quotes",
+                    self.unexpected(word)
+                )));
+            }
             _ => return Err(self.unexpected(word)),
         }
         Ok(())

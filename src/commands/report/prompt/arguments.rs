@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use super::PromptError;
-use super::vocabulary::Spec;
+use super::vocabulary::{Spec, Takes};
 use crate::config::Topology;
 use crate::testset::{Command, cell};
 use crate::types::{AccountId, NodeId, Transfer};
@@ -87,6 +87,25 @@ pub(crate) fn accounts(
         1..=MAX_ACCOUNTS => Ok(expand(ranges).map(AccountId).collect()),
         n => Err(PromptError::TooManyAccounts(n)),
     }
+}
+
+/// Whether a command for both kinds of accounts is meant for named ones: a word before the key has
+/// a currency, or a word in the place of an account is a name without one.
+pub(crate) fn names_account(spec: &Spec, argument: &str) -> bool {
+    if !matches!(spec.takes, Takes::Accounts(_) | Takes::Transfer | Takes::Pending(_)) {
+        return false;
+    }
+    let words = words(argument);
+    let before_key = || words.iter().take_while(|word| !word.eq_ignore_ascii_case("key"));
+    // Single letters are numbered accounts, and lists have the words `to` and `and`.
+    let is_name = |word: &&str| {
+        let is_link = ["to", "and"].iter().any(|link| link.eq_ignore_ascii_case(word));
+        word.starts_with(char::is_alphabetic)
+            && word.chars().count() > 1
+            && !is_link
+            && !word.contains(['-', '.', '('])
+    };
+    before_key().any(|word| word.contains('/')) || before_key().take(2).any(is_name)
 }
 
 /// Servers, each named by itself, by its cluster or shard, or by `all`.

@@ -1,13 +1,17 @@
 //! The list of all commands, which fits one screen, and the explanation of each.
 
 use super::Language;
-use super::vocabulary::{COLUMNS, Group, Spec, Takes};
+use super::vocabulary::{COLUMNS, Group, NAMED, REQUESTS, Spec, Takes};
 use crate::commands::report::layout::{Tone, fold, side_by_side, stack};
+use crate::commands::typed::{self, MANUAL, Page};
 
 const NOTES: &str = "\
 A, B: accounts. S: a server (S3), a cluster (C1) or all. …: one or several.
 (1, 2, 5) is a transfer of 5 units from account 1 to 2, and (1) a balance.
 Cluster C1 keeps shard D1. PrintBalance, PrintDatastore and PrintDB work, too.";
+
+/// The width of the right column.
+const RIGHT: usize = 38;
 
 impl Language {
     /// All commands, in two columns.
@@ -23,8 +27,29 @@ impl Language {
             };
             groups.each_ref().map(section).join("\n\n")
         };
-        format!("{}\n\n{NOTES}", side_by_side(&COLUMNS.each_ref().map(column), "   "))
+        let [left, right] = COLUMNS.each_ref().map(column);
+        let right = format!("{right}\n\n{}", request_names());
+        format!("{}\n\n{NOTES}", side_by_side(&[left, right], "   "))
     }
+}
+
+/// Only the names of the further requests, because the screen has no row for each.
+fn request_names() -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for spec in REQUESTS.iter() {
+        match lines.last_mut() {
+            Some(line) if line.len() + 1 + spec.name.len() <= RIGHT => *line += &format!(" {}", spec.name),
+            _ => lines.push(spec.name.into()),
+        }
+    }
+    stack([Tone::Title.paint(format_args!("Named accounts: see `help {NAMED}`"))].into_iter().chain(lines))
+}
+
+/// The forms of all requests for named accounts.
+pub(crate) fn named() -> String {
+    let forms = MANUAL.iter().map(|page| fold(&page.usage()));
+    let title = Tone::Title.paint("Requests for named accounts; `help WORD` explains one");
+    format!("{}\n\n{}", stack([title].into_iter().chain(forms)), fold(typed::NOTES))
 }
 
 /// The usage without options and long arguments.
@@ -42,10 +67,22 @@ pub(crate) fn explain(spec: &Spec) -> String {
         [] => String::new(),
         _ => format!("{title}{}", items.join(between)),
     };
-    stack([
+    if let Takes::Request(page) = spec.takes {
+        return explain_request(page);
+    }
+    let own = stack([
         Tone::Title.paint(spec.usage()),
         fold(spec.about),
         list("For example:\n  ", spec.examples, "\n  "),
         list("Other names: ", spec.aliases, ", "),
+    ]);
+    stack([own].into_iter().chain(Page::of(spec.name).map(|page| format!("\n{}", explain_request(page)))))
+}
+
+fn explain_request(page: &Page) -> String {
+    stack([
+        Tone::Title.paint(fold(&page.usage())),
+        fold(&format!("{}. {}", page.about, typed::NOTES)),
+        format!("For example:\n  {}", page.example),
     ])
 }

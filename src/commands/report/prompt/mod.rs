@@ -2,7 +2,8 @@
 //!
 //! Older names such as `PrintBalance(100)` are aliases. Upper and lower case are equal, and
 //! parentheses are optional. Transactions can be typed as in set files, whose parser also reads the
-//! names of accounts and servers.
+//! names of accounts and servers. A line with a named account is a request of the grammar instead;
+//! see [`Typed`].
 //!
 //! Deliberately absent: the execution of commands, and the [line editor](super::editor).
 
@@ -13,12 +14,14 @@ mod vocabulary;
 use std::path::PathBuf;
 
 use arguments::{MAX_ACCOUNTS, is_separator, quoted, read_account, unexpected, words};
-use vocabulary::{ALL, REJOIN, Spec, Takes, Where, find};
+use vocabulary::{ALL, NAMED, REJOIN, Spec, Takes, Where, find};
 
 use super::Change;
 use super::layout::cluster;
 use super::tables::Rows;
+use crate::commands::typed::{self, Page, Typed};
 use crate::config::Topology;
+use crate::ledger::Invalid;
 use crate::testset::{Keyed, Mistake, keyed, transaction};
 use crate::types::{AccountId, NodeId, Transfer};
 
@@ -55,6 +58,8 @@ pub enum PromptCommand {
     Transaction(Vec<Transfer>),
     /// Transfers with a key, or a pending one.
     Keyed(Vec<Transfer>, Keyed),
+    /// A request of named accounts, or `transact` or `cancel` for numbered ones.
+    Request(Typed),
     Save(PathBuf),
     /// Record all further sets for a page in this directory.
     Trace(PathBuf),
@@ -84,6 +89,8 @@ pub enum PromptError {
     NoFile,
     #[error(transparent)]
     Transaction(#[from] Mistake),
+    #[error("{name}: {why}")]
+    Request { name: &'static str, why: Invalid },
 }
 
 /// The bank and the sets to which the commands of a prompt refer.
@@ -123,8 +130,14 @@ impl Language {
         if argument == "--help" {
             return Ok(Some(PromptCommand::Help(help::explain(spec))));
         }
-        let with_usage = |why| PromptError::Argument { usage: spec.usage(), why: Box::new(why) };
-        self.build(spec, line, argument).map(Some).map_err(with_usage)
+        // A line that has a meaning for numbered accounts keeps it.
+        let built = self.build(spec, line, argument).or_else(|why| {
+            let is_request =
+                matches!(spec.takes, Takes::Request(_)) || arguments::names_account(spec, argument);
+            let request = is_request.then(|| request(spec.name, argument)).flatten();
+            request.unwrap_or_else(|| Err(PromptError::Argument { usage: spec.usage(), why: Box::new(why) }))
+        });
+        built.map(Some)
     }
 
     /// The command of this name, or the reason why this prompt has none.
@@ -179,9 +192,11 @@ impl Language {
                 arguments::file(if argument.is_empty() { usual } else { argument }).map(make)
             }
             Takes::Topic => match argument.split(is_separator).find(|word| !word.is_empty()) {
+                Some(name) if name.eq_ignore_ascii_case(NAMED) => Ok(PromptCommand::Help(help::named())),
                 Some(name) => Ok(PromptCommand::Help(help::explain(self.offered(name)?))),
                 None => Ok(PromptCommand::Help(self.help())),
             },
+            Takes::Request(_) => Err(unexpected("the words of a request are needed", argument)),
         }
     }
 
@@ -249,13 +264,27 @@ impl Language {
             Some(Takes::Performance) => vec![ALL.into()],
             _ if before.trim().is_empty() || matches!(takes, Some(Takes::Topic)) => {
                 let names = self.commands().flat_map(|spec| spec.names().take(more.saturating_add(1)));
+                let names = names.chain(takes.map(|_| NAMED));
                 names.filter(|name| name.len() > word.len()).map(String::from).collect()
+            }
+            Some(takes) if matches!(takes, Takes::Request(_)) || before.contains('/') => {
+                let page = Page::of(name).filter(|page| words(before).len() > page.operands.len());
+                page.iter().flat_map(|page| &page.keywords).map(|keyword| keyword.word.into()).collect()
             }
             _ => Vec::new(),
         };
         offered.retain(|name| starts_with(name, word));
         (start, offered)
     }
+}
+
+/// Parses a request of the grammar. Returns `None` if it is none.
+fn request(name: &'static str, argument: &str) -> Option<Result<PromptCommand, PromptError>> {
+    let parsed = match typed::split(&format!("{name} {argument}")) {
+        Ok(words) => Typed::parse(&words)?,
+        Err(why) => Err(why),
+    };
+    Some(parsed.map(PromptCommand::Request).map_err(|why| PromptError::Request { name, why }))
 }
 
 /// Whether a name begins with what was typed, in any case.
@@ -277,5 +306,6 @@ fn split_name(line: &str) -> (&str, &str) {
 /// The command for transactions as in set files: `(100, 501, 8)`, or reads such as `(100) (200)`.
 fn name_of_bare(transactions: &str) -> &'static str {
     let mut each = transactions.split_inclusive(')').map(|one| one.trim_start_matches([' ', ',', ';']));
-    if each.all(|one| one.is_empty() || read_account(one).is_some()) { "balance" } else { "transfer" }
+    let is_read = |one: &str| read_account(one).is_some() || one.contains('/') && words(one).len() == 1;
+    if each.all(|one| one.is_empty() || is_read(one)) { "balance" } else { "transfer" }
 }

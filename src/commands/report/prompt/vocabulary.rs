@@ -1,14 +1,19 @@
 //! The table of all commands. It drives the parser, the help, the hints and the completion.
 
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
 use super::{Change, PromptCommand};
+use crate::commands::typed::{MANUAL, Page};
 use crate::types::AccountId;
 
 /// The option of `restart`.
 pub(crate) const REJOIN: &str = "--rejoin";
 /// The option of `log` and `performance`.
 pub(crate) const ALL: &str = "--all";
+
+/// The topic of `help` that lists the requests of named accounts.
+pub(crate) const NAMED: &str = "named";
 
 /// The argument of a command, and how to build the command from it.
 pub(crate) enum Takes {
@@ -28,6 +33,8 @@ pub(crate) enum Takes {
     Directory(&'static str, fn(PathBuf) -> PromptCommand),
     /// Nothing, or the name of a command.
     Topic,
+    /// The words of a request that only the grammar has.
+    Request(&'static Page),
 }
 
 /// Where a command works.
@@ -73,9 +80,13 @@ impl Spec {
     }
 
     pub(crate) fn usage(&self) -> String {
-        [&[self.name], self.arguments()].concat().join(" ")
+        match self.takes {
+            Takes::Request(page) => page.usage(),
+            _ => [&[self.name], self.arguments()].concat().join(" "),
+        }
     }
 
+    /// The placeholders that hints show.
     pub(crate) fn arguments(&self) -> &'static [&'static str] {
         match self.takes {
             Takes::Nothing(_) => &[],
@@ -89,6 +100,7 @@ impl Spec {
             Takes::File(_) => &["FILE"],
             Takes::Directory(..) => &["[DIR]"],
             Takes::Topic => &["[COMMAND]"],
+            Takes::Request(page) => &page.operands,
         }
     }
 
@@ -115,8 +127,18 @@ pub(crate) static COLUMNS: [[Group; 2]; 2] = [
 
 /// All commands. Of two that begin alike, a hint shows the earlier one.
 pub(crate) fn commands() -> impl Iterator<Item = &'static Spec> {
+    own_commands().chain(REQUESTS.iter())
+}
+
+fn own_commands() -> impl Iterator<Item = &'static Spec> {
     [MONEY, FAULTS, LOOK, PROMPT].into_iter().flatten()
 }
+
+/// The requests of the grammar whose names the prompt does not use for numbered accounts.
+pub(crate) static REQUESTS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
+    let new = MANUAL.iter().filter(|page| !own_commands().any(|spec| spec.is_called(page.name)));
+    new.map(|page| spec(page.name, Takes::Request(page), page.about, page.about)).collect()
+});
 
 pub(crate) fn find(name: &str) -> Option<&'static Spec> {
     commands().find(|spec| spec.is_called(name))
@@ -291,7 +313,8 @@ static LOOK: &[Spec] = &[
         Takes::Directory("bank-trace", PromptCommand::Trace),
         "a page of all messages",
         "Records the messages of all further sets and transfers, and draws them on the page DIR/index.html. DIR \
-         is bank-trace unless it is given. If a recording is under way, `trace` alone names its page.",
+         is bank-trace unless it is given. If a recording is under way, `trace` alone names its page. The page \
+         leaves out named accounts, `transact` and `cancel`.",
     )
     .only(Where::Threads("`bank run FILE` and `bank demo` have servers that can be traced")),
     spec(
@@ -313,7 +336,7 @@ static LOOK: &[Spec] = &[
 static PROMPT: &[Spec] = &[
     spec("help", Takes::Topic, "explain a command", "Lists all commands, or explains one.")
         .also(&["?"])
-        .like(&["help log"]),
+        .like(&["help log", "help named"]),
     spec("clear", Takes::Nothing(PromptCommand::Clear), "clear the screen", "Clears the terminal."),
     spec(
         "quit",

@@ -1,0 +1,76 @@
+//! Takes those arguments of `bank client` out of the command line that clap cannot parse: a bank
+//! before the request, and the requests of the grammar.
+
+use std::ffi::OsString;
+
+use clap::Subcommand;
+use shardpaxosbank::internal::commands::configuration;
+use shardpaxosbank::internal::commands::exit::CommandError;
+use shardpaxosbank::internal::commands::typed::{Page, Typed};
+
+use crate::request::Request;
+
+/// The options of requests for numbered accounts that may be written without dashes, too.
+const KEYWORDS: [&str; 3] = ["key", "ttl", "id"];
+
+/// Leaves in `arguments` what clap has to parse, and returns the request that it has taken out.
+pub fn take_request(arguments: &mut Vec<OsString>) -> Result<Option<Typed>, CommandError> {
+    if arguments.get(1).is_none_or(|command| command != "client") {
+        return Ok(None);
+    }
+    if names_bank(&arguments[2..]) {
+        arguments.insert(2, "--config".into());
+    }
+    let start = match arguments.get(2).map(|word| word.to_string_lossy()) {
+        Some(flag) if flag == "--config" => 4,
+        Some(flag) if flag.starts_with("--config=") => 3,
+        _ => 2,
+    };
+    if !arguments.get(start).is_some_and(is_request) {
+        return Ok(None);
+    }
+    arguments[start].make_ascii_lowercase();
+    let words: Vec<String> = arguments[start..].iter().map(|word| word.to_string_lossy().into()).collect();
+    match Typed::parse(&words) {
+        None => add_dashes(&mut arguments[start..]),
+        // A valid request has such a word only as its key or memo.
+        Some(Err(_)) if words.iter().any(|word| word == "--help" || word == "-h") => {
+            arguments.truncate(start + 1);
+            arguments.push("--help".into());
+        }
+        Some(parsed) => {
+            if let Some(word) = arguments.drain(start..).find(|word| word.to_str().is_none()) {
+                return Err(CommandError::usage(format!("{word:?} is not text in UTF-8; convert it")));
+            }
+            return parsed.map(Some).map_err(CommandError::usage);
+        }
+    }
+    Ok(None)
+}
+
+fn is_request(word: &OsString) -> bool {
+    let name = word.to_string_lossy().to_ascii_lowercase();
+    name == "help" || Request::has_subcommand(&name) || Page::of(&name).is_some()
+}
+
+/// Whether the first of these words is meant as the bank. Otherwise clap suggests a request for it.
+fn names_bank(words: &[OsString]) -> bool {
+    words.first().is_some_and(|first| {
+        let exists = configuration::locate(first.into()).is_file();
+        let is_flag = first.as_encoded_bytes().starts_with(b"-");
+        !is_flag && !is_request(first) && (exists || words.get(1).is_some_and(is_request))
+    })
+}
+
+/// Turns `key rent` into `--key rent`, but leaves `--key key` alone.
+fn add_dashes(request: &mut [OsString]) {
+    let mut is_value = false;
+    for word in request {
+        let lower = word.to_string_lossy().to_ascii_lowercase();
+        let name = lower.strip_prefix("--").unwrap_or(&lower);
+        is_value = !is_value && KEYWORDS.contains(&name);
+        if is_value {
+            *word = format!("--{name}").into();
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Turns what people type into the words of the grammar: quotes and flags.
+
+use super::MANUAL;
+use crate::ledger::Invalid;
+use crate::testset::keyed::QUOTES;
+
+/// The flags with a value that only numbered accounts have. Their values are no accounts.
+const OTHER_FLAGS: [&str; 3] = ["--id", "--count", "--consistency"];
+
+/// Splits a line at its spaces. A word, or the value in `--memo="a b"`, may stand in quotes. Only a
+/// quote before a space or the end of the line closes it, so apostrophes need no escape.
+pub(crate) fn split(line: &str) -> Result<Vec<String>, Invalid> {
+    let (mut words, mut rest) = (Vec::new(), line.trim());
+    while !rest.is_empty() {
+        let mut end = rest.find(char::is_whitespace).unwrap_or(rest.len());
+        let flag = rest[..end].find('=').filter(|_| rest.starts_with("--")).map_or("", |at| &rest[..=at]);
+        match QUOTES.iter().find(|(open, _)| rest[flag.len()..].starts_with(*open)) {
+            None => words.push(rest[..end].into()),
+            Some((open, close)) => {
+                let start = flag.len() + open.len_utf8();
+                let ends_word = |at: &usize| rest[*at..].chars().next().is_none_or(char::is_whitespace);
+                let mut behind = rest[start..].match_indices(*close).map(|(at, c)| start + at + c.len());
+                end = behind.find(ends_word).ok_or_else(|| {
+                    Invalid::Syntax(format!("the quote {open} is not closed; end the word with {close}"))
+                })?;
+                words.push(format!("{flag}{}", &rest[start..end - close.len_utf8()]));
+            }
+        }
+        rest = rest[end..].trim_start();
+    }
+    Ok(words)
+}
+
+/// The number of values behind this keyword, if some request has it and it can be a flag.
+fn count_values(word: &str) -> Option<usize> {
+    let mut keywords = MANUAL.iter().flat_map(|page| &page.keywords).filter(|keyword| keyword.flag.is_some());
+    keywords.find(|keyword| keyword.word.eq_ignore_ascii_case(word)).map(|keyword| keyword.values.len())
+}
+
+/// Replaces flags by their keywords, and moves all options behind the other words. Values stay as
+/// they are, whatever they look like. So does everything behind `--`.
+pub(super) fn without_flags(words: &[String]) -> Vec<&str> {
+    let mut rest = words.iter().map(String::as_str).peekable();
+    let (mut fixed, mut options) = (Vec::from_iter(rest.next()), Vec::new());
+    while let Some(word) = rest.next() {
+        let is_flag = word.starts_with("--");
+        let (name, value) = match word.split_once('=') {
+            Some((name, value)) if is_flag => (name, Some(value)),
+            _ => (word, None),
+        };
+        let keyword = name.strip_prefix("--").unwrap_or(name);
+        let (keyword, takes_value) = match count_values(keyword) {
+            Some(values) => (keyword, values == 1),
+            None if word == "--" => {
+                fixed.extend(&mut rest);
+                break;
+            }
+            None if is_flag => (name, OTHER_FLAGS.contains(&name)),
+            None => {
+                fixed.push(word);
+                continue;
+            }
+        };
+        // In `--key $UNSET --force`, the second flag is no key.
+        let value =
+            value.or_else(|| rest.next_if(|next| takes_value && !(is_flag && next.starts_with("--"))));
+        options.extend([keyword].into_iter().chain(value));
+        if takes_value && value.is_none() {
+            // The grammar reports that the value of the last word is missing.
+            break;
+        }
+    }
+    [fixed, options].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quotes_keep_a_word_together() {
+        for (line, expected) in [
+            ("  a\u{a0}b\tc ", &["a", "b", "c"][..]),
+            (r#"memo "rent for  May" key ''"#, &["memo", "rent for  May", "key", ""]),
+            (r#"o'neil/EUR 'it's "fine"' “ä ö”"#, &["o'neil/EUR", r#"it's "fine""#, "ä ö"]),
+            (r#"--memo="a b" c="d"#, &["--memo=a b", r#"c="d"#]),
+        ] {
+            assert_eq!(split(line).expect(line), expected);
+        }
+        for line in [r#"memo ""#, r#"memo "a"b"#, "--memo='a b"] {
+            assert!(split(line).expect_err(line).to_string().contains("is not closed"));
+        }
+    }
+
+    #[test]
+    fn flags_become_keywords_behind_the_other_words() {
+        for (line, expected) in [
+            ("hold --ttl=9 a --key k=1 b 5", "hold a b 5 ttl 9 key k=1"),
+            ("limit --key limit a 5", "limit a 5 key limit"),
+            ("withdraw --force a 5 MEMO --key", "withdraw a 5 force MEMO --key"),
+            ("withdraw a 5 --key --force", "withdraw a 5 key"),
+            ("open --limit 5 -- --a", "open --a limit 5"),
+            ("balance --consistency local --reserved 7", "balance 7 --consistency local --reserved"),
+        ] {
+            assert_eq!(without_flags(&split(line).expect(line)).join(" "), expected);
+        }
+    }
+}
