@@ -12,7 +12,7 @@ use shardpaxosbank::types::{
 use crate::BadValue;
 
 const KEY_HELP: &str = "A text of your own, such as the number of an order. Under the same key money moves at most once, \
-    however often this is repeated within 24 hours";
+    however often this is repeated: within 24 hours for numbered accounts, and at any time for named ones";
 
 #[derive(Subcommand)]
 pub enum Request {

@@ -30,7 +30,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("security", &["types", "ledger", "config"]),
     ("net", &["types", "config", "codec", "security"]),
     ("resp", &["types", "ledger"]),
-    ("testset", &["types", "config"]),
+    ("testset", &["types", "ledger", "config"]),
     ("storage", &["types", "config", "codec"]),
     ("protocol", &[]),
     ("protocol::paxos", &["types", "config"]),

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::text::plain;
 use super::{Command, Keyed, Mistake, coordinator, invalid, keyed, malformed, transaction};
 use crate::config::Topology;
+use crate::ledger::grammar;
 use crate::types::{AccountId, NodeId, Transfer};
 
 pub(super) const COMMANDS: &str = "\"(from, to, amount)\", (account), F(server), R(server), LF, \
@@ -202,7 +203,7 @@ pub(super) fn set_number(text: &str) -> Result<(u64, bool), Mistake> {
     let is_whole = digits.len() == text.len() || !zeros.is_empty() && zeros.bytes().all(|b| b == b'0');
     let number = if is_whole && is_digits(digits) { digits.parse().ok() } else { None };
     let wrong = || malformed("set number", text, format!("0 to {} in the first column", u64::MAX));
-    Ok((number.ok_or_else(wrong)?, digits.len() < text.len()))
+    Ok((number.ok_or_else(|| named_account(text).unwrap_or_else(wrong))?, digits.len() < text.len()))
 }
 
 /// Whether a cell holds a transaction or a list, even a malformed one. Its row is then no title or
@@ -221,7 +222,9 @@ pub(super) fn looks_like_data(text: &str) -> bool {
     let is_pending =
         text.contains('(') && keyed::split_verb(text).is_some_and(|(_, rest)| rest.starts_with('('));
     let is_change = matches!(name, "F" | "f" | "R" | "r");
-    text.starts_with(['(', '[']) || is_change || is_pending || are_numbers || holds_transfer
+    let words: Vec<&[u8]> = text.split_whitespace().map(str::as_bytes).collect();
+    let is_request = text.contains('/') && matches!(grammar::parse(&words), Some(Ok(_)));
+    text.starts_with(['(', '[']) || is_change || is_pending || is_request || are_numbers || holds_transfer
 }
 
 /// Whether the first item of a list is a server, whatever stands around it.

@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs::{File, read_to_string};
+use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
@@ -229,7 +230,7 @@ fn the_prompt_takes_both_kinds_of_accounts_while_it_is_traced() {
     assert_in_order(&page, &["[1,10,7,0]", "[1,7,3,0]"]);
 }
 
-/// The coordinator has seen the cluster work, and so sends the deposit to a leader that is alone.
+/// The deposit goes to a leader whose followers have just died.
 #[test]
 fn the_prompt_reports_an_outcome_that_was_unknown_once_it_is_known() {
     let mut all = Processes::start_clusters(1, |text| text);
@@ -238,7 +239,7 @@ fn the_prompt_reports_an_outcome_that_was_unknown_once_it_is_known() {
     command.stdin(input);
     let mut prompt = Running::start(command);
     let mut ask = |line: &str, end: &str| {
-        std::io::Write::write_all(&mut keys, format!("{line}\n").as_bytes()).expect("it reads");
+        writeln!(keys, "{line}").expect("it reads");
         let mut said = String::new();
         while !said.contains(end) {
             said += &(prompt.line().unwrap_or_else(|| panic!("no {end:?} in\n{said}")) + "\n");
@@ -251,10 +252,13 @@ fn the_prompt_reports_an_outcome_that_was_unknown_once_it_is_known() {
     followers.iter().for_each(|server| all.kill(*server));
     let said = ask("deposit alice/EUR 7", "no majority");
     let repeat = format!("deposit alice/EUR 7 key {}", made_up_key(&said));
-    println!("{said}");
+    assert_in_order(&said, &[&format!("send it again with the key {}", made_up_key(&said))]);
     all.launch_all(&followers);
     all.begins();
-    println!("{}", ask(&format!("recover all\n{repeat}\naccount alice/EUR"), "opened"));
+    let later = ask("recover all\naccount alice/EUR", "opened");
+    // A coordinator that has noticed the outage sends nothing, and then has nothing to learn.
+    assert!(later.contains("Now known: transfer (world/EUR") || later.contains("balance    0"), "{later}");
+    assert_in_order(&ask(&format!("{repeat}\naccount alice/EUR"), "opened"), &["committed", "balance 7 "]);
     drop(keys);
     prompt.finish().with_code(0);
 }
@@ -272,4 +276,6 @@ fn a_set_file_says_where_named_accounts_work() {
         let parts = ["named.csv:2", "\"alice/EUR\" is a named account", "`bank client`, the prompt"];
         assert_in_order(&run(&["run", &file]).with_code(2).err, &parts);
     }
+    let no_title = put(dir.path(), "first.csv", "open alice/EUR\n(1)\n");
+    assert_in_order(&run(&["run", &no_title]).with_code(2).err, &["first.csv:1", "is a named account"]);
 }

@@ -34,7 +34,7 @@ impl Runner {
     /// Executes an operation, and waits until all live servers have applied it.
     pub(crate) fn request(&mut self, op: &Op) -> Result<Outcome, CommandError> {
         self.catch_up()?;
-        // Only a row has a tag, by which a second answer can be told from that of a later operation.
+        // Only a row has a tag, which tells its second answer from that of a later operation.
         let tag = self.next_tag;
         self.next_tag += 1;
         let rows = vec![Row { tag, accounts: Vec::new(), op: op.clone() }];

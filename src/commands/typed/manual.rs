@@ -6,8 +6,8 @@ use crate::ledger::grammar::Verb;
 
 /// What holds for all requests of named accounts.
 pub const NOTES: &str = "A named account such as alice/EUR ends in its currency, and amounts are whole minor \
-    units, such as cents. A request that writes may end with MEMO text and DATE 2026-11-30. If a new request has no \
-    KEY, one is made up and shown.";
+    units, such as cents. Requests that change such accounts may end with MEMO text and DATE 2026-11-30. If they \
+    lack a KEY of their own, one is made up and shown.";
 
 /// A page for each request that named accounts have.
 pub static MANUAL: LazyLock<Vec<Page>> =

@@ -5,7 +5,7 @@
 //! `--key rent`, in any place. And they may leave out the key of a new request for named accounts,
 //! which is then made up and shown.
 //!
-//! Deliberately absent: anything about a single request. The grammar has their forms and their help.
+//! Deliberately absent: code for a single request. The grammar has their forms and their help.
 
 mod manual;
 mod words;

@@ -1,6 +1,6 @@
 //! Turns what people type into the words of the grammar: quotes and flags.
 
-use super::MANUAL;
+use super::{MANUAL, Page};
 use crate::ledger::Invalid;
 use crate::testset::keyed::QUOTES;
 
@@ -37,40 +37,38 @@ fn count_values(word: &str) -> Option<usize> {
     keywords.find(|keyword| keyword.word.eq_ignore_ascii_case(word)).map(|keyword| keyword.values.len())
 }
 
-/// Replaces flags by their keywords, and moves all options behind the other words. Values stay as
-/// they are, whatever they look like. So does everything behind `--`.
+/// Replaces flags by their keywords, and moves them to the end of the request's operands. Values
+/// stay as they are, whatever they look like. So does everything behind `--`.
 pub(super) fn without_flags(words: &[String]) -> Vec<&str> {
     let mut rest = words.iter().map(String::as_str).peekable();
-    let (mut fixed, mut options) = (Vec::from_iter(rest.next()), Vec::new());
+    let (mut plain, mut flags, mut without_value) = (Vec::from_iter(rest.next()), Vec::new(), None);
     while let Some(word) = rest.next() {
-        let is_flag = word.starts_with("--");
-        let (name, value) = match word.split_once('=') {
-            Some((name, value)) if is_flag => (name, Some(value)),
-            _ => (word, None),
-        };
-        let keyword = name.strip_prefix("--").unwrap_or(name);
-        let (keyword, takes_value) = match count_values(keyword) {
-            Some(values) => (keyword, values == 1),
-            None if word == "--" => {
-                fixed.extend(&mut rest);
-                break;
+        if word == "--" {
+            plain.extend(&mut rest);
+        } else if word.starts_with("--") {
+            let (flag, value) =
+                word.split_once('=').map_or((word, None), |(flag, value)| (flag, Some(value)));
+            let (keyword, takes_value) = match count_values(&flag[2..]) {
+                Some(values) => (&flag[2..], values == 1),
+                None => (flag, OTHER_FLAGS.contains(&flag)),
+            };
+            // In `--key $UNSET --force`, the second flag is no key.
+            match value.or_else(|| rest.next_if(|next| takes_value && !next.starts_with("--"))) {
+                None if takes_value => without_value = Some(keyword),
+                value => flags.extend([keyword].into_iter().chain(value)),
             }
-            None if is_flag => (name, OTHER_FLAGS.contains(&name)),
-            None => {
-                fixed.push(word);
-                continue;
-            }
-        };
-        // In `--key $UNSET --force`, the second flag is no key.
-        let value =
-            value.or_else(|| rest.next_if(|next| takes_value && !(is_flag && next.starts_with("--"))));
-        options.extend([keyword].into_iter().chain(value));
-        if takes_value && value.is_none() {
-            // The grammar reports that the value of the last word is missing.
-            break;
+        } else {
+            plain.push(word);
+            plain.extend(rest.next_if(|_| count_values(word) == Some(1)));
         }
     }
-    [fixed, options].concat()
+    let page = plain.first().and_then(|name| Page::of(name));
+    // The grammar names a missing operand or value only if no other word stands in its place.
+    match (plain.split_at_checked(page.map_or(plain.len(), |page| 1 + page.operands.len())), without_value) {
+        (None, _) => plain,
+        (Some((operands, _)), Some(keyword)) => [operands, &[keyword]].concat(),
+        (Some((operands, options)), None) => [operands, &flags, options].concat(),
+    }
 }
 
 #[cfg(test)]
@@ -93,12 +91,15 @@ mod tests {
     }
 
     #[test]
-    fn flags_become_keywords_behind_the_other_words() {
+    fn flags_become_keywords_behind_the_operands() {
         for (line, expected) in [
             ("hold --ttl=9 a --key k=1 b 5", "hold a b 5 ttl 9 key k=1"),
             ("limit --key limit a 5", "limit a 5 key limit"),
             ("withdraw --force a 5 MEMO --key", "withdraw a 5 force MEMO --key"),
             ("withdraw a 5 --key --force", "withdraw a 5 key"),
+            ("deposit a --key k", "deposit a"),
+            ("deposit a memo order 17", "deposit a memo order 17"),
+            ("close a memo --key", "close a memo --key"),
             ("open --limit 5 -- --a", "open --a limit 5"),
             ("balance --consistency local --reserved 7", "balance 7 --consistency local --reserved"),
         ] {
