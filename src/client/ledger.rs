@@ -3,7 +3,7 @@
 use crate::client::keyed::UNSUPPORTED;
 use crate::client::relay::Reply;
 use crate::client::{Bank, Error};
-use crate::ledger::{Account, AccountInfo, Cause, Invalid, Request, Stamp};
+use crate::ledger::{Account, AccountInfo, Cause, Decline, Invalid, Request, Stamp};
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::Reason;
 
@@ -77,10 +77,9 @@ fn request_of(op: &Op) -> &Request {
 /// attempt with an unknown outcome, which `is_unsure` reports, only a refusal that lasts for ever
 /// says that this attempt will fail, too.
 fn judge(op: &Op, reply: &Reply, is_unsure: bool) -> Option<Result<Stamp, Error>> {
-    let lasts = |cause| matches!(cause, Cause::Cancelled | Cause::KeyReused | Cause::Exists | Cause::Closed);
     Some(match reply.outcome {
         Outcome::Stamped(stamp) => Ok(stamp),
-        Outcome::Declined(decline) if !is_unsure || lasts(decline.cause) => Err(Error::Declined {
+        Outcome::Declined(decline) if !is_unsure || lasts(request_of(op), decline) => Err(Error::Declined {
             cause: decline.cause,
             account: request_of(op).account_at(decline.mention).clone(),
         }),
@@ -91,6 +90,35 @@ fn judge(op: &Op, reply: &Reply, is_unsure: bool) -> Option<Result<Stamp, Error>
     })
 }
 
+/// Whether no attempt with this request has taken effect, or ever will. A closed account in another
+/// shard does not show that: an attempt may have paid it after this one had looked at the key.
+fn lasts(request: &Request, Decline { cause, mention }: Decline) -> bool {
+    matches!(cause, Cause::Cancelled | Cause::KeyReused | Cause::Exists)
+        || cause == Cause::Closed && request.account_at(mention) == request.account()
+}
+
 fn unknown(op: &Op, refusal: Option<String>) -> Error {
     Error::UnknownKey { key: request_of(op).key.as_deref().unwrap_or_default().into(), refusal }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ledger::{Amount, Mention};
+
+    #[test]
+    fn after_an_unknown_attempt_only_a_lasting_refusal_ends_the_call() {
+        let [from, to] = ["a/EUR", "b/EUR"].map(|name| name.parse::<Account>().expect("a name"));
+        let op = Op::ledger(Request::transfer("k", &from, &to, Amount(1)));
+        for (cause, mention, lasts) in [
+            (Cause::Cancelled, Mention::OWNER, true),
+            (Cause::Closed, Mention::sender(0), true),
+            (Cause::Closed, Mention::receiver(0), false),
+            (Cause::Insufficient, Mention::sender(0), false),
+        ] {
+            let outcome = Outcome::Declined(Decline { cause, mention });
+            let reply = Reply { number: 0, outcome, refusal: None, trouble: None, denied: None };
+            assert_eq!([false, true].map(|is_unsure| judge(&op, &reply, is_unsure).is_some()), [true, lasts]);
+        }
+    }
 }

@@ -12,6 +12,12 @@ pub struct Call {
     pub op: Op,
 }
 
+impl Call {
+    /// Asks whether a gateway serves this program. One of release 0.2.0 answers *settled*, and later
+    /// ones answer with [`CallResult::Version`]. Programs of that release never use this tag.
+    pub(crate) const PING: Call = Call { tag: u64::MAX, op: Op::Settle };
+}
+
 /// The answer to a [`Call`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct CallAnswer {
@@ -28,4 +34,6 @@ pub(crate) enum CallResult {
     Denied(String),
     /// The server has too much to do. Nothing was done.
     Busy,
+    /// The newest wire version of the gateway.
+    Version(u32),
 }

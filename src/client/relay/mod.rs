@@ -30,6 +30,7 @@ use crate::codec::{Opener, kind};
 use crate::connections::call::{Call, CallAnswer, CallResult};
 use crate::connections::client_loop::{ClientThread, Poller};
 use crate::connections::{Conns, Context, Item, Received, Role};
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::{NodeId, Reason, Time};
 
@@ -50,12 +51,9 @@ pub(super) const MAX_WAIT: u32 = 4;
 const TICK: Duration = Duration::from_millis(10);
 const IDLE_TICK: Duration = Duration::from_secs(60);
 
-/// The tags of the relay's own calls. Those of operations follow.
-const PING: u64 = 0;
+/// The tags of the relay's own calls. Those of operations lie between them.
+const PING: u64 = Call::PING.tag;
 const PROBE: u64 = 1;
-
-/// A gateway answers this call itself.
-const PING_CALL: Call = Call { tag: PING, op: Op::Settle };
 
 /// The answer to one operation.
 pub struct Reply {
@@ -138,6 +136,12 @@ pub(crate) fn may_repeat(op: &Op, outcome: &Outcome) -> bool {
     !op.is_transaction() || is_identified(op) && *outcome == Outcome::Unknown
 }
 
+/// Whether a gateway of release 0.2.0 can decode the operation.
+fn is_in_0_2_0(op: &Op) -> bool {
+    !matches!(op, Op::KeyedBy { .. } | Op::Ledger { .. } | Op::Account(_))
+        && op.intent() != Some(Intent::Cancel)
+}
+
 fn is_identified(op: &Op) -> bool {
     // The library gives a key to every request of named accounts that needs one to be repeated.
     op.id().is_some() || op.has_key() || matches!(op, Op::Ledger { .. })
@@ -170,6 +174,8 @@ struct Gateway {
     is_pinged: bool,
     /// Whether it has answered its first ping.
     is_ready: bool,
+    /// Whether it runs release 0.2.0, and would close the connection at a call that came later.
+    is_old: bool,
     /// It gets no more calls, and has until then to answer the transactions in progress.
     leave_by: Option<Time>,
 }
@@ -234,10 +240,7 @@ impl RelayLoop {
             self.change_gateway(now);
         }
         self.give_up_unsent(now);
-        for (to, replies) in self.replies.drain(..) {
-            // The caller may have stopped waiting.
-            let _ = to.send(replies);
-        }
+        self.deliver();
         loop {
             match batches.try_recv() {
                 Ok((ops, to)) => self.unsent.extend(ops.into_iter().map(|(number, op)| Pending {
@@ -250,8 +253,16 @@ impl RelayLoop {
             }
         }
         self.send(now);
+        self.deliver();
         poller.flush(&mut self.conns);
         Some(())
+    }
+
+    fn deliver(&mut self) {
+        for (to, replies) in self.replies.drain(..) {
+            // The caller may have stopped waiting.
+            let _ = to.send(replies);
+        }
     }
 
     fn take(&mut self, now: Time, item: Item) {
@@ -273,6 +284,7 @@ impl RelayLoop {
         (self.gateway.silent_since, self.gateway.is_pinged) = (now, false);
         if tag == PING {
             (self.gateway.is_ready, self.failures) = (true, 0);
+            self.gateway.is_old = matches!(result, CallResult::Done(..));
             self.refusals.remove(&self.servers[0]);
         }
         let Some(pending) = self.sent.remove(&tag) else { return };
@@ -285,6 +297,7 @@ impl RelayLoop {
                 self.reply(pending, outcome, trouble, None);
             }
             CallResult::Denied(why) => self.reply(pending, Outcome::Unknown, None, Some(why)),
+            CallResult::Version(_) => self.reply(pending, Outcome::Unknown, None, None),
             CallResult::Busy => {
                 self.resume_at = now + BUSY_PAUSE;
                 self.unsent.push_front(pending);
@@ -335,7 +348,7 @@ impl RelayLoop {
     fn on_probe_event(&mut self, now: Time, token: usize, received: Received) {
         let Some((until, op)) = self.probe.as_mut().filter(|(until, _)| now < *until) else { return };
         match received {
-            Received::Established(_) => _ = self.conns.send(token, kind::CALL, &PING_CALL),
+            Received::Established(_) => _ = self.conns.send(token, kind::CALL, &Call::PING),
             // A suspended server would carry the copy out when it resumes, however late that is.
             Received::CallAnswer(CallAnswer { tag: PING, .. }) => {
                 self.conns.send(token, kind::CALL, &Call { tag: PROBE, op: op.clone() });
@@ -357,7 +370,7 @@ impl RelayLoop {
     }
 
     fn must_leave(&self, now: Time) -> bool {
-        let Gateway { silent_since, is_pinged, is_ready, leave_by } = self.gateway;
+        let Gateway { silent_since, is_pinged, is_ready, leave_by, .. } = self.gateway;
         let is_silent = now.since(silent_since) >= self.conns.context.timeouts.unreachable();
         let has_transactions = || self.sent.values().any(|pending| pending.op.is_transaction());
         is_silent && (is_pinged || !is_ready) || leave_by.is_some_and(|by| now >= by || !has_transactions())
@@ -412,11 +425,17 @@ impl RelayLoop {
         let gateway = &mut self.gateway;
         let is_quiet = now.since(gateway.silent_since) >= self.conns.context.timeouts.election();
         if !gateway.is_pinged && (is_quiet || !gateway.is_ready) {
-            self.conns.send(token, kind::CALL, &PING_CALL);
+            self.conns.send(token, kind::CALL, &Call::PING);
             (gateway.is_pinged, gateway.silent_since) = (true, now);
         }
         if !gateway.is_ready || gateway.leave_by.is_some() || now < self.resume_at {
             return;
+        }
+        if self.gateway.is_old {
+            let (later, known): (VecDeque<_>, _) =
+                self.unsent.drain(..).partition(|next| !is_in_0_2_0(&next.op));
+            self.unsent = known;
+            later.into_iter().for_each(|pending| self.reply(pending, Outcome::Unsupported, None, None));
         }
         let mut is_replaying = self.sent.values().next().is_some_and(|pending| pending.caller.is_none());
         while self.sent.len() < MAX_IN_FLIGHT

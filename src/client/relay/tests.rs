@@ -219,3 +219,20 @@ fn an_operation_that_has_waited_for_too_long_is_never_sent() {
     assert_eq!(relay.unsent.iter().map(|pending| pending.since).collect::<Vec<_>>(), [after]);
     assert_eq!(relay.replies[0].1[0].outcome, Outcome::Unknown);
 }
+
+/// Such a gateway would close the connection, and the outcomes of all other calls would be unknown.
+#[test]
+fn a_gateway_of_release_0_2_0_gets_no_call_that_it_cannot_decode() {
+    let read = Op::Account("alice/EUR".parse().expect("a name"));
+    let (program, mut old) = Program::connected();
+    program.submit(&[read.clone(), READ]);
+    assert_eq!(program.outcomes(), [Outcome::Unsupported]);
+    old.expect(READ);
+
+    let program = Program::start();
+    program.submit(std::slice::from_ref(&read));
+    let mut new = program.accept(1);
+    let ping = new.expect(Op::Settle);
+    new.answer(ping, CallResult::Version(codec::VERSION));
+    new.expect(read);
+}

@@ -107,7 +107,10 @@ impl Verb {
             Verb::Void | Verb::Balance | Verb::History => 1,
             _ => return false,
         };
-        words.iter().take(accounts).all(|word| looks_numbered(word))
+        // Those parsers show the form of a request whose keyword comes too early.
+        let is_keyword =
+            |word: &&[u8]| ["KEY", "ID", "FULL", "LOCAL"].iter().any(|keyword| is(word, keyword));
+        words.iter().take(accounts).all(|word| looks_numbered(word)) || words.first().is_some_and(is_keyword)
     }
 }
 

@@ -115,6 +115,9 @@ pub enum BlockResult {
 }
 
 impl BlockResult {
+    /// The encoded size of a status with its note.
+    pub(crate) const NOTED_BYTES: usize = 13;
+
     /// Packs statuses. `common` is the one that most of them have.
     pub(crate) fn pack(common: Status, statuses: &[Status]) -> BlockResult {
         BlockResult::Statuses {

@@ -66,6 +66,10 @@ impl Shard {
                     self.check_participants(LEDGER, block.participants())?;
                     continue;
                 }
+                // A server of an older release could not apply this block.
+                Command::Outcome { stamps: [_, ..], .. } if self.bank.rules().level < LEDGER => {
+                    return malformed(format!("{} has rules without stamps", self.shard));
+                }
                 Command::Rejoin { .. } => return malformed("only leaders readmit servers"),
                 Command::Level { .. } => return malformed("only leaders change the rules of a shard"),
                 Command::Clock { .. } | Command::WallTime(_) => {

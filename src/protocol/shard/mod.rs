@@ -303,8 +303,10 @@ impl Shard {
     }
 
     fn peer_message(&mut self, now: Time, from: NodeId, message: Message, out: &mut Output) {
-        if let Message::WallTime(wall) = message {
-            return self.wall.read(now, from, wall);
+        match message {
+            Message::WallTime(wall) => return self.wall.read(now, from, wall),
+            Message::Prepare(_) => self.wall.report_at_once(),
+            _ => {}
         }
         let Some(message) = self.unless_aside(from, message) else { return };
         if let Message::Digests(digests) = &message {

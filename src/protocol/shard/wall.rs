@@ -54,6 +54,11 @@ impl WallClocks {
     pub(super) fn read(&mut self, now: Time, server: NodeId, wall: u64) {
         self.readings.insert(server, Reading { wall, at: now });
     }
+
+    /// Lets this turn report the clock, because a candidate that has just started knows none.
+    pub(super) fn report_at_once(&mut self) {
+        self.report_due = Time::default();
+    }
 }
 
 impl Shard {

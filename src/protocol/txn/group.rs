@@ -93,7 +93,8 @@ impl Group {
 
     pub(crate) fn set_votes(&mut self, part: usize, votes: Vec<Status>, notes: Vec<Option<Note>>) {
         self.votes[part] = Some(votes);
-        if notes.is_empty() {
+        // A group of numbered accounts gets notes only if another client has used its ids.
+        if notes.is_empty() || self.home.is_none() && self.contents.request(0).is_none() {
             self.notes.remove(&part)
         } else {
             self.notes.insert(part, notes)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::config::rules::EXTENDED;
-use crate::protocol::bank::command;
+use crate::protocol::bank::{BlockResult, command};
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::group::Group;
 use crate::protocol::txn::io::Output;
@@ -45,11 +45,14 @@ impl Coordinator {
             };
             // A leader without room for a session refuses the whole request.
             let alone = matches!(kind, TaskKind::OpenFor { .. });
-            if alone || frame.blocks.len() + bytes > self.limits.frame_bytes {
+            if alone || frame.blocks.len() + frame.noted_bytes + bytes > self.limits.frame_bytes {
                 self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
             }
             frame.counts.push(self.put_blocks(index, kind, &mut frame.blocks));
             frame.tasks.push(id);
+            if let TaskKind::Fence { group } = kind {
+                frame.noted_bytes += self.groups[&group].range.count as usize * BlockResult::NOTED_BYTES;
+            }
             if alone {
                 self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
             }
@@ -218,4 +221,7 @@ struct Frame {
     /// The number of blocks of each task.
     counts: Vec<usize>,
     marks: usize,
+    /// The most bytes of the answers to its fences. They are much longer than the fences, and the
+    /// response has to fit into a frame, too.
+    noted_bytes: usize,
 }

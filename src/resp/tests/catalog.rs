@@ -12,6 +12,9 @@ fn spellings(arg: Arg) -> Vec<String> {
     match arg {
         Arg::Number("index") => vec!["0".into()],
         Arg::Number(_) => vec!["2".into()],
+        Arg::Text("from" | "account") => vec!["a/EUR".into()],
+        Arg::Text("to") => vec!["b/EUR".into()],
+        Arg::Text("date") => vec!["2026-11-30".into()],
         Arg::Text(_) => vec!["D1-2:7".into()],
         Arg::Word(word) => vec![word.into()],
         Arg::After(keyword, value) => product(vec![keyword.into()], spellings(*value)),
@@ -36,7 +39,13 @@ fn every_described_form_is_accepted() {
     for request in REQUESTS {
         for rest in spellings(Arg::All("", request.args)) {
             let line = format!("{} {rest}", request.name);
-            assert!(parse(&words(&line)).is_ok(), "{line}");
+            let numbered = line.replace("a/EUR", "1").replace("b/EUR", "2");
+            let is_accepted = [&line, &numbered].iter().any(|line| parse(&words(line)).is_ok());
+            // Only named accounts take these options, and they need a key. A list needs a transfer.
+            let has_options = ["FORCE", "MEMO", "DATE"].iter().any(|option| line.contains(option));
+            let lacks_key = request.name == "transfer" && has_options && !line.contains("KEY");
+            let is_empty = request.name == "transact" && !line.contains("b/EUR");
+            assert_eq!(is_accepted, !lacks_key && !is_empty, "{line}");
         }
     }
 }
@@ -50,7 +59,7 @@ fn requests_are_described_as_redis_describes_its_own() {
     assert!(ask("COMMAND DOCS").starts_with(&format!("%{count} transfer %3 summary ")));
     assert_eq!(ask("COMMAND INFO get TXN"), "*2 _ *10 txn :2 *1 +readonly :0 :0 :0 *0 *0 *0 *0");
     let docs = ask("command docs get History");
-    let arguments = "group bank arguments *2 %2 name account type integer \
+    let arguments = "group bank arguments *2 %2 name account type string \
                      %4 name n type integer token COUNT flags *1 +optional";
     assert!(docs.starts_with("%1 history %3 summary Lists ") && docs.ends_with(arguments), "{docs}");
 }

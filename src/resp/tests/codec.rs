@@ -8,7 +8,7 @@ use redis_protocol::{resp2, resp3};
 
 use super::{Args, decode};
 use super::{error, words};
-use crate::resp::codec::{MAX_ARG_BYTES, MAX_ARGS, MAX_INLINE_BYTES, MAX_REQUEST_BYTES};
+use crate::resp::codec::{MAX_ARG_BYTES, MAX_ARGS, MAX_INLINE_BYTES, MAX_REQUEST_BYTES, MAX_WORD_BYTES};
 use crate::resp::{Protocol, ProtocolError, Reply};
 
 type Decoded = Result<Option<(Args, usize)>, ProtocolError>;
@@ -85,13 +85,14 @@ fn what_is_no_request_is_refused() {
         (b"*000000000000000", ProtocolError::InvalidCount),
         (b"*99999999999999\r\n", ProtocolError::InvalidCount),
         (b"*9999999999999\r\n", ProtocolError::TooManyArguments),
-        (b"*17\r\n", ProtocolError::TooManyArguments),
+        (b"*17\r\n$4\r\nPING\r\n", ProtocolError::TooManyArguments),
+        (b"*8193\r\n", ProtocolError::TooManyArguments),
         (b"*1\r\n:", ProtocolError::ExpectedBulk(b':')),
         (b"*1\r\n*1\r\n", ProtocolError::ExpectedBulk(b'*')),
         (b"*1\r\n$-1\r\n", ProtocolError::InvalidLength),
         (b"*1\r\n$\r\n", ProtocolError::InvalidLength),
         (b"*1\r\n$000000000000000", ProtocolError::InvalidLength),
-        (b"*1\r\n$257\r\n", ProtocolError::ArgumentTooLong),
+        (b"*1\r\n$4097\r\n", ProtocolError::ArgumentTooLong),
         (b"*1\r\n$4\r\nPINGx", ProtocolError::Unterminated),
         (b"*1\r\n$4\r\nPING\rx", ProtocolError::Unterminated),
         (b"*1\r\n$4\r\nPING\n", ProtocolError::Unterminated),
@@ -100,6 +101,7 @@ fn what_is_no_request_is_refused() {
         (b"1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17\r\n", ProtocolError::TooManyArguments),
         (b"POST / HTTP/1.1\r\n", ProtocolError::Http),
         (b"POST /1 HTTP/1.1\r\n", ProtocolError::Http),
+        (b"POST http://bank/ HTTP/1.1\r\n", ProtocolError::Http),
         (b"POST\r\n", ProtocolError::Http),
         (b"host: localhost:6379\r\n", ProtocolError::Http),
     ];
@@ -112,19 +114,27 @@ fn what_is_no_request_is_refused() {
 fn an_error_becomes_the_last_reply() {
     let table = [
         (ProtocolError::InvalidCount, "invalid multibulk length"),
-        (ProtocolError::TooManyArguments, "more than 16 arguments"),
+        (ProtocolError::TooManyArguments, "more than 16 arguments, or 8192 for TRANSACT"),
         (ProtocolError::ExpectedBulk(b'*'), "expected '$', got '*'"),
         (ProtocolError::ExpectedBulk(b'\n'), "expected '$', got '\\n'"),
         (ProtocolError::InvalidLength, "invalid bulk length"),
-        (ProtocolError::ArgumentTooLong, "an argument of more than 256 bytes"),
+        (ProtocolError::ArgumentTooLong, "an argument of more than 4096 bytes"),
         (ProtocolError::Unterminated, "an argument is longer than announced"),
-        (ProtocolError::InlineTooLong, "an inline command of more than 1024 bytes"),
+        (ProtocolError::InlineTooLong, "an inline command of more than 8192 bytes"),
         (ProtocolError::Quoted, "no quotes in inline commands, send an array"),
         (ProtocolError::Http, "this is not a web server"),
     ];
     for (refused, text) in table {
         assert_eq!(Reply::from(refused), error(&format!("ERR Protocol error: {text}")));
     }
+}
+
+#[test]
+fn only_the_size_limits_a_long_transaction() {
+    let list = |bytes| array(&[vec![b"transact".to_vec()], vec![vec![b'x'; bytes]; 4000]].concat());
+    assert_eq!(decode(&list(80)).map(|found| found.map(|(args, _)| args.len())), Ok(Some(4001)));
+    assert_eq!(decode(&list(99)[..MAX_REQUEST_BYTES - 1]), Ok(None));
+    assert_eq!(decode(&list(99)[..MAX_REQUEST_BYTES]), Err(ProtocolError::RequestTooLong));
 }
 
 #[test]
@@ -156,7 +166,7 @@ fn the_limits_are_exact() {
 /// Arguments with bytes that have a special meaning elsewhere.
 fn args() -> impl Strategy<Value = Args> {
     let byte = prop_oneof![any::<u8>(), prop::sample::select(b"\r\n*$ 0".to_vec())];
-    vec(vec(byte, 0..=MAX_ARG_BYTES), 0..=MAX_ARGS)
+    vec(vec(byte, 0..=MAX_WORD_BYTES), 0..=MAX_ARGS)
 }
 
 /// Words that an inline command can contain.

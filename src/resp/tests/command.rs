@@ -187,7 +187,7 @@ fn arguments_of_the_wrong_kind() {
     let id = "ID must be SESSION:SEQUENCE as in D1-2:7, with a sequence from 1, not";
     let name = "Client names cannot contain spaces, newlines or special characters.";
     let table = [
-        ("TRANSFER x 2 3", format!("from {number} 'x'")),
+        ("TRANSFER 1.0 2 3", format!("from {number} '1.0'")),
         ("TRANSFER 1 -2 3", format!("to {number} '-2'")),
         ("TRANSFER 1 +2 3", format!("to {number} '+2'")),
         ("TRANSFER 18446744073709551616 2 3", format!("from {number} '18446744073709551616'")),
@@ -198,7 +198,7 @@ fn arguments_of_the_wrong_kind() {
         ),
         ("TRANSFER 1 2 3 AS D1-2:7", "syntax error: expected ID or KEY, not 'AS'; the form is TRANSFER from to amount [ID session:seq | KEY key]".into()),
         ("TRANSFER 1 2 3 ID 7", format!("{id} '7'")),
-        ("BALANCE account", format!("account {number} 'account'")),
+        ("BALANCE account", "'account' has no currency; write an account as in alice/EUR, or as a whole number".into()),
         ("BALANCE 1 REMOTE", "syntax error: expected FULL or LOCAL, not 'REMOTE'; the form is BALANCE account [FULL | LOCAL]".into()),
         ("TXN D1-2", format!("{id} 'D1-2'")),
         ("TXN D1-2:", format!("{id} 'D1-2:'")),

@@ -3,7 +3,7 @@
 //! While a password is checked, further requests of its connection wait: libraries send them
 //! together with the login.
 
-use crate::codec::kind;
+use crate::codec::{VERSION, kind};
 use crate::connections::Conns;
 use crate::connections::call::{Call, CallAnswer, CallResult};
 use crate::connections::login::{Denied, Login};
@@ -132,6 +132,7 @@ impl Gateway {
                     refusals::LOGINS.log(format_args!("refused {}: {denied}", conns.name(token)));
                     CallResult::Denied(denied.to_string())
                 }
+                Ok(()) if tag == Call::PING.tag => CallResult::Version(VERSION),
                 // Programs send these two only to learn that this server serves them. A search for
                 // all leaders would hold up the transfers of others.
                 Ok(()) if matches!(op, Op::Confirm { .. } | Op::Settle) => {

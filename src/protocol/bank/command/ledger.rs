@@ -192,7 +192,7 @@ pub struct LedgerEntry<'a> {
     pub user: &'a [u8],
     pub memo: &'a [u8],
     pub date: Option<Date>,
-    /// The hash of the whole request, by which a repetition is recognised: see [`hash_request`].
+    /// The hash of the whole request, by which a repetition is recognised.
     pub contents: u128,
     transfers: &'a [u8],
     /// The whole encoded entry.
@@ -304,9 +304,10 @@ impl EntryTransfer<'_> {
 }
 
 /// The hash of everything in which a repetition must agree with the first request. It leaves out
-/// the memo and the date, because a refusal would advise a new key (L5).
-pub(crate) fn hash_request(request: &Request) -> u128 {
-    let (kind, argument) = encode_kind(request.kind);
+/// the memo, the date and the TTL, because a refusal would advise a new key (L5).
+fn hash_request(request: &Request) -> u128 {
+    let is_hold = matches!(request.kind, Kind::Hold { .. });
+    let (kind, argument) = encode_kind(if is_hold { Kind::Hold { seconds: 0 } } else { request.kind });
     let mut hash = Sha256::new_with_prefix([kind, u8::from(request.is_forced)]);
     hash.update(argument.to_le_bytes());
     for NamedTransfer { from, to, amount } in &request.transfers {

@@ -105,7 +105,8 @@ impl Reservations {
     }
 
     pub(super) fn set_posting(&mut self, key: u128, is_posting: bool) {
-        let reservation = self.remove(key);
+        let reservation = self.get(key).expect("L5: a lock keeps its reservation").clone();
+        self.ends.remove(&(reservation.until, key));
         self.insert(NamedReservation { is_posting, ..reservation });
     }
 }

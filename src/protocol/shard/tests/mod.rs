@@ -8,6 +8,7 @@ mod rules;
 mod sessions;
 mod slow;
 mod space;
+mod wall;
 
 use std::time::Duration;
 

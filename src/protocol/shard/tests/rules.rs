@@ -4,6 +4,9 @@ use super::*;
 use crate::config::rules::HIGHEST_LEVEL;
 use crate::config::{Locks, Rules};
 use crate::protocol::bank::{Effects, NewerRules};
+use crate::protocol::drive::{self, ServerConfig};
+use crate::storage::{Expected, Identity, MemDisk, Wal};
+use crate::types::Origin;
 
 const SHARED: Rules = Rules { level: HIGHEST_LEVEL, locks: Locks::Shared };
 
@@ -95,4 +98,21 @@ fn an_outdated_server_prevents_no_change_of_the_locks() {
     let out = turn(&mut shard, now, Input::Supports { server: NodeId(3), level: 0 });
     let exclusive = Rules { locks: Locks::Exclusive, ..SHARED };
     assert!(out.events.contains(&Event::RulesProposed(exclusive)));
+}
+
+/// Release 0.2.0 recorded no level, and a server of that release may be down during an upgrade.
+#[test]
+fn only_the_directory_tells_the_founding_level() {
+    for recorded in [None, Some(HIGHEST_LEVEL - 1)] {
+        let identity =
+            Identity { cluster_id: 1, topology: THREES, server: S1, incarnation: 1, origin: Origin::Founder };
+        let disk = MemDisk::new();
+        let wal = Wal::format(disk.clone(), identity, 8192).expect("a new disk");
+        recorded.into_iter().for_each(|level| wal.record_founding_level(level).expect("a sound disk"));
+        let expected = Expected { cluster_id: Some(1), topology: THREES, server: S1 };
+        let (mut wal, recovered) = Wal::open(disk, expected).expect("it was just formatted");
+        let shard =
+            drive::restore(ServerConfig::new(S1, THREES), Time(0), 1, &mut wal, recovered).expect("a server");
+        assert_eq!(shard.levels, shard.clone().with_founding_level(recorded.unwrap_or(0)).levels);
+    }
 }

@@ -6,6 +6,7 @@ mod answers;
 mod contention;
 mod copies;
 mod keys;
+mod ledger;
 mod named;
 mod recovery;
 mod servers;

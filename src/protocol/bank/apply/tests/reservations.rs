@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::config::rules::HIGHEST_LEVEL;
+use crate::protocol::bank::Incoming;
 use crate::protocol::bank::apply::rules::GROWTH;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, hash_contents};
@@ -29,12 +30,22 @@ impl Reserver {
 
     /// One more attempt under the only key.
     fn attempt(&mut self, intent: Intent<Deadline>, transfer: Transfer) -> Status {
+        self.attempt_all(intent, &[transfer])
+    }
+
+    fn attempt_all(&mut self, intent: Intent<Deadline>, all: &[Transfer]) -> Status {
         self.seq += 1;
-        let (account, contents) = (transfer.from, hash_contents(&[transfer]));
+        let (account, contents) = (all[0].from, hash_contents(all));
         let key = Keyed { account, text: b"a", contents, until: self.until, intent };
-        let shards = if transfer.to.0 > 4 && !intent.is_local() { &BOTH[..] } else { &BOTH[..1] };
+        let shards =
+            if all.iter().any(|t| t.to.0 > 4) && !intent.is_local() { &BOTH[..] } else { &BOTH[..1] };
         let id = TxnId { session: self.session, seq: self.seq };
-        self.log.put(|out| command::put_transaction(out, id, shards, &[transfer], None, Some(key)))[0]
+        let own: Vec<Transfer> = all.iter().copied().filter(|t| t.from.0.min(t.to.0) <= 4).collect();
+        self.log.put(|out| command::put_transaction(out, id, shards, &own, None, Some(key)))[0]
+    }
+
+    fn upgrade(&mut self) {
+        self.log.put(|out| command::put_level(out, Rules { level: HIGHEST_LEVEL, locks: Locks::Shared }, ""));
     }
 
     fn outcome(&mut self, commit: bool) {
@@ -152,4 +163,45 @@ fn every_request_waits_while_a_transaction_spends_the_reservation() {
             assert_eq!(bank.attempt(intent, t(1, 5, amount)), Status::Keyed(KeyAnswer::Pending));
         }
     }
+}
+
+#[test]
+fn a_cancelled_key_is_not_used_and_a_used_one_not_cancelled() {
+    let mut bank = Reserver::new();
+    assert_eq!(bank.attempt(Intent::Cancel, BACK), Status::Invalid, "these rules do not know it");
+    bank.upgrade();
+    assert_eq!([0; 2].map(|_| bank.attempt(Intent::Cancel, BACK)), [DONE; 2]);
+    assert_eq!([Intent::Pay, HOLD, Intent::Post].map(|intent| bank.attempt(intent, t(1, 2, 1))), [GONE; 3]);
+    assert_eq!(bank.money(), (10, 10, 0, 40));
+    for intent in [Intent::Pay, HOLD] {
+        let mut bank = Reserver::new();
+        bank.upgrade();
+        bank.attempt(intent, t(1, 2, 1));
+        assert_eq!(bank.attempt(Intent::Cancel, BACK), TAKEN);
+    }
+}
+
+#[test]
+fn a_post_and_further_transfers_are_one_transaction() {
+    let all = [t(1, 5, 4), t(1, 2, 5), t(5, 6, 1)];
+    let mut bank = Reserver::new();
+    assert_eq!(bank.attempt(HOLD, t(1, 5, 7)), DONE);
+    assert_eq!(bank.attempt_all(Intent::Post, &all), Status::Invalid, "these rules do not know it");
+    bank.upgrade();
+    let too_much = [t(1, 5, 4), t(1, 2, 7)];
+    assert_eq!(bank.attempt_all(Intent::Post, &too_much), Status::Aborted(Reason::InsufficientBalance));
+    for (commit, money) in [(false, (3, 10, 7, 40)), (true, (1, 15, 0, 36))] {
+        assert_eq!(bank.attempt_all(Intent::Post, &all), Status::Yes);
+        let mut image = bank.log.bank.image(1 << 20);
+        let mut incoming = Incoming::new(image.info(), &bank.log.bank.topology, D1).expect("a likely size");
+        assert!(incoming.push(&image.next_piece()));
+        assert_eq!(incoming.finish().as_ref(), Ok(&bank.log.bank));
+        bank.outcome(commit);
+        assert_eq!(bank.money(), money);
+    }
+    // The repetition is compared with the transfer of the other shard, too.
+    assert_eq!(
+        [&all[..], &all[..2], &all[..1]].map(|all| bank.attempt_all(Intent::Post, all)),
+        [DONE, TAKEN, TAKEN]
+    );
 }
