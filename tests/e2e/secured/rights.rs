@@ -32,7 +32,7 @@ fn start(mut all: Processes) -> Processes {
 /// The key and the user of each request for named accounts in the log of S1.
 fn recorded(all: &Processes) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    let surveyed = survey(&FileDisk::look(&all.place(1)), |seen| {
+    let surveyed = survey(&FileDisk::look(all.place(1)), |seen| {
         let value = if matches!(seen.kind, "accept" | "learn") { seen.payload } else { &[] };
         for block in command::blocks(value) {
             let Ok(Command::Ledger(block)) = block else { continue };

@@ -73,8 +73,8 @@ impl Customers {
         NamedTransfer::new(&accounts[from as usize], &accounts[to as usize], Amount(1 + rng.below(20)))
     }
 
-    /// Takes the final answer to an entry, and returns the next request under its key, with the time
-    /// until then. `first` is the request that was the first under this key.
+    /// Takes the final answer to an entry, and returns the next request under its key, with the
+    /// time until then. `first` is the request that was the first under this key.
     pub fn follow_up(
         &mut self,
         rng: &mut SplitMix64,
