@@ -12,9 +12,12 @@ use std::thread;
 use shardpaxosbank::client::{AccountId, Bank, Error, Found, Transfer, TxnId};
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
+use shardpaxosbank::ledger::Account;
 
-use crate::common::{LIMIT, Ran, Running, audit, audit_set, bank, data, load, model_of, put, run, temp};
-use crate::process::Processes;
+use crate::common::{
+    LIMIT, Ran, Running, audit, audit_set, bank, data, eventually, load, model_of, put, run, temp,
+};
+use crate::process::{Guest, Processes, name_in};
 
 fn text(path: &Path) -> String {
     path.display().to_string()
@@ -161,6 +164,59 @@ fn a_client_that_outlives_its_bank_shares_no_session_with_others() {
     let balances = [from, to].map(|account| newcomer.balance(account).expect("a balance"));
     assert_eq!(balances, [100 - 17, 100 + 17]);
     all.audit();
+}
+
+#[test]
+fn a_restored_bank_has_its_named_accounts_with_their_keys_and_reservations() {
+    let mut all = Processes::start_clusters(2, |text| text);
+    let ([payer, payee], mut guest) = ([1, 2].map(|shard| name_in(&all, shard)), Guest::of(&all, 1));
+    let requests = [
+        format!("OPEN {payer} LIMIT 500"),
+        format!("OPEN {payee}"),
+        "OPEN gone/USD".into(),
+        "CLOSE gone/USD".into(),
+        format!("DEPOSIT {payer} 100 KEY in"),
+        format!("TRANSFER {payer} {payee} 300 KEY across"),
+        format!("HOLD {payer} {payee} 40 KEY card TTL 3600"),
+        format!("FREEZE {payee} OUT KEY suspect"),
+        format!("CANCEL {payer} KEY never"),
+    ];
+    let stamps = requests.each_ref().map(|request| guest.stamp(request));
+    let accounts = |all: &Processes| {
+        let bank = Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
+        let names = [&payer, &payee, "gone/USD", "world/EUR"];
+        names.map(|name| bank.account(&name.parse::<Account>().expect("a name")).expect(name))
+    };
+    let before = accounts(&all);
+    guest.stamp(&format!("HOLD {payer} {payee} 9 KEY brief TTL 1"));
+
+    let (copy, again) = (all.dir.path().join("copy"), all.dir.path().join("again"));
+    let made = backup(all.dir.path(), &copy).with_code(0).out;
+    let lost = guest.stamp(&format!("DEPOSIT {payer} 1 KEY lost"));
+    (1..=6).for_each(|server| all.kill(server));
+    let id = "000102030405060708090a0b0c0d0e0f";
+    let said = run(&["restore", &text(&copy), "--to", &text(&again), "--cluster-id", id]).with_code(0).out;
+    for out in [made, said] {
+        assert!(out.contains("3 named accounts in EUR, USD, ") && out.contains("adds up to zero"), "{out}");
+    }
+    for server in 1..=6 {
+        std::fs::remove_dir_all(all.place(server)).expect("the old one");
+        std::fs::rename(again.join(format!("S{server}")), all.place(server)).expect("the new one");
+    }
+    all.launch_all(&[1, 2, 3, 4, 5, 6]);
+    all.begins();
+
+    eventually("the end of the brief reservation", || (accounts(&all) == before).then_some(()));
+    let mut guest = Guest::of(&all, 4);
+    for (request, stamp) in requests.iter().zip(stamps).skip(4) {
+        assert_eq!(guest.stamp(request), stamp, "{request}");
+    }
+    assert!(guest.ask(&format!("DEPOSIT {payer} 1 KEY never")).starts_with("-CANCELLED"));
+    assert!(guest.stamp(&format!("POST {payer} {payee} 30 KEY card")) > lost);
+    assert_eq!(
+        accounts(&all).map(|info| (info.balance, info.reserved)),
+        [(-230, 0), (330, 0), (0, 0), (-100, 0)]
+    );
 }
 
 #[test]

@@ -12,7 +12,8 @@ use shardpaxosbank::internal::connections::admin;
 use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
 use shardpaxosbank::internal::connections::status::Role;
 use shardpaxosbank::internal::connections::status::Status;
-use shardpaxosbank::types::NodeId;
+use shardpaxosbank::ledger::{Account, Stamp};
+use shardpaxosbank::types::{NodeId, ShardId};
 use tempfile::TempDir;
 
 use crate::common::{
@@ -174,6 +175,13 @@ impl Processes {
         self.running[server - 1].take().expect("it runs").kill();
     }
 
+    /// Stops a server in good order.
+    pub fn stop(&mut self, server: usize) {
+        let running = self.running[server - 1].take().expect("it runs");
+        running.interrupt();
+        running.finish().with_code(0);
+    }
+
     pub fn status(&self, server: usize) -> Option<Status> {
         match admin::ask(&self.config.context, NodeId(server as u16), &AdminCommand::Status).ok()? {
             Report::Status(status) => Some(*status),
@@ -216,6 +224,13 @@ impl Processes {
         let ran = self.run(&file).with_code(0);
         audit(&ran.sets()[0], &self.topology());
     }
+}
+
+/// The name of an account in euros that belongs to this shard.
+pub fn name_in(all: &Processes, shard: u16) -> String {
+    let placement = all.topology().placement();
+    let home = |name: &String| name.parse::<Account>().expect("a name").home(&placement);
+    (0..).map(|n| format!("user{n}/EUR")).find(|name| home(name) == Some(ShardId(shard))).expect("a name")
 }
 
 #[test]
@@ -423,6 +438,13 @@ impl Guest {
     pub fn ask(&mut self, request: &str) -> String {
         self.send(request);
         self.reply()
+    }
+
+    /// Sends a request of named accounts that has to succeed, and returns its stamp.
+    #[track_caller]
+    pub fn stamp(&mut self, request: &str) -> Stamp {
+        let reply = self.ask(request);
+        reply.parse().unwrap_or_else(|_| panic!("{request}: {reply}"))
     }
 
     /// Reads the next reply.

@@ -7,6 +7,7 @@
 //! ```
 
 pub mod copy;
+mod currencies;
 mod target;
 
 use std::fmt::Display;
@@ -149,7 +150,7 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
         })?;
         Ok(text)
     })?;
-    Ok(finish(&text, &left_out))
+    Ok(finish(&(text + &currencies::describe(&banks)), &left_out))
 }
 
 /// Reads a copy and verifies its checksums and digests (P4). Returns what it lacks, too.
@@ -201,6 +202,7 @@ fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Exit, Comma
     // The clock only has to advance between two restores of the same copy.
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     bank::begin_anew(&mut banks, seconds).or_failure(from.display())?;
+    currencies::check(&topology, &banks).map_err(|e| unusable(from, e))?;
     let text = fill(to, |to| {
         for (shard, bank) in topology.roster().shards().zip(&banks) {
             for server in topology.roster().servers_of(shard) {
@@ -232,7 +234,8 @@ fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Exit, Comma
         }
         Ok(text)
     })?;
-    Ok(finish(&format!("{text}cluster id {cluster_id:032x}"), &left_out))
+    let named = currencies::describe(&banks);
+    Ok(finish(&format!("{text}{named}cluster id {cluster_id:032x}"), &left_out))
 }
 
 /// The error for a file in a server's directory. `what` begins with its name.

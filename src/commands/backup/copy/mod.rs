@@ -20,8 +20,10 @@
 mod cluster;
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use self::cluster::{Cluster, Directory, enough};
+use crate::commands::backup::currencies;
 use crate::commands::exit::CommandError;
 use crate::config::Topology;
 use crate::protocol::bank::command::{self, Command};
@@ -257,6 +259,7 @@ impl ShardLog {
                 }
             }
             // The transfers that concern this shard do not name all participants of a payroll.
+            // Transactions of named accounts are in this list, too.
             for (id, participants) in &effects.transactions {
                 let others = participants.iter().filter(|shard| **shard != self.shard);
                 across.extend(others.map(|shard| (*shard, slot, *id)));
@@ -282,6 +285,7 @@ fn consistent(topology: &Topology, logs: &[ShardLog]) -> Result<Vec<Bank>, Comma
     }
     let banks: Vec<Bank> = states.into_iter().map(|(bank, _)| bank).collect();
     check_money(topology, &banks)?;
+    currencies::check(topology, &banks).map_err(from_different_moments)?;
     Ok(banks)
 }
 
@@ -312,9 +316,13 @@ fn check_money(topology: &Topology, banks: &[Bank]) -> Result<(), CommandError> 
     if sum == opened {
         return Ok(());
     }
-    Err(CommandError::failure(format!(
-        "B2: {sum} units instead of {opened}: these directories are copies from different moments; copy them again"
-    )))
+    Err(from_different_moments(format!("B2: {sum} units instead of {opened}")))
+}
+
+fn from_different_moments(sign: impl Display) -> CommandError {
+    CommandError::failure(format!(
+        "{sign}: these directories are copies from different moments; copy them again"
+    ))
 }
 
 type State = (Bank, Vec<(ShardId, Slot, TxnId)>);

@@ -2,6 +2,7 @@
 //! running banks.
 
 mod disks;
+mod ledger;
 
 use super::*;
 use crate::config::{Locks, Rules};
