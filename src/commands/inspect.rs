@@ -14,10 +14,11 @@ use crate::commands::cluster::is_server_dir;
 use crate::commands::exit::{CommandError, Exit, ResultExt, after_output, cannot_be};
 use crate::commands::report::layout::{count, joined, key_text};
 use crate::config::Scope;
+use crate::ledger::Stamp;
 use crate::print;
 use crate::protocol::audit::{self, Listing, Replay};
 use crate::protocol::bank::Committed;
-use crate::protocol::bank::command::{self, Command};
+use crate::protocol::bank::command::{self, Command, LedgerEntry};
 use crate::protocol::bank::reservations::Intent;
 use crate::protocol::drive::{self, ServerConfig};
 use crate::storage::{
@@ -33,7 +34,7 @@ pub enum Look {
         slots: Option<(u64, u64)>,
         json: bool,
     },
-    /// List the committed transactions, or those of one account.
+    /// List the committed transactions of numbered accounts, or those of one account.
     Log {
         json: bool,
         account: Option<AccountId>,
@@ -231,10 +232,17 @@ fn blocks(value: &[u8]) -> Vec<String> {
         }
         Ok(Command::Ledger(block)) => {
             let shards: Vec<String> = block.participants().map(|shard| shard.to_string()).collect();
-            format!("named accounts {} for {}", range(block.range), shards.join(" "))
+            let (ids, wall) = (range(block.range), block.wall / 1_000_000);
+            let requests = joined(block.entries().map(request));
+            format!("named accounts {ids} for {} at wall time {wall} ms: {requests}", shards.join(" "))
         }
         Ok(Command::WallTime(wall)) => format!("wall time {} ms", wall / 1_000_000),
-        Ok(Command::Outcome { range: r, .. }) => format!("outcome {}", range(r)),
+        Ok(Command::Outcome { range: r, stamps: [], .. }) => format!("outcome {}", range(r)),
+        Ok(Command::Outcome { range: r, stamps, .. }) => {
+            let end =
+                |stamp| if stamp == Stamp::ZERO { "abort".into() } else { format!("commit at {stamp}") };
+            format!("outcome {}: {}", range(r), joined(stamps.iter().map(|stamp| end(stamp.get()))))
+        }
         Ok(Command::Fence { range: r, .. }) => format!("fence {}", range(r)),
         Ok(Command::Close { session }) => format!("close {session}"),
         Ok(Command::Expire { session, .. }) => format!("expire {session}"),
@@ -250,6 +258,19 @@ fn blocks(value: &[u8]) -> Vec<String> {
         Err(what) => format!("malformed: {what}"),
     };
     command::blocks(value).map(text).collect()
+}
+
+/// A request of named accounts, with the transfers that concern this shard.
+fn request(entry: LedgerEntry<'_>) -> String {
+    if !entry.is_valid() {
+        return "a malformed request".into();
+    }
+    let mut text = entry.to_request().to_string();
+    for (label, value) in [("memo", entry.memo), ("user", entry.user)] {
+        text.extend((!value.is_empty()).then(|| format!(" {label} {:?}", String::from_utf8_lossy(value))));
+    }
+    text.extend(entry.date.map(|date| format!(" date {date}")));
+    text
 }
 
 /// How to list transactions.
@@ -324,6 +345,10 @@ fn log(disk: &FileDisk, place: &str, form: Form, out: &mut impl Write) -> Result
             out.flush()?;
             let damage = replay.damage().filter(|_| !is_damaged);
             damage.iter().for_each(|damage| print::note(format_args!("{place}/{damage}")));
+            if shard.bank().ledger().opened_accounts() > 0 {
+                let what = "the list covers only numbered accounts; `bank wal dump` shows the requests of named ones";
+                print::note(format_args!("{place}: {what}"));
+            }
             Ok(explain(place, &missing.gaps, replay.damage().is_some(), loss.as_ref(), applied))
         }
         // The server could not start from this log, but the intact part of its history can still be

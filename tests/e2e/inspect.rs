@@ -8,8 +8,8 @@ use shardpaxosbank::client::{AccountId, Bank, Transfer};
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
 
-use crate::common::{LIMIT, audit, audit_set, data, eventually, put, run, set_text, temp};
-use crate::process::Processes;
+use crate::common::{LIMIT, audit, audit_set, data, eventually, put, run, set_text, temp, typed};
+use crate::process::{Guest, Processes, name_in};
 
 /// The committed transactions that `bank log` lists, and the ranges of slots that it reports as
 /// missing.
@@ -233,4 +233,40 @@ fn keys_are_listed_byte_for_byte() {
         assert!(!out.contains(['\u{202e}', '\u{1b}', '\u{9b}', '\u{fffd}']), "{out:?}");
         assert!(arguments.contains(&"--json") || out.contains(r"b\xe2\x80\xae\x1b[31m\xc2\x9bé"), "{out}");
     }
+}
+
+#[test]
+fn a_dump_shows_requests_of_named_accounts_and_the_lists_say_that_they_lack_them() {
+    let all = Processes::start_clusters(2, |text| text);
+    let ([payer, payee], mut guest) = ([1, 2].map(|shard| name_in(&all, shard)), Guest::of(&all, 1));
+    guest.stamp(&format!("OPEN {payer} LIMIT 9"));
+    guest.stamp(&format!("OPEN {payee}"));
+    guest.stamp("OPEN {user0}\u{202e}/EUR");
+    let stamp = guest.stamp(&format!("TRANSFER {payer} {payee} 7 KEY rent MEMO a\u{1b}[31m DATE 2026-11-30"));
+    assert_eq!(guest.ask("TRANSFER 1 2 3"), "+OK");
+    all.agree();
+
+    let dump = run(&["wal", "dump", &all.dir.path().display().to_string()]).out;
+    for part in [
+        format!(" ms: open {payer} limit 9"),
+        r"open {user0}\u202e/EUR".into(),
+        format!(r#"transfer ({payer}, {payee}, 7) key "rent" memo "a\u{{1b}}[31m" date 2026-11-30"#),
+    ] {
+        assert!(dump.contains(&part), "{part}: {dump}");
+    }
+    let place = all.place(1).display().to_string();
+    let has_outcome = || run(&["wal", "dump", &place]).out.contains(&format!(": commit at {stamp}"));
+    eventually("the outcome", || has_outcome().then_some(()));
+    let log = eventually("a transfer", || Some(run(&["log", &place])).filter(|log| !log.out.is_empty()));
+    assert_eq!(log.out.lines().count(), 1, "{log:?}");
+    assert!(log.with_code(0).err.contains("covers only numbered accounts"));
+
+    let file = put(all.dir.path(), "none.csv", &set_text(1, &all.topology(), &["(1)".into()]));
+    let said = typed(&["run", &file, "--config", &all.path], "log S1\nlog\ntotal\n");
+    assert_eq!(said.matches("This covers only numbered accounts.").count(), 3, "{said}");
+    assert!(said.contains("Total: 2000 units, as when the bank began"), "{said}");
+
+    guest.send("INFO server");
+    let mut lines = std::iter::repeat_with(|| guest.line()).take_while(|line| !line.is_empty());
+    assert!(lines.any(|line| line == "shard_named_keys:1"));
 }

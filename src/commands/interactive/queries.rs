@@ -71,8 +71,21 @@ pub(crate) fn logs(runner: &mut Runner, file: &SetFile) -> Result<String, Comman
     Ok(stack([table, note.unwrap_or_default()]))
 }
 
+/// Says that an answer leaves named accounts out, if the bank has any.
+fn with_scope(runner: &mut Runner, answer: String) -> String {
+    let mut ledgers = runner.servers.statuses().into_iter().filter_map(|(_, status)| status?.ledger);
+    match ledgers.any(|ledger| ledger.accounts > 0) {
+        true => stack([answer, "This covers only numbered accounts. The bank has named ones, too.".into()]),
+        false => answer,
+    }
+}
+
 /// The whole log of one server, or those of several side by side.
 pub(crate) fn logs_of(runner: &mut Runner, wanted: &[NodeId], rows: Rows) -> Result<String, CommandError> {
+    numbered_logs(runner, wanted, rows).map(|logs| with_scope(runner, logs))
+}
+
+fn numbered_logs(runner: &mut Runner, wanted: &[NodeId], rows: Rows) -> Result<String, CommandError> {
     runner.catch_up()?;
     let servers = &mut runner.servers;
     if let [server] = *wanted {
@@ -159,9 +172,13 @@ pub(crate) fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> R
     Ok(Overview { whole_run, last_set, servers: &servers, all_commits, others: others.as_ref() }.text())
 }
 
-/// All money, on every server. The sum holds only if no shard has changed between two counts, so
-/// this may try several times.
+/// All money of numbered accounts, on every server.
 pub(crate) fn total(runner: &mut Runner) -> Result<String, CommandError> {
+    numbered_total(runner).map(|total| with_scope(runner, total))
+}
+
+/// The sum holds only if no shard has changed between two counts, so this may try several times.
+fn numbered_total(runner: &mut Runner) -> Result<String, CommandError> {
     runner.catch_up()?;
     let (end, statuses) = (Instant::now() + QUIET_PATIENCE, runner.servers.statuses());
     let mut alarm = None;

@@ -105,7 +105,8 @@ impl Total {
     fn on_the_way(&self) -> Vec<(TxnId, i128)> {
         let committed: BTreeSet<&TxnId> = self.newest().flat_map(|money| &money.committed).collect();
         let in_doubt = self.newest().flat_map(|money| &money.in_doubt);
-        in_doubt.filter(|(id, _)| committed.contains(id)).copied().collect()
+        // A transaction of named accounts changes no total.
+        in_doubt.filter(|(id, change)| *change != 0 && committed.contains(id)).copied().collect()
     }
 
     fn sum(&self) -> u128 {

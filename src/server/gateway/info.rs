@@ -54,7 +54,7 @@ pub(super) fn text(sections: &[String], shard: &Shard, load: &Load) -> String {
 }
 
 fn server(shard: &Shard, load: &Load) -> Fields {
-    let topology = shard.topology();
+    let (topology, ledger) = (shard.topology(), shard.bank().ledger());
     vec![
         ("redis_version", REDIS_VERSION.into()),
         ("redis_mode", "standalone".into()),
@@ -68,6 +68,9 @@ fn server(shard: &Shard, load: &Load) -> Fields {
         ("clusters", topology.clusters.to_string()),
         ("servers_per_cluster", topology.servers_per_cluster.to_string()),
         ("accounts", shard.bank().total_accounts().to_string()),
+        ("shard_named_accounts", ledger.opened_accounts().to_string()),
+        ("shard_named_keys", ledger.remembered_keys().to_string()),
+        ("shard_named_reservations", ledger.open_reservations().to_string()),
     ]
 }
 
@@ -130,9 +133,10 @@ fn cpu() -> Fields {
     ]
 }
 
-/// The accounts of this server's shard.
+/// The numbered and named accounts of this server's shard.
 fn keyspace(shard: &Shard) -> Fields {
-    vec![("db0", format!("keys={},expires=0,avg_ttl=0", shard.bank().own_accounts()))]
+    let accounts = shard.bank().own_accounts() + shard.bank().ledger().opened_accounts();
+    vec![("db0", format!("keys={accounts},expires=0,avg_ttl=0"))]
 }
 
 /// The parameters that `CONFIG GET` knows, under their names in Redis.
