@@ -8,7 +8,7 @@ use serde::Deserialize;
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 
 use crate::common::{eventually, run};
-use crate::process::{Guest, Processes, free_ports};
+use crate::process::{Guest, Processes, free_ports, name_in};
 
 /// The samples of one release, and what the bank said when they were made.
 #[derive(Deserialize)]
@@ -42,6 +42,15 @@ fn samples() -> Vec<Sample> {
 }
 
 impl Sample {
+    /// The highest level of its release.
+    fn level(&self) -> u32 {
+        match self.place.file_name().and_then(|release| release.to_str()) {
+            Some("0.1.0") => 0,
+            Some("0.2.0") => 4,
+            other => panic!("add the level of release {other:?}"),
+        }
+    }
+
     /// The servers of this bank, which are not started and have no directories yet.
     fn servers(&self) -> Processes {
         let Sample { cluster_id, clusters, servers, accounts, balance, .. } = self;
@@ -85,6 +94,15 @@ impl Sample {
     }
 }
 
+/// Pays from one shard to the other with named accounts. Later calls are repetitions.
+fn pay_by_name(all: &Processes) {
+    let ([payer, payee], mut guest) = ([1, 2].map(|shard| name_in(all, shard)), Guest::of(all, 1));
+    guest.stamp(&format!("OPEN {payer} LIMIT 100"));
+    guest.stamp(&format!("OPEN {payee}"));
+    guest.stamp(&format!("TRANSFER {payer} {payee} 7 KEY once"));
+    assert_eq!([payer, payee].map(|name| guest.ask(&format!("BALANCE {name}"))), [":-7", ":7"]);
+}
+
 pub fn reach_level(all: &Processes, level: u32) {
     for server in 1..=all.running.len() {
         eventually("the newest rules", || (all.status(server)?.level == level).then_some(()));
@@ -101,13 +119,16 @@ fn directories_of_earlier_releases_open_and_reach_the_newest_level() {
         assert_eq!(verified.out.matches("sound").count(), all.running.len(), "{}", verified.out);
 
         // Under the old rules, under the newest ones, and from a log that contains both.
-        for level in [0, HIGHEST_LEVEL, HIGHEST_LEVEL] {
+        for level in [sample.level(), HIGHEST_LEVEL, HIGHEST_LEVEL] {
             servers.clone().for_each(|server| all.launch_with_level(server, level));
             servers.clone().for_each(|server| all.listens(server));
             all.begins();
             reach_level(&all, level);
             sample.check(&all);
             sample.pay(&all);
+            if level == HIGHEST_LEVEL {
+                pay_by_name(&all);
+            }
             sample.check(&all);
             servers.clone().for_each(|server| all.kill(server));
         }
@@ -132,6 +153,7 @@ fn backups_of_earlier_releases_are_restored() {
         reach_level(&all, HIGHEST_LEVEL);
         sample.check(&all);
         sample.pay(&all);
+        pay_by_name(&all);
         sample.check(&all);
     }
 }
