@@ -67,7 +67,7 @@ groups:
         annotations:
           summary: "{{ $labels.server }} reports the fault {{ $labels.kind }}. `bank status` names the cause and the remedy."
       - alert: BankWarning
-        expr: shardpaxosbank_findings{severity="warning", kind!="certificate-expires"} > 0
+        expr: shardpaxosbank_findings{severity="warning", kind!~"certificate-expires|clock-differs"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -133,6 +133,23 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.shard }} remembers {{ $value | humanizePercentage }} of the keys that it may. Raise `keys`."
+
+      # ---- clocks ----
+      - alert: BankClockDiffers
+        expr: shardpaxosbank_findings{kind="clock-differs"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.server }} differs from those of other servers. Synchronise it with NTP."
+      # Prometheus' own clock is the measure, so this also finds a bank whose clocks are all wrong. A scrape may take 10 s.
+      - alert: BankClusterClocksWrong
+        expr: |
+          count by (shard) (abs(shardpaxosbank_clock_timestamp_seconds - timestamp(shardpaxosbank_clock_timestamp_seconds)) > 15)
+          > count by (shard) (shardpaxosbank_clock_timestamp_seconds) / 2
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Most clocks of {{ $labels.shard }} are wrong, and so are its stamps and the ends of its reservations. Synchronise them with NTP."
 
       # ---- secured banks ----
       - alert: BankCertificateExpires

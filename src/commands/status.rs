@@ -122,7 +122,8 @@ fn to_text(said: &BTreeMap<NodeId, Said>, health: &Health, context: &Context, pa
         return Tone::Bad.paint(fold(&advise_start(context, path)));
     }
     let servers = to_table(said, |server| context.roster().shard_of(server).0);
-    [fold(&health.verdict()), health.table(), servers].join("\n")
+    let parts = [fold(&health.verdict()), health.table()].into_iter().chain(health.ledger_table());
+    parts.chain([servers]).collect::<Vec<_>>().join("\n")
 }
 
 fn to_json(said: &BTreeMap<NodeId, Said>, health: &Health, context: &Context) -> Value {

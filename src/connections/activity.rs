@@ -56,6 +56,10 @@ pub struct Activity {
     pub samples: Vec<Sample>,
     /// Some transfers with an undecided YES vote of the server's shard.
     pub in_doubt: Vec<(TxnId, Transfer)>,
+    /// Some such transactions of named accounts. They travel beside the rest, and without their
+    /// names, which not every user may read.
+    #[serde(skip)]
+    pub named_in_doubt: Vec<TxnId>,
 }
 
 /// The last samples of one server.

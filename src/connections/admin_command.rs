@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::connections::activity::{Activity, Tally};
 use crate::connections::findings::Finding;
-use crate::connections::status::Status;
+use crate::connections::status::{LedgerStatus, Status};
 use crate::protocol::audit::Listing;
 use crate::protocol::bank::money::Money;
 use crate::protocol::shard::Shard;
@@ -76,27 +76,36 @@ pub enum Report {
     /// How a [`Report::Status`] travels to programs that speak [`FINDINGS_VERSION`].
     StatusWithFindings(Box<Status>, Vec<Finding>),
     /// How a [`Report::Activity`] travels to programs that speak [`TALLIES_VERSION`], with the
-    /// tally of each sample.
-    ActivityWithTallies(Activity, Vec<Option<Tally>>),
+    /// tally of each sample and [`Activity::named_in_doubt`].
+    ActivityWithTallies(Activity, Vec<Option<Tally>>, Vec<TxnId>),
     Money(Money),
+    /// How a [`Report::Status`] travels to programs that speak [`LEDGER_VERSION`].
+    StatusWithLedger(Box<Status>, Vec<Finding>, Option<LedgerStatus>),
 }
 
 /// The first version of the wire format in which a status comes with its findings.
 pub(crate) const FINDINGS_VERSION: u32 = 12;
 /// The first version in which samples come with their tallies.
 pub(crate) const TALLIES_VERSION: u32 = 13;
+/// The first version in which a status comes with the figures of named accounts.
+pub(crate) const LEDGER_VERSION: u32 = 13;
 
 impl Report {
     /// The report as it is sent to a program whose newest wire version is `version`.
     pub(crate) fn packed(self, version: u32) -> Report {
         match self {
+            Report::Status(mut status) if version >= LEDGER_VERSION => {
+                let (findings, ledger) = (std::mem::take(&mut status.findings), status.ledger);
+                Report::StatusWithLedger(status, findings, ledger)
+            }
             Report::Status(mut status) if version >= FINDINGS_VERSION => {
                 let findings = std::mem::take(&mut status.findings);
                 Report::StatusWithFindings(status, findings)
             }
-            Report::Activity(activity) if version >= TALLIES_VERSION => {
+            Report::Activity(mut activity) if version >= TALLIES_VERSION => {
                 let tallies = activity.samples.iter().map(|sample| sample.tally).collect();
-                Report::ActivityWithTallies(activity, tallies)
+                let named_in_doubt = std::mem::take(&mut activity.named_in_doubt);
+                Report::ActivityWithTallies(activity, tallies, named_in_doubt)
             }
             report => report,
         }
@@ -105,6 +114,9 @@ impl Report {
     /// Reverses [`Report::packed`].
     pub(crate) fn unpacked(self) -> Report {
         match self {
+            Report::StatusWithLedger(status, findings, ledger) => {
+                Report::Status(Box::new(Status { findings, ledger, ..*status }))
+            }
             Report::StatusWithFindings(mut status, findings) => {
                 status.findings = findings;
                 Report::Status(status)
@@ -113,9 +125,9 @@ impl Report {
                 status.is_of_older_release = true;
                 Report::Status(status)
             }
-            Report::ActivityWithTallies(mut activity, tallies) => {
+            Report::ActivityWithTallies(mut activity, tallies, named_in_doubt) => {
                 activity.samples.iter_mut().zip(tallies).for_each(|(sample, tally)| sample.tally = tally);
-                Report::Activity(activity)
+                Report::Activity(Activity { named_in_doubt, ..activity })
             }
             report => report,
         }
@@ -161,17 +173,32 @@ pub(crate) mod tests {
         shard
     }
 
+    fn sent(report: &Report) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        codec::encode(report, &mut bytes);
+        bytes
+    }
+
+    #[test]
+    fn the_figures_of_named_accounts_reach_only_those_who_know_them() {
+        let ledger = Some(LedgerStatus { accounts: 7, ..LedgerStatus::default() });
+        let report = |ledger| Report::Status(Box::new(Status { ledger, ..Status::new(NodeId(1)) }));
+        assert_eq!(sent(&report(ledger).packed(codec::OLDEST_VERSION)), sent(&report(None)));
+        for (version, expected) in
+            [(codec::OLDEST_VERSION, None), (FINDINGS_VERSION, None), (codec::VERSION, ledger)]
+        {
+            let received = codec::decode(&sent(&report(ledger).packed(version))).map(Report::unpacked);
+            assert!(matches!(received, Ok(Report::Status(status)) if status.ledger == expected), "{version}");
+        }
+    }
+
     /// The console of release 0.2.0 knows neither the new report nor more fields in the old one.
     #[test]
     fn tallies_reach_only_those_who_know_them() {
-        let activity = |tally| {
+        let activity = |tally: Option<Tally>| {
             let samples = vec![Sample::of(&Status::new(NodeId(1)), tally)];
-            Activity { samples, in_doubt: Vec::new() }
-        };
-        let sent = |report: &Report| {
-            let mut bytes = Vec::new();
-            codec::encode(report, &mut bytes);
-            bytes
+            let named_in_doubt = tally.map(|_| "D1-2:7".parse().expect("an id")).into_iter().collect();
+            Activity { samples, in_doubt: Vec::new(), named_in_doubt }
         };
         let full = activity(Some(Tally { half_commits: 7, ..Tally::default() }));
         let packed = |version| sent(&Report::Activity(full.clone()).packed(version));

@@ -45,13 +45,15 @@ named_enum! {
         DiskFromThePast => "disk-from-the-past",
         /// This server's shard has lost what it had decided (W4).
         ShardFromThePast => "shard-from-the-past",
+        /// This server's wall clock differs from those of at least half of the servers (L4).
+        ClockDiffers => "clock-differs",
     }
 }
 
 impl Kind {
     pub fn severity(self) -> Severity {
         match self {
-            Kind::CertificateExpires => Severity::Warning,
+            Kind::CertificateExpires | Kind::ClockDiffers => Severity::Warning,
             Kind::ShortHistory => Severity::Note,
             _ => Severity::Fault,
         }

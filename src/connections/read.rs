@@ -211,7 +211,9 @@ fn next_message(conn: &mut Conn) -> Result<Option<Received>, ReadError> {
         (Role::Peer(_) | Role::Client | Role::Caller | Role::Admin, kind::CAPABILITIES) => {
             let (capabilities, rest) = codec::decode_prefix(payload)?;
             match codec::decode_prefix(rest) {
-                Ok((Some(testimony), _)) => Received::Testimony(testimony),
+                Ok((Some(testimony), rest)) => {
+                    Received::Testimony(testimony, codec::decode_prefix(rest).ok().map(|(wall, _)| wall))
+                }
                 Ok((None, rest)) if let Ok((failures, _)) = codec::decode_prefix(rest) => {
                     Received::Failures(failures)
                 }

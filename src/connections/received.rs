@@ -40,7 +40,8 @@ pub(crate) enum Received {
     Hello(Hello),
     /// Follows the hello.
     Capabilities(Capabilities),
-    Testimony(Box<Testimony>),
+    /// With the sender's wall time, unless its release sends none.
+    Testimony(Box<Testimony>, Option<u64>),
     /// A program reports the transactions that its own coordinator could not commit.
     Failures(Box<Failures>),
     Peer(Message),

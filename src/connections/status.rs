@@ -79,10 +79,33 @@ pub struct Status {
     /// They travel beside the status, whose layout earlier releases have fixed.
     #[serde(skip)]
     pub findings: Vec<Finding>,
+    /// It travels beside the status, too. Servers of release 0.2.0 have none.
+    #[serde(skip)]
+    pub ledger: Option<LedgerStatus>,
     /// The status came over the wire without findings, so its server speaks only the oldest
     /// version, and closes the connection at a newer command.
     #[serde(skip)]
     pub is_of_older_release: bool,
+}
+
+/// The named accounts of a server's shard, and the clocks that date their transactions.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LedgerStatus {
+    /// Closed accounts count, and `world` does not.
+    pub accounts: u64,
+    /// The keys of these accounts, which stay in memory.
+    pub keys: u64,
+    pub reservations: u64,
+    pub clocks: ClockDifferences,
+}
+
+/// How far wall clocks are apart (L4). `None` means that the server knows no such other clock.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ClockDifferences {
+    /// Between the two clocks of the server's cluster that differ most.
+    pub within_cluster: Option<Duration>,
+    /// Between the median clock of its cluster and the one of another cluster that differs most.
+    pub between_clusters: Option<Duration>,
 }
 
 /// An election that the server won.

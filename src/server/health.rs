@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::config::Topology;
 use crate::connections::findings::{Finding, Kind, Severity};
-use crate::connections::status::{Role, Status};
+use crate::connections::status::{LedgerStatus, Role, Status};
 use crate::server::http::{Unready, readiness};
 use crate::types::{NodeId, ShardId};
 
@@ -27,6 +27,8 @@ pub(crate) struct Cluster {
     pub in_doubt: u64,
     /// The accounts that this cluster got after the bank began.
     pub later_accounts: u64,
+    /// The figures of the server that has applied the most slots, among those that send any.
+    pub ledger: Option<LedgerStatus>,
     /// Servers that do not answer or have stopped.
     down: Vec<NodeId>,
     /// Servers that an operator, or the list of a set, disconnected.
@@ -65,7 +67,10 @@ impl Cluster {
         }
         let highest = |of: fn(&Status) -> u64| connected.iter().copied().map(of).max().unwrap_or(0);
         let slowest = connected.iter().map(|status| status.applied.0).min().unwrap_or(0);
+        let newest =
+            connected.iter().filter(|status| status.ledger.is_some()).max_by_key(|status| status.applied);
         Cluster {
+            ledger: newest.and_then(|status| status.ledger),
             shard,
             leader,
             lag: highest(|status| status.decided.0).saturating_sub(slowest),

@@ -11,7 +11,7 @@ use crate::connections::activity::{Sample, Samples, Tally};
 use crate::connections::clock::uptime;
 use crate::connections::failures::Failures;
 use crate::connections::findings::Finding;
-use crate::connections::status::{Role, Status, Won, awaits};
+use crate::connections::status::{ClockDifferences, Role, Status, Won, awaits};
 use crate::metrics::{Counts, Served, ServerMetrics};
 use crate::protocol::bank::LockTable;
 use crate::protocol::drive;
@@ -162,8 +162,11 @@ impl StatusPublisher {
         samples
     }
 
-    pub(crate) fn publish_findings(&self, findings: Vec<Finding>) {
-        self.status.lock().findings = findings;
+    /// Publishes what takes too long to find out in every turn.
+    pub(crate) fn publish_inspection(&self, findings: Vec<Finding>, clocks: ClockDifferences) {
+        let mut status = self.status.lock();
+        status.findings = findings;
+        status.ledger.get_or_insert_default().clocks = clocks;
     }
 
     /// Publishes the reason why the server has stopped for good.
@@ -221,6 +224,10 @@ impl StatusPublisher {
         (status.keys, status.key_limit) = (shard.keys_in_use() as u64, shard.key_limit() as u64);
         status.error_replies = state.error_replies;
         (status.accounts, status.own_accounts) = (bank.total_accounts(), bank.own_accounts());
+        let figures = status.ledger.get_or_insert_default();
+        figures.accounts = bank.ledger().opened_accounts();
+        figures.keys = bank.ledger().remembered_keys() as u64;
+        figures.reservations = bank.ledger().open_reservations() as u64;
         status.queued = queued as u64;
         status.queued_bytes = queued_bytes as u64;
         status.in_flight = in_flight;

@@ -143,8 +143,19 @@ fn people_see_the_bank_and_find_accounts_and_transactions() {
     search(&mut browser, &id, &format!("Transaction {id} is committed."));
     search(&mut browser, "D1-77:1", "Transaction D1-77:1 was never seen");
     search(&mut browser, "1001", "Not found: an account is a whole number from 1 to 1000.");
-    let marked = search(&mut browser, "<b>x</b>", "Not found: a transaction is SESSION:NUMBER");
+    let marked = search(&mut browser, "<b>x", "Not found: a transaction is SESSION:NUMBER");
     assert!(!marked.contains('<'), "{marked}");
+    search(&mut browser, "alice/eur", "Not found: a named account");
+
+    let name = "<i>a&b=c/EUR";
+    search(&mut browser, name, &format!("The bank tells no balance of {name}.UNKNOWNACCOUNT"));
+    guest.stamp(&format!("OPEN {name} LIMIT 5"));
+    guest.stamp(&format!("DEPOSIT {name} 9007199254740993 KEY in"));
+    let found =
+        search(&mut browser, name, &format!("Account {name} in C1 has the balance 9007199254740993."));
+    assert!(found.contains("limit: 5"), "{found}");
+    let figures = "1 named account, 1 key, 0 reservations; clocks ";
+    browser.until(&format!("document.querySelector('.ledger').textContent.startsWith('{figures}')"));
 
     admin::ask(&config, NodeId(3), &AdminCommand::Fail).expect("S3 answers");
     browser.until("document.querySelector('#verdict').textContent.includes('S3 is down')");

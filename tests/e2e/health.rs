@@ -1,6 +1,7 @@
 //! Outages of real servers, and what `bank status`, `/readyz`, `bank up` and the alerts make of
 //! them. This file has those of servers and connections.
 
+mod clocks;
 mod prometheus;
 mod requests;
 mod secrets;
@@ -178,7 +179,7 @@ fn a_healthy_bank_raises_nothing_whatever_strangers_and_clients_get_wrong() {
     recording.spares(ABOUT_THE_BANK);
 
     // The kinds that are left out here have rules of their own.
-    let own_rules = [Kind::Isolated, Kind::DiskFull, Kind::CertificateExpires];
+    let own_rules = [Kind::Isolated, Kind::DiskFull, Kind::CertificateExpires, Kind::ClockDiffers];
     for (name, severity) in
         Kind::ALL.iter().filter(|kind| !own_rules.contains(kind)).map(|k| (k.name(), k.severity()))
     {
@@ -347,6 +348,7 @@ fn bank_up_names_a_server_that_is_cut_off() {
 fn every_alert_has_a_test_and_every_kind_of_finding_is_documented() {
     let tests = [
         include_str!("health.rs"),
+        include_str!("health/clocks.rs"),
         include_str!("health/requests.rs"),
         include_str!("health/secrets.rs"),
         include_str!("health/storage.rs"),

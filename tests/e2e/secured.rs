@@ -226,6 +226,7 @@ fn with_pages() -> (Processes, u16) {
 fn pages_ask_for_a_login_and_health_checks_do_not() {
     let (mut all, port) = with_pages();
     add_user(&all, "prometheus", "read", "", Some("scrape")).with_code(0);
+    add_user(&all, "clerk", "transfer", "1-5", Some("numbers")).with_code(0);
     (1..=3).for_each(|server| all.launch(server));
     (1..=3).for_each(|server| all.listens(server));
     let secrets = all.dir.path().join("certificates").display().to_string();
@@ -241,6 +242,10 @@ fn pages_ask_for_a_login_and_health_checks_do_not() {
     assert!(get(&["--cert", &certificate, "--key", &key], "https", "/status").ends_with(" 200"));
     assert!(get(&["-u", "prometheus:other"], "https", "/status").ends_with(" 401"));
     assert!(get(&[], "https", "/").ends_with(" 401"));
+    let named = "/console.json?named=alice/EUR";
+    assert!(get(&["-u", "prometheus:scrape"], "https", named).ends_with(" 200"));
+    assert!(get(&["-u", "clerk:numbers"], "https", named).ends_with(" 403"));
+    assert!(get(&["-u", "clerk:numbers"], "https", "/console.json?account=1").ends_with(" 200"));
     assert!(get(&[], "http", "/status").ends_with("use https\n 403"));
     for scheme in ["http", "https"] {
         assert!(get(&[], scheme, "/livez").ends_with(" 200"), "{scheme}");

@@ -1,8 +1,9 @@
 //! The health of a bank as text for terminals: a verdict, and a table of the clusters.
 
-use super::layout::{self, Entry, Grid, Tone, joined};
+use super::layout::{self, Entry, Grid, NONE, Tone, joined};
 use crate::config::Topology;
 use crate::connections::findings::{Finding, Severity};
+use crate::connections::status::LedgerStatus;
 use crate::server::health::{Answers, Cluster, all_work, are, finding_lines};
 use crate::types::NodeId;
 
@@ -91,6 +92,22 @@ impl Health {
             ]);
         }
         table.to_string()
+    }
+
+    /// The named accounts and the clocks of each cluster, if any server tells them.
+    pub(crate) fn ledger_table(&self) -> Option<String> {
+        let header = ["cluster", "named accounts", "keys", "reservations", "clocks apart", "from others"];
+        let mut table = Grid::new(header).right(1..6);
+        for cluster in &self.clusters {
+            let figures = cluster.ledger.map(|LedgerStatus { accounts, keys, reservations, clocks }| {
+                let [within, between] = [clocks.within_cluster, clocks.between_clusters]
+                    .map(|by| by.map_or(NONE.into(), layout::duration));
+                [accounts.to_string(), keys.to_string(), reservations.to_string(), within, between]
+            });
+            let figures = figures.unwrap_or_else(|| [NONE; 5].map(String::from));
+            table.add([layout::cluster(cluster.shard)].into_iter().chain(figures));
+        }
+        self.clusters.iter().any(|cluster| cluster.ledger.is_some()).then(|| table.to_string())
     }
 }
 
@@ -215,6 +232,20 @@ mod tests {
         assert!(!odd.is_well());
         assert!(verdict(&odd).starts_with("Fault at S4, S5 and S6: the digests after slot 0 differ"));
         assert!(health(|status| (status.applied, status.digest) = (Slot(1), 7), &[5]).is_well());
+    }
+
+    #[test]
+    fn named_accounts_are_shown_as_far_as_servers_tell_them() {
+        assert_eq!(health(|_| {}, &[]).ledger_table(), None);
+        let tell = |status: &mut Status| {
+            let mut ledger =
+                LedgerStatus { accounts: status.server.0.into(), keys: 8, ..LedgerStatus::default() };
+            ledger.clocks.within_cluster = Some(Duration::from_millis(250));
+            (status.applied, status.ledger) = (Slot(10 - ledger.accounts), Some(ledger));
+        };
+        let table = health(tell, &[2, 3]).ledger_table().expect("two servers tell them");
+        let table = strip_str(&table).to_string().replace([' ', '│'], "");
+        assert!(table.contains("C1┆2┆8┆0┆250ms┆—\n") && table.contains("C2┆—┆—┆—┆—┆—"), "{table}");
     }
 
     #[test]

@@ -17,7 +17,7 @@ const CONSOLE: [&str; 2] = ["/", "/console.json"];
 
 /// The result of a look at a request.
 pub(super) enum Entry {
-    Granted,
+    Granted(Login),
     Refused(Answer),
     /// If this password is right.
     Asked(Credentials),
@@ -26,11 +26,11 @@ pub(super) enum Entry {
 /// Judges a request by its connection and its login.
 pub(super) fn judge(security: Option<&Arc<Security>>, connection: &Connection, request: &Request) -> Entry {
     if UNGUARDED.contains(&path_of(request)) {
-        return Entry::Granted;
+        return Entry::Granted(Login::Missing);
     }
     match Login::of(security.map(|security| &**security), connection.is_encrypted(), connection.peer()) {
         Ok(Login::Missing) => {}
-        Ok(login) => return forbid(&login, request).map_or(Entry::Granted, Entry::Refused),
+        Ok(login) => return forbid(&login, request).map_or(Entry::Granted(login), Entry::Refused),
         Err(LoginError::Unencrypted) => {
             return Entry::Refused(Answer::new(403, "this bank encrypts its pages: use https"));
         }

@@ -19,8 +19,7 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::config::Roster;
 use crate::connections::findings::{Finding, Kind};
-use crate::connections::status::Role;
-use crate::connections::status::Status;
+use crate::connections::status::{LedgerStatus, Role, Status};
 use crate::metrics::Durations;
 use crate::security::Condition;
 use crate::server::http::pages::{VERSION, name, readiness};
@@ -32,6 +31,8 @@ pub(super) struct Surroundings {
     pub roster: Roster,
     /// When the process started, in seconds since 1970.
     pub started: f64,
+    /// What the wall clock shows now, in the same unit.
+    pub wall: f64,
     /// The state of the server's secrets, in a secured bank.
     pub security: Option<Condition>,
     /// The available and the total bytes of the file system that holds the log.
@@ -82,6 +83,7 @@ impl Collector for Server {
         self.findings(&mut page)?;
         self.security(&mut page)?;
         self.transactions(&mut page)?;
+        self.ledger(&mut page)?;
         self.served(&mut page)?;
         self.cluster(&mut page)?;
         self.disk(&mut page)?;
@@ -244,7 +246,7 @@ impl Server {
         )?;
         page.gauge(
             "accounts",
-            "Accounts in the whole bank, as far as this server has heard",
+            "Numbered accounts in the whole bank, as far as this server has heard",
             self.status.accounts,
         )?;
         page.gauge(
@@ -256,6 +258,22 @@ impl Server {
             "transaction_keys_limit",
             "The most keys that the shard may remember",
             self.status.key_limit,
+        )
+    }
+
+    fn ledger(&self, page: &mut Page<'_>) -> fmt::Result {
+        let LedgerStatus { accounts, keys, reservations, clocks } = self.status.ledger.unwrap_or_default();
+        page.gauge("named_accounts", "Named accounts in this shard, closed ones included", accounts)?;
+        page.gauge("named_keys", "Keys of named accounts that this shard keeps in memory", keys)?;
+        page.gauge("named_reservations", "Open reservations of named accounts in this shard", reservations)?;
+        let wall = self.around.wall;
+        page.gauge("clock_timestamp_seconds", "The wall clock of this server, in seconds since 1970", wall)?;
+        let differences = [("servers", clocks.within_cluster), ("clusters", clocks.between_clusters)];
+        page.labelled(
+            "clock_difference_seconds",
+            "The largest difference between the clocks of this cluster's servers, and between it and other clusters",
+            "between",
+            differences.map(|(between, by)| (between, ConstGauge::new(by.unwrap_or_default().as_secs_f64()))),
         )
     }
 

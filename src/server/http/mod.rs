@@ -252,7 +252,7 @@ impl Server {
         let Some(conn) = self.conns.get_mut(&token) else { return Ok(()) };
         let security = self.pages.security();
         let answer = match access::judge(security, &conn.connection, &request) {
-            Entry::Granted => self.pages.answer(&request.method, &request.target),
+            Entry::Granted(login) => self.pages.answer(&request.method, &request.target, &login),
             Entry::Refused(answer) => answer,
             Entry::Asked(credentials) => {
                 let hash = access::hash_of(security, &credentials.user);
@@ -279,7 +279,7 @@ impl Server {
             }
             let answer = match (login, verdict) {
                 (Some(login), _) => access::forbid(&login, request)
-                    .unwrap_or_else(|| self.pages.answer(&request.method, &request.target)),
+                    .unwrap_or_else(|| self.pages.answer(&request.method, &request.target, &login)),
                 (None, Verdict::Right | Verdict::Wrong) => access::no_login(),
                 (None, Verdict::Unchecked) => Answer::new(429, UNCHECKED),
             };

@@ -10,10 +10,11 @@ use serde_json::{Value, json};
 
 use crate::config::Roster;
 use crate::connections::Context;
-use crate::connections::clock::{Clock, uptime};
+use crate::connections::clock::{Clock, uptime, wall_time};
 use crate::connections::findings::Finding;
+use crate::connections::login::Login;
 use crate::connections::status::Role;
-use crate::connections::status::{Status, awaits};
+use crate::connections::status::{LedgerStatus, Status, awaits};
 use crate::security::Security;
 use crate::server::http::console::{self, Console};
 use crate::server::http::exposition;
@@ -88,6 +89,7 @@ impl Pages {
         exposition::Surroundings {
             roster: self.roster,
             started: self.started,
+            wall: Duration::from_nanos(wall_time()).as_secs_f64(),
             security: self.security.as_ref().map(|security| security.condition()),
             space: found.map(|fs| (fs.f_bavail * fs.f_frsize, fs.f_blocks * fs.f_frsize)),
         }
@@ -102,7 +104,7 @@ impl Pages {
         self.server
     }
 
-    pub(super) fn answer(&self, method: &str, target: &str) -> Answer {
+    pub(super) fn answer(&self, method: &str, target: &str, login: &Login) -> Answer {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         if !matches!(path, "/" | "/console.json" | "/metrics" | "/livez" | "/readyz" | "/status") {
             return Answer::new(404, "no such page; there are /, /metrics, /livez, /readyz and /status");
@@ -117,7 +119,7 @@ impl Pages {
             "/livez" => return Answer::verdict(liveness(&status, now)),
             "/readyz" => return Answer::verdict(readiness(&status, now)),
             "/" => (HTML, console::PAGE.to_string()),
-            "/console.json" => match self.console.answer(query, status.accounts) {
+            "/console.json" => match self.console.answer(query, status.accounts, login) {
                 Ok(body) => (JSON, body),
                 Err(refusal) => return refusal,
             },
@@ -202,6 +204,8 @@ pub(crate) fn describe(status: &Status, shard: ShardId, now: Duration) -> Value 
         "digest": format!("{:016x}", status.digest),
         "level": status.level,
         "accounts": status.accounts,
+        "named": status.ledger.as_ref().map(describe_named),
+        "clock_difference_s": status.ledger.as_ref().map(describe_clocks),
         "disputed": status.disputed,
         "in_doubt": status.in_doubt,
         "queued": status.queued,
@@ -214,6 +218,15 @@ pub(crate) fn describe(status: &Status, shard: ShardId, now: Duration) -> Value 
         "ready": readiness(status, now).is_ok(),
         "findings": status.findings.iter().map(describe_finding).collect::<Vec<_>>(),
     })
+}
+
+pub(super) fn describe_named(ledger: &LedgerStatus) -> Value {
+    json!({"accounts": ledger.accounts, "keys": ledger.keys, "reservations": ledger.reservations})
+}
+
+pub(super) fn describe_clocks(LedgerStatus { clocks, .. }: &LedgerStatus) -> Value {
+    let seconds = |by: Option<Duration>| by.map(|by| by.as_micros() as f64 / 1e6);
+    json!({"servers": seconds(clocks.within_cluster), "clusters": seconds(clocks.between_clusters)})
 }
 
 pub(crate) fn describe_finding(finding: &Finding) -> Value {

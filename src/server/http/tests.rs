@@ -17,7 +17,7 @@ use crate::config::{Timeouts, Topology};
 use crate::connections::admin_command::AdminCommand;
 use crate::connections::clock::Clock;
 use crate::connections::status::Role;
-use crate::connections::status::{Status, Won};
+use crate::connections::status::{ClockDifferences, LedgerStatus, Status, Won};
 use crate::connections::{Audience, Context};
 use crate::metrics::Durations;
 use crate::net::Address;
@@ -43,6 +43,8 @@ fn leader() -> Status {
     (status.digest, status.level) = (0xbeef, 1);
     (status.queued, status.queued_bytes, status.in_flight, status.in_doubt) = (5, 640, 2, 9);
     (status.log_bytes, status.keys, status.accounts) = (8 << 20, 12, 5000);
+    let clocks = ClockDifferences { within_cluster: Some(s(0.25)), between_clusters: None };
+    status.ledger = Some(LedgerStatus { accounts: 31, keys: 32, reservations: 33, clocks });
     status.elections = vec![Won { ballot: status.ballot, at_us: 1, reproposed: 0 }];
     let metrics = &mut status.metrics;
     metrics.counts.committed = 1000;
@@ -75,6 +77,7 @@ pub(super) fn around(started: f64) -> exposition::Surroundings {
     exposition::Surroundings {
         roster: crate::config::Topology::default().roster(),
         started,
+        wall: 1.8e9,
         security: None,
         space: None,
     }
@@ -122,6 +125,10 @@ const NUMBERS: &[(&str, f64)] = &[
     ("slots_in_flight", 2.0),
     ("in_doubt_transactions", 9.0),
     ("accounts", 5000.0),
+    ("named_accounts", 31.0),
+    ("named_keys", 32.0),
+    ("named_reservations", 33.0),
+    ("clock_timestamp_seconds", 1.8e9),
     ("transaction_keys", 12.0),
     ("transaction_keys_limit", 0.0),
     ("in_doubt_age_seconds", 0.0),
@@ -158,6 +165,7 @@ const WITH_LABELS: &[&str] = &[
     "shardpaxosbank_client_request_duration_seconds",
     "shardpaxosbank_client_request_duration_seconds_count",
     "shardpaxosbank_client_request_duration_seconds_sum",
+    "shardpaxosbank_clock_difference_seconds",
     "shardpaxosbank_findings",
     "shardpaxosbank_led_slot_duration_seconds",
     "shardpaxosbank_led_slot_duration_seconds_count",
@@ -184,6 +192,8 @@ fn metrics_show_what_was_published() {
     let role = |role| value_of(sample(&page, "shardpaxosbank_role", &[("role", role)]));
     let roles = ["searching", "follower", "leader", "no-quorum", "learner"];
     assert_eq!(roles.map(role), [0.0, 0.0, 1.0, 0.0, 0.0]);
+    let apart = |of| value_of(sample(&page, "shardpaxosbank_clock_difference_seconds", &[("between", of)]));
+    assert_eq!(["servers", "clusters"].map(apart), [0.25, 0.0]);
     sample(&page, "shardpaxosbank_build_info", &[("version", env!("CARGO_PKG_VERSION"))]);
 }
 
@@ -315,7 +325,8 @@ fn the_status_is_json() {
         "server": "S4", "shard": "D2", "version": env!("CARGO_PKG_VERSION"), "uptime_s": 101.5, "turned_ms_ago": 1500,
         "stopped": null, "failed": false, "role": "leader", "ballot": "7.S4", "leader": "S4",
         "decided": 42, "applied": 42, "lag": 3, "digest": "000000000000beef", "level": 1, "disputed": false,
-        "accounts": 5000,
+        "accounts": 5000, "named": {"accounts": 31, "keys": 32, "reservations": 33},
+        "clock_difference_s": {"servers": 0.25, "clusters": null},
         "in_doubt": 9, "queued": 5, "in_flight": 2, "disk": {"log_bytes": 8388608, "room_bytes": null},
         "awaited": [], "repairing": false, "damage_found": 1, "damage": ["wal-00000001.seg: \"a\\b\"\nat 4096"],
         "ready": false, "findings": [],

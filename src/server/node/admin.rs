@@ -161,6 +161,7 @@ impl<D: SharedDisk> Node<D> {
             AdminCommand::Activity { after } => Report::Activity(Activity {
                 samples: self.publisher.samples(after),
                 in_doubt: self.in_doubt(),
+                named_in_doubt: self.named_in_doubt(),
             }),
         };
         self.report(reply, report);
@@ -172,6 +173,13 @@ impl<D: SharedDisk> Node<D> {
         let locks = self.shard.bank().locks().iter();
         let transfers = locks.flat_map(|(id, lock)| lock.transfers().iter().map(move |t| (id, *t)));
         transfers.take(limit).collect()
+    }
+
+    /// The same for transactions of named accounts.
+    fn named_in_doubt(&self) -> Vec<TxnId> {
+        let limit = if self.shard.is_silent() { 0 } else { LISTED_IN_DOUBT };
+        let locks = self.shard.bank().locks().iter();
+        locks.filter_map(|(id, lock)| lock.ledger().map(|_| id)).take(limit).collect()
     }
 
     fn report(&mut self, reply: ReplyTo, report: Report) {

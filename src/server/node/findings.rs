@@ -71,10 +71,12 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    /// Publishes the present findings.
+    /// Publishes the present findings, and the differences between clocks.
     pub(super) fn inspect(&mut self, now: Time) {
-        let findings = self.findings(now);
-        self.publisher.publish_findings(findings);
+        let (clocks, wrong_clock) = self.clocks.compare(now, &self.shard);
+        let mut findings = self.findings(now);
+        findings.extend(wrong_clock);
+        self.publisher.publish_inspection(findings, clocks);
     }
 
     /// Dials the servers of other clusters with a trouble, so that its end shows.

@@ -5,9 +5,11 @@
 //! fails is closed and logged, and does not affect the others.
 //!
 //! [`admin`] carries out the commands of operators, [`ports`] sends what the core has to say,
-//! [`findings`] looks for what is wrong, and [`leaving`] stops the server in good order.
+//! [`findings`] and [`clocks`] look for what is wrong, and [`leaving`] stops the server in good
+//! order.
 
 mod admin;
+mod clocks;
 mod findings;
 mod leaving;
 mod ports;
@@ -43,6 +45,7 @@ use crate::trace::{Recorder, ServerTap, What};
 use crate::types::{ClientId, NodeId, Time};
 
 use admin::PendingCommands;
+use clocks::Clocks;
 use findings::Probes;
 use leaving::Leaving;
 use ports::NodePorts;
@@ -114,6 +117,7 @@ struct Node<D: SharedDisk> {
     control: Receiver<Control>,
     publisher: StatusPublisher,
     probes: Option<Probes>,
+    clocks: Clocks,
     inspect_at: Time,
     /// An operator has disconnected the server.
     failed: bool,
@@ -176,6 +180,7 @@ impl<D: SharedDisk> Node<D> {
             peers: topology.roster().peers_of(me).collect(),
             opener: Opener::Peer { server: me, incarnation, process: rand::random() },
             gateway: Gateway::new(gateway_conns, gateway_waker, settings, now),
+            clocks: Clocks::new(&conns.context.timeouts),
             conns,
             shard,
             wal,
@@ -361,8 +366,8 @@ impl<D: SharedDisk> Node<D> {
                 let Role::Peer(server) = role else { return };
                 return inputs.push(Input::Supports { server, level });
             }
-            Received::Testimony(testimony) => {
-                return self.take_testimony(now, token, role, testimony, inputs);
+            Received::Testimony(testimony, wall) => {
+                return self.take_testimony(now, token, role, (testimony, wall), inputs);
             }
             Received::Failures(failures) if role == Role::Client => {
                 return self.gateway.failures.add(&failures);
@@ -420,7 +425,7 @@ impl<D: SharedDisk> Node<D> {
         now: Time,
         token: usize,
         role: Role,
-        m: Box<Testimony>,
+        (m, wall): (Box<Testimony>, Option<u64>),
         inputs: &mut Vec<Input>,
     ) {
         // A server of another cluster connects as a client.
@@ -428,6 +433,7 @@ impl<D: SharedDisk> Node<D> {
         if role == Role::Client && is_remote && self.conns.login(token).is_ok_and(|l| l.may_speak_for(m.from))
         {
             self.conns.exempt_witness(token, m.from);
+            wall.into_iter().for_each(|wall| self.clocks.read(now, m.from, wall));
         } else if role != Role::Peer(m.from) {
             return;
         }

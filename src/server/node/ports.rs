@@ -5,7 +5,7 @@ use std::time::Instant;
 use crate::codec::{Opener, kind};
 use crate::config::Rules;
 use crate::connections::Conns;
-use crate::connections::clock::{Clock, uptime};
+use crate::connections::clock::{Clock, uptime, wall_time};
 use crate::connections::status::{Won, lost};
 use crate::protocol::drive::Ports;
 use crate::protocol::paxos::{self, Message};
@@ -67,7 +67,7 @@ impl Ports for NodePorts<'_> {
         let opener = if is_peer { self.opener } else { Opener::Client };
         if let Some(token) = self.conns.dial(self.now, to, opener) {
             let capabilities = self.conns.capabilities;
-            self.conns.send(token, kind::CAPABILITIES, &(capabilities, Some(testimony)));
+            self.conns.send(token, kind::CAPABILITIES, &(capabilities, Some(testimony), wall_time()));
         }
     }
 

@@ -24,11 +24,11 @@ impl Recording {
 
     /// Adds one minute.
     pub fn scrape(mut self, bank: &Watched) -> Recording {
-        let date = SystemTime::now().duration_since(UNIX_EPOCH).expect("a date").as_secs_f64();
         let mut samples = Samples::new();
         for server in 1..=bank.all.running.len() {
             let target = format!("job=\"bank\",instance=\"host-{server}\"");
             let page = bank.page(server, "/metrics");
+            let date = SystemTime::now().duration_since(UNIX_EPOCH).expect("a date").as_secs_f64();
             samples.insert(format!("up{{{target}}}"), f64::from(page.is_some()));
             let lines = page.iter().flat_map(|(_, body)| body.lines());
             for line in lines.filter(|line| line.starts_with("shardpaxosbank_")) {
@@ -85,8 +85,14 @@ impl Recording {
 
     fn expect(&self, query: &str, samples: Value) -> &Recording {
         let series = |name: &String| {
-            let value = |minute: &Samples| minute.get(name).map_or("stale".into(), f64::to_string);
-            json!({"series": name, "values": self.0.iter().map(value).collect::<Vec<_>>().join(" ")})
+            // A recording has the error of a clock, which goes on with the time of promtool.
+            let pace = if name.contains("_clock_timestamp_") { 60.0 } else { 0.0 };
+            let value = |(minute, samples): (u32, &Samples)| {
+                samples
+                    .get(name)
+                    .map_or("stale".into(), |value| (value + pace * f64::from(minute)).to_string())
+            };
+            json!({"series": name, "values": (0..).zip(&self.0).map(value).collect::<Vec<_>>().join(" ")})
         };
         let names: BTreeSet<&String> = self.0.iter().flat_map(Samples::keys).collect();
         let check =

@@ -14,10 +14,9 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use parking_lot::Mutex;
 
-use super::Search;
-use super::ask::{Answers, look_up};
+use super::ask::{Answers, Found, look_up};
 use super::course::{Course, Seconds};
-use super::overview;
+use super::{Search, Sought, overview};
 use crate::connections::Context;
 use crate::connections::admin::AskError;
 use crate::connections::status::{Status, Won};
@@ -35,7 +34,7 @@ const WATCHED: Duration = Duration::from_secs(10);
 const REMEMBERED: Duration = Duration::from_secs(5);
 /// Accounts, and transactions, that are remembered at the same time.
 const SEARCHES: usize = 16;
-/// Transactions that are looked up at the same time.
+/// Transactions and named accounts that are looked up at the same time.
 const LOOKUPS: usize = 4;
 /// The maximum number of servers that the console asks. In a larger bank, it shows the clusters of
 /// the first servers, and the cluster of the server that serves the page.
@@ -49,7 +48,7 @@ enum Event {
     /// With the number of accounts in the bank.
     Visit(Search, u64),
     Answered(NodeId, Result<Answers, AskError>),
-    Found(TxnId, Result<String, AskError>),
+    Found(Sought, Found),
     End,
 }
 
@@ -58,7 +57,7 @@ enum Event {
 struct Published {
     bank: Option<String>,
     accounts: BTreeMap<AccountId, String>,
-    txns: BTreeMap<TxnId, String>,
+    found: BTreeMap<Sought, String>,
 }
 
 /// A handle to the thread, which ends when the handle is dropped.
@@ -95,14 +94,16 @@ impl Gatherer {
     }
 
     /// Notes a visit, and returns what is known so far. The bank has at least so many `accounts`.
-    pub(crate) fn show(&self, search: Search, accounts: u64) -> String {
+    pub(crate) fn show(&self, search: &Search, accounts: u64) -> String {
         // This fails only if the thread has panicked.
-        let _ = self.events.send(Event::Visit(search, accounts));
+        let _ = self.events.send(Event::Visit(search.clone(), accounts));
         let published = self.published.lock();
         let or_null = |text: Option<&String>| text.map_or("null", String::as_str).to_string();
         let account = or_null(search.account.and_then(|account| published.accounts.get(&account)));
-        let txn = or_null(search.txn.and_then(|txn| published.txns.get(&txn)));
-        format!("{{\"bank\":{},\"account\":{account},\"txn\":{txn}}}\n", or_null(published.bank.as_ref()))
+        let [txn, named] =
+            search.sought().map(|sought| or_null(sought.and_then(|s| published.found.get(&s))));
+        let bank = or_null(published.bank.as_ref());
+        format!("{{\"bank\":{bank},\"account\":{account},\"txn\":{txn},\"named\":{named}}}\n")
     }
 }
 
@@ -147,7 +148,8 @@ pub(super) struct Known {
 
 /// A transaction in doubt.
 pub(super) struct Doubt {
-    pub first: Transfer,
+    /// `None` for a transaction of named accounts.
+    pub first: Option<Transfer>,
     pub transfers: usize,
     /// When it was first seen.
     pub since: Seconds,
@@ -180,7 +182,7 @@ struct Worker {
     total: u64,
     /// Accounts that somebody looks for, and how long to remember them.
     accounts: BTreeMap<AccountId, Instant>,
-    lookups: BTreeMap<TxnId, Lookup>,
+    lookups: BTreeMap<Sought, Lookup>,
 }
 
 impl Worker {
@@ -208,7 +210,7 @@ impl Worker {
                     self.visit(search);
                 }
                 Ok(Event::Answered(server, answers)) => self.answered(server, answers),
-                Ok(Event::Found(id, found)) => self.found(id, found),
+                Ok(Event::Found(sought, found)) => self.found(sought, &found),
                 Ok(Event::End) | Err(RecvTimeoutError::Disconnected) => return,
                 Err(RecvTimeoutError::Timeout) => {}
             }
@@ -233,12 +235,12 @@ impl Worker {
         {
             self.accounts.insert(account, until);
         }
-        if let Some(id) = search.txn
-            && (self.lookups.len() < SEARCHES || self.lookups.contains_key(&id))
-        {
-            let new = Lookup { wanted_until: until, is_running: false, ask_at: now };
-            self.lookups.entry(id).or_insert(new).wanted_until = until;
-            self.look_up(now);
+        for sought in search.sought().into_iter().flatten() {
+            if self.lookups.len() < SEARCHES || self.lookups.contains_key(&sought) {
+                let new = Lookup { wanted_until: until, is_running: false, ask_at: now };
+                self.lookups.entry(sought).or_insert(new).wanted_until = until;
+                self.look_up(now);
+            }
         }
     }
 
@@ -297,7 +299,9 @@ impl Worker {
                 known.won = status.elections.last().copied();
                 known.course.add(heard, &activity.samples);
                 let seen = std::mem::take(&mut known.in_doubt);
-                for (id, transfer) in activity.in_doubt {
+                let numbered = activity.in_doubt.into_iter().map(|(id, transfer)| (id, Some(transfer)));
+                for (id, transfer) in numbered.chain(activity.named_in_doubt.into_iter().map(|id| (id, None)))
+                {
                     let since = seen.get(&id).map_or(heard, |doubt| doubt.since);
                     let doubt =
                         known.in_doubt.entry(id).or_insert(Doubt { first: transfer, transfers: 0, since });
@@ -315,20 +319,21 @@ impl Worker {
         }
     }
 
-    /// Looks up the transactions that are due, on other threads.
+    /// Looks up the transactions and named accounts that are due, on other threads.
     fn look_up(&mut self, now: Instant) {
         let mut free = LOOKUPS.saturating_sub(self.lookups.values().filter(|l| l.is_running).count());
         let ready = |known: &Known| matches!(&known.said, Some(Ok(status)) if !status.failed);
         let others = self.servers.iter().filter(|(server, known)| **server != self.me && ready(known));
         let servers: Vec<NodeId> =
             [self.me].into_iter().chain(others.map(|(server, _)| *server).take(2)).collect();
-        for (id, lookup) in &mut self.lookups {
+        for (sought, lookup) in &mut self.lookups {
             if free == 0 || lookup.is_running || now < lookup.ask_at {
                 continue;
             }
-            let (context, sender, servers, id) =
-                (self.context.clone(), self.sender.clone(), servers.clone(), *id);
-            let asks = move || _ = sender.send(Event::Found(id, look_up(&context, &servers, id)));
+            let (context, sender, servers, sought) =
+                (self.context.clone(), self.sender.clone(), servers.clone(), sought.clone());
+            let asks =
+                move || _ = sender.send(Event::Found(sought.clone(), look_up(&context, &servers, &sought)));
             if Builder::new().name(format!("{} console", self.me)).spawn(asks).is_ok() {
                 lookup.is_running = true;
                 free -= 1;
@@ -336,11 +341,15 @@ impl Worker {
         }
     }
 
-    fn found(&mut self, id: TxnId, found: Result<String, AskError>) {
-        let Some(lookup) = self.lookups.get_mut(&id) else { return };
+    fn found(&mut self, sought: Sought, found: &Found) {
+        let Some(lookup) = self.lookups.get_mut(&sought) else { return };
         lookup.is_running = false;
         lookup.ask_at = Instant::now() + RETRY;
-        self.published.lock().txns.insert(id, overview::transaction(id, &found).to_string());
+        let shown = match &sought {
+            Sought::Txn(id) => overview::transaction(*id, found),
+            Sought::Named(account) => overview::named_account(&self.context, account, found),
+        };
+        self.published.lock().found.insert(sought, shown.to_string());
     }
 
     fn publish(&mut self, now: Instant) {
@@ -353,7 +362,7 @@ impl Worker {
         let (bank, accounts) = (Some(bank.to_string()), accounts.collect());
         let mut published = self.published.lock();
         (published.bank, published.accounts) = (bank, accounts);
-        published.txns.retain(|id, _| self.lookups.contains_key(id));
+        published.found.retain(|sought, _| self.lookups.contains_key(sought));
     }
 
     fn seconds(&self, now: Instant) -> Seconds {

@@ -17,6 +17,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::connections::Context;
+use crate::connections::login::Login;
+use crate::ledger::Account;
+use crate::protocol::txn::Op;
 use crate::server::http::pages::Answer;
 use crate::types::{AccountId, NodeId, TxnId};
 use gatherer::Gatherer;
@@ -32,10 +35,18 @@ pub(super) struct Console {
 }
 
 /// What a visitor looks for, besides the overview.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct Search {
     account: Option<AccountId>,
     txn: Option<TxnId>,
+    named: Option<Account>,
+}
+
+/// Something that the console asks a gateway about.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Sought {
+    Txn(TxnId),
+    Named(Account),
 }
 
 impl Console {
@@ -48,21 +59,32 @@ impl Console {
     ///
     /// # Errors
     ///
-    /// The query is malformed, or the system has no thread left.
-    pub(crate) fn answer(&self, query: &str, accounts: u64) -> Result<String, Answer> {
+    /// The query is malformed or not allowed, or the system has no thread left.
+    pub(crate) fn answer(&self, query: &str, accounts: u64, login: &Login) -> Result<String, Answer> {
         let accounts = accounts.max(self.context.topology.accounts);
         let search = Search::parse(query, accounts)?;
+        // The console asks in the name of its server, which may read every account.
+        if let Some(account) = &search.named {
+            login
+                .check(&Op::Account(account.clone()))
+                .map_err(|denied| Answer::new(403, &denied.to_string()))?;
+        }
         let mut gatherer = self.gatherer.lock();
         if gatherer.is_none() {
             let started = Gatherer::start(self.me, self.context.clone(), Arc::new(ask::ask));
             *gatherer =
                 Some(started.map_err(|e| Answer::new(503, &format!("no thread for the console: {e}")))?);
         }
-        Ok(gatherer.as_ref().map(|gatherer| gatherer.show(search, accounts)).unwrap_or_default())
+        Ok(gatherer.as_ref().map(|gatherer| gatherer.show(&search, accounts)).unwrap_or_default())
     }
 }
 
 impl Search {
+    /// The transaction and the named account.
+    fn sought(&self) -> [Option<Sought>; 2] {
+        [self.txn.map(Sought::Txn), self.named.clone().map(Sought::Named)]
+    }
+
     /// Parses the part of an address after the question mark.
     fn parse(query: &str, accounts: u64) -> Result<Search, Answer> {
         let mut search = Search::default();
@@ -76,10 +98,20 @@ impl Search {
                     search.account = Some(AccountId(account.ok_or_else(wrong)?));
                 }
                 "txn" => {
-                    let wrong = "a transaction is SESSION:NUMBER, as in D1-2:7, with a number from 1";
+                    let wrong = "a transaction is SESSION:NUMBER, as in D1-2:7, with a number from 1; \
+                                 a named account has a currency, as in alice/EUR";
                     search.txn = Some(value.parse().map_err(|()| Answer::new(400, wrong))?);
                 }
-                _ => return Err(Answer::new(400, "only an account and a txn can be looked for")),
+                "named" => {
+                    let wrong = "a named account has at most 128 bytes, and ends in a currency in capitals, as in alice/EUR";
+                    search.named = Some(value.parse().map_err(|_| Answer::new(400, wrong))?);
+                }
+                _ => {
+                    return Err(Answer::new(
+                        400,
+                        "only a named account, an account and a txn can be looked for",
+                    ));
+                }
             }
         }
         Ok(search)

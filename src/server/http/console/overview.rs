@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::ask::Found;
 use super::course::{self, Change, Seconds, quantile};
 use super::gatherer::{Doubt, Known};
 use crate::connections::Context;
@@ -12,8 +13,9 @@ use crate::connections::admin::AskError;
 use crate::connections::failures::Failures;
 use crate::connections::findings::Severity;
 use crate::connections::status::{Role, Status};
+use crate::ledger::Account;
 use crate::server::health::{self, Cluster};
-use crate::server::http::pages::{VERSION, readiness};
+use crate::server::http::pages::{VERSION, describe_clocks, describe_named, readiness};
 use crate::types::{AccountId, NodeId, ShardId, TxnId};
 
 /// Transfers in doubt that the page lists, the oldest first.
@@ -112,6 +114,8 @@ fn describe(context: &Context, cluster: &Cluster, servers: &Servers, total: u64,
         "name": format!("C{}", cluster.shard.0),
         "accounts": [accounts.start(), accounts.end()],
         "later_accounts": topology.placement().later_accounts(cluster.shard, total),
+        "named": cluster.ledger.as_ref().map(describe_named),
+        "clock_difference_s": cluster.ledger.as_ref().map(describe_clocks),
         "works": cluster.works(),
         "leader": cluster.leader.map(|leader| leader.to_string()),
         "election": election,
@@ -241,8 +245,9 @@ fn in_doubt(context: &Context, clusters: &[Cluster], servers: &Servers, now: Sec
     let newest: Vec<(&Known, &Status)> = clusters.iter().filter_map(newest).collect();
     let mut seen: BTreeMap<TxnId, (Value, Seconds)> = BTreeMap::new();
     for (id, Doubt { first, transfers, since }) in newest.iter().flat_map(|(known, _)| &known.in_doubt) {
-        let what =
-            json!({"from": first.from.0, "to": first.to.0, "amount": first.amount, "more": transfers - 1});
+        let what = json!(
+            first.map(|t| json!({"from": t.from.0, "to": t.to.0, "amount": t.amount, "more": transfers - 1}))
+        );
         let entry = seen.entry(*id).or_insert((what, *since));
         entry.1 = entry.1.min(*since);
     }
@@ -310,6 +315,20 @@ fn staleness((status, balance): (&Status, u64), current: Option<(&Status, u64)>)
 }
 
 /// What became of a transaction.
-pub(super) fn transaction(id: TxnId, found: &Result<String, AskError>) -> Value {
-    json!({"id": id.to_string(), "found": found.as_ref().ok(), "trouble": found.as_ref().err().map(AskError::to_string)})
+pub(super) fn transaction(id: TxnId, found: &Found) -> Value {
+    let end = found.as_ref().ok().map(|texts| texts.concat());
+    json!({"id": id.to_string(), "found": end, "trouble": found.as_ref().err().map(AskError::to_string)})
+}
+
+/// The reply to `ACCOUNT`. Amounts stay text, because the page would round large numbers.
+pub(super) fn named_account(context: &Context, account: &Account, found: &Found) -> Value {
+    let fields = found.as_ref().ok().map(|texts| {
+        texts.as_chunks().0.iter().map(|[name, value]| (name, value)).collect::<BTreeMap<_, _>>()
+    });
+    json!({
+        "account": account.as_str(),
+        "cluster": account.home(&context.placement()).map(|shard| format!("C{}", shard.0)),
+        "fields": fields,
+        "trouble": found.as_ref().err().map(AskError::to_string),
+    })
 }

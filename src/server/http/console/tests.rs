@@ -46,7 +46,7 @@ fn answers(server: NodeId, accounts: &[AccountId]) -> Answers {
 }
 
 /// Visits the console until it shows something.
-fn until<T>(gatherer: &Gatherer, search: Search, shows: impl Fn(&Value) -> Option<T>) -> T {
+fn until<T>(gatherer: &Gatherer, search: &Search, shows: impl Fn(&Value) -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
         let page: Value = serde_json::from_str(&gatherer.show(search, GROWN)).expect("JSON");
@@ -64,7 +64,7 @@ fn verdict(page: &Value) -> Option<String> {
 
 /// Visits the console until its verdict begins like this.
 fn page_with(gatherer: &Gatherer, beginning: &str) -> Value {
-    until(gatherer, Search::default(), |page| verdict(page)?.starts_with(beginning).then(|| page.clone()))
+    until(gatherer, &Search::default(), |page| verdict(page)?.starts_with(beginning).then(|| page.clone()))
 }
 
 /// The servers of C2 do not answer until the test ends their silence.
@@ -82,24 +82,24 @@ fn silent_servers_delay_nobody_and_are_named() {
         Ok(answers(server, accounts))
     });
     let gatherer = Gatherer::start(NodeId(1), context(3), ask).expect("a thread");
-    let search = Search { account: Some(AccountId(2500)), txn: None };
+    let search = Search { account: Some(AccountId(2500)), ..Search::default() };
     let is_waiting = |page: &Value| {
         let waits = verdict(page).is_some_and(|line| line == "Waiting for the answer of S4, S5, S6");
         (waits && page["bank"]["clusters"][0]["leader"] == "S1").then_some(())
     };
-    until(&gatherer, search, is_waiting);
-    let held = until(&gatherer, search, |page| {
+    until(&gatherer, &search, is_waiting);
+    let held = until(&gatherer, &search, |page| {
         let servers = page["account"]["servers"].as_array()?;
         servers.iter().map(|server| server["balance"].as_u64()).collect::<Option<Vec<_>>>()
     });
     assert_eq!(held, [7, 8, 9]);
     let count = |server: usize| asked[server].load(Ordering::Relaxed);
-    until(&gatherer, search, |_| (count(1) >= 3).then_some(()));
+    until(&gatherer, &search, |_| (count(1) >= 3).then_some(()));
     assert_eq!([4, 5, 6].map(count), [1; 3], "one question at a time");
     drop(end);
     let down = |page: &Value| verdict(page).filter(|line| !line.starts_with("Waiting"));
-    assert_eq!(until(&gatherer, search, down), "C2 has no majority: S4, S5 and S6 are down");
-    let page = until(&gatherer, search, |page| Some(page.clone()));
+    assert_eq!(until(&gatherer, &search, down), "C2 has no majority: S4, S5 and S6 are down");
+    let page = until(&gatherer, &search, |page| Some(page.clone()));
     assert_eq!(page["bank"]["clusters"][1]["servers"][0]["trouble"], "S4 is silent");
     assert_eq!(page["bank"]["clusters"][0]["works"], true);
 }
@@ -108,7 +108,7 @@ fn silent_servers_delay_nobody_and_are_named() {
 fn a_refusal_is_not_taken_for_a_failure() {
     let ask: Arc<Ask> = Arc::new(|_, _, _, _| Err(AskError::Refused("No commands here".into())));
     let gatherer = Gatherer::start(NodeId(1), context(1), ask).expect("a thread");
-    let line = until(&gatherer, Search::default(), verdict);
+    let line = until(&gatherer, &Search::default(), verdict);
     assert_eq!(line, "The console cannot ask every server. No commands here");
 }
 
@@ -116,8 +116,8 @@ fn a_refusal_is_not_taken_for_a_failure() {
 fn a_large_bank_is_shown_in_part() {
     let ask: Arc<Ask> = Arc::new(|_, server, accounts, _| Ok(answers(server, accounts)));
     let gatherer = Gatherer::start(NodeId(300), context(100), ask).expect("a thread");
-    let search = Search { account: Some(AccountId(50_001)), txn: None };
-    let page = until(&gatherer, search, |page| (!page["account"].is_null()).then(|| page.clone()));
+    let search = Search { account: Some(AccountId(50_001)), ..Search::default() };
+    let page = until(&gatherer, &search, |page| (!page["account"].is_null()).then(|| page.clone()));
     let clusters = page["bank"]["clusters"].as_array().expect("clusters");
     let shown = SERVERS / 3;
     assert_eq!((clusters.len(), &page["bank"]["other_clusters"]), (shown, &(100 - shown).into()));
@@ -131,11 +131,15 @@ fn a_large_bank_is_shown_in_part() {
 fn a_search_names_an_account_or_a_transaction() {
     let parse = |query| Search::parse(query, 3000).map_err(|refusal| refusal.body);
     assert_eq!(parse(""), Ok(Search::default()));
-    assert_eq!(parse("account=3000"), Ok(Search { account: Some(AccountId(3000)), txn: None }));
+    assert_eq!(parse("account=3000"), Ok(Search { account: Some(AccountId(3000)), ..Search::default() }));
     let txn = "D1-2:7".parse().ok();
-    assert_eq!(parse("txn=D1-2%3A7"), Ok(Search { account: None, txn }));
-    assert_eq!(parse("account=1&txn=D1-2:7"), Ok(Search { account: Some(AccountId(1)), txn }));
+    assert_eq!(parse("txn=D1-2%3A7"), Ok(Search { account: None, txn, named: None }));
+    assert_eq!(parse("account=1&txn=D1-2:7"), Ok(Search { account: Some(AccountId(1)), txn, named: None }));
+    let named = "a b&c/EUR".parse().ok();
+    assert_eq!(parse("named=a%20b%26c%2FEUR"), Ok(Search { named, ..Search::default() }));
     for (query, part) in [
+        ("named=%3Cb%3E/eur", "alice/EUR"),
+        ("txn=alice", "alice/EUR"),
         ("account=3001", "from 1 to 3000"),
         ("account=0", "from 1 to 3000"),
         ("account=", "from 1 to 3000"),
@@ -161,7 +165,7 @@ fn stale_balances_are_marked() {
     });
     let gatherer = Gatherer::start(NodeId(1), context(3), ask).expect("a thread");
     let marks = |account| {
-        until(&gatherer, Search { account: Some(AccountId(account)), txn: None }, |page| {
+        until(&gatherer, &Search { account: Some(AccountId(account)), ..Search::default() }, |page| {
             let servers = page["account"]["servers"].as_array()?;
             let stale: Value = servers.iter().map(|server| server["stale"].clone()).collect();
             let is_whole = servers.iter().all(|server| server["balance"].is_u64());
@@ -318,4 +322,17 @@ fn a_quantile_lies_in_its_range() {
     let mut longest = [0.0; 17];
     longest[16] = 1.0;
     assert_eq!(quantile(&longest, 0.5), Some(10_000.0));
+}
+
+#[test]
+fn a_transaction_of_named_accounts_that_stays_in_doubt_is_listed() {
+    let ask: Arc<Ask> = Arc::new(|_, server, accounts, _| {
+        let mut answers = answers(server, accounts);
+        answers.activity.named_in_doubt = vec!["D1-2:7".parse().expect("an id")];
+        Ok(answers)
+    });
+    let gatherer = Gatherer::start(NodeId(1), context(1), ask).expect("a thread");
+    let listed =
+        until(&gatherer, &Search::default(), |page| page["bank"]["in_doubt"]["listed"].get(0).cloned());
+    assert_eq!((&listed["id"], &listed["transfer"]), (&json!("D1-2:7"), &Value::Null));
 }

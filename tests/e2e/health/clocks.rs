@@ -1,0 +1,80 @@
+//! Servers whose wall clocks are wrong, by means of libfaketime.
+
+use std::process::Command;
+use std::time::UNIX_EPOCH;
+
+use serde_json::{Value, json};
+use shardpaxosbank::ledger::Stamp;
+
+use super::{Recording, Watched};
+use crate::common::run;
+use crate::process::{Guest, name_in};
+
+const HOUR: u64 = 3600;
+
+/// Lets a program see a wall clock that is five hours ahead.
+fn ahead(mut command: Command) -> Command {
+    command.env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1");
+    command.env("FAKETIME", "+5h").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    command
+}
+
+fn hours_ahead(seconds: u64) -> u64 {
+    (seconds + HOUR / 2 - UNIX_EPOCH.elapsed().expect("a date").as_secs()) / HOUR
+}
+
+impl Watched {
+    /// Stops a server in good order, so that libfaketime removes its shared memory.
+    fn restart_with_clock(&mut self, server: usize, clock: fn(Command) -> Command) {
+        self.all.stop(server);
+        self.all.launch_as(server, clock(self.all.command(server, "--format")));
+        self.all.listens(server);
+    }
+
+    /// By how many hours the stamp of a new transaction in D1 is ahead.
+    fn error_of_stamps(&self, currency: &str) -> u64 {
+        let open = format!("OPEN {}", name_in(&self.all, 1).replace("EUR", currency));
+        self.answers(4, &open, "1");
+        let stamp: Stamp = Guest::of(&self.all, 4).ask(&open).parse().expect("a stamp");
+        hours_ahead(stamp.unix_time().as_secs())
+    }
+}
+
+#[test]
+fn a_wrong_clock_is_named_and_so_is_a_cluster_of_them() {
+    let date = ahead(Command::new("date")).arg("+%s").output().expect("date runs").stdout;
+    let date = String::from_utf8_lossy(&date).trim().parse().expect("seconds");
+    assert_eq!(hours_ahead(date), 5, "this test needs the package libfaketime; install it (as .ci/run does)");
+    let mut bank = Watched::start(2, "");
+
+    bank.restart_with_clock(2, ahead);
+    let remedy = "synchronise the clocks with NTP";
+    bank.status_says(
+        0,
+        &format!("are up Warning at S2: its clock is 5 h ahead of S1, S3, S4, S5 and S6; {remedy}"),
+    );
+    let recording = bank.record_when(2, r#"kind="clock-differs""#, 0.0);
+    recording.fires("BankClockDiffers", r#"server="S2""#);
+    recording.spares(r#"alertname=~"BankClockDiffers|BankClusterClocksWrong",server!="S2""#);
+    bank.record_when(1, r#"between="servers""#, (4 * HOUR) as f64);
+    assert_eq!(bank.error_of_stamps("EUR"), 0, "L4: one clock dates nothing");
+
+    [1, 3].into_iter().for_each(|server| bank.restart_with_clock(server, ahead));
+    bank.status_says(0, "Warning at S1, S2 and S3: its clock is 5 h ahead of S4, S5 and S6;");
+    let recording = Recording::of(&bank);
+    recording.fires("BankClusterClocksWrong", r#"shard="D1""#);
+    recording.spares(r#"alertname="BankClusterClocksWrong",shard="D2""#);
+    bank.record_when(4, r#"between="clusters""#, (4 * HOUR) as f64);
+    assert_eq!(bank.error_of_stamps("USD"), 5);
+
+    bank.all.agree();
+    let listed: Value =
+        serde_json::from_str(&run(&["status", "--json", "--config", &bank.all.path]).out).expect("JSON");
+    assert_eq!(listed[0]["named"], json!({"accounts": 2, "keys": 0, "reservations": 0}));
+    assert!(listed[3]["clock_difference_s"]["clusters"].as_f64() > Some((4 * HOUR) as f64), "{listed}");
+    assert_eq!(bank.metric(1, "named_accounts"), 2.0);
+
+    (1..=3).for_each(|server| bank.restart_with_clock(server, |command| command));
+    bank.status_says(0, "servers are up ┌");
+    bank.status_says(0, "│ C1 ┆ 2 ┆ 0 ┆ 0 ┆");
+}
