@@ -8,7 +8,8 @@ use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::lab::workload::SplitMix64;
 
 use crate::common::{LIMIT, eventually};
-use crate::process::Processes;
+use crate::process::{Guest, Processes, name_in};
+use crate::stored::reach_level;
 
 /// Transfers money at random until `over`. Returns by how much each account changed, according to
 /// what the client was told.
@@ -60,9 +61,7 @@ fn levels(all: &Processes, cluster: RangeInclusive<usize>) -> Vec<u32> {
 
 /// Replaces the executable of a server: stops it in good order, and starts the new one.
 fn upgrade(all: &mut Processes, server: usize) {
-    let running = all.running[server - 1].take().expect("it runs");
-    running.interrupt();
-    running.finish().with_code(0);
+    all.stop(server);
     all.launch(server);
     all.listens(server);
 }
@@ -132,4 +131,48 @@ fn a_rolling_upgrade_loses_nothing_and_waits_for_every_server() {
     all.listens(2);
     let ran = all.running[1].take().expect("it was launched").finish().with_code(1);
     assert!(ran.err.contains(needed) && !ran.err.contains("disk failed"), "{}", ran.err);
+}
+
+#[test]
+fn named_accounts_wait_for_the_last_server_of_the_bank() {
+    // A request waits for the level as long as a read would.
+    let impatient = |text: String| text.replace("[servers]", "[timeouts]\nread_timeout_ms = 500\n[servers]");
+    let mut all = Processes::start_with_level(2, 4, impatient);
+    reach_level(&all, 4);
+    let [near, far] = [1, 2].map(|shard| name_in(&all, shard));
+    // A slow machine may cause an error first, which a repetition under the same key overcomes.
+    let answers = |all: &Processes, request: &str, beginning: &str| {
+        let mut guest = Guest::of(all, 1);
+        eventually(request, || guest.ask(request).starts_with(beginning).then_some(()));
+    };
+    let refusal = "-ERR a cluster still follows the rules of an older release";
+    answers(&all, &format!("OPEN {near}"), refusal);
+    answers(&all, "TRANSFER 1 11 1 KEY before", "+OK");
+
+    (1..=5).for_each(|server| upgrade(&mut all, server));
+    eventually("new rules", || (levels(&all, 1..=3) == [HIGHEST_LEVEL; 3]).then_some(()));
+    let mut guest = Guest::of(&all, 1);
+    let requests = [format!("BALANCE {far}"), format!("OPEN {near}")];
+    eventually("two refusals", || requests.iter().all(|r| guest.ask(r).starts_with(refusal)).then_some(()));
+    answers(&all, "TRANSFER 1 11 1 KEY between", "+OK");
+    assert_eq!(levels(&all, 4..=6), [4; 3]);
+
+    upgrade(&mut all, 6);
+    for request in [
+        format!("OPEN {near}"),
+        format!("OPEN {far}"),
+        format!("DEPOSIT {near} 50 KEY in"),
+        format!("TRANSFER {near} {far} 20 KEY across"),
+    ] {
+        answers(&all, &request, "1");
+    }
+    answers(&all, &format!("BALANCE {far}"), ":20");
+    answers(&all, "BALANCE 11", ":102");
+
+    // The new gateway has never heard the level of D2.
+    (4..=6).for_each(|server| all.kill(server));
+    upgrade(&mut all, 1);
+    answers(&all, &format!("DEPOSIT {near} 5 KEY alone"), "1");
+    answers(&all, &format!("BALANCE {near}"), ":35");
+    answers(&all, &format!("DEPOSIT {far} 5 KEY away"), "-NOQUORUM");
 }

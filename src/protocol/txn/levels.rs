@@ -29,7 +29,8 @@ pub(super) struct KnownLevel {
     waiting_since: Option<Time>,
     /// The earliest time at which the leader may be asked again.
     next_question: Time,
-    /// Whether the shard has lacked a majority since its last report.
+    /// Whether the shard has lacked a majority, or kept an operation waiting in silence, since
+    /// its last report.
     was_unreachable: bool,
 }
 
@@ -97,13 +98,19 @@ impl Coordinator {
     /// Lets an operation go on if its shards have the level that it needs, or if it can do without.
     /// Otherwise asks their leaders again.
     pub(super) fn await_level(&mut self, now: Time, unsent: &Unsent, out: &mut Output) -> Result<(), Stop> {
-        let Requirement { level, is_optional, .. } = Requirement::of(unsent);
+        let Requirement { level, is_optional, is_everywhere, .. } = Requirement::of(unsent);
+        let is_overdue = now.since(unsent.since) >= self.timeouts.read();
+        if is_overdue && is_everywhere {
+            // The search may need longer to show that a shard has no majority, and it would begin
+            // anew with each operation.
+            let silent = self.links.iter_mut().filter(|link| link.level.last_probe < unsent.first_probe);
+            silent.for_each(|link| link.level.unreachable());
+        }
         let below = || self.links_below_level(unsent);
         let is_current = below().all(|link| link.level.last_probe >= unsent.first_probe);
         if below().next().is_none() || is_current && is_optional {
             return Ok(());
         }
-        let is_overdue = now.since(unsent.since) >= self.timeouts.read();
         if is_current && is_overdue {
             return Err(Stop::Answer(Outcome::Unsupported));
         }
