@@ -174,5 +174,5 @@ fn named_accounts_wait_for_the_last_server_of_the_bank() {
     upgrade(&mut all, 1);
     answers(&all, &format!("DEPOSIT {near} 5 KEY alone"), "1");
     answers(&all, &format!("BALANCE {near}"), ":35");
-    answers(&all, &format!("DEPOSIT {far} 5 KEY away"), "-NOQUORUM");
+    answers(&all, &format!("BALANCE {far}"), "-NOQUORUM");
 }
