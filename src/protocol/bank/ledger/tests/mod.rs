@@ -91,7 +91,7 @@ impl Shard {
         assert!(command::check(&bytes).is_ok());
         self.bank.apply(self.bank.applied().next(), &Value(bytes.into()), &mut self.effects);
         let mut image = self.bank.image(1 << 24);
-        let mut incoming = Incoming::new(image.info(), &TOPOLOGY, D1).expect("a likely size");
+        let mut incoming = Incoming::new(image.info(), &TOPOLOGY, self.bank.shard()).expect("a likely size");
         assert!(incoming.push(&image.next_piece()));
         assert!(incoming.finish().expect("P4: the image is readable") == self.bank);
         self.effects.results.remove(0)
@@ -152,6 +152,19 @@ fn money_enters_and_leaves_through_world() {
     assert_eq!(["a/EUR", "b/EUR", "world/EUR"].map(|name| d1.money(name).0), [50, 15, -65]);
     assert_eq!(d1.bank.ledger().sums(), [("EUR", 0), ("USD", 0)].into());
     assert_eq!(d1.bank.ledger().opened_accounts(), 3);
+}
+
+#[test]
+fn every_shard_has_its_own_part_of_world() {
+    for (home, name) in [(D1, "a/EUR"), (D2, "A/EUR")] {
+        let mut shard = Shard { bank: Bank::new(TOPOLOGY, home).with_shipped_rules(), ..Shard::after(&[]) };
+        for (first, line) in [(1, format!("OPEN {name}")), (2, format!("DEPOSIT {name} 7 KEY k"))] {
+            let entry = |out: &mut Vec<u8>| command::put_entry(out, &request(&line), "ann", |_| true);
+            let range = Range { first, ..shard.range };
+            shard.apply(|out| command::put_ledger(out, range, &[home], entry));
+        }
+        assert_eq!([name, "world/EUR"].map(|name| shard.money(name).0), [7, -7]);
+    }
 }
 
 #[test]
