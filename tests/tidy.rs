@@ -364,12 +364,13 @@ fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// All files below `place`, sorted; what does not exist has none.
+/// All files below `place`, sorted. What does not exist has none, nor has what npm installs.
 fn files(place: &Path) -> Vec<PathBuf> {
     if place.is_file() {
         return vec![place.into()];
     }
-    let Ok(entries) = fs::read_dir(place) else { return Vec::new() };
+    let entries = fs::read_dir(place).ok().filter(|_| !place.ends_with("node_modules"));
+    let Some(entries) = entries else { return Vec::new() };
     let mut found: Vec<PathBuf> =
         entries.flat_map(|entry| files(&entry.expect("a readable folder").path())).collect();
     found.sort();

@@ -16,7 +16,7 @@ fn read(page: &str) -> String {
 }
 
 /// The shell commands of a page by block, and whether each block needs servers.
-fn blocks(page: &str) -> Vec<(String, bool)> {
+pub fn blocks(page: &str) -> Vec<(String, bool)> {
     let text = read(page);
     let fenced = text.split("\n```").skip(1).step_by(2);
     let (infos, codes): (Vec<&str>, Vec<&str>) = fenced.filter_map(|block| block.split_once('\n')).unzip();

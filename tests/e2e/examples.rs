@@ -7,7 +7,7 @@ use crate::common::{eventually, temp};
 use crate::process::Processes;
 
 /// `cargo test` builds the examples beside the executable.
-fn example(name: &str) -> Command {
+pub fn example(name: &str) -> Command {
     let built = Path::new(env!("CARGO_BIN_EXE_bank")).with_file_name("examples").join(name);
     assert!(built.exists(), "{} is not there; `cargo build --examples` makes it", built.display());
     Command::new(built)

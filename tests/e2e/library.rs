@@ -1,14 +1,19 @@
 //! Programs that use the client library with real processes.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use shardpaxosbank::client::{AccountId, Bank, Error, Found, Reason, Receipt, Transfer, TxnId, config_file};
 use shardpaxosbank::internal::protocol::txn::{self, Op};
 use shardpaxosbank::internal::relay::Relay;
+use shardpaxosbank::ledger::{
+    Account, Amount, Cause, Direction, Invalid, Limit, NamedTransfer, Request, Stamp, State,
+};
 use shardpaxosbank::types::NodeId;
 
 use crate::common::{LIMIT, eventually, put, run, temp};
 use crate::process::{Processes, config_text, free_ports};
+use crate::requests::three_running_shards;
 
 type Outcome = Result<Receipt, Error>;
 
@@ -433,4 +438,96 @@ fn an_idle_session_is_followed_by_another_one() {
     let next = session.transfer(AccountId(1), AccountId(2), 1).expect("another one").id;
     assert_ne!(next.session, first.session);
     assert_eq!(balances(&bank)[..2], [98, 102]);
+}
+
+fn named(name: &str) -> Account {
+    name.parse().expect("a name")
+}
+
+#[test]
+fn independent_requests_have_results_of_their_own() {
+    let all = three_running_shards();
+    let (bank, shop) = (connect(&all), named("shop/EUR"));
+    let customers: Vec<Account> = (0..300).map(|n| named(&format!("customer:{n}/EUR"))).collect();
+    let opened = bank.execute_all(customers.iter().chain([&shop]).map(|new| Request::open(new, Limit::ZERO)));
+    let deposits = || customers.iter().zip(0..).map(|(to, n)| Request::deposit("welcome", to, Amount(n)));
+    let deposited = bank.execute_all(deposits());
+    assert_eq!(deposited[0], Err(Error::Invalid(Invalid::ZeroAmount)));
+    assert_eq!(bank.execute_all(deposits()), deposited, "repetitions get their first stamps");
+    let paid =
+        bank.execute_all(customers.iter().map(|from| Request::transfer("fee", from, &shop, Amount(100))));
+    for (result, account) in paid.iter().zip(&customers).take(100) {
+        assert_eq!(*result, Err(Error::Declined { cause: Cause::Insufficient, account: account.clone() }));
+    }
+    let done = opened.iter().chain(&deposited[1..]).chain(&paid[100..]);
+    let stamps: BTreeSet<Stamp> = done.map(|result| result.clone().expect("a stamp")).collect();
+    assert_eq!(stamps.len(), 301 + 299 + 200, "stamps are unique");
+    assert!((100..300).all(|n| deposited[n].as_ref().ok() < paid[n].as_ref().ok()), "money comes first");
+    let info = bank.account(&shop).expect("an account");
+    assert_eq!((info.balance, Ok(info.opened)), (20_000, opened[300].clone()));
+    assert_eq!(bank.account(&shop.world()).expect("it always exists").balance, -299 * 300 / 2);
+    assert_eq!(bank.execute_all([]), []);
+}
+
+#[test]
+fn a_refusal_names_its_cause_and_the_account() {
+    let all = three_running_shards();
+    let bank = connect(&all);
+    let [alice, shop, full, frozen, closed, nobody] =
+        ["alice/EUR", "shop/EUR", "full/EUR", "frozen/EUR", "closed/EUR", "nobody/EUR"].map(named);
+    let opens = [&alice, &shop, &full, &frozen, &closed].map(|account| Request::open(account, Limit::ZERO));
+    for request in opens.into_iter().chain([
+        Request::deposit("used", &alice, Amount(10)),
+        Request::deposit("used", &full, Amount::MAX),
+        Request::hold("held", &alice, &shop, Amount(4), LIMIT * 10),
+        Request::cancel("cancelled", &alice),
+        Request::freeze(&frozen, Direction::In),
+        Request::close(&closed),
+    ]) {
+        bank.execute(request).expect("a stamp");
+    }
+    let pay = |key| Request::transfer(key, &alice, &shop, Amount(1));
+    for (request, cause, account) in [
+        (pay("cancelled"), Cause::Cancelled, &alice),
+        (pay("used"), Cause::KeyReused, &alice),
+        (Request::void("new", &alice), Cause::NotReserved, &alice),
+        (pay("new").and_transfer(&shop, &nobody, Amount(1)), Cause::UnknownAccount, &nobody),
+        (Request::open(&shop, Limit::NONE), Cause::Exists, &shop),
+        (pay("new").and_transfer(&shop, &closed, Amount(1)), Cause::Closed, &closed),
+        (pay("new").and_transfer(&shop, &frozen, Amount(1)), Cause::Frozen, &frozen),
+        (Request::close(&alice), Cause::NotEmpty, &alice),
+        (pay("new").and_transfer(&shop, &alice, Amount(2)), Cause::Insufficient, &shop),
+        (pay("new").and_transfer(&shop, &full, Amount(1)), Cause::Overflow, &full),
+    ] {
+        assert_eq!(bank.execute(request), Err(Error::Declined { cause, account: account.clone() }));
+    }
+    let unknown = Error::Declined { cause: Cause::UnknownAccount, account: nobody.clone() };
+    assert_eq!(bank.account(&nobody), Err(unknown));
+    let too_many = Request::transact("new", &alice, vec![NamedTransfer::new(&alice, &shop, Amount(1)); 1001]);
+    assert_eq!(bank.execute(too_many), Err(Invalid::TransactionSize { transfers: 1001 }.into()));
+    let info = bank.account(&alice).expect("an account");
+    assert_eq!((info.balance, info.reserved, info.available(), info.state), (10, 4, 6, State::Open));
+}
+
+#[test]
+fn a_numbered_account_owns_the_key_of_a_transaction_or_rules_it_out() {
+    let all = three_running_shards();
+    let bank = connect(&all);
+    let reused = Err(Error::Aborted { id: None, reason: Reason::IdReused });
+    let (refund, capture) =
+        ([transfer(11, 21, 30), transfer(1, 11, 2)], [transfer(2, 12, 8), transfer(12, 22, 1)]);
+    bank.hold("order", transfer(2, 12, 10), LIMIT * 10).expect("a reservation");
+    for _ in 0..2 {
+        assert_eq!(bank.transact_for(AccountId(11), "refund", &refund), Ok(()));
+        assert_eq!(bank.post_all("order", &capture), Ok(()));
+        assert_eq!(bank.cancel("lost", AccountId(3)), Ok(()));
+    }
+    // Without its fee, the refund has another lowest payer, and still meets its key.
+    assert_eq!(bank.transact_for(AccountId(11), "refund", &refund[..1]), reused);
+    assert_eq!(bank.cancel("refund", AccountId(11)), reused);
+    assert_eq!(bank.transact("lost", &[transfer(3, 13, 5)]), Err(Error::Cancelled));
+    assert_eq!(bank.post_all("other", &capture), Err(Error::NotReserved));
+    assert_eq!(bank.transact_for(AccountId(21), "new", &refund), Err(Invalid::NoPayer("21".into()).into()));
+    let after = |account| expected(account, refund.into_iter().chain(capture));
+    assert_eq!(balances(&bank), (1..=30).map(after).collect::<Vec<_>>());
 }

@@ -1,0 +1,107 @@
+//! The wallet of `docs/wallet.md` with the Rust library. A second run changes nothing.
+//!
+//! ```sh
+//! bank init mybank
+//! bank up mybank
+//! cargo run --release --example wallet -- mybank/cluster.toml
+//! bank down mybank
+//! ```
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use shardpaxosbank::client::{Bank, Error};
+use shardpaxosbank::ledger::{Account, Amount, Cause, Limit, Request, Stamp};
+
+const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+
+fn main() -> ExitCode {
+    let Some(config) = std::env::args().nth(1) else {
+        eprintln!("usage: wallet CONFIG");
+        return ExitCode::from(2);
+    };
+    match Bank::connect(config).and_then(|bank| run(&bank)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(e) => {
+            eprintln!("{e}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(bank: &Bank) -> Result<(), Error> {
+    let (alice, alice_usd): (Account, Account) = ("alice/EUR".parse()?, "alice/USD".parse()?);
+    let (shop, fees): (Account, Account) = ("shop/EUR".parse()?, "fees/EUR".parse()?);
+    let (fx, fx_usd): (Account, Account) = ("fx/EUR".parse()?, "fx/USD".parse()?);
+
+    let limited = [&alice, &alice_usd, &shop, &fees].map(|account| Request::open(account, Limit::ZERO));
+    let unlimited = [&fx, &fx_usd].map(|account| Request::open(account, Limit::NONE));
+    for opened in bank.execute_all(limited.into_iter().chain(unlimited)) {
+        println!("open {}", opened?);
+    }
+
+    // The payment provider delivers its webhook twice.
+    let deposit = Request::deposit("event-1001", &alice, Amount(10000)).memo("top-up");
+    for _ in 0..2 {
+        println!("deposit {}", send(bank, &deposit)?);
+    }
+
+    let hold = Request::hold("order-17", &alice, &shop, Amount(4000), WEEK);
+    println!("authorize {}", send(bank, &hold)?);
+    let capture = Request::post("order-17", &alice, &shop, Amount(3500));
+    println!("capture {}", send(bank, &capture.and_transfer(&shop, &fees, Amount(70)))?);
+
+    let refund = Request::transfer("refund-17", &shop, &alice, Amount(1000));
+    println!("refund {}", send(bank, &refund.and_transfer(&fees, &shop, Amount(20)))?);
+
+    println!("payout {}", send(bank, &Request::withdraw("payout-1", &shop, Amount(2450)))?);
+    let chargeback = Request::transfer("dispute-17", &shop, &alice, Amount(2500)).force();
+    println!("chargeback {}", send(bank, &chargeback)?);
+
+    let sell = Request::transfer("quote-5", &alice, &fx, Amount(5000));
+    println!("exchange {}", send(bank, &sell.and_transfer(&fx_usd, &alice_usd, Amount(5400)))?);
+
+    let overdraft = Request::limit(&alice, Limit::of(Amount(20000))).key("credit-1");
+    println!("overdraft {}", send(bank, &overdraft)?);
+    for order in ["order-18", "order-19"] {
+        match pay(bank, order, &alice, &shop, Amount(15000))? {
+            Some(stamp) => println!("{order} {stamp}"),
+            None => println!("{order} declined"),
+        }
+    }
+
+    for account in [&alice, &alice_usd, &shop, &fees, &fx, &fx_usd, &alice.world()] {
+        println!("{account} {}", bank.account(account)?.balance);
+    }
+    Ok(())
+}
+
+/// Repeats a request that has no definite result. Its key makes that safe.
+fn send(bank: &Bank, request: &Request) -> Result<Stamp, Error> {
+    for _ in 0..3 {
+        match bank.execute(request.clone()) {
+            // The library has tried until its time-out, or undecided transactions were in the way.
+            Err(Error::UnknownKey { .. } | Error::Aborted { .. }) => {}
+            definite => return definite,
+        }
+    }
+    // If the outcome is still open after this attempt, a later run finds it under the same key.
+    bank.execute(request.clone())
+}
+
+/// Returns the stamp of a payment, or `None` if it will never take effect.
+fn pay(bank: &Bank, key: &str, from: &Account, to: &Account, amount: Amount) -> Result<Option<Stamp>, Error> {
+    use Cause::{Cancelled, Closed, Frozen, Insufficient, KeyReused};
+
+    let payment = Request::transfer(key, from, to, amount);
+    match send(bank, &payment) {
+        Err(Error::Declined { cause: Insufficient | Frozen | Closed | Cancelled, .. }) => {}
+        other => return other.map(Some),
+    }
+    // An earlier attempt whose reply got lost may still be on its way. `cancel` rules it out.
+    match send(bank, &Request::cancel(key, from)) {
+        // That attempt has taken effect, and a repetition gets its stamp.
+        Err(Error::Declined { cause: KeyReused, .. }) => send(bank, &payment).map(Some),
+        other => other.map(|_| None),
+    }
+}

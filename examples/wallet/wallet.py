@@ -1,0 +1,98 @@
+"""The wallet of docs/wallet.md with redis-py. A second run changes nothing.
+
+BANK_URL=redis://127.0.0.1:7101 python3 wallet.py
+"""
+
+import os
+import sys
+import time
+from typing import Any
+
+import redis
+
+WEEK = 7 * 24 * 3600
+# These errors say nothing final about a request, so the program sends it again.
+TRY_AGAIN = {"UNKNOWN", "BUSY", "LOCKED", "NOQUORUM", "STORAGEFULL", "UNAVAILABLE"}
+# These are reasons to decline a customer's payment.
+DECLINED = {"INSUFFICIENT", "FROZEN", "CLOSED", "CANCELLED"}
+
+url = os.environ.get("BANK_URL", "redis://127.0.0.1:7101")
+bank = redis.Redis.from_url(url, decode_responses=True, socket_timeout=30)
+
+
+def first_word(error: Exception) -> str:
+    return str(error).partition(" ")[0]
+
+
+def send(*request: str | int) -> Any:
+    """Repeats a request until it has a definite reply. Its key makes that safe."""
+    deadline = time.monotonic() + 60
+    while True:
+        try:
+            return bank.execute_command(*request)
+        except redis.AuthenticationError:
+            raise
+        except (redis.ResponseError, redis.ConnectionError, redis.TimeoutError) as error:
+            is_definite = isinstance(error, redis.ResponseError) and first_word(error) not in TRY_AGAIN
+            # After the deadline the outcome is still open. A later run finds it under the same key.
+            if is_definite or time.monotonic() > deadline:
+                raise
+            print(f"sending {request[0]} again: {error}", file=sys.stderr)
+        time.sleep(0.1)
+
+
+def pay(key: str, payer: str, payee: str, amount: int) -> str:
+    """Returns the stamp of a payment, or "declined" if it will never take effect."""
+    payment = ("TRANSFER", payer, payee, amount, "KEY", key)
+    try:
+        return str(send(*payment))
+    except redis.ResponseError as error:
+        if first_word(error) not in DECLINED:
+            raise
+    # An earlier attempt whose reply got lost may still be on its way. CANCEL rules it out.
+    try:
+        send("CANCEL", payer, "KEY", key)
+    except redis.ResponseError as error:
+        if first_word(error) != "IDREUSED":
+            raise
+        # That attempt has taken effect, and a repetition gets its stamp.
+        return str(send(*payment))
+    return "declined"
+
+
+def main() -> None:
+    accounts = ["alice/EUR", "alice/USD", "shop/EUR", "fees/EUR", "fx/EUR", "fx/USD"]
+    for account in accounts:
+        limit = "NONE" if account.startswith("fx/") else 0
+        print("open", send("OPEN", account, "LIMIT", limit))
+
+    # The payment provider delivers its webhook twice.
+    for _ in range(2):
+        print("deposit", send("DEPOSIT", "alice/EUR", 10000, "KEY", "event-1001", "MEMO", "top-up"))
+
+    print("authorize", send("HOLD", "alice/EUR", "shop/EUR", 4000, "KEY", "order-17", "TTL", WEEK))
+    capture = ("POST", "alice/EUR", "shop/EUR", 3500)
+    fee = ("TRANSFER", "shop/EUR", "fees/EUR", 70)
+    print("capture", send("TRANSACT", "alice/EUR", "KEY", "order-17", *capture, *fee))
+
+    refund = ("TRANSFER", "shop/EUR", "alice/EUR", 1000)
+    fee_back = ("TRANSFER", "fees/EUR", "shop/EUR", 20)
+    print("refund", send("TRANSACT", "shop/EUR", "KEY", "refund-17", *refund, *fee_back))
+
+    print("payout", send("WITHDRAW", "shop/EUR", 2450, "KEY", "payout-1"))
+    print("chargeback", send("TRANSFER", "shop/EUR", "alice/EUR", 2500, "KEY", "dispute-17", "FORCE"))
+
+    sell = ("TRANSFER", "alice/EUR", "fx/EUR", 5000)
+    buy = ("TRANSFER", "fx/USD", "alice/USD", 5400)
+    print("exchange", send("TRANSACT", "alice/EUR", "KEY", "quote-5", *sell, *buy))
+
+    print("overdraft", send("LIMIT", "alice/EUR", 20000, "KEY", "credit-1"))
+    for order in ["order-18", "order-19"]:
+        print(order, pay(order, "alice/EUR", "shop/EUR", 15000))
+
+    for account in [*accounts, "world/EUR"]:
+        print(account, send("BALANCE", account))
+
+
+if __name__ == "__main__":
+    main()

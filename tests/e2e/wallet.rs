@@ -1,0 +1,232 @@
+//! The steps of `docs/wallet.md`, typed into redis-cli and run as the programs in
+//! `examples/wallet`.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::thread;
+
+use shardpaxosbank::client::Bank;
+use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Stamp};
+
+use crate::common::{LIMIT, Running, bank, put, run};
+use crate::docs::blocks;
+use crate::examples::example;
+use crate::process::Processes;
+use crate::requests::{three_running_shards, three_shards};
+
+const PASSWORD: &str = "open-sesame";
+const BALANCES: &str = "alice/EUR -10000\nalice/USD 5400\nshop/EUR 12500\nfees/EUR 50\nfx/EUR 5000\n\
+                        fx/USD -5400\nworld/EUR -7550\n";
+
+#[derive(Clone, Copy, Debug)]
+enum Program {
+    Python,
+    JavaScript,
+    Rust,
+}
+
+const PROGRAMS: [Program; 3] = [Program::Python, Program::JavaScript, Program::Rust];
+
+/// A running bank, and how the wallet reaches it.
+struct Setting {
+    all: Processes,
+    /// The address for Redis libraries.
+    address: String,
+    /// The certificate of the authority, if the bank is secured.
+    authority: Option<PathBuf>,
+}
+
+impl Setting {
+    fn open() -> Setting {
+        let all = three_running_shards();
+        Setting { address: all.client_address(1), authority: None, all }
+    }
+
+    fn secured() -> Setting {
+        let mut all = three_shards(|text| text.replace("[servers]", "tls = \"required\"\n[servers]"));
+        run(&["cert", "create", "--config", &all.path]).with_code(0);
+        let mut add = bank(&["user", "add", "wallet", "--config", &all.path]);
+        add.args(["--role", "transfer", "--treasury", "--password"]);
+        add.stdin(File::open(put(all.dir.path(), "password", PASSWORD)).expect("the password"));
+        Running::start(add).finish().with_code(0);
+        run(&["cert", "renew", "wallet", "--config", &all.path]).with_code(0);
+        all.launch_all(&[1, 2, 3]);
+        // The library waits for the shards, and reading `world` needs all of them.
+        let world = "world/EUR".parse().expect("a name");
+        connect(&all).account(&world).expect("the bank begins");
+        let authority = Some(all.dir.path().join("certificates/ca.crt"));
+        Setting { address: all.client_address(1), authority, all }
+    }
+
+    /// Runs a program, and returns what it prints.
+    fn run(&self, program: Program) -> String {
+        let place = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/wallet");
+        let (mut command, argument) = match program {
+            Program::Python => (Command::new("/usr/bin/python3"), place.join("wallet.py")),
+            Program::JavaScript => {
+                let is_installed = place.join("node_modules/ioredis").exists();
+                assert!(is_installed, "this test needs Node.js and ioredis: npm ci --prefix examples/wallet");
+                (Command::new("node"), place.join("wallet.js"))
+            }
+            Program::Rust => (example("wallet"), self.all.path.clone().into()),
+        };
+        command.arg(argument).env("BANK_URL", format!("redis://{}", self.address));
+        if let Some(authority) = &self.authority {
+            command.env("BANK_URL", format!("rediss://wallet:{PASSWORD}@{}", self.address));
+            command.env("SSL_CERT_FILE", authority).env("NODE_EXTRA_CA_CERTS", authority);
+            command.env("BANK_USER", "wallet");
+        }
+        Running::start(command).finish().with_code(0).out
+    }
+
+    /// Types the lines of the page that have their reply in a comment, and returns the stamps.
+    fn type_page(&self) -> Vec<Stamp> {
+        let code: String = blocks("docs/wallet.md").into_iter().map(|(code, _)| code + "\n").collect();
+        let mut stamps = Vec::new();
+        for line in code.replace("\\\n", "").lines() {
+            let Some((typed, expected)) = line.split_once(" # ") else { continue };
+            let said = self.redis_cli(typed);
+            let fits = match expected {
+                "a stamp" => said.parse().map(|stamp| stamps.push(stamp)).is_ok(),
+                "the same stamp" => said.parse().ok().as_ref() == stamps.last(),
+                _ => expected.strip_suffix(" …").map_or(said == expected, |start| said.starts_with(start)),
+            };
+            assert!(fits, "{line}\nbut the reply is {said}");
+        }
+        stamps
+    }
+
+    /// Runs a line of the page, and returns the words of the reply.
+    fn redis_cli(&self, line: &str) -> String {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let ["redis-cli", "-p", port, request @ ..] = &words[..] else { panic!("{line}") };
+        let address = self.all.client_address(if *port == "7101" { 1 } else { 2 });
+        let mut command = Command::new("redis-cli");
+        command.args(["-u", &format!("redis://{address}")]);
+        if let Some(authority) = &self.authority {
+            command.args(["--user", "wallet", "--tls", "--cacert"]).arg(authority);
+            command.env("REDISCLI_AUTH", PASSWORD);
+        }
+        command.args(request);
+        Running::start(command).finish().out.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+}
+
+fn connect(all: &Processes) -> Bank {
+    Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT)
+}
+
+/// The page does the work, and every program finds it done.
+fn the_programs_repeat_the_page(setting: &Setting) {
+    let mut typed = setting.type_page();
+    // The programs do not print the stamp of `CANCEL`.
+    typed.pop();
+    for program in PROGRAMS {
+        let said = setting.run(program);
+        let mut stamps: Vec<Stamp> = said.split_whitespace().filter_map(|word| word.parse().ok()).collect();
+        stamps.dedup();
+        assert_eq!(stamps, typed, "{program:?}: {said}");
+        assert!(said.ends_with(&format!("order-19 declined\n{BALANCES}")), "{program:?}: {said}");
+    }
+}
+
+/// Each program does the work on a bank of its own, and its second run changes nothing.
+fn each_program_works_once(setting: fn() -> Setting) {
+    for program in PROGRAMS {
+        let setting = setting();
+        let said = setting.run(program);
+        assert!(said.ends_with(&format!("order-19 declined\n{BALANCES}")), "{program:?}: {said}");
+        assert_eq!(setting.run(program), said, "{program:?}");
+    }
+}
+
+#[test]
+fn page_and_programs_agree_on_an_open_bank() {
+    the_programs_repeat_the_page(&Setting::open());
+}
+
+#[test]
+fn page_and_programs_agree_on_a_secured_bank() {
+    the_programs_repeat_the_page(&Setting::secured());
+}
+
+#[test]
+fn each_program_works_once_on_an_open_bank() {
+    each_program_works_once(Setting::open);
+}
+
+#[test]
+fn each_program_works_once_on_a_secured_bank() {
+    each_program_works_once(Setting::secured);
+}
+
+/// Passes connections on to a server. `meddle` sees each line from the server, and returns what the
+/// client gets instead, or `None` to break the connection. Returns the address for clients.
+fn proxy(server: String, mut meddle: impl FnMut(String) -> Option<String> + Send + 'static) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("a socket").to_string();
+    let mut serve = move |mut client: TcpStream| -> io::Result<()> {
+        let upstream = TcpStream::connect(&server)?;
+        let (mut from, mut to) = (client.try_clone()?, upstream.try_clone()?);
+        thread::spawn(move || io::copy(&mut from, &mut to).and_then(|_| to.shutdown(Shutdown::Write)));
+        let mut lines = BufReader::new(upstream).lines();
+        while let Some(mut line) = lines.next().transpose()? {
+            // A stamp and its length count as one line.
+            if line == "$26" {
+                line = format!("$26\r\n{}", lines.next().transpose()?.unwrap_or_default());
+            }
+            let Some(line) = meddle(line) else { break };
+            client.write_all(format!("{line}\r\n").as_bytes())?;
+        }
+        client.shutdown(Shutdown::Both)
+    };
+    thread::spawn(move || listener.incoming().flatten().for_each(|client| _ = serve(client)));
+    address
+}
+
+/// Each request first hears `UNKNOWN`, and then loses its connection.
+#[test]
+fn programs_repeat_requests_whose_replies_get_lost() {
+    for program in [Program::Python, Program::JavaScript] {
+        let mut setting = Setting::open();
+        let mut stamps = 0;
+        let meddle = move |line: String| {
+            stamps += usize::from(line.starts_with("$26\r\n"));
+            match stamps % 3 {
+                1 if line.starts_with("$26\r\n") => Some("-UNKNOWN it may or may not take effect".into()),
+                2 if line.starts_with("$26\r\n") => None,
+                _ => Some(line),
+            }
+        };
+        setting.address = proxy(setting.address, meddle);
+        let said = setting.run(program);
+        assert!(said.ends_with(&format!("order-19 declined\n{BALANCES}")), "{program:?}: {said}");
+        assert_eq!(setting.run(Program::Rust), said, "{program:?}");
+    }
+}
+
+/// An earlier attempt at the last payment takes effect between the refusal and the `CANCEL`.
+#[test]
+fn programs_notice_a_payment_that_overtakes_their_cancel() {
+    for program in [Program::Python, Program::JavaScript] {
+        let mut setting = Setting::open();
+        let bank = connect(&setting.all);
+        let [alice, shop] = ["alice/EUR", "shop/EUR"].map(|name| name.parse::<Account>().expect("a name"));
+        let late = Request::transfer("order-19", &alice, &shop, Amount(15000));
+        let (own_bank, own_late) = (bank.clone(), late.clone());
+        let meddle = move |line: String| {
+            if line.starts_with("-INSUFFICIENT ") {
+                own_bank.execute(Request::limit(&alice, Limit::NONE)).expect("a higher limit");
+                own_bank.execute(own_late.clone()).expect("it is covered now");
+            }
+            Some(line)
+        };
+        setting.address = proxy(setting.address, meddle);
+        let said = setting.run(program);
+        let stamp = bank.execute(late).expect("a repetition");
+        assert!(said.contains(&format!("order-19 {stamp}\nalice/EUR -25000\n")), "{program:?}: {said}");
+    }
+}
