@@ -91,7 +91,8 @@ impl Shard {
         assert!(command::check(&bytes).is_ok());
         self.bank.apply(self.bank.applied().next(), &Value(bytes.into()), &mut self.effects);
         let mut image = self.bank.image(1 << 24);
-        let mut incoming = Incoming::new(image.info(), &TOPOLOGY, self.bank.shard()).expect("a likely size");
+        let mut incoming =
+            Incoming::new(image.info(), &TOPOLOGY, self.bank.ledger().shard).expect("a likely size");
         assert!(incoming.push(&image.next_piece()));
         assert!(incoming.finish().expect("P4: the image is readable") == self.bank);
         self.effects.results.remove(0)
