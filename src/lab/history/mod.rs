@@ -23,6 +23,8 @@
 //! moments count as concurrent, because the clock cannot tell which came first. An operation
 //! without a reply never ends.
 //!
+//! Named accounts have stamps and need no search: [`ledger`] judges them.
+//!
 //! # Algorithm
 //!
 //! The problem is NP-complete (Papadimitriou, "The serializability of concurrent database updates",
@@ -87,6 +89,7 @@
 mod claims;
 mod component;
 mod explain;
+pub mod ledger;
 mod order;
 mod solver;
 mod split;

@@ -3,8 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use crate::lab::history::ledger::Transcript;
 use crate::lab::sim::coverage::{Coverage, Seen};
 use crate::lab::sim::keys::KeyedOp;
+use crate::lab::sim::ledger::LedgerLoad;
 use crate::lab::sim::network::{Place, Weather};
 use crate::lab::sim::plan::{FAST_US, FORGETFUL_MS, Plan};
 use crate::lab::sim::plot::Plot;
@@ -60,6 +62,7 @@ pub(super) struct Run {
     pub named: Vec<(TxnId, Op)>,
     /// Transactions to which clients gave keys, the latest last.
     pub keyed: Vec<KeyedOp>,
+    pub ledger: LedgerLoad,
     /// Servers that stay down when everything else heals.
     away: BTreeSet<NodeId>,
 }
@@ -83,6 +86,11 @@ pub fn decided_logs(seed: u64) -> Vec<(ShardId, Vec<Value>)> {
     shards.map(|shard| (shard, world.checker.values(shard).to_vec())).collect()
 }
 
+/// Runs a seed, and returns everything that has happened to its named accounts.
+pub fn ledger_transcript(seed: u64) -> Transcript {
+    play(seed, Trace::Off, None).0.world.ledger_transcript()
+}
+
 /// Plays all phases of a run. Returns it together with the virtual time from healing to rest.
 fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
     let plan = Plan::draw(seed);
@@ -101,14 +109,17 @@ fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
         plot: None,
         named: Vec::new(),
         keyed: Vec::new(),
+        ledger: LedgerLoad::default(),
         away: BTreeSet::new(),
     };
+    run.set_wall_clocks();
     run.chaos();
     run.heal();
     let rest_us = run.rest();
     run.follow_up();
     run.check_service();
     run.forget();
+    run.finish_ledger();
     run.world.check_listings();
     run.world.check_statements();
     (run, rest_us)
@@ -208,6 +219,9 @@ impl Run {
         let open = self.world.clients[&client].asked.values().filter(|a| !a.is_answered()).count();
         if open >= OPEN_MAX {
             return;
+        }
+        if self.plan.swarm.ledger > 0 && self.chance(self.plan.swarm.ledger) {
+            return self.ask_ledger(client);
         }
         if self.plan.swarm.named > 0 && self.chance(self.plan.swarm.named) {
             return self.ask_by_name(client);
@@ -498,6 +512,24 @@ impl Run {
                 REST_LIMIT_US / 1_000_000,
                 self.world.checker.sessions()
             );
+            self.calm(50_000);
+        }
+    }
+
+    /// Checks that every reservation of a named account ends whose deadline all clocks of its cluster
+    /// have reached (L4), and waits until no transaction of such accounts is in doubt.
+    fn finish_ledger(&mut self) {
+        let roster = self.world.options.topology.roster();
+        let reached = |shard| {
+            let present = roster.servers_of(shard).filter(|id| !self.away.contains(id));
+            (shard, present.filter_map(|id| self.world.wall_time(id)).min().unwrap_or_default())
+        };
+        let walls: Vec<(ShardId, u64)> = roster.shards().map(reached).collect();
+        let end = Time(self.world.now.0 + REST_LIMIT_US);
+        while let Some(work) =
+            walls.iter().find_map(|(shard, wall)| self.world.checker.unfinished_in_ledger(*shard, *wall))
+        {
+            assert!(self.world.now < end, "at rest for {} s: {work}", REST_LIMIT_US / 1_000_000);
             self.calm(50_000);
         }
     }

@@ -8,12 +8,13 @@ use crate::lab::sim::coverage::Seen;
 use crate::lab::sim::network::{Packet, Place};
 use crate::lab::sim::text;
 use crate::lab::sim::world::{Options, SPIN_LIMIT, World};
-use crate::protocol::bank::Fingerprint;
+use crate::ledger::Cause;
 use crate::protocol::bank::reservations::Intent;
+use crate::protocol::bank::{Fingerprint, transaction};
 use crate::protocol::txn::message::Request;
 use crate::protocol::txn::{self, Coordinator, Found, Op, Outcome};
 use crate::trace;
-use crate::types::{AccountId, NodeId, Reason, Slot, Time, TxnId};
+use crate::types::{AccountId, KeyText, NodeId, Reason, Slot, Time, Transfer, TxnId};
 
 /// A client's operation and its outcomes so far.
 #[derive(Debug)]
@@ -31,6 +32,27 @@ pub struct Asked {
     /// The moments of submission and of the final answer, in one order for the whole world.
     pub invoked: u64,
     pub answered: Option<u64>,
+}
+
+/// An operation on numbered accounts that has a key.
+#[derive(Clone, Copy)]
+pub(crate) struct WithKey<'a> {
+    /// The account to which the key belongs.
+    pub account: AccountId,
+    pub key: &'a KeyText,
+    pub transfers: &'a [Transfer],
+    pub intent: Intent,
+}
+
+impl WithKey<'_> {
+    pub(crate) fn of(op: &Op) -> Option<WithKey<'_>> {
+        let (account, key, transfers, intent) = match op {
+            Op::Keyed { key, transfers, intent } => (transaction::payer(transfers), key, transfers, *intent),
+            Op::KeyedBy { account, key, transfers, intent } => (*account, key, transfers, *intent),
+            _ => return None,
+        };
+        Some(WithKey { account, key, transfers, intent })
+    }
 }
 
 /// The fingerprint of the transfers that an operation asks for.
@@ -72,7 +94,7 @@ impl Asked {
     }
 
     pub(crate) fn is_keyed(&self) -> bool {
-        matches!(self.op, Op::Keyed { .. })
+        self.op.intent().is_some()
     }
 
     /// Whether a transaction with a key was refused. Other requests with the same key may still
@@ -146,7 +168,7 @@ impl World {
     pub fn pause_client(&mut self, id: u32, paused: bool) {
         if let Some(client) = self.clients.get_mut(&id) {
             let is_keyed =
-                |input: &txn::Input| matches!(input, txn::Input::Submit { op: Op::Keyed { .. }, .. });
+                |input: &txn::Input| matches!(input, txn::Input::Submit { op, .. } if op.intent().is_some());
             if paused && client.inbox.iter().any(is_keyed) {
                 // A coordinator does not know how long a request waited for it, so a key protects
                 // only requests that it has read.
@@ -169,7 +191,10 @@ impl World {
         let unknown = asked.outcomes.last() == Some(&Outcome::Unknown);
         // The coordinator of a named transfer cannot exclude that another one has sent it, so
         // "unknown" is final. The client submits the transfer again.
-        let named = (asked.op.id().is_some() || asked.is_keyed()) && unknown;
+        // The same holds for named accounts, where even a freeze that took effect may stay unknown.
+        let is_repeatable =
+            asked.op.id().is_some() || asked.is_keyed() || matches!(asked.op, Op::Ledger { .. });
+        let named = is_repeatable && unknown;
         !asked.is_answered() && !named && (!forgotten || !unknown)
     }
 
@@ -180,26 +205,23 @@ impl World {
             }
             _ => None,
         };
-        let committed = match op {
-            Op::Lookup(id) => self.checker.has_committed(id),
-            Op::Keyed { ref key, ref transfers, intent: Intent::Pay } => {
-                self.checker.has_paid(key, transfers)
-            }
+        let committed = match (&op, WithKey::of(&op)) {
+            (Op::Lookup(id), _) => self.checker.has_committed(*id),
+            (_, Some(keyed @ WithKey { intent: Intent::Pay, .. })) => self.checker.has_paid(keyed),
             _ => false,
         };
         if let Op::Transaction { id: txn, transfers } = &op {
             self.checker.submitted(id, transfers, txn.is_some());
         }
-        if let Op::Keyed { key, transfers, .. } = &op {
-            self.checker.asked_with_key(id, key, transfers);
+        if let Some(keyed) = WithKey::of(&op) {
+            self.checker.asked_with_key(id, keyed);
         }
         let has_accounts = accounts_of(&op).into_iter().all(|account| self.checker.exists(account));
         let had_accounts = self.checker.had_accounts(op.id(), has_accounts);
         let tag = self.next_tag;
         self.next_tag += 1;
         let client = self.clients.get_mut(&id).expect("only living clients are asked");
-        let (since, invoked) = (since.unwrap_or_default(), self.moment);
-        self.moment += 1;
+        let (since, invoked) = (since.unwrap_or_default(), self.checker.next_moment());
         client.asked.insert(
             tag,
             Asked {
@@ -296,12 +318,11 @@ impl World {
             recorder.add_one(self.now, trace::Place::Coordinator(id), what);
         }
         if asked.is_answered() {
-            asked.answered = Some(self.moment);
-            self.moment += 1;
+            asked.answered = Some(self.checker.next_moment());
             self.coverage.see_if(was_unknown, Seen::UnknownResolved);
         }
         let (op, since, committed) = (asked.op.clone(), asked.since, asked.committed);
-        if outcome == Outcome::Aborted(Reason::UnknownAccount) {
+        if outcome == Outcome::Aborted(Reason::UnknownAccount) && !matches!(op, Op::Account(_)) {
             let is_true = !asked.had_accounts;
             assert!(is_true, "B5: K{id} was told that an account of {op:?} does not exist");
             self.coverage.see(Seen::NotYetThere);
@@ -318,7 +339,11 @@ impl World {
             Op::Transaction { id: txn, transfers } => {
                 format!("K{id} {txn:?} {transfers:?} {}", outcome_text(&outcome))
             }
-            Op::Keyed { key, transfers, intent } => {
+            Op::Ledger { request, .. } => {
+                format!("K{id} {request} memo {} {}", request.memo, outcome_text(&outcome))
+            }
+            Op::Account(account) => format!("K{id} ({account}) {}", outcome_text(&outcome)),
+            Op::Keyed { key, transfers, intent } | Op::KeyedBy { key, transfers, intent, .. } => {
                 let key = String::from_utf8_lossy(key);
                 format!("K{id} {intent:?} {key} {transfers:?} {}", outcome_text(&outcome))
             }
@@ -327,15 +352,26 @@ impl World {
             Op::Lookup(txn) => format!("K{id} {txn}? {}", outcome_text(&outcome)),
             _ => format!("K{id} {}", outcome_text(&outcome)),
         });
-        match (&op, outcome) {
-            (Op::Keyed { key, transfers, intent }, outcome) => {
-                let denies = matches!(outcome, Outcome::Aborted(_)) && committed;
-                let is_true = !denies || !self.checker.has_paid(key, transfers);
-                assert!(is_true, "B4: K{id} was told that nothing was done for {op:?}, which had committed");
-                self.checker.told_keyed(id, key, transfers, *intent, &outcome)
+        self.check_answer(id, &op, outcome, since, committed);
+    }
+
+    /// Compares an answer with the logs. `since` and `committed` are those of [`Asked`].
+    fn check_answer(&mut self, id: u32, op: &Op, outcome: Outcome, since: Slot, committed: bool) {
+        if let Some(keyed) = WithKey::of(op) {
+            let denies = matches!(outcome, Outcome::Aborted(_) | Outcome::NotReserved) && committed;
+            let is_true = !denies || !self.checker.has_paid(keyed);
+            assert!(is_true, "B4: K{id} was told that nothing was done for {op:?}, which had committed");
+            return self.checker.told_keyed(id, keyed, &outcome);
+        }
+        match (op, outcome) {
+            (Op::Ledger { request, .. }, Outcome::Stamped(stamp)) => self.checker.told_stamp(request, stamp),
+            (Op::Ledger { .. }, Outcome::Declined(decline)) => self.coverage.see(declined(decline.cause)),
+            (Op::Ledger { .. }, Outcome::Unsupported) => self.coverage.see(Seen::LedgerUnsupported),
+            (Op::Account(account), Outcome::Account(_)) => {
+                self.coverage.see_if(account.is_world(), Seen::WorldRead)
             }
             (Op::Transfer(_) | Op::Named { .. } | Op::Transaction { .. }, outcome) => {
-                let transfer = name_of(&op).expect("all of these move money");
+                let transfer = name_of(op).expect("all of these move money");
                 match op.id() {
                     None => self.checker.told(id, transfer, &outcome),
                     Some(txn) => self.checker.told_named(id, txn, transfer, &outcome),
@@ -372,6 +408,21 @@ impl World {
         self.coverage.see_if(found == Found::InDoubt, Seen::LookedUpInDoubt);
         let agrees = self.checker.bears_out(id, committed, found);
         assert!(agrees, "T2: {id} was found {found}; it had committed before: {committed}");
+    }
+}
+
+fn declined(cause: Cause) -> Seen {
+    match cause {
+        Cause::Cancelled => Seen::DeclinedCancelled,
+        Cause::KeyReused => Seen::DeclinedKeyReused,
+        Cause::NotReserved => Seen::DeclinedNotReserved,
+        Cause::UnknownAccount => Seen::DeclinedUnknownAccount,
+        Cause::Exists => Seen::DeclinedExists,
+        Cause::Closed => Seen::DeclinedClosed,
+        Cause::Frozen => Seen::DeclinedFrozen,
+        Cause::NotEmpty => Seen::DeclinedNotEmpty,
+        Cause::Insufficient => Seen::DeclinedInsufficient,
+        Cause::Overflow => Seen::DeclinedOverflow,
     }
 }
 

@@ -11,10 +11,28 @@ impl Run {
         self.harm_servers();
         self.harm_disks();
         self.harm_clocks();
+        self.harm_wall_clocks();
         self.harm_network();
         self.harm_coordinators();
         self.harm_memories();
         self.use_images();
+        self.upgrade();
+    }
+
+    /// Restarts a server whose release is outdated. Without this, few upgrades would be complete in
+    /// time for named accounts.
+    fn upgrade(&mut self) {
+        if self.plan.swarm.ledger == 0 || !self.chance(100) {
+            return;
+        }
+        let (id, now) = (self.any_server(), self.world.now);
+        let server = &self.world.servers[&id];
+        if server.running.is_some()
+            && server.highest_level < self.world.options.releases.highest_level(id, now)
+        {
+            self.world.crash(id);
+            self.bring_back(id);
+        }
     }
 
     fn harm_servers(&mut self) {

@@ -1,27 +1,38 @@
 //! Clients that give keys to their transactions, and ask for them again through any coordinator.
 //! Sometimes a client uses a key for a second, different transaction. Some transfers are pending
-//! first.
+//! first, and some keys are ruled out.
 
 use std::collections::BTreeSet;
 
 use crate::lab::sim::chaos::Run;
 use crate::protocol::bank::keys::ShardTime;
 use crate::protocol::bank::reservations::{Intent, Ttl};
+use crate::protocol::bank::transaction;
 use crate::protocol::txn::Op;
-use crate::types::{KeyText, Transfer, Transfers};
+use crate::types::{AccountId, KeyText, Transfer, Transfers};
 
 /// Clients repeat one of this many latest transactions.
 const RECENT: u64 = 5;
 
 /// A transaction with a key, and the time of its shard when a client first asked for it.
 pub(super) struct KeyedOp {
+    /// The account to which the key belongs.
+    account: AccountId,
     key: KeyText,
     transfers: Transfers,
     since: ShardTime,
     /// The clients that have asked for it.
     clients: BTreeSet<u32>,
-    /// The money is reserved first, for so many milliseconds.
+    /// The money of the first transfer is reserved first, for so many milliseconds.
     ttl_ms: Option<u64>,
+}
+
+/// The operation for transfers whose key belongs to this account.
+fn with_key(account: AccountId, key: KeyText, transfers: Transfers, intent: Intent) -> Op {
+    match account == transaction::payer(&transfers) {
+        true => Op::Keyed { key, transfers, intent },
+        false => Op::KeyedBy { account, key, transfers, intent },
+    }
 }
 
 impl Run {
@@ -41,8 +52,8 @@ impl Run {
     /// The same once more, or other transfers with the same key. Returns `None` if the shard may
     /// have forgotten the key.
     fn ask_again(&mut self, client: u32, at: usize) -> Option<Op> {
-        let KeyedOp { key, transfers, since, clients, ttl_ms } = self.keyed.get_mut(at)?;
-        if self.world.checker.shard_time(transfers) >= *since + self.world.options.limits.key_ms {
+        let KeyedOp { account, key, transfers, since, clients, ttl_ms } = self.keyed.get_mut(at)?;
+        if self.world.checker.shard_time(*account) >= *since + self.world.options.limits.key_ms {
             return None;
         }
         if clients.insert(client) {
@@ -54,18 +65,23 @@ impl Run {
                 }
             }
         }
-        let (key, mut other) = (key.clone(), transfers.to_vec());
+        let (account, key, mut other) = (*account, key.clone(), transfers.to_vec());
+        if self.world.rng.one_in(15) {
+            return Some(Op::on_key(account, key, Intent::Cancel));
+        }
         if let Some(ttl_ms) = *ttl_ms {
-            return Some(self.go_on(client, key, other[0], ttl_ms));
+            return Some(self.go_on(client, key, &other, ttl_ms));
         }
         if self.world.rng.one_in(10) {
             other[0].amount += self.plan.unit as i64 * 13;
         }
-        Some(Op::Keyed { key, transfers: other.into(), intent: Intent::Pay })
+        Some(with_key(account, key, other.into(), Intent::Pay))
     }
 
-    /// Reserves money again, spends all or a part of it, or gives it back.
-    fn go_on(&mut self, client: u32, key: KeyText, transfer: Transfer, ttl_ms: u64) -> Op {
+    /// Reserves money again, spends all or a part of it, or gives it back. The transfers behind
+    /// the first one are made when the money is spent.
+    fn go_on(&mut self, client: u32, key: KeyText, transfers: &[Transfer], ttl_ms: u64) -> Op {
+        let transfer = transfers[0];
         let part = Transfer { amount: 1 + transfer.amount / 2, ..transfer };
         let mut is_new = || self.used.insert((client, part.from.0, part.to.0, part.amount));
         let (intent, transfer) = match self.world.rng.below(100) {
@@ -74,7 +90,8 @@ impl Run {
             25..80 => (Intent::Post, transfer),
             _ => (Intent::Void, Transfer { to: transfer.from, amount: 0, ..transfer }),
         };
-        Op::Keyed { key, transfers: [transfer].into(), intent }
+        let further = if intent == Intent::Post && !self.world.rng.one_in(8) { &transfers[1..] } else { &[] };
+        with_key(transfer.from, key, [transfer].iter().chain(further).copied().collect(), intent)
     }
 
     fn new_keyed(&mut self, client: u32) -> Option<Op> {
@@ -83,14 +100,28 @@ impl Run {
         if transfers.is_empty() {
             return None;
         }
-        let since = self.world.checker.shard_time(&transfers);
+        let is_pending = self.world.rng.one_in(if transfers.len() == 1 { 2 } else { 4 });
+        let account = match is_pending || self.world.rng.one_in(2) {
+            true => transfers[0].from,
+            false => transaction::payer(&transfers),
+        };
+        let since = self.world.checker.shard_time(account);
         let key: KeyText = format!("order-{}", self.keyed.len()).into_bytes().into();
         let transfers: Transfers = transfers.into();
         let clients = BTreeSet::from([client]);
-        let is_pending = transfers.len() == 1 && self.world.rng.one_in(2);
         let ttl_ms = is_pending.then(|| 100 + self.below(5_000));
-        self.keyed.push(KeyedOp { key: key.clone(), transfers: transfers.clone(), since, clients, ttl_ms });
-        let intent = ttl_ms.map_or(Intent::Pay, |ttl_ms| Intent::Hold(Ttl(ttl_ms)));
-        Some(Op::Keyed { key, transfers, intent })
+        self.keyed.push(KeyedOp {
+            account,
+            key: key.clone(),
+            transfers: transfers.clone(),
+            since,
+            clients,
+            ttl_ms,
+        });
+        Some(match ttl_ms {
+            _ if self.world.rng.one_in(15) => Op::on_key(account, key, Intent::Cancel),
+            Some(ttl_ms) => with_key(account, key, [transfers[0]].into(), Intent::Hold(Ttl(ttl_ms))),
+            None => with_key(account, key, transfers, Intent::Pay),
+        })
     }
 }

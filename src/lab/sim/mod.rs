@@ -4,11 +4,12 @@
 //!
 //! * [`World`] runs servers and coordinators. Scripts and random runs inject faults: `power` into
 //!   servers, `network` into messages, `partition` into links, `disk` between two operations,
-//!   `clock` into the time of day. `plot` combines faults into targeted attacks on one rule.
+//!   `clock` into timers, `wall_clocks` into the time of day. `plot` combines faults into targeted
+//!   attacks on one rule.
 //! * [`Checker`] sees everything at once and panics with the number of the violated rule.
 //!   `promises` checks P1 for servers that restart, and `acceptances` checks P2 for servers that
 //!   lead and decide. At the end, [`crate::lab::history`] judges the transcript of the clients, and
-//!   nothing else.
+//!   for named accounts the events of all shards.
 //! * [`Plan`] is drawn from a seed, and [`run`] executes it: faults first, then healing, and then
 //!   everything must come to rest. [`attempt`] catches violations. [`Coverage`] counts the
 //!   situations that runs have met.
@@ -30,6 +31,7 @@ mod faults;
 mod helix;
 mod images;
 mod keys;
+mod ledger;
 mod listing;
 mod naming;
 mod network;
@@ -50,10 +52,11 @@ mod text;
 mod trace;
 mod turn;
 mod verdict;
+mod wall_clocks;
 mod world;
 
 pub use attempt::{Violation, attempt, attempt_recorded};
-pub use chaos::{Summary, decided_logs, run};
+pub use chaos::{Summary, decided_logs, ledger_transcript, run};
 pub use coverage::{Coverage, Seen};
 pub use network::{Place, Weather};
 pub use outbox::{Outbox, Outgoing, Sent};

@@ -9,6 +9,7 @@ use crate::config::{Limits, Timeouts, Topology};
 use crate::lab::sim::network::Weather;
 use crate::lab::sim::releases::Releases;
 use crate::lab::sim::trace::Trace;
+use crate::lab::sim::wall_clocks::WallFaults;
 use crate::lab::sim::world::Options;
 use crate::lab::workload::SplitMix64;
 use crate::storage::Retention;
@@ -71,6 +72,8 @@ pub struct Swarm {
     pub transactions: u64,
     /// Of the submitted operations, those with keys; per thousand.
     pub keyed: u64,
+    /// Of the submitted operations, those on named accounts; per thousand.
+    pub ledger: u64,
     /// A client submits an operation; per thousand attempts.
     pub submit: u64,
 }
@@ -83,6 +86,11 @@ pub struct Plan {
     pub swarm: Swarm,
     /// The accounts that the bank gets during the run, as far as clients use them.
     pub later: Vec<AccountId>,
+    /// The number of holders of named accounts.
+    pub holders: u64,
+    /// Whether some amounts of named accounts come close to 64 bits.
+    pub has_huge_amounts: bool,
+    pub wall_faults: WallFaults,
     /// Reads among all requests, per thousand.
     pub reads: u64,
     /// The initial balance and the usual amounts are multiples of this number. In some runs, they
@@ -143,6 +151,13 @@ impl Plan {
             plan.options.releases = plan.options.releases.with_witnesses();
             plan.swarm.image = on(rng, 100);
         }
+        if rng.one_in(2) {
+            plan.options.releases = plan.options.releases.with_extended_old();
+        }
+        plan.wall_faults = WallFaults::draw(rng, &topology);
+        if !plan.options.releases.keeps_first_rules() && rng.below(5) < 2 {
+            plan.use_named_accounts(rng);
+        }
         plan
     }
 
@@ -178,7 +193,21 @@ impl Plan {
             trace: Trace::Off,
         };
         let (reads, chaos_us) = (100 + rng.below(600), 2_000_000 + rng.below(6_000_000));
-        Plan { options, coordinators, swarm, later: Vec::new(), reads, unit, chaos_us, steady_us: FAST_US }
+        let (later, holders, has_huge_amounts, wall_faults) = Default::default();
+        let steady_us = FAST_US;
+        Plan {
+            options,
+            coordinators,
+            swarm,
+            later,
+            holders,
+            has_huge_amounts,
+            wall_faults,
+            reads,
+            unit,
+            chaos_us,
+            steady_us,
+        }
     }
 
     /// In some runs, servers die again soon after they start.
@@ -242,6 +271,13 @@ impl Plan {
         let distance = if is_far && is_roomy && self.options.topology.clusters > 1 { 1024 } else { 0 };
         let later = |i| AccountId(self.options.topology.accounts + 1 + i + i % 2 * distance);
         self.later = (0..count).map(later).collect();
+    }
+
+    fn use_named_accounts(&mut self, rng: &mut SplitMix64) {
+        self.swarm.ledger = 400 + rng.below(550);
+        (self.holders, self.has_huge_amounts) = (2 + rng.below(4), rng.one_in(4));
+        // Keys that last make a state large, and each piece of it takes a round trip.
+        self.options.limits.piece_bytes = self.options.limits.piece_bytes.max(256);
     }
 
     /// A value has to fit into a segment, however many sessions clients leave behind.

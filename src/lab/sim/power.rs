@@ -478,6 +478,9 @@ impl World {
         let now = self.now;
         self.note(|| format!("the clock of {id} runs at {rate} millionths"));
         self.server(id).clock.run_at(now, rate);
+        if rate > 1_000_000 {
+            self.checker.timer_gains(id, self.options.timeouts.election());
+        }
         self.wake(Place::Server(id), now);
     }
 
@@ -488,6 +491,9 @@ impl World {
         let server = self.server(id);
         server.clock.jump(now, by_us);
         server.jumped = Some(by_us > 0);
+        if by_us > 0 {
+            self.checker.timer_gains(id, self.options.timeouts.election());
+        }
         self.wake(Place::Server(id), now);
     }
 

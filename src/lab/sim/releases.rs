@@ -3,17 +3,26 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::rules::HIGHEST_LEVEL;
+use crate::config::rules::{EXTENDED, HIGHEST_LEVEL, LEDGER};
 use crate::config::{Limits, Locks};
+use crate::lab::sim::coverage::Seen;
+use crate::lab::sim::network::Packet;
+use crate::lab::sim::world::World;
 use crate::lab::workload::SplitMix64;
-use crate::types::{NodeId, Time};
+use crate::protocol::bank::command::{self, Command};
+use crate::protocol::bank::reservations::Intent;
+use crate::protocol::paxos::Message;
+use crate::protocol::txn::message::Request;
+use crate::types::{NodeId, Time, Value};
 
 /// A rolling upgrade, and configurations that differ between servers. By default, every server
 /// runs the newest release as it ships.
 #[derive(Clone, Default, Debug)]
 pub struct Releases {
-    /// The servers that begin with an older release, which knows only level 0.
+    /// The servers that begin with an older release.
     old: BTreeSet<NodeId>,
+    /// The highest level that this release knows.
+    old_level: u32,
     /// From this time on, servers start with the newest release.
     upgrade_at: Time,
     /// A server that is down at first, so nobody knows its release.
@@ -43,12 +52,30 @@ impl Releases {
         let (old, differing) = (some(upgrades), some(differs));
         let late = servers.iter().copied().nth(rng.below(2 * servers.len() as u64) as usize);
         let (keeps_first_rules, locks) = (locks.is_none(), locks.unwrap_or_default());
-        Releases { old, upgrade_at, late, keeps_first_rules, locks, differing, witnesses: false }
+        Releases {
+            old,
+            old_level: 0,
+            upgrade_at,
+            late,
+            keeps_first_rules,
+            locks,
+            differing,
+            witnesses: false,
+        }
     }
 
     /// Lets the newest release have witnesses.
     pub(crate) fn with_witnesses(self) -> Releases {
         Releases { witnesses: true, ..self }
+    }
+
+    /// Makes the older release 0.2.0, which has everything but named accounts.
+    pub(crate) fn with_extended_old(self) -> Releases {
+        Releases { old_level: EXTENDED, ..self }
+    }
+
+    pub(crate) fn keeps_first_rules(&self) -> bool {
+        self.keeps_first_rules
     }
 
     pub(crate) fn is_witness(&self, server: NodeId, now: Time) -> bool {
@@ -62,22 +89,58 @@ impl Releases {
     /// The highest level of the release that formats the first disks, which is the oldest one that
     /// any server runs.
     pub(crate) fn founding_level(&self) -> u32 {
-        if self.old.is_empty() { HIGHEST_LEVEL } else { 0 }
+        if self.old.is_empty() { HIGHEST_LEVEL } else { self.old_level }
     }
 
     fn is_old(&self, server: NodeId, now: Time) -> bool {
         now < self.upgrade_at && self.old.contains(&server)
     }
 
+    /// The highest level that a server supports if it starts now.
+    pub(crate) fn highest_level(&self, server: NodeId, now: Time) -> u32 {
+        match (self.keeps_first_rules, self.is_old(server, now)) {
+            (true, _) => 0,
+            (false, true) => self.old_level,
+            (false, false) => HIGHEST_LEVEL,
+        }
+    }
+
     /// The limits with which a server starts.
     pub fn limits(&self, server: NodeId, now: Time, limits: Limits) -> Limits {
-        let highest_level =
-            if self.keeps_first_rules || self.is_old(server, now) { 0 } else { HIGHEST_LEVEL };
+        let highest_level = self.highest_level(server, now);
         let locks = match self.locks {
             Locks::Shared if self.differing.contains(&server) => Locks::Exclusive,
             Locks::Exclusive if self.differing.contains(&server) => Locks::Shared,
             usual => usual,
         };
         Limits { highest_level, locks, ..limits }
+    }
+}
+
+impl World {
+    /// Checks that a server whose release has no named accounts gets nothing that it cannot decode.
+    pub(super) fn check_understood(&mut self, id: NodeId, packet: &Packet) {
+        let level = self.servers[&id].highest_level;
+        if level >= LEDGER {
+            return;
+        }
+        let is_new = |value: &Value| {
+            command::blocks(&value.0).flatten().any(|block| match block {
+                Command::Ledger(_) | Command::WallTime(_) | Command::Outcome { stamps: [_, ..], .. } => true,
+                Command::Transaction { transaction, .. } => {
+                    transaction.key.is_some_and(|key| key.intent == Intent::Cancel)
+                }
+                _ => false,
+            })
+        };
+        let is_too_new = match packet {
+            Packet::Peer(Message::WallTime(_)) | Packet::Request(_, Request::Account { .. }) => true,
+            Packet::Peer(Message::Accept(accept)) => accept.values.iter().any(is_new),
+            Packet::Peer(Message::Entries(fetched)) => fetched.entries.iter().any(|(_, value)| is_new(value)),
+            Packet::Request(_, Request::Submit { blocks, .. }) => is_new(blocks),
+            _ => false,
+        };
+        assert!(!is_too_new, "P4: {id} knows only level {level}, and gets {packet:?}");
+        self.coverage.see_if(level == EXTENDED, Seen::ExtendedRelease);
     }
 }

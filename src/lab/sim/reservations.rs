@@ -70,7 +70,9 @@ impl Reservations {
                 let Reserved { account, transfer: held, .. } = *reserved()?;
                 let spent = Transfer { from: account, ..transfer };
                 let rest = Transfer { from: account, to: held.from, amount: held.amount - transfer.amount };
-                if rest.amount > 0 { Call::Transaction([spent, rest].into()) } else { Call::Transfer(spent) }
+                let further = transfers[1..].iter().copied().chain((rest.amount > 0).then_some(rest));
+                let all: Vec<Transfer> = [spent].into_iter().chain(further).collect();
+                if all.len() > 1 { Call::Transaction(all[..].into()) } else { Call::Transfer(spent) }
             }
         })
     }

@@ -124,6 +124,8 @@ pub struct Server {
     pub dies_before_release: bool,
     pub overwriting: OverwriteFault,
     pub clock: Clock,
+    /// It counts microseconds since 1970.
+    pub wall_clock: Option<Clock>,
     /// The factor by which all disk operations are slowed down.
     pub disk_slowness: u64,
     /// The server was stalled and has not taken a turn since.

@@ -69,10 +69,12 @@ impl World {
             let at = server.busy_until;
             return self.wake(Place::Server(id), at);
         }
-        let inputs = match server.take_inputs(now, random) {
+        let mut inputs = match server.take_inputs(now, random) {
             Ok(inputs) => inputs,
             Err(at) => return self.wake(Place::Server(id), at),
         };
+        inputs.extend(self.read_wall_clock(id));
+        let server = self.server(id);
         let (local, sync_us) = (server.clock.local(now), sync_us * server.disk_slowness);
         let Some(running) = &mut server.running else { return };
         server.disk.inner.set_time(now.0);

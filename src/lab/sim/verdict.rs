@@ -4,12 +4,12 @@
 use std::collections::HashMap;
 
 use crate::config::Topology;
+use crate::lab::history::ledger::{self, Read, Transcript, Write};
 use crate::lab::history::{self, Call, Failure, Operation, Reply};
-use crate::lab::sim::clients::Asked;
+use crate::lab::sim::clients::{Asked, WithKey};
 use crate::lab::sim::reservations::Reservations;
 use crate::lab::sim::world::World;
 use crate::protocol::bank::reservations::Intent;
-use crate::protocol::bank::transaction;
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::{AccountId, KeyText, Reason, TxnId};
 
@@ -31,7 +31,9 @@ fn operation(client: u32, asked: &Asked, reservations: &Reservations) -> Option<
         Op::Read(account) | Op::ReadFull(account) => Call::Read(*account),
         // A request with a key that did not take effect itself. `joint_operation` handles the
         // others.
-        Op::Keyed { key, transfers, intent } if asked.was_refused() => {
+        Op::Keyed { key, transfers, intent } | Op::KeyedBy { key, transfers, intent, .. }
+            if asked.was_refused() =>
+        {
             reservations.call(key, transfers, *intent)?
         }
         // `joint_operation` handles transactions whose ids clients chose.
@@ -67,11 +69,11 @@ fn joint_call(asked: &Asked, reservations: &Reservations) -> Option<(Joint, Call
         Op::Transaction { id: Some(id), transfers } => {
             Some((Joint::Id(*id), Call::Transaction(transfers[..].into())))
         }
-        Op::Keyed { key, transfers, intent } if !asked.was_refused() => {
-            let joint = Joint::Key(transaction::payer(transfers), key.clone(), *intent);
-            Some((joint, reservations.call(key, transfers, *intent)?))
+        op => {
+            let WithKey { account, key, transfers, intent } =
+                WithKey::of(op).filter(|_| !asked.was_refused())?;
+            Some((Joint::Key(account, key.clone(), intent), reservations.call(key, transfers, intent)?))
         }
-        _ => None,
     }
 }
 
@@ -97,12 +99,52 @@ fn joint_operation(asked: &[(u32, &Asked)], call: Call, reservations: &Reservati
 /// All requests with one id or key, and one meaning, each with its client.
 type Requests<'a> = (Call, Vec<(u32, &'a Asked)>);
 
+/// A request of named accounts as its client saw it.
+fn write(asked: &Asked) -> Option<Write> {
+    let Op::Ledger { request, .. } = &asked.op else { return None };
+    let reply = match asked.outcomes.last() {
+        None | Some(Outcome::Unknown) => None,
+        Some(Outcome::Stamped(stamp)) => Some(ledger::Reply::Stamped(*stamp)),
+        Some(Outcome::Declined(decline)) => Some(ledger::Reply::Declined(*decline)),
+        Some(Outcome::Aborted(_)) => Some(ledger::Reply::Aborted),
+        Some(Outcome::Unsupported) => Some(ledger::Reply::Unsent),
+        Some(other) => panic!("T3: {other:?} is no answer to {request}"),
+    };
+    Some(Write { request: (**request).clone(), invoked: asked.invoked, replied: asked.answered.zip(reply) })
+}
+
+/// A read of a named account, if its answer says something about the account.
+fn read(asked: &Asked) -> Option<Read> {
+    let Op::Account(account) = &asked.op else { return None };
+    let info = match asked.outcomes.last()? {
+        Outcome::Account(info) => Some((**info).clone()),
+        Outcome::Aborted(Reason::UnknownAccount) => None,
+        _ => return None,
+    };
+    Some(Read { account: account.clone(), invoked: asked.invoked, answered: asked.answered?, info })
+}
+
 impl World {
+    /// The operations of all coordinators, living or not.
+    fn all_asked(&self) -> impl Iterator<Item = (u32, &Asked)> {
+        let living = self.clients.iter().flat_map(|(id, client)| client.asked.values().map(|a| (*id, a)));
+        living.chain(self.departed.iter().map(|(id, asked)| (*id, asked)))
+    }
+
+    /// Everything that clients and shards have said about named accounts.
+    pub(super) fn ledger_transcript(&self) -> Transcript {
+        Transcript {
+            placement: self.options.topology.placement(),
+            writes: self.all_asked().filter_map(|(_, asked)| write(asked)).collect(),
+            reads: self.all_asked().filter_map(|(_, asked)| read(asked)).collect(),
+            events: self.checker.events.clone(),
+            accounts: self.checker.named_accounts(),
+        }
+    }
+
     /// The transcript of all clients, in the order of invocation.
     pub fn history(&self) -> (Topology, Vec<Operation>) {
-        let living = self.clients.iter().flat_map(|(id, client)| client.asked.values().map(|a| (*id, a)));
-        let departed = self.departed.iter().map(|(id, asked)| (*id, asked));
-        let asked: Vec<(u32, &Asked)> = living.chain(departed).collect();
+        let asked: Vec<(u32, &Asked)> = self.all_asked().collect();
         let reservations = Reservations::of(self.options.topology, asked.iter().map(|(_, asked)| *asked));
         let mut joint: HashMap<(Joint, _), Requests<'_>> = HashMap::new();
         for (client, asked) in &asked {
@@ -128,6 +170,9 @@ impl World {
     /// Panics if no order of instants explains the transcript. Returns false if the search ran out
     /// of its budget.
     pub(crate) fn judge(&self) -> bool {
+        if let Err(broken) = self.ledger_transcript().check() {
+            panic!("{broken}");
+        }
         let (topology, history) = self.history();
         match history::check_within(BUDGET, &topology, &history) {
             Ok(_) => true,

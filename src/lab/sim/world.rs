@@ -76,8 +76,6 @@ pub struct World {
     pub chatter: bool,
     pub(super) events: Schedule,
     pub(super) connections: Connections,
-    /// Counts invocations and final answers of clients; the count serves as their clock.
-    pub(super) moment: u64,
     /// Servers that are recovering a transaction at the moment.
     pub(super) recoverers: BTreeMap<TxnId, BTreeSet<NodeId>>,
     /// The number of pieces of the largest snapshot that a server was offered.
@@ -107,7 +105,6 @@ impl World {
             chatter: false,
             events: Schedule::default(),
             connections: Connections::default(),
-            moment: 0,
             recoverers: BTreeMap::new(),
             max_pieces: 0,
             next_client: 1,
@@ -250,6 +247,9 @@ impl World {
                 self.send(self.now, to, from, Packet::Reset(*id));
             }
             return;
+        }
+        if let Place::Server(id) = to {
+            self.check_understood(id, &packet);
         }
         match (packet, to, from) {
             (Packet::Peer(message), Place::Server(id), Place::Server(from)) => {

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::lab::sim::checker::Checker;
+use crate::lab::sim::clients::WithKey;
 use crate::lab::sim::coverage::Seen;
 use crate::protocol::bank::command::Keyed;
 use crate::protocol::bank::keys::{KeyAnswer, ShardTime, hash_contents, hash_key};
 use crate::protocol::bank::reservations::Intent;
 use crate::protocol::bank::{Status, transaction};
 use crate::protocol::txn::Outcome;
-use crate::types::{AccountId, ShardId, Transfer, TxnId};
+use crate::types::{AccountId, ShardId, TxnId};
 
 type Key = (AccountId, Vec<u8>);
 
@@ -37,6 +38,8 @@ pub(super) struct Keys {
     effects: BTreeMap<Key, (TxnId, ShardId, ShardTime)>,
     /// The keys under which money was reserved.
     reserved: BTreeSet<Key>,
+    /// The keys that were ruled out.
+    cancelled: BTreeSet<Key>,
     /// The attempts of the present slot that heard that their key stands for something else.
     refused: Vec<TxnId>,
 }
@@ -50,6 +53,7 @@ impl Keys {
         let Some(attempt) = self.attempts.get(&id).filter(|attempt| attempt.shard == shard) else { return };
         let before = self.effects.insert(attempt.key.clone(), (id, shard, time));
         assert_eq!(before, None, "B4: {id} took effect with a key that another transaction had used");
+        assert!(!self.cancelled.contains(&attempt.key), "B4: {id} took effect with a key that was ruled out");
     }
 
     /// Checks the refusals of a slot.
@@ -63,20 +67,19 @@ impl Keys {
 }
 
 impl Checker {
-    /// The time of the shard to which the keys of these transfers belong.
-    pub(crate) fn shard_time(&self, transfers: &[Transfer]) -> ShardTime {
-        let shard =
-            self.topology.placement().home_of(transaction::payer(transfers)).expect("a possible account");
+    /// The time of the shard to which the keys of this account belong.
+    pub(crate) fn shard_time(&self, account: AccountId) -> ShardTime {
+        let shard = self.topology.placement().home_of(account).expect("a possible account");
         self.logs[shard.index()].bank.keys().clock().now
     }
 
-    pub(crate) fn asked_with_key(&mut self, client: u32, key: &[u8], transfers: &[Transfer]) {
-        *self.keys.asked.entry((client, (transaction::payer(transfers), key.to_vec()))).or_default() += 1;
+    pub(crate) fn asked_with_key(&mut self, client: u32, op: WithKey<'_>) {
+        *self.keys.asked.entry((client, (op.account, op.key.to_vec()))).or_default() += 1;
     }
 
     /// Whether these transfers were made under this key, and the bank still knows that.
-    pub(crate) fn has_paid(&self, key: &[u8], transfers: &[Transfer]) -> bool {
-        let key = (transaction::payer(transfers), key.to_vec());
+    pub(crate) fn has_paid(&self, WithKey { account, key, transfers, .. }: WithKey<'_>) -> bool {
+        let key = (account, key.to_vec());
         let Some((id, shard, time)) = self.keys.effects.get(&key) else { return false };
         let attempt = &self.keys.attempts[id];
         let forgotten = self.logs[shard.index()].bank.keys().clock().forgotten;
@@ -91,8 +94,15 @@ impl Checker {
         match (statuses, key.intent) {
             ([Status::Keyed(KeyAnswer::Taken)], _) if is_first => self.keys.refused.push(id),
             ([Status::Keyed(KeyAnswer::Done)], Intent::Hold(_)) => _ = self.keys.reserved.insert(key_of(key)),
+            ([Status::Keyed(KeyAnswer::Done)], Intent::Cancel) => {
+                let is_unused = !self.keys.effects.contains_key(&key_of(key));
+                assert!(is_unused, "B4: {id} rules out a key under which money has moved");
+                self.keys.cancelled.insert(key_of(key));
+            }
             _ => {}
         }
+        let is_both = self.keys.cancelled.contains(&key_of(key)) && self.keys.reserved.contains(&key_of(key));
+        assert!(!is_both, "B4: the key of {id} is ruled out, and money was reserved under it");
         for status in statuses {
             let reservation =
                 self.logs[shard.index()].bank.reservations().get(hash_key(key.account, key.text));
@@ -118,16 +128,17 @@ impl Checker {
     }
 
     /// Checks the outcome of a transaction with a key.
-    pub(crate) fn told_keyed(
-        &mut self,
-        client: u32,
-        key: &[u8],
-        transfers: &[Transfer],
-        intent: Intent,
-        outcome: &Outcome,
-    ) {
-        let key = (transaction::payer(transfers), key.to_vec());
+    pub(crate) fn told_keyed(&mut self, client: u32, op: WithKey<'_>, outcome: &Outcome) {
+        let WithKey { account, key, transfers, intent } = op;
+        let key = (account, key.to_vec());
         match outcome {
+            Outcome::Committed if intent == Intent::Cancel => {
+                assert!(
+                    self.keys.cancelled.contains(&key),
+                    "B4: K{client} was told that {key:?} is ruled out"
+                );
+                self.coverage.see(Seen::KeyCancelled);
+            }
             // Nothing took effect yet, or never will.
             Outcome::Committed if intent.is_local() => {}
             Outcome::Committed => {
@@ -141,6 +152,8 @@ impl Checker {
                 let mut txns = attempts.filter_map(|(id, _)| self.txns.get(&(*id, None)));
                 let committed = txns.any(|txn| parts.iter().all(|part| txn.votes.get(part) == Some(&true)));
                 assert!(committed, "B4: K{client} was told that {key:?} {transfers:?} committed");
+                self.coverage.see_if(account != transaction::payer(transfers), Seen::KeyOfOtherPayer);
+                self.coverage.see_if(intent == Intent::Post && transfers.len() > 1, Seen::PostedWithFurther);
             }
             // If the client asked only once, nothing that its coordinator sent may take effect.
             Outcome::Aborted(_) if self.keys.asked.get(&(client, key.clone())) == Some(&1) => {

@@ -76,7 +76,8 @@ impl Txn {
                 self.aborted.insert(shard);
                 Some(vote)
             }
-            (Status::Aborted(_) | Status::Contended | Status::Closed | Status::Keyed(_), _) => Some(false),
+            (Status::Aborted(_) | Status::Contended | Status::Closed, _) => Some(false),
+            (Status::Keyed(_) | Status::Declined, _) => Some(false),
             _ => Some(true),
         }
     }

@@ -7,17 +7,22 @@
 mod expiry;
 mod growth;
 mod keys;
+mod ledger;
 mod lookups;
 mod mentions;
 mod votes;
+mod wall_time;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::config::{Limits, Topology};
+use crate::lab::history::ledger::Event;
 use crate::lab::sim::acceptances::Acceptances;
 use crate::lab::sim::checker::keys::Keys;
+use crate::lab::sim::checker::ledger::Followed;
 use crate::lab::sim::checker::mentions::Txn;
 use crate::lab::sim::checker::votes::SentVotes;
+use crate::lab::sim::checker::wall_time::WallTimes;
 use crate::lab::sim::coverage::{Coverage, Seen};
 use crate::lab::sim::sessions::Sessions;
 use crate::lab::sim::text;
@@ -45,6 +50,7 @@ struct ShardLog {
     bank: Bank,
     /// By account: the slot of each change, and the balance after it.
     balances: BTreeMap<AccountId, Vec<(Slot, u64)>>,
+    ledger: Followed,
 }
 
 /// The state of the server that is compared.
@@ -92,6 +98,11 @@ pub struct Checker {
     /// Servers that stopped although their state was right, by the slot and digest that
     /// contradicted theirs.
     stopped: BTreeMap<(ShardId, Slot, u64), BTreeSet<NodeId>>,
+    walls: WallTimes,
+    /// Everything that has happened to named accounts, in the order in which it was decided.
+    pub(crate) events: Vec<Event>,
+    /// Counts invocations and final answers of clients; the count serves as their clock.
+    moment: u64,
     pub committed: u64,
     pub coverage: Coverage,
 }
@@ -108,6 +119,7 @@ impl Checker {
                 digests: vec![bank.digest()],
                 bank,
                 balances: accounts.map(opened).collect(),
+                ledger: Followed::default(),
             }
         });
         Checker {
@@ -131,9 +143,18 @@ impl Checker {
             sent_votes: SentVotes::default(),
             in_transit: 0,
             stopped: BTreeMap::new(),
+            walls: WallTimes::default(),
+            events: Vec::new(),
+            moment: 0,
             committed: 0,
             coverage: Coverage::default(),
         }
+    }
+
+    /// The moment of an invocation or a final answer that happens now.
+    pub(crate) fn next_moment(&mut self) -> u64 {
+        self.moment += 1;
+        self.moment - 1
     }
 
     /// The transactions that committed in a shard, in log order.
@@ -295,6 +316,7 @@ impl Checker {
                 balances.push((slot, balance));
             }
         }
+        let of_ledger = self.follow_ledger(shard, value, &effects);
         self.coverage.see_if(effects.crowded, Seen::NoRoom);
         for (block, result) in command::blocks(&value.0).zip(&effects.results) {
             let Ok(block) = block else { panic!("P4: slot {slot} of {shard} holds malformed bytes") };
@@ -307,6 +329,7 @@ impl Checker {
             let transfers: Vec<Transfer> = done.iter().map(|done| done.transfer).collect();
             self.took_effect(shard, done[0].id, &transfers);
         }
+        of_ledger.into_iter().for_each(|id| self.took_effect(shard, id, &[]));
         self.keys.end_slot();
         let sum: i128 = self.logs.iter().map(|l| l.bank.total() as i128).sum();
         let opened = i128::from(self.topology.accounts) * i128::from(self.topology.initial_balance);
@@ -350,7 +373,8 @@ impl Checker {
         self.logs.iter().map(|log| log.bank.sessions().count()).sum()
     }
 
-    /// Checks a transaction that took effect in a shard. `transfers` are those that concern it.
+    /// Checks a transaction that took effect in a shard. `transfers` are those of its numbered
+    /// accounts that concern the shard.
     fn took_effect(&mut self, shard: ShardId, id: TxnId, transfers: &[Transfer]) {
         self.sessions.took_effect(shard, id);
         let time = self.logs[shard.index()].bank.keys().clock().now;
@@ -538,6 +562,7 @@ impl Checker {
                 | Request::Status { .. }
                 | Request::Inquire { .. }
                 | Request::ReadFull { .. }
+                | Request::Account { .. }
                 | Request::Probe { .. }
         ) {
             let decided = self.decided(self.topology.roster().shard_of(server));
@@ -557,6 +582,7 @@ impl Checker {
                 | Response::Status { .. }
                 | Response::Found { .. }
                 | Response::FullBalance { .. }
+                | Response::Account { info: Ok(_), .. }
                 | Response::Balance { balance: Ok(_), .. }
         ) {
             let applied = server.bank().applied();

@@ -3,9 +3,10 @@
 //! any other server of the shard without them (T6).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
-use crate::protocol::bank::Status;
 use crate::protocol::bank::command::{self, Command};
+use crate::protocol::bank::{AccountRef, Status};
 use crate::protocol::shard::Shard;
 use crate::protocol::txn::message::{Request, Response};
 use crate::types::{ClientId, NodeId, ShardId, TxnId};
@@ -36,7 +37,10 @@ impl SentVotes {
                 for (block, result) in blocks.zip(results) {
                     let votes = matches!(
                         block,
-                        Command::Prepare { .. } | Command::Transaction { .. } | Command::Fence { .. }
+                        Command::Prepare { .. }
+                            | Command::Transaction { .. }
+                            | Command::Ledger(_)
+                            | Command::Fence { .. }
                     );
                     let Some(range) = block.range().filter(|_| votes) else { continue };
                     let statuses = result.unpack().expect("a status for each transaction");
@@ -52,16 +56,25 @@ impl SentVotes {
             }
             (Request::Read { account, .. }, Response::Balance { balance: Ok(_), .. })
             | (Request::ReadFull { account, .. }, Response::FullBalance { .. }) => {
-                let holds = server.bank().locks().iter();
-                for (id, _) in holds.filter(|(_, lock)| lock.accounts().any(|held| held == account)) {
-                    let sent = self.sent.get(&(server.shard(), id));
-                    assert!(
-                        sent.is_none_or(|(order, servers)| *order >= before && !servers.contains(&me)),
-                        "T6: {me} answered the balance of {account} without {id}, which may have committed"
-                    );
-                }
+                self.check_read(server, account.into(), account, before);
+            }
+            (Request::Account { account, settled: None, .. }, Response::Account { info: Ok(_), .. }) => {
+                let position = server.bank().ledger().position(&account).expect("B5: the account was read");
+                self.check_read(server, AccountRef::Named(position), account, before);
             }
             _ => {}
+        }
+    }
+
+    /// Checks a read that arrived when `before` votes had been sent.
+    fn check_read(&self, server: &Shard, account: AccountRef, name: impl Display, before: usize) {
+        let (me, locks) = (server.id(), server.bank().locks().iter());
+        for (id, _) in locks.filter(|(_, lock)| lock.account_refs().any(|locked| locked == account)) {
+            let sent = self.sent.get(&(server.shard(), id));
+            assert!(
+                sent.is_none_or(|(order, servers)| *order >= before && !servers.contains(&me)),
+                "T6: {me} answered the balance of {name} without {id}, which may have committed"
+            );
         }
     }
 

@@ -1,0 +1,167 @@
+//! Compares the answers that clients got with what has taken effect.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::states::States;
+use super::{Broken, Read, Reply, Transaction, Transactions, Transcript, Write};
+use crate::config::Placement;
+use crate::ledger::{Account, AccountInfo, Cause, Decline, Kind, NamedTransfer, Request, Stamp, State};
+
+struct Judge<'a> {
+    placement: Placement,
+    transactions: &'a Transactions<'a>,
+    states: &'a States,
+    /// The first moment at which a client had heard of each transaction, or a shard had applied it.
+    known: BTreeMap<Stamp, u64>,
+}
+
+pub(super) fn check(
+    transcript: &Transcript,
+    transactions: &Transactions<'_>,
+    states: &States,
+) -> Result<(), Broken> {
+    let applied = transcript.events.iter().map(|event| (event.stamp, event.moment));
+    let acknowledged = transcript.writes.iter().filter_map(|write| match write.replied? {
+        (moment, Reply::Stamped(stamp)) => Some((stamp, moment)),
+        _ => None,
+    });
+    let mut known = BTreeMap::new();
+    for (stamp, moment) in applied.chain(acknowledged) {
+        let first = known.entry(stamp).or_insert(moment);
+        *first = moment.min(*first);
+    }
+    let judge = Judge { placement: transcript.placement, transactions, states, known };
+    transcript.writes.iter().try_for_each(|write| judge.check_write(write))?;
+    transcript.reads.iter().try_for_each(|read| judge.check_read(read))
+}
+
+impl Transaction<'_> {
+    /// Whether a request gets the stamp of this transaction: as its own, or as a repetition.
+    fn answers(&self, request: &Request) -> bool {
+        if self.is_expiry {
+            return request.kind == Kind::Void && self.shares_key(request);
+        }
+        let is_repeatable = request.key.is_some() || matches!(request.kind, Kind::Open(_));
+        let unlabelled = |request: &Request| Request { memo: "".into(), date: None, ..request.clone() };
+        self.request == request || is_repeatable && unlabelled(self.request) == unlabelled(request)
+    }
+
+    fn shares_key(&self, request: &Request) -> bool {
+        request.key.is_some()
+            && (&self.request.key, &self.request.account) == (&request.key, &request.account)
+    }
+}
+
+impl Judge<'_> {
+    fn check_write(&self, write: &Write) -> Result<(), Broken> {
+        let &Write { ref request, invoked, replied: Some((answered, reply)) } = write else { return Ok(()) };
+        if let Reply::Stamped(stamp) = reply {
+            let found = self.transactions.get(&stamp);
+            let other = found.map(|transaction| transaction.request);
+            ensure!(
+                found.is_some_and(|t| t.answers(request)),
+                "L3",
+                "{request} was told {stamp}, the stamp of {other:?}"
+            );
+            return Ok(());
+        }
+        for transaction @ Transaction { stamp, .. } in self.transactions.values() {
+            ensure!(
+                transaction.request.memo != request.memo,
+                "T8",
+                "{request} was told {reply:?}, but has {stamp}"
+            );
+            let is_repetition = transaction.shares_key(request) && transaction.answers(request);
+            let is_denied = is_repetition && self.known[stamp] <= invoked && reply != Reply::Unsent;
+            ensure!(!is_denied, "L5", "{request} was told {reply:?}, although it repeats {stamp}");
+        }
+        if let Reply::Declined(decline @ Decline { cause, .. }) = reply {
+            let is_true = self.key_bears_out(request, cause, invoked, answered)
+                || self.account_bears_out(request, decline, invoked, answered);
+            ensure!(
+                is_true,
+                "H1",
+                "{request} was declined for a cause that never held meanwhile: {decline:?}"
+            );
+        }
+        Ok(())
+    }
+
+    /// Whether the key of a request gave this cause at some moment between the two.
+    fn key_bears_out(&self, request: &Request, cause: Cause, invoked: u64, answered: u64) -> bool {
+        let home = request.account.home(&self.placement);
+        let uses = |until: u64| {
+            let was_applied =
+                move |t: &&Transaction<'_>| home.is_some_and(|home| t.events[&home].moment <= until);
+            self.transactions
+                .values()
+                .filter(|transaction| transaction.shares_key(request))
+                .filter(was_applied)
+        };
+        match cause {
+            Cause::Cancelled => uses(answered).any(|transaction| transaction.request.kind == Kind::Cancel),
+            Cause::KeyReused => uses(answered).any(|transaction| !transaction.answers(request)),
+            Cause::NotReserved => {
+                uses(invoked).next().is_none()
+                    || uses(answered).any(|t| t.is_expiry || t.request.kind == Kind::Void)
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether the account that a refusal names gave its cause at some moment between the two.
+    fn account_bears_out(&self, request: &Request, decline: Decline, invoked: u64, answered: u64) -> bool {
+        let account = request.account_at(decline.mention);
+        let Some(home) = account.home(&self.placement) else { return false };
+        let sum = |side: fn(&NamedTransfer) -> &Account| -> i128 {
+            request.transfers.iter().filter(|t| side(t) == account).map(|t| i128::from(t.amount.0)).sum()
+        };
+        let (paid, received) = (sum(|transfer| &transfer.from), sum(|transfer| &transfer.to));
+        let holds = |info: &AccountInfo| {
+            let left = info.available() + received - paid;
+            match (decline.cause, info.state) {
+                (Cause::Exists, _) | (Cause::Closed, State::Closed) => true,
+                (Cause::Frozen | Cause::Insufficient, _) if request.is_forced => false,
+                (Cause::Frozen, State::Frozen) => true,
+                (Cause::Frozen, State::FrozenIn) => received > 0,
+                (Cause::Frozen, State::FrozenOut) => paid > 0,
+                (Cause::NotEmpty, _) => (info.balance, info.reserved) != (0, 0),
+                (Cause::Insufficient, _) => {
+                    info.limit.amount().is_some_and(|limit| left < -i128::from(limit.0))
+                }
+                (Cause::Overflow, _) => left < i64::MIN.into() || left + info.reserved > i64::MAX.into(),
+                _ => false,
+            }
+        };
+        let window = self.states.window(&(home, account.clone()), |moment, _| moment <= invoked, answered);
+        window.iter().any(|state| state.as_ref().map_or(decline.cause == Cause::UnknownAccount, holds))
+    }
+
+    /// A read must show a state that the account has had, with every transaction that was known when
+    /// the read began. Each part of `world` is read at a moment of its own.
+    fn check_read(&self, read: &Read) -> Result<(), Broken> {
+        let Read { account, invoked, answered, info } = read;
+        let window = |part| self.states.window(part, |_, stamp| self.known[&stamp] <= *invoked, *answered);
+        if let Some(home) = account.home(&self.placement) {
+            let part = (home, account.clone());
+            let states = window(&part);
+            ensure!(
+                states.contains(info),
+                "T6",
+                "{account} was read as {info:?}, but it was one of {states:?}"
+            );
+            return Ok(());
+        }
+        let mut sums = BTreeSet::from([(0, 0)]);
+        for part in self.states.parts_of(account) {
+            let states = window(part).into_iter().flatten();
+            let add = |state: AccountInfo| {
+                sums.iter().map(move |sum| (sum.0 + state.balance, sum.1 + state.reserved))
+            };
+            sums = states.flat_map(add).collect();
+        }
+        let fits = info.as_ref().is_some_and(|info| sums.contains(&(info.balance, info.reserved)));
+        ensure!(fits, "T6", "{account} was read as {info:?}, but its parts added up to one of {sums:?}");
+        Ok(())
+    }
+}

@@ -1,0 +1,279 @@
+//! One bank of named accounts that does one thing at a time, and calls none of the product's rules.
+//!
+//! It has no locks, so it knows of undecided transactions only that a YES stands: a transaction is
+//! judged by the limit and the freezing that its vote found.
+
+use std::collections::BTreeMap;
+
+use super::{Broken, Part, Transaction, Vote};
+use crate::config::Placement;
+use crate::ledger::{Account, Amount, Direction, Kind, Limit, NamedTransfer, Stamp, State};
+
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
+
+/// What an account allows.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Terms {
+    pub limit: Limit,
+    stops_credits: bool,
+    stops_debits: bool,
+    is_closed: bool,
+}
+
+impl Terms {
+    fn open(limit: Limit) -> Terms {
+        Terms { limit, stops_credits: false, stops_debits: false, is_closed: false }
+    }
+
+    pub(super) fn state(self) -> State {
+        match (self.is_closed, self.stops_credits, self.stops_debits) {
+            (true, ..) => State::Closed,
+            (_, true, true) => State::Frozen,
+            (_, true, false) => State::FrozenIn,
+            (_, false, true) => State::FrozenOut,
+            (_, false, false) => State::Open,
+        }
+    }
+}
+
+/// The effect of a transaction on one account.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Change {
+    pub balance: i128,
+    pub reserved: i128,
+    pub terms: Option<Terms>,
+}
+
+pub(super) type Changes = BTreeMap<Part, Change>;
+
+/// An account other than `world`.
+struct Holder {
+    balance: i128,
+    reserved: i128,
+    /// All terms since the opening, each with the stamp from which it holds.
+    terms: Vec<(Stamp, Terms)>,
+    /// The stamp of the last debit that passed the limit by force.
+    forced: Stamp,
+}
+
+impl Holder {
+    /// The terms that a vote found, and all later ones.
+    fn terms_since(&self, vote: Stamp) -> impl Iterator<Item = Terms> + '_ {
+        let found = self.terms.iter().rposition(|(since, _)| *since < vote).unwrap_or(0);
+        self.terms[found..].iter().map(|(_, terms)| *terms)
+    }
+
+    fn present_terms(&self) -> Terms {
+        self.terms[self.terms.len() - 1].1
+    }
+
+    /// The least that may be available after a debit with this vote. Debits that were allowed
+    /// after the vote may have earlier stamps, so their allowance counts, too.
+    fn floor(&self, vote: Stamp) -> i128 {
+        let limit = self.terms_since(vote).map(|terms| terms.limit).max().and_then(Limit::amount);
+        limit.filter(|_| self.forced < vote).map_or(i64::MIN.into(), |Amount(limit)| -i128::from(limit))
+    }
+}
+
+struct Reservation {
+    transfer: NamedTransfer,
+    until: u64,
+}
+
+pub(super) struct Books {
+    placement: Placement,
+    holders: BTreeMap<Account, Holder>,
+    /// The keys that are used, by their accounts. Those of open reservations have one.
+    keys: BTreeMap<(Account, String), Option<Reservation>>,
+}
+
+impl Books {
+    pub(super) fn new(placement: Placement) -> Books {
+        Books { placement, holders: BTreeMap::new(), keys: BTreeMap::new() }
+    }
+
+    /// Carries out the transaction with the next stamp, and returns its effect on each account.
+    pub(super) fn apply(&mut self, transaction: &Transaction<'_>) -> Result<Changes, Broken> {
+        let Transaction { stamp, request, .. } = *transaction;
+        let (owner, mut changes) = (self.part(&request.account, &request.account), Changes::new());
+        if let Kind::Open(limit) = request.kind {
+            let new = Holder {
+                balance: 0,
+                reserved: 0,
+                terms: vec![(stamp, Terms::open(limit))],
+                forced: Stamp::ZERO,
+            };
+            ensure!(
+                self.holders.insert(request.account.clone(), new).is_none(),
+                "B3",
+                "{request} came twice"
+            );
+            return Ok([(owner, Change { terms: Some(Terms::open(limit)), ..Change::default() })].into());
+        }
+        self.holder(transaction, &owner)?;
+        if let Some(NamedTransfer { from, to, amount }) = self.use_key(transaction, &owner)? {
+            changes.entry(self.part(&from, &to)).or_default().reserved -= i128::from(amount.0);
+        }
+        match request.kind {
+            Kind::Void => {}
+            Kind::Hold { .. } if transaction.is_expiry => {}
+            Kind::Hold { .. } => {
+                let NamedTransfer { from, to, amount } = &request.transfers[0];
+                let payer = self.admit(transaction, from, to, Direction::Out)?;
+                changes.entry(payer).or_default().reserved += i128::from(amount.0);
+            }
+            Kind::Transfer | Kind::Post => {
+                for NamedTransfer { from, to, amount } in &request.transfers {
+                    let payer = self.admit(transaction, from, to, Direction::Out)?;
+                    let payee = self.admit(transaction, to, from, Direction::In)?;
+                    changes.entry(payer).or_default().balance -= i128::from(amount.0);
+                    changes.entry(payee).or_default().balance += i128::from(amount.0);
+                }
+            }
+            _ => changes.entry(owner).or_default().terms = self.new_terms(transaction)?,
+        }
+        changes.iter().try_for_each(|(part, change)| self.book(transaction, part, *change))?;
+        Ok(changes)
+    }
+
+    /// The place of an account. `world` has its part beside the other account of the transfer.
+    fn part(&self, account: &Account, other: &Account) -> Part {
+        let home = account.home(&self.placement).or(other.home(&self.placement));
+        (home.expect("a valid request names an account other than world"), account.clone())
+    }
+
+    /// An account that was opened before its shard voted on the transaction.
+    fn holder(&self, transaction: &Transaction<'_>, (shard, account): &Part) -> Result<&Holder, Broken> {
+        let vote = transaction.events[shard].vote.stamp;
+        let is_open = self.holders.get(account).is_some_and(|holder| holder.terms[0].0 < vote);
+        ensure!(is_open, "L3", "{} has its vote at {vote}, before {account} is opened", transaction.request);
+        Ok(&self.holders[account])
+    }
+
+    /// Uses the key up. Returns the transfer of the reservation that the transaction ends.
+    fn use_key(
+        &mut self,
+        transaction: &Transaction<'_>,
+        owner: &Part,
+    ) -> Result<Option<NamedTransfer>, Broken> {
+        let Transaction { stamp, request, is_expiry, .. } = *transaction;
+        let Some(key) = &request.key else { return Ok(None) };
+        let (key, event) = ((request.account.clone(), key.to_string()), transaction.events[&owner.0]);
+        let Vote { wall, .. } = event.vote;
+        if !is_expiry && !matches!(request.kind, Kind::Post | Kind::Void) {
+            let until = if let Kind::Hold { seconds } = request.kind {
+                Some(wall + seconds * NANOS_PER_SECOND)
+            } else {
+                None
+            };
+            ensure!(
+                event.until == until,
+                "L4",
+                "{request} at the wall time {wall} ends at {:?}",
+                event.until
+            );
+            let reservation =
+                until.map(|until| Reservation { transfer: request.transfers[0].clone(), until });
+            ensure!(
+                self.keys.insert(key, reservation).is_none(),
+                "L5",
+                "{request} at {stamp} has a used key"
+            );
+            return Ok(None);
+        }
+        let Some(Reservation { transfer: held, until }) = self.keys.get_mut(&key).and_then(Option::take)
+        else {
+            return Err(Broken { rule: "L5", text: format!("{request} at {stamp} ends no reservation") });
+        };
+        let what = if is_expiry { "expires" } else { "takes effect" };
+        ensure!(is_expiry == (until <= wall), "L4", "{request} {what} at {wall}, with the deadline {until}");
+        let is_covered =
+            |t: &NamedTransfer| (&t.from, &t.to) == (&held.from, &held.to) && t.amount <= held.amount;
+        ensure!(request.transfers.first().is_none_or(is_covered), "L5", "{request} spends {held:?}");
+        Ok(Some(held))
+    }
+
+    /// Checks that an account may be on one side of a transfer, and returns its place.
+    fn admit(
+        &self,
+        transaction: &Transaction<'_>,
+        account: &Account,
+        other: &Account,
+        side: Direction,
+    ) -> Result<Part, Broken> {
+        let Transaction { stamp, request, .. } = *transaction;
+        let part = self.part(account, other);
+        if !account.is_world() {
+            let (holder, vote) = (self.holder(transaction, &part)?, transaction.events[&part.0].vote.stamp);
+            ensure!(
+                !holder.present_terms().is_closed,
+                "L6",
+                "{account} is closed before {request} at {stamp}"
+            );
+            let stops =
+                |terms: Terms| if side == Direction::In { terms.stops_credits } else { terms.stops_debits };
+            let is_frozen = holder.terms_since(vote).take(1).any(stops);
+            ensure!(
+                request.is_forced || !is_frozen,
+                "L6",
+                "{account} is frozen when {request} gets its YES at {vote}"
+            );
+        }
+        Ok(part)
+    }
+
+    /// The terms after a request that moves no money, if it changes them.
+    fn new_terms(&self, transaction: &Transaction<'_>) -> Result<Option<Terms>, Broken> {
+        let Transaction { stamp, request, .. } = *transaction;
+        let holder @ Holder { balance, reserved, .. } = &self.holders[&request.account];
+        let before = holder.present_terms();
+        let terms = match request.kind {
+            Kind::Limit(limit) => Terms { limit, ..before },
+            Kind::Freeze(direction) => Terms {
+                stops_credits: before.stops_credits || direction != Direction::Out,
+                stops_debits: before.stops_debits || direction != Direction::In,
+                ..before
+            },
+            Kind::Unfreeze => Terms::open(before.limit),
+            Kind::Close => {
+                ensure!(
+                    (*balance, *reserved) == (0, 0),
+                    "L2",
+                    "{request} at {stamp} finds {balance}, {reserved} reserved"
+                );
+                Terms { is_closed: true, ..before }
+            }
+            _ => return Ok(None),
+        };
+        ensure!(!before.is_closed, "L6", "{request} at {stamp} changes a closed account");
+        Ok(Some(terms))
+    }
+
+    /// Changes an account. Only its net change has to keep the limit.
+    fn book(
+        &mut self,
+        transaction: &Transaction<'_>,
+        (shard, account): &Part,
+        change: Change,
+    ) -> Result<(), Broken> {
+        let Transaction { stamp, request, .. } = *transaction;
+        let Some(holder) = self.holders.get_mut(account) else { return Ok(()) };
+        holder.balance += change.balance;
+        holder.reserved += change.reserved;
+        holder.terms.extend(change.terms.map(|terms| (stamp, terms)));
+        let (balance, available) = (holder.balance, holder.balance - holder.reserved);
+        ensure!(i64::try_from(balance).is_ok(), "L1", "{request} at {stamp} leaves {account} with {balance}");
+        if change.balance < change.reserved {
+            if request.is_forced {
+                holder.forced = stamp;
+            }
+            let floor = holder.floor(transaction.events[shard].vote.stamp);
+            ensure!(
+                available >= floor,
+                "L1",
+                "{request} at {stamp} leaves {account} {available}, below {floor}"
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,89 @@
+//! The states through which each account goes in its shard. They follow the order of application,
+//! which differs from that of the stamps while a transaction is in doubt.
+
+use std::collections::BTreeMap;
+
+use super::model::Changes;
+use super::{Broken, Event, Part};
+use crate::ledger::{Account, AccountInfo, Kind, Stamp};
+
+/// An account after an event.
+struct After {
+    moment: u64,
+    stamp: Stamp,
+    info: AccountInfo,
+}
+
+pub(super) struct States(BTreeMap<Part, Vec<After>>);
+
+/// An account before its first event. Only `world` exists then.
+fn at_first(account: &Account) -> Option<AccountInfo> {
+    account.is_world().then_some(AccountInfo::WORLD)
+}
+
+impl States {
+    /// Adds up the changes that the model has made, and compares them with the lines of the events.
+    pub(super) fn of(events: &[Event], changes: &BTreeMap<Stamp, Changes>) -> Result<States, Broken> {
+        let mut all: BTreeMap<Part, Vec<After>> = BTreeMap::new();
+        for &Event { shard, moment, stamp, ref request, ref lines, .. } in events {
+            let mut expected = BTreeMap::new();
+            for (part, change) in changes[&stamp].iter().filter(|((home, _), _)| *home == shard) {
+                let states = all.entry(part.clone()).or_default();
+                let mut info = states.last().map_or(AccountInfo::WORLD, |last| last.info.clone());
+                info.balance += change.balance;
+                info.reserved += change.reserved;
+                if let Some(terms) = change.terms {
+                    (info.limit, info.state) = (terms.limit, terms.state());
+                }
+                if matches!(request.kind, Kind::Open(_)) {
+                    info.opened = stamp;
+                }
+                expected.insert(part.1.clone(), (change.balance, info.balance));
+                states.push(After { moment, stamp, info });
+            }
+            ensure!(
+                *lines == expected,
+                "L2",
+                "{request} at {stamp} has the lines {lines:?}, not {expected:?}"
+            );
+        }
+        Ok(States(all))
+    }
+
+    /// Checks the accounts that the shards have at the end.
+    pub(super) fn check_end(&self, accounts: &BTreeMap<Part, AccountInfo>) -> Result<(), Broken> {
+        for part in accounts.keys().chain(self.0.keys()) {
+            let last = self.0.get(part).and_then(|states| states.last());
+            let (found, expected) =
+                (accounts.get(part), last.map(|last| last.info.clone()).or(at_first(&part.1)));
+            ensure!(found == expected.as_ref(), "L2", "{part:?} ends as {found:?} instead of {expected:?}");
+        }
+        let mut sums: BTreeMap<&str, i128> = BTreeMap::new();
+        accounts
+            .iter()
+            .for_each(|((_, account), info)| *sums.entry(account.currency()).or_default() += info.balance);
+        ensure!(sums.values().all(|sum| *sum == 0), "L2", "the currencies add up to {sums:?}");
+        Ok(())
+    }
+
+    /// The states that an account has had until the moment `end`, beginning with the first one that
+    /// includes every event that `is_needed` selects by its moment and stamp. `None` stands for an
+    /// account that is not opened yet.
+    pub(super) fn window(
+        &self,
+        part: &Part,
+        is_needed: impl Fn(u64, Stamp) -> bool,
+        end: u64,
+    ) -> Vec<Option<AccountInfo>> {
+        let states = self.0.get(part).map_or(&[][..], Vec::as_slice);
+        let first = states.iter().rposition(|after| is_needed(after.moment, after.stamp));
+        let reached = states[first.unwrap_or(0)..].iter().take_while(|after| after.moment <= end);
+        let before = first.is_none().then(|| at_first(&part.1));
+        before.into_iter().chain(reached.map(|after| Some(after.info.clone()))).collect()
+    }
+
+    /// The parts of `world` through which money has passed.
+    pub(super) fn parts_of<'a>(&'a self, world: &'a Account) -> impl Iterator<Item = &'a Part> {
+        self.0.keys().filter(move |(_, account)| account == world)
+    }
+}
