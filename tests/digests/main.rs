@@ -27,6 +27,7 @@ use shardpaxosbank::config::{Locks, Rules};
 use shardpaxosbank::internal::protocol::bank::keys::KeyAnswer;
 use shardpaxosbank::internal::protocol::bank::{Effects, Status};
 use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::ledger::Cause;
 use shardpaxosbank::types::Reason;
 
 use crate::damage::apply_damaged;
@@ -114,6 +115,9 @@ fn stored_logs_have_every_kind_of_block_at_every_level() {
     ];
     for status in reasons.map(Status::Aborted).into_iter().chain(answers.map(Status::Keyed)).chain(others) {
         assert!(all.iter().any(|met| met.status == status.code()), "no log has the result {status:?}");
+    }
+    for cause in Cause::ALL {
+        assert!(all.iter().any(|met| met.cause == Some(cause)), "no log declines with {cause:?}");
     }
 }
 

@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 use shardpaxosbank::config::Rules;
 use shardpaxosbank::internal::protocol::bank::command::{self, Command};
 use shardpaxosbank::internal::protocol::bank::reservations::Intent;
-use shardpaxosbank::internal::protocol::bank::{Effects, Status};
+use shardpaxosbank::internal::protocol::bank::{Effects, Note, Status};
+use shardpaxosbank::ledger::{Cause, Kind};
 
 use crate::log::Log;
 
 /// Every name that [`kind`] returns.
-pub const KINDS: [&str; 31] = [
+pub const KINDS: [&str; 39] = [
     "open",
     "open for ids",
     "touch",
@@ -43,6 +44,14 @@ pub const KINDS: [&str; 31] = [
     "clock that forgets keys",
     "more sessions",
     "growth",
+    "cancel",
+    "post with further transfers",
+    "named accounts",
+    "named accounts across shards",
+    "post of named accounts",
+    "post of named accounts across shards",
+    "outcome with stamps",
+    "wall time",
 ];
 
 pub fn kind(block: &Command<'_>) -> &'static str {
@@ -54,6 +63,7 @@ pub fn kind(block: &Command<'_>) -> &'static str {
         Command::Mark { .. } => "mark",
         Command::Transfers { .. } => by_id("transfers", "transfers with ids"),
         Command::Prepare { .. } => by_id("prepare", "prepare with ids"),
+        Command::Outcome { stamps: [_, ..], .. } => "outcome with stamps",
         Command::Outcome { .. } => by_id("outcome", "outcome with ids"),
         Command::Fence { .. } => by_id("fence", "fence with ids"),
         Command::Transaction { transaction, .. } => {
@@ -63,6 +73,7 @@ pub fn kind(block: &Command<'_>) -> &'static str {
                 (Some(Intent::Pay), true) => "key",
                 (Some(Intent::Pay), false) => "key across shards",
                 (Some(Intent::Hold(_)), _) => "reservation",
+                (Some(Intent::Post), _) if transaction.transfers().len() > 1 => "post with further transfers",
                 (Some(Intent::Post), true) => "post",
                 (Some(Intent::Post), false) => "post across shards",
                 (Some(Intent::Void), _) => "void",
@@ -78,8 +89,14 @@ pub fn kind(block: &Command<'_>) -> &'static str {
         Command::Clock { .. } => "clock that forgets keys",
         Command::MoreSessions => "more sessions",
         Command::Grow { .. } => "growth",
-        Command::Ledger(block) if block.is_local() => "named accounts",
-        Command::Ledger(_) => "named accounts across shards",
+        Command::Ledger(block) => {
+            match (block.entries().any(|entry| entry.kind == Kind::Post), block.is_local()) {
+                (false, true) => "named accounts",
+                (false, false) => "named accounts across shards",
+                (true, true) => "post of named accounts",
+                (true, false) => "post of named accounts across shards",
+            }
+        }
         Command::WallTime(_) => "wall time",
     }
 }
@@ -91,6 +108,8 @@ pub struct Situation {
     pub kind: &'static str,
     /// The code of a [`Status`].
     pub status: u8,
+    /// Why a request of named accounts was declined.
+    pub cause: Option<Cause>,
 }
 
 impl Situation {
@@ -109,12 +128,15 @@ pub fn situations(log: &Log) -> BTreeSet<Situation> {
             let kind = kind(&block.expect("a decided block"));
             // The result of an open is a session, not a status.
             let statuses = result.unpack().unwrap_or(vec![Status::Done]);
-            all.extend(statuses.iter().map(|status| Situation {
-                level,
-                excludes,
-                kind,
-                status: status.code(),
-            }));
+            let mut notes = result.notes();
+            for status in statuses {
+                let cause = if let Some(Some(Note::Decline(decline))) = notes.next() {
+                    Some(decline.cause)
+                } else {
+                    None
+                };
+                all.insert(Situation { level, excludes, kind, status: status.code(), cause });
+            }
         }
     }
     all
