@@ -7,6 +7,8 @@ mod doctored;
 mod enumerate;
 #[path = "history/generate.rs"]
 mod generate;
+#[path = "history/ledger.rs"]
+mod ledger;
 #[path = "history/story.rs"]
 mod story;
 

@@ -1,0 +1,136 @@
+//! The checker of named accounts names the rule that a wrong run has broken. The simulator shows
+//! that it accepts right ones.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use shardpaxosbank::config::Topology;
+use shardpaxosbank::internal::sim::{Plan, ledger_transcript};
+use shardpaxosbank::lab::history::ledger::{Event, Reply, Transcript, Vote, Write};
+use shardpaxosbank::ledger::{Account, Amount, Cause, Direction, Kind, Limit, Request, Stamp};
+use shardpaxosbank::types::ShardId;
+
+const SECOND: u64 = 1_000_000_000;
+
+/// The verdict on a bank of one shard that has carried these requests out, one each second.
+fn verdict(requests: &[Request]) -> String {
+    let topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
+    let (mut writes, mut events, shard) = (Vec::new(), Vec::new(), ShardId(1));
+    for (moment, request) in (1..).zip(requests) {
+        let (request, wall) = (request.clone().memo(&moment.to_string()), moment * SECOND);
+        let until =
+            if let Kind::Hold { seconds } = request.kind() { Some(wall + seconds * SECOND) } else { None };
+        let (stamp, lines) = (Stamp::new(wall, shard), BTreeMap::new());
+        writes.push(Write { request: request.clone(), invoked: moment, replied: None });
+        events.push(Event {
+            shard,
+            moment,
+            stamp,
+            vote: Vote { stamp, wall },
+            request,
+            is_expiry: false,
+            until,
+            lines,
+        });
+    }
+    let (reads, accounts) = Default::default();
+    let transcript = Transcript { placement: topology.placement(), writes, reads, events, accounts };
+    transcript.check().expect_err("the last request must not take effect").to_string()
+}
+
+#[test]
+fn the_model_refuses_what_no_bank_may_do() {
+    let alice: Account = "alice/EUR".parse().expect("a name");
+    let deposit = |key, amount| Request::deposit(key, &alice, Amount(amount));
+    let withdraw = |key, amount| Request::withdraw(key, &alice, Amount(amount));
+    let hold = |seconds| Request::hold("h", &alice, &alice.world(), Amount(5), Duration::from_secs(seconds));
+    let post = |amount| Request::post("h", &alice, &alice.world(), Amount(amount));
+    let cases = [
+        (vec![withdraw("a", 5), withdraw("b", 1)], "L1", "-6, below -5"),
+        (vec![hold(9), withdraw("a", 1)], "L1", "-6, below -5"),
+        (vec![withdraw("a", 9).force(), withdraw("b", 1)], "L1", "-10, below -5"),
+        (vec![Request::limit(&alice, Limit::ZERO), withdraw("a", 1)], "L1", "-1, below 0"),
+        (vec![deposit("a", Amount::MAX.0), deposit("b", 1)], "L1", "with 9223372036854775808"),
+        (vec![deposit("a", 1), Request::close(&alice)], "L2", "finds 1"),
+        (vec![hold(1), post(5)], "L4", "with the deadline"),
+        (vec![deposit("a", 1), deposit("a", 1)], "L5", "has a used key"),
+        (vec![Request::cancel("a", &alice), deposit("a", 1)], "L5", "has a used key"),
+        (vec![hold(9), Request::void("h", &alice), post(5)], "L5", "ends no reservation"),
+        (vec![hold(9), post(6)], "L5", "spends"),
+        (vec![Request::freeze(&alice, Direction::In), withdraw("a", 1), deposit("b", 2)], "L6", ", 2)"),
+        (vec![Request::close(&alice), deposit("a", 1).force()], "L6", "is closed"),
+    ];
+    for (mut requests, rule, text) in cases {
+        requests.insert(0, Request::open(&alice, Limit::of(Amount(5))));
+        let verdict = verdict(&requests);
+        assert!(verdict.starts_with(rule) && verdict.contains(text), "{rule} {text}: {verdict}");
+    }
+}
+
+/// An event of a transaction that has several participants.
+fn across(run: &Transcript) -> Option<usize> {
+    run.events.iter().position(|event| event.stamp.shard() != event.shard)
+}
+
+/// A submission that took effect and was acknowledged.
+fn acknowledged(run: &Transcript) -> Option<usize> {
+    let took_effect = |write: &Write| run.events.iter().any(|event| event.request == write.request);
+    run.writes.iter().position(|write| write.replied.is_some() && took_effect(write))
+}
+
+fn answer(run: &mut Transcript, reply: Reply) -> Option<()> {
+    let at = acknowledged(run)?;
+    run.writes[at].replied.as_mut().map(|(_, told)| *told = reply)
+}
+
+/// Falsifies a run. Returns `None` if the run has nothing of the kind.
+type Falsification = fn(&mut Transcript) -> Option<()>;
+
+const FALSIFICATIONS: [(&str, Falsification); 9] = [
+    ("T2", |run| across(run).map(|at| drop(run.events.remove(at)))),
+    ("L3", |run| across(run).map(|at| run.events[at].stamp = run.events[at].vote.stamp)),
+    ("L3", |run| answer(run, Reply::Stamped(Stamp::ZERO))),
+    ("T8", |run| answer(run, Reply::Aborted)),
+    ("L2", |run| run.events.last_mut()?.lines.values_mut().next().map(|(_, balance)| *balance += 1)),
+    ("L2", |run| run.accounts.values_mut().next().map(|info| info.reserved += 1)),
+    ("T6", |run| run.reads.iter_mut().find_map(|read| read.info.as_mut()).map(|info| info.reserved = -1)),
+    // A read that began after everything else shows an earlier state.
+    ("T6", |run| {
+        let mut reads = run.reads.iter_mut().filter(|read| read.info.is_some() && !read.account.is_world());
+        let stale = reads.find(|read| run.accounts.values().all(|last| Some(last) != read.info.as_ref()))?;
+        (stale.invoked, stale.answered) = (u64::MAX, u64::MAX);
+        Some(())
+    }),
+    ("H1", |run| {
+        run.writes.iter_mut().find_map(|write| match &mut write.replied {
+            Some((_, Reply::Declined(decline))) if decline.cause == Cause::Exists => {
+                decline.cause = Cause::Cancelled;
+                Some(())
+            }
+            _ => None,
+        })
+    }),
+];
+
+#[test]
+fn a_falsified_run_breaks_its_rule() {
+    let mut left = FALSIFICATIONS.to_vec();
+    for seed in (0..500).filter(|seed| Plan::draw(*seed).swarm.ledger > 0) {
+        let run = ledger_transcript(seed);
+        assert_eq!(run.check(), Ok(()), "seed {seed}");
+        left.retain(|(rule, falsify)| {
+            let mut wrong = run.clone();
+            let is_falsified = falsify(&mut wrong).is_some();
+            assert_eq!(
+                wrong.check().err().map(|broken| broken.rule),
+                is_falsified.then_some(*rule),
+                "seed {seed}"
+            );
+            !is_falsified
+        });
+        if left.is_empty() {
+            return;
+        }
+    }
+    panic!("no run allowed {} of the falsifications", left.len());
+}
