@@ -63,7 +63,7 @@ impl Logs {
         self.push(shard, block(one(1, self.seq), shard, &[shard], request, BEGIN));
     }
 
-    /// These shards vote on the payroll. The clock of each is as many days ahead as its number says.
+    /// These shards vote on the payroll. The clock of shard n is n days ahead.
     fn vote(mut self, shards: &[u16]) -> Logs {
         for shard in shards {
             let seconds = BEGIN + 86_400 * u64::from(*shard);
