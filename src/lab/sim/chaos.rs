@@ -516,8 +516,8 @@ impl Run {
         }
     }
 
-    /// Checks that every reservation of a named account ends whose deadline all clocks of its cluster
-    /// have reached (L4), and waits until no transaction of such accounts is in doubt.
+    /// Checks that every reservation of a named account ends whose deadline all clocks of its
+    /// cluster have reached (L4), and waits until no transaction of such accounts is in doubt.
     fn finish_ledger(&mut self) {
         let roster = self.world.options.topology.roster();
         let reached = |shard| {

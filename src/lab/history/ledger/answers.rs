@@ -137,8 +137,8 @@ impl Judge<'_> {
         window.iter().any(|state| state.as_ref().map_or(decline.cause == Cause::UnknownAccount, holds))
     }
 
-    /// A read must show a state that the account has had, with every transaction that was known when
-    /// the read began. Each part of `world` is read at a moment of its own.
+    /// A read must show a state that the account has had, with every transaction that was known
+    /// when the read began. Each part of `world` is read at a moment of its own.
     fn check_read(&self, read: &Read) -> Result<(), Broken> {
         let Read { account, invoked, answered, info } = read;
         let window = |part| self.states.window(part, |_, stamp| self.known[&stamp] <= *invoked, *answered);

@@ -3,8 +3,8 @@
 //!
 //! Stamps give the serial order, so nothing is searched:
 //!
-//! 1. The events with one stamp must be one transaction that a client asked for, once in each of its
-//!    participants.
+//! 1. The events with one stamp must be one transaction that a client asked for, once in each of
+//!    its participants.
 //! 2. [`model`] carries the transactions out in the order of their stamps, and must allow each one.
 //! 3. [`states`] adds their effects up in the order in which each shard applied them. The results
 //!    must be the lines of the events, and at last the accounts of the shards.
@@ -45,7 +45,8 @@ pub struct Broken {
     pub text: String,
 }
 
-/// A shard's consent to a transaction. If no other shard takes part, it has the transaction's stamp.
+/// A shard's consent to a transaction. If no other shard takes part, it has the transaction's
+/// stamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Vote {
     pub stamp: Stamp,

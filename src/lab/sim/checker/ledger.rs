@@ -131,8 +131,8 @@ fn executed(shard: ShardId, value: &Value, effects: &Effects) -> Vec<TxnId> {
 }
 
 impl Checker {
-    /// Follows a slot that the bank of its shard has just applied. Returns the transactions of named
-    /// accounts that have taken effect in it.
+    /// Follows a slot that the bank of its shard has just applied. Returns the transactions of
+    /// named accounts that have taken effect in it.
     pub(super) fn follow_ledger(&mut self, shard: ShardId, value: &Value, effects: &Effects) -> Vec<TxnId> {
         let wall = self.check_wall_time(shard, value).unwrap_or_default();
         let log = &mut self.logs[shard.index()];
@@ -205,8 +205,8 @@ impl Checker {
         self.topology.roster().shards().flat_map(of_shard).collect()
     }
 
-    /// Describes a lock on named accounts of a shard, or a reservation that should have ended at this
-    /// wall time.
+    /// Describes a lock on named accounts of a shard, or a reservation that should have ended at
+    /// this wall time.
     pub(crate) fn unfinished_in_ledger(&self, shard: ShardId, wall: u64) -> Option<String> {
         let Followed { locks, deadlines, .. } = &self.logs[shard.index()].ledger;
         let lock =
