@@ -13,6 +13,7 @@ use super::{LIMIT, Place, Record, Recorder, What, operations};
 use crate::config::{Limits, Locks, Timeouts, Topology};
 use crate::lab::sim::releases::Releases;
 use crate::lab::sim::{self, Options, Trace, Weather, World};
+use crate::ledger::{Account, Amount, Limit, Request};
 use crate::protocol::bank::Status;
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::bank::reservations::{Intent, Ttl};
@@ -331,4 +332,29 @@ fn a_recording_holds_so_many_events_and_says_if_there_were_more() {
     assert!(!recorder.is_on(), "a full recording costs nothing more");
     let record = recorder.end();
     assert_eq!((record.events.len(), record.is_cut), (2, true));
+}
+
+#[test]
+fn transactions_of_named_accounts_are_replayed_beside_the_rows() {
+    let (mut world, client) = world(TOPOLOGY);
+    TOPOLOGY.roster().servers().for_each(|server| world.set_wall_clock(server, 0));
+    world.run_until(world.now + Duration::from_secs(1));
+    let names = || ('a'..='z').map(|holder| format!("{holder}/EUR").parse::<Account>().expect("a name"));
+    let of_shard = |shard| names().find(|name| name.home(&TOPOLOGY.placement()) == Some(ShardId(shard)));
+    let [a, b] = [1, 2].map(|shard| of_shard(shard).expect("each shard has a letter"));
+    run(&mut world, client, &[&a, &b].map(|name| Op::ledger(Request::open(name, Limit::NONE))));
+    let recorder = record(&mut world);
+    run(&mut world, client, &[Op::ledger(Request::transfer("k", &a, &b, Amount(5)))]);
+    let tag = run(&mut world, client, &[transfer(1, 2, 3)])[0];
+    let record = recorder.end();
+
+    let slots = super::replay::replay(&TOPOLOGY, &record.events);
+    let entries = slots.iter().flat_map(|((shard, _), entries)| entries.iter().map(|e| (shard.0, e.purpose)));
+    assert_eq!(
+        entries.collect::<Vec<_>>(),
+        [(1, Prepare), (1, Commit), (1, Execute), (2, Prepare), (2, Commit)]
+    );
+    let story = story::tell(&TOPOLOGY, &record, &[Subject::Operation { tag }], &[]);
+    let effect = story.rows[0].acts[0].effect.as_ref().expect("the slot was applied");
+    assert_eq!(effect.changes.iter().map(|change| change.after).collect::<Vec<_>>(), [7, 13]);
 }
