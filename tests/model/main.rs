@@ -25,8 +25,8 @@
 //!
 //! Every log begins with a decided slot that brings the newest rules and shared locks.
 //!
-//! [`shared_locks`], [`once`] and [`same_session`] are models of their own, for rules that need two
-//! transactions. They use the same servers.
+//! [`shared_locks`], [`once`], [`same_session`] and [`stamps`] are models of their own, for rules
+//! that need two transactions. They use the same servers.
 //!
 //! # Not covered
 //!
@@ -37,6 +37,8 @@
 //! * Damage of the disk, torn writes, and the bytes of the log. `tests/wal` and the simulator cover
 //!   them.
 //! * Earlier levels of rules, exclusive locks, and changes of the rules. The simulator covers them.
+//! * The agreement of a cluster on the wall time (L4), freezing, and reservations of named
+//!   accounts. The simulator and the golden scripts cover them.
 //! * Witnesses (W4), whose messages would multiply the states. The simulator covers them.
 //! * Reading entries back from disk for a server that lags far behind, full windows, renewed
 //!   sessions, moving marks, and expiring sessions (T7).
@@ -60,6 +62,7 @@ mod pair;
 mod rules;
 mod same_session;
 mod shared_locks;
+mod stamps;
 mod state;
 mod world;
 

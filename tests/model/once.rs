@@ -5,19 +5,18 @@
 //! way. Each race lists its possible endings: no other one may occur, and each of them must. No
 //! client dies, and the clocks of the shards reach no limit.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use shardpaxosbank::internal::protocol::bank::reservations::{Intent, Ttl};
 use shardpaxosbank::internal::protocol::txn::Outcome::{Aborted, Committed, NotReserved};
 use shardpaxosbank::internal::protocol::txn::{Op, Outcome};
 use shardpaxosbank::types::Reason::IdReused;
-use shardpaxosbank::types::{AccountId, NodeId, Time, Transfer, TxnId};
+use shardpaxosbank::types::{AccountId, Time, Transfer, TxnId};
 use stateright::{Model, Property};
 
 use super::check::{explore_all, is_full};
 use super::pair::{Pair, transfer};
-use super::state::Packet;
+use super::state::first_of_each_connection;
 
 /// The time within which a client is answered if nothing is lost.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -38,15 +37,6 @@ enum Step {
     Deliver(usize),
     /// The next deadline of this client passes.
     Wait(usize),
-}
-
-/// The client, the server and the direction of a message, and the number of its request.
-fn place(packet: &Packet) -> ((usize, NodeId, bool), u64) {
-    match packet {
-        Packet::Request { from, to, request } => ((from.0 as usize, *to, true), request.number()),
-        Packet::Response { from, to, response } => ((to.0 as usize, *from, false), response.number()),
-        Packet::Peer { .. } => unreachable!("each cluster has one server"),
-    }
 }
 
 fn ending(pair: &Pair) -> Option<Ending> {
@@ -71,16 +61,10 @@ impl Model for Race {
     }
 
     fn actions(&self, pair: &Pair, steps: &mut Vec<Step>) {
-        // The first message in each direction of each connection, with its position in the network.
-        let mut first = BTreeMap::new();
-        for (position, packet) in pair.net.iter().enumerate() {
-            let (link, number) = place(packet);
-            let earliest = first.entry(link).or_insert((number, position));
-            *earliest = (number, position).min(*earliest);
-        }
+        let first = first_of_each_connection(&pair.net);
         let deliveries = |client| {
-            let own = first.iter().filter(move |((owner, ..), _)| *owner == client);
-            own.map(|(_, (_, position))| Step::Deliver(*position))
+            let own = first.iter().filter(move |(owner, _)| owner.0 as usize == client);
+            own.map(|(_, position)| Step::Deliver(*position))
         };
         let is_busy = |client| deliveries(client).next().is_some();
         for (client, other) in [(0, 1), (1, 0)] {

@@ -9,7 +9,8 @@ use shardpaxosbank::types::{AccountId, ClientId, NodeId, Time, Transfer};
 use super::node::{Node, Shared};
 use super::state::{Client, Packet, send};
 
-const TOPOLOGY: Topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 2, initial_balance: 10 };
+pub const TOPOLOGY: Topology =
+    Topology { clusters: 2, servers_per_cluster: 1, accounts: 2, initial_balance: 10 };
 
 /// A transfer from the account of the first shard to that of the second.
 pub fn transfer(amount: i64) -> Transfer {
@@ -64,8 +65,7 @@ impl Pair {
     /// Moves a client's clock to its next deadline.
     pub fn wait(&mut self, index: usize) {
         let mut client = Client::clone(&self.clients[index]);
-        let deadline = client.coordinator.next_deadline().expect("a client that waits has a deadline");
-        client.clock = client.clock.max(deadline);
+        client.wait();
         self.clients[index] = Shared::new(client);
         self.client_turn(index, Vec::new());
     }

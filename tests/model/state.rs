@@ -1,5 +1,6 @@
 //! The state of the model: bounds, budgets, messages in flight, and the states of all participants.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use shardpaxosbank::config::{Timeouts, Topology};
@@ -86,6 +87,15 @@ impl Packet {
             Packet::Response { .. } => None,
         }
     }
+
+    /// Whether this is the question who leads, or its answer.
+    pub fn is_probe(&self) -> bool {
+        matches!(
+            self,
+            Packet::Request { request: Request::Probe { .. }, .. }
+                | Packet::Response { response: Response::Leading { .. }, .. }
+        )
+    }
 }
 
 /// The client that transfers money across shards.
@@ -110,6 +120,12 @@ impl Client {
             self.coordinator.step(self.clock, txn::Input::TurnEnd, &mut out);
         }
         out
+    }
+
+    /// Moves the clock to the coordinator's next deadline.
+    pub fn wait(&mut self) {
+        let deadline = self.coordinator.next_deadline().expect("a client that waits has a deadline");
+        self.clock = self.clock.max(deadline);
     }
 }
 
@@ -184,6 +200,22 @@ pub fn send(net: &mut Vec<Shared<Packet>>, packet: Packet) {
     if let Err(place) = net.binary_search_by_key(&packet.fingerprint, |p| p.fingerprint) {
         net.insert(place, packet);
     }
+}
+
+/// The first message in each direction of each connection between a client and a server, as its
+/// client and its position in `net`.
+pub fn first_of_each_connection(net: &[Shared<Packet>]) -> Vec<(ClientId, usize)> {
+    let mut first = BTreeMap::new();
+    for (position, packet) in net.iter().enumerate() {
+        let (link, number) = match &**packet {
+            Packet::Request { from, to, request } => ((*from, *to, true), request.number()),
+            Packet::Response { from, to, response } => ((*to, *from, false), response.number()),
+            Packet::Peer { .. } => unreachable!("each cluster has one server"),
+        };
+        let earliest = first.entry(link).or_insert((number, position));
+        *earliest = (number, position).min(*earliest);
+    }
+    first.into_iter().map(|((client, ..), (_, position))| (client, position)).collect()
 }
 
 impl State {

@@ -21,7 +21,7 @@ use super::state::{Action, Bounds, CLIENT, Client, MODEL, PROBE, Packet, State, 
 
 /// The length of a pause: longer than a transaction may be in doubt, and shorter than the patience
 /// of a leader with followers.
-const PAUSE: Duration = Duration::from_secs(3);
+pub const PAUSE: Duration = Duration::from_secs(3);
 /// The time after which a client believes that nobody answers.
 const WAIT: Duration = Duration::from_secs(10);
 /// The silence after which any server campaigns.
@@ -388,15 +388,8 @@ impl World {
     /// Answers probes to a server that is its whole cluster. It needs no other server, so the
     /// answer is immediate.
     fn answer_probes(&self, state: &mut State) -> bool {
-        let probe = |p: &Shared<Packet>| {
-            matches!(
-                **p,
-                Packet::Request { request: Request::Probe { .. }, .. }
-                    | Packet::Response { response: Response::Leading { .. }, .. }
-            )
-        };
         while self.bounds.topology.servers_per_cluster == 1
-            && let Some(packet) = state.net.iter().position(probe)
+            && let Some(packet) = state.net.iter().position(|packet| packet.is_probe())
         {
             self.deliver(state, packet, false, None);
         }
