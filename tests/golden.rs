@@ -4,14 +4,15 @@
 //! `UPDATE_GOLDENFILES=1 cargo test --test golden` writes the logs again. Read what changed before
 //! you keep it.
 //!
-//! Times are written as `5ms` or `2s`. Places are servers `S1`… and coordinators `K1`…. Parentheses
-//! silence a command.
+//! Times are written as `5ms`, `2s` or `60y`. Places are servers `S1`… and coordinators `K1`….
+//! Parentheses silence a command.
 //!
 //! | command | effect |
 //! |---|---|
 //! | `world` | creates the world, with `clusters=`, `servers=`, `accounts=`, `balance=`, `seed=` |
 //! | | `idle=` sets the idle timeout of sessions in ms, `reserve=` the reserve in bytes |
 //! | | with `provisional=1`, each server formats its own disk when it starts |
+//! | | named accounts need `clocks=1`, which gives each server a wall clock set to 2027-01-01 |
 //! | | servers have the newest rules, with shared locks unless it says `locks=exclusive` |
 //! | `client` | adds a coordinator |
 //! | `transfer K A B X`, `read K A` | submit an operation |
@@ -21,6 +22,8 @@
 //! | `reserve K A B X KEY TIME` | reserves the money of a transfer for this time |
 //! | `post K A B X KEY`, `void K A KEY` | spend a reservation, or give it back |
 //! | `reserved K A` | reads a balance together with the reserved money |
+//! | `ask K "REQUEST"` | submits a request of named accounts, in the words of a Redis client |
+//! | `ahead S TIME` | sets a server's wall clock this far ahead of the right time |
 //! | `run TIME`, `until TEXT` | let time pass; `until` waits for a line of the log, at most 10 s |
 //! | `crash S`, `restart S` | stop a process, and start it from its disk |
 //! | `fail S`, `recover S` | unplug a server's cable, and plug it in |
@@ -44,6 +47,7 @@ use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Limits, Locks, Timeouts, Topology};
 use shardpaxosbank::internal::protocol::bank::reservations::{Intent, Ttl};
 use shardpaxosbank::internal::protocol::txn::Op;
+use shardpaxosbank::internal::resp;
 use shardpaxosbank::internal::sim::releases::Releases;
 use shardpaxosbank::internal::sim::{Harm, Options, Place, Trace, Weather, World};
 use shardpaxosbank::internal::storage::Retention;
@@ -107,11 +111,10 @@ impl<'a> Arguments<'a> {
 
     fn micros(&mut self) -> Result<u64, Box<dyn Error>> {
         let text = self.word()?;
-        match (text.strip_suffix("ms"), text.strip_suffix('s')) {
-            (Some(ms), _) => Ok(ms.parse::<u64>()? * 1000),
-            (None, Some(s)) => Ok(s.parse::<u64>()? * 1_000_000),
-            (None, None) => Err(format!("{text}: not a time").into()),
-        }
+        let units = [("ms", 1000), ("s", 1_000_000), ("y", 365 * 24 * 3600 * 1_000_000)];
+        let split = units.into_iter().find_map(|(unit, micros)| Some((text.strip_suffix(unit)?, micros)));
+        let (number, micros) = split.ok_or(format!("{text}: not a time"))?;
+        Ok(number.parse::<u64>()? * micros)
     }
 }
 
@@ -133,12 +136,13 @@ impl Runner {
         };
         let seed = number("seed", 1)?;
         let is_provisional = number("provisional", 0)? == 1;
+        let has_clocks = number("clocks", 0)? == 1;
         let usual = Timeouts::default();
         let session_idle_timeout_ms = number("idle", usual.session_idle_timeout_ms)?;
         let limits = Limits { reserve_bytes: number("reserve", 8192)?, ..Limits::default() };
         let locks = args.take_key("locks").map_or(Ok(Locks::default()), str::parse)?;
         args.reject_next()?;
-        self.world = Some(World::new(Options {
+        let world = self.world.insert(World::new(Options {
             topology,
             timeouts: Timeouts { session_idle_timeout_ms, ..usual },
             limits,
@@ -153,6 +157,7 @@ impl Runner {
             releases: Releases::newest(locks),
             trace: Trace::Keep,
         }));
+        topology.roster().servers().filter(|_| has_clocks).for_each(|server| world.set_wall_clock(server, 0));
         Ok(())
     }
 
@@ -230,6 +235,14 @@ fn run_until(world: &mut World, wanted: &str) -> Result<(), Box<dyn Error>> {
     }
 }
 
+fn ledger_operation(request: &str) -> Result<Op, Box<dyn Error>> {
+    let words: Vec<&[u8]> = request.split_whitespace().map(str::as_bytes).collect();
+    match resp::parse(&words) {
+        Ok(resp::Command::Ledger(command)) => Ok(command.into()),
+        other => Err(format!("{request}: not a request of named accounts, but {other:?}").into()),
+    }
+}
+
 fn operation(name: &str, args: &mut Arguments) -> Result<Op, Box<dyn Error>> {
     let keyed = |transfer, key: &str, intent| Op::Keyed {
         key: key.as_bytes().into(),
@@ -253,6 +266,7 @@ fn operation(name: &str, args: &mut Arguments) -> Result<Op, Box<dyn Error>> {
             let payer = args.account()?;
             keyed(Transfer { from: payer, to: payer, amount: 0 }, args.word()?, Intent::Void)
         }
+        "ask" => ledger_operation(args.word()?)?,
         "read" => Op::Read(args.account()?),
         "reserved" => Op::ReadFull(args.account()?),
         "open" => Op::Open,
@@ -264,7 +278,7 @@ fn operation(name: &str, args: &mut Arguments) -> Result<Op, Box<dyn Error>> {
 fn execute(world: &mut World, name: &str, args: &mut Arguments) -> Result<(), Box<dyn Error>> {
     match name {
         "client" => _ = world.add_client(),
-        "transfer" | "reserve" | "post" | "void" | "read" | "reserved" | "open" | "lookup" => {
+        "transfer" | "reserve" | "post" | "void" | "ask" | "read" | "reserved" | "open" | "lookup" => {
             let client = args.client()?;
             world.submit(client, operation(name, args)?);
         }
@@ -274,6 +288,7 @@ fn execute(world: &mut World, name: &str, args: &mut Arguments) -> Result<(), Bo
 
         "run" => world.run_until(Time(world.now.0 + args.micros()?)),
         "until" => run_until(world, args.word()?)?,
+        "ahead" => world.set_wall_clock(args.server()?, args.micros()?.try_into()?),
 
         "crash" => world.crash(args.server()?),
         "restart" => _ = world.start(args.server()?),
@@ -373,4 +388,9 @@ fn keys_and_ids() {
 #[test]
 fn reservations() {
     run_all("reservations");
+}
+
+#[test]
+fn named_accounts() {
+    run_all("ledger");
 }
