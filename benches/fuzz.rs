@@ -30,6 +30,7 @@ use shardpaxosbank::internal::protocol::txn::message::Request;
 use shardpaxosbank::internal::resp;
 use shardpaxosbank::internal::server::http::request;
 use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::ledger;
 use shardpaxosbank::types::{AccountId, NodeId, Transfer, Value};
 
 use crate::damage::{apply_damaged, below, damage};
@@ -110,6 +111,28 @@ fn words(random: &mut SplitMix64, all: &[&str], count: usize) -> Vec<Vec<u8>> {
     (0..count).map(|_| all[below(random, all.len())].as_bytes().to_vec()).collect()
 }
 
+/// The words of a request of named accounts. Some of them may stand in the place of others.
+fn named_request(random: &mut SplitMix64) -> Vec<Vec<u8>> {
+    const LINES: [&str; 9] = [
+        "OPEN {a}:b/EUR LIMIT NONE",
+        "DEPOSIT a/EUR 9223372036854775807 KEY é MEMO rent DATE 2028-02-29",
+        "TRANSFER a/EUR world/EUR 10 KEY k FORCE",
+        "TRANSACT a/EUR KEY k TRANSFER a/EUR b/EUR 1 TRANSFER c/USD d/USD 2",
+        "TRANSACT 1 KEY k TRANSFER 1 2 3",
+        "HOLD a/EUR b/EUR 5 KEY k TTL 60",
+        "POST a/EUR b/EUR 4 KEY k",
+        "FREEZE a/EUR OUT",
+        "CANCEL a/EUR KEY k",
+    ];
+    let mut line = || LINES[below(random, LINES.len())].split(' ').collect::<Vec<_>>();
+    let (own, others) = (line(), line());
+    let word = |word: &&str| match below(random, 12) {
+        0 => others[below(random, others.len())].into(),
+        _ => (*word).into(),
+    };
+    own.iter().map(word).collect()
+}
+
 // ---- the decoders ----
 
 fn frames(random: &mut SplitMix64) -> bool {
@@ -184,7 +207,7 @@ fn redis(random: &mut SplitMix64) -> bool {
     ];
     let request = |random: &mut SplitMix64| {
         let count = 1 + below(random, 8);
-        let args = words(random, &WORDS, count);
+        let args = if below(random, 2) == 0 { words(random, &WORDS, count) } else { named_request(random) };
         if below(random, 3) == 0 {
             return [args.join(&b' '), b"\r\n".to_vec()].concat();
         }
@@ -258,7 +281,7 @@ fn hello(random: &mut SplitMix64) -> bool {
         let mut bytes = Vec::new();
         let transfers =
             |count: usize| vec![Transfer { from: AccountId(1), to: AccountId(2), amount: 3 }; count];
-        match below(random, 4) {
+        match below(random, 5) {
             0 => {
                 let peer = Opener::Peer { server: NodeId(2), incarnation: 5, process: 6 };
                 let opener = [peer, Opener::Client, Opener::Admin][below(random, 3)];
@@ -267,6 +290,12 @@ fn hello(random: &mut SplitMix64) -> bool {
             1 => codec::encode(&Capabilities::up_to_level(3), &mut bytes),
             2 => {
                 codec::encode(&Request::Submit { request: 1, blocks: Value(vec![7; 40].into()) }, &mut bytes)
+            }
+            3 => {
+                let [from, to] = ["a/EUR", "b/EUR"].map(|name| name.parse().expect("a name"));
+                let request = ledger::Request::transfer("k", &from, &to, ledger::Amount(3)).memo("rent");
+                let op = Op::Ledger { request: request.into(), user: "".into() };
+                codec::encode(&Call { tag: 1, op }, &mut bytes);
             }
             _ => {
                 let op = Op::Transaction { id: None, transfers: transfers(below(random, 9)).into() };
@@ -288,7 +317,10 @@ fn hello(random: &mut SplitMix64) -> bool {
     let others = [
         codec::decode_prefix::<(Capabilities, Option<Testimony>)>(&bytes).is_ok(),
         codec::decode::<Request>(&bytes).is_ok(),
-        codec::decode::<Call>(&bytes).is_ok(),
+        codec::decode::<Call>(&bytes).is_ok_and(|call| match call.op {
+            Op::Ledger { request, .. } => request.check().is_ok(),
+            _ => true,
+        }),
         codec::decode::<AdminCommand>(&bytes).is_ok(),
     ];
     hello.is_ok() || others.contains(&true)
