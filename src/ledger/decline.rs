@@ -56,7 +56,8 @@ impl Cause {
             Cause::Cancelled => ("has ruled this KEY out", "a new request needs another KEY"),
             Cause::KeyReused => (
                 "has used this KEY for another request, which has taken effect",
-                "repeat that one as it was, POST no more than it reserved, or give a new request its own KEY",
+                "CANCEL and VOID come too late; repeat that request as it was, POST no more than it reserved, or \
+                 give a different payment its own KEY",
             ),
             Cause::NotReserved => {
                 ("has no reservation under this KEY", "it never had one, or that was voided or has ended")

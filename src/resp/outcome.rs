@@ -13,13 +13,13 @@ pub(crate) fn refused(reason: Reason) -> Reply {
         Reason::SameAccount => "INVALID sender and receiver must be two accounts",
         Reason::UnknownAccount => "UNKNOWNACCOUNT the bank has no such account, choose another one",
         Reason::NoQuorum => {
-            "NOQUORUM too few servers of a shard are up; nothing was done, send a new request later"
+            "NOQUORUM too few servers of a shard are up; nothing was done, try later: with the same KEY, or a new ID"
         }
         Reason::StorageFull => {
-            "STORAGEFULL the disks of a shard are full; nothing was done, send a new request when there is space"
+            "STORAGEFULL the disks of a shard are full; nothing was done, try when there is space: with the same KEY, or a new ID"
         }
         Reason::LockContention => {
-            "LOCKED undecided transfers are in the way; nothing was done, send a new request"
+            "LOCKED undecided transfers are in the way; nothing was done, try again: with the same KEY, or a new ID"
         }
         Reason::InsufficientBalance => {
             "INSUFFICIENT the sender has less than the amount; nothing was done, choose a lower one"
