@@ -118,9 +118,10 @@ impl Bank {
         self.carry_out_all(&ops, deadline, judge, |op, refusal| Error::Unknown { id: id(op), refusal })
     }
 
-    /// Executes transactions that are safe to repeat. Those of one numbered account keep their order.
-    /// `judge` turns a reply into a result, or returns `None` for another attempt. It also hears
-    /// whether an earlier attempt may take effect. `unknown` makes the error if none has a result.
+    /// Executes transactions that are safe to repeat. Those of one numbered account keep their
+    /// order. `judge` turns a reply into a result, or returns `None` for another attempt. It also
+    /// hears whether an earlier attempt may take effect. `unknown` makes the error if none has a
+    /// result.
     pub(super) fn carry_out_all<T: Clone>(
         &self,
         orders: &[impl Borrow<Op>],

@@ -41,8 +41,8 @@ pub enum Error {
     #[error("{id} was not sent: {UNSUPPORTED}")]
     Unsupported { id: TxnId },
     /// Like [`Error::Unknown`], for transfers with a key. Send them again with the same key.
-    /// `refusal` may also say why a shard could not answer. The key is empty if an account was to be
-    /// opened, which needs none.
+    /// `refusal` may also say why a shard could not answer. The key is empty if an account was to
+    /// be opened, which needs none.
     #[error(
         "unknown: it may or may not take effect; send it again{}{key}{}",
         if .key.is_empty() { "" } else { " with the key " },

@@ -79,13 +79,13 @@ impl Bank {
         self.ask_with_key(key.as_ref(), &[Transfer { from, to: from, amount: 0 }], Intent::Void)
     }
 
-    /// Rules an unused key of this account out, for as long as the bank remembers keys. Every request
-    /// with it then ends with [`Error::Cancelled`].
+    /// Rules an unused key of this account out, for as long as the bank remembers keys. Every
+    /// request with it then ends with [`Error::Cancelled`].
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::transact`]. The reason [`Reason::IdReused`](crate::types::Reason) says that a
-    /// request with the key has taken effect.
+    /// Those of [`Bank::transact`]. The reason [`Reason::IdReused`](crate::types::Reason) says that
+    /// a request with the key has taken effect.
     pub fn cancel(&self, key: impl AsRef<[u8]>, from: AccountId) -> Result<(), Error> {
         self.ask_with_key(key.as_ref(), &[Transfer { from, to: from, amount: 0 }], Intent::Cancel)
     }
@@ -105,7 +105,8 @@ impl Bank {
         self.ask_for(account, key.as_ref(), transfers, Intent::Pay)
     }
 
-    /// Like [`Bank::post`] for the first transfer, in one transaction with the others, such as a fee.
+    /// Like [`Bank::post`] for the first transfer, in one transaction with the others, such as a
+    /// fee.
     ///
     /// # Errors
     ///

@@ -10,16 +10,16 @@ use crate::types::Reason;
 impl Bank {
     /// Carries out a transaction of named accounts, and returns its stamp.
     ///
-    /// While the outcome is unknown, the call repeats the request until its time-out. A program that
-    /// lost track calls this again with the same request, and gets the first stamp if there is one.
-    /// A change of an account without a key gets a random one, so that it takes effect once.
+    /// While the outcome is unknown, the call repeats the request until its time-out. A program
+    /// that lost track calls this again with the same request, and gets the first stamp if there is
+    /// one. A change of an account without a key gets a random one, so that it takes effect once.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if the request has a mistake, [`Error::Declined`] if an account or the key
-    /// stands in its way, and [`Error::Aborted`] if undecided transactions do. This call has done
-    /// nothing then. An earlier one that did not return, or returned [`Error::UnknownKey`], may take
-    /// effect at any later time, unless [`Request::cancel`] rules its key out.
+    /// [`Error::Invalid`] if the request has a mistake, [`Error::Declined`] if an account or the
+    /// key stands in its way, and [`Error::Aborted`] if undecided transactions do. This call has
+    /// done nothing then. An earlier one that did not return, or returned [`Error::UnknownKey`],
+    /// may take effect at any later time, unless [`Request::cancel`] rules its key out.
     ///
     /// [`Error::UnknownKey`] if the outcome was unknown until the time-out; [`Error::Denied`];
     /// [`Error::KeyRefused`] if a server runs an older release; [`Error::Broken`].
@@ -27,8 +27,8 @@ impl Bank {
         self.execute_all([request]).remove(0)
     }
 
-    /// Like [`Bank::execute`], for many independent transactions at once, which is much faster. Each
-    /// has its own result, and they may take effect in any order. All share one time-out.
+    /// Like [`Bank::execute`], for many independent transactions at once, which is much faster.
+    /// Each has its own result, and they may take effect in any order. All share one time-out.
     pub fn execute_all(&self, requests: impl IntoIterator<Item = Request>) -> Vec<Result<Stamp, Error>> {
         let mut ops = Vec::new();
         let checked: Vec<Result<(), Invalid>> = requests

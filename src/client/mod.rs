@@ -21,8 +21,8 @@
 //!
 //! Applications open accounts with names and currencies, such as `alice/EUR`. [`Bank::execute`]
 //! carries out a transaction of such accounts, [`Bank::execute_all`] many independent ones, and
-//! [`Bank::account`] reads one. The module [`ledger`](crate::ledger) has their types and an example.
-//! The next three sections are about numbered accounts.
+//! [`Bank::account`] reads one. The module [`ledger`](crate::ledger) has their types and an
+//! example. The next three sections are about numbered accounts.
 //!
 //! # Exactly once
 //!

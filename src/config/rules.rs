@@ -22,8 +22,8 @@ pub const HIGHEST_LEVEL: u32 = 5;
 /// several transfers, keys, reservations, and more accounts.
 pub(crate) const EXTENDED: u32 = 4;
 
-/// The level that adds named accounts and the wall time. Numbered accounts get `CANCEL`, and further
-/// transfers beside a `POST`.
+/// The level that adds named accounts and the wall time. Numbered accounts get `CANCEL`, and
+/// further transfers beside a `POST`.
 pub(crate) const LEDGER: u32 = 5;
 
 named_enum! {

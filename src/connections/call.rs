@@ -13,8 +13,8 @@ pub struct Call {
 }
 
 impl Call {
-    /// Asks whether a gateway serves this program. One of release 0.2.0 answers *settled*, and later
-    /// ones answer with [`CallResult::Version`]. Programs of that release never use this tag.
+    /// Asks whether a gateway serves this program. One of release 0.2.0 answers *settled*, and
+    /// later ones answer with [`CallResult::Version`]. Programs of that release never use this tag.
     pub(crate) const PING: Call = Call { tag: u64::MAX, op: Op::Settle };
 }
 

@@ -94,7 +94,8 @@ impl Mention {
     }
 }
 
-/// A refusal, and the account that it concerns: see [`Request::account_at`](super::Request::account_at).
+/// A refusal, and the account that it concerns: see
+/// [`Request::account_at`](super::Request::account_at).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Decline {
     pub cause: Cause,

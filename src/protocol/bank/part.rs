@@ -84,8 +84,8 @@ pub enum Part {
     Balances(u64, Vec<u64>),
     /// The time of the shard, once it has issued a stamp.
     LedgerTime(u64),
-    /// The position of a named account, and the accounts from there on. They precede everything that
-    /// refers to them.
+    /// The position of a named account, and the accounts from there on. They precede everything
+    /// that refers to them.
     NamedAccounts(u32, Arc<Vec<Row>>),
     /// The keys of named accounts in one bucket, or as many of them as fit into a part.
     LastingKeys(Vec<KeyUse>),

@@ -24,7 +24,8 @@ pub(super) enum Question {
         in_full: bool,
     },
     /// The state of a named account. With a stamp, the answer waits until the account is settled up
-    /// to there (L6). A drain does not help with that, because the votes that it conceals still count.
+    /// to there (L6). A drain does not help with that, because the votes that it conceals still
+    /// count.
     Account { account: Account, settled: Option<Stamp> },
     /// What this shard knows of a transaction, with any number of participants if the client can
     /// read them.

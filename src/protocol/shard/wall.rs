@@ -83,16 +83,16 @@ impl Shard {
         times.get(self.topology.roster().majority() - 1).copied()
     }
 
-    /// When this server tells the others what its clock shows. Servers of earlier releases would not
-    /// understand that, and a shard with this level has none.
+    /// When this server tells the others what its clock shows. Servers of earlier releases would
+    /// not understand that, and a shard with this level has none.
     pub(super) fn next_clock_report(&self) -> Option<Time> {
         let is_needed = self.bank.rules().level >= LEDGER && self.topology.roster().cluster_size() > 1;
         (is_needed && self.wall.readings.contains_key(&self.me)).then_some(self.wall.report_due)
     }
 
-    /// Reports this server's clock if that is due. A leader fixes the wall time of this turn, and has
-    /// the reservations ended whose time is over. It has a turn for each heartbeat, so that needs no
-    /// deadline of its own.
+    /// Reports this server's clock if that is due. A leader fixes the wall time of this turn, and
+    /// has the reservations ended whose time is over. It has a turn for each heartbeat, so that
+    /// needs no deadline of its own.
     pub(super) fn follow_wall_clocks(&mut self, now: Time, out: &mut Output) {
         if self.next_clock_report().is_some_and(|due| due <= now) {
             self.wall.report_due = now + self.timeouts.election();

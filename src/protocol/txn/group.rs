@@ -175,8 +175,8 @@ impl Group {
         }
     }
 
-    /// The answer to transaction `i`, which has taken effect. One of named accounts needs its stamp,
-    /// and lacks it only if another client has used the same id.
+    /// The answer to transaction `i`, which has taken effect. One of named accounts needs its
+    /// stamp, and lacks it only if another client has used the same id.
     pub(crate) fn committed(&self, i: usize, stamp: Option<Stamp>) -> Outcome {
         match self.contents.request(i) {
             Some(_) => stamp.map_or(Outcome::Unknown, Outcome::Stamped),

@@ -64,8 +64,8 @@ impl Group {
         })
     }
 
-    /// The stamp with which transaction `i` commits: the highest one of its votes (L3). A shard that
-    /// has committed already tells that very stamp.
+    /// The stamp with which transaction `i` commits: the highest one of its votes (L3). A shard
+    /// that has committed already tells that very stamp.
     pub(super) fn stamp(&self, i: usize) -> Option<Stamp> {
         let is_yes = |vote| matches!(vote, Status::Committed | Status::Yes | Status::YesCommitted);
         self.notes_of(i, is_yes).filter_map(Note::stamp).max()

@@ -34,8 +34,8 @@ pub enum Request {
     /// Asks for the last transfers of an account. The core answers as to [`Request::ReadFull`], and
     /// the server reads the transfers from its log.
     Statement { request: u64, account: AccountId, count: u32 },
-    /// Like [`Request::Read`], for a named account or this shard's part of `world`. With a stamp, the
-    /// answer waits only until the account is settled up to there (L6).
+    /// Like [`Request::Read`], for a named account or this shard's part of `world`. With a stamp,
+    /// the answer waits only until the account is settled up to there (L6).
     Account { request: u64, account: Account, settled: Option<Stamp> },
 }
 

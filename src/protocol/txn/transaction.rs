@@ -301,7 +301,8 @@ impl Txn {
 pub(super) enum Contents {
     /// Plain transfers, which share one block.
     Plain(Vec<Transfer>),
-    /// Other transactions. Either all are of named accounts and share one block, or each has its own.
+    /// Other transactions. Either all are of named accounts and share one block, or each has its
+    /// own.
     Txns(Vec<Txn>),
 }
 

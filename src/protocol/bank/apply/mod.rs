@@ -9,8 +9,8 @@
 //!    take part. The outcome then settles the lock.
 //!
 //! The other files of this folder serve these steps: [`keys`] uses keys and reservations up,
-//! `ledger` takes the steps for named accounts, `prefetch` hides cache misses, `parts` lists the state for digests and snapshots, and `restored`
-//! turns a copy into a new bank.
+//! `ledger` takes the steps for named accounts, `prefetch` hides cache misses, `parts` lists the
+//! state for digests and snapshots, and `restored` turns a copy into a new bank.
 
 mod commit;
 mod effects;

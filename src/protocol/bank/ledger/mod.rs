@@ -9,8 +9,8 @@
 //!    [`Ledger::lock`] claims the money, and [`Ledger::settle`] applies the outcome.
 //! 3. Whatever takes effect gets a stamp, and becomes an event (`events.rs`).
 //!
-//! Invariants kept here: **L1** limits, **L2** conserved currencies, **L3** stamps, **L5** keys, and
-//! the part of **L6** that concerns one shard.
+//! Invariants kept here: **L1** limits, **L2** conserved currencies, **L3** stamps, **L5** keys,
+//! and the part of **L6** that concerns one shard.
 //!
 //! `world` of a currency has a part in each shard that has an account of that currency. The part is
 //! an account like the others, and a transfer uses the one beside its other account. A single
@@ -124,9 +124,9 @@ impl Ledger {
         self.claims.of(position).locks
     }
 
-    /// The time up to which an account is *settled*: the shard's time has reached it, and no lock on
-    /// the account has a vote at or before it. No transaction of the account can get such a stamp
-    /// any more.
+    /// The time up to which an account is *settled*: the shard's time has reached it, and no lock
+    /// on the account has a vote at or before it. No transaction of the account can get such a
+    /// stamp any more.
     pub(crate) fn settled(&self, position: u32) -> u64 {
         self.claims.first_vote_on(position).map_or(self.time, |vote| vote - 1)
     }

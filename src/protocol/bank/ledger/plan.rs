@@ -262,8 +262,8 @@ impl Planning<'_> {
         }
     }
 
-    /// The leg of the account that pays. A reservation is checked like a debit, and does not look at
-    /// the receiver.
+    /// The leg of the account that pays. A reservation is checked like a debit, and does not look
+    /// at the receiver.
     fn hold(&self) -> Result<Leg, Refusal> {
         let transfer = self.entry.transfers().next().expect("P4: the leader has checked the entry");
         let debit = self.leg(&transfer, Direction::Out)?.ok_or(Cause::UnknownAccount)?;
@@ -307,8 +307,8 @@ impl Planning<'_> {
     }
 }
 
-/// Why an account with this much available cannot give a debit, or one with this balance cannot take
-/// a credit. Reserved money is spent whatever the limit is.
+/// Why an account with this much available cannot give a debit, or one with this balance cannot
+/// take a credit. Reserved money is spent whatever the limit is.
 fn obstacle(leg: &Leg, limit: Limit, available: i128, balance: i128) -> Option<Cause> {
     let debit = leg.unreserved_debit();
     let left = available - debit;

@@ -15,7 +15,8 @@ use crate::types::Value;
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct NamedReservation {
     pub(super) key: u128,
-    /// The positions of the key's account, and of the one that pays. They differ if that is `world`.
+    /// The positions of the key's account, and of the one that pays. They differ if that is
+    /// `world`.
     pub(super) owner: u32,
     pub(super) payer: u32,
     /// The wall time at which it ends.

@@ -42,8 +42,8 @@ fn an_undecided_key_makes_others_wait_and_an_abort_frees_it() {
     d1.yes(pay);
 }
 
-/// The coordinator repeats its prepare after a recoverer has committed it here. If it heard that the
-/// key is used, it would abort the transaction in the other shard.
+/// The coordinator repeats its prepare after a recoverer has committed it here. If it heard that
+/// the key is used, it would abort the transaction in the other shard.
 #[test]
 fn the_register_comes_before_the_key() {
     let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9"]);

@@ -1,4 +1,5 @@
-//! The rules of named accounts, block by block. After each slot, the state has to survive its image.
+//! The rules of named accounts, block by block. After each slot, the state has to survive its
+//! image.
 
 mod keys;
 mod limits;
@@ -42,7 +43,8 @@ use Answer::{Done, No, Other, Repeated, Yes};
 const CONTENDED: Answer = Other(Status::Contended);
 const PENDING: Answer = Other(Status::Keyed(KeyAnswer::Pending));
 
-/// Puts a part in braces before a name, which sends it to the shard that its first letter stands for.
+/// Puts a part in braces before a name, which sends it to the shard that its first letter stands
+/// for.
 fn placed(word: &str) -> String {
     if !word.contains('/') || word.starts_with("world/") {
         return word.into();
