@@ -2,7 +2,8 @@
 //! Multi-Paxos on a cluster of servers of its own, and a transfer across two shards is a two-phase
 //! commit between their logs. `README.md` tells how to run it, `docs/architecture.md` how it works.
 //!
-//! Programs use the module [`client`], with [`ledger`], [`config`] and [`types`]. Everything else is private.
+//! Programs use the module [`client`], with [`ledger`], [`config`] and [`types`]. Everything
+//! else is private.
 //!
 //! # Map
 //!

@@ -63,7 +63,7 @@ fn run_page(page: &str) -> String {
 #[test]
 fn the_readme_moves_money() {
     let printed = run_page("README.md");
-    assert!(printed.contains("OK\n18\n"), "{printed}");
+    assert!(printed.contains("\n1250\nOK\n"), "{printed}");
 }
 
 #[test]

@@ -91,7 +91,7 @@ fn the_directions_of_a_new_bank_can_be_pasted() {
     for address in [format!(" 127.0.0.1:{} ", base + 103), format!("http://127.0.0.1:{}/", base + 203)] {
         assert!(started.contains(&address), "{started}");
     }
-    assert!(shell("bank client 'my bank' balance 1").with_code(2).err.contains("--config 'my bank'"));
+    assert_eq!(shell("bank client 'my bank' balance 1").with_code(0).out, "10\n");
     shell("bank down 'my bank' --config 'my bank'").with_code(2);
     let (_, commands) = started.split_once("Try next:\n").expect("directions");
     let said: Vec<String> = commands.lines().map(|line| shell(line).with_code(0).out).collect();

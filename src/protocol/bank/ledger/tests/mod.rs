@@ -159,11 +159,11 @@ fn money_enters_and_leaves_through_world() {
 
 #[test]
 fn every_shard_has_its_own_part_of_world() {
-    for (home, name) in [(D1, "a/EUR"), (D2, "A/EUR")] {
+    for (home, other, name) in [(D1, D2, "a/EUR"), (D2, D1, "A/EUR")] {
         let mut shard = Shard { bank: Bank::new(TOPOLOGY, home).with_shipped_rules(), ..Shard::after(&[]) };
         for (first, line) in [(1, format!("OPEN {name}")), (2, format!("DEPOSIT {name} 7 KEY k"))] {
             let entry = |out: &mut Vec<u8>| command::put_entry(out, &request(&line), "ann", |_| true);
-            let range = Range { first, ..shard.range };
+            let range = Range { session: Session::new(other, 1), first, count: 1 };
             shard.apply(|out| command::put_ledger(out, range, &[home], entry));
         }
         assert_eq!([name, "world/EUR"].map(|name| shard.money(name).0), [7, -7]);
