@@ -31,7 +31,7 @@ LONG_TESTS := cluster model sim
 LONG_E2E   := backup::a_copy_of_a_bank_under_load bench::a_report catch_up:: inspect::a_bank_goes_on kills:: \
               leaving::a_rolling_restart past::a_cluster_on_empty_volumes statement::a_statement_leads_back
 
-.PHONY: help run test test-long check sim soak kills power model torture overload fuzz mutants mutation mutation-report bench bench-peers deploy pictures perf clean-perf
+.PHONY: help run test test-long long-loads long-searches check sim soak kills power model torture overload fuzz mutants mutation mutation-report bench bench-peers deploy pictures perf clean-perf
 .DEFAULT_GOAL := help
 
 help:
@@ -73,8 +73,12 @@ test:
 		-- $(addprefix --skip ,$(LONG_E2E))
 	$(CARGO) test --doc
 
-test-long:
+test-long: long-loads long-searches
+
+long-loads:
 	$(call threads,2) $(CARGO) test --test e2e -- $(LONG_E2E)
+
+long-searches:
 	$(CARGO) test --no-fail-fast $(addprefix --test ,$(LONG_TESTS))
 
 # The tests use small bounds. This target uses the full ones, for one configuration at a time with two threads each.
