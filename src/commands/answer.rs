@@ -94,7 +94,7 @@ fn refused(op: &Op, reason: Reason) -> CommandError {
     aborted(format!("{reason}: {why}"))
 }
 
-/// What to do about a transaction whose outcome is unknown.
+/// Returns the advice for a transaction whose outcome is unknown.
 pub(super) fn next_step(op: &Op) -> String {
     let with_key = |key: &[u8]| format!("send it again with the key {}", key_text(key));
     match op {

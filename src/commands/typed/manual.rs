@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use crate::ledger::grammar::Verb;
 
-/// What holds for all requests of named accounts.
+/// The help text that applies to all requests of named accounts.
 pub const NOTES: &str = "A named account such as alice/EUR ends in its currency, and amounts are whole minor \
     units, such as cents. Requests that change such accounts may end with MEMO text and DATE 2026-11-30. If they \
     lack a KEY of their own, one is made up and shown.";

@@ -11,7 +11,7 @@ use crate::ledger::{Account, Amount, Direction, Kind, Limit, NamedTransfer, Stam
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
-/// What an account allows.
+/// The restrictions on an account.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Terms {
     pub limit: Limit,

@@ -18,7 +18,7 @@ struct Lock {
     request: Request,
 }
 
-/// What the log of one shard has said about its named accounts so far.
+/// The state of one shard's named accounts, as the checker derives it from the log.
 #[derive(Default)]
 pub(super) struct Followed {
     locks: BTreeMap<TxnId, Lock>,

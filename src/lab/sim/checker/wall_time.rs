@@ -15,7 +15,7 @@ use crate::types::{NodeId, ShardId, Time, Value};
 /// A reading counts for so many election time-outs.
 const READING_LIFETIME: u32 = 5;
 
-/// What one wall clock has shown to its server, in nanoseconds.
+/// The last reading of a server's wall clock and its greatest lead, in nanoseconds.
 #[derive(Clone, Copy, Default)]
 struct Shown {
     last: u64,
