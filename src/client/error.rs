@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::client::keyed::{CANCELLED, NOT_RESERVED, UNSUPPORTED};
-use crate::ledger::{Account, Cause, Invalid};
+use crate::ledger::{Account, Cause, Invalid, Unread};
 use crate::types::{MAX_KEY_BYTES, Reason, Transfer, TxnId};
 
 /// Why a call has no result. [`Error::is_definite`] tells whether the program may send a transfer
@@ -69,6 +69,9 @@ pub enum Error {
     /// A named account, or its key, stands in the way of the request. This call did nothing.
     #[error("{}", .cause.explain(.account))]
     Declined { cause: Cause, account: Account },
+    /// A question about the past of named accounts has no answer.
+    #[error(transparent)]
+    Unread(Unread),
     /// The user has no right to do that; the text says why. This call did nothing.
     #[error("not allowed: {0}")]
     Denied(String),

@@ -96,6 +96,7 @@
 //! Deliberately absent: futures; retries under another id, because only the program knows whether
 //! it still wants an aborted transfer; stale reads; admin commands.
 
+mod books;
 mod call;
 pub mod config_file;
 mod error;

@@ -52,7 +52,7 @@ pub(super) fn describe(op: &Op, outcome: Outcome, trouble: Option<Reason>) -> Re
         Outcome::Aborted(reason) => Err(refused(op, reason)),
         Outcome::Closed => Err(aborted("the session is closed; open another one")),
         Outcome::SessionFull => Err(aborted("the session has no ids as high as this one; open another one")),
-        Outcome::NoAnswer => Err(unknown(
+        Outcome::NoAnswer | Outcome::Read(_) => Err(unknown(
             "a shard has too few servers up to be asked; ask again, and do not send it under another id before",
         )),
         Outcome::Forgotten => Err(unknown(

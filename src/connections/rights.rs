@@ -19,6 +19,8 @@ pub(crate) enum Lack {
     Numbered,
     #[error("may not {0} {1}; `bank user add --names` sets the named accounts of a user")]
     Name(&'static str, Account),
+    #[error("is bound to some accounts, and may not read those of the whole bank")]
+    Bound,
     #[error("may not {0}; that needs the right that `bank user add --treasury` gives")]
     Treasury(&'static str),
 }
@@ -39,6 +41,12 @@ pub(super) fn check(user: &User, op: &Op) -> Result<(), Lack> {
     match op {
         Op::Confirm { .. } | Op::Settle => Ok(()),
         Op::Account(account) => require(user.has_name(account), || Lack::Name("read", account.clone())),
+        Op::Query(query) => match query.accounts() {
+            Some(accounts) => {
+                accounts.iter().try_for_each(|account| check(user, &Op::Account(account.clone())))
+            }
+            None => require(user.has_names() && user.names.is_none(), || Lack::Bound),
+        },
         Op::Ledger { request, .. } => check_named(user, request),
         Op::Read(_) | Op::ReadFull(_) | Op::Statement(..) | Op::Lookup(_) | Op::Open => check_numbered(user),
         Op::Keyed { intent: Intent::Void | Intent::Cancel, .. } if user.has_treasury() => {

@@ -24,8 +24,10 @@
 mod account;
 mod amount;
 mod decline;
+mod entry;
 pub(crate) mod grammar;
 mod invalid;
+mod query;
 mod request;
 mod stamp;
 
@@ -33,6 +35,10 @@ pub use account::{Account, AccountInfo, Direction, State};
 pub(crate) use account::{bucket_of, currency_of, is_world};
 pub use amount::{Amount, Limit};
 pub use decline::{Cause, Decline, Mention};
+pub use entry::{Entry, EntryKind};
 pub use invalid::Invalid;
+pub use query::{Balances, Books, ListedAccount, Selection, Totals, Unread};
+#[doc(hidden)]
+pub use query::{ListCursor, Page, Query, Reading};
 pub use request::{Kind, NamedTransfer, Request};
 pub use stamp::{Date, Stamp};

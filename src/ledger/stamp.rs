@@ -27,6 +27,8 @@ pub struct Stamp {
 impl Stamp {
     /// Comes before every transaction.
     pub const ZERO: Stamp = Stamp { nanos: 0, shard: ShardId(0) };
+    /// Comes after every transaction.
+    pub const MAX: Stamp = Stamp::last_of(Stamp::MAX_NANOS);
     /// The latest wall time that a log takes, in the year 2255.
     pub(crate) const MAX_WALL_NANOS: u64 = 9_000_000_000_000_000_000;
     /// The latest time of a stamp. Its milliseconds still have 13 digits.
@@ -34,6 +36,27 @@ impl Stamp {
 
     pub fn new(nanos: u64, shard: ShardId) -> Stamp {
         Stamp { nanos, shard }
+    }
+
+    /// The highest stamp of a nanosecond. No shard issues it.
+    pub(crate) const fn last_of(nanos: u64) -> Stamp {
+        Stamp { nanos, shard: ShardId(u16::MAX) }
+    }
+
+    /// The lowest stamp above this one.
+    pub(crate) fn next(self) -> Stamp {
+        match self.shard.0.checked_add(1) {
+            Some(shard) => Stamp { shard: ShardId(shard), ..self },
+            None => Stamp { nanos: self.nanos.saturating_add(1), shard: ShardId(0) },
+        }
+    }
+
+    /// The highest stamp below this one, or [`Stamp::ZERO`].
+    pub(crate) fn previous(self) -> Stamp {
+        match self.shard.0.checked_sub(1) {
+            Some(shard) => Stamp { shard: ShardId(shard), ..self },
+            None => self.nanos.checked_sub(1).map_or(Stamp::ZERO, Stamp::last_of),
+        }
     }
 
     /// The time since the beginning of 1970, in UTC.

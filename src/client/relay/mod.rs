@@ -138,7 +138,7 @@ pub(crate) fn may_repeat(op: &Op, outcome: &Outcome) -> bool {
 
 /// Whether a gateway of release 0.2.0 can decode the operation.
 fn is_in_0_2_0(op: &Op) -> bool {
-    !matches!(op, Op::KeyedBy { .. } | Op::Ledger { .. } | Op::Account(_))
+    !matches!(op, Op::KeyedBy { .. } | Op::Ledger { .. } | Op::Account(_) | Op::Query(_))
         && op.intent() != Some(Intent::Cancel)
 }
 

@@ -64,6 +64,7 @@ pub(crate) fn name_of(op: &Op) -> Option<Fingerprint> {
         }
         Op::Ledger { .. }
         | Op::Account(_)
+        | Op::Query(_)
         | Op::Read(_)
         | Op::ReadFull(_)
         | Op::Statement(..)

@@ -38,7 +38,7 @@ fn operation(client: u32, asked: &Asked, reservations: &Reservations) -> Option<
         }
         // `joint_operation` handles transactions whose ids clients chose.
         Op::Named { .. } | Op::Transaction { .. } | Op::Keyed { .. } | Op::KeyedBy { .. } => return None,
-        Op::Ledger { .. } | Op::Account(_) => return None,
+        Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => return None,
         Op::Open | Op::Lookup(_) | Op::Statement(..) | Op::Confirm { .. } | Op::Settle => return None,
     };
     let reply = match asked.outcomes.last() {

@@ -209,6 +209,7 @@ impl Coordinator {
                 let shards = self.links.shards().filter(|shard| home.is_none_or(|home| home == *shard));
                 Ok(Work::Account { account, shards: Participants::of(&shards.collect::<Vec<_>>()) })
             }
+            Op::Query(_) => return out.answer(tag, Outcome::Unsupported),
             Op::Read(account) => read(account, Question::Balance(account)),
             Op::ReadFull(account) => read(account, Question::FullBalance(account)),
             Op::Statement(account, count) => read(account, Question::Statement(account, count)),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::ledger::{self, Account, AccountInfo, Decline, Stamp, grammar};
+use crate::ledger::{self, Account, AccountInfo, Decline, Query, Reading, Stamp, Unread, grammar};
 use crate::protocol::bank::reservations::Intent;
 use crate::protocol::bank::statement::Statement;
 use crate::protocol::bank::{Fingerprint, Span};
@@ -81,6 +81,8 @@ pub enum Op {
     },
     /// A linearizable read of a named account.
     Account(Account),
+    /// A valid question about the past of named accounts.
+    Query(Arc<Query>),
 }
 
 impl Op {
@@ -236,6 +238,8 @@ pub enum Outcome {
     Declined(Decline),
     /// The answer to [`Op::Account`].
     Account(Box<AccountInfo>),
+    /// The answer to [`Op::Query`], unless that is [`Outcome::Unsupported`].
+    Read(Box<Result<Reading, Unread>>),
 }
 
 /// The answer to a question about a transaction.

@@ -193,6 +193,7 @@ fn is_well_formed(op: &Op) -> bool {
                 && grammar::check_numbered(*account, transfers, *intent == Intent::Post).is_ok()
         }
         Op::Ledger { request, .. } => request.check().is_ok(),
+        Op::Query(query) => query.is_valid(),
         Op::Statement(_, count) => *count <= MAX_HISTORY,
         _ => true,
     }

@@ -213,7 +213,7 @@ impl Gateway {
             Op::Read(_) | Op::ReadFull(_) | Op::Statement(..) | Op::Account(_) => {
                 Some(&mut self.served.reads)
             }
-            Op::Open | Op::Lookup(_) | Op::Confirm { .. } | Op::Settle => None,
+            Op::Open | Op::Lookup(_) | Op::Query(_) | Op::Confirm { .. } | Op::Settle => None,
         }
     }
 

@@ -61,7 +61,7 @@ pub(super) fn to_outcome(
                 _ => resp::outcome::unknown(op.id(), op.has_key(), trouble),
             }
         }
-        Outcome::NoAnswer => resp::outcome::no_answer(),
+        Outcome::NoAnswer | Outcome::Read(_) => resp::outcome::no_answer(),
         Outcome::Opened(session) => resp::outcome::opened(session),
         Outcome::SessionFull => resp::outcome::session_full(coordinator.named_max()),
         Outcome::Closed => resp::outcome::closed(),

@@ -1,0 +1,117 @@
+//! An entry of the bank's journal, as its readers see it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ledger::{Account, Date, Limit, NamedTransfer, Stamp, State};
+use crate::types::named_enum;
+
+named_enum! {
+    /// The kinds of things that happen to named accounts.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+    #[non_exhaustive]
+    pub enum EntryKind {
+        Transfer => "transfer",
+        Hold => "hold",
+        Post => "post",
+        Void => "void",
+        /// The time of a reservation was over.
+        Expire => "expire",
+        Cancel => "cancel",
+        Open => "open",
+        Limit => "limit",
+        Freeze => "freeze",
+        Unfreeze => "unfreeze",
+        Close => "close",
+        /// The bank was restored from a backup: see [`Entry::backup`].
+        Restore => "restore",
+    }
+}
+
+impl EntryKind {
+    /// Whether the transfers of such an entry have moved money. Others only name what is reserved.
+    pub fn moves_money(self) -> bool {
+        matches!(self, EntryKind::Transfer | EntryKind::Post)
+    }
+}
+
+/// One transaction or change of the bank.
+///
+/// A *line* is an entry of one account's statement. It has only the transfers of that account, and
+/// its [`change`](Entry::change) and [`balance`](Entry::balance).
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Entry {
+    pub stamp: Stamp,
+    pub kind: EntryKind,
+    /// The account to which the request and its key belong. A restore has none.
+    pub account: Option<Account>,
+    /// This and the next two texts are empty if the request had none.
+    pub key: String,
+    pub memo: String,
+    pub user: String,
+    pub date: Option<Date>,
+    pub is_forced: bool,
+    /// In the order of the request.
+    pub transfers: Vec<NamedTransfer>,
+    /// The place of each transfer in the request, by which the parts of several shards are joined.
+    pub(crate) places: Vec<u16>,
+    /// The end of the reservation that this entry makes, in nanoseconds since 1970.
+    pub until: Option<u64>,
+    /// The new limit, if the entry opens an account or changes its limit.
+    pub limit: Option<Limit>,
+    /// The new state, if the entry freezes, unfreezes or closes an account.
+    pub state: Option<State>,
+    /// The last stamp up to which a restore has kept everything. A consumer drops what it has read
+    /// behind that stamp, and reads on from there.
+    pub backup: Option<Stamp>,
+    /// For a line: the net change of the account, which is positive for a credit.
+    pub change: Option<i128>,
+    /// For a line: the balance afterwards, with the money that is reserved.
+    pub balance: Option<i128>,
+}
+
+impl Entry {
+    /// An entry without any field.
+    pub(crate) fn new(stamp: Stamp, kind: EntryKind) -> Entry {
+        let (key, memo, user, transfers, places) = Default::default();
+        let (account, date, until, limit, state, backup, change, balance) = Default::default();
+        let is_forced = false;
+        Entry {
+            stamp,
+            kind,
+            account,
+            key,
+            memo,
+            user,
+            date,
+            is_forced,
+            transfers,
+            places,
+            until,
+            limit,
+            state,
+            backup,
+            change,
+            balance,
+        }
+    }
+
+    /// An upper bound for the size of the entry in a message.
+    pub(crate) fn bytes(&self) -> usize {
+        const FIELDS: usize = 150;
+        const TRANSFER: usize = 26;
+        let names =
+            self.transfers.iter().map(|one| TRANSFER + one.from.as_bytes().len() + one.to.as_bytes().len());
+        let account = self.account.as_ref().map_or(0, |account| account.as_bytes().len());
+        FIELDS + account + self.key.len() + self.memo.len() + self.user.len() + names.sum::<usize>()
+    }
+
+    /// Adds the transfers that another shard has of the same transaction.
+    pub(crate) fn join(&mut self, other: Entry) {
+        let own = std::mem::take(&mut self.places).into_iter().zip(std::mem::take(&mut self.transfers));
+        let mut all: Vec<_> = own.chain(other.places.into_iter().zip(other.transfers)).collect();
+        all.sort_by_key(|(place, _)| *place);
+        all.dedup_by_key(|(place, _)| *place);
+        (self.places, self.transfers) = all.into_iter().unzip();
+    }
+}

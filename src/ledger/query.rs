@@ -1,0 +1,277 @@
+//! Questions about the past of named accounts, and their answers.
+//!
+//! Every answer is final: it covers only stamps up to which the accounts are settled (J4).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ledger::{Account, Entry, Limit, Stamp, State};
+use crate::types::{MAX_KEY_BYTES, ShardId};
+
+/// A part of a statement or of the journal.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Selection {
+    /// The range includes both stamps.
+    pub(crate) from: Stamp,
+    pub(crate) to: Stamp,
+    pub(crate) count: usize,
+    pub(crate) is_reversed: bool,
+}
+
+impl Selection {
+    /// Everything, oldest first.
+    pub const ALL: Selection =
+        Selection { from: Stamp::ZERO, to: Stamp::MAX, count: usize::MAX, is_reversed: false };
+
+    /// Leaves out the entries before this stamp.
+    #[must_use]
+    pub fn from(self, from: Stamp) -> Selection {
+        Selection { from, ..self }
+    }
+
+    /// Leaves out the entries up to this stamp, such as the last one that a consumer has seen.
+    #[must_use]
+    pub fn after(self, last: Stamp) -> Selection {
+        self.from(last.next())
+    }
+
+    /// Leaves out the entries after this stamp.
+    #[must_use]
+    pub fn to(self, to: Stamp) -> Selection {
+        Selection { to, ..self }
+    }
+
+    /// Takes at most so many entries.
+    #[must_use]
+    pub fn count(self, count: usize) -> Selection {
+        Selection { count, ..self }
+    }
+
+    /// Takes the newest entries first.
+    #[must_use]
+    pub fn reversed(self) -> Selection {
+        Selection { is_reversed: true, ..self }
+    }
+}
+
+/// The first entries of a [`Selection`], as many as fit into one message.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Page {
+    pub entries: Vec<Entry>,
+    /// The stamp up to which the entries were settled. Later ones are not part of the answer.
+    pub settled: Stamp,
+    /// Whether the page ends early, because more entries would not fit.
+    pub is_cut: bool,
+}
+
+impl Page {
+    /// The size of the entries at which a page is cut. It has at least one entry.
+    pub(crate) const MAX_BYTES: usize = 200_000;
+
+    /// Joins the pages that all shards gave for one selection.
+    pub(crate) fn merge(pages: Vec<Page>, selection: &Selection, settled: Stamp) -> Page {
+        let is_before = |one: Stamp, other: Stamp| one != other && (one < other) != selection.is_reversed;
+        // A shard whose page was cut may have further entries behind its last one.
+        let ends = pages.iter().filter(|page| page.is_cut).filter_map(|page| page.entries.last());
+        let end = ends
+            .map(|entry| entry.stamp)
+            .reduce(|one, other| if is_before(one, other) { one } else { other });
+        let mut all: BTreeMap<Stamp, Entry> = BTreeMap::new();
+        let known = pages.into_iter().flat_map(|page| page.entries);
+        for entry in known.filter(|entry| end.is_none_or(|end| !is_before(end, entry.stamp))) {
+            match all.get_mut(&entry.stamp) {
+                Some(first) => first.join(entry),
+                None => _ = all.insert(entry.stamp, entry),
+            }
+        }
+        let mut entries: Vec<Entry> = all.into_values().collect();
+        if selection.is_reversed {
+            entries.reverse();
+        }
+        let mut bytes = 0;
+        let fits = |entry: &&Entry| {
+            bytes += entry.bytes();
+            bytes <= Page::MAX_BYTES
+        };
+        let fitting = entries.iter().take_while(fits).count().max(1);
+        let is_cut = end.is_some() || fitting < entries.len();
+        entries.truncate(fitting.min(selection.count));
+        Page { is_cut: is_cut && entries.len() < selection.count, entries, settled }
+    }
+}
+
+/// The place at which a listing of all accounts continues.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct ListCursor {
+    pub shard: ShardId,
+    pub position: u32,
+}
+
+impl ListCursor {
+    pub const FIRST: ListCursor = ListCursor { shard: ShardId(1), position: 0 };
+}
+
+/// A question about the past. Without `at`, the moment is one that follows everything that was
+/// acknowledged before the question.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum Query {
+    /// The lines of an account other than `world`.
+    Statement {
+        account: Account,
+        selection: Selection,
+    },
+    /// The lines of the requests under one key.
+    Lookup {
+        account: Account,
+        key: String,
+    },
+    /// The entries of the whole bank. While no shard's time has reached the selection, the answer
+    /// waits for at most `wait_ms`. It may come sooner and still be empty.
+    Stream {
+        selection: Selection,
+        wait_ms: u64,
+    },
+    Balances {
+        accounts: Vec<Account>,
+        at: Option<Stamp>,
+    },
+    Books,
+    /// Some accounts of one shard, in the order of their opening.
+    Accounts {
+        first: ListCursor,
+        at: Option<Stamp>,
+    },
+}
+
+impl Query {
+    /// The most accounts in [`Query::Balances`], and in the answer to [`Query::Accounts`].
+    pub const MAX_ACCOUNTS: usize = 1000;
+    /// The most currencies in the answer to [`Query::Books`].
+    pub const MAX_CURRENCIES: usize = 4000;
+
+    /// Whether the question is within its limits. Those who make one tell their users why not.
+    pub(crate) fn is_valid(&self) -> bool {
+        match self {
+            Query::Statement { account, .. } => !account.is_world(),
+            Query::Lookup { account, key } => !account.is_world() && (1..=MAX_KEY_BYTES).contains(&key.len()),
+            Query::Balances { accounts, .. } => (1..=Query::MAX_ACCOUNTS).contains(&accounts.len()),
+            Query::Stream { .. } | Query::Books | Query::Accounts { .. } => true,
+        }
+    }
+
+    /// The accounts that the question is about, or `None` if it is about all of them.
+    pub(crate) fn accounts(&self) -> Option<&[Account]> {
+        match self {
+            Query::Statement { account, .. } | Query::Lookup { account, .. } => {
+                Some(std::slice::from_ref(account))
+            }
+            Query::Balances { accounts, .. } => Some(accounts),
+            Query::Stream { .. } | Query::Books | Query::Accounts { .. } => None,
+        }
+    }
+
+    /// The moment that the question names.
+    pub(crate) fn at(&self) -> Option<Stamp> {
+        if let Query::Balances { at, .. } | Query::Accounts { at, .. } = self { *at } else { None }
+    }
+
+    /// The question for the entries behind a page of its answer, if that was cut.
+    pub fn rest(&self, page: &Page) -> Option<Query> {
+        let (last, mut rest) = (page.entries.last().filter(|_| page.is_cut)?.stamp, self.clone());
+        let (Query::Statement { selection, .. } | Query::Stream { selection, .. }) = &mut rest else {
+            return None;
+        };
+        selection.count -= page.entries.len();
+        *selection = match selection.is_reversed {
+            true => selection.to(last.previous()),
+            // The rest ends where the first page would have, however busy the bank is.
+            false => selection.after(last).to(selection.to.min(page.settled)),
+        };
+        Some(rest)
+    }
+}
+
+/// The balances of some accounts at one moment, with the money that was reserved.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Balances {
+    pub at: Stamp,
+    /// In the order of the question.
+    pub balances: Vec<i128>,
+}
+
+/// The totals of all currencies at one moment.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Books {
+    pub at: Stamp,
+    pub currencies: BTreeMap<String, Totals>,
+}
+
+/// The money of one currency, counted in two ways that give the same result (L2).
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Totals {
+    /// The net amount that has come from `world`.
+    pub issued: i128,
+    /// The sum of the balances of all other accounts.
+    pub held: i128,
+}
+
+/// An account as it was at some moment.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ListedAccount {
+    pub account: Account,
+    pub balance: i128,
+    pub limit: Limit,
+    pub state: State,
+}
+
+/// The answer to a [`Query`].
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum Reading {
+    /// For a statement, a look-up and the stream.
+    Page(Page),
+    Balances(Balances),
+    Books(Books),
+    /// It lacks `world`, and may be empty although the listing continues.
+    Accounts {
+        at: Stamp,
+        accounts: Vec<ListedAccount>,
+        next: Option<ListCursor>,
+    },
+}
+
+/// Why a question about the past has no answer.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
+pub enum Unread {
+    #[error("{0} was never opened; check the spelling, or OPEN it")]
+    UnknownAccount(Account),
+    #[error(
+        "that time is still in the future by the bank's clock; choose an earlier one, or none for the present"
+    )]
+    Future,
+    #[error(
+        "the bank has more than {} currencies; export its accounts and add them up",
+        Query::MAX_CURRENCIES
+    )]
+    TooManyCurrencies,
+    #[error("shard {0} has no majority; ask again when its servers are back")]
+    NoMajority(ShardId),
+    #[error("shard {0} still waits for the outcome of a transaction, or for disk space; ask again later")]
+    Unsettled(ShardId),
+    #[error("the leader of shard {0} is still fetching or indexing a part of its journal; ask again later")]
+    Incomplete(ShardId),
+    #[error("shard {0} has too many questions about its journal; ask again later")]
+    Busy(ShardId),
+}
+
+impl Unread {
+    /// Whether the same question may be answered later.
+    pub fn is_temporary(&self) -> bool {
+        !matches!(self, Unread::UnknownAccount(_) | Unread::Future | Unread::TooManyCurrencies)
+    }
+}
