@@ -96,6 +96,37 @@ impl Entry {
         }
     }
 
+    /// The names and texts of the fields that are not empty, as `XRANGE` and `STATEMENT` list them
+    /// behind the stamp. The transfers are JSON, and `until` is a time in RFC 3339.
+    pub fn fields(&self) -> Vec<(&'static str, String)> {
+        fn text(value: Option<impl ToString>) -> String {
+            value.map(|value| value.to_string()).unwrap_or_default()
+        }
+        let all = [
+            ("type", self.kind.to_string()),
+            ("account", text(self.account.as_ref())),
+            ("key", self.key.clone()),
+            ("transfers", text((!self.transfers.is_empty()).then(|| self.transfers_as_json()))),
+            ("memo", self.memo.clone()),
+            ("date", text(self.date)),
+            ("user", self.user.clone()),
+            ("forced", text(self.is_forced.then_some(true))),
+            ("until", text(self.until.map(|nanos| Stamp::last_of(nanos).to_rfc3339()))),
+            ("limit", text(self.limit)),
+            ("state", text(self.state)),
+            ("backup", text(self.backup)),
+            ("change", text(self.change)),
+            ("balance", text(self.balance)),
+        ];
+        all.into_iter().filter(|(_, text)| !text.is_empty()).collect()
+    }
+
+    /// Amounts are strings, because JavaScript rounds large numbers.
+    pub(crate) fn transfers_as_json(&self) -> serde_json::Value {
+        let object = |NamedTransfer { from, to, amount }: &NamedTransfer| serde_json::json!({ "from": from, "to": to, "amount": amount.to_string() });
+        self.transfers.iter().map(object).collect()
+    }
+
     /// An upper bound for the size of the entry in a message.
     pub(crate) fn bytes(&self) -> usize {
         const FIELDS: usize = 150;

@@ -34,6 +34,8 @@ pub enum Invalid {
     Date(String),
     #[error("'{0}' is no stamp; one looks like 1798236286123-145600000002")]
     Stamp(String),
+    #[error("'{text}' is no time; {remedy}")]
+    Time { text: String, remedy: &'static str },
     #[error("a TTL is 1 to {MAX_RESERVATION_SECONDS} seconds, not '{0}'")]
     Ttl(String),
     #[error("a KEY has 1 to {MAX_KEY_BYTES} bytes, not {bytes}")]

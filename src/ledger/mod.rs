@@ -27,6 +27,7 @@ mod decline;
 mod entry;
 pub(crate) mod grammar;
 mod invalid;
+mod moment;
 mod query;
 mod request;
 mod stamp;
@@ -37,6 +38,7 @@ pub use amount::{Amount, Limit};
 pub use decline::{Cause, Decline, Mention};
 pub use entry::{Entry, EntryKind};
 pub use invalid::Invalid;
+pub use moment::Moment;
 pub use query::{Balances, Books, ListedAccount, Selection, Totals, Unread};
 #[doc(hidden)]
 pub use query::{ListCursor, Page, Query, Reading};

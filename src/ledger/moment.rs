@@ -1,0 +1,266 @@
+//! The times that users write at the ends of a range, and the time of a stamp as text.
+
+use std::str::FromStr;
+use std::time::UNIX_EPOCH;
+
+use crate::ledger::invalid::shown;
+use crate::ledger::{Date, Invalid, Stamp};
+use crate::types::{ShardId, digits};
+
+const MILLISECOND: i128 = 1_000_000;
+const SECOND: i128 = 1000 * MILLISECOND;
+const DAY: i128 = 86_400 * SECOND;
+/// Smaller numbers are dates before 1974 as milliseconds, so their writer meant something else.
+const MIN_MILLIS: u64 = 100_000_000_000;
+/// The same holds for numbers beyond the last stamp, but Redis libraries write this one for `+`.
+const ENDLESS_MILLIS: u64 = i64::MAX as u64;
+
+/// A time as a user writes it. It covers all stamps that agree with the digits that it has.
+///
+/// | text | the stamps that it covers |
+/// |---|---|
+/// | `1798236286123-145600000002` | this one |
+/// | `1798236286123` | those of this Unix millisecond |
+/// | `2026-11-30` | those of this day in UTC |
+/// | `2026-11-30T14:05:00+01:00` | those of this second, or of its fraction if it has one |
+/// | `0` or `-`, and `+` | none: they come before and after all stamps |
+///
+/// Other ids of Redis streams, such as `0-0` and `1798236286123-0`, lie where Redis sorts them. A
+/// `(` before a time excludes what it covers from the range.
+///
+/// ```
+/// use shardpaxosbank::ledger::{Moment, Selection};
+///
+/// let (first, last): (Moment, Moment) = ("2026-11-01".parse()?, "2026-11-30".parse()?);
+/// let november = Selection::ALL.from(first.start()).to(last.end());
+/// assert_eq!(last.end().to_rfc3339(), "2026-11-30T23:59:59.999Z");
+/// # Ok::<(), shardpaxosbank::ledger::Invalid>(())
+/// ```
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Moment {
+    start: Stamp,
+    end: Stamp,
+}
+
+impl Moment {
+    /// The lowest stamp of a range that begins at this time.
+    pub fn start(self) -> Stamp {
+        self.start
+    }
+
+    /// The highest stamp of a range that ends at this time, and the stamp of a balance at it.
+    pub fn end(self) -> Stamp {
+        self.end
+    }
+
+    /// The stamps of `length` nanoseconds. Times beyond those of stamps lie at their edges.
+    fn span(nanos: i128, length: i128) -> Moment {
+        let limited = |nanos: i128| nanos.clamp(0, Stamp::MAX_NANOS.into()) as u64;
+        let end = Stamp::last_of(limited(nanos + length - 1));
+        Moment { start: Stamp::new(limited(nanos), ShardId(0)), end }
+    }
+
+    /// Places an id of a Redis stream among the stamps. Most ids lie between two of them.
+    fn id(millis: u64, sequence: u64) -> Moment {
+        let whole = Moment::span(i128::from(millis) * MILLISECOND, MILLISECOND);
+        let behind = |end: Stamp| Moment { start: end.next(), end };
+        match i128::from(sequence / 100_000) - MILLISECOND {
+            ..0 => behind(whole.start.previous()),
+            MILLISECOND.. => behind(whole.end),
+            nanos => {
+                let last = Moment::span(i128::from(millis) * MILLISECOND + nanos, 1).end;
+                let stamp = u16::try_from(sequence % 100_000).map(|n| Stamp::new(last.nanos(), ShardId(n)));
+                stamp.map_or(behind(last), |stamp| Moment { start: stamp, end: stamp })
+            }
+        }
+    }
+
+    /// Parses a time without `(`. The error is the cause and the remedy.
+    fn parse(text: &str) -> Result<Moment, &'static str> {
+        const FORMS: &str =
+            "write a stamp, Unix milliseconds, a day such as 2026-11-30, or 2026-11-30T14:05:00Z";
+        let (millis, sequence) = text.split_once('-').map_or((text, None), |(one, other)| (one, Some(other)));
+        match (digits::<u64>(millis), sequence.map(digits::<u64>)) {
+            _ if text == "-" => Ok(Moment { start: Stamp::ZERO, end: Stamp::ZERO }),
+            _ if text == "+" => Ok(Moment { start: Stamp::MAX, end: Stamp::MAX }),
+            (Some(millis), Some(Some(sequence))) if text.parse::<Stamp>().is_ok() => {
+                Ok(Moment::id(millis, sequence))
+            }
+            (Some(1..=9999), None | Some(Some(_))) => {
+                Err("for a year or a month, write its first or its last day, such as 2026-11-30")
+            }
+            (Some(1..MIN_MILLIS), None | Some(Some(_))) => Err(
+                "a number counts Unix milliseconds, so add 000 to seconds, or write a day as in 2026-11-30",
+            ),
+            (Some(millis @ ..ENDLESS_MILLIS), None) if millis > Stamp::MAX_NANOS / 1_000_000 => {
+                Err("a number counts Unix milliseconds, so keep only its first 13 digits")
+            }
+            (Some(millis), None) => Ok(Moment::span(i128::from(millis) * MILLISECOND, MILLISECOND)),
+            (Some(millis), Some(Some(sequence))) => Ok(Moment::id(millis, sequence)),
+            _ => match text.split_once(['T', 't', ' ']) {
+                None => Ok(Moment::span(midnight(text).ok_or(FORMS)?, DAY)),
+                Some((day, time)) => {
+                    let (midnight, zone) = (midnight(day).ok_or(FORMS)?, time.find(['Z', 'z', '+', '-']));
+                    let (time, zone) =
+                        time.split_at(zone.ok_or("add Z for UTC, or an offset such as +01:00")?);
+                    let ((nanos, length), offset) = time_of_day(time).zip(offset(zone)).ok_or(FORMS)?;
+                    Ok(Moment::span(midnight + nanos - offset, length))
+                }
+            },
+        }
+    }
+}
+
+impl FromStr for Moment {
+    type Err = Invalid;
+
+    fn from_str(text: &str) -> Result<Moment, Invalid> {
+        let excluding = |time: Moment| Moment { start: time.end.next(), end: time.start.previous() };
+        text.strip_prefix('(')
+            .map_or_else(|| Moment::parse(text), |time| Moment::parse(time).map(excluding))
+            .map_err(|remedy| Invalid::Time { text: shown(text.as_bytes()), remedy })
+    }
+}
+
+/// The nanoseconds from 1970 to the beginning of a day.
+fn midnight(day: &str) -> Option<i128> {
+    let code = i128::from(day.parse::<Date>().ok()?.code());
+    // The years of this count begin in March, so that a leap day is the last day of one.
+    let months = code / 10_000 * 12 + code / 100 % 100 - 3;
+    let (year, month) = (months / 12, months % 12);
+    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + code % 100;
+    const FIRST_DAY_OF_1970: i128 = 719_469;
+    Some((days - FIRST_DAY_OF_1970) * DAY)
+}
+
+/// Parses `14:05:00.25` into nanoseconds since midnight, and those of its last digit.
+fn time_of_day(text: &str) -> Option<(i128, i128)> {
+    let (whole, fraction) = text.split_once('.').map_or((text, None), |(one, other)| (one, Some(other)));
+    let (minutes, seconds) = whole.rsplit_once(':')?;
+    // Unix time has no leap seconds, and repeats the second before one.
+    let nanos = hours_and_minutes(minutes)? + two_digits(seconds, 60)?.min(59) * SECOND;
+    let Some(fraction) = fraction else { return Some((nanos, SECOND)) };
+    let places = fraction.len().min(9);
+    let length = SECOND / 10_i128.pow(places as u32);
+    let is_number = fraction.bytes().all(|byte| byte.is_ascii_digit());
+    Some((nanos + digits::<i128>(is_number.then(|| &fraction[..places])?)? * length, length))
+}
+
+/// The nanoseconds by which a zone such as `+01:00` is ahead of UTC.
+fn offset(zone: &str) -> Option<i128> {
+    match zone.split_at_checked(1)? {
+        ("Z" | "z", "") => Some(0),
+        ("+", rest) => hours_and_minutes(rest),
+        ("-", rest) => hours_and_minutes(rest).map(|nanos| -nanos),
+        _ => None,
+    }
+}
+
+fn hours_and_minutes(text: &str) -> Option<i128> {
+    let (hours, minutes) = text.split_once(':')?;
+    Some((two_digits(hours, 23)? * 60 + two_digits(minutes, 59)?) * 60 * SECOND)
+}
+
+fn two_digits(text: &str, max: i128) -> Option<i128> {
+    digits(text).filter(|number| text.len() == 2 && *number <= max)
+}
+
+impl Stamp {
+    /// The time of the stamp in UTC and to the millisecond, such as `2026-12-25T22:04:46.123Z`.
+    pub fn to_rfc3339(self) -> String {
+        humantime::format_rfc3339_millis(UNIX_EPOCH + self.unix_time()).to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn ends(text: &str) -> [String; 2] {
+        let moment: Moment = text.parse().expect("a time");
+        [moment.start(), moment.end()].map(|stamp| stamp.to_string())
+    }
+
+    #[test]
+    fn a_time_covers_the_stamps_that_agree_with_its_digits() {
+        for (text, start, end) in [
+            ("1798236286123-145600000002", "1798236286123-145600000002", "1798236286123-145600000002"),
+            ("(1798236286123-145600000002", "1798236286123-145600000003", "1798236286123-145600000001"),
+            ("1798236286123", "1798236286123-100000000000", "1798236286123-199999965535"),
+            ("(1798236286123", "1798236286124-100000000000", "1798236286122-199999965535"),
+            ("2026-12-25", "1798156800000-100000000000", "1798243199999-199999965535"),
+            ("2026-12-25T22:04:46Z", "1798236286000-100000000000", "1798236286999-199999965535"),
+            ("2026-12-26 03:34:46.12+05:30", "1798236286120-100000000000", "1798236286129-199999965535"),
+            (
+                "2026-12-25t14:04:46.1234560009-08:00",
+                "1798236286123-145600000000",
+                "1798236286123-145600065535",
+            ),
+        ] {
+            assert_eq!(ends(text), [start, end], "{text}");
+        }
+    }
+
+    #[test]
+    fn other_ids_of_redis_lie_between_two_stamps() {
+        for (text, start, end) in [
+            ("1798236286123-0", "1798236286123-100000000000", "1798236286122-199999965535"),
+            ("(1798236286123-0", "1798236286123-100000000000", "1798236286122-199999965535"),
+            ("1798236286123-145600099999", "1798236286123-145600100000", "1798236286123-145600065535"),
+            (
+                "1798236286123-18446744073709551615",
+                "1798236286124-100000000000",
+                "1798236286123-199999965535",
+            ),
+        ] {
+            assert_eq!(ends(text), [start, end], "{text}");
+        }
+    }
+
+    #[test]
+    fn the_edges_of_time_include_everything() {
+        let moment = |text: &str| text.parse::<Moment>().expect("a time");
+        for text in ["-", "0", "0-0", "0-1", "(0", "(0-0", "0001-01-01", "1970-01-01T00:00:00+01:00"] {
+            assert!(moment(text).start().nanos() <= 1_000_000, "{text}");
+        }
+        for text in ["+", "9999-12-31", "9223372036854775807", "18446744073709551615-18446744073709551615"] {
+            assert_eq!(moment(text).end(), Stamp::MAX, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_doubtful_time_is_refused_with_a_remedy() {
+        for (text, remedy) in [
+            ("2026-11", "its first or its last day"),
+            ("2026", "its first or its last day"),
+            ("1798236286", "add 000"),
+            ("1798236286-0", "add 000"),
+            ("1798236286123456", "first 13 digits"),
+            ("2026-11-30T14:05:00", "add Z"),
+        ] {
+            let error = text.parse::<Moment>().expect_err("no time").to_string();
+            assert!(
+                error.starts_with(&format!("'{text}' is no time; ")) && error.contains(remedy),
+                "{error}"
+            );
+        }
+        let times = ["24:00:00Z", "14:05Z", "14:05:00.Z", "14:05:00.12345678é9Z", "14:05:00+1", "14:05:00Z1"];
+        let others = ["", "(", "((0", "$", "now", "-1", "2026-02-29", "1798236286123-", "1798236286123-1-2"];
+        for text in times.map(|time| format!("2026-11-30T{time}")).into_iter().chain(others.map(String::from))
+        {
+            assert!(text.parse::<Moment>().is_err(), "{text}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_stamp_is_covered_by_its_text_and_its_time(nanos in 0..=Stamp::MAX_NANOS, shard: u16) {
+            let stamp = Stamp::new(nanos, ShardId(shard));
+            prop_assert_eq!(stamp.to_string().parse(), Ok(Moment { start: stamp, end: stamp }));
+            let millisecond = Moment::span(i128::from(nanos) / MILLISECOND * MILLISECOND, MILLISECOND);
+            prop_assert_eq!(stamp.to_rfc3339().parse(), Ok(millisecond));
+        }
+    }
+}
