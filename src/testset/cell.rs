@@ -243,7 +243,7 @@ pub(super) fn looks_like_number(text: &str) -> bool {
 }
 
 /// Whether this is the error of a formula in a spreadsheet, such as `#DIV/0!`, `#NAME?` or `#N/A`.
-pub(super) fn is_formula_error(text: &str) -> bool {
+pub(crate) fn is_formula_error(text: &str) -> bool {
     let name = text.strip_prefix('#').unwrap_or("");
     matches!(name, "N/A" | "NV") || name.len() > 1 && name.ends_with(['!', '?']) && !name.contains(' ')
 }
@@ -253,7 +253,7 @@ fn is_digits(text: &str) -> bool {
 }
 
 /// Quotes text of the file for a message, on one line and with a limited length.
-pub(super) fn excerpt(text: &str) -> String {
+pub(crate) fn excerpt(text: &str) -> String {
     const LONGEST: usize = 40;
     let start: String = text.chars().take(LONGEST).collect();
     let more = if start.len() < text.len() { "…" } else { "" };

@@ -33,7 +33,7 @@ mod rows;
 pub(crate) mod schedule;
 mod semicolons;
 pub mod shape;
-mod text;
+pub(crate) mod text;
 pub(crate) mod transaction;
 mod warnings;
 

@@ -1,4 +1,5 @@
-//! Reads a set file and decodes its bytes, whichever program saved them.
+//! Reads a set file and decodes its bytes, whichever program saved them. `bank import` uses the
+//! same rules.
 
 use std::borrow::Cow;
 use std::fs::File;
@@ -54,30 +55,40 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
 ///
 /// The file is not text. The message says what it is.
 pub(super) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Mistake> {
-    let begins = |start: &[u8]| bytes.get(..start.len()).is_some_and(|b| b.eq_ignore_ascii_case(start));
-    if let Some((_, what, accepted)) = NOT_TEXT.iter().find(|(start, ..)| begins(start)) {
-        return Err(invalid(what, accepted));
-    }
-    let text = match bytes {
-        [0xFF, 0xFE, rest @ ..] => Cow::Owned(utf16(rest, u16::from_le_bytes)),
-        [0xFE, 0xFF, rest @ ..] => Cow::Owned(utf16(rest, u16::from_be_bytes)),
-        [1..=255, 0, ..] => Cow::Owned(utf16(bytes, u16::from_le_bytes)),
-        [0, 1..=255, ..] => Cow::Owned(utf16(bytes, u16::from_be_bytes)),
-        _ => match std::str::from_utf8(bytes) {
-            Ok(text) => Cow::Borrowed(text),
-            Err(_) => Cow::Owned(bytes.iter().map(|byte| windows_1252(*byte)).collect()),
-        },
+    not_text(bytes).map_or(Ok(()), Err)?;
+    let text = match (utf16_of(bytes), std::str::from_utf8(bytes)) {
+        (Some(unit), _) => Cow::Owned(utf16(bytes, unit)),
+        (None, Ok(text)) => Cow::Borrowed(text),
+        (None, Err(_)) => Cow::Owned(bytes.iter().map(|byte| windows_1252(*byte)).collect()),
     };
     // Concatenated files have a byte-order mark in the middle.
     Ok(if text.contains('\u{feff}') { Cow::Owned(text.replace('\u{feff}', "")) } else { text })
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
+/// The error for a file that begins like another format.
+pub(crate) fn not_text(bytes: &[u8]) -> Option<Mistake> {
+    let begins = |start: &[u8]| bytes.get(..start.len()).is_some_and(|b| b.eq_ignore_ascii_case(start));
+    NOT_TEXT.iter().find(|(start, ..)| begins(start)).map(|(_, what, accepted)| invalid(what, accepted))
+}
+
+/// Reads a unit of UTF-16 in one order of bytes.
+pub(crate) type Utf16 = fn([u8; 2]) -> u16;
+
+/// The order of bytes of a file that begins like UTF-16, with or without a byte-order mark.
+pub(crate) fn utf16_of(bytes: &[u8]) -> Option<Utf16> {
+    match bytes {
+        [0xFF, 0xFE, ..] | [1..=255, 0, ..] => Some(u16::from_le_bytes),
+        [0xFE, 0xFF, ..] | [0, 1..=255, ..] => Some(u16::from_be_bytes),
+        _ => None,
+    }
+}
+
+fn utf16(bytes: &[u8], unit: Utf16) -> String {
     let (pairs, _) = bytes.as_chunks();
     char::decode_utf16(pairs.iter().map(|pair| unit(*pair))).map(|c| c.unwrap_or('\u{fffd}')).collect()
 }
 
-fn windows_1252(byte: u8) -> char {
+pub(crate) fn windows_1252(byte: u8) -> char {
     match byte {
         0x80..=0x9F => WINDOWS_1252[usize::from(byte - 0x80)],
         _ => char::from(byte),
@@ -86,7 +97,7 @@ fn windows_1252(byte: u8) -> char {
 
 /// Replaces typographic characters of a cell by ASCII: quotes, dashes and spaces of word
 /// processors, and full-width characters.
-pub(super) fn plain(text: &str) -> Cow<'_, str> {
+pub(crate) fn plain(text: &str) -> Cow<'_, str> {
     if text.is_ascii() {
         return Cow::Borrowed(text);
     }
