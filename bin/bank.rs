@@ -4,6 +4,7 @@
 mod access;
 mod arguments;
 mod bench;
+mod import;
 mod manual;
 mod request;
 
@@ -117,6 +118,8 @@ enum Command {
         #[command(subcommand)]
         request: Option<Request>,
     },
+    /// Make the transfers of a CSV file, or open its accounts.
+    Import(import::Import),
     /// Verify or print the write-ahead log in a data directory.
     #[command(after_help = "The server may be running. Nothing is changed.")]
     #[command(subcommand)]
@@ -572,6 +575,7 @@ fn execute(command: Command, typed: Option<Typed>) -> Result<Exit, CommandError>
                 None => run::prompt(&config.path)?,
             }
         }
+        Command::Import(import) => shardpaxosbank::internal::commands::import::import(&import.args())?,
         Command::Up(Local { bank, data_dir }) => done(local::up(&bank.path(), data_dir)?),
         Command::Down(Local { bank, data_dir }) => done(local::down(&bank.path(), data_dir)?),
         Command::Cert(cert) => done(cert.run()?),

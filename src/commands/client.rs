@@ -69,7 +69,7 @@ fn execute(path: &Path, request: &ClientRequest) -> Result<Exit, CommandError> {
 }
 
 /// Whether no server of the first cluster accepts a connection, as before the bank is started.
-fn is_down(context: &Context) -> bool {
+pub(super) fn is_down(context: &Context) -> bool {
     let connect = |found| TcpStream::connect_timeout(&found, CONNECT_PATIENCE).map(drop);
     let answers = |server| context.addresses[&server].client.first(connect).is_ok();
     !context.roster().servers_of(ShardId(1)).any(answers)

@@ -6,6 +6,7 @@
 //! | `bank node` | [`node`] |
 //! | `bank up`, `bank down` | [`local`] |
 //! | `bank client` | [`client`] |
+//! | `bank import` | [`import`], with `csv` for cells and rows |
 //! | `bank status` | [`status`] |
 //! | `bank inspect`, `bank log` | [`inspect`] |
 //! | `bank backup`, `bank restore` | [`backup`] |
@@ -24,9 +25,11 @@ pub mod cluster;
 pub mod configuration;
 pub mod coordinator;
 pub(crate) mod cores;
+mod csv;
 mod demo;
 pub mod exit;
 pub mod grow;
+pub mod import;
 pub mod inspect;
 mod interactive;
 pub mod local;

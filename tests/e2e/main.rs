@@ -24,6 +24,7 @@ mod harm;
 mod health;
 mod hostile;
 mod ids;
+mod import;
 mod inspect;
 mod kills;
 mod leaving;

@@ -23,6 +23,11 @@ pub(crate) fn server_bar(total: usize, what: &str) -> ProgressBar {
     bar(total > FEW_SERVERS, total as u64, template).with_message(what.to_string())
 }
 
+/// A count without a known end, behind these words. It disappears when it is dropped.
+pub(crate) fn counter(words: &'static str) -> ProgressBar {
+    bar(true, u64::MAX, "{msg} {human_pos}").with_message(words)
+}
+
 /// A bar over `total` steps, in the form of an indicatif template.
 pub(crate) fn bar(is_wanted: bool, total: u64, template: &'static str) -> ProgressBar {
     if !is_wanted || !print::notes_are_seen() {

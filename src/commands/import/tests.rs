@@ -1,0 +1,197 @@
+//! Whole files, from their bytes to the requests that are sent.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::client::{Error, Reason};
+use crate::ledger::{Account, Amount, Cause, Limit, Stamp};
+
+const SAMPLE: &str = include_str!("../../../data/import/transfers.csv");
+
+fn reading(file: &[u8], contents: Contents) -> Result<Reading, Mistake> {
+    let reading = Reading::new(Source::copy(file)?, contents, None)?;
+    check::check(&reading).map(|_| reading)
+}
+
+fn requests(file: impl AsRef<[u8]>, contents: Contents) -> Vec<Request> {
+    let reading = reading(file.as_ref(), contents).unwrap_or_else(|e| panic!("{e}"));
+    let mut entries = reading.entries().expect("a copy");
+    std::iter::from_fn(|| entries.read().expect("checked")).map(|entry| entry.request).collect()
+}
+
+fn assert_refused(file: impl AsRef<[u8]>, contents: Contents, start: &str) {
+    let said = reading(file.as_ref(), contents).map(drop).expect_err(start).to_string();
+    assert!(said.starts_with(start), "{said}");
+}
+
+fn account(name: &str) -> Account {
+    name.parse().expect("a name")
+}
+
+#[test]
+fn adjacent_rows_of_one_account_and_key_are_one_transaction() {
+    let [bob, shop, fees] = ["bob/EUR", "shop/EUR", "fees/EUR"].map(account);
+    let order =
+        Request::transfer("order-17", &bob, &shop, Amount(12990)).and_transfer(&bob, &fees, Amount(35));
+    let all = requests(SAMPLE, Contents::Transfers);
+    assert_eq!(
+        (all.len(), &all[2]),
+        (5, &order.memo("Café table").date("2026-11-14".parse().expect("a date")))
+    );
+
+    let file = "account,key,from,to,amount,memo\nb/E,k,a/E,b/E,1,\nb/E,k,b/E,c/E,2,m\na/E,k,a/E,b/E,3,\n";
+    let rows: Vec<String> = requests(file, Contents::Transfers).iter().map(rows_of).collect();
+    assert_eq!(rows, ["k,a/E,b/E,1,b/E,,m\nk,b/E,c/E,2,b/E,,m\n", "k,a/E,b/E,3,a/E,,\n"]);
+}
+
+#[test]
+fn a_row_that_was_pasted_twice_is_a_repetition() {
+    let file = b"key,from,to,amount\nk,a/E,b/E,1\nk,a/E,b/E,1\nk,b/E,a/E,2\n";
+    assert!(requests(file, Contents::Transfers).iter().all(|request| request.transfers().len() == 1));
+    let checked = check::check(&reading(file, Contents::Transfers).expect("valid")).expect("valid");
+    assert!(checked.note().expect("a note").starts_with("line 3 repeats line 2"));
+}
+
+#[test]
+fn the_way_of_saving_changes_nothing() {
+    let utf16 =
+        |text: &str, unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect::<Vec<u8>>();
+    let separated = |by| SAMPLE.replace(", ", "\0").replace(',', by).replace('\0', ", ");
+    let (header, rows) = SAMPLE.split_once('\n').expect("a header");
+    let texts = [
+        format!("\u{feff}{}", SAMPLE.replace('\n', "\r\n")),
+        SAMPLE.trim_end().replace('\n', "\r"),
+        format!("sep=;\n\"Books\" of alice/EUR\n;;\n{};;;\n", separated(" ; ")),
+        separated("|"),
+        format!("```csv\n{}\n \n{rows}```", header.to_uppercase()),
+        SAMPLE.replace("loan-1", &format!("\u{feff}{header}\nloan-1")),
+        SAMPLE.replace('\n', ",\n").replacen(",\n", ",Balance\n", 1),
+        SAMPLE
+            .replace("2026-11-20,", "20/11/2026")
+            .replace("2026-11-02", "02/11/2026")
+            .replace("250000", "250 000"),
+    ];
+    let encoded = [
+        utf16(&format!("\u{feff}{}", separated("\t")), u16::to_le_bytes),
+        utf16(SAMPLE, u16::to_be_bytes),
+        SAMPLE.chars().map(|c| c as u8).collect(),
+    ];
+    let expected = requests(SAMPLE, Contents::Transfers);
+    for file in texts.map(String::into_bytes).into_iter().chain(encoded) {
+        assert_eq!(requests(&file, Contents::Transfers), expected, "{}", String::from_utf8_lossy(&file));
+    }
+}
+
+#[test]
+fn a_wrong_separator_does_not_spoil_the_search_for_the_header() {
+    let rows = format!("l,a/E,b/E,1,,{}\n", "x".repeat(600_000)).repeat(2);
+    let file = format!("key,from,to,amount,memo,other\nk,a/E,b/E,1,\"a;\",\n{rows}");
+    assert_eq!(requests(file, Contents::Transfers).len(), 3);
+}
+
+#[test]
+fn a_mistake_in_a_row_names_its_line() {
+    for (rows, said) in [
+        (",a/E,b/E,1,,,\n", "line 3: the column key is empty"),
+        ("Total,,,1,,,\n", "line 3: the column from is empty"),
+        ("k,a/E,,1,,,\n", "line 3: the column to is empty"),
+        ("k,17,b/E,1,,,\n", "line 3: in the column from, \"17\" has no currency"),
+        ("k,a/E,b/F,1,,,\n", "line 3: a/E and b/F have different currencies"),
+        ("k,a/E,b/E,0,,,\n", "line 3: the amount must be at least 1"),
+        ("k,a/E,b/E,1.500,,,\n", "line 3: the amount \"1.500\" may have decimals"),
+        ("k,a/E,b/E,1,500,,,\n", "line 3: the amount \"1\" may be the start of 1,500"),
+        ("k,a/E,b/E,1,a,b,,c\n", "line 3: the header has 7 cells, and this row 8; put"),
+        ("k,a/E,b/E,12", "line 3: the header has 7 cells, and this row 4; the file may be cut"),
+        ("k,a/E,b/E,1,,03/04/2026,\n", "line 3: the date \"03/04/2026\" may begin with"),
+        ("1.2E+15,a/E,b/E,1,,,\n", "line 3: the key \"1.2E+15\" looks as if"),
+        ("17.0,a/E,b/E,1,,,\n", "line 3: the key \"17.0\" looks as if"),
+        ("1234567890123450,a/E,b/E,1,,,\n", "line 3: the key \"1234567890123450\" looks as if"),
+        ("k,a/E,b/E,1,,,b/E\n", "line 3: the key belongs to b/E"),
+        ("k,a/E,b/E,1,x,,a/E\nk,a/E,c/E,1,y,,a/E\n", "line 4: the memo \"y\" differs"),
+        (
+            "k,a/E,b/E,1,,2026-01-01,a/E\nk,a/E,c/E,1,,2026-01-02,a/E\n",
+            "line 4: the date \"2026-01-02\" differs",
+        ),
+        (&"k,a/E,b/E,1,,,a/E\n".repeat(1001), "line 3: the transaction has more than 1000 rows"),
+        ("k,a/E,b/E,1,,,\nfirst,world/E,a/E,1,,,\n", "line 4: line 2 uses this key"),
+        ("first,a/E,b/E,1,,2026-12-01,\n", "line 3: line 2 uses this key"),
+    ] {
+        let file = format!("key,from,to,amount,memo,date,account\r\nfirst,a/E,b/E,1,,,\r\n{rows}");
+        assert_refused(file, Contents::Transfers, said);
+    }
+    let long_keys = "key,from,to,amount\n1234567890123450,a/E,b/E,1\n1234567890123451,a/E,b/E,1\n";
+    assert_eq!(requests(long_keys, Contents::Transfers).len(), 2);
+}
+
+#[test]
+fn a_mistake_of_the_whole_file_is_named() {
+    for (file, said) in [
+        (&b""[..], "has no rows"),
+        (b"PK\x03\x04", "an Excel workbook"),
+        (b"\xff\xfe\0\0k\0\0\0", "is UTF-32"),
+        (b"\xff\xfek\0e", "is damaged or incomplete UTF-16"),
+        (b"account,limit\na/E,0\n", "line 1: no header was found"),
+        (b"Title\nkey;from;to;sum\n", "line 2: the header lacks amount"),
+        (b"key,from,to,amount,Amount\n", "line 1: two columns are called amount"),
+        (b"a,a/E,b/E,1\nkey,from,to,amount\n", "line 1: this row stands above the header of line 2"),
+        (b"key,from,to,amount,memo\r\nk,a/E,b/E,1,\xcf\xeb\xe0\xf2\xe0\r\n", "line 2: the text is neither"),
+        (b"key,from,to,amount\nk,\xc3\xa9/E,b/E,1\nl,\xe9/E,b/E,1\n", "line 3: the text is not UTF-8, but"),
+        (b"key,from,to,amount\n\xe9,a/E,b/E,1\n", "line 2: the key \"é\" is in an unknown encoding"),
+    ] {
+        assert_refused(file, Contents::Transfers, said);
+    }
+}
+
+#[test]
+fn accounts_are_opened_with_their_limits() {
+    let file =
+        "account;balance;limit;state\na/E;-5;1 000;open\nworld/E;5;none;open\nb/E;0;NONE;open\nc/E;0;;open\n";
+    let expected = [("a/E", Limit::of(Amount(1000))), ("b/E", Limit::NONE), ("c/E", Limit::ZERO)];
+    assert_eq!(
+        requests(file, Contents::Accounts),
+        expected.map(|(name, limit)| Request::open(&account(name), limit))
+    );
+    assert_eq!(
+        requests("Account\na;b/E", Contents::Accounts),
+        [Request::open(&account("a;b/E"), Limit::ZERO)]
+    );
+    assert_refused("account,limit\na/E,0\na/E,1\n", Contents::Accounts, "line 3: line 2 opens this account");
+    assert_refused(SAMPLE, Contents::Accounts, "line 1: this is the header of transfers");
+}
+
+#[test]
+fn sending_outlasts_contention_and_stops_at_any_other_error() {
+    let reading = reading(SAMPLE.as_bytes(), Contents::Transfers).expect("valid");
+    let contention = Error::Aborted { id: None, reason: Reason::LockContention };
+    for (error, exit) in [
+        (Error::Declined { cause: Cause::Frozen, account: account("alice/EUR") }, Exit::Failure),
+        (Error::UnknownKey { key: "loan-1".into(), refusal: None }, Exit::Unknown),
+    ] {
+        let ok = || Ok(Stamp::ZERO);
+        let (mut replies, mut keys) =
+            ([ok(), Err(contention.clone()), ok(), ok(), Err(error)].into_iter(), Vec::new());
+        let execute = |request: Request| {
+            keys.extend(request.key);
+            replies.next().expect("nothing is sent behind the error")
+        };
+        let stop = send::send(&reading, 5, execute).expect_err("it stops");
+        assert_eq!(keys, ["salary-11", "rent-11", "rent-11", "order-17", "loan-1"]);
+        assert_eq!(stop.exit, exit);
+        assert!(stop.message.contains("done before line 6: 3 of 5 transactions"), "{stop}");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn written_requests_come_back_unchanged(
+        holder in "[-=+@'\" ,;|aé1]{1,5}",
+        key in "[-=+@'\" ,;|\t\r\naé1]{1,5}|1[.,]0|1E\\+15|1,000|[1-9]{15}0|#N/A",
+        memo in "[-=+@'\" ,;|\t\r\n\0aé1]{0,5}",
+    ) {
+        let request = Request::deposit(&key, &account(&format!("{holder}/EUR")), Amount::MAX).memo(&memo);
+        let file = format!("{}\n{}", Contents::Transfers.header(), rows_of(&request));
+        prop_assert_eq!(requests(file, Contents::Transfers), [request]);
+    }
+}
