@@ -11,6 +11,7 @@
 //! [`Ports`]: crate::protocol::drive::Ports
 
 mod background;
+mod callers;
 mod operations;
 pub mod page;
 mod recorder;

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use super::background::{Background, Outage};
+use super::callers::callers;
 use super::recorder::{Event, Packet, Place, Record, What};
 use super::replay::{self, Effect, Entry, Purpose};
 use super::step::{Part, Role, Step, ballot_of};
@@ -16,7 +17,7 @@ use crate::protocol::paxos::{self, Message};
 use crate::protocol::shard;
 use crate::protocol::txn::message::Request;
 use crate::protocol::txn::{Op, Outcome};
-use crate::types::{AccountId, Ballot, ClientId, NodeId, Reason, ShardId, Slot, Time, TxnId};
+use crate::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Time, TxnId};
 
 /// What a row of the page is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,7 +66,6 @@ pub(crate) fn tell(topology: &Topology, record: &Record, subjects: &[Subject], d
         slots: HashMap::new(),
         steps: Vec::new(),
         under_way: HashMap::new(),
-        connections: HashMap::new(),
         requests: HashMap::new(),
         readers: HashMap::new(),
         unconfirmed: HashMap::new(),
@@ -80,7 +80,7 @@ pub(crate) fn tell(topology: &Topology, record: &Record, subjects: &[Subject], d
         let at = joiner.carrier(shard, Some(slot), entries);
         joiner.slots.insert((shard, slot), at);
     }
-    record.events.iter().for_each(|event| joiner.take(event));
+    record.events.iter().zip(callers(&record.events)).for_each(|(event, caller)| joiner.take(event, caller));
     joiner.finish(subjects)
 }
 
@@ -106,8 +106,6 @@ struct Joiner<'a> {
     steps: Vec<Step>,
     /// Messages that have not arrived, by destination, in the order of sending.
     under_way: HashMap<Place, VecDeque<(usize, &'a Packet)>>,
-    /// Who is at the other end of a server's connections.
-    connections: HashMap<(Place, ClientId), Place>,
     /// The carriers of requests, by sender, server and number.
     requests: HashMap<(Place, Place, u64), usize>,
     /// The tags of reads, in the same way.
@@ -169,12 +167,13 @@ impl<'a> Joiner<'a> {
         }
     }
 
-    fn take(&mut self, event: &'a Event) {
+    /// `caller` is the other end of the event's connection, if that is known.
+    fn take(&mut self, event: &'a Event, caller: Option<Place>) {
         let Event { at, place, what } = event;
         let (at, place) = (*at, *place);
         match what {
-            What::Sent { to, packet } => self.sent(at, place, *to, packet),
-            What::Received { from, packet } => self.received(at, place, *from, packet),
+            What::Sent { to, packet } => self.sent(at, place, caller.unwrap_or(*to), packet),
+            What::Received { from, packet } => self.received(at, place, caller.unwrap_or(*from), packet),
             What::Synced { since, votes } => {
                 let step =
                     self.step(Step { at: *since, until: Some(at), from: place, to: place, ballot: None });
@@ -238,14 +237,10 @@ impl<'a> Joiner<'a> {
     }
 
     fn sent(&mut self, at: Time, place: Place, to: Place, packet: &'a Packet) {
-        let to = match to {
-            Place::Connection(client) => match self.connections.get(&(place, client)) {
-                Some(client) => *client,
-                // The request was sent before the recording began.
-                None => return,
-            },
-            to => to,
-        };
+        if let Place::Connection(_) = to {
+            // The request was sent before the recording began, or by somebody who is not recorded.
+            return;
+        }
         let ballot = if let Packet::Peer(message) = packet { ballot_of(message) } else { None };
         let step = self.step(Step { at, until: None, from: place, to, ballot });
         self.under_way.entry(to).or_default().push_back((step, packet));
@@ -331,23 +326,9 @@ impl<'a> Joiner<'a> {
 
     fn received(&mut self, at: Time, place: Place, from: Place, packet: &'a Packet) {
         let Some(queue) = self.under_way.get_mut(&place) else { return };
-        let connection = match from {
-            Place::Connection(client) => Some(client),
-            _ => None,
-        };
-        let known = connection.and_then(|client| self.connections.get(&(place, client)).copied());
-        let steps = &self.steps;
-        let is_sender = |step: usize| match connection {
-            None => steps[step].from == from,
-            Some(_) => known.is_none_or(|known| steps[step].from == known),
-        };
-        let found = queue.iter().position(|(step, sent)| is_sender(*step) && *sent == packet);
+        let found = queue.iter().position(|(step, sent)| self.steps[*step].from == from && *sent == packet);
         let Some((step, _)) = found.and_then(|found| queue.remove(found)) else { return };
         self.steps[step].until = Some(at);
-        let sender = self.steps[step].from;
-        if let Some(client) = connection {
-            self.connections.insert((place, client), sender);
-        }
         match packet {
             Packet::Peer(message) => {
                 if let Some(decided) = message.decided() {
@@ -355,7 +336,7 @@ impl<'a> Joiner<'a> {
                 }
             }
             Packet::Request(Request::Read { request, account, .. }) => {
-                if let Some(carrier) = self.requests.get(&(sender, place, *request)) {
+                if let Some(carrier) = self.requests.get(&(from, place, *request)) {
                     self.unconfirmed.entry(place).or_default().push(*carrier);
                     self.reads.entry((place, *account)).or_default().push(*carrier);
                 }
@@ -390,12 +371,10 @@ impl<'a> Joiner<'a> {
     }
 
     fn changed(&mut self, at: Time, place: Place, is_down: bool) {
-        if let Place::Server(server) = place {
-            // A server that starts again numbers its connections anew.
-            self.connections.retain(|(other, _), _| *other != place);
-            if !self.background.set_down(at, server, is_down) {
-                return;
-            }
+        if let Place::Server(server) = place
+            && !self.background.set_down(at, server, is_down)
+        {
+            return;
         }
         let step = self.moment(at, place);
         self.background.add(step, if is_down { Role::Down } else { Role::Up });

@@ -9,7 +9,7 @@ use super::page::{self, About};
 use super::replay::Purpose::{Commit, Execute, Prepare, Read};
 use super::step::Role;
 use super::story::{self, RowStory, Story, Subject};
-use super::{LIMIT, Place, Record, Recorder, What, operations};
+use super::{Event, LIMIT, Packet, Place, Record, Recorder, What, operations};
 use crate::config::{Limits, Locks, Timeouts, Topology};
 use crate::lab::sim::releases::Releases;
 use crate::lab::sim::{self, Options, Trace, Weather, World};
@@ -17,9 +17,10 @@ use crate::ledger::{Account, Amount, Limit, Request};
 use crate::protocol::bank::Status;
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::bank::reservations::{Intent, Ttl};
+use crate::protocol::txn::message::{self, Response};
 use crate::protocol::txn::{Op, Outcome};
 use crate::storage::Retention;
-use crate::types::{AccountId, NodeId, Reason, ShardId, Time, Transfer};
+use crate::types::{AccountId, ClientId, NodeId, Reason, ShardId, Time, Transfer};
 
 /// D1 has the accounts 1 to 4, and D2 the accounts 5 to 8.
 const TOPOLOGY: Topology = Topology { clusters: 2, servers_per_cluster: 3, accounts: 8, initial_balance: 10 };
@@ -118,6 +119,31 @@ fn a_transfer_across_shards_shows_votes_balances_and_every_server() {
     assert!(
         submitted <= first(Role::Request).expect("a step") && first(Role::Answer).expect("a step") < answered
     );
+}
+
+/// When a bank starts, its coordinator and the leaders of other shards send equal probes at once.
+#[test]
+fn equal_probes_that_overtake_each_other_confuse_no_connections() {
+    let (mut world, client) = world(TOPOLOGY);
+    let recorder = record(&mut world);
+    let subjects = [Subject::Operation { tag: run(&mut world, client, &[transfer(1, 2, 3)])[0] }];
+    let mut record = recorder.end();
+    let plain = story::tell(&TOPOLOGY, &record, &subjects, &[]);
+    assert_eq!(places(&plain, &plain.rows[0], Role::Answer).len(), 1);
+
+    let answer = |event: &Event| match event.what {
+        What::Sent { to, packet: Packet::Response(Response::Done { .. }) } => Some((event.place, to)),
+        _ => None,
+    };
+    let (leader, own) = record.events.iter().find_map(answer).expect("an answer");
+    let probe = || Packet::Request(message::Request::Probe { request: 1, campaign: true });
+    let sent = |place| (place, What::Sent { to: leader, packet: probe() });
+    let received = |from| (leader, What::Received { from, packet: probe() });
+    let (other, others_connection) = (Place::Server(NodeId(4)), Place::Connection(ClientId(999)));
+    let probes = [sent(other), sent(Place::Coordinator(client)), received(own), received(others_connection)];
+    record.events.splice(..0, probes.map(|(place, what)| Event { at: Time::default(), place, what }));
+    let probed = story::tell(&TOPOLOGY, &record, &subjects, &[]);
+    assert_eq!((probed.steps, probed.rows), (plain.steps, plain.rows));
 }
 
 #[test]
