@@ -18,7 +18,7 @@ const KEPT_FOR_EACH: u64 = 2;
 
 /// File descriptors that a running server needs at least, with one client, and apart from two for
 /// each peer; then those of the rest of the process.
-const OPEN_AT_ONCE: u64 = 13;
+const OPEN_AT_ONCE: u64 = 14;
 const OPEN_BESIDES: u64 = 16;
 
 /// Memory of a server at its start, and the amount added for each server of the bank, for its

@@ -3,7 +3,7 @@
 //!
 //! The threads share nothing. Each server has its own listener, connections, directory and log, and
 //! the servers find each other by address. This module only keeps a control channel and the
-//! published status of each.
+//! published status of each, and reserves its port.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -40,9 +40,11 @@ use crate::trace::{Place, Recorder, What};
 use crate::types::{NodeId, Origin};
 
 mod directories;
+mod port;
 mod processes;
 
 use directories::{Found, Log, open_logs, set_aside};
+pub use port::Port;
 pub(crate) use processes::Processes;
 
 /// This machine, with a port that the system chooses.
@@ -197,7 +199,7 @@ pub(crate) fn format_log(disk: FileDisk, identity: Identity) -> Result<(), Stora
 }
 
 struct Server {
-    address: SocketAddr,
+    port: Port,
     state: ServerState,
     /// The status that the server publishes. It remains available after a crash.
     status: Arc<Mutex<Status>>,
@@ -258,13 +260,14 @@ impl Cluster {
         }
         let (mut listeners, mut servers) = (BTreeMap::new(), BTreeMap::new());
         for server in topology.roster().servers() {
-            let (listener, address) = listen(ANY_PORT).map_err(CommandError::usage)?;
+            let port = Port::reserve(0).or_usage(format_args!("{server}: no port on this machine"))?;
+            let (listener, _) = listen(port.address()).or_usage(server)?;
             let status = Arc::new(Mutex::new(Status::new(server)));
             listeners.insert(server, listener);
-            servers.insert(server, Server { address, state: ServerState::Crashed, status, running: None });
+            servers.insert(server, Server { port, state: ServerState::Crashed, status, running: None });
         }
         let addresses =
-            servers.iter().map(|(id, s)| (*id, Endpoints::from(Address::from(s.address)))).collect();
+            servers.iter().map(|(id, s)| (*id, Endpoints::from(Address::from(s.port.address())))).collect();
         let context = Context { cluster_id, topology, timeouts: settings.timeouts, addresses };
         let excluded = excluded.into_keys().collect();
         let (clock, recorder, console) = (Clock::start(), Recorder::default(), None);
@@ -312,7 +315,7 @@ impl Cluster {
     fn start_again(&mut self, server: NodeId, blank: Blank) -> Result<(), CommandError> {
         let dir = server_dir(self.data.path(), server);
         let log = open_log(&dir, server, self.context.topology, Some(self.context.cluster_id), blank)?;
-        let (listener, _) = listen(self.servers[&server].address).or_usage(server)?;
+        let (listener, _) = listen(self.servers[&server].port.address()).or_usage(server)?;
         self.spawn(server, listener, log)
     }
 

@@ -64,3 +64,21 @@ fn a_server_without_peers_tells_how_long_its_slots_take() {
     // Each slot was synced to disk in this time.
     assert!(metrics.led_durations.sum() > Duration::ZERO, "{metrics:?}");
 }
+
+/// Otherwise, the system may give the port to a server of another bank.
+#[test]
+fn a_server_that_is_down_keeps_its_port_and_refuses_connections() {
+    use rustix::net::{AddressFamily, SocketType, bind, socket};
+
+    let (data, topology) = three_clusters();
+    let mut cluster =
+        Cluster::start(topology, Settings::default(), DataDir::Temporary(data)).expect("it starts");
+    let address = cluster.servers[&NodeId(1)].port.address();
+    let connect = || std::net::TcpStream::connect(address).map(drop).map_err(|e| e.kind());
+    cluster.change(NodeId(1), Change::Crash).expect("it crashes");
+    assert_eq!(connect(), Err(io::ErrorKind::ConnectionRefused));
+    let stranger = socket(AddressFamily::INET, SocketType::STREAM, None).expect("a socket");
+    assert_eq!(bind(&stranger, &address), Err(rustix::io::Errno::ADDRINUSE));
+    cluster.change(NodeId(1), Change::Restart).expect("it starts again");
+    assert_eq!(connect(), Ok(()));
+}
