@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use mio::net::TcpListener;
 use mio::{Interest, Registry, Token};
+use rustix::net::{Shutdown, shutdown};
 
 use crate::connections::{Audience, Conns, Item};
 use crate::net::{Accepted, SpareFd, accept};
@@ -91,6 +92,14 @@ impl Listeners {
     }
 }
 
+impl Drop for Listener {
+    /// Frees the address at once. A child that this process is starting has a copy of the socket
+    /// until it executes its program, so closing the socket is not enough.
+    fn drop(&mut self) {
+        let _ = shutdown(&self.socket, Shutdown::Read);
+    }
+}
+
 impl Listener {
     /// Returns when to continue if more connections may be waiting.
     ///
@@ -109,5 +118,24 @@ impl Listener {
             }
         }
         Ok(Some(now))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::AsFd;
+
+    use super::*;
+    use crate::net::listen;
+
+    #[test]
+    fn a_copy_of_a_closed_listener_does_not_occupy_its_address() {
+        let (socket, address) = listen(([127, 0, 0, 1], 0).into()).expect("a port");
+        // This keeps the port from other tests.
+        let _connection = std::net::TcpStream::connect(address).expect("it listens");
+        let _accepted = std::iter::repeat_with(|| socket.accept()).find_map(Result::ok);
+        let _copy = socket.as_fd().try_clone_to_owned().expect("a descriptor");
+        drop(Listener { token: Token(0), socket, audience: Audience::Anybody, accept_at: None });
+        listen(address).expect("the address is free");
     }
 }

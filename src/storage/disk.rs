@@ -88,7 +88,7 @@ pub struct FileDisk {
     dir: PathBuf,
     /// Holds the lock, which ends with the last handle or with the process. `None` for read-only
     /// access.
-    lock: Option<Arc<File>>,
+    lock: Option<Arc<Lock>>,
     /// The open directory. Syncs must work even if the process has run out of file descriptors.
     open: Option<Arc<File>>,
     syncs: Arc<AtomicU64>,
@@ -110,6 +110,18 @@ pub struct RealFile {
 /// Name of the lock file. [`Disk::list`] never returns it.
 const LOCK: &str = "lock";
 
+/// The lock file, while it is locked.
+#[derive(Debug)]
+struct Lock(File);
+
+impl Drop for Lock {
+    /// Frees the directory at once. A child that this process is starting shares the lock until it
+    /// executes its program, so closing the file is not enough.
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
+}
+
 impl FileDisk {
     /// Opens a data directory and locks it, because two servers on one log would destroy it.
     /// Creates the directory if it is missing. The lock belongs to the operating system and ends
@@ -130,7 +142,7 @@ impl FileDisk {
         match locked {
             Ok(()) => {
                 let open = File::open(&dir).map_err(|e| at(&dir, e))?;
-                let (lock, open) = (Some(Arc::new(lock)), Some(Arc::new(open)));
+                let (lock, open) = (Some(Arc::new(Lock(lock))), Some(Arc::new(open)));
                 Ok(FileDisk { lock, open, ..FileDisk::look(dir) })
             }
             Err(TryLockError::WouldBlock) => Err(io::Error::new(
@@ -306,6 +318,17 @@ impl DiskFile for RealFile {
 mod tests {
     use super::super::wal::is_full;
     use super::*;
+
+    #[test]
+    fn the_lock_ends_with_the_last_handle_although_its_file_is_still_open() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let disk = FileDisk::open(dir.path()).expect("it is free");
+        let _copy = disk.lock.as_ref().expect("it is locked").0.try_clone().expect("a descriptor");
+        drop(disk.clone());
+        FileDisk::open(dir.path()).expect_err("one handle is left");
+        drop(disk);
+        FileDisk::open(dir.path()).expect("it is free again");
+    }
 
     #[test]
     fn descriptors_that_have_run_out_are_a_lack_of_space_and_no_broken_disk() {

@@ -21,7 +21,7 @@ use shardpaxosbank::internal::storage::{Expected, Identity, Kept, MemDisk, Reten
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::{NodeId, Origin};
 
-use crate::common::{LIMIT, eventually};
+use crate::common::LIMIT;
 use crate::load::state::State;
 use crate::load::{Load, verdict};
 use crate::process::free_ports;
@@ -138,8 +138,7 @@ impl Bank {
     }
 
     fn restart(&mut self, id: NodeId) {
-        // A process that another test is starting holds a copy of the old listener for a moment.
-        let (listener, _) = eventually("its port", || self.context.addresses[&id].client.first(listen).ok());
+        let (listener, _) = self.context.addresses[&id].client.first(listen).expect("its port");
         self.launch(id, listener);
     }
 }
