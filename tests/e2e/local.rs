@@ -4,29 +4,12 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 
-use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::common::{LIMIT, Ran, Running, bank, data, eventually, put, run, temp};
 use crate::process::Processes;
-
-/// A base port such that the ports of this many servers are free, and lie below those of outgoing
-/// connections.
-pub fn base_port(servers: u16) -> u16 {
-    // Tests in one process run at the same time and need different ports.
-    static TAKEN: Mutex<Vec<u16>> = Mutex::new(Vec::new());
-    let mut taken = TAKEN.lock();
-    let first = (std::process::id() % 90) as u16 * 100;
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let wanted =
-        |base: u16| (1..=servers).flat_map(move |server| [0, 100, 200].map(|kind| base + kind + server));
-    let all = (first..9_000).step_by(300).chain((0..first).step_by(300)).map(|offset| 10_000 + offset);
-    let mut free = all.filter(|base| wanted(*base).all(is_free));
-    let base = free.find(|base| !taken.contains(base)).expect("free ports");
-    taken.push(base);
-    base
-}
+pub use crate::process::base_port;
 
 /// Requests a page from a server, and returns it with its headers.
 fn get(port: u16, path: &str) -> String {

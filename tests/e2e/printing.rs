@@ -70,7 +70,13 @@ fn commands_without_servers() {
     check(&["sim", "--seed", "3"], "", 0, IsResult);
     check(&["sim", "--seeds", "3..5"], "", 0, IsResult);
     let config = path("new#/cluster.toml");
-    check(&["init", &path("new#"), "--clusters", "1", "--servers", "1"], "", 0, IsRemark);
+    let base = base_port(1).to_string();
+    check(
+        &["init", &path("new#"), "--clusters", "1", "--servers", "1", "--base-port", &base],
+        "",
+        0,
+        IsRemark,
+    );
     check(&["down", "--config", &config], "", 0, IsRemark);
     check(&["status", "--config", &config], "", 1, IsResult);
 
