@@ -19,7 +19,8 @@ pub struct Browser {
     messages: Receiver<Value>,
     session: Value,
     last_id: u64,
-    is_loaded: bool,
+    /// The loaders of the documents that are loaded.
+    loaded: Vec<Value>,
     _profile: TempDir,
 }
 
@@ -54,15 +55,17 @@ impl Browser {
             messages,
             session: Value::Null,
             last_id: 0,
-            is_loaded: false,
+            loaded: Vec::new(),
             _profile: profile,
         };
         let target = browser.call("Target.createTarget", json!({"url": "about:blank"}))["targetId"].clone();
         let attach = json!({"targetId": target, "flatten": true});
         browser.session = browser.call("Target.attachToTarget", attach)["sessionId"].clone();
         browser.call("Page.enable", json!({}));
-        browser.call("Page.navigate", json!({"url": url}));
-        while !browser.is_loaded {
+        browser.call("Page.setLifecycleEventsEnabled", json!({"enabled": true}));
+        // The blank page may finish loading only now, and must not pass for this one.
+        let loader = browser.call("Page.navigate", json!({"url": url}))["loaderId"].take();
+        while !browser.loaded.contains(&loader) {
             browser.message();
         }
         browser
@@ -72,7 +75,9 @@ impl Browser {
         let message = self.messages.recv_timeout(LIMIT);
         let message =
             message.unwrap_or_else(|e| panic!("the browser says nothing: {e}; is chromium installed?"));
-        self.is_loaded |= message["method"] == "Page.loadEventFired";
+        if message["method"] == "Page.lifecycleEvent" && message["params"]["name"] == "load" {
+            self.loaded.push(message["params"]["loaderId"].clone());
+        }
         message
     }
 

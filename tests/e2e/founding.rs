@@ -67,6 +67,7 @@ fn a_new_bank_begins_when_all_servers_are_there() {
     });
     // Two servers suffice from now on.
     all.kill(3);
+    all.begins();
     let told = all.run(&row).with_code(0).sets()[0]["results"].to_string();
     assert!(told.contains("committed"), "{told}");
 }

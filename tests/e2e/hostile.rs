@@ -15,8 +15,10 @@ use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::NodeId;
 use tempfile::TempDir;
 
-use crate::common::{LIMIT, Running, audit, audit_set, bank, peak_memory_kb, put, run, set_text, temp};
-use crate::process::{config_text, free_ports};
+use crate::common::{
+    LIMIT, Running, audit, audit_set, bank, eventually, peak_memory_kb, put, run, set_text, temp,
+};
+use crate::process::{Guest, config_text, free_ports};
 
 fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -89,6 +91,9 @@ impl Bank {
 
     /// Runs two transfers of 1, from account 1 to 2 and from 3 to 4.
     fn works(&self) {
+        // The bank may still be founding itself, or electing a leader.
+        let balance = || Guest::at(&self.address().to_string()).ask("BALANCE 1");
+        eventually("a leader", || balance().starts_with(':').then_some(()));
         let rows = ["(1, 2, 1)", "(3, 4, 1)", "(1)"].map(String::from);
         let file = put(self.dir.path(), "some.csv", &set_text(1, &self.context.topology, &rows));
         let ran = run(&["run", &file, "--config", &self.path, "--json"]).with_code(0);

@@ -48,17 +48,20 @@ fn a_transfer_with_an_id_takes_effect_once_at_whatever_servers() {
     assert!(said.contains("ask again") && !said.contains("aborted"), "{said}");
     all.launch(1);
     all.listens(1);
-    let told = eventually("a definite answer", || {
-        let said = guests[4].ask(&third);
-        (!said.starts_with("-UNKNOWN ")).then_some(said)
-    });
+    // Each server has to find the new leader by itself.
+    let definite = |guest: &mut Guest| {
+        eventually("a definite answer", || {
+            Some(guest.ask(&third)).filter(|said| !said.starts_with("-UNKNOWN "))
+        })
+    };
+    let told = definite(&mut guests[4]);
     let moved = match told.as_str() {
         "+OK" => 5,
         // An attempt had reached one cluster, which then fenced the transfer.
         refused if refused.starts_with("-NOQUORUM ") => 0,
         other => panic!("{other}"),
     };
-    assert_eq!(guests[8].ask(&third), told, "a definite answer stays");
+    assert_eq!(definite(&mut guests[8]), told, "a definite answer stays");
     assert_eq!(guests[8].ask("BALANCE 21"), format!(":{}", 100 + moved));
     assert_eq!(guests[4].ask("BALANCE 3"), format!(":{}", 100 - moved));
     assert_eq!(guests[4].ask(&format!("TXN {first}")), "committed");

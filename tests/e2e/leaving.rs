@@ -22,7 +22,8 @@ fn a_rolling_restart_fails_no_request() {
     // Each client alternates between servers of all clusters, and avoids the one that is being
     // stopped.
     let addresses: Vec<String> = (1..=9).map(|server| all.client_address(server)).collect();
-    let down = std::sync::Mutex::new(0);
+    // With an unfair lock, the clients could keep the next stop waiting for minutes.
+    let down = parking_lot::FairMutex::new(0);
     let failed = std::thread::scope(|scope| {
         let clients: Vec<_> = (0..4_u64)
             .map(|client| {
@@ -33,7 +34,7 @@ fn a_rolling_restart_fails_no_request() {
                     while !over.load(Ordering::Relaxed) {
                         // Locked during a request, so that no server is stopped while its client
                         // waits for an answer.
-                        let down = down.lock().expect("nobody panics");
+                        let down = down.lock();
                         // A slow client may have missed the whole restart of its server.
                         if std::mem::replace(&mut last_down, *down) != *down || at == 0 {
                             at = (1..=9)
@@ -61,7 +62,7 @@ fn a_rolling_restart_fails_no_request() {
             })
             .collect();
         for server in order {
-            *down.lock().expect("nobody panics") = server;
+            *down.lock() = server;
             all.running[server - 1].as_ref().expect("it runs").interrupt();
             let ran = all.running[server - 1].take().expect("it runs").finish().with_code(0);
             assert!(!ran.err.contains("panicked"), "{}", ran.err);

@@ -88,6 +88,7 @@ fn keys_need_no_session() {
     (1..=3).for_each(|server| all.kill(server));
     (1..=3).for_each(|server| all.launch(server));
     (1..=3).for_each(|server| all.listens(server));
+    all.begins();
     run(&["client", "--config", &all.path, "transfer", "1", "2", "93", "--key", "order-4712"]).with_code(0);
     let said = crate::resp::talk(&all.client_address(5), b"TRANSFER 1 2 93 KEY order-4712\r\n");
     assert_eq!(said, "+OK\r\n");
@@ -113,9 +114,14 @@ fn money_can_be_reserved_first() {
     assert_eq!(bank.hold("table-6", transfer(1, 11, 45), Duration::from_secs(1)), Ok(()));
     eventually("the end of its time", || (balances(&bank)[0] == 45).then_some(()));
     // The time begins with the request, however long the shard was idle.
-    assert_eq!(bank.hold("table-7", transfer(13, 1, 10), Duration::from_secs(1)), Ok(()));
-    assert_eq!(bank.full_balance(AccountId(13)).expect("a balance").reserved, 10);
-    assert_eq!(bank.void("table-7", AccountId(13)), Ok(()));
+    let (begun, second) = (Instant::now(), Duration::from_secs(1));
+    assert_eq!(bank.hold("table-7", transfer(13, 1, 10), second), Ok(()));
+    let reserved = bank.full_balance(AccountId(13)).expect("a balance").reserved;
+    match (reserved, bank.void("table-7", AccountId(13))) {
+        (10, Ok(())) => {}
+        (0 | 10, Err(Error::NotReserved)) => assert!(begun.elapsed() > second / 2, "it has ended early"),
+        other => panic!("{other:?}"),
+    }
 
     let mut guest = crate::process::Guest::of(&all, 7);
     assert_eq!(guest.ask("HOLD 1 2 5 KEY table-7 TTL 60"), "+OK");

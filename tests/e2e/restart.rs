@@ -97,12 +97,12 @@ impl Shared {
     /// Checks that all servers of each cluster have the same state (P4).
     fn assert_digests_agree(&self) {
         for shard in TOPOLOGY.roster().shards() {
-            let states: Vec<(u64, u64, u64)> = TOPOLOGY
-                .roster()
-                .servers_of(shard)
-                .map(|s| self.status(s))
-                .map(|s| (s.applied.0, s.digest, s.in_doubt))
-                .collect();
+            // Leaders also propose slots of their own, which the followers apply later.
+            let states = eventually("the same slot on all servers", || {
+                let statuses = TOPOLOGY.roster().servers_of(shard).map(|s| self.status(s));
+                let states: Vec<_> = statuses.map(|s| (s.applied.0, s.digest, s.in_doubt)).collect();
+                states.iter().all(|s| s.0 == states[0].0).then_some(states)
+            });
             assert!(states.iter().all(|s| *s == states[0]), "P4: {shard}: {states:?}");
             assert_eq!(states[0].2, 0, "{shard} holds locks after the end");
         }

@@ -255,7 +255,7 @@ fn commands_may_come_from_a_pipe() {
 fn an_interrupt_stops_cleanly() {
     let dir = temp();
     let sets: String =
-        (1..=400).map(|n| format!("{n},\"(1, 2, 1)\",\"[S1, S2, S4, S5, S7, S8]\"\n")).collect();
+        (1..=20_000).map(|n| format!("{n},\"(1, 2, 1)\",\"[S1, S2, S4, S5, S7, S8]\"\n")).collect();
     let file = put(dir.path(), "long.csv", &sets);
     let mut command = bank(&["run", &file, "--json"]);
     command.env("TMPDIR", dir.path());
@@ -263,7 +263,7 @@ fn an_interrupt_stops_cleanly() {
     assert!(running.line().is_some(), "the first set has run");
     running.interrupt();
     let ran = running.finish().with_code(130);
-    assert!(ran.out.lines().count() < 399, "it was not interrupted");
+    assert!(ran.out.lines().count() < 19_999, "it was not interrupted");
     let left = std::fs::read_dir(dir.path()).expect("a directory").count();
     assert_eq!(left, 1, "only the set file is left of it");
 }

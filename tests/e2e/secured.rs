@@ -37,9 +37,14 @@ fn start(users: &[(&str, &str, &str, Option<&str>)]) -> Processes {
     for (name, role, accounts, password) in users {
         add_user(&all, name, role, accounts, *password).with_code(0);
     }
-    (1..=3).for_each(|server| all.launch(server));
-    (1..=3).for_each(|server| all.listens(server));
+    launch(&mut all);
     all
+}
+
+/// Starts the three servers, and waits until the bank is founded.
+fn launch(all: &mut Processes) {
+    all.launch_all(&[1, 2, 3]);
+    connect(all, "operator").balance(AccountId(1)).expect("the bank begins");
 }
 
 fn add_user(all: &Processes, name: &str, role: &str, accounts: &str, password: Option<&str>) -> Ran {
@@ -227,8 +232,7 @@ fn pages_ask_for_a_login_and_health_checks_do_not() {
     let (mut all, port) = with_pages();
     add_user(&all, "prometheus", "read", "", Some("scrape")).with_code(0);
     add_user(&all, "clerk", "transfer", "1-5", Some("numbers")).with_code(0);
-    (1..=3).for_each(|server| all.launch(server));
-    (1..=3).for_each(|server| all.listens(server));
+    launch(&mut all);
     let secrets = all.dir.path().join("certificates").display().to_string();
     let (ca, certificate, key) =
         (format!("{secrets}/ca.crt"), format!("{secrets}/operator.crt"), format!("{secrets}/operator.key"));

@@ -60,9 +60,13 @@ fn a_statement_leads_back_to_the_first_balance() {
     assert!(guest.ask("HISTORY 99").starts_with("-UNKNOWNACCOUNT"));
     let table = run(&["client", "--config", &all.path, "history", "1"]).with_code(0).out;
     assert!(table.contains("-20") && table.contains("rent\\x0a"), "{table}");
-    let filtered = run(&["log", &all.place(1).display().to_string(), "--account", "1"]).with_code(0).out;
+    // S1 may lag, and its disk records only after a while that the last slots are decided.
+    let listed = || run(&["log", &all.place(1).display().to_string(), "--account", "1"]);
+    let filtered =
+        eventually("the last transfer", || Some(listed()).filter(|ran| ran.out.contains("KEY table")));
+    let filtered = filtered.with_code(0).out;
     assert_eq!(filtered.lines().count(), expected.len(), "{filtered}");
-    assert!(filtered.contains("KEY rent\\x0a") && filtered.contains("KEY table"), "{filtered}");
+    assert!(filtered.contains("KEY rent\\x0a"), "{filtered}");
 
     // Many transfers of others, in batches that end in new segments and snapshots.
     let others: Vec<(_, Transfer)> =
@@ -92,7 +96,8 @@ fn long_statements_wait_for_their_reader() {
     bank.transact("k".repeat(128), &to_and_fro.repeat(MAX_LINES / 2)).expect("money");
     let (mut late, mut other) = (Guest::of(&all, 1), Guest::of(&all, 1));
     let statements = 65_536 / MAX_LINES;
-    (0..=statements).for_each(|_| late.send("HISTORY 1 COUNT 1000"));
+    // The requests arrive together, so that the server answers none before it has read the last.
+    late.send(&vec!["HISTORY 1 COUNT 1000"; statements + 1].join("\r\n"));
     // The requests before this one have left by the time it is answered.
     assert_eq!(other.ask("HISTORY 1 COUNT 1"), "*1");
     for _ in 0..statements {

@@ -7,6 +7,8 @@ use crate::process::{Processes, free_ports};
 use crate::resp::talk;
 
 fn commits(all: &Processes, server: usize) {
+    // The leader may be among the servers that were just killed.
+    all.begins();
     assert_eq!(talk(&all.client_address(server), b"TRANSFER 1 2 1\r\n"), "+OK\r\n");
 }
 

@@ -5,30 +5,35 @@ mod answers;
 
 use std::fs::{File, metadata, read_to_string};
 use std::io::{Read, Write};
-use std::os::fd::{FromRawFd, OwnedFd};
-use std::os::unix::fs::PermissionsExt;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::process::{Child, Command};
-use std::ptr;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 
 use anstream::adapter::strip_str;
+use rustix::termios::{Winsize, tcsetwinsize};
 
 use crate::browser::Browser;
 use crate::common::{LIMIT, bank, put, run, temp, typed};
 use crate::local::Local;
 use crate::process::{Guest, Processes};
 
-/// Opens a terminal, and returns the user's end and the program's end.
-fn terminal() -> (File, OwnedFd) {
-    let (mut ours, mut its) = (-1, -1);
-    let size = libc::winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
-    // SAFETY: if the call succeeds, it writes both descriptors, and nobody else owns them.
+/// Opens a terminal, and returns the user's end and the program's end. Unlike those of `openpty`,
+/// they do not leak into the servers that other tests start, which would keep the terminal open.
+fn terminal() -> (File, File) {
+    let open = |path: &str| {
+        File::options().read(true).write(true).custom_flags(libc::O_NOCTTY).open(path).expect("a terminal")
+    };
+    let ours = open("/dev/ptmx");
+    let mut number: libc::c_uint = 0;
+    // SAFETY: the descriptor is open, and the system writes one number.
     unsafe {
-        let made = libc::openpty(&mut ours, &mut its, ptr::null_mut(), ptr::null_mut(), &size);
-        assert_eq!(made, 0, "{}", std::io::Error::last_os_error());
-        (File::from_raw_fd(ours), OwnedFd::from_raw_fd(its))
+        assert_eq!(libc::unlockpt(ours.as_raw_fd()), 0);
+        assert_eq!(libc::ioctl(ours.as_raw_fd(), libc::TIOCGPTN, &mut number), 0);
     }
+    tcsetwinsize(&ours, Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 }).expect("a size");
+    (ours, open(&format!("/dev/pts/{number}")))
 }
 
 /// A program on a terminal of its own.
@@ -54,9 +59,13 @@ impl Screen {
         let mut terminal = keys.try_clone().expect("a descriptor");
         let (send, shown) = channel();
         std::thread::spawn(move || {
-            let mut buffer = [0; 4096];
+            let (mut buffer, mut bytes) = ([0; 4096], Vec::new());
             while let Ok(count @ 1..) = terminal.read(&mut buffer) {
-                let _ = send.send(String::from_utf8_lossy(&buffer[..count]).into_owned());
+                bytes.extend_from_slice(&buffer[..count]);
+                // A read may end in the middle of a character, whose rest comes with the next one.
+                if !str::from_utf8(&bytes).is_err_and(|e| e.error_len().is_none()) {
+                    let _ = send.send(String::from_utf8_lossy(&std::mem::take(&mut bytes)).into_owned());
+                }
             }
         });
         Screen { keys, child, shown, text: String::new(), read: 0 }

@@ -14,7 +14,7 @@ use shardpaxosbank::ledger::{Account, Amount, Direction, Limit, Request};
 use shardpaxosbank::types::NodeId;
 
 use super::secrets::{command, stopped};
-use super::{Encrypted, add_user, config_of, connect, with_pages};
+use super::{Encrypted, add_user, config_of, connect, launch, with_pages};
 use crate::common::{LIMIT, eventually};
 use crate::process::Processes;
 use crate::resp::tool;
@@ -24,8 +24,7 @@ fn start(mut all: Processes) -> Processes {
     for user in ["app --names alice/*", "hook --names world/EUR --treasury", "shop --accounts 1-3", "plain"] {
         command(&all, &format!("user add --role transfer {user}")).with_code(0);
     }
-    (1..=3).for_each(|server| all.launch(server));
-    (1..=3).for_each(|server| all.listens(server));
+    launch(&mut all);
     all
 }
 
