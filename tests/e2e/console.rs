@@ -35,10 +35,11 @@ fn await_totals(browser: &mut Browser, committed: u64, aborted: u64) {
     assert_eq!(browser.until(&shown), wanted);
 }
 
-/// Whether the text of an element is red.
-fn is_red(browser: &mut Browser, selector: &str) -> bool {
-    let style = format!("getComputedStyle(document.querySelector('{selector}'))");
-    let colour = browser.until(&format!("{style}.color.match(/\\d+/g).map(Number)"));
+/// Waits until the text of an element begins like this, and returns whether it is red then.
+fn is_red(browser: &mut Browser, selector: &str, beginning: &str) -> bool {
+    let element = format!("document.querySelector('{selector}')");
+    let colour = format!("getComputedStyle({element}).color.match(/\\d+/g).map(Number)");
+    let colour = browser.until(&format!("{element}.textContent.startsWith('{beginning}') && {colour}"));
     let [red, green, blue] = [0, 1, 2].map(|part| colour[part].as_u64().expect("a colour"));
     red > 2 * green.max(blue)
 }
@@ -104,13 +105,13 @@ fn processes_count_each_transaction_once_and_show_an_outage() {
     browser.until(&format!(
         "{figures}.filter((row) => /\\t[\\d.]+\\t[\\d.,]+ [µm]?s\\t/.test(row)).length === 9"
     ));
-    assert!(!is_red(&mut browser, "#verdict"));
+    assert!(!is_red(&mut browser, "#verdict", "All 3 clusters work"));
 
     for server in [5, 6] {
         admin::ask(&config, NodeId(server), &AdminCommand::Fail).expect("it answers");
     }
-    browser.until("document.querySelector('#verdict').textContent.startsWith('C2 has no majority')");
-    assert!(is_red(&mut browser, "#verdict") && is_red(&mut browser, ".cluster:nth-child(2) > p"));
+    assert!(is_red(&mut browser, "#verdict", "C2 has no majority"));
+    assert!(is_red(&mut browser, ".cluster:nth-child(2) > p", ""));
     search(&mut browser, "1001", "No leader of C2 confirms the balance");
     browser.until("document.querySelector('#found').textContent.split('11stale: ').length === 4");
 }
