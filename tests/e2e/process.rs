@@ -30,7 +30,7 @@ use crate::common::{
 /// takes one before its server starts or while it is down.
 fn reserve_block(blocks: &[u16], offsets: &[u16]) -> u16 {
     static GUARDS: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
-    // The check must not listen, or a child that another test is starting could inherit the listener.
+    // The check must not listen, because a child that is being started could inherit its socket.
     let is_free = |port: u16| Port::reserve(port).is_ok();
     let (earlier, later) = blocks.split_at(std::process::id() as usize % blocks.len());
     for first in later.iter().chain(earlier).copied() {
