@@ -30,7 +30,7 @@ pub(super) fn send(
             let (line, (exit, cause, remedy)) = (entry.line, explain(&error));
             let total = reading.contents().counted(total);
             let state = format!("done before line {line}: {done} of {total}; nothing behind it was sent");
-            let again = "run the same command again, which repeats nothing that is done";
+            let again = "run the same command again, which does nothing twice";
             return Err(CommandError::new(exit, format!("line {line}: {cause}\n{state}\n{remedy}, {again}")));
         }
         done += 1;
