@@ -43,7 +43,7 @@ pub fn grouped(command: clap::Command) -> clap::Command {
 pub fn with_named_accounts(client: clap::Command) -> clap::Command {
     let ending = format!("{NOTES}\n\n{}", client.get_after_help().cloned().unwrap_or_default());
     MANUAL.iter().fold(client.after_help(ending), |client, page| {
-        let details = format!("  {}\n\nFor example:\n  {}\n\n{NOTES}", page.usage(), page.example);
+        let details = format!("  {}\n\nFor example:\n  {}\n\n{}", page.usage(), page.example, page.notes());
         if client.find_subcommand(page.name).is_none() {
             return client.subcommand(request(page).after_help(format!("The form:\n{details}")));
         }
@@ -59,7 +59,13 @@ fn request(page: &'static Page) -> clap::Command {
         let flag = Arg::new(*word).long(flag.as_deref()?).help(same);
         Some(if let [value] = values[..] { flag.value_name(value) } else { flag.action(ArgAction::SetTrue) })
     });
-    clap::Command::new(page.name).about(page.about).args(operands).args(flags)
+    let json =
+        Arg::new("json").long("json").help("Print JSON, one object per line").action(ArgAction::SetTrue);
+    clap::Command::new(page.name)
+        .about(page.about)
+        .args(operands)
+        .args(flags)
+        .args(page.has_json.then_some(json))
 }
 
 /// Prints help as it is, and an invalid argument as one line, like all other errors.

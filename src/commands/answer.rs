@@ -6,7 +6,7 @@ use crate::client::keyed::{CANCELLED, KEYS_FULL, NOT_RESERVED, UNSUPPORTED};
 use crate::commands::exit::{CommandError, Exit};
 use crate::commands::report::layout::{Tone, key_text};
 use crate::commands::report::tables;
-use crate::ledger::{Account, Cause};
+use crate::ledger::{Account, Cause, Reading, Unread};
 use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::Reason;
@@ -52,7 +52,7 @@ pub(super) fn describe(op: &Op, outcome: Outcome, trouble: Option<Reason>) -> Re
         Outcome::Aborted(reason) => Err(refused(op, reason)),
         Outcome::Closed => Err(aborted("the session is closed; open another one")),
         Outcome::SessionFull => Err(aborted("the session has no ids as high as this one; open another one")),
-        Outcome::NoAnswer | Outcome::Read(_) => Err(unknown(
+        Outcome::NoAnswer => Err(unknown(
             "a shard has too few servers up to be asked; ask again, and do not send it under another id before",
         )),
         Outcome::Forgotten => Err(unknown(
@@ -68,10 +68,26 @@ pub(super) fn describe(op: &Op, outcome: Outcome, trouble: Option<Reason>) -> Re
         Outcome::NotReserved => Err(aborted(NOT_RESERVED)),
         Outcome::KeysFull => Err(CommandError::failure(format!("error: {KEYS_FULL}"))),
         Outcome::Unsupported => Err(CommandError::failure(format!("error: {UNSUPPORTED}"))),
-        Outcome::Declined(_) | Outcome::Confirmed(_) | Outcome::Settled => {
-            Err(CommandError::failure("error: an answer to another question"))
+        Outcome::Declined(_) | Outcome::Read(_) | Outcome::Confirmed(_) | Outcome::Settled => {
+            Err(misplaced())
         }
     }
+}
+
+/// The answer to a question about the past, or the error for any other outcome.
+pub(super) fn reading(op: &Op, outcome: Outcome) -> Result<Reading, CommandError> {
+    match outcome {
+        Outcome::Read(result) => result.map_err(|why| match why {
+            Unread::UnknownAccount(account) => declined(Cause::UnknownAccount, &account),
+            why => CommandError::failure(format!("error: {why}")),
+        }),
+        Outcome::Unknown | Outcome::NoAnswer => Err(aborted(Reason::NoQuorum)),
+        outcome => describe(op, outcome, None).and_then(|_| Err(misplaced())),
+    }
+}
+
+pub(super) fn misplaced() -> CommandError {
+    CommandError::failure("error: an answer to another question")
 }
 
 fn declined(cause: Cause, account: &Account) -> CommandError {

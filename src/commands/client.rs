@@ -47,7 +47,15 @@ fn execute(path: &Path, request: &ClientRequest) -> Result<Exit, CommandError> {
     let config = configuration::load(path)?;
     let (op, made_up) = match request {
         ClientRequest::Op(op) => (op.clone(), None),
-        ClientRequest::Typed(typed) => typed.operation(),
+        ClientRequest::Typed(typed) => match typed
+            .read(|op| ask(&config, path, op, |op, outcome, _| answer::reading(op, outcome)))
+        {
+            Some(text) => {
+                return text
+                    .map(|text| if text.is_empty() { Exit::Success } else { deliver(text, Exit::Success) });
+            }
+            None => typed.operation(),
+        },
         ClientRequest::LocalBalances(account) => {
             return Ok(deliver(local_balances(&config, path, *account)?, Exit::Success));
         }
@@ -59,7 +67,10 @@ fn execute(path: &Path, request: &ClientRequest) -> Result<Exit, CommandError> {
         )));
     }
     made_up.into_iter().for_each(print::note);
-    let text = ask(&config, path, request, &op)?;
+    let text = ask(&config, path, &op, |op, outcome, trouble| match request {
+        ClientRequest::Typed(typed) => typed.describe(op, outcome, trouble),
+        _ => answer::describe(op, outcome, trouble),
+    })?;
     if !op.is_transaction() {
         return Ok(deliver(text, Exit::Success));
     }
@@ -75,20 +86,22 @@ pub(super) fn is_down(context: &Context) -> bool {
     !context.roster().servers_of(ShardId(1)).any(answers)
 }
 
-/// Executes an operation and describes its outcome. If no server runs, the error says so.
-fn ask(
+/// Executes an operation and lets `judge` interpret its outcome. If no server runs, the error says
+/// so.
+fn ask<T>(
     config: &ClusterConfig,
     path: &Path,
-    request: &ClientRequest,
     op: &Op,
-) -> Result<String, CommandError> {
+    judge: impl FnOnce(&Op, Outcome, Option<Reason>) -> Result<T, CommandError>,
+) -> Result<T, CommandError> {
     let reply = submit(config, op.clone())?;
     let hint = if is_unreached(&reply.outcome) && reply.refusal.is_none() && is_down(&config.context) {
         format!("\n{}", advise_start(&config.context, path))
     } else {
         explain(config, op, &reply.outcome).map_or(String::new(), |why| format!("\n{why}"))
     };
-    describe(request, op, reply).map_err(|e| CommandError { message: e.message + &hint, ..e })
+    let judged = check_accepted(&reply).and_then(|()| judge(op, reply.outcome, reply.trouble));
+    judged.map_err(|e| CommandError { message: e.message + &hint, ..e })
 }
 
 /// Why a transfer aborted, in numbers.
@@ -151,20 +164,16 @@ fn submit_at(config: &ClusterConfig, servers: Vec<NodeId>, op: &Op) -> Result<Re
     })
 }
 
-/// The text for a reply that is a success, or the error for any other.
-fn describe(request: &ClientRequest, op: &Op, reply: Reply) -> Result<String, CommandError> {
-    let Reply { outcome, refusal, trouble, denied, .. } = reply;
+/// Fails if the servers have turned this program or its user away.
+fn check_accepted(Reply { outcome, refusal, denied, .. }: &Reply) -> Result<(), CommandError> {
     if let Some(why) = denied {
         return Err(CommandError::failure(format!("not allowed: {why}")));
     }
     if let Some(why) = refusal {
-        let exit = if outcome == Outcome::Unknown { Exit::Unknown } else { Exit::Usage };
+        let exit = if *outcome == Outcome::Unknown { Exit::Unknown } else { Exit::Usage };
         return Err(CommandError::new(exit, format!("error: {why}")));
     }
-    match request {
-        ClientRequest::Typed(typed) => typed.describe(op, outcome, trouble),
-        _ => answer::describe(op, outcome, trouble),
-    }
+    Ok(())
 }
 
 fn local_balances(config: &ClusterConfig, path: &Path, account: AccountId) -> Result<String, CommandError> {

@@ -127,6 +127,8 @@ struct Conn {
     /// The other end has closed its side, or broken the protocol, and only waits for its last
     /// replies.
     ended: bool,
+    /// The system has reported the end of the other side, which may lie behind unread requests.
+    has_hung_up: bool,
 }
 
 impl Conn {
@@ -287,6 +289,7 @@ impl Conns {
             login: None,
             active: self.now,
             ended: false,
+            has_hung_up: false,
         };
         self.conns.insert(token, conn);
         self.ready.insert(token);
@@ -340,6 +343,11 @@ impl Conns {
         self.conns.get(&token).is_none_or(|conn| !conn.connection.is_full())
     }
 
+    /// Whether the other end is gone, or has at least closed its side of the connection.
+    pub(crate) fn has_hung_up(&self, token: usize) -> bool {
+        self.conns.get(&token).is_none_or(|conn| conn.ended || conn.has_hung_up)
+    }
+
     /// Queues `count` replies in RESP, encoded in `bytes`.
     pub(crate) fn reply(&mut self, token: usize, count: usize, bytes: &[u8]) {
         let Some(conn) = self.conns.get_mut(&token) else { return };
@@ -368,6 +376,7 @@ impl Conns {
         let Token(token) = event.token();
         if let Some(conn) = self.conns.get_mut(&token) {
             conn.connection.announce(event);
+            conn.has_hung_up |= event.is_read_closed() || event.is_error();
         }
         self.mark_ready(token);
     }

@@ -19,7 +19,9 @@ pub(crate) enum Lack {
     Numbered,
     #[error("may not {0} {1}; `bank user add --names` sets the named accounts of a user")]
     Name(&'static str, Account),
-    #[error("is bound to some accounts, and may not read those of the whole bank")]
+    #[error(
+        "is bound to some accounts, and may not read the whole bank; that needs a user without --names and --accounts"
+    )]
     Bound,
     #[error("may not {0}; that needs the right that `bank user add --treasury` gives")]
     Treasury(&'static str),
@@ -40,11 +42,9 @@ pub(super) fn check(user: &User, op: &Op) -> Result<(), Lack> {
     require(!writes || user.role >= UserRole::Transfer, || Lack::Role)?;
     match op {
         Op::Confirm { .. } | Op::Settle => Ok(()),
-        Op::Account(account) => require(user.has_name(account), || Lack::Name("read", account.clone())),
+        Op::Account(account) => check_read(user, account),
         Op::Query(query) => match query.accounts() {
-            Some(accounts) => {
-                accounts.iter().try_for_each(|account| check(user, &Op::Account(account.clone())))
-            }
+            Some(accounts) => accounts.iter().try_for_each(|account| check_read(user, account)),
             None => require(user.has_names() && user.names.is_none(), || Lack::Bound),
         },
         Op::Ledger { request, .. } => check_named(user, request),
@@ -72,6 +72,10 @@ pub(super) fn check(user: &User, op: &Op) -> Result<(), Lack> {
 /// The user is bound to names only.
 pub(super) fn check_numbered(user: &User) -> Result<(), Lack> {
     require(user.has_numbers(), || Lack::Numbered)
+}
+
+fn check_read(user: &User, account: &Account) -> Result<(), Lack> {
+    require(user.has_name(account), || Lack::Name("read", account.clone()))
 }
 
 fn check_named(user: &User, request: &Request) -> Result<(), Lack> {
@@ -109,7 +113,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::ledger::{Amount, Direction};
+    use crate::ledger::{Amount, Direction, ListCursor, Query, Selection};
     use crate::types::Transfer;
 
     const CENT: Amount = Amount(1);
@@ -195,6 +199,35 @@ mod tests {
         assert_eq!(reads(User { role: UserRole::Read, ..bound }), [true, false, false]);
         assert_eq!(reads(User::new(UserRole::Read)), [true; 3]);
         assert_eq!(reads(treasurer(Some("1-9"), None)), [false; 3]);
+    }
+
+    #[test]
+    fn the_past_of_an_account_is_for_its_readers_and_that_of_the_bank_for_unbound_users() {
+        let [alice, bob, world] = &accounts();
+        let about = |account: &Account| {
+            [
+                Query::Statement { account: account.clone(), selection: Selection::ALL },
+                Query::Lookup { account: account.clone(), key: "k".into() },
+                Query::Balances { accounts: vec![alice.clone(), account.clone()], at: None },
+            ]
+        };
+        let ask = |user: &User, query: &Query| check(user, &Op::Query(query.clone().into()));
+        let (reader, numbered) = (User::new(UserRole::Read), treasurer(Some("1-9"), None));
+        let bound = treasurer(None, Some("alice/*"));
+        for (own, foreign) in about(alice).iter().zip(&about(bob)) {
+            assert_eq!([ask(&bound, own), ask(&reader, foreign)], [Ok(()), Ok(())], "{own:?}");
+            assert_eq!(ask(&bound, foreign), Err(Lack::Name("read", bob.clone())));
+            assert_eq!(ask(&numbered, own), Err(Lack::Name("read", alice.clone())));
+        }
+        assert_eq!(ask(&bound, &about(world)[2]), Err(Lack::Name("read", world.clone())));
+        for query in [
+            Query::Stream { selection: Selection::ALL.count(0), wait_ms: 0 },
+            Query::Books,
+            Query::Accounts { first: ListCursor::FIRST, at: None },
+        ] {
+            assert_eq!(ask(&reader, &query), Ok(()));
+            assert_eq!([ask(&bound, &query), ask(&numbered, &query)], [Err(Lack::Bound), Err(Lack::Bound)]);
+        }
     }
 
     #[test]

@@ -63,7 +63,7 @@ pub enum Invalid {
         "{numbered} is a numbered account and {named} a named one; money never moves between the two kinds"
     )]
     Mixed { numbered: String, named: Account },
-    #[error("{0} always exists, has no limit and owns no keys; name another account")]
+    #[error("{0} always exists, and has no limit, keys or statement; name another account")]
     World(Account),
     #[error("the key belongs to {0}, which pays in no transfer and gets nothing from world; name a payer")]
     NoPayer(String),

@@ -29,6 +29,7 @@ pub(crate) mod grammar;
 mod invalid;
 mod moment;
 mod query;
+pub(crate) mod read;
 mod request;
 mod stamp;
 

@@ -67,6 +67,9 @@ const DATE: Arg = Optional(&After("DATE", &Text("date")));
 const FORCE: Arg = Optional(&Word("FORCE"));
 const LIMIT: Arg = OneOf("limit", &[Number("n"), Word("NONE")]);
 const TRANSFER: Arg = All("transfer", &[FROM, TO, AMOUNT]);
+const COUNT: Arg = Optional(&After("COUNT", &Number("n")));
+const STREAM: Arg = Text("stream");
+const TIME: Arg = Text("time");
 const NAMES: Arg = Optional(&Many(&Text("name")));
 const HELLO: [Arg; 3] = [
     Number("version"),
@@ -155,6 +158,53 @@ pub(super) const REQUESTS: &[Request] = &[
         "Closes an empty named account for good.",
     ),
     request("account", Kind::Read, &[ACCOUNT], "Returns the balance, limit and state of a named account."),
+    request(
+        "statement",
+        Kind::Read,
+        &[
+            ACCOUNT,
+            Optional(&After("FROM", &TIME)),
+            Optional(&After("TO", &TIME)),
+            COUNT,
+            Optional(&Word("REV")),
+        ],
+        "Lists the lines of a named account, with the balance after each.",
+    ),
+    request(
+        "balances",
+        Kind::Read,
+        &[Many(&ACCOUNT), Optional(&After("AT", &TIME))],
+        "Returns the balances of up to 1000 named accounts at one moment.",
+    ),
+    request(
+        "books",
+        Kind::Read,
+        &[],
+        "Returns for each currency the money from world, and the sum of all balances.",
+    ),
+    request("lookup", Kind::Read, &[ACCOUNT, KEY], "Lists the lines under a key of a named account."),
+    request(
+        "xrange",
+        Kind::Read,
+        &[STREAM, Text("start"), Text("end"), COUNT],
+        "Lists entries of the stream journal or of a named account, oldest first.",
+    ),
+    request(
+        "xrevrange",
+        Kind::Read,
+        &[STREAM, Text("end"), Text("start"), COUNT],
+        "Lists entries of the stream journal or of a named account, newest first.",
+    ),
+    request(
+        "xread",
+        Kind::Read,
+        &[
+            COUNT,
+            Optional(&After("BLOCK", &Number("ms"))),
+            After("STREAMS", &All("streams", &[Text("journal"), Text("stamp")])),
+        ],
+        "Lists the entries of the journal behind a stamp, or waits for some.",
+    ),
     request("session", Kind::Write, &[], "Opens a session, whose ids make transfers safe to repeat."),
     request(
         "balance",
@@ -165,8 +215,8 @@ pub(super) const REQUESTS: &[Request] = &[
     request(
         "history",
         Kind::Read,
-        &[ACCOUNT, Optional(&After("COUNT", &Number("n")))],
-        "Lists the last transfers of an account, newest first.",
+        &[ACCOUNT, COUNT],
+        "Lists the last transfers of a numbered account, newest first.",
     ),
     request("txn", Kind::Read, &[ID], "Returns the outcome of the transfer with this id."),
     request("multi", Kind::Transactions, &[], "Begins a list of transfers that take effect together."),

@@ -9,9 +9,9 @@ use std::borrow::Cow;
 
 /// Maximum number of arguments of a request, its name included.
 pub(crate) const MAX_ARGS: usize = 16;
-/// Maximum number of arguments of `TRANSACT`. It leaves room for a list that is somewhat too long,
-/// which gets an error without losing its connection.
-pub(crate) const MAX_TRANSACT_ARGS: usize = 8192;
+/// Maximum number of arguments of `TRANSACT` and `BALANCES`. It leaves room for a list that is
+/// somewhat too long, which gets an error without losing its connection.
+pub(crate) const MAX_LIST_ARGS: usize = 8192;
 /// Maximum size of an argument that a request can use.
 pub(crate) const MAX_WORD_BYTES: usize = 256;
 /// Maximum size of an argument after which the connection continues.
@@ -35,7 +35,7 @@ pub enum ProtocolError {
     /// The number of arguments is not a decimal number.
     #[error("invalid multibulk length")]
     InvalidCount,
-    #[error("more than {MAX_ARGS} arguments, or {MAX_TRANSACT_ARGS} for TRANSACT")]
+    #[error("more than {MAX_ARGS} arguments, or {MAX_LIST_ARGS} for TRANSACT and BALANCES")]
     TooManyArguments,
     #[error("a request of more than {MAX_REQUEST_BYTES} bytes")]
     RequestTooLong,
@@ -103,17 +103,21 @@ impl From<ProtocolError> for Stop {
 
 fn take_array<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, Stop> {
     let count = take_length(rest, ProtocolError::InvalidCount)?;
-    if count > MAX_TRANSACT_ARGS {
+    if count > MAX_LIST_ARGS {
         return Err(ProtocolError::TooManyArguments.into());
     }
     let mut args = Vec::with_capacity(count.min(MAX_ARGS));
     for _ in 0..count {
         args.push(take_bulk(rest)?);
-        if count > MAX_ARGS && !is_word(args[0], "TRANSACT") {
+        if count > MAX_ARGS && !takes_list(args[0]) {
             return Err(ProtocolError::TooManyArguments.into());
         }
     }
     Ok(args)
+}
+
+fn takes_list(name: &[u8]) -> bool {
+    is_word(name, "TRANSACT") || is_word(name, "BALANCES")
 }
 
 fn take_bulk<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Stop> {
@@ -169,7 +173,7 @@ fn take_inline<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, Stop> {
     if args.first().is_some_and(is_http) {
         return Err(ProtocolError::Http.into());
     }
-    if args.len() > MAX_ARGS && !is_word(args[0], "TRANSACT") {
+    if args.len() > MAX_ARGS && !takes_list(args[0]) {
         return Err(ProtocolError::TooManyArguments.into());
     }
     if args.iter().any(|arg| arg.len() > MAX_ARG_BYTES) {
@@ -255,7 +259,7 @@ impl Reply {
     }
 }
 
-fn put_length(kind: u8, length: usize, out: &mut Vec<u8>) {
+pub(super) fn put_length(kind: u8, length: usize, out: &mut Vec<u8>) {
     put_line(kind, &length.to_string(), out);
 }
 

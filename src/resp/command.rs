@@ -126,6 +126,9 @@ pub fn parse(args: &[&[u8]]) -> Result<Command, Reply> {
         let checked = command.and_then(|command| command.check().map(|()| command));
         return checked.map(Command::Ledger).map_err(|mistake| outcome::invalid(&mistake));
     }
+    if let Some(remedy) = absent_stream_request(name) {
+        return Err(error(&format!("the bank has no {}; {remedy}", show(name).to_uppercase())));
+    }
     if let Some(long) = rest.iter().find(|arg| arg.len() > MAX_WORD_BYTES) {
         return Err(error(&format!("an argument has at most {MAX_WORD_BYTES} bytes, not {}", long.len())));
     }
@@ -185,6 +188,23 @@ pub fn parse(args: &[&[u8]]) -> Result<Command, Reply> {
         }
         (name, _) if REQUESTS.iter().any(|request| request.name == name) => Err(wrong_count(name)),
         _ => Err(unknown_command(name, rest)),
+    }
+}
+
+/// The remedy for a request of Redis streams that the journal does not have.
+fn absent_stream_request(name: &[u8]) -> Option<&'static str> {
+    let is_among = |names: &[&str]| names.iter().any(|known| is_word(name, known));
+    if !name.first().is_some_and(|first| first.eq_ignore_ascii_case(&b'x')) {
+        None
+    } else if is_among(&["XADD", "XDEL", "XDELEX", "XTRIM", "XSETID"]) {
+        Some("only requests such as TRANSFER add entries to the journal, and nothing removes one")
+    } else if is_among(&["XREADGROUP", "XGROUP", "XACK", "XACKDEL", "XPENDING", "XCLAIM", "XAUTOCLAIM"]) {
+        Some(
+            "the journal has no consumer groups: store the last stamp with your own data, and pass it to XREAD",
+        )
+    } else {
+        is_among(&["XLEN", "XINFO"])
+            .then_some("XRANGE journal - + COUNT 1 gives the first entry, and XREVRANGE the last")
     }
 }
 

@@ -11,6 +11,7 @@
 //! * [`catalog`] answers `COMMAND`, and [`parameters`] answers `CONFIG GET`.
 //! * [`outcome`] has the replies with the outcome of a request. An error begins with a code in
 //!   capitals for programs, by which [`errors`] counts it.
+//! * [`reading`] has the replies with entries of the journal, and with balances of the past.
 //!
 //! A driver stores the received bytes and the protocol version of the connection. It decodes until
 //! no complete request is left, answers in the order of the requests, and closes the connection
@@ -27,6 +28,7 @@ pub mod command;
 pub(crate) mod errors;
 pub(crate) mod outcome;
 pub(crate) mod parameters;
+pub(crate) mod reading;
 pub(crate) mod transaction;
 
 pub(crate) use codec::ProtocolError;

@@ -5,6 +5,7 @@
 //! while it is queued, and `EXEC` then does nothing and says `EXECABORT`. A balance is refused,
 //! too: it would have to be read at the very moment at which the transfers take effect.
 
+use crate::ledger::grammar;
 use crate::resp::codec::Reply;
 use crate::resp::command::Command;
 use crate::types::{KeyText, Transfer, TxnId};
@@ -83,7 +84,7 @@ impl Transaction {
             }
             Ok(Command::Exec) => self.queue.take().map_or(Step::Single, Queue::finish),
             Ok(Command::Transfer { transfer, id, key }) => Step::Answer(queue.add(*transfer, *id, key)),
-            Ok(Command::Ledger(_)) => Step::Answer(queue.spoil(Reply::Error(
+            Ok(Command::Ledger(command)) if !matches!(command, grammar::Command::Read(_)) => Step::Answer(queue.spoil(Reply::Error(
                 "ERR this request cannot stand between MULTI and EXEC; TRANSACT makes several transfers together".into(),
             ))),
             Ok(_) => Step::Answer(queue.spoil(Reply::Error(

@@ -120,6 +120,11 @@ impl Security {
         self.is_required
     }
 
+    /// The user as whom servers know this program, if they ask for logins.
+    pub(crate) fn user(&self) -> Option<&str> {
+        if let (Subject::User(name), true) = (&self.me, self.is_required) { Some(name) } else { None }
+    }
+
     pub fn dir(&self) -> &Path {
         &self.dir
     }

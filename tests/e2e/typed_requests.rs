@@ -163,7 +163,7 @@ fn a_mistake_gets_its_cause_and_a_remedy_before_anything_is_sent() {
         ("void alice/EUR", "the KEY is missing"),
         ("cancel alice/EUR", "the KEY is missing"),
         ("transact 1 transfer 1 2 3", "this request needs a KEY"),
-        ("history alice/EUR", "ACCOUNT shows"),
+        ("history alice/EUR", "STATEMENT lists"),
         ("freeze", "an account is missing; the form is FREEZE account"),
         ("open a\u{1b}[31m/EUR", "is no name of an account"),
     ] {

@@ -192,6 +192,11 @@ fn a_named_account_makes_a_line_a_request() {
         (request(&["balance", "a/EUR"]), &["balance a/EUR", "PrintBalance a/EUR"]),
         (request(&["balance", "{a}(1,2)/EUR"]), &["balance {a}(1,2)/EUR"]),
         (request(&["freeze", "a/EUR", "in"]), &["FREEZE a/EUR In", "freeze --in a/EUR"]),
+        (
+            request(&["statement", "a/EUR", "from", "(0", "rev", "--json"]),
+            &["statement a/EUR REV FROM (0 --json", "statement --json --from=(0 --rev a/EUR"],
+        ),
+        (request(&["books"]), &["Books"]),
         (request(&["cancel", "7", "key", "k"]), &["cancel 7 --key k"]),
         (PromptCommand::Transfer(transfer(1, 2, 5)), &["transfer a b 5"]),
     ]);
@@ -204,7 +209,7 @@ fn errors_say_what_is_accepted() {
         ("blance 3", "unknown command `blance`; did you mean `balance`?"),
         ("Transfr 1 2 3", "did you mean `transfer`?"),
         ("printbalnace(3)", "did you mean `PrintBalance`?"),
-        ("bal 3", "did you mean `balance`?"),
+        ("bal 3", "did you mean `balance` or `balances`?"),
         ("PERF", "did you mean `performance`?"),
         ("res", "did you mean `restart` or `reshard`?"),
         ("audit", "unknown command `audit`; `help` lists all commands"),
@@ -244,7 +249,10 @@ fn errors_say_what_is_accepted() {
         ("open \"\"", "'' has no currency"),
         ("open \"a/EUR", "the quote \" is not closed"),
         ("void a/EUR", "the KEY is missing"),
-        ("history a/EUR", "ACCOUNT shows their state"),
+        ("history a/EUR", "STATEMENT lists their lines"),
+        ("balances 1 2", "numbered accounts have BALANCE"),
+        ("statement a/EUR --from 2026-11", "statement: '2026-11' is no time"),
+        ("deposit a/EUR 5 --json", "syntax error at '--json'"),
         ("(a/EUR, b/EUR, 5)", "leave out parentheses and commas, as in `transfer alice/EUR bob/EUR"),
         ("transfer(a/EUR,b/EUR,5)", "leave out parentheses"),
         ("transfer (a/EUR b/EUR 5)", "leave out parentheses"),
@@ -284,10 +292,10 @@ fn each_command_is_explained_with_examples_that_work() {
         }
     }
     assert_eq!(explanation("PrintDatastore"), explanation("log"));
-    let named = explanation("named");
-    assert_fits(&named, 22);
     for page in MANUAL.iter() {
-        assert!(named.contains(&format!("\n{} ", page.name)), "{named}");
+        let list = explanation(if page.reads_past { "past" } else { "named" });
+        assert_fits(&list, 22);
+        assert!(list.lines().any(|line| line.split(' ').next() == Some(page.name)), "{list}");
         assert!(explanation(page.name).contains(page.example), "{}", page.name);
     }
 }
@@ -358,7 +366,8 @@ fn completion_offers_commands_and_servers() {
     assert_eq!(complete("re"), (0, vec!["recover".into(), "restart".into(), "reshard".into()]));
     assert_eq!(complete("printd"), (0, vec!["PrintDatastore".into(), "PrintDB".into()]));
     assert_eq!(complete("f"), (0, vec!["fail".into(), "freeze".into()]));
-    assert_eq!(complete("").1.len(), 36);
+    assert_eq!(complete("").1.len(), 43);
+    assert_eq!(complete("statement a/EUR ").1, ["FROM", "TO", "COUNT", "REV", "--json"]);
     assert_eq!(complete("freeze a/EUR ").1, ["IN", "OUT", "KEY", "MEMO", "DATE"]);
     assert_eq!(complete("transfer a/EUR b/EUR 5 m").1, ["MEMO"]);
     assert_eq!(complete("transfer a/EUR m").1, Vec::<String>::new());

@@ -1,7 +1,7 @@
 //! The commands of the prompt that are requests of the grammar.
 
 use crate::commands::answer;
-use crate::commands::exit::CommandError;
+use crate::commands::exit::{CommandError, Exit};
 use crate::commands::report::layout::{Tone, fold, key_text, stack};
 use crate::commands::runner::Runner;
 use crate::commands::typed::Typed;
@@ -11,7 +11,15 @@ use crate::types::Reason;
 
 /// Executes a request, and says what came of it.
 pub(super) fn execute(runner: &mut Runner, typed: &Typed) -> Result<String, CommandError> {
-    let (op, made_up) = typed.operation();
+    if let Some(said) = typed.read(|op| answer::reading(op, runner.request(op)?)) {
+        return said
+            .or_else(|error| if error.exit == Exit::Interrupted { Err(error) } else { Ok(failed(error)) });
+    }
+    let (mut op, made_up) = typed.operation();
+    // The prompt is its own coordinator, so no gateway names its user.
+    if let (Op::Ledger { user, .. }, Some(security)) = (&mut op, runner.servers.context().security()) {
+        *user = security.user().unwrap_or_default().into();
+    }
     made_up.into_iter().for_each(print::remark);
     let outcome = runner.request(&op)?;
     let outages = match outcome {
@@ -43,6 +51,10 @@ fn shown(op: &Op, outcome: &Outcome, described: Result<String, CommandError>) ->
         }
         Ok(text) if op.is_transaction() => Tone::Good.paint(text),
         Ok(text) => text,
-        Err(error) => answer::painted(&CommandError { message: fold(&error.message), ..error }),
+        Err(error) => failed(error),
     }
+}
+
+fn failed(error: CommandError) -> String {
+    answer::painted(&CommandError { message: fold(&error.message), ..error })
 }

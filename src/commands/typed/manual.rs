@@ -9,6 +9,11 @@ pub const NOTES: &str = "A named account such as alice/EUR ends in its currency,
     units, such as cents. Requests that change such accounts may end with MEMO text and DATE 2026-11-30. If they \
     lack a KEY of their own, one is made up and shown.";
 
+/// The help text that applies to all requests about the past.
+pub const READING_NOTES: &str = "A time is a stamp, Unix milliseconds, a day in UTC such as 2026-11-30, or a \
+    time such as 2026-11-30T14:05:00+01:00; - and + are the first and the last one. A range includes both ends, \
+    unless ( stands before one. With --json, the answer is JSON.";
+
 /// A page for each request that named accounts have.
 pub static MANUAL: LazyLock<Vec<Page>> =
     LazyLock::new(|| Verb::ALL.into_iter().filter_map(Page::new).collect());
@@ -24,6 +29,10 @@ pub struct Page {
     /// The words of the form before its first keyword.
     pub operands: Vec<&'static str>,
     pub keywords: Vec<Keyword>,
+    /// Whether the request reads the past.
+    pub reads_past: bool,
+    /// Whether the request takes the flag `--json`.
+    pub has_json: bool,
 }
 
 /// A word such as `KEY`, and the placeholders that follow it.
@@ -36,10 +45,10 @@ pub struct Keyword {
 
 impl Page {
     fn new(verb: Verb) -> Option<Page> {
-        let ((about, example), (_, form)) = (verb.help()?, verb.form().split_once(' ')?);
+        let ((about, example), form) = (verb.help()?, verb.form()[verb.name().len()..].trim_start());
         let (mut operands, mut keywords) = (Vec::new(), Vec::<(&str, Vec<&str>)>::new());
         let remarks = if verb.is_read() { "" } else { "MEMO text DATE day" };
-        for word in form.split(' ').chain(remarks.split_whitespace()) {
+        for word in form.split_whitespace().chain(remarks.split_whitespace()) {
             let word = word.trim_matches(['[', ']', '.']);
             if word.starts_with(char::is_uppercase) {
                 keywords.extend(word.split('|').map(|word| (word, Vec::new())));
@@ -53,7 +62,8 @@ impl Page {
             values,
         };
         let keywords = keywords.into_iter().map(keyword).collect();
-        Some(Page { name: verb.name(), form, about, example, operands, keywords })
+        let (reads_past, has_json) = (verb.reads_past(), verb.reads_past() || verb == Verb::Account);
+        Some(Page { name: verb.name(), form, about, example, operands, keywords, reads_past, has_json })
     }
 
     /// The page of the request with this name, in any letter case.
@@ -63,6 +73,11 @@ impl Page {
 
     /// The name and the form.
     pub fn usage(&self) -> String {
-        format!("{} {}", self.name, self.form)
+        format!("{} {}", self.name, self.form).trim_end().into()
+    }
+
+    /// The text that the request shares with those of its kind.
+    pub fn notes(&self) -> &'static str {
+        if self.reads_past { READING_NOTES } else { NOTES }
     }
 }

@@ -1,18 +1,19 @@
 //! The requests of the [grammar](crate::ledger::grammar), as people type them for `bank client` and
 //! at a prompt.
 //!
-//! People may do two things that Redis clients may not. They may write an option as a flag, such as
-//! `--key rent`, in any place. And they may leave out the key of a new request for named accounts,
-//! which is then made up and shown.
+//! People may do three things that Redis clients may not. They may write an option as a flag, such as
+//! `--key rent`, in any place. They may leave out the key of a new request for named accounts,
+//! which is then made up and shown. And they may ask for JSON instead of a table.
 //!
 //! Deliberately absent: code for a single request. The grammar has their forms and their help.
 
 mod manual;
+mod reading;
 mod words;
 
 use std::sync::Arc;
 
-pub use manual::{Keyword, MANUAL, NOTES, Page};
+pub use manual::{Keyword, MANUAL, NOTES, Page, READING_NOTES};
 pub(crate) use words::split;
 
 use crate::client::ledger::with_made_up_key;
@@ -20,20 +21,25 @@ use crate::commands::answer;
 use crate::commands::exit::CommandError;
 use crate::commands::report::layout::stack;
 use crate::ledger::grammar::{self, Command};
-use crate::ledger::{Invalid, Request};
+use crate::ledger::read::Read;
+use crate::ledger::{Invalid, Reading, Request};
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::Reason;
 
 /// A request that is valid, at least with a made-up key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Typed(Command);
+pub struct Typed {
+    command: Command,
+    is_json: bool,
+}
 
 impl Typed {
     /// Parses and checks a request. Returns `None` if it is not one of the grammar.
     pub fn parse(words: &[String]) -> Option<Result<Typed, Invalid>> {
-        let words = words::without_flags(words);
+        let (words, is_json) = words::without_flags(words);
         let parsed = grammar::parse(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())?;
-        let checked = parsed.map(Typed).and_then(|typed| typed.check().map(|()| typed));
+        let checked =
+            parsed.map(|command| Typed { command, is_json }).and_then(|typed| typed.check().map(|()| typed));
         Some(checked.map_err(|mistake| punctuated(&words, &mistake).unwrap_or(mistake)))
     }
 
@@ -49,7 +55,7 @@ impl Typed {
 
     /// The command, and its key if that had to be made up.
     fn with_key(&self) -> (Command, Option<String>) {
-        match &self.0 {
+        match &self.command {
             Command::Write(request) if request.lacks_key() => {
                 let request = with_made_up_key(Request::clone(request));
                 let key = request.key.as_deref().map(String::from);
@@ -66,6 +72,15 @@ impl Typed {
         (command.into(), key.map(|key| format!("made up the key {key}")))
     }
 
+    /// Runs the request if it reads the past, and returns its answer. `ask` executes one question.
+    pub(super) fn read(
+        &self,
+        ask: impl FnMut(&Op) -> Result<Reading, CommandError>,
+    ) -> Option<Result<String, CommandError>> {
+        let Command::Read(read) = &self.command else { return None };
+        Some(reading::run(Read::clone(read), self.is_json, ask))
+    }
+
     /// Like [`answer::describe`], for an operation of this request.
     pub(super) fn describe(
         &self,
@@ -73,7 +88,10 @@ impl Typed {
         outcome: Outcome,
         trouble: Option<Reason>,
     ) -> Result<String, CommandError> {
-        match (&self.0, outcome) {
+        match (&self.command, outcome) {
+            (Command::Account(_), Outcome::Account(info)) if self.is_json => {
+                Ok(serde_json::Value::from_iter(info.fields()).to_string())
+            }
             (Command::Account(_), Outcome::Account(info)) => {
                 Ok(stack(info.fields().map(|(name, value)| format!("{name:11}{value}"))))
             }

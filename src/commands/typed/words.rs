@@ -5,7 +5,7 @@ use crate::ledger::Invalid;
 use crate::testset::keyed::QUOTES;
 
 /// The flags with a value that only numbered accounts have. Their values are no accounts.
-const OTHER_FLAGS: [&str; 3] = ["--id", "--count", "--consistency"];
+const OTHER_FLAGS: [&str; 2] = ["--id", "--consistency"];
 
 /// Splits a line at its spaces. A word, or the value in `--memo="a b"`, may stand in quotes. Only a
 /// quote before a space or the end of the line closes it, so apostrophes need no escape.
@@ -38,13 +38,17 @@ fn count_values(word: &str) -> Option<usize> {
 }
 
 /// Replaces flags by their keywords, and moves them to the end of the request's operands. Values
-/// stay as they are, whatever they look like. So does everything behind `--`.
-pub(super) fn without_flags(words: &[String]) -> Vec<&str> {
+/// stay as they are, whatever they look like. So does everything behind `--`. Also returns
+/// whether `--json` was among the flags of a request that has it.
+pub(super) fn without_flags(words: &[String]) -> (Vec<&str>, bool) {
+    let (page, mut is_json) = (words.first().and_then(|name| Page::of(name)), false);
     let mut rest = words.iter().map(String::as_str).peekable();
     let (mut plain, mut flags, mut without_value) = (Vec::from_iter(rest.next()), Vec::new(), None);
     while let Some(word) = rest.next() {
         if word == "--" {
             plain.extend(&mut rest);
+        } else if word == "--json" && page.is_some_and(|page| page.has_json) {
+            is_json = true;
         } else if word.starts_with("--") {
             let (flag, value) =
                 word.split_once('=').map_or((word, None), |(flag, value)| (flag, Some(value)));
@@ -62,13 +66,16 @@ pub(super) fn without_flags(words: &[String]) -> Vec<&str> {
             plain.extend(rest.next_if(|_| count_values(word) == Some(1)));
         }
     }
-    let page = plain.first().and_then(|name| Page::of(name));
     // The grammar names a missing operand or value only if no other word stands in its place.
-    match (plain.split_at_checked(page.map_or(plain.len(), |page| 1 + page.operands.len())), without_value) {
+    let words = match (
+        plain.split_at_checked(page.map_or(plain.len(), |page| 1 + page.operands.len())),
+        without_value,
+    ) {
         (None, _) => plain,
         (Some((operands, _)), Some(keyword)) => [operands, &[keyword]].concat(),
         (Some((operands, options)), None) => [operands, &flags, options].concat(),
-    }
+    };
+    (words, is_json)
 }
 
 #[cfg(test)]
@@ -101,9 +108,13 @@ mod tests {
             ("deposit a memo order 17", "deposit a memo order 17"),
             ("close a memo --key", "close a memo --key"),
             ("open --limit 5 -- --a", "open --a limit 5"),
+            ("balances --json a b --at 0", "balances a at 0 b"),
+            ("lookup a key --json", "lookup a key --json"),
+            ("close a --json", "close a --json"),
+            ("xread streams journal $ --block=0", "xread block 0 streams journal $"),
             ("balance --consistency local --reserved 7", "balance 7 --consistency local --reserved"),
         ] {
-            assert_eq!(without_flags(&split(line).expect(line)).join(" "), expected);
+            assert_eq!(without_flags(&split(line).expect(line)).0.join(" "), expected);
         }
     }
 }

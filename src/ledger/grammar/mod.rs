@@ -4,6 +4,7 @@
 //! numbered accounts had before named ones existed keep their own parsers, so [`parse`] leaves
 //! those alone.
 
+mod read;
 #[cfg(test)]
 mod tests;
 
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use crate::ledger::invalid::shown;
+use crate::ledger::read::Read;
 use crate::ledger::{Account, Amount, Direction, Invalid, Kind, Limit, NamedTransfer, Request};
 use crate::types::{AccountId, KeyText, MAX_KEY_BYTES, Transfer, Transfers, digits, named_enum};
 
@@ -35,6 +37,13 @@ named_enum! {
         Close => "close",
         Account => "account",
         History => "history",
+        Statement => "statement",
+        Balances => "balances",
+        Books => "books",
+        Lookup => "lookup",
+        Xrange => "xrange",
+        Xrevrange => "xrevrange",
+        Xread => "xread",
     }
 }
 
@@ -58,7 +67,14 @@ impl Verb {
             Verb::Freeze => "FREEZE account [IN|OUT] [KEY key]",
             Verb::Unfreeze => "UNFREEZE account [KEY key]",
             Verb::Close => "CLOSE account [KEY key]",
-            Verb::Account | Verb::History => "ACCOUNT account",
+            Verb::Account => "ACCOUNT account",
+            Verb::Statement | Verb::History => "STATEMENT account [FROM time] [TO time] [COUNT n] [REV]",
+            Verb::Balances => "BALANCES account... [AT time]",
+            Verb::Books => "BOOKS",
+            Verb::Lookup => "LOOKUP account KEY key",
+            Verb::Xrange => "XRANGE stream from to [COUNT n]",
+            Verb::Xrevrange => "XREVRANGE stream to from [COUNT n]",
+            Verb::Xread => "XREAD [COUNT n] [BLOCK ms] STREAMS journal stamp",
         }
     }
 
@@ -91,13 +107,41 @@ impl Verb {
             Verb::Unfreeze => ("Lift every freeze of an account", "unfreeze alice/EUR"),
             Verb::Close => ("Close an empty account for good", "close alice/EUR"),
             Verb::Account => ("Show the money, limit and state of an account", "account alice/EUR"),
+            Verb::Statement => (
+                "List the lines of an account, with the balance after each",
+                "statement alice/EUR FROM 2026-11-01 TO 2026-11-30",
+            ),
+            Verb::Balances => (
+                "Show the balances of accounts at one moment, now or in the past",
+                "balances alice/EUR bob/EUR AT 2026-11-30",
+            ),
+            Verb::Books => ("Compare the money from world with the sum of all accounts", "books"),
+            Verb::Lookup => ("Show what has happened under a key", "lookup alice/EUR KEY order-1"),
+            Verb::Xrange => (
+                "List entries of the stream journal or of an account, oldest first",
+                "xrange journal - + COUNT 20",
+            ),
+            Verb::Xrevrange => (
+                "List entries of the stream journal or of an account, newest first",
+                "xrevrange journal + - COUNT 20",
+            ),
+            Verb::Xread => (
+                "List the entries of the journal behind a stamp, or wait for some",
+                "xread COUNT 100 BLOCK 5000 STREAMS journal 0",
+            ),
             Verb::History => return None,
         })
     }
 
     /// Whether the request only reads, and so takes no memo and no date.
     pub(crate) fn is_read(self) -> bool {
-        matches!(self, Verb::Balance | Verb::Account | Verb::History)
+        matches!(self, Verb::Balance | Verb::Account | Verb::History) || self.reads_past()
+    }
+
+    /// Whether the request is a [`Command::Read`].
+    pub(crate) fn reads_past(self) -> bool {
+        use Verb::{Balances, Books, Lookup, Statement, Xrange, Xread, Xrevrange};
+        matches!(self, Statement | Balances | Books | Lookup | Xrange | Xrevrange | Xread)
     }
 
     /// Whether the request is one for numbered accounts that has a parser of its own.
@@ -126,6 +170,8 @@ pub enum Command {
     Write(Arc<Request>),
     Balance(Account),
     Account(Account),
+    /// A request about the past of named accounts.
+    Read(Box<Read>),
     /// `TRANSACT` for numbered accounts. If it `posts`, the first transfer spends a reservation.
     Transact {
         account: AccountId,
@@ -177,6 +223,9 @@ struct Options<'a> {
 
 impl<'a> Words<'a> {
     fn command(mut self) -> Result<Command, Invalid> {
+        if self.verb.reads_past() {
+            return self.past().map(|read| Command::Read(Box::new(read)));
+        }
         let first = self.next("an account")?;
         let request = match self.verb {
             verb if verb.is_read() => return self.read(first),
@@ -207,7 +256,7 @@ impl<'a> Words<'a> {
     fn read(&self, account: &[u8]) -> Result<Command, Invalid> {
         let account = self.named(account)?;
         match (self.verb, self.rest) {
-            (Verb::History, _) => Err(syntax("named accounts have no HISTORY; ACCOUNT shows their state")),
+            (Verb::History, _) => Err(syntax("named accounts have no HISTORY; STATEMENT lists their lines")),
             (Verb::Balance, []) => Ok(Command::Balance(account)),
             (_, []) => Ok(Command::Account(account)),
             (_, [word, ..]) if is(word, "FULL") || is(word, "LOCAL") => Err(syntax(
@@ -282,15 +331,20 @@ impl<'a> Words<'a> {
                     continue;
                 }
             };
-            let Some((next, rest)) = self.rest.split_first() else {
-                return Err(self.missing(&format!("the value of {}", shown(word).to_uppercase())));
-            };
-            self.rest = rest;
-            if value.replace(next).is_some() {
-                return Err(syntax(&format!("{} comes twice; give it once", shown(word).to_uppercase())));
-            }
+            self.value(word, value)?;
         }
         Ok(options)
+    }
+
+    /// Reads the value of a keyword into its place.
+    fn value(&mut self, keyword: &[u8], place: &mut Option<&'a [u8]>) -> Result<(), Invalid> {
+        let name = || shown(keyword).to_uppercase();
+        let value =
+            self.rest.split_off_first().ok_or_else(|| self.missing(&format!("the value of {}", name())))?;
+        match place.replace(value) {
+            None => Ok(()),
+            Some(_) => Err(syntax(&format!("{} comes twice; give it once", name()))),
+        }
     }
 
     /// Reads an option that has no value, or a transfer.

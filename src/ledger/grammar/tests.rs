@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::*;
+use crate::ledger::{Moment, Query, Selection, Stamp};
 
 fn parsed(line: &str) -> Option<Result<Command, Invalid>> {
     parse(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
@@ -97,7 +98,7 @@ fn a_mistake_gets_its_cause_and_a_remedy() {
         ("TRANSACT 1 KEY k TRANSFER 2 1 5", "INVALID", "name a payer"),
         ("TRANSACT 1 KEY k TRANSFER 1 2 5 MEMO hi", "ERR", "only named accounts"),
         ("BALANCE a/EUR FULL", "ERR", "ACCOUNT shows what is reserved"),
-        ("HISTORY a/EUR", "ERR", "ACCOUNT shows"),
+        ("HISTORY a/EUR", "ERR", "STATEMENT lists"),
         (&long_memo, "ERR", "at most 256 bytes, not 258"),
         (&long_key, "ERR", "not 129"),
     ] {
@@ -114,4 +115,79 @@ fn a_transaction_has_limits_on_its_transfers_and_their_names() {
     assert!(checked(&line(1000, &"x".repeat(97))).is_ok());
     assert_eq!(checked(&line(1000, &"x".repeat(98))), Err(Invalid::NamesLength { bytes: 202_000 }));
     assert_eq!(checked(&line(1001, "")), Err(Invalid::TransactionSize { transfers: 1001 }));
+}
+
+#[test]
+fn the_words_of_a_read_give_its_question() {
+    let [a, world] = ["a/EUR", "world/EUR"].map(|name| name.parse::<Account>().expect("a name"));
+    let (day, all) = ("2026-11-30".parse::<Moment>().expect("a day"), Selection::ALL);
+    let (within, stamp) = (all.from(day.start()).to(day.end()), "1798236286123-145600000002");
+    let behind = all.after(stamp.parse().expect("a stamp"));
+    let lines = |selection| Query::Statement { account: a.clone(), selection };
+    let stream = |selection| Query::Stream { selection, wait_ms: 0 };
+    let balances = |at| Query::Balances { accounts: vec![a.clone(), world.clone()], at };
+    for (line, query) in [
+        ("STATEMENT a/EUR", lines(all)),
+        ("statement a/EUR count 5 to 2026-11-30 rev from 2026-11-30", lines(within.count(5).reversed())),
+        (&format!("STATEMENT a/EUR FROM ({stamp} COUNT 0"), lines(behind.count(0))),
+        ("XRANGE a/EUR 2026-11-30 2026-11-30", lines(within)),
+        ("XRANGE journal - + COUNT 7", stream(all.count(7))),
+        ("XREVRANGE journal 2026-11-30 -", stream(all.to(day.end()).reversed())),
+        (&format!("XREVRANGE a/EUR + ({stamp}"), lines(behind.reversed())),
+        ("BALANCES a/EUR world/EUR", balances(None)),
+        ("BALANCES a/EUR world/EUR AT +", balances(None)),
+        ("BALANCES a/EUR at 2026-11-30 world/EUR", balances(Some(day.end()))),
+        ("LOOKUP a/EUR KEY key", Query::Lookup { account: a.clone(), key: "key".into() }),
+        ("BOOKS", Query::Books),
+    ] {
+        assert_eq!(checked(line), Ok(Command::Read(Read::new(query).into())), "{line}");
+    }
+    let (now, endless) = (Duration::ZERO, Duration::MAX);
+    for (line, from, count, block) in [
+        ("XREAD STREAMS journal 0", Some(Stamp::ZERO), usize::MAX, now),
+        ("XREAD COUNT 0 BLOCK 0 STREAMS journal $", None, usize::MAX, endless),
+        (
+            &format!("xread block 50 count 3 streams journal {stamp}"),
+            Some(behind.from),
+            3,
+            Duration::from_millis(50),
+        ),
+        ("XREAD STREAMS journal 2026-11-30", Some(day.start()), usize::MAX, now),
+    ] {
+        assert_eq!(checked(line), Ok(Command::Read(Read::following(from, count, block).into())), "{line}");
+    }
+}
+
+#[test]
+fn a_mistake_in_a_read_gets_its_cause_and_a_remedy() {
+    let long_list = format!("BALANCES{}", " a/EUR".repeat(1001));
+    for (line, word, part) in [
+        ("STATEMENT", "ERR", "an account is missing; the form is STATEMENT account [FROM"),
+        ("STATEMENT 7", "ERR", "not the number 7; numbered accounts have HISTORY"),
+        ("STATEMENT world/EUR", "INVALID", "no limit, keys or statement"),
+        ("STATEMENT a/EUR FROM 2026-11", "ERR", "'2026-11' is no time; for a year or a month"),
+        ("STATEMENT a/EUR TO 1798236286", "ERR", "add 000 to seconds"),
+        ("STATEMENT a/EUR TO", "ERR", "the value of TO is missing"),
+        ("STATEMENT a/EUR COUNT 1 REV count 2", "ERR", "COUNT comes twice"),
+        ("STATEMENT a/EUR COUNT -1", "ERR", "COUNT is a whole number of entries, not '-1'"),
+        ("STATEMENT a/EUR 2026-11-30", "ERR", "syntax error at '2026-11-30'"),
+        ("BALANCES AT 0", "ERR", "an account is missing"),
+        ("BALANCES a/EUR 7", "ERR", "numbered accounts have BALANCE"),
+        (&long_list, "ERR", "up to 1000 accounts, not 1001"),
+        ("BOOKS EUR", "ERR", "syntax error at 'EUR'; the form is BOOKS"),
+        ("LOOKUP a/EUR order-1", "ERR", "KEY is missing; the form is LOOKUP account KEY key"),
+        ("LOOKUP a/EUR KEY ", "ERR", "1 to 128 bytes, not 0"),
+        ("LOOKUP world/EUR KEY k", "INVALID", "name another account"),
+        ("XRANGE events - +", "ERR", "'events' is no stream"),
+        ("XRANGE journal -", "ERR", "the end of the range is missing"),
+        ("XREAD journal 0", "ERR", "syntax error at 'journal'"),
+        ("XREAD BLOCK 0.5 STREAMS journal 0", "ERR", "whole number of milliseconds"),
+        ("XREAD STREAMS journal", "ERR", "or 0, is missing"),
+        ("XREAD STREAMS a/EUR 0", "ERR", "XRANGE also an account"),
+        ("XREAD STREAMS journal a/EUR 0 0", "ERR", "one stream"),
+        ("XREAD STREAMS journal +", "ERR", "XREVRANGE journal + - COUNT 1"),
+    ] {
+        let error = checked(line).expect_err(line);
+        assert!(error.word() == word && error.to_string().contains(part), "{line}: {} {error}", error.word());
+    }
 }

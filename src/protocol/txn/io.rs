@@ -134,12 +134,13 @@ impl Op {
     }
 }
 
-/// The operation for a command that has passed its check.
+/// The operation for a command that has passed its check. A read of the past may need more.
 impl From<grammar::Command> for Op {
     fn from(command: grammar::Command) -> Op {
         match command {
             grammar::Command::Write(request) => Op::ledger(request),
             grammar::Command::Balance(account) | grammar::Command::Account(account) => Op::Account(account),
+            grammar::Command::Read(read) => Op::Query(Arc::new(read.query().clone())),
             grammar::Command::Transact { account, key, transfers, posts } => Op::KeyedBy {
                 account,
                 key,

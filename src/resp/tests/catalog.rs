@@ -15,6 +15,8 @@ fn spellings(arg: Arg) -> Vec<String> {
         Arg::Text("from" | "account") => vec!["a/EUR".into()],
         Arg::Text("to") => vec!["b/EUR".into()],
         Arg::Text("date") => vec!["2026-11-30".into()],
+        Arg::Text("stream" | "journal") => vec!["journal".into()],
+        Arg::Text("time" | "start" | "end" | "stamp") => vec!["1798236286123".into()],
         Arg::Text(_) => vec!["D1-2:7".into()],
         Arg::Word(word) => vec![word.into()],
         Arg::After(keyword, value) => product(vec![keyword.into()], spellings(*value)),

@@ -3,12 +3,15 @@
 //! While a password is checked, further requests of its connection wait: libraries send them
 //! together with the login.
 
+use std::sync::Arc;
+
 use crate::codec::{VERSION, kind};
 use crate::connections::Conns;
 use crate::connections::call::{Call, CallAnswer, CallResult};
 use crate::connections::login::{Denied, Login};
 use crate::connections::refusals;
-use crate::ledger::grammar;
+use crate::ledger::read::MAX_WAIT_MS;
+use crate::ledger::{Query, grammar};
 use crate::protocol::bank::reservations::{Intent, Ttl};
 use crate::protocol::shard::Shard;
 use crate::protocol::txn::{Input, Op, Outcome};
@@ -140,6 +143,7 @@ impl Gateway {
                 }
                 Ok(()) if self.is_dismissed || !self.has_room(token, &op) => CallResult::Busy,
                 Ok(()) => {
+                    shorten_wait(&mut op);
                     self.programs.begun(token, &op);
                     login.sign(&mut op);
                     return self.begin(now, Requester::Program { token, tag }, op, Form::One);
@@ -150,7 +154,9 @@ impl Gateway {
     }
 
     fn has_room(&self, token: usize, op: &Op) -> bool {
-        self.programs.may_begin(token, op, self.pending.len(), self.statements) && self.has_room_for_names(op)
+        self.programs.may_begin(token, op, self.pending.len(), self.statements)
+            && self.has_room_for_names(op)
+            && self.questions.have_room_for(op)
     }
 
     /// Sends the outcome of an operation to the program that wants it.
@@ -172,6 +178,15 @@ impl Gateway {
             // The program then knows that this answer is lost.
             conns.close(token, "it does not read its answers", &mut Vec::new());
         }
+    }
+}
+
+/// Keeps a question from holding its place for long after its program has gone.
+fn shorten_wait(op: &mut Op) {
+    if let Op::Query(query) = op
+        && let Query::Stream { wait_ms, .. } = Arc::make_mut(query)
+    {
+        *wait_ms = MAX_WAIT_MS.min(*wait_ms);
     }
 }
 

@@ -10,6 +10,7 @@ use crate::security::Security;
 use crate::server::gateway::GRANTED;
 use crate::server::gateway::access::LoggingIn;
 use crate::server::gateway::info::REDIS_ROLE;
+use crate::server::gateway::reads::Reads;
 
 /// The size from which replies are passed on before the next one is encoded.
 const PART: usize = 1024 * 1024;
@@ -39,7 +40,11 @@ pub(super) struct RespClient {
     answered: u64,
     /// The requests for statements among them, with the most lines that each may get.
     statements: VecDeque<(u64, u32)>,
-    /// Requests that the coordinator is executing.
+    /// The reads of the past among them.
+    pub reads: Reads,
+    /// The unsent rest of the oldest reply, if that has come in parts.
+    parts: VecDeque<Vec<u8>>,
+    /// Requests that the coordinator is executing, without those reads.
     pub under_way: usize,
     /// The connection closes after the last reply.
     pub is_closing: bool,
@@ -88,6 +93,21 @@ impl RespClient {
         place.map(|(_, place)| *place = Some(reply)).is_some()
     }
 
+    /// Gives the oldest request a reply that is encoded already, and leaves part by part.
+    pub(crate) fn answer_in_parts(&mut self, encode: impl FnOnce(Protocol) -> VecDeque<Vec<u8>>) {
+        self.parts = self.replies.front().map(|(protocol, _)| encode(*protocol)).unwrap_or_default();
+    }
+
+    /// The size of the parts that have yet to leave.
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        self.parts.iter().map(Vec::len).sum()
+    }
+
+    /// Whether the oldest request is a read of the past that is ready for its next question.
+    pub(crate) fn has_due_read(&self) -> bool {
+        self.reads.is_due(self.answered)
+    }
+
     /// Whether the connection may ask for a statement of so many lines. Together, they would take
     /// too much memory if the client did not read them. If many are in progress, only clients with
     /// few of them may.
@@ -102,13 +122,20 @@ impl RespClient {
 
     /// Whether the next reply is known.
     pub(crate) fn has_reply(&self) -> bool {
-        matches!(self.replies.front(), Some((_, Some(_))))
+        !self.parts.is_empty() || matches!(self.replies.front(), Some((_, Some(_))))
     }
 
     /// Appends replies that have no missing reply before them to `bytes`, until these are many.
     /// Returns the number of replies.
     pub(crate) fn take_replies(&mut self, bytes: &mut Vec<u8>) -> usize {
         let mut count = 0;
+        while let Some(part) = self.parts.pop_front_if(|_| bytes.len() < PART) {
+            bytes.extend(part);
+            if self.parts.is_empty() {
+                self.replies.pop_front();
+                count += 1;
+            }
+        }
         while let Some((protocol, Some(reply))) = self.replies.front()
             && bytes.len() < PART
         {
@@ -208,6 +235,18 @@ mod tests {
             counts.push(client.take_replies(&mut Vec::new()));
         }
         assert_eq!((counts, client.expects(MAX_STATEMENT_LINES, false)), (vec![3, 2], true));
+    }
+
+    #[test]
+    fn a_reply_in_parts_counts_when_its_last_part_leaves() {
+        let mut client = RespClient::default();
+        client.queue(None);
+        client.queue(Some(Reply::OK));
+        client.answer_in_parts(|_| vec![vec![b'-'; PART / 2]; 3].into());
+        let (mut first, mut second) = (Vec::new(), Vec::new());
+        assert_eq!((client.take_replies(&mut first), client.unsent_bytes()), (0, PART / 2));
+        assert_eq!((client.has_reply(), client.take_replies(&mut second)), (true, 2));
+        assert!(first.len() == PART && second.ends_with(b"-+OK\r\n") && !client.has_reply());
     }
 
     /// Requests for short statements take few lines, but as much time as any.

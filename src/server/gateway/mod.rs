@@ -35,11 +35,13 @@ mod access;
 mod client;
 mod info;
 mod programs;
+mod reads;
 mod replies;
 
 use client::RespClient;
 use info::Load;
 use programs::Programs;
+use reads::Questions;
 
 /// The maximum number of transfers and reads in progress, over all connections. Above it, a
 /// connection is not read until some of its own requests are answered.
@@ -82,6 +84,8 @@ struct RequestId {
 #[derive(Clone, Copy)]
 enum Requester {
     Resp(RequestId),
+    /// A read of the past, which may have further questions.
+    Reader(RequestId),
     /// A program that sent a [call](crate::connections::call::Call) with this tag.
     Program {
         token: usize,
@@ -116,6 +120,10 @@ pub(crate) struct Gateway {
     statements: usize,
     /// The bytes of the names in them.
     names_bytes: usize,
+    /// How many of them are questions about the past.
+    questions: Questions,
+    /// Connections whose read of the past may be ready for its next question.
+    reading: Vec<usize>,
     programs: Programs,
     next_tag: u64,
     out: Output,
@@ -154,6 +162,8 @@ impl Gateway {
             pending: HashMap::new(),
             statements: 0,
             names_bytes: 0,
+            questions: Questions::default(),
+            reading: Vec::new(),
             next_tag: 1,
             out: Output::default(),
             ready: Vec::new(),
@@ -210,10 +220,12 @@ impl Gateway {
                 let is_within = homes.all(|home| home == first);
                 Some(if is_within { &mut self.served.within } else { &mut self.served.across })
             }
-            Op::Read(_) | Op::ReadFull(_) | Op::Statement(..) | Op::Account(_) => {
+            // The time of a wait says nothing about the bank.
+            Op::Query(_) if reads::waits(op) => None,
+            Op::Read(_) | Op::ReadFull(_) | Op::Statement(..) | Op::Account(_) | Op::Query(_) => {
                 Some(&mut self.served.reads)
             }
-            Op::Open | Op::Lookup(_) | Op::Query(_) | Op::Confirm { .. } | Op::Settle => None,
+            Op::Open | Op::Lookup(_) | Op::Confirm { .. } | Op::Settle => None,
         }
     }
 
@@ -224,7 +236,10 @@ impl Gateway {
 
     /// Whether there is work that waits for no event.
     pub(crate) fn has_more(&self) -> bool {
-        self.io.conns.has_more() || !self.ready.is_empty() || !self.out.answers.is_empty()
+        self.io.conns.has_more()
+            || !self.ready.is_empty()
+            || !self.reading.is_empty()
+            || !self.out.answers.is_empty()
     }
 
     /// When the next turn is due if no event arrives.
@@ -244,6 +259,7 @@ impl Gateway {
             client.is_closing = true;
             self.ready.push(*token);
         }
+        self.end_waits();
     }
 
     /// Whether a client still waits for replies.
@@ -358,6 +374,7 @@ impl Gateway {
             Command::Void { account, key } => {
                 self.submit(now, from, Op::on_key(account, key, Intent::Void), Form::One)
             }
+            Command::Ledger(grammar::Command::Read(read)) => self.queue_read(from, *read),
             Command::Ledger(command) => {
                 let form =
                     if matches!(command, grammar::Command::Account(_)) { Form::Each } else { Form::One };
@@ -430,6 +447,7 @@ impl Gateway {
     fn begin(&mut self, now: Time, from: Requester, op: Op, form: Form) {
         self.statements += usize::from(matches!(op, Op::Statement(..)));
         self.names_bytes += names_bytes(&op);
+        self.questions.count_of(&op).into_iter().for_each(|count| *count += 1);
         let tag = self.next_tag;
         self.next_tag += 1;
         self.pending.insert(tag, Pending { from, op: op.clone(), form, since: now });
@@ -447,6 +465,7 @@ impl Gateway {
     /// clients. Returns the connections to close once these replies are sent.
     pub(crate) fn turn(&mut self, now: Time, conns: &mut Conns, shard: &Shard) -> Vec<usize> {
         self.finish_logins(now, conns, shard);
+        self.ask_questions(now, conns);
         let mut received: Vec<Item> = Vec::new();
         self.io.conns.dial_resolved(now);
         self.io.conns.receive(now, &mut received);
@@ -476,8 +495,13 @@ impl Gateway {
                 self.failures.count(&op, &answer.outcome);
                 self.statements -= usize::from(matches!(op, Op::Statement(..)));
                 self.names_bytes -= names_bytes(&op);
+                self.questions.count_of(&op).into_iter().for_each(|count| *count -= 1);
                 let RequestId { token, number } = match from {
                     Requester::Resp(from) => from,
+                    Requester::Reader(from) => {
+                        self.take_reading(from, answer.outcome);
+                        continue;
+                    }
                     Requester::Program { token, tag } => {
                         self.answer_call(now, conns, (token, tag), (&op, answer.outcome));
                         continue;
@@ -515,6 +539,9 @@ impl Gateway {
             }
             if client.has_reply() {
                 self.unread.push(token);
+            }
+            if client.has_due_read() {
+                self.reading.push(token);
             }
             if client.is_finished() {
                 self.clients.remove(&token);

@@ -3,18 +3,25 @@
 use std::collections::HashMap;
 
 use crate::protocol::txn::Op;
+use crate::server::gateway::reads::waits;
 use crate::server::gateway::{GRANTED, STATEMENTS, allowance};
 
 #[derive(Clone, Copy, Default)]
 struct Count {
     all: usize,
-    statements: usize,
+    /// Those whose answers may be long. [`GRANTED`] of them fit into the connection's buffer.
+    long: usize,
+}
+
+fn is_long(op: &Op) -> bool {
+    matches!(op, Op::Statement(..) | Op::Query(_))
 }
 
 #[derive(Default)]
 pub(super) struct Programs {
     /// By connection, if it has any. Those of closed connections count only in `all`.
     open: HashMap<usize, Count>,
+    /// Without those that wait for entries of the journal. Their programs ask another server.
     all: usize,
 }
 
@@ -23,21 +30,21 @@ impl Programs {
     /// together have so many operations and requests for statements in progress.
     pub(crate) fn may_begin(&self, token: usize, op: &Op, all: usize, statements: usize) -> bool {
         let own = self.open.get(&token).copied().unwrap_or_default();
-        let is_read_in_turn = matches!(op, Op::Statement(..));
-        own.all < allowance(all) && (!is_read_in_turn || own.statements < GRANTED && statements < STATEMENTS)
+        let has_turn = !matches!(op, Op::Statement(..)) || statements < STATEMENTS;
+        own.all < allowance(all) && has_turn && (!is_long(op) || own.long < GRANTED)
     }
 
     pub(crate) fn begun(&mut self, token: usize, op: &Op) {
         let count = self.open.entry(token).or_default();
-        (count.all, self.all) = (count.all + 1, self.all + 1);
-        count.statements += usize::from(matches!(op, Op::Statement(..)));
+        (count.all, self.all) = (count.all + 1, self.all + usize::from(!waits(op)));
+        count.long += usize::from(is_long(op));
     }
 
     pub(crate) fn ended(&mut self, token: usize, op: &Op) {
-        self.all -= 1;
+        self.all -= usize::from(!waits(op));
         let Some(count) = self.open.get_mut(&token) else { return };
         count.all -= 1;
-        count.statements -= usize::from(matches!(op, Op::Statement(..)));
+        count.long -= usize::from(is_long(op));
         if count.all == 0 {
             self.open.remove(&token);
         }
@@ -57,7 +64,21 @@ impl Programs {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ledger::{Query, Selection};
     use crate::types::AccountId;
+
+    #[test]
+    fn consumers_are_limited_and_do_not_keep_a_server_from_stopping() {
+        let op = Op::Query(Query::Stream { selection: Selection::ALL, wait_ms: 1000 }.into());
+        let mut programs = Programs::default();
+        for _ in 0..GRANTED {
+            assert!(programs.may_begin(1, &op, 0, STATEMENTS));
+            programs.begun(1, &op);
+        }
+        assert!(!programs.may_begin(1, &op, 0, 0) && !programs.wait());
+        programs.ended(1, &op);
+        assert!(programs.may_begin(1, &op, 0, 0) && !programs.wait());
+    }
 
     /// Somebody who may only read asks as often as possible, and connects again and again.
     #[test]

@@ -1,7 +1,7 @@
 //! The list of all commands, which fits one screen, and the explanation of each.
 
 use super::Language;
-use super::vocabulary::{COLUMNS, Group, NAMED, REQUESTS, Spec, Takes};
+use super::vocabulary::{COLUMNS, Group, NAMED, PAST, REQUESTS, Spec, Takes};
 use crate::commands::report::layout::{Tone, fold, side_by_side, stack};
 use crate::commands::typed::{self, MANUAL, Page};
 
@@ -28,8 +28,8 @@ impl Language {
             groups.each_ref().map(section).join("\n\n")
         };
         let [left, right] = COLUMNS.each_ref().map(column);
-        let right = format!("{right}\n\n{}", request_names());
-        format!("{}\n\n{NOTES}", side_by_side(&[left, right], "   "))
+        let right = format!("{right}\n{}", request_names());
+        format!("{}\n{NOTES}", side_by_side(&[left, right], "   "))
     }
 }
 
@@ -45,11 +45,20 @@ fn request_names() -> String {
     stack([Tone::Title.paint(format_args!("Named accounts: see `help {NAMED}`"))].into_iter().chain(lines))
 }
 
-/// The forms of all requests for named accounts.
+/// The forms of the requests that change named accounts, or read their present state.
 pub(crate) fn named() -> String {
-    let forms = MANUAL.iter().map(|page| fold(&page.usage()));
-    let title = Tone::Title.paint("Requests for named accounts; `help WORD` explains one");
-    format!("{}\n\n{}", stack([title].into_iter().chain(forms)), fold(typed::NOTES))
+    let title = format!("Requests for named accounts; `help WORD` explains one, `help {PAST}` lists more");
+    forms(&title, false, typed::NOTES)
+}
+
+/// The forms of the requests that read the past of named accounts.
+pub(crate) fn past() -> String {
+    forms("Requests about the past of named accounts; `help WORD` explains one", true, typed::READING_NOTES)
+}
+
+fn forms(title: &str, reads_past: bool, notes: &str) -> String {
+    let forms = MANUAL.iter().filter(|page| page.reads_past == reads_past).map(|page| fold(&page.usage()));
+    format!("{}\n\n{}", stack([Tone::Title.paint(title)].into_iter().chain(forms)), fold(notes))
 }
 
 /// The usage without options and long arguments.
@@ -82,7 +91,7 @@ pub(crate) fn explain(spec: &Spec) -> String {
 fn explain_request(page: &Page) -> String {
     stack([
         Tone::Title.paint(fold(&page.usage())),
-        fold(&format!("{}. {}", page.about, typed::NOTES)),
+        fold(&format!("{}. {}", page.about, page.notes())),
         format!("For example:\n  {}", page.example),
     ])
 }

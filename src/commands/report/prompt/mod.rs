@@ -14,7 +14,7 @@ mod vocabulary;
 use std::path::PathBuf;
 
 use arguments::{MAX_ACCOUNTS, is_separator, quoted, read_account, unexpected, words};
-use vocabulary::{ALL, NAMED, REJOIN, Spec, Takes, Where, find};
+use vocabulary::{ALL, NAMED, PAST, REJOIN, Spec, Takes, Where, find};
 
 use super::Change;
 use super::layout::cluster;
@@ -193,6 +193,7 @@ impl Language {
             }
             Takes::Topic => match argument.split(is_separator).find(|word| !word.is_empty()) {
                 Some(name) if name.eq_ignore_ascii_case(NAMED) => Ok(PromptCommand::Help(help::named())),
+                Some(name) if name.eq_ignore_ascii_case(PAST) => Ok(PromptCommand::Help(help::past())),
                 Some(name) => Ok(PromptCommand::Help(help::explain(self.offered(name)?))),
                 None => Ok(PromptCommand::Help(self.help())),
             },
@@ -264,12 +265,14 @@ impl Language {
             Some(Takes::Performance) => vec![ALL.into()],
             _ if before.trim().is_empty() || matches!(takes, Some(Takes::Topic)) => {
                 let names = self.commands().flat_map(|spec| spec.names().take(more.saturating_add(1)));
-                let names = names.chain(takes.map(|_| NAMED));
+                let names = names.chain(takes.into_iter().flat_map(|_| [NAMED, PAST]));
                 names.filter(|name| name.len() > word.len()).map(String::from).collect()
             }
             Some(takes) if matches!(takes, Takes::Request(_)) || before.contains('/') => {
                 let page = Page::of(name).filter(|page| words(before).len() > page.operands.len());
-                page.iter().flat_map(|page| &page.keywords).map(|keyword| keyword.word.into()).collect()
+                let keywords = page.iter().flat_map(|page| &page.keywords).map(|keyword| keyword.word);
+                let json = page.filter(|page| page.has_json).map(|_| "--json");
+                keywords.chain(json).map(String::from).collect()
             }
             _ => Vec::new(),
         };

@@ -12,8 +12,9 @@ pub(crate) const REJOIN: &str = "--rejoin";
 /// The option of `log` and `performance`.
 pub(crate) const ALL: &str = "--all";
 
-/// The topic of `help` that lists the requests of named accounts.
+/// The topics of `help` that list the requests of named accounts, and those about their past.
 pub(crate) const NAMED: &str = "named";
+pub(crate) const PAST: &str = "past";
 
 /// The argument of a command, and how to build the command from it.
 pub(crate) enum Takes {
@@ -283,7 +284,8 @@ static LOOK: &[Spec] = &[
         "history",
         Takes::Accounts(PromptCommand::History),
         "an account's transfers",
-        "Lists the last transfers of accounts, newest first, with the balance after each.",
+        "Lists the last transfers of numbered accounts, newest first, with the balance after each. Named \
+         accounts have `statement`.",
     )
     .like(&["history 1", "history 1 2"]),
     spec(
@@ -336,7 +338,7 @@ static LOOK: &[Spec] = &[
 static PROMPT: &[Spec] = &[
     spec("help", Takes::Topic, "explain a command", "Lists all commands, or explains one.")
         .also(&["?"])
-        .like(&["help log", "help named"]),
+        .like(&["help log", "help named", "help past"]),
     spec("clear", Takes::Nothing(PromptCommand::Clear), "clear the screen", "Clears the terminal."),
     spec(
         "quit",

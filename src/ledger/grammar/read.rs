@@ -1,0 +1,169 @@
+//! Parses the requests that read the past of named accounts.
+
+use std::time::Duration;
+
+use super::{Verb, Words, is, looks_numbered, syntax, text, utf8};
+use crate::ledger::invalid::shown;
+use crate::ledger::read::{JOURNAL, Read};
+use crate::ledger::{Account, Invalid, Moment, Query, Selection, Stamp};
+use crate::types::{MAX_KEY_BYTES, digits};
+
+impl<'a> Words<'a> {
+    pub(super) fn past(mut self) -> Result<Read, Invalid> {
+        let query = match self.verb {
+            Verb::Xread => return self.xread(),
+            Verb::Statement => self.statement()?,
+            Verb::Xrange | Verb::Xrevrange => self.range()?,
+            Verb::Balances => self.balances()?,
+            Verb::Lookup => self.lookup()?,
+            _ => Query::Books,
+        };
+        self.rest.first().map_or_else(|| Ok(Read::new(query)), |word| Err(self.unexpected(word)))
+    }
+
+    fn statement(&mut self) -> Result<Query, Invalid> {
+        let (account, mut selection) = (self.owner()?, Selection::ALL);
+        let (mut from, mut to, mut count) = (None, None, None);
+        loop {
+            self.values(&mut [("FROM", &mut from), ("TO", &mut to), ("COUNT", &mut count)])?;
+            if !self.skip("REV") {
+                break;
+            }
+            selection = selection.reversed();
+        }
+        let from = from.map(time).transpose()?.map_or(Stamp::ZERO, Moment::start);
+        let to = to.map(time).transpose()?.map_or(Stamp::MAX, Moment::end);
+        Ok(Query::Statement { account, selection: selection.from(from).to(to).count(limit(count)?) })
+    }
+
+    fn range(&mut self) -> Result<Query, Invalid> {
+        let account = match self.rest.first() {
+            _ if self.skip(JOURNAL) => None,
+            Some(word) if !word.contains(&b'/') => return Err(unknown_stream(word)),
+            Some(_) => Some(self.owner()?),
+            None => return Err(self.missing("the stream")),
+        };
+        let (first, last) = (time(self.next("the range")?)?, time(self.next("the end of the range")?)?);
+        let mut count = None;
+        self.values(&mut [("COUNT", &mut count)])?;
+        let selection = match self.verb {
+            Verb::Xrange => Selection::ALL.from(first.start()).to(last.end()),
+            _ => Selection::ALL.from(last.start()).to(first.end()).reversed(),
+        };
+        let selection = selection.count(limit(count)?);
+        Ok(match account {
+            Some(account) => Query::Statement { account, selection },
+            None => Query::Stream { selection, wait_ms: 0 },
+        })
+    }
+
+    fn xread(&mut self) -> Result<Read, Invalid> {
+        let (mut count, mut block) = (None, None);
+        self.values(&mut [("COUNT", &mut count), ("BLOCK", &mut block)])?;
+        if !self.skip("STREAMS") {
+            return Err(self.rest.first().map_or(self.missing("STREAMS"), |word| self.unexpected(word)));
+        }
+        let from = match self.rest {
+            [stream, ..] if !is(stream, JOURNAL) => return Err(unknown_stream(stream)),
+            [] | [_] => return Err(self.missing("the stamp of the last entry that was read, or 0,")),
+            [_, b"$"] => None,
+            [_, b"+"] => {
+                return Err(syntax("XREAD takes no +; XREVRANGE journal + - COUNT 1 gives the last entry"));
+            }
+            // A stamp is that of an entry that was read. Any other time is the start of a range.
+            [_, last] => match text(last).parse::<Stamp>() {
+                Ok(last) => Some(last.min(Stamp::MAX).next()),
+                Err(_) => Some(time(last)?.start()),
+            },
+            _ => {
+                return Err(syntax(
+                    "XREAD follows one stream, journal, which has the entries of all accounts",
+                ));
+            }
+        };
+        // As in Redis, 0 is no limit for both.
+        let count = Some(limit(count)?).filter(|count| *count > 0).unwrap_or(usize::MAX);
+        let block = block.map(|ms| whole(ms, "BLOCK is a whole number of milliseconds")).transpose()?;
+        let block = block
+            .map_or(Duration::ZERO, |ms| if ms == 0 { Duration::MAX } else { Duration::from_millis(ms) });
+        Ok(Read::following(from, count, block))
+    }
+
+    fn balances(&mut self) -> Result<Query, Invalid> {
+        let (mut accounts, mut at) = (Vec::new(), None);
+        self.values(&mut [("AT", &mut at)])?;
+        while accounts.is_empty() || !self.rest.is_empty() {
+            accounts.push(self.account()?);
+            self.values(&mut [("AT", &mut at)])?;
+        }
+        if accounts.len() > Query::MAX_ACCOUNTS {
+            let (most, given) = (Query::MAX_ACCOUNTS, accounts.len());
+            return Err(syntax(&format!(
+                "BALANCES takes up to {most} accounts, not {given}; ask for the others AT the stamp of the first reply"
+            )));
+        }
+        let at = at.filter(|at| *at != b"+").map(time).transpose()?;
+        Ok(Query::Balances { accounts, at: at.map(Moment::end) })
+    }
+
+    fn lookup(&mut self) -> Result<Query, Invalid> {
+        let (account, mut key) = (self.owner()?, None);
+        self.values(&mut [("KEY", &mut key)])?;
+        match key.ok_or_else(|| self.missing("KEY"))? {
+            key if (1..=MAX_KEY_BYTES).contains(&key.len()) => {
+                Ok(Query::Lookup { account, key: utf8(key, "KEY")?.into() })
+            }
+            key => Err(Invalid::KeyLength { bytes: key.len() }),
+        }
+    }
+
+    /// Reads a named account. The error for a numbered one names the request to use instead.
+    fn account(&mut self) -> Result<Account, Invalid> {
+        let word = self.next("an account")?;
+        let instead = if self.verb == Verb::Balances { "BALANCE" } else { "HISTORY" };
+        self.named(word).map_err(|mistake| match !word.is_empty() && looks_numbered(word) {
+            true => syntax(&format!("{mistake}; numbered accounts have {instead}")),
+            false => mistake,
+        })
+    }
+
+    /// Reads an account that has lines and keys.
+    fn owner(&mut self) -> Result<Account, Invalid> {
+        let account = self.account()?;
+        if account.is_world() { Err(Invalid::World(account)) } else { Ok(account) }
+    }
+
+    /// Reads these keywords and their values, in any order, up to the first other word.
+    fn values(&mut self, options: &mut [(&str, &mut Option<&'a [u8]>)]) -> Result<(), Invalid> {
+        while let Some((keyword, value)) = options.iter_mut().find(|(keyword, _)| self.skip(keyword)) {
+            self.value(keyword.as_bytes(), value)?;
+        }
+        Ok(())
+    }
+
+    /// Reads the next word if it is this one.
+    fn skip(&mut self, keyword: &str) -> bool {
+        self.rest.first().is_some_and(|word| is(word, keyword)) && self.rest.split_off_first().is_some()
+    }
+}
+
+fn time(word: &[u8]) -> Result<Moment, Invalid> {
+    text(word).parse()
+}
+
+/// The most entries that this value of `COUNT` asks for.
+fn limit(count: Option<&[u8]>) -> Result<usize, Invalid> {
+    let count = count.map(|count| whole(count, "COUNT is a whole number of entries")).transpose()?;
+    Ok(count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX))
+}
+
+fn whole(word: &[u8], rule: &str) -> Result<u64, Invalid> {
+    digits(&text(word)).ok_or_else(|| syntax(&format!("{rule}, not '{}'", shown(word))))
+}
+
+fn unknown_stream(word: &[u8]) -> Invalid {
+    syntax(&format!(
+        "'{}' is no stream for this request; XREAD and XRANGE read {JOURNAL}, and XRANGE also an account such as alice/EUR",
+        shown(word)
+    ))
+}

@@ -1,0 +1,182 @@
+//! The course of one reading request, which may take several questions to the bank.
+//!
+//! One answer is at most a page, and may end a wait early. The gateway, `bank client` and the
+//! prompts each run the same loop: they ask [`Read::question`], and pass a page to
+//! [`Read::advance`] until the reply is whole.
+
+use std::time::Duration;
+
+use crate::ledger::{Entry, Page, Query, Selection, Stamp};
+
+/// The name of the stream that has the entries of the whole bank.
+pub(crate) const JOURNAL: &str = "journal";
+
+/// The most entries in one reply.
+const MAX_ENTRIES: usize = 10_000;
+/// The size of the entries in one reply, at most. Only large transactions reach it.
+const MAX_BYTES: usize = 32_000_000;
+/// The longest wait of one question. Between two, a reader checks that somebody still listens.
+pub(crate) const MAX_WAIT_MS: u64 = 1000;
+
+/// A reading request, and how far it has come.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Read {
+    /// The next question, or the one that is under way.
+    query: Query,
+    /// How long `XREAD` waits for an entry. Other requests have none.
+    block: Option<Duration>,
+    /// The `COUNT` of `XREAD` with `$`, while its question is the one for the present.
+    count_from_now: Option<usize>,
+    /// The number and the size of the entries so far.
+    entries: usize,
+    bytes: usize,
+}
+
+/// A reply is refused instead of being cut, because its reader would take it for the whole.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error(
+    "a reply has at most {MAX_ENTRIES} entries and {} MB, and this one would have more; ask with COUNT {fitting} or \
+     less and continue behind the last stamp, or use `bank export`",
+    MAX_BYTES / 1_000_000
+)]
+pub(crate) struct TooLong {
+    fitting: usize,
+}
+
+impl Read {
+    pub(super) fn new(mut query: Query) -> Read {
+        if let Query::Statement { selection, .. } | Query::Stream { selection, .. } = &mut query {
+            // One entry too many shows that the reply has to be refused.
+            selection.count = selection.count.min(MAX_ENTRIES + 1);
+        }
+        Read { query, block: None, count_from_now: None, entries: 0, bytes: 0 }
+    }
+
+    /// `XREAD` from a stamp on, or else from the present.
+    pub(super) fn following(from: Option<Stamp>, count: usize, block: Duration) -> Read {
+        let selection = from.map_or(Selection::ALL.count(0), |from| Selection::ALL.from(from).count(count));
+        let read = Read::new(Query::Stream { selection, wait_ms: 0 });
+        Read { block: Some(block), count_from_now: from.is_none().then_some(count), ..read }
+    }
+
+    /// The present question, without a wait. All questions of a request need the same rights.
+    pub(crate) fn query(&self) -> &Query {
+        &self.query
+    }
+
+    /// Whether this is `XREAD`.
+    pub(crate) fn follows(&self) -> bool {
+        self.block.is_some()
+    }
+
+    /// Whether the request has no entry yet, and may wait for one.
+    pub(crate) fn may_block(&self) -> bool {
+        self.entries == 0 && self.block.is_some_and(|block| !block.is_zero())
+    }
+
+    /// The next question, if the request has waited for so long. After [`Duration::MAX`], no
+    /// request waits any longer.
+    pub(crate) fn question(&mut self, waited: Duration) -> Query {
+        let block = self.block.filter(|_| self.entries == 0 && self.count_from_now.is_none());
+        if let Query::Stream { wait_ms, .. } = &mut self.query {
+            let left = block.unwrap_or_default().saturating_sub(waited).as_micros().div_ceil(1000);
+            *wait_ms = left.min(MAX_WAIT_MS.into()) as u64;
+        }
+        self.query.clone()
+    }
+
+    /// Notes the answer to the last question. Returns whether the reply needs another one.
+    pub(crate) fn advance(&mut self, page: &Page) -> Result<bool, TooLong> {
+        if let Some(count) = self.count_from_now {
+            *self = Read::following(Some(page.settled.next()), count, self.block.unwrap_or_default());
+            return Ok(true);
+        }
+        for bytes in page.entries.iter().map(Entry::bytes) {
+            if self.entries == MAX_ENTRIES || self.bytes + bytes > MAX_BYTES {
+                return Err(TooLong { fitting: self.entries });
+            }
+            (self.entries, self.bytes) = (self.entries + 1, self.bytes + bytes);
+        }
+        match (self.query.rest(page), &mut self.query) {
+            (Some(rest), query) => *query = rest,
+            (None, Query::Stream { selection, wait_ms: 1.. }) if self.entries == 0 => {
+                selection.from = selection.from.max(page.settled.next());
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ledger::EntryKind;
+    use crate::types::ShardId;
+
+    fn stamp(nanos: usize) -> Stamp {
+        Stamp::new(nanos as u64, ShardId(1))
+    }
+
+    fn stream(selection: Selection, wait_ms: u64) -> Query {
+        Query::Stream { selection, wait_ms }
+    }
+
+    /// Reads a journal of so many entries with such memos, in pages of 70. Returns their number.
+    fn read_all(count: usize, journal: usize, memo_bytes: usize) -> Result<usize, TooLong> {
+        let entry = |n| Entry { memo: "m".repeat(memo_bytes), ..Entry::new(stamp(n), EntryKind::Open) };
+        let mut read = Read::new(stream(Selection::ALL.count(count), 0));
+        loop {
+            let Query::Stream { selection, .. } = read.question(Duration::ZERO) else { panic!("{read:?}") };
+            let first = selection.from.nanos() as usize + 1;
+            let wanted = (first..=journal).take(selection.count);
+            let entries = wanted.clone().take(70).map(entry).collect();
+            if !read.advance(&Page { entries, settled: stamp(journal), is_cut: wanted.count() > 70 })? {
+                return Ok(read.entries);
+            }
+        }
+    }
+
+    #[test]
+    fn a_long_reply_is_whole_or_refused() {
+        assert_eq!(read_all(usize::MAX, 10_000, 0), Ok(10_000));
+        assert_eq!(read_all(10_000, 10_500, 0), Ok(10_000));
+        for count in [10_001, usize::MAX] {
+            assert_eq!(read_all(count, 10_001, 0), Err(TooLong { fitting: 10_000 }));
+        }
+        // The remedy in the error works.
+        let TooLong { fitting } = read_all(1000, 1000, 100_000).expect_err("100 MB");
+        assert_eq!((fitting, read_all(fitting, 1000, 100_000)), (319, Ok(319)));
+    }
+
+    #[test]
+    fn a_blocked_read_asks_from_the_present_on_until_its_time_is_over() {
+        let empty = |nanos| Page { entries: Vec::new(), settled: stamp(nanos), is_cut: false };
+        let behind = |nanos, wait_ms| stream(Selection::ALL.after(stamp(nanos)).count(5), wait_ms);
+        let mut read = Read::following(None, 5, Duration::from_millis(1500));
+        for (waited, question, settled, goes_on) in [
+            (0, stream(Selection::ALL.count(0), 0), 10, true),
+            (1, behind(10, 1000), 20, true),
+            (1200, behind(20, 300), 15, true),
+            (1500, behind(20, 0), 30, false),
+        ] {
+            assert_eq!(read.question(Duration::from_millis(waited)), question);
+            assert_eq!(read.advance(&empty(settled)), Ok(goes_on));
+        }
+    }
+
+    #[test]
+    fn an_endless_wait_ends_with_the_first_entries_or_on_demand() {
+        let mut read = Read::following(Some(stamp(1)), 5, Duration::MAX);
+        assert_eq!(read.question(Duration::MAX), stream(Selection::ALL.from(stamp(1)).count(5), 0));
+        assert!(matches!(read.question(Duration::from_secs(1 << 40)), Query::Stream { wait_ms: 1000, .. }));
+        let page =
+            Page { entries: vec![Entry::new(stamp(3), EntryKind::Open)], settled: stamp(9), is_cut: true };
+        assert_eq!(read.advance(&page), Ok(true));
+        assert_eq!(
+            read.question(Duration::ZERO),
+            stream(Selection::ALL.after(stamp(3)).to(stamp(9)).count(4), 0)
+        );
+        assert_eq!(read.advance(&Page { entries: Vec::new(), is_cut: false, ..page }), Ok(false));
+    }
+}
