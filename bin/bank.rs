@@ -4,6 +4,7 @@
 mod access;
 mod arguments;
 mod bench;
+mod export;
 mod import;
 mod manual;
 mod request;
@@ -120,6 +121,8 @@ enum Command {
     },
     /// Make the transfers of a CSV file, or open its accounts.
     Import(import::Import),
+    /// Write the transfers or the accounts as CSV or JSON lines.
+    Export(export::Export),
     /// Verify or print the write-ahead log in a data directory.
     #[command(after_help = "The server may be running. Nothing is changed.")]
     #[command(subcommand)]
@@ -576,6 +579,7 @@ fn execute(command: Command, typed: Option<Typed>) -> Result<Exit, CommandError>
             }
         }
         Command::Import(import) => shardpaxosbank::internal::commands::import::import(&import.args())?,
+        Command::Export(export) => shardpaxosbank::internal::commands::export::export(&export.args())?,
         Command::Up(Local { bank, data_dir }) => done(local::up(&bank.path(), data_dir)?),
         Command::Down(Local { bank, data_dir }) => done(local::down(&bank.path(), data_dir)?),
         Command::Cert(cert) => done(cert.run()?),

@@ -14,7 +14,7 @@ use shardpaxosbank::internal::print;
 /// The commands by purpose. The help has one line for each, so that it fits 24 rows.
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Try", &["demo", "run"]),
-    ("Use", &["init", "up", "down", "client", "import", "status"]),
+    ("Use", &["init", "up", "down", "client", "import", "export", "status"]),
     ("Operate", &["node", "grow", "cert", "user", "backup", "restore"]),
     ("Inspect", &["log", "wal"]),
     ("Test", &["bench", "sim"]),

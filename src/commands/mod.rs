@@ -7,6 +7,7 @@
 //! | `bank up`, `bank down` | [`local`] |
 //! | `bank client` | [`client`] |
 //! | `bank import` | [`import`], with `csv` for cells and rows |
+//! | `bank export` | [`export`] |
 //! | `bank status` | [`status`] |
 //! | `bank inspect`, `bank log` | [`inspect`] |
 //! | `bank backup`, `bank restore` | [`backup`] |
@@ -28,6 +29,7 @@ pub(crate) mod cores;
 mod csv;
 mod demo;
 pub mod exit;
+pub mod export;
 pub mod grow;
 pub mod import;
 pub mod inspect;

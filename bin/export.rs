@@ -1,0 +1,53 @@
+//! The arguments of `bank export`.
+
+use clap::Args;
+use shardpaxosbank::internal::commands::export::{ExportArgs, Format, Range, Start, Subject};
+use shardpaxosbank::ledger::{Moment, Stamp};
+
+use crate::Config;
+
+const TIME_HELP: &str = "\
+A time is a day in UTC such as 2026-11-30, a time such as 2026-11-30T14:05:00Z,
+Unix milliseconds, or a stamp. A range includes both of its ends, unless a time
+begins with '('. For example:
+
+  bank export --from 2026-11-01 --to 2026-11-30 > november.csv
+  bank export --accounts --at 2026-11-30 > balances.csv
+  bank export --json --follow --from '(1798236286123-145600000002'";
+
+#[derive(Args)]
+#[command(after_help = TIME_HELP)]
+pub struct Export {
+    /// Begin at this time instead of the first entry.
+    #[arg(long, value_name = "TIME")]
+    from: Option<Start>,
+    /// End at this time instead of the present.
+    #[arg(long, value_name = "TIME")]
+    to: Option<Moment>,
+    /// Wait for new entries, and write them as they come.
+    #[arg(long)]
+    follow: bool,
+    /// Write a line of JSON for every entry, instead of a row of CSV for every transfer.
+    #[arg(long)]
+    json: bool,
+    /// List all named accounts, with their balances, limits and states.
+    #[arg(long, conflicts_with_all = ["from", "to", "follow"])]
+    accounts: bool,
+    /// List the accounts as they were at this time.
+    #[arg(long, value_name = "TIME", requires = "accounts", conflicts_with_all = ["from", "to", "follow"])]
+    at: Option<Moment>,
+    #[command(flatten)]
+    config: Config,
+}
+
+impl Export {
+    pub fn args(self) -> ExportArgs {
+        let (from, to) = (self.from.unwrap_or(Start::FIRST), self.to.map_or(Stamp::MAX, Moment::end));
+        let subject = match self.accounts {
+            true => Subject::Accounts { at: self.at.map(Moment::end) },
+            false => Subject::Journal(Range { from, to, is_followed: self.follow }),
+        };
+        let format = if self.json { Format::Json } else { Format::Csv };
+        ExportArgs { config: self.config.path, subject, format }
+    }
+}
