@@ -12,8 +12,6 @@ use crate::server::http::pages::Answer;
 use crate::server::http::request::Request;
 
 const UNGUARDED: [&str; 2] = ["/livez", "/readyz"];
-/// The pages that show numbered accounts and their transfers.
-const CONSOLE: [&str; 2] = ["/", "/console.json"];
 
 /// The result of a look at a request.
 pub(super) enum Entry {
@@ -30,7 +28,7 @@ pub(super) fn judge(security: Option<&Arc<Security>>, connection: &Connection, r
     }
     match Login::of(security.map(|security| &**security), connection.is_encrypted(), connection.peer()) {
         Ok(Login::Missing) => {}
-        Ok(login) => return forbid(&login, request).map_or(Entry::Granted(login), Entry::Refused),
+        Ok(login) => return Entry::Granted(login),
         Err(LoginError::Unencrypted) => {
             return Entry::Refused(Answer::new(403, "this bank encrypts its pages: use https"));
         }
@@ -44,12 +42,6 @@ pub(super) fn judge(security: Option<&Arc<Security>>, connection: &Connection, r
 
 fn path_of(request: &Request) -> &str {
     request.target.split('?').next().unwrap_or_default()
-}
-
-/// The answer to a request for a page that this login may not see.
-pub(super) fn forbid(login: &Login, request: &Request) -> Option<Answer> {
-    let denied = login.check_numbered().err().filter(|_| CONSOLE.contains(&path_of(request)))?;
-    Some(Answer::new(403, &format!("the console shows numbered accounts: {denied}")))
 }
 
 /// The login of a user whose password fits `hash`, unless the password has changed meanwhile.

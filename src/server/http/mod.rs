@@ -278,8 +278,7 @@ impl Server {
                 security.count_failed_login();
             }
             let answer = match (login, verdict) {
-                (Some(login), _) => access::forbid(&login, request)
-                    .unwrap_or_else(|| self.pages.answer(&request.method, &request.target, &login)),
+                (Some(login), _) => self.pages.answer(&request.method, &request.target, &login),
                 (None, Verdict::Right | Verdict::Wrong) => access::no_login(),
                 (None, Verdict::Unchecked) => Answer::new(429, UNCHECKED),
             };

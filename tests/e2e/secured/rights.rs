@@ -139,7 +139,10 @@ fn a_user_who_is_bound_to_names_finds_no_way_to_numbered_accounts() {
     };
     let [app, app_key, shop, shop_key] = &["app.crt", "app.key", "shop.crt", "shop.key"].map(file);
     eventually("the password counts", || (code(&["-u", "app:secret"], "/status") == "200").then_some(()));
-    for page in ["/", "/console.json?account=1"] {
+    for page in ["/", "/console.json?statement=alice/EUR"] {
+        assert_eq!(code(&["-u", "app:secret"], page), "200");
+    }
+    for page in ["/console.json?account=1", "/console.json?txn=D1-2:7"] {
         assert_eq!(code(&["--cert", shop, "--key", shop_key], page), "200");
         assert_eq!(
             [code(&["--cert", app, "--key", app_key], page), code(&["-u", "app:secret"], page)],

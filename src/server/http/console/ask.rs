@@ -4,6 +4,8 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::time::Duration;
 
+use serde_json::Value;
+
 use super::Sought;
 use crate::codec::Opener;
 use crate::connections::Context;
@@ -19,11 +21,13 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// The same limit for a look-up. The gateway may ask every shard, and waits for those that have no
 /// leader.
 const LOOKUP_PATIENCE: Duration = Duration::from_secs(20);
-/// The maximum size of a reply to a look-up.
-const REPLY_BYTES: u64 = 4096;
+/// The maximum size of a reply. It suffices for a page of the largest transactions.
+const REPLY_BYTES: u64 = 16 << 20;
+/// How deep the arrays of a reply are nested at most.
+const REPLY_DEPTH: usize = 4;
 
-/// The texts of a gateway's reply.
-pub(super) type Found = Result<Vec<String>, AskError>;
+/// A gateway's reply, made of texts and arrays, or what was derived from its replies.
+pub(super) type Found = Result<Value, AskError>;
 
 /// The answers of one server.
 pub(super) struct Answers {
@@ -67,42 +71,59 @@ pub(super) fn ask(
     Ok(Answers { status, activity, balances })
 }
 
-/// Asks the first of these servers that answers about a transaction or a named account, as Redis
-/// clients do. Returns the texts of the reply, or an error for people.
+/// Asks the first of these servers that answers, as Redis clients do. An error is for people.
 pub(super) fn look_up(context: &Context, servers: &[NodeId], sought: &Sought) -> Found {
-    let (verb, argument) = match sought {
-        Sought::Txn(id) => ("TXN", id.to_string()),
-        Sought::Named(account) => ("ACCOUNT", account.to_string()),
-    };
-    let bulk = |word: &str| format!("${}\r\n{word}\r\n", word.len());
-    let mut why = "no server answers".to_string();
+    let mut found = Err(AskError::Unreachable("no server answers".into()));
     for server in servers {
-        match request(context, *server, &format!("*2\r\n{}{}", bulk(verb), bulk(&argument))) {
-            Ok(found) => return found,
-            Err(e) => why = format!("{server}: {e}"),
+        found = look_up_at(context, *server, sought);
+        if !matches!(found, Err(AskError::Unreachable(_))) {
+            break;
         }
     }
-    Err(AskError::Unreachable(why))
+    found
 }
 
-/// Sends a request to the gateway of a server, and reads its reply.
-fn request(context: &Context, server: NodeId, request: &str) -> io::Result<Found> {
-    let address = context.address(server, &Opener::Client).ok_or(io::ErrorKind::NotFound)?;
-    let mut stream = Line::open(address, server, PATIENCE)?;
-    stream.set_read_timeout(LOOKUP_PATIENCE)?;
-    stream.write_all(request.as_bytes())?;
-    let mut reply = BufReader::new(stream.take(REPLY_BYTES));
-    let (mut texts, mut missing) = (Vec::new(), 1);
-    while texts.len() < missing {
-        match read_line(&mut reply)?.split_at_checked(1) {
-            Some(("-", refusal)) => return Ok(Err(AskError::Refused(refusal.into()))),
-            Some(("+", text)) => texts.push(text.into()),
-            Some(("$", _)) => texts.push(read_line(&mut reply)?),
-            Some(("*", count)) if let Ok(count) = count.parse() => missing = count,
-            _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "its reply makes no sense")),
-        }
+fn look_up_at(context: &Context, server: NodeId, sought: &Sought) -> Found {
+    let broken = |e: io::Error| AskError::Unreachable(format!("{server}: {e}"));
+    let mut gateway = connect(context, server).map_err(broken)?;
+    let mut request = |words: &[&str]| exchange(&mut gateway, words).map_err(broken)?;
+    match sought {
+        Sought::Txn(id) => request(&["TXN", &id.to_string()]),
+        Sought::Named(account) => request(&["ACCOUNT", account.as_str()]),
+        Sought::Past(question) => question.ask(request),
     }
-    Ok(Ok(texts))
+}
+
+fn connect(context: &Context, server: NodeId) -> io::Result<BufReader<Line>> {
+    let address = context.address(server, &Opener::Client).ok_or(io::ErrorKind::NotFound)?;
+    let stream = Line::open(address, server, PATIENCE)?;
+    stream.set_read_timeout(LOOKUP_PATIENCE)?;
+    Ok(BufReader::new(stream))
+}
+
+/// Sends a request to a gateway, and reads its reply.
+fn exchange(gateway: &mut BufReader<Line>, words: &[&str]) -> io::Result<Found> {
+    let bulks: String = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+    gateway.get_mut().write_all(format!("*{}\r\n{bulks}", words.len()).as_bytes())?;
+    read_reply(&mut gateway.take(REPLY_BYTES), REPLY_DEPTH)
+}
+
+fn read_reply(reply: &mut impl BufRead, depth: usize) -> io::Result<Found> {
+    Ok(match read_line(reply)?.split_at_checked(1) {
+        Some(("-", refusal)) => Err(AskError::Refused(refusal.into())),
+        Some(("+", text)) => Ok(text.into()),
+        // A key or a memo may contain line breaks.
+        Some(("$", length)) if let Ok(length) = length.parse() => {
+            let mut text = String::new();
+            reply.by_ref().take(length).read_to_string(&mut text)?;
+            read_line(reply)?;
+            Ok(text.into())
+        }
+        Some(("*", count)) if let (Ok(count), 1..) = (count.parse::<usize>(), depth) => {
+            (0..count).map(|_| read_reply(reply, depth - 1)).collect::<io::Result<Found>>()?
+        }
+        _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "its reply makes no sense")),
+    })
 }
 
 fn read_line(reply: &mut impl BufRead) -> io::Result<String> {

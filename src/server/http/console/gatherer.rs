@@ -13,10 +13,11 @@ use std::time::{Duration, Instant};
 
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use parking_lot::Mutex;
+use serde_json::json;
 
 use super::ask::{Answers, Found, look_up};
 use super::course::{Course, Seconds};
-use super::{Search, Sought, overview};
+use super::{Rights, Search, Sought, overview};
 use crate::connections::Context;
 use crate::connections::admin::AskError;
 use crate::connections::status::{Status, Won};
@@ -32,10 +33,10 @@ const GRACE: Duration = Duration::from_millis(300);
 const WATCHED: Duration = Duration::from_secs(10);
 /// How long an account or a transaction is remembered after somebody looked for it.
 const REMEMBERED: Duration = Duration::from_secs(5);
-/// Accounts, and transactions, that are remembered at the same time.
-const SEARCHES: usize = 16;
-/// Transactions and named accounts that are looked up at the same time.
-const LOOKUPS: usize = 4;
+/// Numbered accounts, and look-ups, that are remembered at the same time.
+const SEARCHES: usize = 48;
+/// Look-ups that run at the same time. The page of a named account needs five.
+const LOOKUPS: usize = 8;
 /// The maximum number of servers that the console asks. In a larger bank, it shows the clusters of
 /// the first servers, and the cluster of the server that serves the page.
 pub(super) const SERVERS: usize = 60;
@@ -94,16 +95,24 @@ impl Gatherer {
     }
 
     /// Notes a visit, and returns what is known so far. The bank has at least so many `accounts`.
-    pub(crate) fn show(&self, search: &Search, accounts: u64) -> String {
+    pub(crate) fn show(
+        &self,
+        search: &Search,
+        accounts: u64,
+        Rights { overview, journal }: Rights,
+    ) -> String {
         // This fails only if the thread has panicked.
         let _ = self.events.send(Event::Visit(search.clone(), accounts));
         let published = self.published.lock();
         let or_null = |text: Option<&String>| text.map_or("null", String::as_str).to_string();
         let account = or_null(search.account.and_then(|account| published.accounts.get(&account)));
-        let [txn, named] =
-            search.sought().map(|sought| or_null(sought.and_then(|s| published.found.get(&s))));
-        let bank = or_null(published.bank.as_ref());
-        format!("{{\"bank\":{bank},\"account\":{account},\"txn\":{txn},\"named\":{named}}}\n")
+        let bank = or_null(published.bank.as_ref().filter(|_| overview));
+        let mut found = BTreeMap::from([("txn", None), ("named", None)]);
+        found.extend(search.sought.iter().map(|sought| (sought.field(), published.found.get(sought))));
+        let field = |(name, text)| format!("\"{name}\":{}", or_null(text));
+        let found = found.into_iter().map(field).collect::<Vec<_>>().join(",");
+        let may = json!({"overview": overview, "journal": journal});
+        format!("{{\"bank\":{bank},\"account\":{account},{found},\"may\":{may}}}\n")
     }
 }
 
@@ -210,7 +219,7 @@ impl Worker {
                     self.visit(search);
                 }
                 Ok(Event::Answered(server, answers)) => self.answered(server, answers),
-                Ok(Event::Found(sought, found)) => self.found(sought, &found),
+                Ok(Event::Found(sought, found)) => self.found(sought, found),
                 Ok(Event::End) | Err(RecvTimeoutError::Disconnected) => return,
                 Err(RecvTimeoutError::Timeout) => {}
             }
@@ -235,7 +244,7 @@ impl Worker {
         {
             self.accounts.insert(account, until);
         }
-        for sought in search.sought().into_iter().flatten() {
+        for sought in search.sought {
             if self.lookups.len() < SEARCHES || self.lookups.contains_key(&sought) {
                 let new = Lookup { wanted_until: until, is_running: false, ask_at: now };
                 self.lookups.entry(sought).or_insert(new).wanted_until = until;
@@ -319,7 +328,7 @@ impl Worker {
         }
     }
 
-    /// Looks up the transactions and named accounts that are due, on other threads.
+    /// Begins the look-ups that are due, on other threads.
     fn look_up(&mut self, now: Instant) {
         let mut free = LOOKUPS.saturating_sub(self.lookups.values().filter(|l| l.is_running).count());
         let ready = |known: &Known| matches!(&known.said, Some(Ok(status)) if !status.failed);
@@ -341,13 +350,14 @@ impl Worker {
         }
     }
 
-    fn found(&mut self, sought: Sought, found: &Found) {
+    fn found(&mut self, sought: Sought, found: Found) {
         let Some(lookup) = self.lookups.get_mut(&sought) else { return };
         lookup.is_running = false;
         lookup.ask_at = Instant::now() + RETRY;
         let shown = match &sought {
-            Sought::Txn(id) => overview::transaction(*id, found),
-            Sought::Named(account) => overview::named_account(&self.context, account, found),
+            Sought::Txn(id) => overview::transaction(*id, &found),
+            Sought::Named(account) => overview::named_account(&self.context, account, &found),
+            Sought::Past(_) => found.unwrap_or_else(|why| json!({"trouble": why.to_string()})),
         };
         self.published.lock().found.insert(sought, shown.to_string());
     }

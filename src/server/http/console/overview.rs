@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::ask::Found;
+use super::books;
 use super::course::{self, Change, Seconds, quantile};
 use super::gatherer::{Doubt, Known};
 use crate::connections::Context;
@@ -316,15 +317,13 @@ fn staleness((status, balance): (&Status, u64), current: Option<(&Status, u64)>)
 
 /// What became of a transaction.
 pub(super) fn transaction(id: TxnId, found: &Found) -> Value {
-    let end = found.as_ref().ok().map(|texts| texts.concat());
+    let end = found.as_ref().ok();
     json!({"id": id.to_string(), "found": end, "trouble": found.as_ref().err().map(AskError::to_string)})
 }
 
 /// The reply to `ACCOUNT`. Amounts stay text, because the page would round large numbers.
 pub(super) fn named_account(context: &Context, account: &Account, found: &Found) -> Value {
-    let fields = found.as_ref().ok().map(|texts| {
-        texts.as_chunks().0.iter().map(|[name, value]| (name, value)).collect::<BTreeMap<_, _>>()
-    });
+    let fields = found.as_ref().ok().map(books::fields);
     json!({
         "account": account.as_str(),
         "cluster": account.home(&context.placement()).map(|shard| format!("C{}", shard.0)),

@@ -18,11 +18,13 @@ use crate::connections::admin::AskError;
 use crate::connections::status::{Role, Status};
 use crate::metrics::Durations;
 use crate::protocol::txn::{Op, Outcome};
-use crate::types::{Reason, Slot, Transfer};
+use crate::security::users::{User, UserRole};
+use crate::types::{AccountId, Reason, Slot, Transfer};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// The accounts of a bank that began with 100,000 and has got 1500 more.
 const GROWN: u64 = 101_500;
+const ALL_RIGHTS: Rights = Rights { overview: true, journal: true };
 
 fn context(clusters: u16) -> Context {
     let topology = Topology { clusters, accounts: 1000 * u64::from(clusters), ..Topology::default() };
@@ -49,7 +51,7 @@ fn answers(server: NodeId, accounts: &[AccountId]) -> Answers {
 fn until<T>(gatherer: &Gatherer, search: &Search, shows: impl Fn(&Value) -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
-        let page: Value = serde_json::from_str(&gatherer.show(search, GROWN)).expect("JSON");
+        let page: Value = serde_json::from_str(&gatherer.show(search, GROWN, ALL_RIGHTS)).expect("JSON");
         if let Some(shown) = shows(&page) {
             return shown;
         }
@@ -129,14 +131,14 @@ fn a_large_bank_is_shown_in_part() {
 
 #[test]
 fn a_search_names_an_account_or_a_transaction() {
-    let parse = |query| Search::parse(query, 3000).map_err(|refusal| refusal.body);
+    let parse = |query| Search::parse(query, 3000).map_err(|refusal| refusal.to_string());
     assert_eq!(parse(""), Ok(Search::default()));
     assert_eq!(parse("account=3000"), Ok(Search { account: Some(AccountId(3000)), ..Search::default() }));
-    let txn = "D1-2:7".parse().ok();
-    assert_eq!(parse("txn=D1-2%3A7"), Ok(Search { account: None, txn, named: None }));
-    assert_eq!(parse("account=1&txn=D1-2:7"), Ok(Search { account: Some(AccountId(1)), txn, named: None }));
-    let named = "a b&c/EUR".parse().ok();
-    assert_eq!(parse("named=a%20b%26c%2FEUR"), Ok(Search { named, ..Search::default() }));
+    let txn = Sought::Txn("D1-2:7".parse().expect("an id"));
+    assert_eq!(parse("txn=D1-2%3A7"), Ok(Search { account: None, sought: vec![txn.clone()] }));
+    assert_eq!(parse("account=1&txn=D1-2:7"), Ok(Search { account: Some(AccountId(1)), sought: vec![txn] }));
+    let named = Sought::Named("a b&c/EUR".parse().expect("a name"));
+    assert_eq!(parse("named=a%20b%26c%2FEUR"), Ok(Search { account: None, sought: vec![named] }));
     for (query, part) in [
         ("named=%3Cb%3E/eur", "alice/EUR"),
         ("txn=alice", "alice/EUR"),
@@ -147,11 +149,50 @@ fn a_search_names_an_account_or_a_transaction() {
         ("txn=7", "D1-2:7"),
         ("txn=%", "D1-2:7"),
         ("txn=%ff%é", "D1-2:7"),
-        ("server=1", "an account and a txn"),
+        ("stamp=1798236286123", "a stamp has"),
+        ("key=k", "the named account that owns it"),
+        ("key=&owner=a/EUR", "1 to 128 bytes"),
+        ("statement=a/EUR&to=%3Cb%3E", "2026-11-30"),
+        ("server=1", "the parameters are"),
     ] {
         let why = parse(query).expect_err(query);
         assert!(why.contains(part) && !why.contains('<'), "{query}: {why}");
     }
+}
+
+#[test]
+fn visitors_see_only_what_they_may_read() {
+    let login = |accounts: Option<&str>, names: Option<&str>| {
+        let accounts = accounts.map(|text| text.parse().expect("accounts"));
+        let names = names.map(|text| text.parse().expect("patterns"));
+        Login::User("u".into(), User { accounts, names, ..User::new(UserRole::Read) }.into())
+    };
+    let logins = [login(None, None), login(None, Some("alice/*")), login(Some("1"), None)];
+    let check = |query: &str, expected| {
+        let search = Search::parse(query, 3000).expect(query);
+        assert_eq!(logins.each_ref().map(|login| search.check(login).is_ok()), expected, "{query}");
+    };
+    for query in ["named=", "statement=", "curve=", "key=k&owner=", "named=alice/USD&statement="] {
+        check(&format!("{query}alice/EUR"), [true, true, false]);
+        check(&format!("{query}bob/EUR"), [true, false, false]);
+    }
+    for query in ["books=", "latest=", "stamp=1798236286123-145600000002"] {
+        check(query, [true, false, false]);
+    }
+    for query in ["account=2", "txn=D1-2:7"] {
+        check(query, [true, false, true]);
+    }
+
+    let ask: Arc<Ask> = Arc::new(|_, server, accounts, _| Ok(answers(server, accounts)));
+    let gatherer = Gatherer::start(NodeId(1), context(1), ask).expect("a thread");
+    page_with(&gatherer, "The cluster works");
+    let console = Console { me: NodeId(1), context: context(1), gatherer: Mutex::new(Some(gatherer)) };
+    let shown = logins.map(|login| {
+        let page: Value =
+            serde_json::from_str(&console.answer("", 0, &login).expect("a page")).expect("JSON");
+        (page["bank"].is_object(), page["may"]["journal"] == true)
+    });
+    assert_eq!(shown, [(true, true), (false, false), (true, false)]);
 }
 
 /// S2 is disconnected, S3 has yet to apply a transfer, and C2 has lost its majority.
