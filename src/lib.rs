@@ -11,6 +11,7 @@
 //!   the bank is the state that the log drives, and a two-phase commit between the logs of two
 //!   shards carries out the transfers across them.
 //! * `storage`: the write-ahead log and snapshots.
+//! * `journal`: the files that keep every event of named accounts, their index, and their readers.
 //! * `server`: the event loop of a server, and what it offers to clients and to monitoring.
 //! * [`client`]: the library for programs that use a bank.
 //! * [`ledger`]: the names, requests and answers of named accounts, and their grammar.
@@ -70,6 +71,15 @@
 //! * **L5** Under one key of a named account, at most one request ever takes effect.
 //! * **L6** A frozen or closed account gets no further YES, and a freeze or a new limit is answered
 //!   only when every earlier YES on the account is decided.
+//! * **J1** The state has the length and the running hash of the journal. A file counts only if its
+//!   events lead to that hash.
+//! * **J2** Events are written only after a majority has confirmed their slot, and are synced
+//!   before a snapshot that follows them. A server that lacks some is not ready, and fetches them.
+//! * **J3** A key leaves the state only through the log, and a request that misses it there takes
+//!   effect only if its leader has searched an intact index up to that point.
+//! * **J4** A read of the past answers only for a time up to which its accounts are settled.
+//! * **J5** A backup has the journal exactly up to its state, and a restore says in the journal up
+//!   to which stamp it has kept everything.
 //! * **W1** Only the group of records that a crash interrupted is cut from the log's end.
 //! * **W2** Everything else that does not fit is damage: it is named, and its server vouches for no
 //!   vote that it may have forgotten.
@@ -90,6 +100,7 @@ pub mod types;
 mod codec;
 mod commands;
 mod connections;
+mod journal;
 mod metrics;
 mod print;
 mod protocol;
@@ -127,7 +138,20 @@ pub mod internal {
             })*
         };
     }
-    expose!(codec, commands, connections, metrics, print, protocol, resp, security, server, storage, trace);
+    expose!(
+        codec,
+        commands,
+        connections,
+        journal,
+        metrics,
+        print,
+        protocol,
+        resp,
+        security,
+        server,
+        storage,
+        trace
+    );
     expose!(bench in lab, sim in lab, relay in client);
     pub mod net {
         pub use crate::net::{address::*, connection::*, frame::*, line::*, listen::*};

@@ -236,6 +236,10 @@ fn blocks(value: &[u8]) -> Vec<String> {
             let requests = joined(block.entries().map(request));
             format!("named accounts {ids} for {} at wall time {wall} ms: {requests}", shards.join(" "))
         }
+        Ok(Command::Raise(time)) => format!("time raised to {} ms", time / 1_000_000),
+        Ok(Command::Forget(position)) => {
+            format!("keys before byte {position} of the journal left to the index")
+        }
         Ok(Command::WallTime(wall)) => format!("wall time {} ms", wall / 1_000_000),
         Ok(Command::Outcome { range: r, stamps: [], .. }) => format!("outcome {}", range(r)),
         Ok(Command::Outcome { range: r, stamps, .. }) => {

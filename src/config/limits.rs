@@ -71,6 +71,11 @@ pub(crate) const WITNESS_REACH: u16 = 4;
 pub const SEGMENT_BYTES: u64 = 4 * 1024 * 1024;
 /// Size of a piece of a snapshot.
 pub const PIECE_BYTES: u32 = 256 * 1024;
+/// A file of the journal has the events that begin within one range of this size.
+pub(crate) const JOURNAL_FILE_BYTES: u64 = 8 * 1024 * 1024;
+/// Bytes of confirmed events that may wait for their file. Beyond it, a server reports that its disk
+/// has no room for new work.
+pub(crate) const UNWRITTEN_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Limits that change how work is divided, and nothing else.
 ///
@@ -111,6 +116,10 @@ pub struct Limits {
     pub snapshot_bytes: u64,
     /// Bytes of a full log that are closed to new work, see [`RESERVE_BYTES`].
     pub reserve_bytes: u64,
+    /// See [`JOURNAL_FILE_BYTES`].
+    pub journal_file_bytes: u64,
+    /// See [`UNWRITTEN_BYTES`].
+    pub unwritten_bytes: u64,
     /// Keys that a shard remembers. Coordinators refuse others beyond it.
     pub keys: usize,
     /// Milliseconds for which a shard remembers a key after its transaction.
@@ -143,6 +152,8 @@ impl Default for Limits {
             digest_slots: DIGEST_SLOTS,
             snapshot_bytes: Keep::default().snapshot_bytes(),
             reserve_bytes: RESERVE_BYTES,
+            journal_file_bytes: JOURNAL_FILE_BYTES,
+            unwritten_bytes: UNWRITTEN_BYTES,
             keys: Keep::default().keys as usize,
             key_ms: Keep::default().key_ms(),
             attempt_ms: ATTEMPT_MS,

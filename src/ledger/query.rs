@@ -176,6 +176,14 @@ impl Query {
         if let Query::Balances { at, .. } | Query::Accounts { at, .. } = self { *at } else { None }
     }
 
+    /// The last stamp that can matter for the answer.
+    pub(crate) fn end(&self) -> Stamp {
+        match self {
+            Query::Statement { selection, .. } | Query::Stream { selection, .. } => selection.to,
+            _ => self.at().unwrap_or(Stamp::MAX),
+        }
+    }
+
     /// The question for the entries behind a page of its answer, if that was cut.
     pub fn rest(&self, page: &Page) -> Option<Query> {
         let (last, mut rest) = (page.entries.last().filter(|_| page.is_cut)?.stamp, self.clone());

@@ -18,7 +18,7 @@ use crate::protocol::paxos::disk_space::record_bytes;
 use crate::protocol::paxos::{self, DurableState, Membership, Message, ReadLog, RejoinCodec, Replica};
 use crate::protocol::shard::witness::{DiskMark, Memory, Start, Testimony};
 use crate::protocol::shard::{
-    self, Divergence, Event, History, Input, Output, ReadPiece, Shard, SnapshotSchedule,
+    self, Divergence, Event, History, Input, Output, ReadPiece, Replayed, Shard, SnapshotSchedule, Tail,
 };
 use crate::protocol::txn::message::{Request, Response};
 use crate::storage::{CommitStats, Disk, Pieces, Recovered, StableLog, StorageError, Wal};
@@ -319,10 +319,9 @@ fn refused_snapshot(slot: Slot, error: ImageError) -> StorageError {
 /// agreed slot and its digest.
 fn replay(
     bank: &mut Bank,
-    snapshot_schedule: &mut SnapshotSchedule,
-    history: &mut History,
+    Replayed { snapshot_schedule, history, tail }: &mut Replayed,
     decided: Slot,
-    digest_slots: u64,
+    ServerConfig { limits: Limits { digest_slots, .. }, journal_held, .. }: ServerConfig,
     wal: &impl StableLog,
 ) -> Result<Option<(Slot, u64)>, StorageError> {
     let mut effects = Effects::default();
@@ -340,12 +339,14 @@ fn replay(
         );
         for (slot, _, value) in entries {
             if slot <= decided {
+                let head = bank.ledger().head();
                 bank.apply(slot, &value, &mut effects);
                 if let Some(newer_rules) = effects.newer_rules {
                     return Err(StorageError::Unusable(newer_rules.to_string()));
                 }
                 snapshot_schedule.applied(bank, &value);
                 history.applied(slot, &effects.history);
+                tail.replayed(slot, head, bank.ledger().head(), effects.events.bytes(), journal_held);
                 last = agreed(bank).or(last);
             }
         }
@@ -360,12 +361,21 @@ pub struct ServerConfig {
     pub topology: Topology,
     pub timeouts: Timeouts,
     pub limits: Limits,
+    /// The position up to which finished files hold the journal. A restart keeps only the later
+    /// events in memory.
+    pub journal_held: u64,
 }
 
 impl ServerConfig {
     /// The configuration with the default time-outs and limits.
     pub fn new(server: NodeId, topology: Topology) -> ServerConfig {
-        ServerConfig { server, topology, timeouts: Timeouts::default(), limits: Limits::default() }
+        ServerConfig {
+            server,
+            topology,
+            timeouts: Timeouts::default(),
+            limits: Limits::default(),
+            journal_held: 0,
+        }
     }
 }
 
@@ -378,14 +388,17 @@ pub fn restore(
     wal: &mut impl StableLog,
     recovered: Recovered,
 ) -> Result<Shard, StorageError> {
-    let ServerConfig { server: me, topology, timeouts, limits } = config;
+    let ServerConfig { server: me, topology, timeouts, limits, .. } = config;
     let id = topology.roster().shard_of(me);
     let mut bank = load(topology, id, recovered.snapshot, wal)?.with_limits(&limits);
     bank.check_rules().map_err(|newer_rules| StorageError::Unusable(newer_rules.to_string()))?;
-    let mut snapshot_schedule = SnapshotSchedule::new(&limits, &bank);
-    let mut history = History::new(recovered.noted.max(bank.applied()), limits.digest_slots);
-    let agreed =
-        replay(&mut bank, &mut snapshot_schedule, &mut history, recovered.decided, limits.digest_slots, wal)?;
+    let mut replayed = Replayed {
+        snapshot_schedule: SnapshotSchedule::new(&limits, &bank),
+        history: History::new(recovered.noted.max(bank.applied()), limits.digest_slots),
+        tail: Tail::default(),
+    };
+    replayed.tail.jump(Slot::ZERO, bank.ledger().head());
+    let agreed = replay(&mut bank, &mut replayed, recovered.decided, config, wal)?;
     // P2: the votes of a server follow its decided slot without a gap.
     let expected = (recovered.decided.0 + 1..).map(Slot);
     if let Some((slot, ..)) = recovered.votes.iter().zip(expected).find_map(|(v, e)| (v.0 != e).then_some(v))
@@ -406,7 +419,7 @@ pub fn restore(
     let replica = replica.with_membership(disk, members);
     let shard = Shard::new(me, topology, timeouts, now, replica, bank).with_limits(limits);
     let shard = shard.with_founding_level(recovered.founding_level);
-    let mut shard = shard.with_log(recovered.snapshot, snapshot_schedule, history);
+    let mut shard = shard.with_log(recovered.snapshot, replayed);
     if let Some((slot, digest)) = agreed {
         shard.remember_digest(slot, digest);
     }

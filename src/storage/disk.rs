@@ -51,9 +51,9 @@ pub trait Disk {
 }
 
 /// A disk that other threads can use as well.
-pub trait SharedDisk: Disk + Clone + Send + 'static {}
+pub trait SharedDisk: Disk<File: Send + Sync + 'static> + Clone + Send + 'static {}
 
-impl<D: Disk + Clone + Send + 'static> SharedDisk for D {}
+impl<D: Disk<File: Send + Sync + 'static> + Clone + Send + 'static> SharedDisk for D {}
 
 /// An open file. Written data survives a power failure only after [`DiskFile::sync_data`].
 pub trait DiskFile {

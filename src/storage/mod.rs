@@ -75,6 +75,7 @@ pub use stable_log::StableLog;
 pub use survey::{Fault, Seen, survey};
 pub(crate) use survey::{Survey, snapshot_pieces};
 pub use wal::{CommitStats, Wal, holds_log, is_formatted};
+pub(crate) use wal::{final_error, is_full};
 pub use witness::WITNESS;
 
 /// Owner of a data directory. It is written once, when the directory is formatted, and checked at

@@ -100,13 +100,14 @@ pub(super) fn sync<F: DiskFile>(file: &mut F) -> io::Result<()> {
     file.sync_data().map_err(final_error)
 }
 
-pub(super) fn final_error(e: io::Error) -> io::Error {
+/// Makes an error final, even if it says that there is no space.
+pub(crate) fn final_error(e: io::Error) -> io::Error {
     if is_full(&e) { io::Error::other(e.to_string()) } else { e }
 }
 
 /// Whether the error is only a lack of space. Nothing is broken then, and the write may be
 /// repeated.
-pub(super) fn is_full(e: &io::Error) -> bool {
+pub(crate) fn is_full(e: &io::Error) -> bool {
     matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 

@@ -237,6 +237,7 @@ pub(crate) fn coordinator_sends(
             | Request::Inquire { .. }
             | Request::Clock { .. }
             | Request::Account { .. }
+            | Request::Books { .. }
             | Request::ReadFull { .. }
             | Request::Statement { .. }
             | Request::Probe { .. } => {}

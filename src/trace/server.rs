@@ -136,7 +136,12 @@ impl<P: Ports, C: Fn(&P) -> Time> Tapped<'_, P, C> {
 fn is_shown(message: &Message) -> bool {
     !matches!(
         message,
-        Message::Digests(_) | Message::WallTime(_) | Message::Piece { .. } | Message::GetPiece { .. }
+        Message::Digests(_)
+            | Message::WallTime(_)
+            | Message::Indexed(_)
+            | Message::Journal(_)
+            | Message::Piece { .. }
+            | Message::GetPiece { .. }
     )
 }
 

@@ -318,6 +318,7 @@ impl<'a> Joiner<'a> {
             | Request::Clock { .. }
             | Request::ReadFull { .. }
             | Request::Account { .. }
+            | Request::Books { .. }
             | Request::Statement { .. } => return,
         };
         self.carriers[carrier].parts.push((step, Role::Request));

@@ -98,6 +98,8 @@ pub fn kind(block: &Command<'_>) -> &'static str {
             }
         }
         Command::WallTime(_) => "wall time",
+        Command::Raise(_) => "raise",
+        Command::Forget(_) => "forget",
     }
 }
 

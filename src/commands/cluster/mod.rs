@@ -29,6 +29,7 @@ use crate::connections::admin_command::{AdminCommand, Report};
 use crate::connections::clock::Clock;
 use crate::connections::status::Status;
 use crate::connections::{Audience, Context, Endpoints};
+use crate::journal;
 use crate::net::{Address, listen};
 use crate::protocol::drive::{self, ServerConfig};
 use crate::server::http::{self, Http, Pages};
@@ -391,7 +392,8 @@ pub fn prepare<D: SharedDisk>(
     let snapshot_bytes = keep.snapshot_bytes();
     let (keys, key_ms) = (keep.keys as usize, keep.key_ms());
     let limits = Limits { snapshot_bytes, keys, key_ms, highest_level, locks, ..Limits::default() };
-    let config = ServerConfig { server, topology: context.topology, timeouts, limits };
+    let journal_held = journal::held(wal.disk()).or_usage(server)?;
+    let config = ServerConfig { server, topology: context.topology, timeouts, limits, journal_held };
     let shard = drive::restore(config, clock.now(), rand::random(), &mut wal, recovered).or_usage(server)?;
     let retention = Retention { audit_bytes: keep.audit_bytes(), audit_age: keep.audit_age() };
     let wal = wal.with_retention(retention).or_usage(server)?;

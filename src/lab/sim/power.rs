@@ -194,7 +194,7 @@ impl World {
             situations.extend((!recovered.votes.is_empty()).then_some(Seen::Restarted));
             let nothing = if misreads { recovered.decided } else { Slot::ZERO };
             let mut log = FaultyLog::for_start(&mut wal, nothing);
-            let config = ServerConfig { server: id, topology, timeouts, limits };
+            let config = ServerConfig { server: id, topology, timeouts, limits, journal_held: 0 };
             let mut shard = drive::restore(config, local, random, &mut log, recovered)?;
             misled = log.misreads();
             if is_witness {

@@ -45,6 +45,8 @@ fn block(command: Command<'_>) -> String {
             let participants: Vec<ShardId> = block.participants().collect();
             format!("ledger {} {} for {participants:?} at {}", first(block.range), all.join("; "), block.wall)
         }
+        Command::Raise(time) => format!("raise the time to {time}"),
+        Command::Forget(position) => format!("forget the keys before {position}"),
         Command::WallTime(wall) => format!("wall time {wall}"),
         Command::Outcome { range, commits, stamps, .. } => {
             let word = |i| match (command::bit(commits, i), stamps.get(i)) {
@@ -125,6 +127,8 @@ pub(crate) fn message(message: &Message) -> String {
         }
         Message::Outdated(m) => format!("Outdated disk {:x} decided={}", m.incarnation.0, m.decided),
         Message::Resign { ballot } => format!("Resign {ballot}"),
+        Message::Indexed(position) => format!("Indexed {position}"),
+        Message::Journal(bytes) => format!("Journal, {} bytes", bytes.len()),
         Message::WallTime(wall) => format!("WallTime {wall}"),
         Message::Fetch(m) => format!("Fetch from {}", m.from),
         Message::Snapshot(cut) => format!("Snapshot(slot {}, {} pieces)", cut.slot, cut.pieces()),
@@ -144,7 +148,10 @@ pub(crate) fn message(message: &Message) -> String {
 
 /// Whether messages of this kind are so frequent that a log is easier to read without them.
 pub(crate) fn is_chatter(message: &Message) -> bool {
-    matches!(message, Message::Heartbeat(_) | Message::HeartbeatReply(_) | Message::WallTime(_))
+    matches!(
+        message,
+        Message::Heartbeat(_) | Message::HeartbeatReply(_) | Message::WallTime(_) | Message::Indexed(_)
+    )
 }
 
 pub(crate) fn request(request: &Request) -> String {
@@ -154,6 +161,7 @@ pub(crate) fn request(request: &Request) -> String {
             format!("Read {account}{}", if *local { " locally" } else { "" })
         }
         Request::Status { id, .. } | Request::Inquire { id, .. } => format!("Status {id}"),
+        Request::Books { ask, .. } => format!("{ask:?}"),
         Request::Account { account, settled: None, .. } => format!("Read {account}"),
         Request::Account { account, settled: Some(stamp), .. } => format!("Settle {account} up to {stamp}"),
         Request::Clock { .. } => "Clock".into(),
@@ -217,6 +225,7 @@ pub(crate) fn response(response: &Response) -> String {
         Response::Account { info: Ok(info), .. } => {
             format!("Account {}, reserved {}, {}", info.balance, info.reserved, info.state)
         }
+        Response::Books { told, .. } => format!("{told:?}"),
         Response::Account { info: Err(reason), .. } => format!("Account refused: {reason}"),
         Response::Leading { ballot, decided, .. } => format!("Leading {ballot} decided={decided}"),
         Response::Refused { why, .. } => match why {

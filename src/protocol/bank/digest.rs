@@ -37,7 +37,7 @@ pub(crate) const CLOCK: u64 = 17;
 pub(crate) const RESERVATION: u64 = 18;
 /// The number of accounts of a bank that has grown.
 pub(crate) const TOTAL: u64 = 19;
-pub(crate) const LEDGER_TIME: u64 = 20;
+pub(crate) const LEDGER_HEAD: u64 = 20;
 /// A named account without its balance.
 pub(crate) const NAMED_ACCOUNT: u64 = 21;
 pub(crate) const NAMED_BALANCE: u64 = 22;

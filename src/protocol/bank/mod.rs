@@ -48,7 +48,7 @@ pub(crate) use expired::Span;
 pub use fingerprint::Fingerprint;
 pub(crate) use image::ImageError;
 pub use image::{Image, Incoming, Verifier};
-pub use ledger::{Event, Events, Ledger, Line};
+pub use ledger::{Anchor, Details, Event, Events, Finding, Ledger, Line, Row, Rows, index_hash};
 pub use locks::AccountRef;
 pub(crate) use locks::LockTable;
 pub use notes::Note;

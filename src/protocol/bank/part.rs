@@ -13,12 +13,12 @@ use crate::config::Rules;
 use crate::config::rules::HIGHEST_LEVEL;
 use crate::protocol::bank::apply::NewerRules;
 use crate::protocol::bank::digest::{
-    EXPIRED, FLOOR, ISSUED, LEDGER_TIME, MORE_SESSIONS, RULES, Shares, TOTAL, TRAIL, digest_balances,
-    member_share, share,
+    EXPIRED, FLOOR, ISSUED, LEDGER_HEAD, MORE_SESSIONS, RULES, Shares, TOTAL, TRAIL, bytes_share,
+    digest_balances, member_share, share, share_of,
 };
 use crate::protocol::bank::image::ImageError;
 use crate::protocol::bank::keys::{Clock, KeyEntry};
-use crate::protocol::bank::ledger::{KeyUse, LedgerLock, NamedReservation, Row, rows_share};
+use crate::protocol::bank::ledger::{Anchor, KeyUse, LedgerLock, NamedReservation, Row, rows_share};
 use crate::protocol::bank::locks::{GeneralRecord, PlainRecord};
 use crate::protocol::bank::notes::{SessionNotes, notes_share};
 use crate::protocol::bank::reservations::Reservation;
@@ -82,8 +82,13 @@ pub enum Part {
     /// They precede everything that refers to accounts. Only later accounts are stored in this
     /// form.
     Balances(u64, Vec<u64>),
-    /// The time of the shard, once it has issued a stamp.
-    LedgerTime(u64),
+    /// The time of the shard once it has any, the end of its journal, and the position before which
+    /// it has forgotten keys.
+    LedgerHead {
+        time: u64,
+        head: Anchor,
+        forgotten: u64,
+    },
     /// The position of a named account, and the accounts from there on. They precede everything
     /// that refers to them.
     NamedAccounts(u32, Arc<Vec<Row>>),
@@ -152,7 +157,9 @@ impl Part {
             Part::Reservations(all) => all.iter().map(Entry::share).collect::<Shares>().sum(),
             Part::TotalAccounts(total) => share(TOTAL, 0, *total),
             Part::Balances(first, balances) => digest_balances(*first, balances.iter().copied()),
-            Part::LedgerTime(time) => share(LEDGER_TIME, 0, *time),
+            Part::LedgerHead { time, head, forgotten } => {
+                bytes_share(share_of(share(LEDGER_HEAD, *time, head.position), *forgotten), &head.hash)
+            }
             Part::NamedAccounts(first, rows) => rows_share(*first, rows),
             Part::LastingKeys(keys) => keys.iter().map(Entry::share).collect::<Shares>().sum(),
             Part::NamedReservations(all) => all.iter().map(Entry::share).collect::<Shares>().sum(),

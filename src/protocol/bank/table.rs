@@ -109,6 +109,16 @@ impl<E: Entry> Chunk<E> {
         self.entries.push(entry);
     }
 
+    /// Makes the index anew after entries have left, and frees most of the memory that they took.
+    fn reindex(&mut self) {
+        self.entries.sort_unstable_by_key(Entry::key);
+        self.index.clear();
+        let places = (0..).zip(&self.entries).map(|(entry, e)| Place { prefix: prefix_of(e.key()), entry });
+        self.index.extend(places);
+        self.entries.shrink_to(self.index.len() + MIN_GROWTH);
+        self.index.shrink_to(self.index.len() + MIN_GROWTH);
+    }
+
     /// Removes an entry, and moves the last one into its gap.
     fn remove(&mut self, rank: usize) -> E {
         let gap = self.index[rank].entry;
@@ -322,12 +332,15 @@ impl<E: Entry> Table<E> {
         for bucket in self.buckets.iter_mut().skip(first).step_by(step) {
             // A chunk that becomes empty is dropped, which changes the numbers of later ones.
             for n in (0..bucket.chunks().len()).rev() {
-                let chunk = &bucket.chunks()[n];
-                if chunk.entries.iter().any(&is_old) {
-                    let mut kept: Vec<E> = chunk.iter().cloned().collect();
-                    let old = kept.extract_if(.., |entry| is_old(entry));
-                    count += old.inspect(|entry| self.totals.remove(entry)).count();
-                    bucket.replace(n, [kept]);
+                if !bucket.chunks()[n].entries.iter().any(&is_old) {
+                    continue;
+                }
+                let chunk = bucket.chunk_mut(n);
+                let old = chunk.entries.extract_if(.., |entry| is_old(entry));
+                count += old.inspect(|entry| self.totals.remove(entry)).count();
+                chunk.reindex();
+                if chunk.len() == 0 && bucket.chunks().len() > 1 {
+                    bucket.replace(n, []);
                 }
             }
         }

@@ -15,17 +15,26 @@ use crate::types::{NodeId, Time};
 pub(crate) const STEP_DOWN_FOR_SHUTDOWN: &str = "it transfers leadership to another server";
 /// Why a slow leader steps down.
 pub(crate) const STEP_DOWN_FOR_SLOWNESS: &str = "it is too slow, and transfers leadership to another server";
+/// Why a leader steps down that cannot find old keys or statements.
+pub(crate) const STEP_DOWN_FOR_INDEX: &str =
+    "its journal is incomplete, and it transfers leadership to another server";
 
 impl Replica {
     /// Steps down if no slot is in flight; the clients of an open slot could not be told its
     /// outcome. Returns whether this server no longer leads.
-    pub(crate) fn resign(&mut self, now: Time, why: &'static str, out: &mut Output) -> bool {
+    pub(crate) fn resign(
+        &mut self,
+        now: Time,
+        successor: Option<NodeId>,
+        why: &'static str,
+        out: &mut Output,
+    ) -> bool {
         let (decided, ballot) = (self.decided, self.promised);
         let Role::Leader(leader) = &self.role else { return true };
         if self.position > decided || leader.phase1_end > decided {
             return false;
         }
-        if let Some(to) = self.successor(now) {
+        if let Some(to) = successor {
             out.now.push((to, Message::Resign { ballot }));
         }
         self.step_down(now, why, out);
@@ -37,13 +46,14 @@ impl Replica {
         true
     }
 
-    /// The best next leader: the most advanced follower that is able to lead.
-    pub(crate) fn successor(&self, now: Time) -> Option<NodeId> {
+    /// The best next leader: the most advanced follower that is able to lead, and that `is_fit`.
+    pub(crate) fn successor(&self, now: Time, is_fit: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else { return None };
         let able = leader.progress.iter().filter(|(server, progress)| {
             let heard = now.since(progress.heard) < self.timeouts.election();
             **server != self.me
                 && heard
+                && is_fit(**server)
                 && progress.forgotten_votes == Some(ForgottenVotes::None)
                 && progress.space.is_none()
         });

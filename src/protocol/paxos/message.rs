@@ -44,6 +44,10 @@ pub enum Message {
     /// The sender's wall clock shows these nanoseconds since 1970 (L4). This is no part of Paxos,
     /// and only shards with named accounts send it.
     WallTime(u64),
+    /// The sender's index reaches this position of the journal (J3). It travels with the wall time.
+    Indexed(u64),
+    /// A message between the keepers of two journals, of which one lacks a part (J2).
+    Journal(Value),
 }
 
 impl Message {

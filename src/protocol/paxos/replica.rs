@@ -262,7 +262,7 @@ impl Replica {
             Message::Resign { .. } => self.on_resign(now, from, out),
             Message::Outdated(m) => self.on_outdated(now, m, out),
             Message::Learner(m) => self.on_learner(now, from, &m, out),
-            Message::Digests(_) | Message::WallTime(_) => {}
+            Message::Digests(_) | Message::WallTime(_) | Message::Indexed(_) | Message::Journal(_) => {}
         }
     }
 

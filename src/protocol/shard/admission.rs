@@ -61,6 +61,9 @@ impl Shard {
                     self.check_transaction(&transaction)?;
                     continue;
                 }
+                Command::Ledger(block) if block.has_findings() => {
+                    return malformed("only leaders search for keys");
+                }
                 // `apply` looks at the shard of each name.
                 Command::Ledger(block) => {
                     self.check_participants(LEDGER, block.participants())?;
@@ -72,7 +75,8 @@ impl Shard {
                 }
                 Command::Rejoin { .. } => return malformed("only leaders readmit servers"),
                 Command::Level { .. } => return malformed("only leaders change the rules of a shard"),
-                Command::Clock { .. } | Command::WallTime(_) => {
+                Command::Forget(_) => return malformed("only leaders let a shard forget keys"),
+                Command::Clock { .. } | Command::WallTime(_) | Command::Raise(_) => {
                     return malformed("only leaders advance the time of a shard");
                 }
                 Command::Grow { .. } => return malformed("only leaders add accounts"),

@@ -6,7 +6,7 @@ use crate::config::Rules;
 use crate::protocol::bank::{Image, ImageError, NewerRules};
 use crate::protocol::paxos::{self, Message, Purpose};
 use crate::protocol::shard::witness::Testimony;
-use crate::protocol::shard::{Divergence, ReadPiece};
+use crate::protocol::shard::{Divergence, Notice, ReadPiece};
 use crate::protocol::txn;
 use crate::protocol::txn::message::{Request, Response};
 use crate::types::{AccountId, Ballot, ClientId, NodeId, Reason, Slot, SnapshotInfo, TxnId, Value};
@@ -175,6 +175,7 @@ pub enum Event {
     SnapshotInstalled {
         slot: Slot,
     },
+    Journal(Notice),
     /// A decided value cannot be read back from the log. Other servers are asked for it (W2).
     LogDamaged {
         slot: Slot,

@@ -3,7 +3,9 @@
 
 use crate::protocol::bank::command::Range;
 use crate::protocol::paxos::Standing;
-use crate::protocol::paxos::leadership_transfer::{STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS};
+use crate::protocol::paxos::leadership_transfer::{
+    STEP_DOWN_FOR_INDEX, STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS,
+};
 use crate::protocol::shard::clock::ShardClock;
 use crate::protocol::shard::idle::IdleSessions;
 use crate::protocol::shard::{Event, Output, Shard};
@@ -23,7 +25,9 @@ impl Shard {
 
     /// Starts to transfer leadership if this leader is too slow and another server could take over.
     pub(super) fn check_own_speed(&mut self, now: Time, out: &mut Output) {
-        if self.slow_leader.is_too_slow(now, &self.timeouts) && self.replica.successor(now).is_some() {
+        if self.slow_leader.is_too_slow(now, &self.timeouts)
+            && self.replica.successor(now, |_| true).is_some()
+        {
             self.slow_leader.leave(now, &self.timeouts);
             self.log_present_time(now);
             out.events.push(Event::TooSlow);
@@ -34,6 +38,8 @@ impl Shard {
     pub(super) fn leaves(&self, now: Time) -> Option<&'static str> {
         if self.leaving {
             Some(STEP_DOWN_FOR_SHUTDOWN)
+        } else if self.leaves_for_journal(now) {
+            Some(STEP_DOWN_FOR_INDEX)
         } else {
             self.slow_leader.leaves(now).then_some(STEP_DOWN_FOR_SLOWNESS)
         }
@@ -42,11 +48,11 @@ impl Shard {
     /// Transfers leadership if this leader should, and no request waits for a slot any more. A slow
     /// leader remains if no other server can take over: a slow leader is better than none.
     pub(super) fn transfer_leadership(&mut self, now: Time, out: &mut Output) {
-        if let Some(why) = self.leaves(now)
-            && self.requests.is_empty()
-            && (self.leaving || self.replica.successor(now).is_some())
-        {
-            self.replica.resign(now, why, &mut out.paxos);
+        let Some(why) = self.leaves(now).filter(|_| self.requests.is_empty()) else { return };
+        let with_index = self.replica.successor(now, |peer| self.has_reported_index(now, peer));
+        let successor = with_index.or_else(|| self.replica.successor(now, |_| true));
+        if self.leaving || successor.is_some() {
+            self.replica.resign(now, successor, why, &mut out.paxos);
         }
     }
 

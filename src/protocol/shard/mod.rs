@@ -9,6 +9,7 @@
 //! Deliberately absent: sockets, files, clocks, threads and random numbers.
 
 mod admission;
+mod books;
 mod clock;
 mod digests;
 mod drain;
@@ -17,6 +18,7 @@ mod history;
 mod idle;
 mod in_doubt;
 mod io;
+mod journal;
 mod key_limit;
 mod later_locks;
 mod leadership;
@@ -37,6 +39,7 @@ pub mod witness;
 
 use std::collections::BTreeMap;
 
+use crate::config::rules::LEDGER;
 use crate::config::{Limits, Timeouts, Topology, limits};
 use crate::protocol::bank::{Bank, Effects, command};
 use crate::protocol::paxos::{Message, Replica, Standing};
@@ -44,18 +47,24 @@ use crate::protocol::txn::message::{Refusal, Request, Response};
 use crate::protocol::txn::{self, Coordinator};
 use crate::types::{Ballot, ClientId, Incidental, NodeId, Reason, ShardId, Slot, SnapshotInfo, Time, Value};
 
+pub(crate) use books::Task;
 pub use digests::Divergence;
 pub(crate) use history::{History, Run};
 pub use io::{Event, Input, Output};
+pub(crate) use journal::Tail;
+pub use journal::{Notice, Piece, Progress};
 pub(crate) use past::Past;
+pub(crate) use requests::KeySearch;
 pub(crate) use snapshot_schedule::SnapshotSchedule;
 pub(crate) use snapshot_transfer::ReadPiece;
 
+use books::Waiting;
 use clock::ShardClock;
 use digests::Comparison;
 use drain::Drain;
 use idle::IdleSessions;
 use in_doubt::InDoubt;
+use journal::JournalState;
 use past::Guard;
 use reads::{Pending, Question};
 use requests::{Batch, ProposalQueue, Queued, Requester};
@@ -80,6 +89,7 @@ pub struct Shard {
     scratch: Incidental<Effects>,
     comparison: Comparison,
     history: History,
+    journal: Incidental<JournalState>,
     snapshot_schedule: SnapshotSchedule,
     snapshots: SnapshotTransfer,
     recoverer: Coordinator,
@@ -103,6 +113,13 @@ pub struct Shard {
     /// When this leader last proposed to readmit each server (W3).
     readmissions: BTreeMap<NodeId, Time>,
     slow_leader: SlowLeaderDetector,
+}
+
+/// The parts of a server that a restart computes from the log, beside the bank.
+pub(crate) struct Replayed {
+    pub snapshot_schedule: SnapshotSchedule,
+    pub history: History,
+    pub tail: Tail,
 }
 
 impl Shard {
@@ -131,6 +148,7 @@ impl Shard {
             scratch: Incidental::default(),
             comparison: Comparison::new(me, servers, &timeouts, limits::DIGEST_SLOTS),
             history: History::new(bank.applied(), limits::DIGEST_SLOTS),
+            journal: Incidental::default(),
             snapshot_schedule: SnapshotSchedule::new(&Limits::default(), &bank),
             snapshots: SnapshotTransfer::default(),
             bank,
@@ -154,11 +172,11 @@ impl Shard {
 
     /// Sets the newest snapshot on disk, and the state that was computed from the log after it.
     pub(crate) fn with_log(
-        self,
+        mut self,
         saved: Option<SnapshotInfo>,
-        snapshot_schedule: SnapshotSchedule,
-        history: History,
+        Replayed { snapshot_schedule, history, tail }: Replayed,
     ) -> Shard {
+        self.journal.0.tail = tail;
         Shard { snapshots: SnapshotTransfer::new(saved), snapshot_schedule, history, ..self }
     }
 
@@ -182,6 +200,14 @@ impl Shard {
         &self.topology
     }
 
+    pub(crate) fn timeouts(&self) -> &Timeouts {
+        &self.timeouts
+    }
+
+    pub(crate) fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
     pub fn replica(&self) -> &Replica {
         &self.replica
     }
@@ -194,6 +220,10 @@ impl Shard {
     /// (P4).
     pub fn confirmed_digest(&self) -> Option<(Slot, u64)> {
         self.comparison.confirmed()
+    }
+
+    fn confirmed_slot(&self) -> Slot {
+        self.comparison.confirmed().map_or(Slot::ZERO, |(slot, _)| slot)
     }
 
     /// Sets the digest after a slot that was applied before this server started. Callers do so
@@ -283,7 +313,7 @@ impl Shard {
             }
             Input::FreeSpace(bytes) => {
                 self.history.secure();
-                self.replica.set_free_space(now, bytes, &mut out.paxos);
+                self.replica.set_free_space(now, self.space_beside_journal(bytes), &mut out.paxos);
             }
             Input::Snapshot(info) => self.on_snapshot(now, info, out),
             Input::SnapshotLost => self.on_snapshot_lost(now),
@@ -305,6 +335,8 @@ impl Shard {
     fn peer_message(&mut self, now: Time, from: NodeId, message: Message, out: &mut Output) {
         match message {
             Message::WallTime(wall) => return self.wall.read(now, from, wall),
+            Message::Indexed(position) => return self.journal.0.reported(now, from, position),
+            Message::Journal(bytes) => return self.journal.0.orders.messages.push((from, bytes)),
             Message::Prepare(_) => self.wall.report_at_once(),
             _ => {}
         }
@@ -333,6 +365,7 @@ impl Shard {
         self.recovery_step(now, txn::Input::TurnEnd, out);
         self.propose_clock(now);
         self.follow_wall_clocks(now, out);
+        self.follow_index(now);
         self.refuse_for_space(now, out);
         self.propose_rules(now, out);
         self.hold_still(now, out);
@@ -346,7 +379,7 @@ impl Shard {
             self.replica.catching_up(now);
         }
         if !out.paxos.records.is_empty() || self.snapshot_schedule.waits() {
-            let confirmed = self.comparison.confirmed().map_or(Slot::ZERO, |(slot, _)| slot);
+            let confirmed = self.confirmed_slot();
             let space = self.replica.space_for_history(&out.paxos);
             self.history.write(confirmed, space, &mut out.paxos.records);
         }
@@ -388,6 +421,13 @@ impl Shard {
                 Question::Balance { account, in_full: true }
             }
             Request::Account { account, settled, .. } => Question::Account { account, settled },
+            Request::Books { ask, .. } if self.bank.rules().level < LEDGER || !ask.is_valid() => {
+                return refuse(Refusal::Malformed(format!(
+                    "{} takes no such question about its journal",
+                    self.shard
+                )));
+            }
+            Request::Books { ask, .. } => Question::Books(Waiting::new(now, ask)),
             Request::Status { id, .. } => Question::Status { id, in_full: false },
             Request::Inquire { id, .. } => Question::Status { id, in_full: true },
             Request::Clock { .. } => Question::Time { logged: self.log_recent_time(now) },
@@ -433,7 +473,8 @@ impl Shard {
             return Err(Refusal::Busy);
         }
         let overdue = if size.posts > 0 { self.end_overdue(now, &blocks) } else { None };
-        self.requests.push(Queued { requester, request, blocks, size, overdue });
+        let search = (size.entries > 0 && self.journal.0.progress.indexed > 0).then(KeySearch::default);
+        self.requests.push(Queued { requester, request, blocks, size, overdue, search });
         Ok(())
     }
 
@@ -466,7 +507,7 @@ impl Shard {
         while self.bank.applied() < self.replica.decided() {
             let slot = self.bank.applied().next();
             let (_, value) = self.replica.entry(slot).expect("P2: a decided slot has its value in the log");
-            let value = value.clone();
+            let (value, head) = (value.clone(), self.bank.ledger().head());
             self.bank.apply(slot, &value, &mut effects);
             if effects.newer_rules.is_some() {
                 out.newer_rules = effects.newer_rules.take();
@@ -478,6 +519,7 @@ impl Shard {
             }
             self.snapshot_schedule.applied(&self.bank, &value);
             self.history.applied(slot, &effects.history);
+            self.journal.0.tail.applied(slot, head, self.bank.ledger().head(), effects.events.bytes());
             committed += effects.commits;
             half_commits += self.half_commits(&effects);
             aborted.append(&mut effects.aborted);

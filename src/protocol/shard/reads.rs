@@ -4,10 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::ledger::{Account, AccountInfo, Stamp};
+use crate::ledger::{Account, AccountInfo, Stamp, Unread};
 use crate::protocol::bank::keys::ShardTime;
 use crate::protocol::bank::{AccountRef, Bank, Status};
 use crate::protocol::shard::admission::malformed;
+use crate::protocol::shard::books::{Step, Waiting};
 use crate::protocol::shard::{Event, Input, Output, Requester, Shard};
 use crate::protocol::txn::message::{Refusal, Request, Response};
 use crate::types::{AccountId, Reason, ShardId, Slot, Time, TxnId};
@@ -30,6 +31,8 @@ pub(super) enum Question {
     /// What this shard knows of a transaction, with any number of participants if the client can
     /// read them.
     Status { id: TxnId, in_full: bool },
+    /// A question about the past of named accounts.
+    Books(Waiting),
 }
 
 /// A question that waits for its heartbeat round (P5), or for the outcomes of transactions (T6).
@@ -155,7 +158,20 @@ impl Shard {
         for mut read in std::mem::take(&mut self.reads) {
             let in_force = ready && read.round.is_some_and(|r| r <= confirmed) && read.slot <= applied;
             let in_force = in_force && (read.question == Question::Leading || !silent);
-            let response = if in_force {
+            let response = if let (true, Question::Books(waiting), Requester::Client(client)) =
+                (in_force, &mut read.question, read.requester)
+            {
+                let tell = |told| Response::Books { request: read.request, told: Box::new(told) };
+                match self.settle_question(now, (client, read.request), waiting) {
+                    Step::Reading => continue,
+                    Step::Tell(told) => Some(tell(told)),
+                    Step::Wait => (read.deadline <= now).then(|| tell(Err(Unread::Unsettled(self.shard)))),
+                    Step::WaitUntil(until) => {
+                        read.deadline = until;
+                        None
+                    }
+                }
+            } else if in_force {
                 self.answer_to(now, &mut read, out)
             } else if read.deadline <= now {
                 Some(Response::Refused { request: read.request, why: Refusal::NotLeader(None) })
@@ -230,6 +246,7 @@ impl Shard {
                     Response::Status { request, status, name, participants }
                 })
             }
+            Question::Books(_) => unreachable!("only clients ask about the past"),
             Question::Account { ref account, settled } => {
                 let info = self.account_info(account, settled);
                 let info = info.or((read.deadline <= now).then_some(Err(Reason::LockContention)))?;

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::protocol::bank::command;
 use crate::protocol::bank::keys::ShardTime;
+use crate::protocol::bank::{Finding, command};
 use crate::protocol::shard::{Output, Shard};
 use crate::protocol::txn::message::{Refusal, Response};
 use crate::types::{ClientId, Slot, Time, Value};
@@ -30,13 +30,30 @@ pub(super) struct Queued {
     pub size: command::Size,
     /// It waits until all reservations have ended whose time is over by this one.
     pub overdue: Option<ShardTime>,
+    /// It also waits until the index has been searched for its keys, if there is an index.
+    pub search: Option<KeySearch>,
+}
+
+/// The search of the journal's index for the keys of one request (J3). It may take several turns.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct KeySearch {
+    /// The number of entries that are done.
+    pub done: usize,
+    /// The position up to which the index reached for all of them.
+    pub reach: Option<u64>,
+    /// By the number of the entry.
+    pub findings: Vec<(usize, Finding)>,
 }
 
 impl Queued {
     /// A block of the leader's own.
     fn own(requester: Requester, block: Vec<u8>) -> Queued {
         let size = command::check(&block).expect("it was just encoded");
-        Queued { requester, request: 0, blocks: Value(block.into()), size, overdue: None }
+        Queued { requester, request: 0, blocks: Value(block.into()), size, overdue: None, search: None }
+    }
+
+    fn awaits_search(&self) -> bool {
+        self.search.as_ref().is_some_and(|search| search.done < self.size.entries)
     }
 }
 
@@ -103,6 +120,11 @@ impl ProposalQueue {
     /// The most keys that open slots will add to those of the shard.
     fn new_keys(&self) -> usize {
         self.batches.values().map(|batch| batch.new_keys).sum()
+    }
+
+    pub(crate) fn key_searches(&mut self) -> impl Iterator<Item = (&Value, &mut KeySearch)> {
+        let waiting = self.queue.iter_mut().filter(|queued| queued.awaits_search());
+        waiting.filter_map(|queued| Some((&queued.blocks, queued.search.as_mut()?)))
     }
 
     pub(crate) fn front(&self) -> Option<&Queued> {
@@ -193,7 +215,11 @@ impl Shard {
         // The slots of an election may take keys, which nobody has counted.
         let is_uncounted = next.size.new_keys > 0 && !self.replica.phase1_decided();
         let lacks_time = next.size.needs_wall_time && self.wall.agreed.is_none();
-        if is_uncounted || lacks_time || next.overdue.is_some_and(|end| !self.have_ended(end)) {
+        if is_uncounted
+            || lacks_time
+            || next.awaits_search()
+            || next.overdue.is_some_and(|end| !self.have_ended(end))
+        {
             return false;
         }
         next.requester != Requester::Nobody || self.replica.entry(self.bank.applied().next()).is_none()
@@ -243,14 +269,18 @@ impl Shard {
                 *free = free.saturating_sub(opens);
                 batch.opens += opens;
             }
-            let Queued { requester, request, mut blocks, size, .. } = next;
+            let Queued { requester, request, mut blocks, size, search, .. } = next;
             if size.new_keys > 0 {
                 let promised = self.requests.new_keys() + batch.new_keys;
                 batch.new_keys += self.admit_keys(&mut blocks, size.new_keys, promised);
             }
             wall = wall.or(self.wall.agreed.filter(|_| size.needs_wall_time));
             batch.requests.push(Proposed { requester, request, blocks: size.blocks });
+            let start = bytes.len();
             bytes.extend_from_slice(&blocks.0);
+            if let Some(KeySearch { reach: Some(reach), findings, .. }) = search {
+                command::set_findings(&mut bytes[start..], reach, &findings);
+            }
             single = Some(blocks);
         }
         wall.into_iter().for_each(|wall| command::set_wall_time(&mut bytes, wall));

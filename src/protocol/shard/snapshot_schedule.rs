@@ -28,8 +28,8 @@ pub(crate) struct SnapshotSchedule {
     piece_bytes: u32,
     /// The bytes of decided values since the last snapshot.
     bytes: u64,
-    /// A snapshot that no majority has confirmed yet.
-    waiting: Option<Image>,
+    /// A snapshot that no majority has confirmed yet, and the end of its journal.
+    waiting: Option<(Image, u64)>,
 }
 
 impl SnapshotSchedule {
@@ -58,7 +58,7 @@ impl SnapshotSchedule {
         if self.bytes >= self.due && bank.applied().0.is_multiple_of(self.digest_slots) {
             let image = bank.image(self.piece_bytes);
             self.begin(image.info().bytes);
-            self.waiting = Some(image);
+            self.waiting = Some((image, bank.ledger().head().position));
         }
     }
 
@@ -77,8 +77,17 @@ impl SnapshotSchedule {
     /// Hands out the snapshot once a majority has confirmed the digest of its slot or of a later
     /// one (P4). A later digest confirms the earlier state as well. Snapshots go to other servers
     /// and replace log, so they must hold a state that a majority had.
-    pub(crate) fn take_confirmed(&mut self, confirmed: Slot) -> Option<Image> {
-        self.waiting.take_if(|image| image.info().slot <= confirmed)
+    ///
+    /// The journal has to be `synced` up to the snapshot. After a power failure, all servers would
+    /// otherwise restart from the same snapshot, with the same gap before it (J2).
+    pub(crate) fn take_confirmed(&mut self, confirmed: Slot, synced: u64) -> Option<Image> {
+        self.needs_journal(confirmed).filter(|needed| *needed <= synced)?;
+        self.waiting.take().map(|(image, _)| image)
+    }
+
+    /// The end of the journal in the waiting snapshot, once that is confirmed.
+    pub(crate) fn needs_journal(&self, confirmed: Slot) -> Option<u64> {
+        self.waiting.as_ref().filter(|(image, _)| image.info().slot <= confirmed).map(|(_, end)| *end)
     }
 }
 
@@ -105,7 +114,7 @@ mod tests {
             bank.apply(bank.applied().next(), &value, &mut effects);
             snapshot_schedule.applied(bank, &value);
             decided += record_bytes(&value);
-            if let Some(image) = snapshot_schedule.take_confirmed(bank.applied()) {
+            if let Some(image) = snapshot_schedule.take_confirmed(bank.applied(), 0) {
                 return (decided, image.info().bytes);
             }
         }

@@ -90,7 +90,9 @@ impl Shard {
     pub(super) fn begin_snapshot(&mut self, out: &mut Output) {
         let Some((confirmed, _)) = self.comparison.confirmed() else { return };
         if out.snapshot.is_none()
-            && let Some(image) = self.snapshot_schedule.take_confirmed(confirmed.min(self.history.written()))
+            && let Some(image) = self
+                .snapshot_schedule
+                .take_confirmed(confirmed.min(self.history.written()), self.journal.0.progress.synced)
         {
             out.snapshot = Some((image, false));
         }
@@ -229,8 +231,9 @@ impl Shard {
 
     fn install(&mut self, now: Time, bank: Bank, out: &mut Output) {
         let slot = bank.applied();
-        let confirmed = self.comparison.confirmed().map_or(Slot::ZERO, |(slot, _)| slot);
+        let confirmed = self.confirmed_slot();
         self.history.jump(confirmed, slot);
+        self.journal.0.tail.jump(confirmed, bank.ledger().head());
         self.comparison.applied(slot, bank.digest());
         self.snapshots.replaced =
             Some(std::mem::replace(&mut self.bank, bank).image(self.limits.piece_bytes));

@@ -29,6 +29,8 @@ pub(super) fn is_new_work(blocks: &Value) -> bool {
                 | Command::Transaction { .. }
                 | Command::Ledger(_)
                 | Command::WallTime(_)
+                | Command::Raise(_)
+                | Command::Forget(_)
                 | Command::Clock { .. }
                 | Command::Grow { .. })
         )

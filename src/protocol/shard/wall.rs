@@ -46,6 +46,8 @@ pub(super) struct WallClocks {
     report_due: Time,
     /// When this leader may next propose to end reservations.
     tick_due: Time,
+    /// The last time that this leader proposed for a reader, and when it may repeat that.
+    pub raising: (u64, Time),
     /// The time for the slots of this turn, if this server leads and knows it.
     pub agreed: Option<u64>,
 }
@@ -97,8 +99,10 @@ impl Shard {
         if self.next_clock_report().is_some_and(|due| due <= now) {
             self.wall.report_due = now + self.timeouts.election();
             let wall = self.wall.readings[&self.me].advanced(now);
-            let peers = self.topology.roster().peers_of(self.me);
-            out.paxos.now.extend(peers.map(|peer| (peer, Message::WallTime(wall))));
+            for report in [Message::WallTime(wall)].into_iter().chain(self.index_report()) {
+                let peers = self.topology.roster().peers_of(self.me);
+                out.paxos.now.extend(peers.map(|peer| (peer, report.clone())));
+            }
         }
         self.wall.agreed = self.leading.and_then(|_| self.agreed_wall_time(now));
         let is_overdue = |(deadline, wall)| deadline <= wall;

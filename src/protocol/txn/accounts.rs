@@ -53,7 +53,7 @@ impl KnownAccounts {
         match work {
             Work::Txn(txn) => txn.accounts().filter_map(unknown).max(),
             Work::Read { account, .. } => unknown(*account),
-            Work::Account { .. } => None,
+            Work::Account { .. } | Work::Query { .. } => None,
         }
     }
 

@@ -12,8 +12,9 @@
 //! A transaction that is repeated needs a pause (`repetition.rs`), and then begins at step 3.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
-use crate::ledger::Account;
+use crate::ledger::{Account, Query};
 use crate::protocol::txn::accounts::AccountCheck;
 use crate::protocol::txn::batch::Batches;
 use crate::protocol::txn::coordinator::Coordinator;
@@ -34,6 +35,11 @@ pub(super) enum Work {
     /// A read of a named account, from its shard or from all that may have a part of `world`.
     Account {
         account: Account,
+        shards: Participants,
+    },
+    /// A question about the past, for the shards that have a part of the answer.
+    Query {
+        query: Arc<Query>,
         shards: Participants,
     },
 }
@@ -162,7 +168,7 @@ impl Coordinator {
                 return self.read(now, tag, *shard, *question, out);
             }
             Work::Read { shard, .. } => self.look_for(now, &[*shard]),
-            Work::Account { shards, .. } => self.look_for(now, shards),
+            Work::Account { shards, .. } | Work::Query { shards, .. } => self.look_for(now, shards),
             Work::Txn(txn) => {
                 if let Some(id) = txn.id() {
                     return self.accept_named(now, id, self.begin_wait(now, tag, work), out);
@@ -225,6 +231,7 @@ impl Coordinator {
             Work::Account { account, shards } => {
                 self.read_account(now, unsent.tag, (account, None), &shards, out)
             }
+            Work::Query { query, shards } => self.begin_query(now, unsent.tag, query, &shards, out),
             Work::Txn(txn) => match txn.id() {
                 Some(id) => _ = self.begin_named(unsent.tag, id, txn),
                 None => self.admission.batches.push(unsent.tag, txn),

@@ -13,6 +13,7 @@ use crate::protocol::txn::ledger::{AccountReads, LedgerBody};
 use crate::protocol::txn::link::{Question, ShardLink, TaskKind};
 use crate::protocol::txn::links::Links;
 use crate::protocol::txn::lookup::Lookups;
+use crate::protocol::txn::queries::{Queries, concerns};
 use crate::protocol::txn::repetition::Repetitions;
 use crate::protocol::txn::retire::Retirements;
 use crate::protocol::txn::sessions::SessionPool;
@@ -42,6 +43,7 @@ pub struct Coordinator {
     pub(super) waiters: Waiters,
     pub(super) lookups: Lookups,
     pub(super) account_reads: AccountReads,
+    pub(super) queries: Queries,
     /// Transactions of other coordinators that this one finishes, with their groups (T4).
     pub(super) recovering: BTreeMap<TxnId, u64>,
     pub(super) retirements: Retirements,
@@ -68,6 +70,7 @@ impl Coordinator {
             waiters: Waiters::default(),
             lookups: Lookups::default(),
             account_reads: AccountReads::default(),
+            queries: Queries::default(),
             recovering: BTreeMap::new(),
             retirements: Retirements::default(),
             first_sent: BTreeMap::new(),
@@ -209,7 +212,11 @@ impl Coordinator {
                 let shards = self.links.shards().filter(|shard| home.is_none_or(|home| home == *shard));
                 Ok(Work::Account { account, shards: Participants::of(&shards.collect::<Vec<_>>()) })
             }
-            Op::Query(_) => return out.answer(tag, Outcome::Unsupported),
+            Op::Query(query) => {
+                let shards =
+                    self.links.shards().filter(|shard| concerns(&query, &topology.placement(), *shard));
+                Ok(Work::Query { shards: Participants::of(&shards.collect::<Vec<_>>()), query })
+            }
             Op::Read(account) => read(account, Question::Balance(account)),
             Op::ReadFull(account) => read(account, Question::FullBalance(account)),
             Op::Statement(account, count) => read(account, Question::Statement(account, count)),

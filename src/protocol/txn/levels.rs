@@ -11,6 +11,7 @@
 use std::slice;
 
 use crate::config::rules::{EXTENDED, LEDGER};
+use crate::ledger::Unread;
 use crate::protocol::txn::admission::{Stop, Unsent, Work};
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::io::{Outcome, Output};
@@ -72,7 +73,7 @@ impl Requirement<'_> {
             // A shard with older rules has no new accounts.
             (Some(check), _) => (slice::from_ref(&check.shard), EXTENDED, true),
             (None, Work::Txn(txn)) => (&txn.participants()[..], txn.level(), false),
-            (None, Work::Account { shards, .. }) => (&shards[..], LEDGER, false),
+            (None, Work::Account { shards, .. } | Work::Query { shards, .. }) => (&shards[..], LEDGER, false),
             (None, Work::Read { shard, question: Question::Statement(..), .. }) => {
                 (slice::from_ref(shard), EXTENDED, false)
             }
@@ -114,8 +115,11 @@ impl Coordinator {
         if is_current && is_overdue {
             return Err(Stop::Answer(Outcome::Unsupported));
         }
-        let lacks_quorum = below().any(|link| link.servers.reach == Reach::NoQuorum);
-        if lacks_quorum || is_overdue && unsent.routed_txn().is_some() {
+        let lost = below().find(|link| link.servers.reach == Reach::NoQuorum);
+        if let (Some(link), Work::Query { .. }) = (lost, &unsent.work) {
+            return Err(Stop::Answer(Outcome::Read(Box::new(Err(Unread::NoMajority(link.shard))))));
+        }
+        if lost.is_some() || is_overdue && unsent.routed_txn().is_some() {
             return Err(Stop::Answer(unsent.work.unsent(Reason::NoQuorum)));
         }
         for shard in below().map(|link| link.shard).collect::<Vec<_>>() {

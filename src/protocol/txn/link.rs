@@ -69,9 +69,33 @@ pub(crate) enum Question {
     Statement(AccountId, u32),
     /// The state of a named account: see [`AccountReads`](super::ledger::AccountReads).
     Account,
+    /// A round of a question about the past: see [`Queries`](super::queries::Queries).
+    Books {
+        /// Whether the answer may fill a frame.
+        is_large: bool,
+    },
+}
+
+impl Question {
+    /// The most weight that a coordinator has at one leader. That leader reads one answer after the
+    /// other, and all of them have to fit into the buffer of the connection.
+    pub(crate) const MAX_WEIGHT: usize = 12;
+
+    /// Zero for a question that the core answers alone.
+    pub(crate) fn weight(self) -> usize {
+        match self {
+            Question::Statement(..) => 3,
+            Question::Books { is_large } => is_large.into(),
+            _ => 0,
+        }
+    }
 }
 
 impl TaskKind {
+    pub(crate) fn weight(self) -> usize {
+        if let TaskKind::Read { question, .. } = self { question.weight() } else { 0 }
+    }
+
     pub(crate) fn group(self) -> Option<u64> {
         match self {
             TaskKind::Outcome { group } | TaskKind::Fence { group } | TaskKind::Execute { group } => {
@@ -264,10 +288,10 @@ impl ShardLink {
         sessions
     }
 
-    /// The number of requests for statements that are on their way.
-    pub(crate) fn statements_sent(&self) -> usize {
+    /// The [weight](Question::weight) of the questions that are on their way.
+    pub(crate) fn weight_sent(&self) -> usize {
         let tasks = self.sent_reads.values().flat_map(|sent| &sent.tasks).filter_map(|id| self.tasks.get(id));
-        tasks.filter(|t| matches!(t.kind, TaskKind::Read { question: Question::Statement(..), .. })).count()
+        tasks.map(|task| task.kind.weight()).sum()
     }
 
     /// Takes out a request that was answered or given up.

@@ -1,8 +1,10 @@
 //! The messages between clients and servers. A server that recovers a transaction is a client, too.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
-use crate::ledger::{Account, AccountInfo, Stamp};
+use crate::ledger::{Account, AccountInfo, Query, Reading, Stamp, Unread};
 use crate::protocol::bank::keys::ShardTime;
 use crate::protocol::bank::statement::Statement;
 use crate::protocol::bank::{BlockResult, Fingerprint};
@@ -37,6 +39,39 @@ pub enum Request {
     /// Like [`Request::Read`], for a named account or this shard's part of `world`. With a stamp,
     /// the answer waits only until the account is settled up to there (L6).
     Account { request: u64, account: Account, settled: Option<Stamp> },
+    /// One step of a question about the past of named accounts.
+    Books { request: u64, ask: Ask },
+}
+
+/// The steps of a question about the past (J4).
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum Ask {
+    /// Tell the shard's time as soon as it reaches a stamp, or after at most so long.
+    Watch { from: Stamp, wait_ms: u64 },
+    /// Tell the shard's time, when that has reached every acknowledged transaction that matters.
+    Time(Arc<Query>),
+    /// Answer for a moment that some shard or clock has reached. Without one, the shard chooses it,
+    /// because no other shard is asked.
+    Read { query: Arc<Query>, at: Option<Stamp> },
+}
+
+impl Ask {
+    pub(crate) fn is_valid(&self) -> bool {
+        match self {
+            Ask::Watch { .. } => true,
+            Ask::Time(query) => query.is_valid(),
+            Ask::Read { query, at } => query.is_valid() && at.is_none_or(|at| at <= Stamp::MAX),
+        }
+    }
+}
+
+/// The answer to an [`Ask`].
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum Told {
+    /// The time of the shard, and the wall time of its cluster or 0.
+    Time { time: u64, wall: u64 },
+    /// The shard's part of the answer.
+    Reading(Reading),
 }
 
 impl Request {
@@ -50,6 +85,7 @@ impl Request {
             | Request::ReadFull { request, .. }
             | Request::Statement { request, .. }
             | Request::Account { request, .. }
+            | Request::Books { request, .. }
             | Request::Probe { request, .. } => *request,
         }
     }
@@ -85,6 +121,8 @@ pub enum Response {
     Statement { request: u64, statement: Statement },
     /// The answer to [`Request::Account`].
     Account { request: u64, info: Result<Box<AccountInfo>, Reason> },
+    /// The answer to [`Request::Books`].
+    Books { request: u64, told: Box<Result<Told, Unread>> },
 }
 
 impl Response {
@@ -100,6 +138,7 @@ impl Response {
             | Response::FullBalance { request, .. }
             | Response::Statement { request, .. }
             | Response::Account { request, .. }
+            | Response::Books { request, .. }
             | Response::Unsure { request } => *request,
         }
     }

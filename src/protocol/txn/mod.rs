@@ -30,7 +30,8 @@
 //! turns into it.
 //!
 //! If a shard has no majority or no space, `unavailable.rs` decides what the client hears.
-//! `ledger.rs` routes the transactions of named accounts, and finds their stamps.
+//! `ledger.rs` routes the transactions of named accounts, and finds their stamps. `queries.rs`
+//! answers questions about their past.
 //! `repetition.rs` repeats transfers that failed through no fault of their own.
 //! `recovery.rs` finishes the transactions of dead coordinators, `lookup.rs` answers questions
 //! about ids, `sessions.rs` keeps the sessions, and `retire.rs` ends them. All of them reach the
@@ -74,6 +75,7 @@ mod links;
 mod lookup;
 pub mod message;
 mod named;
+mod queries;
 mod recovery;
 mod repetition;
 mod responses;

@@ -55,7 +55,7 @@ impl Coordinator {
                 self.give_up(now, index, sent, false, out);
                 self.links.search(now, index);
             }
-            (response, Some(sent)) => self.on_read(index, sent, response, out),
+            (response, Some(sent)) => self.on_read(now, index, sent, response, out),
         }
     }
 
@@ -183,7 +183,7 @@ impl Coordinator {
 
     /// Handles the answer to a read, and ignores any other response. Each read has a request of its
     /// own.
-    fn on_read(&mut self, index: usize, sent: SentRequest, response: Response, out: &mut Output) {
+    fn on_read(&mut self, now: Time, index: usize, sent: SentRequest, response: Response, out: &mut Output) {
         let Some(id) = sent.tasks.first().copied() else { return };
         let kind = self.links[index].tasks.get(&id).map(|task| task.kind);
         let Some(TaskKind::Read { tag, question }) = kind else { return };
@@ -203,6 +203,7 @@ impl Coordinator {
                 self.answer_read(tag, Outcome::Statement(statement), out)
             }
             Response::Account { info, .. } => self.on_account(tag, info.map(|info| *info), out),
+            Response::Books { told, .. } => self.on_told(now, tag, *told, out),
             _ => return,
         }
         self.links[index].remove(id);
@@ -251,7 +252,7 @@ impl Coordinator {
                     }
                 }
             }
-            response => self.on_read(index, late, response, out),
+            response => self.on_read(now, index, late, response, out),
         }
     }
 

@@ -13,8 +13,6 @@ use crate::types::{NodeId, Time, Value};
 
 /// How long outcomes wait for a request that they can precede (T3).
 const OUTCOME_DELAY: Duration = Duration::from_millis(1);
-/// Requests for statements that a coordinator has at one leader, which reads one after the other.
-const STATEMENTS: usize = 4;
 
 impl Coordinator {
     /// Sends the waiting tasks of one shard to its leader, in as few requests as possible.
@@ -116,6 +114,7 @@ impl Coordinator {
             }
             Question::Statement(account, count) => Request::Statement { request, account, count },
             Question::Account => self.account_reads.request(tag, request),
+            Question::Books { .. } => self.queries.request(tag, request),
             // Leaders with older rules do not know this request.
             Question::Status(id) if self.links[index].level.reaches(EXTENDED) => {
                 Request::Inquire { request, id }
@@ -136,12 +135,13 @@ impl Coordinator {
     fn due(&mut self, now: Time, index: usize) -> Vec<(TaskKind, TaskId)> {
         let link = &self.links[index];
         // Counted only if there are any.
-        let mut statements = None;
+        let mut weight = None;
         let mut has_room = |kind: TaskKind| {
-            let TaskKind::Read { question: Question::Statement(..), .. } = kind else { return true };
-            let sent = statements.get_or_insert_with(|| link.statements_sent());
-            *sent += 1;
-            *sent <= STATEMENTS
+            kind.weight() == 0 || {
+                let sent = weight.get_or_insert_with(|| link.weight_sent());
+                *sent += kind.weight();
+                *sent <= Question::MAX_WEIGHT
+            }
         };
         let (outcomes, others): (Vec<_>, Vec<_>) = link
             .ready

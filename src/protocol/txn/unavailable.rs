@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use crate::ledger::Unread;
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::group::Group;
 use crate::protocol::txn::io::{Event, Op, Outcome, Output};
@@ -177,6 +178,10 @@ impl Coordinator {
                 TaskKind::Read { tag, question: Question::Account } => {
                     self.links[index].remove(id);
                     self.on_account(tag, Err(Reason::NoQuorum), out);
+                }
+                TaskKind::Read { tag, question: Question::Books { .. } } => {
+                    self.links[index].remove(id);
+                    self.on_told(now, tag, Err(Unread::NoMajority(self.links[index].shard)), out);
                 }
                 TaskKind::Read { tag, .. } => {
                     self.links[index].remove(id);

@@ -11,6 +11,7 @@
 mod admin;
 mod clocks;
 mod findings;
+mod journal;
 mod leaving;
 mod ports;
 mod statements;
@@ -32,6 +33,7 @@ use crate::connections::coordinator_io::Refusals;
 use crate::connections::refusals;
 use crate::connections::status::Status;
 use crate::connections::{Audience, Conns, Context, Item, Received, Role};
+use crate::journal::Journal;
 use crate::protocol::drive;
 use crate::protocol::shard::witness::Testimony;
 use crate::protocol::shard::{Input, Shard};
@@ -47,6 +49,7 @@ use crate::types::{ClientId, NodeId, Time};
 use admin::PendingCommands;
 use clocks::Clocks;
 use findings::Probes;
+use journal::JournalThreads;
 use leaving::Leaving;
 use ports::NodePorts;
 use statements::{Asked, Statements};
@@ -107,6 +110,8 @@ struct Node<D: SharedDisk> {
     opener: Opener,
     shard: Shard,
     wal: Wal<D>,
+    journal: Journal<D>,
+    _journal_threads: JournalThreads,
     conns: Conns,
     gateway: Gateway,
     clock: Clock,
@@ -172,6 +177,7 @@ impl<D: SharedDisk> Node<D> {
             Ok(Conns::new(context.clone(), registry.try_clone()?, waker.clone(), FIRST_PROBE))
         })?;
         let (statements, gateway_waker) = (Statements::new(me, waker.clone()), waker.clone());
+        let (journal, _journal_threads) = journal::start(wal.disk(), &shard, clock, &waker)?;
         let mut conns = Conns::new(context, registry.try_clone()?, waker, FIRST_CONN);
         conns.limit_connections(settings.connections as usize);
         conns.capabilities = Capabilities::up_to_level(settings.highest_level);
@@ -184,6 +190,8 @@ impl<D: SharedDisk> Node<D> {
             conns,
             shard,
             wal,
+            journal,
+            _journal_threads,
             clock,
             listeners,
             rejections: Refusals::default(),
@@ -264,7 +272,7 @@ impl<D: SharedDisk> Node<D> {
     fn timeout(&self) -> Duration {
         let now = self.clock.now();
         let work = self.shard.has_backlog() || self.wal.has_work() || !self.unreached.is_empty();
-        let backlog = !self.failed && (work || self.gateway.has_more());
+        let backlog = !self.failed && (work || self.journal.has_work() || self.gateway.has_more());
         if backlog || self.pending.has_work() || self.conns.has_more() {
             return Duration::ZERO;
         }
@@ -307,7 +315,8 @@ impl<D: SharedDisk> Node<D> {
                 let recorder = tap.recorder().clone();
                 tap.turn(now, shard, wal, std::mem::take(inputs), &mut ports, |_| recorder.now())
             }
-        }
+        }?;
+        self.journal.tend(shard, &mut ports)
     }
 
     /// Lets the thread read the statements that the core has answered, and sends those that are

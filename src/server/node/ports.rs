@@ -10,7 +10,7 @@ use crate::connections::status::{Won, lost};
 use crate::protocol::drive::Ports;
 use crate::protocol::paxos::{self, Message};
 use crate::protocol::shard::witness::Testimony;
-use crate::protocol::shard::{self, Past, Shard};
+use crate::protocol::shard::{self, Notice, Past, Shard};
 use crate::protocol::txn::message;
 use crate::server::node::statements::Asked;
 use crate::server::turn_log::TurnLog;
@@ -149,6 +149,11 @@ impl Ports for NodePorts<'_> {
                 log::debug!("{me} cannot read slot {slot} back: {why}");
                 self.turn.damage.push(format!("slot {slot} is decided and cannot be read back (W2): {why}"));
             }
+            Journal(Notice::Damaged(why)) => self.turn.damage.push(why.clone()),
+            Journal(Notice::Fetched { from, start, end }) => {
+                log::info!("{me} has fetched bytes {start} to {end} of its journal from {from}")
+            }
+            Journal(Notice::Blocked(why)) => log::warn!("{me}: the journal has to wait: {why}"),
             DigestsDiffer { slot } => {
                 log::warn!("{me}: another server reports another state after slot {slot}")
             }

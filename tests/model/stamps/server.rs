@@ -58,10 +58,15 @@ impl Books {
             let settled = bank.ledger().all_settled();
             bank.apply(slot, node.decided_value(slot).expect("P2: the log has its slots"), &mut effects);
             books.has_reverted |= bank.ledger().all_settled() < settled;
+            let account = |name| String::from_utf8_lossy(name).parse().expect("a name");
             for event in effects.events.iter() {
                 books.has_reverted |= event.stamp.nanos() <= settled;
-                let changes = event.lines.iter().map(|line| (line.account.clone(), line.change)).collect();
-                books.entries.push(Entry { stamp: event.stamp, key: event.entry.key.into(), changes });
+                let changes = event.named_lines().map(|(name, line)| (account(name), line.change)).collect();
+                books.entries.push(Entry {
+                    stamp: event.stamp,
+                    key: event.entry.expect("no restore").key.into(),
+                    changes,
+                });
             }
         }
         assert_eq!(bank.digest(), node.shard.bank().digest(), "P4: equal slots give equal banks");

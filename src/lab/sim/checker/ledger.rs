@@ -52,19 +52,15 @@ impl Followed {
 
     fn follow_event(&mut self, event: &bank::Event<'_>, request: &Request) {
         let stamp = event.stamp;
-        for line in event.lines {
-            let settled = self.settled.get(&line.account).copied().unwrap_or_default().max(self.all_settled);
-            assert!(
-                settled < stamp.nanos(),
-                "L3: {} gets {stamp}, but was settled up to {settled}",
-                line.account
-            );
-            self.settle(&line.account, line.settled);
+        for (account, line) in lines(event) {
+            let settled = self.settled.get(&account).copied().unwrap_or_default().max(self.all_settled);
+            assert!(settled < stamp.nanos(), "L3: {account} gets {stamp}, but was settled up to {settled}");
+            self.settle(&account, line.settled);
         }
         self.settle_all(event.shard_settled);
         self.time = self.time.max(stamp.nanos());
-        let key = (request.account.clone(), event.entry.key.to_vec());
-        match (event.until, request.kind) {
+        let key = (request.account.clone(), request.key.as_deref().unwrap_or_default().into());
+        match (event.details.until, request.kind) {
             (Some(until), _) => _ = self.deadlines.insert(key, until),
             (None, Kind::Hold { .. } | Kind::Post | Kind::Void) => _ = self.deadlines.remove(&key),
             (None, Kind::Freeze(_) | Kind::Limit(_)) => _ = self.changed.insert(key.0, stamp),
@@ -91,22 +87,26 @@ impl Followed {
     }
 
     /// Counts the situations of an event before it is followed.
-    fn see(&self, event: &bank::Event<'_>, vote: Vote, coverage: &mut Coverage) {
-        let is_overtaken =
-            |line: &bank::Line| self.changed.get(&line.account).is_some_and(|at| *at > vote.stamp);
-        coverage.see_if(event.lines.iter().any(is_overtaken), Seen::YesStood);
+    fn see(&self, event: &bank::Event<'_>, request: &Request, vote: Vote, coverage: &mut Coverage) {
+        let is_overtaken = |(account, _)| self.changed.get(&account).is_some_and(|at| *at > vote.stamp);
+        coverage.see_if(lines(event).any(is_overtaken), Seen::YesStood);
         coverage.see_if(event.stamp.nanos() > self.time && event.stamp != vote.stamp, Seen::TimeRaised);
         coverage.see_if(event.stamp.nanos() < self.time, Seen::AppliedOutOfOrder);
-        coverage.see_if(event.is_expiry, Seen::NamedExpired);
-        coverage
-            .see_if(event.is_expiry && event.stamp.nanos() > vote.wall + YEAR_NANOS, Seen::ExpiredYearsAhead);
-        coverage.see_if(event.entry.is_forced, Seen::Forced);
-        coverage.see_if(event.entry.kind == Kind::Close, Seen::AccountClosed);
+        coverage.see_if(event.details.is_expiry, Seen::NamedExpired);
         coverage.see_if(
-            event.entry.kind == Kind::Post && event.entry.transfers().count() > 1,
-            Seen::PostedWithMore,
+            event.details.is_expiry && event.stamp.nanos() > vote.wall + YEAR_NANOS,
+            Seen::ExpiredYearsAhead,
         );
+        coverage.see_if(request.is_forced, Seen::Forced);
+        coverage.see_if(request.kind == Kind::Close, Seen::AccountClosed);
+        coverage.see_if(request.kind == Kind::Post && request.transfers.len() > 1, Seen::PostedWithMore);
     }
+}
+
+fn lines<'a>(event: &bank::Event<'a>) -> impl Iterator<Item = (Account, bank::Line)> + use<'a> {
+    event
+        .named_lines()
+        .map(|(name, line)| (Account::from_bytes(name).expect("P4: an event has valid names"), line))
 }
 
 /// The transactions of named accounts that a slot has executed in one shard, now or earlier. Panics
@@ -151,17 +151,16 @@ impl Checker {
         let (ended, before): (Vec<(TxnId, Lock)>, u64) = (ended.collect(), followed.time);
         done.extend(ended.iter().map(|(id, _)| *id));
         for event in effects.events.iter() {
-            let bank::Event { stamp, is_expiry, until, .. } = event;
-            let request = event.entry.to_request();
+            let bank::Event { stamp, details: bank::Details { is_expiry, until, .. }, .. } = event;
+            let request = event.entry.expect("only a restore has no request").to_request();
             let lock = ended.iter().find(|(_, lock)| lock.request == request);
             let vote = lock.map_or(Vote { stamp, wall }, |(_, lock)| lock.vote);
             if lock.is_none() {
                 Followed::check_issued(vote, followed.time);
             }
-            followed.see(&event, vote, &mut self.coverage);
+            followed.see(&event, &request, vote, &mut self.coverage);
             followed.follow_event(&event, &request);
-            let lines =
-                event.lines.iter().map(|line| (line.account.clone(), (line.change, line.balance))).collect();
+            let lines = lines(&event).map(|(account, line)| (account, (line.change, line.balance))).collect();
             self.events.push(Event {
                 shard,
                 moment: self.moment,

@@ -563,6 +563,7 @@ impl Checker {
                 | Request::Inquire { .. }
                 | Request::ReadFull { .. }
                 | Request::Account { .. }
+                | Request::Books { .. }
                 | Request::Probe { .. }
         ) {
             let decided = self.decided(self.topology.roster().shard_of(server));

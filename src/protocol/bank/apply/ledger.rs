@@ -56,7 +56,8 @@ impl Bank {
             return (self.repeat_vote(txn, status, is_same), self.notes.get(txn.id));
         }
         self.ledger.end_if_overdue(block.wall, hashes, &mut effects.events);
-        let (status, note) = match self.ledger.plan(block, entry, hashes, self.rules.excludes()) {
+        let finding = &block.findings[txn.index];
+        let (status, note) = match self.ledger.plan(block, entry, (hashes, finding), self.rules.excludes()) {
             Ok(plan) if block.is_local() => {
                 session.record(txn.id, None, Register::Committed);
                 effects.commits += u64::from(entry.kind.pays());

@@ -259,7 +259,17 @@ impl Bank {
                 self.balances.grow(total, 0);
                 Status::Done
             }
-            Command::WallTime(_) if level < LEDGER => Status::Invalid,
+            Command::WallTime(_) | Command::Raise(_) | Command::Forget(_) if level < LEDGER => {
+                Status::Invalid
+            }
+            Command::Raise(time) => {
+                self.ledger.raise_time(time);
+                Status::Done
+            }
+            Command::Forget(position) => {
+                self.ledger.forget_keys(position);
+                Status::Done
+            }
             Command::WallTime(wall) => {
                 self.ledger.end_overdue(wall, &mut effects.events);
                 Status::Done

@@ -54,7 +54,7 @@ impl Bank {
             (self.rules != Rules::FIRST).then_some(Part::Rules(self.rules)),
             self.sessions.issues_more().then_some(Part::MoreSessions),
             (clock != Clock::default()).then_some(Part::Clock(clock)),
-            self.ledger.time_part(),
+            self.ledger.head_part(),
         ];
         numbers.into_iter().flatten().chain(self.sessions.floor_parts()).chain(self.balances.total_part())
     }

@@ -11,14 +11,14 @@
 //!   two clients could share registers.
 //! * Sessions that the copied bank opened after the copy count as expired in every shard.
 //! * All shards get one time beyond the clock and beyond their own times, so that no stamp of the
-//!   copied bank is issued again (L3).
+//!   copied bank is issued again (L3). Their journals say so, and how far the copy reached (J5).
 
 use super::{Bank, Effects};
 use crate::config::rules::LEDGER;
 use crate::ledger::Stamp;
 use crate::protocol::bank::command::{self, Range};
 use crate::protocol::bank::locks::Lock;
-use crate::protocol::bank::{BlockResult, Fingerprint, Note, Sessions, Status};
+use crate::protocol::bank::{BlockResult, Events, Fingerprint, Note, Sessions, Status};
 use crate::types::{Session, ShardId, Slot, TxnId, Value};
 
 /// More sessions than any shard opens in a second. Session numbers follow the clock. They are
@@ -40,12 +40,12 @@ const BY_THE_CLOCK: u64 = 1 << 47;
 pub(crate) struct NumbersUsedUp(ShardId);
 
 /// Turns all shards of a copy into the beginning of another bank. `seconds` is the present time
-/// since 1970.
+/// since 1970. Returns the events that this adds to the journal of each shard.
 ///
 /// # Errors
 ///
 /// A shard has too few session numbers left.
-pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<(), NumbersUsedUp> {
+pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>>, NumbersUsedUp> {
     for bank in banks.iter_mut() {
         let by_the_clock = seconds.saturating_mul(IN_A_SECOND).min(BY_THE_CLOCK);
         let copied = bank.sessions.next_number();
@@ -59,8 +59,10 @@ pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<(), Numbers
             bank.apply(Slot(1), &Value::noop(), &mut Effects::default());
         }
     }
-    finish_doubts(banks);
-    raise_times(banks, seconds);
+    let mut events = vec![Vec::new(); banks.len()];
+    let settled = banks.iter().map(|bank| bank.ledger.all_settled()).min().unwrap_or_default();
+    finish_doubts(banks, &mut events);
+    raise_times(banks, seconds, settled, &mut events);
     let issuers: Vec<Sessions> = banks.iter().map(|bank| bank.sessions.clone()).collect();
     for Bank { sessions, locks, rules, notes, .. } in banks {
         issuers.iter().for_each(|issuer| sessions.follow(issuer, rules.level));
@@ -72,23 +74,27 @@ pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<(), Numbers
             assert_eq!(closed, Status::Done, "T7: nothing of {session} is in doubt");
         }
     }
-    Ok(())
+    Ok(events)
 }
 
-/// Sets the time of all shards, if the bank has ever issued a stamp.
-fn raise_times(banks: &mut [Bank], seconds: u64) {
+/// Sets the time of all shards, if the bank has ever issued a stamp. All shards of the copy were
+/// `settled` up to that time.
+fn raise_times(banks: &mut [Bank], seconds: u64, settled: u64, events: &mut [Vec<u8>]) {
     let latest = banks.iter().map(|bank| bank.ledger.time()).max().unwrap_or_default();
     // The present second has begun, so the next one is beyond the clock.
     let clock = seconds.saturating_add(1).saturating_mul(1_000_000_000).min(Stamp::MAX_WALL_NANOS);
-    if latest > 0 {
-        let banks = banks.iter_mut().filter(|bank| bank.rules.level >= LEDGER);
-        banks.for_each(|bank| bank.ledger.raise_time(clock.max(latest + 1)));
+    for (bank, events) in
+        banks.iter_mut().zip(events).filter(|(bank, _)| latest > 0 && bank.rules.level >= LEDGER)
+    {
+        let mut restore = Events::default();
+        bank.ledger.begin_anew(clock.max(latest + 1), settled, &mut restore);
+        events.extend_from_slice(restore.bytes());
     }
 }
 
 /// Finishes every transaction that is in doubt in any shard: a fence in each participant, then the
 /// outcome.
-fn finish_doubts(banks: &mut [Bank]) {
+fn finish_doubts(banks: &mut [Bank], events: &mut [Vec<u8>]) {
     // One id may stand for two transfers, each in doubt in another shard. A transfer that is in
     // doubt in both of its shards is finished twice, which changes nothing.
     type Doubt = (TxnId, Vec<ShardId>, Option<Fingerprint>);
@@ -102,6 +108,7 @@ fn finish_doubts(banks: &mut [Bank]) {
                     (&mut banks[shard.index()], Vec::new(), Effects::default());
                 put(&mut bytes);
                 bank.apply(bank.applied.next(), &Value(bytes.into()), &mut effects);
+                events[shard.index()].extend_from_slice(effects.events.bytes());
                 effects.results.remove(0)
             };
             participants.iter().map(one).collect()
@@ -287,7 +294,7 @@ mod tests {
         }
         // Without a clock, each copy of a copy still gets numbers of its own.
         let before = first[0].sessions.next_number();
-        (0..10_000).for_each(|_| begin_anew(&mut first, 0).expect("numbers are left"));
+        (0..10_000).for_each(|_| _ = begin_anew(&mut first, 0).expect("numbers are left"));
         assert_eq!(first[0].sessions.next_number(), before + 10_000 * SINCE_THE_COPY);
         begin_anew(&mut first, u64::MAX).expect("half of them are left");
         let why = (0..).find_map(|_| begin_anew(&mut first, 0).err());

@@ -147,6 +147,14 @@ pub fn put_wall_time(out: &mut Vec<u8>) {
     put(out, WALL_TIME, NOBODY, NOTHING, &0u64.to_le_bytes());
 }
 
+pub fn put_raise(out: &mut Vec<u8>, time: u64) {
+    put(out, RAISE, NOBODY, Range { first: time, ..NOTHING }, &[]);
+}
+
+pub fn put_forget(out: &mut Vec<u8>, position: u64) {
+    put(out, FORGET, NOBODY, Range { first: position, ..NOTHING }, &[]);
+}
+
 pub fn put_fence(out: &mut Vec<u8>, range: Range) {
     put(out, FENCE, NOBODY, range, &[]);
 }

@@ -1,13 +1,15 @@
 //! The block with transactions of named accounts.
 //!
 //! ```text
-//! block      header, wall time u64, participants u16 each, one entry for each sequence number
+//! block      header, wall time u64, searched position u64, participants u16 each, then one
+//!            finding and, behind all findings, one entry for each sequence number
 //! entry      head, then the owner's name, the key, the user and the memo, then the transfers
 //! transfer   head, then the names of sender and receiver
 //! ```
 //!
 //! An entry has those transfers of its transaction that concern the shard, with whole names. The
-//! coordinator leaves the wall time 0, and the leader fills it in (L4).
+//! coordinator leaves zeros for the wall time (L4) and for the search for old keys (J3), and the
+//! leader fills them in.
 
 use sha2::{Digest, Sha256};
 use zerocopy::little_endian::{U16, U32, U64, U128};
@@ -17,6 +19,7 @@ use super::{HEADER, Header, LEDGER, Range, WALL_TIME, encode};
 use crate::ledger::{
     Account, Amount, Date, Direction, Kind, Limit, NamedTransfer, Request, Stamp, currency_of, is_world,
 };
+use crate::protocol::bank::Finding;
 use crate::protocol::bank::keys::truncate_hash;
 use crate::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, ShardId, Transfer};
 
@@ -48,7 +51,9 @@ struct TransferHead {
 }
 
 /// The stamp of a commit in a block of outcomes.
-#[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, Hash, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
 #[repr(C)]
 pub struct StampRecord {
     nanos: U64,
@@ -115,8 +120,11 @@ pub struct LedgerBlock<'a> {
     pub range: Range,
     /// Nanoseconds since 1970.
     pub wall: u64,
+    /// The position in the journal up to which the leader has searched for the keys.
+    pub searched: u64,
     /// In ascending order.
     participants: &'a [U16],
+    pub(crate) findings: &'a [Finding],
     entries: &'a [u8],
 }
 
@@ -124,9 +132,23 @@ impl<'a> LedgerBlock<'a> {
     /// Decodes the body of a block, but not its entries.
     pub(super) fn decode(range: Range, shards: usize, body: &'a [u8]) -> Option<LedgerBlock<'a>> {
         let (wall, rest) = take_wall_time(body)?;
-        let (participants, entries) = <[U16]>::ref_from_prefix_with_elems(rest, shards).ok()?;
+        let (searched, rest) = U64::read_from_prefix(rest).ok()?;
+        let (participants, rest) = <[U16]>::ref_from_prefix_with_elems(rest, shards).ok()?;
+        let (findings, entries) = <[Finding]>::ref_from_prefix_with_elems(rest, range.count as usize).ok()?;
         let ascends = participants.first()?.get() > 0 && participants.is_sorted_by(|one, next| one < next);
-        ascends.then_some(LedgerBlock { range, wall, participants, entries })
+        ascends.then_some(LedgerBlock {
+            range,
+            wall,
+            searched: searched.get(),
+            participants,
+            findings,
+            entries,
+        })
+    }
+
+    /// Whether somebody has written the results of a search into the block.
+    pub(crate) fn has_findings(&self) -> bool {
+        self.searched > 0 || self.findings.as_bytes().iter().any(|byte| *byte != 0)
     }
 
     /// Whether the block has exactly one valid entry for each sequence number.
@@ -175,6 +197,27 @@ pub fn set_wall_time(mut blocks: &mut [u8], wall: u64) {
     while let Ok((header, _)) = Header::read_from_prefix(blocks) {
         if matches!(header.kind, LEDGER | WALL_TIME) {
             blocks[HEADER..][..size_of::<u64>()].copy_from_slice(&wall.to_le_bytes());
+        }
+        blocks = &mut blocks[header.bytes.get() as usize..];
+    }
+}
+
+/// Writes the results of a search into checked blocks. Each finding has the number of its entry among
+/// those of all blocks, and they ascend.
+pub fn set_findings(mut blocks: &mut [u8], searched: u64, mut findings: &[(usize, Finding)]) {
+    let mut first = 0;
+    while let Ok((header, _)) = Header::read_from_prefix(blocks) {
+        if header.kind == LEDGER {
+            let (position, rest) = blocks[HEADER + size_of::<u64>()..].split_at_mut(size_of::<u64>());
+            position.copy_from_slice(&searched.to_le_bytes());
+            let places = &mut rest[usize::from(header.participants[0].get()) * size_of::<U16>()..];
+            let end = first + header.count.get() as usize;
+            let own = findings.split_off(..findings.partition_point(|(n, _)| *n < end)).unwrap_or_default();
+            for (n, finding) in own {
+                places[(n - first) * size_of::<Finding>()..][..size_of::<Finding>()]
+                    .copy_from_slice(finding.as_bytes());
+            }
+            first = end;
         }
         blocks = &mut blocks[header.bytes.get() as usize..];
     }
@@ -324,7 +367,7 @@ fn hash_request(request: &Request) -> u128 {
 pub(crate) fn ledger_bytes(participants: usize, request: &Request) -> usize {
     let texts = request.account.as_bytes().len() + request.key.as_ref().map_or(0, |key| key.len());
     let transfers = request.transfers.len() * size_of::<TransferHead>() + request.names_bytes();
-    let block = HEADER + size_of::<u64>() + participants * size_of::<U16>();
+    let block = HEADER + 2 * size_of::<u64>() + participants * size_of::<U16>() + size_of::<Finding>();
     block + size_of::<EntryHead>() + texts + MAX_USER_BYTES + request.memo.len() + transfers
 }
 
@@ -336,8 +379,15 @@ pub fn put_ledger(
     put_entries: impl FnOnce(&mut Vec<u8>),
 ) {
     let start = out.len();
-    encode::put(out, LEDGER, [ShardId(participants.len() as u16), ShardId(0)], range, &0u64.to_le_bytes());
+    encode::put(
+        out,
+        LEDGER,
+        [ShardId(participants.len() as u16), ShardId(0)],
+        range,
+        &[0; 2 * size_of::<u64>()],
+    );
     participants.iter().for_each(|shard| out.extend_from_slice(&shard.0.to_le_bytes()));
+    out.resize(out.len() + range.count as usize * size_of::<Finding>(), 0);
     put_entries(out);
     set_length(&mut out[start..]);
 }

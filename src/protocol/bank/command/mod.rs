@@ -30,7 +30,7 @@ use crate::types::{
 
 pub use encode::*;
 pub use ledger::{
-    EntryTransfer, LedgerBlock, LedgerEntry, StampRecord, put_entry, put_ledger, set_wall_time,
+    EntryTransfer, LedgerBlock, LedgerEntry, StampRecord, put_entry, put_ledger, set_findings, set_wall_time,
 };
 pub(crate) use ledger::{MAX_SINGLE_ENTRY_BYTES, ledger_bytes};
 
@@ -242,6 +242,12 @@ pub enum Command<'a> {
     /// Ends the reservations of named accounts whose time is over at these nanoseconds since 1970
     /// (L4). Only leaders propose this.
     WallTime(u64),
+    /// Raises the time of the shard to these nanoseconds, for a reader (J4). Only leaders propose
+    /// this.
+    Raise(u64),
+    /// Leaves the keys of the events before this position of the journal to the index (J3). Only
+    /// leaders propose this.
+    Forget(u64),
 }
 
 impl<'a> Command<'a> {
@@ -319,6 +325,8 @@ const GROW: u8 = 15;
 const LEDGER: u8 = 16;
 const STAMPED_OUTCOME: u8 = 17;
 const WALL_TIME: u8 = 18;
+const RAISE: u8 = 19;
+const FORGET: u8 = 20;
 
 /// The servers that a value readmits, in order.
 pub(crate) fn rejoined(value: &Value) -> Vec<(NodeId, Rejoined)> {
@@ -419,6 +427,8 @@ pub struct Size {
     /// The number of attempts that may take a key, and of those that spend a reservation.
     pub new_keys: usize,
     pub posts: usize,
+    /// The number of transactions of named accounts.
+    pub entries: usize,
     /// Whether the leader has to write the wall time into some block.
     pub needs_wall_time: bool,
 }
@@ -432,6 +442,7 @@ pub fn check(value: &[u8]) -> Result<Size, ValueError> {
         if matches!(block, Command::Ledger(block) if !block.is_valid()) {
             return Err(ValueError::Block(size.blocks, BlockError::Fields(LEDGER)));
         }
+        size.entries += if let Command::Ledger(block) = block { block.range.count as usize } else { 0 };
         size.needs_wall_time |= matches!(block, Command::Ledger(_) | Command::WallTime(_));
         size.sequences += block.work();
         size.opens += usize::from(matches!(block, Command::Open { named: true }));
@@ -459,7 +470,9 @@ fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, BlockError> {
         }
         TRANSACTION => header.transaction(header.range(Transfer::MAX_PER_TRANSACTION)?, body),
         MARK | CLOSE | TOUCH | EXPIRE => header.session_command(header.session()?, body),
-        OPEN | REJOIN | LEVEL | MORE_SESSIONS | CLOCK | GROW | WALL_TIME => header.shard_command(body),
+        OPEN | REJOIN | LEVEL | MORE_SESSIONS | CLOCK | GROW | WALL_TIME | RAISE | FORGET => {
+            header.shard_command(body)
+        }
         kind => return Err(BlockError::UnknownKind(kind)),
     };
     command.ok_or(BlockError::Fields(header.kind))
@@ -501,6 +514,8 @@ impl Header {
             (MORE_SESSIONS, 0, 0, 0, [0, 0], []) => Command::MoreSessions,
             (CLOCK, forgotten, now, 0, [0, 0], []) if forgotten <= now => Command::Clock { now, forgotten },
             (GROW, 0, total, 0, [0, 0], []) => Command::Grow { total },
+            (RAISE, 0, time @ ..=Stamp::MAX_NANOS, 0, [0, 0], []) => Command::Raise(time),
+            (FORGET, 0, position, 0, [0, 0], []) => Command::Forget(position),
             (WALL_TIME, 0, 0, 0, [0, 0], wall) if wall.len() == size_of::<u64>() => {
                 Command::WallTime(ledger::take_wall_time(wall)?.0)
             }

@@ -99,7 +99,7 @@ impl Accounts {
         u64::from(self.len() - self.worlds)
     }
 
-    pub(super) fn rows(&self) -> &dyn StateTable {
+    pub(super) fn rows(&self) -> &Rows {
         &self.rows
     }
 
@@ -182,13 +182,21 @@ impl Accounts {
 
 /// All rows. Only the last chunk may be shorter than [`CHUNK`].
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-struct Rows {
+pub struct Rows {
     chunks: VecDeque<Arc<Vec<Row>>>,
     len: u32,
     name_bytes: u64,
     shares: Shares,
     /// The number of rows that an image has taken out.
     taken: u32,
+}
+
+impl Rows {
+    /// The rows from a position on.
+    pub fn iter_from(&self, position: u32) -> impl Iterator<Item = &Row> {
+        let chunks = self.chunks.iter().skip(position as usize / CHUNK);
+        chunks.flat_map(|chunk| chunk.iter()).skip(position as usize % CHUNK)
+    }
 }
 
 impl StateTable for Rows {

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::accounts::{Row, hash_name};
-use super::events::{Events, Facts, Line};
-use super::keys::{KeyUse, Purpose, end_of};
+use super::events::{Details, Events, Facts, Line};
+use super::keys::{KeyUse, Purpose, end_of, ends_reservation, short_hash};
 use super::plan::{Hashes, OwnKey, Plan};
 use super::{Ledger, Leg, NamedReservation};
 use crate::ledger::{Account, Kind, Limit, Stamp, State};
@@ -38,7 +38,11 @@ impl LedgerLock {
         let shards = self.participants.iter().map(|shard| shard.0.into());
         let key = self.key.into_iter().flat_map(|key| halves(key.hash).into_iter().chain([key.owner.into()]));
         let legs = self.legs.iter().flat_map(|leg| {
-            halves(leg.change as u128).into_iter().chain([leg.reserved, leg.position.into()])
+            halves(leg.change as u128).into_iter().chain([
+                leg.reserved,
+                leg.position.into(),
+                leg.mention.0.into(),
+            ])
         });
         let fields = vote.into_iter().chain(shards).chain(key).chain(legs);
         bytes_share(fields.fold(share(LEDGER_LOCK, id.session.0, id.seq), share_of), &self.entry.0)
@@ -62,6 +66,7 @@ impl Ledger {
                 let until = *until.insert(wall + seconds * NANOS_PER_SECOND);
                 let entry = Value::from_slice(entry.bytes);
                 self.reserve(NamedReservation { key: hash, owner, payer, until, is_posting: false, entry });
+                legs.remove(0);
             }
             (Kind::Limit(limit), _, Some(own)) => self.accounts.edit(own, |row| row.limit = limit),
             (Kind::Freeze(direction), _, Some(own)) => {
@@ -71,8 +76,10 @@ impl Ledger {
             (Kind::Close, _, Some(own)) => self.accounts.edit(own, |row| row.state = State::Closed),
             _ => {}
         }
-        self.take_effect(stamp, entry, key, &legs);
-        self.emit(Facts { until, ..self.facts(stamp) }, entry, &legs, events);
+        let sets_terms = !entry.kind.needs_key();
+        let own = legs.first().filter(|_| sets_terms).map(|leg| self.accounts.get(leg.position));
+        let details = Details { until, terms: own.map(|row| (row.limit, row.state)), ..Details::default() };
+        self.take_effect((stamp, details), entry, key, &legs, events);
         stamp
     }
 
@@ -86,17 +93,28 @@ impl Ledger {
         self.accounts.push(Row::new(account, limit, stamp.nanos()))
     }
 
-    /// Changes the balances, and uses the key up.
-    fn take_effect(&mut self, stamp: Stamp, entry: &LedgerEntry<'_>, key: Option<OwnKey>, legs: &[Leg]) {
+    /// Changes the balances, uses the key up, and adds the event to the journal.
+    fn take_effect(
+        &mut self,
+        (stamp, details): (Stamp, Details),
+        entry: &LedgerEntry<'_>,
+        key: Option<OwnKey>,
+        legs: &[Leg],
+        events: &mut Events,
+    ) {
         for leg in legs.iter().filter(|leg| leg.change != 0) {
             self.accounts.add_to_balance(leg.position, leg.change);
         }
-        let Some(OwnKey { mut hash, owner }) = key else { return };
-        if matches!(entry.kind, Kind::Post | Kind::Void) {
-            self.release(hash);
-            hash = end_of(hash);
+        if let Some(OwnKey { mut hash, owner }) = key {
+            if ends_reservation(entry.kind) {
+                self.release(hash);
+                hash = end_of(hash);
+            }
+            let purpose = Purpose::of(entry.kind);
+            self.keys.insert(KeyUse::new(hash, owner, entry.contents, purpose, stamp, self.head.position));
         }
-        self.keys.insert(KeyUse::new(hash, owner, entry.contents, Purpose::of(entry.kind), stamp));
+        let details = Details { key: key.map(|key| short_hash(key.hash)), ..details };
+        self.emit(stamp, details, entry.bytes, legs, events);
     }
 
     /// The lock that a plan would get now.
@@ -118,7 +136,14 @@ impl Ledger {
         match lock.entry() {
             LedgerEntry { kind: Kind::Post, .. } => self.reservations.set_posting(hash, true),
             entry => {
-                _ = self.keys.insert(KeyUse::new(hash, owner, entry.contents, Purpose::Undecided, lock.vote))
+                _ = self.keys.insert(KeyUse::new(
+                    hash,
+                    owner,
+                    entry.contents,
+                    Purpose::Undecided,
+                    lock.vote,
+                    u64::MAX,
+                ))
             }
         }
     }
@@ -154,8 +179,7 @@ impl Ledger {
             (Some(stamp), key) => {
                 // Otherwise this money could be spent, by the stamps, before it came (L3).
                 self.raise_time(stamp.nanos());
-                self.take_effect(stamp, &entry, key, &lock.legs);
-                self.emit(self.facts(stamp), &entry, &lock.legs, events);
+                self.take_effect((stamp, Details::default()), &entry, key, &lock.legs, events);
             }
             (None, Some(key)) if entry.kind == Kind::Post => self.reservations.set_posting(key.hash, false),
             (None, Some(key)) => _ = self.keys.remove(key.hash),
@@ -202,27 +226,26 @@ impl Ledger {
     fn expire(&mut self, wall: u64, key: u128, events: &mut Events) {
         // Each end has a stamp of its own, and none is dated back to its deadline (L3).
         let (reservation, stamp) = (self.release(key), self.next_stamp(wall));
-        self.keys.insert(KeyUse::new(end_of(key), reservation.owner, 0, Purpose::Released, stamp));
-        let facts = Facts { is_expiry: true, ..self.facts(stamp) };
-        self.emit(facts, &reservation.entry(), &[Leg::on(reservation.payer)], events);
+        let NamedReservation { owner, entry, .. } = reservation;
+        self.keys.insert(KeyUse::new(end_of(key), owner, 0, Purpose::Released, stamp, self.head.position));
+        let details = Details { is_expiry: true, key: Some(short_hash(key)), ..Details::default() };
+        self.emit(stamp, details, &entry.0, &[Leg::on(owner)], events);
     }
 
-    fn facts(&self, stamp: Stamp) -> Facts {
-        Facts {
-            stamp,
-            is_expiry: false,
-            until: None,
-            shard_time: self.time,
-            shard_settled: self.all_settled(),
-        }
+    /// Begins a restored bank at a time that all its shards share. The shards of the copy were
+    /// settled up to `backup` (J5).
+    pub(in crate::protocol::bank) fn begin_anew(&mut self, time: u64, backup: u64, events: &mut Events) {
+        self.raise_time(time);
+        let details = Details { backup: Some(backup), ..Details::default() };
+        self.emit(Stamp::new(time, ShardId(0)), details, &[], &[], events);
     }
 
-    fn emit(&self, facts: Facts, entry: &LedgerEntry<'_>, legs: &[Leg], events: &mut Events) {
-        let line = |leg: &Leg| {
-            let Row { name, balance, .. } = self.accounts.get(leg.position);
-            let settled = self.settled(leg.position);
-            Line { account: name.clone(), change: leg.change, balance: *balance, settled }
+    fn emit(&mut self, stamp: Stamp, details: Details, entry: &[u8], legs: &[Leg], events: &mut Events) {
+        let line = |&Leg { mention, position, change, .. }: &Leg| {
+            let (balance, settled) = (self.accounts.get(position).balance, self.settled(position));
+            Line { mention, position, change, balance, settled }
         };
-        events.push(facts, entry, legs.iter().map(line));
+        let facts = Facts { stamp, shard_time: self.time, shard_settled: self.all_settled(), details };
+        self.head = self.head.after(events.push(facts, entry, legs.iter().map(line)));
     }
 }

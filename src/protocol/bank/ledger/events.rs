@@ -1,34 +1,92 @@
-//! The events of a slot: one for everything that happens to named accounts or takes a key.
+//! The events of a shard: one for everything that happens to named accounts or takes a key.
 //!
 //! A transaction is one event in each participant. Events come in the order of application, which
-//! differs from that of their stamps while a transaction is in doubt.
+//! differs from that of their stamps while a transaction is in doubt. Their bytes, one after the
+//! other, are the shard's *journal*. The level of the rules fixes these bytes, and the state has
+//! their number and a running hash (J1), so every server has the same journal.
+//!
+//! ```text
+//! event   length u32, flags u8, stamp, the shard's time, its settled time, details, entry, lines,
+//!         length u32, CRC-32C u32
+//! line    mention, position of the account, change, balance, the account's settled time
+//! ```
+//!
+//! The numbers between the stamp and the entry, and those of a line, take seven bits to a byte.
+//! Times are stored as distances. The second length lets readers walk backwards.
 
-use std::ops::Range;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
-use crate::ledger::{Account, Stamp};
-use crate::protocol::bank::command::LedgerEntry;
+use crate::ledger::{Account, Amount, Entry, EntryKind, Kind, Limit, Mention, NamedTransfer, Stamp, State};
+use crate::protocol::bank::command::{EntryTransfer, LedgerEntry};
+use crate::types::ShardId;
+
+/// A place between two events of a journal, with the hash of everything before it.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Anchor {
+    /// The number of bytes before the place.
+    pub position: u64,
+    /// The SHA-256 of the previous hash and the previous event. A journal begins with zeros.
+    pub hash: [u8; 32],
+}
+
+impl Anchor {
+    /// The place behind the event that follows this one.
+    #[must_use]
+    pub fn after(&self, event: &[u8]) -> Anchor {
+        let hash = Sha256::new_with_prefix(self.hash).chain_update(event).finalize().into();
+        Anchor { position: self.position + event.len() as u64, hash }
+    }
+
+    /// Follows the intact events with which these bytes begin, up to the first place at or behind
+    /// `limit`.
+    #[must_use]
+    pub fn follow(mut self, mut bytes: &[u8], limit: u64) -> Anchor {
+        while let Some(event) = Event::frame(bytes).filter(|_| self.position < limit) {
+            (self, bytes) = (self.after(event), &bytes[event.len()..]);
+        }
+        self
+    }
+}
 
 /// Something that has taken effect in one shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Event<'a> {
     pub stamp: Stamp,
-    /// The request, with the transfers that concern this shard. For an expiry it is the `HOLD`.
-    pub entry: LedgerEntry<'a>,
-    /// Whether a reservation has ended because its time was over.
-    pub is_expiry: bool,
-    /// The wall time at which the reservation ends, if the event makes one.
-    pub until: Option<u64>,
-    /// One for each account of this shard that the event concerns.
-    pub lines: &'a [Line],
     /// The time of the shard afterwards, and the time up to which all its accounts were settled.
     pub shard_time: u64,
     pub shard_settled: u64,
+    pub details: Details,
+    /// The request, with the transfers that concern this shard. For an expiry it is the `HOLD`, and
+    /// a restore has none.
+    pub entry: Option<LedgerEntry<'a>>,
+    lines: &'a [u8],
+    /// The whole encoded event.
+    pub bytes: &'a [u8],
 }
 
-/// The effect of an event on one account.
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// The facts that only some events have.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Details {
+    /// Whether a reservation has ended because its time was over.
+    pub is_expiry: bool,
+    /// The upper half of the key's hash, if this shard remembers the key.
+    pub key: Option<u64>,
+    /// The wall time at which the reservation ends, if the event makes one.
+    pub until: Option<u64>,
+    /// The limit and the state of the account afterwards, if the event sets one of them.
+    pub terms: Option<(Limit, State)>,
+    /// For a restore: the time up to which all shards of the copy were settled.
+    pub backup: Option<u64>,
+}
+
+/// The effect of an event on one account of its shard.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Line {
-    pub account: Account,
+    /// The first place at which the request names the account.
+    pub mention: Mention,
+    /// The position of the account in its shard.
+    pub position: u32,
     /// The net change, which is positive for a credit.
     pub change: i128,
     /// The balance afterwards, in the order of application.
@@ -37,53 +95,227 @@ pub struct Line {
     pub settled: u64,
 }
 
-/// The parts of an event that borrow nothing.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Facts {
-    pub stamp: Stamp,
-    pub is_expiry: bool,
-    pub until: Option<u64>,
-    pub shard_time: u64,
-    pub shard_settled: u64,
-}
+const LENGTH: usize = size_of::<u32>();
+const EXPIRY: u8 = 1;
+const KEY: u8 = 2;
+const UNTIL: u8 = 4;
+const TERMS: u8 = 8;
+const BACKUP: u8 = 16;
 
-/// The events of one slot. They share their memory, which the next slot uses again.
-#[derive(Clone, Default, Debug)]
-pub struct Events {
-    /// With the start of each event's entry, and the range of its lines.
-    events: Vec<(Facts, usize, Range<usize>)>,
-    entries: Vec<u8>,
-    lines: Vec<Line>,
-}
+impl<'a> Event<'a> {
+    /// The size of the length and the checksum with which an event ends.
+    pub const TRAILER_BYTES: usize = 2 * LENGTH;
+    /// No event is larger: its entry fits into a slot, and each of its lines takes less than 64 bytes.
+    pub const MAX_BYTES: usize = 512 * 1024;
 
-impl Events {
-    pub fn iter(&self) -> impl Iterator<Item = Event<'_>> {
-        self.events.iter().map(|(facts, start, lines)| {
-            let Facts { stamp, is_expiry, until, shard_time, shard_settled } = *facts;
-            let entry =
-                LedgerEntry::decode(&self.entries[*start..]).expect("P4: an event has a checked entry");
-            Event {
-                stamp,
-                entry,
-                is_expiry,
-                until,
-                lines: &self.lines[lines.clone()],
-                shard_time,
-                shard_settled,
+    /// The size of an event, from its first four bytes or from those of its trailer.
+    pub fn length(bytes: &[u8]) -> Option<usize> {
+        let length = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
+        (LENGTH + Event::TRAILER_BYTES..=Event::MAX_BYTES).contains(&length).then_some(length)
+    }
+
+    /// The bytes of the event with which these begin, if it is whole and has its checksum.
+    pub fn frame(bytes: &[u8]) -> Option<&[u8]> {
+        let event = bytes.get(..Event::length(bytes)?)?;
+        let (covered, checksum) = event.split_last_chunk()?;
+        (crc32c::crc32c(covered) == u32::from_le_bytes(*checksum)).then_some(event)
+    }
+
+    /// Decodes the event with which these bytes begin, if it is intact.
+    pub fn decode(bytes: &'a [u8]) -> Option<Event<'a>> {
+        let bytes = Event::frame(bytes)?;
+        let rest = &mut &bytes[LENGTH..bytes.len() - Event::TRAILER_BYTES];
+        let [flags] = take(rest)?;
+        let stamp = Stamp::new(u64::from_le_bytes(take(rest)?), ShardId(take_small(rest)?));
+        let shard_time = stamp.nanos().checked_add(take_small(rest)?)?;
+        let shard_settled = shard_time.checked_sub(take_small(rest)?)?;
+        let mut details = Details { is_expiry: flags & EXPIRY != 0, ..Details::default() };
+        for (flag, field) in
+            [(KEY, &mut details.key), (UNTIL, &mut details.until), (BACKUP, &mut details.backup)]
+        {
+            if flags & flag != 0 {
+                *field = Some(u64::from_le_bytes(take(rest)?));
             }
+        }
+        if flags & TERMS != 0 {
+            let limit = Limit::from_code(take_small(rest)?)?;
+            details.terms = Some((limit, *State::ALL.get(take_small::<usize>(rest)?)?));
+        }
+        let entry = if details.backup.is_none() { Some(LedgerEntry::decode(rest)?) } else { None };
+        let lines = &rest[entry.map_or(0, |entry| entry.bytes.len())..];
+        Some(Event { stamp, shard_time, shard_settled, details, entry, lines, bytes })
+    }
+
+    /// The events with which these bytes begin, up to the first one that is not intact.
+    pub fn all(mut bytes: &'a [u8]) -> impl Iterator<Item = Event<'a>> + use<'a> {
+        std::iter::from_fn(move || Event::decode(bytes).inspect(|event| bytes = &bytes[event.bytes.len()..]))
+    }
+
+    /// One line for each account of this shard that the event concerns, in the order of mentions.
+    pub fn lines(&self) -> impl Iterator<Item = Line> + use<'a> {
+        let (mut rest, time) = (self.lines, self.shard_time);
+        std::iter::from_fn(move || {
+            let rest = &mut rest;
+            let (mention, position) = (Mention(take_small(rest)?), take_small(rest)?);
+            let (change, balance) = (take_signed(rest)?, take_signed(rest)?);
+            Some(Line { mention, position, change, balance, settled: time.checked_sub(take_small(rest)?)? })
         })
     }
 
-    pub(super) fn push(&mut self, facts: Facts, entry: &LedgerEntry<'_>, lines: impl Iterator<Item = Line>) {
-        let first = self.lines.len();
-        self.lines.extend(lines);
-        self.events.push((facts, self.entries.len(), first..self.lines.len()));
-        self.entries.extend_from_slice(entry.bytes);
+    /// Like [`Event::lines`], with the name of each account.
+    pub fn named_lines(&self) -> impl Iterator<Item = (&'a [u8], Line)> + use<'a> {
+        let owner = self.entry.map(|entry| (Mention::OWNER, entry.account));
+        let sides = |one: EntryTransfer<'a>| {
+            [(Mention::sender(one.place), one.from), (Mention::receiver(one.place), one.to)]
+        };
+        let others = self.entry.into_iter().flat_map(|entry| entry.transfers()).flat_map(sides);
+        let mut names = owner.into_iter().chain(others);
+        self.lines()
+            .map_while(move |line| Some((names.find(|(mention, _)| *mention == line.mention)?.1, line)))
+    }
+
+    pub fn kind(&self) -> EntryKind {
+        match self.entry.map(|entry| entry.kind) {
+            None => EntryKind::Restore,
+            Some(_) if self.details.is_expiry => EntryKind::Expire,
+            Some(Kind::Open(_)) => EntryKind::Open,
+            Some(Kind::Transfer) => EntryKind::Transfer,
+            Some(Kind::Hold { .. }) => EntryKind::Hold,
+            Some(Kind::Post) => EntryKind::Post,
+            Some(Kind::Void) => EntryKind::Void,
+            Some(Kind::Cancel) => EntryKind::Cancel,
+            Some(Kind::Limit(_)) => EntryKind::Limit,
+            Some(Kind::Freeze(_)) => EntryKind::Freeze,
+            Some(Kind::Unfreeze) => EntryKind::Unfreeze,
+            Some(Kind::Close) => EntryKind::Close,
+        }
+    }
+
+    /// The event as readers see it, with the transfers of one account or of all. `None` if no bank
+    /// writes such an event.
+    pub fn to_entry(&self, only: Option<&[u8]>) -> Option<Entry> {
+        let (kind, Details { until, terms, backup, .. }) = (self.kind(), self.details);
+        let mut entry = Entry { until, backup: backup.map(Stamp::last_of), ..Entry::new(self.stamp, kind) };
+        match kind {
+            EntryKind::Open | EntryKind::Limit => entry.limit = terms.map(|(limit, _)| limit),
+            _ => entry.state = terms.map(|(_, state)| state),
+        }
+        let Some(request) = self.entry else { return Some(entry) };
+        let account = |name| Account::from_bytes(name).ok();
+        let text = |bytes| str::from_utf8(bytes).ok().map(String::from);
+        (entry.account, entry.key) = (Some(account(request.account)?), text(request.key)?);
+        // Nobody has asked for an expiry.
+        if kind != EntryKind::Expire {
+            (entry.memo, entry.user) = (text(request.memo)?, text(request.user)?);
+            (entry.date, entry.is_forced) = (request.date, request.is_forced);
+        }
+        for one in
+            request.transfers().filter(|one| only.is_none_or(|name| one.from == name || one.to == name))
+        {
+            let (from, to) = (account(one.from)?, account(one.to)?);
+            entry.transfers.push(NamedTransfer { from, to, amount: Amount(one.amount) });
+            entry.places.push(one.place);
+        }
+        Some(entry)
+    }
+}
+
+/// The parts of an event that precede its entry.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Facts {
+    pub stamp: Stamp,
+    pub shard_time: u64,
+    pub shard_settled: u64,
+    pub details: Details,
+}
+
+/// The encoded events of one slot. The next slot uses their memory again.
+#[derive(Clone, Default, Debug)]
+pub struct Events(Vec<u8>);
+
+impl Events {
+    pub fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = Event<'_>> {
+        Event::all(&self.0)
+    }
+
+    /// Appends an event, and returns its bytes.
+    pub(super) fn push(&mut self, facts: Facts, entry: &[u8], lines: impl Iterator<Item = Line>) -> &[u8] {
+        let Facts { stamp, shard_time, shard_settled, details } = facts;
+        let Details { is_expiry, key, until, terms, backup } = details;
+        let (start, out) = (self.0.len(), &mut self.0);
+        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+        let fields = [(key, KEY), (until, UNTIL), (backup, BACKUP)];
+        let flags = fields.iter().map(|(field, bit)| flag(field.is_some(), *bit)).sum::<u8>();
+        out.extend_from_slice(&[0; LENGTH]);
+        out.push(flags | flag(is_expiry, EXPIRY) | flag(terms.is_some(), TERMS));
+        out.extend_from_slice(&stamp.nanos().to_le_bytes());
+        for number in [stamp.shard().0.into(), shard_time - stamp.nanos(), shard_time - shard_settled] {
+            put_number(out, number.into());
+        }
+        fields
+            .into_iter()
+            .filter_map(|(field, _)| field)
+            .for_each(|n| out.extend_from_slice(&n.to_le_bytes()));
+        if let Some((limit, state)) = terms {
+            [limit.code().into(), state as u128].into_iter().for_each(|number| put_number(out, number));
+        }
+        out.extend_from_slice(entry);
+        for Line { mention, position, change, balance, settled } in lines {
+            let distance = (shard_time - settled).into();
+            for number in [mention.0.into(), position.into(), zigzag(change), zigzag(balance), distance] {
+                put_number(out, number);
+            }
+        }
+        let length = ((out.len() - start + Event::TRAILER_BYTES) as u32).to_le_bytes();
+        out[start..][..LENGTH].copy_from_slice(&length);
+        out.extend_from_slice(&length);
+        let checksum = crc32c::crc32c(&out[start..]);
+        out.extend_from_slice(&checksum.to_le_bytes());
+        &out[start..]
     }
 
     pub(in crate::protocol::bank) fn clear(&mut self) {
-        self.events.clear();
-        self.entries.clear();
-        self.lines.clear();
+        self.0.clear();
     }
+}
+
+/// Gives small numbers of either sign a short encoding.
+fn zigzag(number: i128) -> u128 {
+    ((number << 1) ^ (number >> 127)) as u128
+}
+
+fn put_number(out: &mut Vec<u8>, mut number: u128) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}
+
+fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+    rest.split_off(..N)?.try_into().ok()
+}
+
+fn take_number(rest: &mut &[u8]) -> Option<u128> {
+    let mut number = 0;
+    for shift in (0..u128::BITS).step_by(7) {
+        let byte = *rest.split_off_first()?;
+        number |= u128::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
+
+fn take_small<T: TryFrom<u128>>(rest: &mut &[u8]) -> Option<T> {
+    take_number(rest)?.try_into().ok()
+}
+
+fn take_signed(rest: &mut &[u8]) -> Option<i128> {
+    take_number(rest).map(|number| (number >> 1) as i128 ^ -((number & 1) as i128))
 }

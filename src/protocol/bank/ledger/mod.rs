@@ -7,7 +7,7 @@
 //!    change of each account. It checks them against freezing, limits and the size of a balance.
 //! 2. [`Ledger::commit`] (`commit.rs`) carries the plan out if no other shard takes part. Otherwise
 //!    [`Ledger::lock`] claims the money, and [`Ledger::settle`] applies the outcome.
-//! 3. Whatever takes effect gets a stamp, and becomes an event (`events.rs`).
+//! 3. Whatever takes effect gets a stamp, and becomes an event of the journal (`events.rs`).
 //!
 //! Invariants kept here: **L1** limits, **L2** conserved currencies, **L3** stamps, **L5** keys,
 //! and the part of **L6** that concerns one shard.
@@ -28,10 +28,12 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-pub(super) use accounts::{Row, rows_share};
+pub(super) use accounts::rows_share;
+pub use accounts::{Row, Rows};
 pub(super) use commit::LedgerLock;
-pub use events::{Event, Events, Line};
+pub use events::{Anchor, Details, Event, Events, Line};
 pub(super) use keys::KeyUse;
+pub use keys::{Finding, index_hash};
 pub(super) use plan::{Hashes, Leg, Refusal};
 pub(super) use reservations::NamedReservation;
 
@@ -52,6 +54,10 @@ pub struct Ledger {
     shard: ShardId,
     /// The nanoseconds of the latest stamp that this shard has issued or committed (L3).
     time: u64,
+    /// The end of the journal (J1).
+    head: Anchor,
+    /// The position in the journal before which the uses of keys are only in the index (J3).
+    forgotten: u64,
     accounts: Accounts,
     keys: Table<KeyUse>,
     reservations: Reservations,
@@ -61,8 +67,8 @@ pub struct Ledger {
 
 impl Ledger {
     pub(super) fn new(placement: Placement, shard: ShardId) -> Ledger {
-        let (accounts, keys, reservations, claims) = Default::default();
-        Ledger { placement, shard, time: 0, accounts, keys, reservations, claims }
+        let (head, accounts, keys, reservations, claims) = Default::default();
+        Ledger { placement, shard, time: 0, head, forgotten: 0, accounts, keys, reservations, claims }
     }
 
     /// The time of the shard, in nanoseconds since 1970. Every later stamp is above it.
@@ -70,12 +76,33 @@ impl Ledger {
         self.time
     }
 
+    /// The end of the shard's journal.
+    pub fn head(&self) -> Anchor {
+        self.head
+    }
+
+    /// The position in the journal before which the state remembers no use of a key.
+    pub fn forgotten(&self) -> u64 {
+        self.forgotten
+    }
+
+    /// Leaves the keys of the events before this position to the index (J3).
+    pub(super) fn forget_keys(&mut self, position: u64) {
+        self.forgotten = self.forgotten.max(position.min(self.head.position));
+        self.keys.sweep(0, 1, |used| used.event < self.forgotten);
+    }
+
+    /// All accounts and parts of `world` by position. A clone shares their memory.
+    pub fn rows(&self) -> &Rows {
+        self.accounts.rows()
+    }
+
     /// The number of accounts that were opened here, the closed ones included.
     pub fn opened_accounts(&self) -> u64 {
         self.accounts.opened()
     }
 
-    /// The number of keys that are remembered. One with a reservation that has ended counts twice.
+    /// The number of recent keys in the state. One with a reservation that has ended counts twice.
     pub fn remembered_keys(&self) -> usize {
         self.keys.len()
     }
@@ -158,14 +185,20 @@ impl Ledger {
         [self.accounts.rows(), &self.keys, self.reservations.table()]
     }
 
-    pub(super) fn time_part(&self) -> Option<Part> {
-        (self.time > 0).then_some(Part::LedgerTime(self.time))
+    pub(super) fn head_part(&self) -> Option<Part> {
+        (self.time > 0).then_some(Part::LedgerHead {
+            time: self.time,
+            head: self.head,
+            forgotten: self.forgotten,
+        })
     }
 
     /// Reads a part of an image, if it concerns named accounts and is no lock.
     pub(super) fn restore(&mut self, part: &Part) -> Result<(), ImageError> {
         match part {
-            Part::LedgerTime(time) => self.time = *time,
+            Part::LedgerHead { time, head, forgotten } => {
+                (self.time, self.head, self.forgotten) = (*time, *head, *forgotten)
+            }
             Part::NamedAccounts(first, rows) => self.accounts.restore(*first, rows)?,
             Part::LastingKeys(keys) => keys.iter().for_each(|key| _ = self.keys.insert(*key)),
             Part::NamedReservations(all) => {

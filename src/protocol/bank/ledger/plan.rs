@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::Ledger;
 use super::accounts::hash_name;
-use super::keys::{KeyUse, Purpose, end_of, hash_key};
+use super::keys::{Earlier, Finding, Purpose, end_of, ends_reservation, hash_key};
 use crate::ledger::{Cause, Decline, Direction, Kind, Limit, Mention, Stamp, State, bucket_of, is_world};
 use crate::protocol::bank::command::{EntryTransfer, LedgerBlock, LedgerEntry};
 
@@ -18,7 +18,7 @@ use crate::protocol::bank::command::{EntryTransfer, LedgerBlock, LedgerEntry};
 pub(crate) enum Refusal {
     /// The same request took effect before, with this stamp.
     Repeated(Stamp),
-    /// An undecided transaction has the same key.
+    /// An undecided transaction has the same key, or nobody can tell yet whether the key is used.
     Pending,
     /// Undecided transactions are in the way.
     Contended,
@@ -40,7 +40,7 @@ pub struct Leg {
     pub(super) reserved: u64,
     pub position: u32,
     /// The first place at which the request names the account.
-    mention: Mention,
+    pub(super) mention: Mention,
 }
 
 impl Leg {
@@ -66,7 +66,8 @@ pub(crate) struct OwnKey {
 /// The effect of a transaction that may take place.
 pub(crate) struct Plan {
     pub(super) key: Option<OwnKey>,
-    /// In the order of positions. An account that is being opened has none.
+    /// An account that is being opened has none. A reservation has that of its payer, then that of
+    /// its owner.
     pub(super) legs: SmallVec<[Leg; 2]>,
 }
 
@@ -85,6 +86,7 @@ struct Planning<'a> {
     block: &'a LedgerBlock<'a>,
     entry: &'a LedgerEntry<'a>,
     hashes: Hashes,
+    finding: &'a Finding,
     /// Whether an undecided transaction keeps all others away from its accounts.
     excludes: bool,
 }
@@ -123,10 +125,10 @@ impl Ledger {
         &self,
         block: &LedgerBlock<'_>,
         entry: &LedgerEntry<'_>,
-        hashes: Hashes,
+        (hashes, finding): (Hashes, &Finding),
         excludes: bool,
     ) -> Result<Plan, Refusal> {
-        let planning = Planning { ledger: self, block, entry, hashes, excludes };
+        let planning = Planning { ledger: self, block, entry, hashes, finding, excludes };
         if let Kind::Open(limit) = entry.kind {
             return planning.open(limit).map(|()| Plan { key: None, legs: SmallVec::new() });
         }
@@ -136,8 +138,10 @@ impl Ledger {
         let legs = match (entry.kind, owner) {
             (Kind::Transfer | Kind::Post, _) => planning.pay(spent)?,
             (_, None) => return Err(Cause::UnknownAccount.into()),
-            (Kind::Hold { .. }, _) => [planning.hold()?].into_iter().collect(),
-            (Kind::Void, _) => spent.into_iter().collect(),
+            (Kind::Hold { .. }, Some(owner)) => {
+                planning.hold().map(|payer| [Leg::on(payer), Leg::on(owner)].into())?
+            }
+            (Kind::Void, Some(owner)) => [Leg::on(owner)].into_iter().collect(),
             (_, Some(owner)) => [planning.change(owner)?].into_iter().collect(),
         };
         Ok(Plan { key, legs })
@@ -179,17 +183,24 @@ impl Planning<'_> {
     /// Checks that the request may use its key (L5). Returns the leg of the reservation that the
     /// request ends, if it is one that does.
     fn check_key(&self, key: u128) -> Result<Option<Leg>, Refusal> {
-        let ends_reservation = matches!(self.entry.kind, Kind::Post | Kind::Void);
-        let Some(first) = self.ledger.keys.get(key) else {
+        let Planning { ledger, block, entry, finding, .. } = self;
+        // The state comes first, because it has the undecided uses. It may lack a use that has
+        // moved to the index after the leader's search (J3).
+        let is_certain = block.searched >= ledger.forgotten && !finding.is_uncertain();
+        let earlier = |key, found: Option<Earlier>| match ledger.keys.get(key) {
+            Some(recent) => Ok(Some(recent.earlier(entry.contents))),
+            None if is_certain => Ok(found),
+            None => Err(Refusal::Pending),
+        };
+        let ((first, end), ends_reservation) = (finding.uses(), ends_reservation(entry.kind));
+        let Some(first) = earlier(key, first)? else {
             return if ends_reservation { Err(Cause::NotReserved.into()) } else { Ok(None) };
         };
         if !ends_reservation || first.purpose != Purpose::Reserved {
             return Err(self.compare(first));
         }
-        let Some(reservation) = self.ledger.reservations.get(key) else {
-            return Err(
-                self.compare(self.ledger.keys.get(end_of(key)).expect("L5: a reservation leaves its end"))
-            );
+        let Some(reservation) = ledger.reservations.get(key) else {
+            return Err(earlier(end_of(key), end)?.map_or(Refusal::Pending, |end| self.compare(end)));
         };
         if reservation.is_posting {
             return Err(Refusal::Pending);
@@ -205,13 +216,13 @@ impl Planning<'_> {
     }
 
     /// The answer to a request that finds an earlier use of its key.
-    fn compare(&self, earlier: &KeyUse) -> Refusal {
+    fn compare(&self, earlier: Earlier) -> Refusal {
         match (earlier.purpose, self.entry.kind) {
             // Its client may know the outcome already (T3).
             (Purpose::Undecided, _) => Refusal::Pending,
-            (Purpose::Released, Kind::Void) => Refusal::Repeated(earlier.stamp()),
+            (Purpose::Released, Kind::Void) => Refusal::Repeated(earlier.stamp),
             (Purpose::Released, _) => Cause::NotReserved.into(),
-            _ if earlier.contents == self.entry.contents => Refusal::Repeated(earlier.stamp()),
+            _ if earlier.is_same => Refusal::Repeated(earlier.stamp),
             (Purpose::Cancelled, _) => Cause::Cancelled.into(),
             _ => Cause::KeyReused.into(),
         }
@@ -239,6 +250,7 @@ impl Planning<'_> {
             }
             is_same
         });
+        legs.sort_unstable_by_key(|leg| leg.mention);
         self.check(&legs).map(|()| legs)
     }
 
@@ -262,12 +274,12 @@ impl Planning<'_> {
         }
     }
 
-    /// The leg of the account that pays. A reservation is checked like a debit, and does not look
+    /// The position of the account that pays. A reservation is checked like a debit, and does not look
     /// at the receiver.
-    fn hold(&self) -> Result<Leg, Refusal> {
+    fn hold(&self) -> Result<u32, Refusal> {
         let transfer = self.entry.transfers().next().expect("P4: the leader has checked the entry");
         let debit = self.leg(&transfer, Direction::Out)?.ok_or(Cause::UnknownAccount)?;
-        self.check(&[debit]).map(|()| Leg::on(debit.position))
+        self.check(&[debit]).map(|()| debit.position)
     }
 
     /// Checks a request that changes the account itself, or only takes its key.

@@ -5,7 +5,9 @@ use crate::protocol::paxos::leadership_transfer::STEP_DOWN_FOR_SHUTDOWN;
 
 fn resign(replica: &mut Replica, now: Time) -> (bool, Vec<(NodeId, Message)>) {
     let mut left = false;
-    let sent = step(replica, now, |r, out| left = r.resign(now, STEP_DOWN_FOR_SHUTDOWN, out));
+    let sent = step(replica, now, |r, out| {
+        left = r.resign(now, r.successor(now, |_| true), STEP_DOWN_FOR_SHUTDOWN, out)
+    });
     (left, sent)
 }
 
@@ -23,7 +25,7 @@ fn a_leader_resigns_when_all_it_proposed_is_decided_and_to_who_has_come_furthest
     step(&mut s1, now, |r, out| r.message(now, S3, echo(ballot, 1, 4), out));
     assert_eq!(s1.decided(), Slot(4));
     let mut out = Output::default();
-    assert!(s1.resign(now, STEP_DOWN_FOR_SHUTDOWN, &mut out) && !s1.is_leader());
+    assert!(s1.resign(now, s1.successor(now, |_| true), STEP_DOWN_FOR_SHUTDOWN, &mut out) && !s1.is_leader());
     assert!(out.now.contains(&(S3, Message::Resign { ballot })), "{:?}", out.now);
     assert!(!out.now.iter().any(|(to, m)| *to == S2 && matches!(m, Message::Resign { .. })));
     assert!(out.events.contains(&Event::LostLeadership { ballot, why: STEP_DOWN_FOR_SHUTDOWN }));

@@ -175,6 +175,8 @@ fn kinds(sent: &[(NodeId, Request)], to: NodeId) -> Vec<&'static str> {
         Command::Grow { .. } => "grow",
         Command::Ledger(_) => "ledger",
         Command::WallTime(_) => "wall time",
+        Command::Raise(_) => "raise",
+        Command::Forget(_) => "forget",
     };
     command::blocks(&blocks.0).map(kind).collect()
 }

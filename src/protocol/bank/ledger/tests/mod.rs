@@ -208,13 +208,13 @@ fn an_event_has_the_request_and_the_balances() {
     assert_eq!(d1.effects.events.iter().count(), 0);
     d1.commit(vote);
     let [event] = d1.effects.events.iter().collect::<Vec<_>>()[..] else { panic!("one event") };
-    let (entry, settled) = (event.entry, earlier.1.nanos() - 1);
+    let (entry, settled) = (event.entry.expect("a request"), earlier.1.nanos() - 1);
     assert_eq!((event.stamp, event.shard_time, event.shard_settled), (vote.1, vote.1.nanos(), settled));
     assert_eq!([entry.key, entry.memo, entry.user], [&b"k"[..], b"rent", b"ann"]);
     assert_eq!(entry.date, "2026-11-30".parse().ok());
     assert!(entry.transfers().map(|transfer| transfer.place).eq([1, 2]));
-    let lines = event.lines.iter().map(|line| (line.change, line.balance, line.settled));
-    assert!(lines.eq([(-3, -3, settled), (5, 5, vote.1.nanos())]), "{:?}", event.lines);
+    let lines = event.lines().map(|line| (line.change, line.balance, line.settled));
+    assert!(lines.eq([(-3, -3, settled), (5, 5, vote.1.nanos())]), "{event:?}");
 }
 
 #[test]

@@ -67,7 +67,7 @@ fn a_reservation_ends_by_the_wall_time_and_not_by_the_time_of_the_shard() {
     let (credit, _) = d1.yes("TRANSFER B/EUR a/EUR 5 KEY k");
     d1.commit((credit, in_2090()));
     d1.done("HOLD a/EUR B/EUR 2 KEY after TTL 5");
-    assert!(d1.effects.events.iter().map(|event| event.until).eq([Some(d1.wall + 5 * SECOND)]));
+    assert!(d1.effects.events.iter().map(|event| event.details.until).eq([Some(d1.wall + 5 * SECOND)]));
     d1.wall += 5 * SECOND - 1;
     d1.apply(command::put_wall_time);
     assert_eq!(d1.money("a/EUR"), (5, 3));
@@ -75,7 +75,8 @@ fn a_reservation_ends_by_the_wall_time_and_not_by_the_time_of_the_shard() {
     d1.apply(command::put_wall_time);
     assert_eq!(d1.money("a/EUR"), (5, 0));
     // Each end has a stamp of its own, behind all that a reader may have seen.
-    let ends: Vec<_> = d1.effects.events.iter().map(|event| (event.is_expiry, event.stamp.nanos())).collect();
+    let ends: Vec<_> =
+        d1.effects.events.iter().map(|event| (event.details.is_expiry, event.stamp.nanos())).collect();
     assert_eq!(ends, [2, 3].map(|later| (true, in_2090().nanos() + later)));
     assert_eq!(d1.send("POST a/EUR B/EUR 1 KEY before"), No(Cause::NotReserved));
 }

@@ -1,0 +1,179 @@
+//! Fetches the parts of a journal that a server lacks from its peers, one file at a time.
+//!
+//! It works backwards, because the hash at the end of a gap is the one that the state vouches for. A
+//! file is stored only after its events have led to that hash (J1). If a peer's copy is damaged,
+//! too, the next peer continues at the damaged event.
+
+use std::io;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::files::Files;
+use crate::config::{Limits, Timeouts};
+use crate::protocol::bank::{Anchor, Event};
+use crate::protocol::shard::Notice;
+use crate::storage::Disk;
+use crate::types::{NodeId, Time, Value};
+
+/// A message between the keepers of one cluster.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) enum Message {
+    /// Asks for bytes of the file that has the event before `end`: from a position on, or from the
+    /// start of that file if it has no such position.
+    Want {
+        end: u64,
+        from: Option<u64>,
+    },
+    /// The bytes at `from`, of a file that begins at `start`.
+    Part {
+        end: u64,
+        start: Anchor,
+        from: u64,
+        bytes: Value,
+    },
+    Lack {
+        end: u64,
+    },
+}
+
+/// The events that have arrived for the end of a lacking part.
+struct Received {
+    start: Anchor,
+    /// The end of the intact events among the bytes.
+    reached: Anchor,
+    bytes: Vec<u8>,
+}
+
+pub(super) struct Fetcher {
+    peers: Vec<NodeId>,
+    /// The number of failures, which selects the peer and the lacking part.
+    failures: usize,
+    /// The end of the part that was asked for, and what has arrived.
+    open: Option<(Anchor, Option<Received>)>,
+    is_asking: bool,
+    pub due: Time,
+    patience: Duration,
+    pause: Duration,
+    piece_bytes: u64,
+    max_file_bytes: u64,
+    pub outbox: Vec<(NodeId, Message)>,
+}
+
+impl Fetcher {
+    pub(super) fn new(peers: Vec<NodeId>, timeouts: &Timeouts, limits: &Limits) -> Fetcher {
+        Fetcher {
+            peers,
+            failures: 0,
+            open: None,
+            is_asking: false,
+            due: Time::default(),
+            patience: timeouts.election(),
+            pause: timeouts.heartbeat(),
+            piece_bytes: limits.piece_bytes.into(),
+            max_file_bytes: limits.journal_file_bytes + Event::MAX_BYTES as u64,
+            outbox: Vec::new(),
+        }
+    }
+
+    pub(super) fn has_peers(&self) -> bool {
+        !self.peers.is_empty()
+    }
+
+    /// Asks for one of the lacking parts if that is due. When all peers have failed, it turns to the
+    /// next part, which somebody may have.
+    pub(super) fn ask(&mut self, now: Time, lacking: &[(u64, Anchor)]) {
+        if lacking.is_empty() {
+            (self.open, self.is_asking) = (None, false);
+        }
+        if lacking.is_empty() || !self.has_peers() || self.due > now {
+            return;
+        }
+        self.failures += usize::from(std::mem::replace(&mut self.is_asking, true));
+        let (_, end) = lacking[self.failures / self.peers.len() % lacking.len()];
+        self.open.take_if(|(other, _)| *other != end);
+        let (_, received) = self.open.get_or_insert((end, None));
+        let from = received.as_ref().map(|got| got.start.position + got.bytes.len() as u64);
+        self.outbox
+            .push((self.peers[self.failures % self.peers.len()], Message::Want { end: end.position, from }));
+        self.due = now + self.patience;
+    }
+
+    /// Handles a message of a peer.
+    pub(super) fn hear<D: Disk>(
+        &mut self,
+        now: Time,
+        peer: NodeId,
+        message: Message,
+        files: &mut Files<D>,
+    ) -> io::Result<()> {
+        let is_awaited =
+            |end| self.is_asking && self.open.as_ref().is_some_and(|(open, _)| open.position == end);
+        match message {
+            Message::Want { end, from } => {
+                let answer = self.serve(end, from, files)?;
+                self.outbox.push((peer, answer));
+            }
+            Message::Part { end, start, from, bytes } if is_awaited(end) => {
+                if let Some((end, Received { start, bytes, .. })) = self.receive(now, start, from, &bytes.0)
+                    && files.lacking().iter().any(|(_, lacking)| *lacking == end)
+                {
+                    files.insert(start, end, &bytes)?;
+                    files.notices.push(Notice::Fetched {
+                        from: peer,
+                        start: start.position,
+                        end: end.position,
+                    });
+                }
+            }
+            Message::Lack { end } if is_awaited(end) => self.due = now + self.pause,
+            Message::Part { .. } | Message::Lack { .. } => {}
+        }
+        Ok(())
+    }
+
+    fn serve<D: Disk>(&self, end: u64, from: Option<u64>, files: &Files<D>) -> io::Result<Message> {
+        let span = files.spans().rev().find(|span| span.start.position < end && end <= span.end.position);
+        let Some(start) = span.map(|span| span.start) else { return Ok(Message::Lack { end }) };
+        let from = from.filter(|from| (start.position..end).contains(from)).unwrap_or(start.position);
+        let bytes = files.read(start.position, from - start.position, self.piece_bytes.min(end - from))?;
+        Ok(if bytes.is_empty() {
+            Message::Lack { end }
+        } else {
+            Message::Part { end, start, from, bytes: Value(bytes.into()) }
+        })
+    }
+
+    /// Adds bytes to those that have arrived, and returns the file once it is whole and verified. A
+    /// failure leaves the question open, so that the next one goes to another peer.
+    fn receive(&mut self, now: Time, start: Anchor, from: u64, bytes: &[u8]) -> Option<(Anchor, Received)> {
+        let (end, received) = self.open.as_mut()?;
+        let follows = |got: &Received| got.start.position + got.bytes.len() as u64 == from;
+        let is_other_file = received.as_ref().is_none_or(|got| !follows(got) && got.start != start);
+        if is_other_file
+            && from == start.position
+            && (1..=self.max_file_bytes).contains(&end.position.saturating_sub(from))
+        {
+            *received = Some(Received { start, reached: start, bytes: Vec::new() });
+        }
+        let got = received.as_mut().filter(|got| follows(got))?;
+        got.bytes.extend_from_slice(&bytes[..bytes.len().min((end.position - from) as usize)]);
+        let intact = |got: &Received| (got.reached.position - got.start.position) as usize;
+        got.reached = got.reached.follow(&got.bytes[intact(got)..], end.position);
+        let (rest, left) = (&got.bytes[intact(got)..], (end.position - got.reached.position) as usize);
+        let may_grow = Event::length(rest)
+            .map_or(rest.len() < size_of::<u32>().min(left), |length| rest.len() < length && length <= left);
+        if got.reached == *end {
+            (self.failures, self.is_asking, self.due) = (self.failures % self.peers.len(), false, now);
+            return self.open.take().and_then(|(end, received)| Some((end, received?)));
+        } else if may_grow {
+            (self.is_asking, self.due) = (false, now);
+            return None;
+        }
+        got.bytes.truncate(intact(got));
+        // Intact events that lead to another hash may be wrong anywhere.
+        received.take_if(|_| left == 0);
+        self.due = now + self.pause;
+        None
+    }
+}

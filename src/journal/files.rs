@@ -1,0 +1,460 @@
+//! The files of a journal.
+//!
+//! A file has consecutive events, and is named after the position of the first one. Its header has
+//! the running hash at its start, so writing goes on behind a gap. When the events reach the end of
+//! a fixed range, the file is synced and *sealed*: its header gets the hash at its end.
+//!
+//! Trust runs backwards. The state vouches for the end of the last file, and the start of each file
+//! for the end of the one before (J1).
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use crate::codec;
+use crate::protocol::bank::Anchor;
+use crate::protocol::shard::{Notice, Piece};
+use crate::storage::{Disk, DiskFile, final_error};
+
+const PREFIX: &str = "journal-";
+const MAGIC: &[u8; 8] = b"SPBjour\n";
+/// The offsets of the two anchors in the header. Each is followed by its checksum.
+const START: usize = MAGIC.len();
+const SEAL: usize = 64;
+const ANCHOR_BYTES: usize = 40;
+pub(super) const HEADER_BYTES: u64 = 128;
+/// An unreadable sector costs the events of so many bytes at most.
+const READ_BYTES: usize = 64 * 1024;
+
+/// The events in one file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Span {
+    pub start: Anchor,
+    pub end: Anchor,
+    /// Whether some of them are known to be unreadable.
+    pub is_damaged: bool,
+}
+
+impl Span {
+    pub fn file_name(&self) -> String {
+        file_name(self.start.position)
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.end.position - self.start.position
+    }
+}
+
+/// The intact parts of a file's header.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+struct Header {
+    start: Option<Anchor>,
+    end: Option<Anchor>,
+    /// This is not stored, because the next check finds the damage again.
+    is_damaged: bool,
+}
+
+impl Header {
+    fn sealed(Span { start, end, is_damaged }: Span) -> Header {
+        Header { start: Some(start), end: Some(end), is_damaged }
+    }
+
+    fn span(&self) -> Option<Span> {
+        Some(Span { start: self.start?, end: self.end?, is_damaged: self.is_damaged })
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mut bytes = MAGIC.to_vec();
+        for (anchor, end) in [(self.start, SEAL), (self.end, HEADER_BYTES as usize)] {
+            if let Some(anchor) = anchor {
+                codec::encode(&anchor, &mut bytes);
+                bytes.extend_from_slice(&crc32c::crc32c(&bytes[bytes.len() - ANCHOR_BYTES..]).to_le_bytes());
+            }
+            bytes.resize(end, 0);
+        }
+        bytes
+    }
+
+    fn read(disk: &impl Disk, position: u64) -> io::Result<Header> {
+        let mut bytes = [0; HEADER_BYTES as usize];
+        if open(disk, &file_name(position))?.is_none_or(|file| file.read_at(&mut bytes, 0).is_err()) {
+            return Ok(Header::default());
+        }
+        let anchor = |offset: usize| {
+            let (anchor, rest) = bytes[offset..].split_at(ANCHOR_BYTES);
+            codec::decode::<Anchor>(anchor)
+                .ok()
+                .filter(|_| rest.starts_with(&crc32c::crc32c(anchor).to_le_bytes()))
+        };
+        let start = anchor(START).filter(|start| start.position == position);
+        Ok(Header { start, end: anchor(SEAL).filter(|end| end.position > position), is_damaged: false })
+    }
+}
+
+fn file_name(position: u64) -> String {
+    format!("{PREFIX}{position:016x}")
+}
+
+/// Opens a file, unless it is missing. Any other error counts as temporary, like a full disk, because
+/// the usual one is a lack of file descriptors.
+pub(super) fn open<D: Disk>(disk: &D, name: &str) -> io::Result<Option<D::File>> {
+    match disk.open(name) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+        opened => opened.map(Some).map_err(|e| io::Error::new(io::ErrorKind::QuotaExceeded, e.to_string())),
+    }
+}
+
+/// Removes a file, unless it is missing.
+pub(super) fn remove(disk: &impl Disk, name: &str) -> io::Result<()> {
+    disk.remove(name).or_else(|e| if e.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(e) })
+}
+
+/// Creates a file in place of any other with that name.
+pub(super) fn create<D: Disk>(disk: &D, name: &str) -> io::Result<D::File> {
+    remove(disk, name)?;
+    disk.create(name)
+}
+
+/// Makes a finished file durable, and gives it its name.
+pub(super) fn publish<D: Disk>(disk: &D, file: &mut D::File, name: &str) -> io::Result<()> {
+    file.sync_data().map_err(final_error)?;
+    disk.rename(&unfinished(name), name)?;
+    disk.sync_dir().map_err(final_error)
+}
+
+/// The name of a file while it is written. The next start removes such files.
+pub(super) fn unfinished(name: &str) -> String {
+    format!("{name}.new")
+}
+
+fn read_headers(disk: &impl Disk) -> io::Result<BTreeMap<u64, Header>> {
+    let position = |name: String| {
+        u64::from_str_radix(name.strip_prefix(PREFIX)?, 16)
+            .ok()
+            .filter(|position| name == file_name(*position))
+    };
+    disk.list()?
+        .into_iter()
+        .filter_map(position)
+        .map(|position| Ok((position, Header::read(disk, position)?)))
+        .collect()
+}
+
+/// The position up to which sealed files hold the journal of a directory without a gap.
+///
+/// # Errors
+///
+/// The directory cannot be read.
+pub fn held(disk: &impl Disk) -> io::Result<u64> {
+    let (headers, mut end) = (read_headers(disk)?, Anchor::default());
+    while let Some(span) = headers.get(&end.position).and_then(Header::span).filter(|span| span.start == end)
+    {
+        end = span.end;
+    }
+    Ok(end.position)
+}
+
+/// The files of one journal, and their only writer.
+///
+/// After an error for lack of space, a call may be repeated. Any other error is final.
+pub struct Files<D: Disk> {
+    disk: D,
+    file_bytes: u64,
+    /// All files but the one that is being written, by position. Some may lie behind the head.
+    headers: BTreeMap<u64, Header>,
+    /// The sealed files before the head, in order.
+    spans: Arc<Vec<Span>>,
+    active: Option<(D::File, Span)>,
+    /// The end of the last piece.
+    head: Option<Anchor>,
+    /// The damage that was found since somebody last took it out.
+    pub notices: Vec<Notice>,
+}
+
+impl<D: Disk> Files<D> {
+    /// Reads the headers. Only sealed files count until the first piece tells where the state is.
+    ///
+    /// # Errors
+    ///
+    /// The directory cannot be read.
+    pub fn open(disk: D, file_bytes: u64) -> io::Result<Files<D>> {
+        let (headers, spans, notices) = (read_headers(&disk)?, Arc::default(), Vec::new());
+        let mut files = Files { disk, file_bytes, headers, spans, active: None, head: None, notices };
+        files.list_spans(u64::MAX);
+        Ok(files)
+    }
+
+    /// The sealed files, in order.
+    pub fn sealed(&self) -> &Arc<Vec<Span>> {
+        &self.spans
+    }
+
+    /// The file that is being written.
+    pub fn active(&self) -> Option<Span> {
+        self.active.as_ref().map(|(_, span)| *span)
+    }
+
+    /// All files that count, in order.
+    pub fn spans(&self) -> impl DoubleEndedIterator<Item = Span> + '_ {
+        self.spans.iter().copied().chain(self.active())
+    }
+
+    pub fn head(&self) -> Option<Anchor> {
+        self.head
+    }
+
+    /// The parts that are missing or damaged, latest first: the start of each, and its end.
+    pub fn lacking(&self) -> Vec<(u64, Anchor)> {
+        let (Some(mut limit), mut lacking) = (self.head, Vec::new()) else { return Vec::new() };
+        for span in self.spans().rev() {
+            lacking.extend((span.end != limit).then_some((span.end.position, limit)));
+            lacking.extend(span.is_damaged.then_some((span.start.position, span.end)));
+            limit = span.start;
+        }
+        lacking.extend((limit.position > 0).then_some((0, limit)));
+        lacking
+    }
+
+    /// Whether an unbroken chain of files leads from this place to the head, or to the last sealed
+    /// file while the head is unknown. The state then vouches for everything before the place.
+    pub(super) fn vouches_for(&self, anchor: Anchor) -> bool {
+        let mut limit = self.head.or(self.spans.last().map(|span| span.end));
+        for span in self.spans().rev().take_while(|span| span.start.position >= anchor.position) {
+            limit = limit.filter(|limit| *limit == span.end).map(|_| span.start);
+        }
+        limit == Some(anchor)
+    }
+
+    /// Appends a piece without syncing it. If it does not follow the last one, as after a restart or
+    /// a snapshot, the journal continues at its start.
+    ///
+    /// # Errors
+    ///
+    /// The disk is full or has failed.
+    pub fn write(&mut self, piece: &Piece) -> io::Result<()> {
+        let positions = piece.start.position..=piece.end.position;
+        let mut head = match self.head.filter(|head| positions.contains(&head.position)) {
+            Some(head) => head,
+            None => {
+                self.seal()?;
+                self.settle(piece.start)?;
+                *self.head.insert(piece.start)
+            }
+        };
+        while head != piece.end {
+            let (file, span) = match self.active.take() {
+                Some(active) => self.active.insert(active),
+                None => self.active.insert(begin(&self.disk, &mut self.headers, head)?),
+            };
+            let limit = (span.start.position / self.file_bytes + 1) * self.file_bytes;
+            let rest = &piece.bytes.0[(head.position - piece.start.position) as usize..];
+            let end = if piece.end.position <= limit { piece.end } else { head.follow(rest, limit) };
+            assert!(end.position > head.position, "J1: a piece has intact events up to its end");
+            file.write_at(&rest[..(end.position - head.position) as usize], HEADER_BYTES + span.bytes())?;
+            let start = span.start.position;
+            (span.end, self.head, head) = (end, Some(end), end);
+            if end.position >= limit {
+                self.seal()?;
+            }
+            self.remove_within(start, end.position)?;
+        }
+        Ok(())
+    }
+
+    /// Makes all pieces durable.
+    ///
+    /// # Errors
+    ///
+    /// The disk has failed.
+    pub fn sync(&mut self) -> io::Result<()> {
+        let Some((file, _)) = &mut self.active else { return Ok(()) };
+        file.sync_data().and_then(|()| self.disk.sync_dir()).map_err(final_error)
+    }
+
+    /// Finishes the file that is being written. The next piece begins another one.
+    ///
+    /// # Errors
+    ///
+    /// The disk has failed.
+    pub fn seal(&mut self) -> io::Result<()> {
+        let Some((mut file, span)) = self.active.take() else { return Ok(()) };
+        if span.bytes() == 0 {
+            return remove(&self.disk, &span.file_name());
+        }
+        self.store_seal(&mut file, span)?;
+        self.list_spans(span.end.position);
+        Ok(())
+    }
+
+    /// A seal promises that the events before it are durable.
+    fn store_seal(&mut self, file: &mut D::File, span: Span) -> io::Result<()> {
+        let header = Header::sealed(span);
+        let synced = file.sync_data().and_then(|()| self.disk.sync_dir());
+        let sealed = synced.and_then(|()| file.write_at(&header.encode(), 0)).and_then(|()| file.sync_data());
+        self.headers.insert(span.start.position, header);
+        sealed.map_err(final_error)
+    }
+
+    fn list_spans(&mut self, limit: u64) {
+        self.spans = Arc::new(self.headers.range(..limit).filter_map(|(_, header)| header.span()).collect());
+    }
+
+    /// Removes the files that begin inside of another one, which has the same events.
+    fn remove_within(&mut self, start: u64, end: u64) -> io::Result<()> {
+        while let Some((&position, _)) = self.headers.range(start + 1..end).next() {
+            remove(&self.disk, &file_name(position))?;
+            self.headers.remove(&position);
+        }
+        Ok(())
+    }
+
+    /// Makes all files before a trusted place sealed ones that do not overlap, and that agree
+    /// wherever they meet.
+    fn settle(&mut self, trusted: Anchor) -> io::Result<()> {
+        let (mut limit, mut below) = (trusted, trusted.position);
+        while let Some((&position, header)) = self.headers.range(..below).next_back() {
+            let fitting =
+                header.span().filter(|span| span.end == limit || span.end.position < limit.position);
+            let span = if fitting.is_some() { fitting } else { self.adopt(position, limit)? };
+            (limit, below) = (span.map_or(limit, |span| span.start), position);
+        }
+        self.list_spans(trusted.position);
+        Ok(())
+    }
+
+    /// Seals a file behind its last event before `limit`, or gives it up.
+    fn adopt(&mut self, position: u64, limit: Anchor) -> io::Result<Option<Span>> {
+        let earlier =
+            self.headers.range(..position).next_back().map_or(Some(Anchor::default()), |(_, one)| one.end);
+        let start = self.headers[&position].start.or(earlier.filter(|end| end.position == position));
+        let wanted = limit.position - position;
+        let bytes = self.read(position, 0, wanted)?;
+        let reached = start.map(|start| (start, start.follow(&bytes, limit.position)));
+        let span = match reached {
+            Some((start, end)) if end == limit => Span { start, end, is_damaged: false },
+            Some((_, end)) if end.position >= limit.position => return self.reject(position).map(|()| None),
+            Some((start, end)) if bytes.len() as u64 == wanted => {
+                self.report(position, end);
+                Span { start, end: limit, is_damaged: true }
+            }
+            Some((start, end)) if end != start => Span { start, end, is_damaged: false },
+            None if !bytes.is_empty() => return self.reject(position).map(|()| None),
+            _ => {
+                remove(&self.disk, &file_name(position))?;
+                self.headers.remove(&position);
+                return Ok(None);
+            }
+        };
+        // A failed sync may have left these bytes in the page cache alone.
+        self.store(span, &bytes[..span.bytes() as usize]).or_else(|e| {
+            match open(&self.disk, &file_name(position))? {
+                Some(mut file) if crate::storage::is_full(&e) => self.store_seal(&mut file, span),
+                _ => Err(e),
+            }
+        })?;
+        Ok(Some(span))
+    }
+
+    /// Writes a whole file in place of any other that begins at the same position.
+    fn store(&mut self, span: Span, bytes: &[u8]) -> io::Result<()> {
+        let (name, header) = (span.file_name(), Header::sealed(span));
+        let mut file = create(&self.disk, &unfinished(&name))?;
+        if let Err(e) = file.write_at(&header.encode(), 0).and_then(|()| file.write_at(bytes, HEADER_BYTES)) {
+            return remove(&self.disk, &unfinished(&name)).and(Err(e));
+        }
+        publish(&self.disk, &mut file, &name)?;
+        self.headers.insert(span.start.position, header);
+        Ok(())
+    }
+
+    /// Sets a file aside whose events are not those of this journal. It stays for inspection.
+    fn reject(&mut self, position: u64) -> io::Result<()> {
+        let (name, aside) = (file_name(position), format!("{}.rejected", file_name(position)));
+        self.disk.rename(&name, &aside)?;
+        self.headers.remove(&position);
+        let text = format!(
+            "{name}: damaged (J1): its events do not lead to the hash that follows them; it is kept as {aside}"
+        );
+        self.notices.push(Notice::Damaged(text));
+        Ok(())
+    }
+
+    fn report(&mut self, position: u64, reached: Anchor) {
+        let offset = HEADER_BYTES + reached.position - position;
+        let text = format!("{} at offset {offset}: damaged (J1): no intact event", file_name(position));
+        self.notices.push(Notice::Damaged(text));
+    }
+
+    /// Reads at most `length` bytes of the events in the file that begins at `position`, after
+    /// `skip` bytes. Zeros stand for whatever cannot be read.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be opened at present.
+    pub fn read(&self, position: u64, skip: u64, length: u64) -> io::Result<Vec<u8>> {
+        let Some(file) = open(&self.disk, &file_name(position))? else { return Ok(Vec::new()) };
+        let offset = HEADER_BYTES + skip;
+        let mut bytes = vec![0; file.len()?.saturating_sub(offset).min(length) as usize];
+        for (n, part) in bytes.chunks_mut(READ_BYTES).enumerate() {
+            if file.read_at(part, offset + (n * READ_BYTES) as u64).is_err() {
+                part.fill(0);
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Verifies one of the [files](Files::spans), and returns its events if they are intact.
+    /// Otherwise they count as [lacking](Files::lacking) from now on.
+    ///
+    /// # Errors
+    ///
+    /// The disk is full or has failed.
+    pub fn check(&mut self, span: Span) -> io::Result<Option<Vec<u8>>> {
+        let (position, is_active) = (span.start.position, self.active() == Some(span));
+        let bytes = self.read(position, 0, span.bytes())?;
+        let reached = span.start.follow(&bytes, span.end.position);
+        if reached == span.end {
+            if !is_active
+                && Header::read(&self.disk, position)?.span() != Some(Span { is_damaged: false, ..span })
+            {
+                self.notices.push(Notice::Damaged(format!("{}: damaged (J1): its header", span.file_name())));
+                self.store(Span { is_damaged: false, ..span }, &bytes)?;
+            }
+            return Ok(Some(bytes));
+        }
+        if is_active {
+            self.seal()?;
+        }
+        if reached.position >= span.end.position {
+            self.reject(position)?;
+        } else if !span.is_damaged {
+            self.report(position, reached);
+            self.headers.insert(position, Header::sealed(Span { is_damaged: true, ..span }));
+        }
+        self.list_spans(self.head.map_or(u64::MAX, |head| head.position));
+        Ok(None)
+    }
+
+    /// Stores events that lead to the end of a [lacking](Files::lacking) part.
+    ///
+    /// # Errors
+    ///
+    /// The disk is full or has failed.
+    pub fn insert(&mut self, start: Anchor, end: Anchor, bytes: &[u8]) -> io::Result<()> {
+        self.store(Span { start, end, is_damaged: false }, bytes)?;
+        self.remove_within(start.position, end.position)?;
+        self.settle(self.active().map(|span| span.start).or(self.head).unwrap_or(end))
+    }
+}
+
+/// Creates the file that begins at this place.
+fn begin<D: Disk>(
+    disk: &D,
+    headers: &mut BTreeMap<u64, Header>,
+    start: Anchor,
+) -> io::Result<(D::File, Span)> {
+    headers.remove(&start.position);
+    let mut file = create(disk, &file_name(start.position))?;
+    file.write_at(&Header { start: Some(start), ..Header::default() }.encode(), 0)?;
+    Ok((file, Span { start, end: start, is_damaged: false }))
+}

@@ -1,0 +1,270 @@
+//! The index of a journal, by key, by account and by time.
+//!
+//! Each sealed file of the journal gets a [`Run`], and eight runs of one tier are merged into one of
+//! the next. The runs cover the journal from its beginning without a gap. They follow from the
+//! journal alone, so a run that is missing or damaged is built again, with all later ones. Until
+//! then it covers nothing, because a wrong "not found" would pay twice (J3).
+
+use std::io;
+use std::sync::Arc;
+
+use super::files::{self, Files};
+use super::run::{self, BadRun, Record, Run, Summary, Topic, Writer};
+use crate::protocol::bank::{Anchor, Event};
+use crate::protocol::shard::Notice;
+use crate::storage::{Disk, DiskFile};
+
+/// An event is *late* if the shard's time had passed its stamp by more than these nanoseconds.
+pub(super) const LATE_NANOS: u64 = 100_000_000;
+/// One event in each stretch of so many bytes is listed by its time.
+const STRETCH_BYTES: u64 = 8 * 1024;
+const MERGED_RUNS: usize = 8;
+/// A merge takes so many records at a time, and lets the keeper write in between.
+const STEP_RECORDS: usize = 128 * 1024;
+
+/// Adds the records of the event at this position.
+pub(super) fn list_event(position: u64, event: &Event<'_>, records: &mut Vec<Record>) {
+    let mut list = |topic| records.push(Record::new(topic, position));
+    event.details.key.map(Topic::Key).into_iter().for_each(&mut list);
+    for line in event.lines() {
+        list(Topic::Account(line.position));
+        if event.details.terms.is_some() {
+            list(Topic::Terms(line.position));
+        }
+    }
+    if event.shard_time - event.stamp.nanos() > LATE_NANOS {
+        list(Topic::Late);
+    }
+    if position % STRETCH_BYTES + event.bytes.len() as u64 >= STRETCH_BYTES {
+        list(Topic::Time(event.shard_time));
+    }
+}
+
+/// A run that a merge reads.
+struct Input<F> {
+    run: Arc<Run<F>>,
+    next_page: usize,
+    records: std::vec::IntoIter<Record>,
+}
+
+impl<F: DiskFile> Input<F> {
+    #[inline]
+    fn next(&mut self) -> Result<Record, BadRun> {
+        if self.records.len() == 0 {
+            self.records = self.run.page(self.next_page)?.into_iter();
+            self.next_page += 1;
+        }
+        Ok(self.records.next().unwrap_or(Record::END))
+    }
+}
+
+struct Merge<F> {
+    summary: Summary,
+    inputs: [Input<F>; MERGED_RUNS],
+    /// The next record of each input, once the merge has begun.
+    heads: Option<[Record; MERGED_RUNS]>,
+    writer: Writer<F>,
+}
+
+impl<F: DiskFile> Merge<F> {
+    /// Takes the next records in order. There are fewer than a step has only at the end.
+    fn step(&mut self, records: &mut Vec<Record>) -> Result<(), BadRun> {
+        let mut heads = self.heads.unwrap_or([Record::END; MERGED_RUNS]);
+        if self.heads.is_none() {
+            heads
+                .iter_mut()
+                .zip(&mut self.inputs)
+                .try_for_each(|(head, input)| input.next().map(|next| *head = next))?;
+        }
+        while records.len() < STEP_RECORDS {
+            let least = (1..MERGED_RUNS).fold(0, |least, n| if heads[n] < heads[least] { n } else { least });
+            if heads[least] == Record::END {
+                break;
+            }
+            records.push(std::mem::replace(&mut heads[least], self.inputs[least].next()?));
+        }
+        self.heads = Some(heads);
+        Ok(())
+    }
+
+    fn covers(&self, run: &Run<F>) -> bool {
+        (self.summary.start.position..self.summary.end.position).contains(&run.summary.start.position)
+    }
+}
+
+/// The runs of one server, and their only writer. Its errors are like those of [`Files`].
+pub(super) struct Index<D: Disk> {
+    disk: D,
+    runs: Vec<Arc<Run<D::File>>>,
+    /// The last merge comes first, so that small runs do not pile up behind a large merge.
+    merges: Vec<Merge<D::File>>,
+    /// Runs whose files are removed when no reader has them any more.
+    retired: Vec<Arc<Run<D::File>>>,
+    records: Vec<Record>,
+    pub notices: Vec<Notice>,
+}
+
+impl<D: Disk> Index<D> {
+    /// Loads the longest intact runs that follow each other, and removes all others.
+    pub(super) fn open(disk: D) -> io::Result<Index<D>> {
+        let (runs, merges, retired, records, notices) = Default::default();
+        let mut index = Index { disk, runs, merges, retired, records, notices };
+        let mut names = index.disk.list()?;
+        names.retain(|name| name.starts_with(run::PREFIX));
+        loop {
+            let start = format!("{}{:016x}-", run::PREFIX, index.end().position);
+            let Some(longest) =
+                names.iter().rposition(|name| name.starts_with(&start) && !name.contains('.'))
+            else {
+                break;
+            };
+            let name = names.remove(longest);
+            match files::open(&index.disk, &name)?.and_then(Run::load) {
+                Some(run) if run.summary.start == index.end() && run.summary.file_name() == name => {
+                    index.runs.push(Arc::new(run))
+                }
+                _ => {
+                    index.notices.push(damaged(&name));
+                    files::remove(&index.disk, &name)?;
+                }
+            }
+        }
+        names.iter().try_for_each(|name| files::remove(&index.disk, name))?;
+        Ok(index)
+    }
+
+    fn end(&self) -> Anchor {
+        self.runs.last().map_or(Anchor::default(), |run| run.summary.end)
+    }
+
+    /// The runs, if the state vouches for the journal that they were built from.
+    pub(super) fn trusted(&self, files: &Files<D>) -> Vec<Arc<Run<D::File>>> {
+        if files.vouches_for(self.end()) { self.runs.clone() } else { Vec::new() }
+    }
+
+    /// Gives a run up, and all later ones.
+    pub(super) fn distrust(&mut self, bad: BadRun) {
+        let is_bad = |run: &Arc<Run<D::File>>| {
+            (run.summary.start.position, run.summary.end.position) == (bad.start, bad.end)
+        };
+        if let Some(first) = self.runs.iter().position(is_bad) {
+            self.notices.push(damaged(&self.runs[first].summary.file_name()));
+            self.retired.extend(self.runs.drain(first..));
+        }
+    }
+
+    /// Does the next piece of work, and returns whether there was any.
+    pub(super) fn work(&mut self, files: &mut Files<D>) -> io::Result<bool> {
+        // Only a journal without gaps shows that a run belongs to other files.
+        let has_no_gap = files.head().is_some() && files.vouches_for(Anchor::default());
+        let is_foreign = has_no_gap && !files.vouches_for(self.end());
+        self.retired.extend(self.runs.pop_if(|_| is_foreign));
+        self.tidy()?;
+        Ok(is_foreign || self.add_run(files)? | self.merge()?)
+    }
+
+    /// Removes the files of merges that have lost an input, and those that nobody reads any more.
+    fn tidy(&mut self) -> io::Result<()> {
+        let end = self.end().position;
+        for merge in self.merges.extract_if(.., |merge| merge.summary.end.position > end) {
+            files::remove(&self.disk, &files::unfinished(&merge.summary.file_name()))?;
+        }
+        for old in self.retired.extract_if(.., |run| Arc::strong_count(run) == 1) {
+            // A run that was built again has taken over its name.
+            let name = old.summary.file_name();
+            if self.runs.iter().all(|run| run.summary.file_name() != name) {
+                files::remove(&self.disk, &name)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether files wait to be removed.
+    pub(super) fn has_retired(&self) -> bool {
+        !self.retired.is_empty()
+    }
+
+    /// Builds the run of the next sealed file. Its events are verified on the way.
+    fn add_run(&mut self, files: &mut Files<D>) -> io::Result<bool> {
+        let (start, sealed) = (self.end(), files.sealed());
+        let next = sealed.get(sealed.partition_point(|span| span.start.position < start.position));
+        let Some(&span) = next.filter(|span| span.start == start && !span.is_damaged) else {
+            return Ok(false);
+        };
+        let Some(bytes) = files.check(span)? else { return Ok(true) };
+        let mut position = start.position;
+        self.records.clear();
+        for event in Event::all(&bytes) {
+            list_event(position, &event, &mut self.records);
+            position += event.bytes.len() as u64;
+        }
+        assert_eq!(position, span.end.position, "J1: the events that the state vouches for can be decoded");
+        self.records.sort_unstable();
+        let keys = self.records.partition_point(|record| record.key().is_some()) as u64;
+        let summary = Summary { start, end: span.end, tier: 0, records: self.records.len() as u64, keys };
+        let built = Writer::create(&self.disk, summary).and_then(|mut writer| {
+            self.records.iter().try_for_each(|record| writer.push(*record))?;
+            writer.finish(&self.disk)
+        });
+        self.runs.push(Arc::new(built.or_else(|e| self.abandon(summary, e))?));
+        Ok(true)
+    }
+
+    /// Frees the space of a run that could not be written.
+    fn abandon<T>(&self, summary: Summary, error: io::Error) -> io::Result<T> {
+        files::remove(&self.disk, &files::unfinished(&summary.file_name())).and(Err(error))
+    }
+
+    fn begin_merge(&mut self) -> io::Result<()> {
+        let is_free = |run: &Arc<Run<D::File>>| !self.merges.iter().any(|merge| merge.covers(run));
+        let are_alike = |runs: &&[Arc<Run<D::File>>]| {
+            runs.iter().all(|run| run.summary.tier == runs[0].summary.tier && is_free(run))
+        };
+        let Some(runs) = self.runs.windows(MERGED_RUNS).find(are_alike) else { return Ok(()) };
+        let (first, sum) =
+            (runs[0].summary, |count: fn(&Summary) -> u64| runs.iter().map(|run| count(&run.summary)).sum());
+        let (records, keys) = (sum(|summary| summary.records), sum(|summary| summary.keys));
+        let summary =
+            Summary { end: runs[MERGED_RUNS - 1].summary.end, tier: first.tier + 1, records, keys, ..first };
+        let inputs = std::array::from_fn(|n| Input {
+            run: runs[n].clone(),
+            next_page: 0,
+            records: Vec::new().into_iter(),
+        });
+        self.merges.push(Merge {
+            summary,
+            inputs,
+            heads: None,
+            writer: Writer::create(&self.disk, summary)?,
+        });
+        Ok(())
+    }
+
+    fn merge(&mut self) -> io::Result<bool> {
+        self.begin_merge()?;
+        let Some(mut merge) = self.merges.pop() else { return Ok(false) };
+        let summary = merge.summary;
+        self.records.clear();
+        if let Err(bad) = merge.step(&mut self.records) {
+            self.distrust(bad);
+            self.merges.push(merge);
+            return self.tidy().map(|()| true);
+        }
+        self.records
+            .iter()
+            .try_for_each(|record| merge.writer.push(*record))
+            .or_else(|e| self.abandon(summary, e))?;
+        if self.records.len() == STEP_RECORDS {
+            self.merges.push(merge);
+            return Ok(true);
+        }
+        let run = merge.writer.finish(&self.disk).or_else(|e| self.abandon(summary, e))?;
+        let first = self.runs.partition_point(|run| run.summary.start.position < summary.start.position);
+        self.retired.extend(self.runs.splice(first..first + MERGED_RUNS, [Arc::new(run)]));
+        Ok(true)
+    }
+}
+
+fn damaged(name: &str) -> Notice {
+    Notice::Damaged(format!("{name}: damaged (J3); the index is built again from there"))
+}

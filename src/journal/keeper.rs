@@ -1,0 +1,245 @@
+//! The keeper does all work on a journal's files that may take long: writing, indexing, checking in
+//! the background, and repairing. It does one bounded piece of each at a time.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
+
+use super::fetch::Fetcher;
+use super::files::Files;
+use super::index::Index;
+use super::view::{Doubt, View};
+use crate::codec;
+use crate::protocol::shard::{Notice, Piece, Progress, Shard};
+use crate::protocol::txn::message::Response;
+use crate::storage::{Disk, is_full};
+use crate::types::{ClientId, NodeId, Time, Value};
+
+/// The time between the checks of two files. A round over a terabyte takes a day and a half.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a lack of space.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// A request to the keeper.
+pub(super) enum Job {
+    Write(Piece),
+    /// Make the earlier pieces durable.
+    Sync,
+    Message(NodeId, Value),
+    Check(Doubt),
+}
+
+/// A message to the event loop.
+pub(super) enum News<F> {
+    View(Arc<View<F>>),
+    Message(NodeId, Value),
+    Answer(ClientId, Response),
+    Notice(Notice),
+    /// The disk has failed, and the keeper has ended.
+    Failed(io::Error),
+}
+
+/// The only writer of a server's journal and index.
+pub struct Keeper<D: Disk> {
+    files: Files<D>,
+    index: Index<D>,
+    fetcher: Fetcher,
+    jobs: Receiver<Job>,
+    news: Sender<News<D::File>>,
+    /// The pieces that wait, and `None` for each sync between them.
+    writes: VecDeque<Option<Piece>>,
+    messages: Vec<(NodeId, Value)>,
+    /// The positions of events that a reader could not read.
+    doubts: BTreeSet<u64>,
+    synced: u64,
+    /// The last view that the event loop has got.
+    shown: Option<Arc<View<D::File>>>,
+    /// The background check goes from new files to old ones. The last one began at this position.
+    checked: u64,
+    check_due: Time,
+    /// The times until which the journal and the index wait for space.
+    pauses: [Option<Time>; 2],
+    is_busy: bool,
+    has_failed: bool,
+}
+
+impl<D: Disk + Clone> Keeper<D> {
+    pub(super) fn open(
+        disk: &D,
+        shard: &Shard,
+        jobs: Receiver<Job>,
+        news: Sender<News<D::File>>,
+    ) -> io::Result<Keeper<D>> {
+        let peers = shard.topology().roster().peers_of(shard.id()).collect();
+        Ok(Keeper {
+            files: Files::open(disk.clone(), shard.limits().journal_file_bytes)?,
+            index: Index::open(disk.clone())?,
+            fetcher: Fetcher::new(peers, shard.timeouts(), shard.limits()),
+            jobs,
+            news,
+            writes: VecDeque::new(),
+            messages: Vec::new(),
+            doubts: BTreeSet::new(),
+            synced: 0,
+            shown: None,
+            checked: u64::MAX,
+            check_due: Time::default(),
+            pauses: [None; 2],
+            is_busy: true,
+            has_failed: false,
+        })
+    }
+
+    pub(super) fn view(&self) -> View<D::File> {
+        let runs = self.index.trusted(&self.files);
+        let progress = Progress {
+            written: self.files.head().map_or(0, |head| head.position),
+            synced: self.synced,
+            indexed: runs.last().map_or(0, |run| run.summary.end.position),
+            lacking: self.files.lacking().iter().map(|(start, end)| end.position - start).sum(),
+        };
+        View { sealed: self.files.sealed().clone(), active: self.files.active(), runs, progress }
+    }
+
+    /// When [`Keeper::work`] has something to do, unless a job arrives before.
+    pub fn next_deadline(&self, now: Time) -> Option<Time> {
+        if self.has_failed {
+            return None;
+        } else if self.is_busy || !self.jobs.is_empty() {
+            return Some(now);
+        }
+        let lacks = self.shown.as_ref().is_some_and(|view| view.progress.lacking > 0);
+        let fetch = (lacks && self.fetcher.has_peers()).then_some(self.fetcher.due);
+        let has_files = self.files.spans().next().is_some() || self.index.has_retired();
+        let check = has_files.then_some(self.check_due.max(self.pauses[0].unwrap_or_default()));
+        [fetch, check].into_iter().chain(self.pauses).flatten().min()
+    }
+
+    /// Waits for a job, at most for so long. Returns `false` once the server has ended.
+    pub fn wait(&mut self, patience: Duration) -> bool {
+        self.jobs.recv_timeout(patience).map(|job| self.take(job)) != Err(RecvTimeoutError::Disconnected)
+    }
+
+    /// Whether the event loop has to look at its end of the journal.
+    pub fn has_news(&self) -> bool {
+        !self.news.is_empty()
+    }
+
+    fn take(&mut self, job: Job) {
+        match job {
+            Job::Write(piece) => self.writes.push_back(Some(piece)),
+            Job::Sync => self.writes.push_back(None),
+            Job::Message(from, bytes) => self.messages.push((from, bytes)),
+            Job::Check(Doubt::Event(position)) => _ = self.doubts.insert(position),
+            Job::Check(Doubt::Run(bad)) => self.index.distrust(bad),
+        }
+    }
+
+    /// Takes all jobs, and does the next piece of work.
+    pub fn work(&mut self, now: Time) {
+        while let Ok(job) = self.jobs.try_recv() {
+            self.take(job);
+        }
+        if self.has_failed {
+            return;
+        }
+        self.is_busy = false;
+        let done = self.attempt(now, 0, |keeper| keeper.write().and_then(|()| keeper.check(now)));
+        let done = done.and_then(|()| self.talk(now));
+        let done = done.and_then(|()| self.attempt(now, 1, |keeper| keeper.index.work(&mut keeper.files)));
+        self.fetcher.ask(now, &self.files.lacking());
+        self.report(done);
+    }
+
+    /// Runs one kind of work unless it is paused. It returns whether more is left, and a lack of
+    /// space pauses it.
+    fn attempt(
+        &mut self,
+        now: Time,
+        kind: usize,
+        work: impl FnOnce(&mut Self) -> io::Result<bool>,
+    ) -> io::Result<()> {
+        if self.pauses[kind].is_some_and(|end| end > now) {
+            return Ok(());
+        }
+        match work(self) {
+            Ok(is_busy) => (self.is_busy, self.pauses[kind]) = (self.is_busy || is_busy, None),
+            Err(e) if !is_full(&e) => return Err(e),
+            Err(e) if self.pauses[kind].replace(now + PAUSE).is_none() => {
+                self.files.notices.push(Notice::Blocked(e.to_string()))
+            }
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    fn write(&mut self) -> io::Result<()> {
+        while let Some(next) = self.writes.front() {
+            match next {
+                Some(piece) => self.files.write(piece)?,
+                None => {
+                    self.files.sync()?;
+                    self.synced = self.files.head().map_or(0, |head| head.position);
+                }
+            }
+            self.writes.pop_front();
+        }
+        Ok(())
+    }
+
+    /// Verifies a file that a reader doubts, or the next one in turn. Returns whether doubts remain.
+    fn check(&mut self, now: Time) -> io::Result<bool> {
+        let mut spans = self.files.spans().rev();
+        let span = match self.doubts.pop_first() {
+            Some(position) => {
+                spans.find(|span| span.start.position <= position).filter(|span| !span.is_damaged)
+            }
+            None if self.check_due <= now => {
+                self.check_due = now + CHECK_INTERVAL;
+                let older = spans.find(|span| span.start.position < self.checked);
+                older.or(self.files.spans().next_back()).inspect(|span| self.checked = span.start.position)
+            }
+            None => None,
+        };
+        drop(spans);
+        if let Some(span) = span {
+            self.doubts.retain(|position| !(span.start.position..span.end.position).contains(position));
+            self.files.check(span)?;
+        }
+        Ok(!self.doubts.is_empty())
+    }
+
+    /// Handles the messages of peers. If there is no space for a file, it is fetched again later.
+    fn talk(&mut self, now: Time) -> io::Result<()> {
+        for (from, bytes) in std::mem::take(&mut self.messages) {
+            let Ok(message) = codec::decode(&bytes.0) else { continue };
+            match self.fetcher.hear(now, from, message, &mut self.files) {
+                Err(e) if is_full(&e) => self.fetcher.due = now + CHECK_INTERVAL,
+                done => done?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Tells the event loop what has changed. A server that is ending listens no more.
+    fn report(&mut self, done: io::Result<()>) {
+        let mut news = Vec::new();
+        for (to, message) in self.fetcher.outbox.drain(..) {
+            let mut bytes = Vec::new();
+            codec::encode(&message, &mut bytes);
+            news.push(News::Message(to, Value(bytes.into())));
+        }
+        news.extend(self.files.notices.drain(..).chain(self.index.notices.drain(..)).map(News::Notice));
+        let view = self.view();
+        if let Err(error) = done {
+            self.has_failed = true;
+            news.push(News::Failed(error));
+        } else if self.shown.as_ref().is_none_or(|shown| !shown.is_same(&view)) {
+            news.push(News::View(self.shown.insert(Arc::new(view)).clone()));
+        }
+        news.into_iter().for_each(|news| _ = self.news.send(news));
+    }
+}

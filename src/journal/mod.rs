@@ -1,0 +1,127 @@
+//! A server's journal on disk: every event of its shard's named accounts, for ever.
+//!
+//! ```text
+//!  event loop                          keeper                       reader
+//!  Shard ─ Journal::tend ─ events ───► files.rs  writes, checks
+//!            │  ▲                      fetch.rs  repairs from peers
+//!            │  └───────── View ────── index.rs  builds, merges
+//!            ├─ search.rs: old keys
+//!            └─ questions, each with a View ──────────────────────► reader.rs, order.rs
+//! ```
+//!
+//! The three parts talk through channels. A server gives the [`Keeper`] and the [`Reader`] a thread
+//! each, and the simulator calls them between its turns.
+//!
+//! # Invariants
+//!
+//! * **J1** The state has the length and the running hash of the journal. A file counts only if its
+//!   events lead to that hash.
+//! * **J2** Events are written only after a majority has confirmed their slot, and are synced before
+//!   a snapshot that follows them. A server that lacks some is not ready, and fetches them.
+//! * **J3** A key leaves the state only through the log, and a request that misses it there takes
+//!   effect only if its leader has searched an intact index up to that point.
+//! * **J4** A read answers only for a time up to which its accounts are settled, from the journal of
+//!   the very state that says so.
+//!
+//! Deliberately absent: clocks and threads.
+
+mod fetch;
+mod files;
+mod index;
+mod keeper;
+mod order;
+mod reader;
+mod run;
+mod search;
+mod view;
+
+use std::io;
+use std::sync::Arc;
+
+use crossbeam::channel::{Receiver, Sender, bounded, unbounded};
+
+use crate::ledger::Unread;
+use crate::protocol::drive::Ports;
+use crate::protocol::paxos::Message;
+use crate::protocol::shard::{Event, Shard, Task};
+use crate::protocol::txn::message::Response;
+use crate::storage::Disk;
+
+pub use files::{Files, Span, held};
+pub use keeper::Keeper;
+pub use reader::Reader;
+
+use keeper::{Job, News};
+use view::View;
+
+/// The number of questions that may wait for the reader. Further ones are answered *busy*.
+const WAITING_TASKS: usize = 256;
+
+/// The event loop's end of a journal.
+pub struct Journal<D: Disk> {
+    disk: D,
+    view: Arc<View<D::File>>,
+    jobs: Sender<Job>,
+    news: Receiver<News<D::File>>,
+    tasks: Sender<(Task, Arc<View<D::File>>)>,
+    /// Whether a search for keys has to continue in the next turn.
+    is_searching: bool,
+}
+
+/// Opens the journal of a server that was just restored from this disk.
+///
+/// # Errors
+///
+/// The directory cannot be read.
+pub fn open<D: Disk + Clone>(disk: &D, shard: &Shard) -> io::Result<(Journal<D>, Keeper<D>, Reader<D>)> {
+    let ((jobs, taken), (told, news), (tasks, waiting)) = (unbounded(), unbounded(), bounded(WAITING_TASKS));
+    let reader = Reader::new(disk.clone(), shard.shard(), waiting, told.clone(), jobs.clone());
+    let keeper = Keeper::open(disk, shard, taken, told)?;
+    let view = Arc::new(keeper.view());
+    Ok((Journal { disk: disk.clone(), view, jobs, news, tasks, is_searching: false }, keeper, reader))
+}
+
+impl<D: Disk> Journal<D> {
+    /// Connects the core with the keeper and the reader. Drivers call this after each turn.
+    ///
+    /// # Errors
+    ///
+    /// The disk failed, and the server must stop.
+    pub fn tend(&mut self, shard: &mut Shard, ports: &mut impl Ports) -> io::Result<()> {
+        for news in self.news.try_iter() {
+            match news {
+                News::View(view) => self.view = view,
+                News::Message(to, bytes) => ports.peer(to, &Message::Journal(bytes)),
+                News::Answer(client, response) => ports.client(client, response),
+                News::Notice(notice) => ports.shard_event(Event::Journal(notice)),
+                News::Failed(error) => return Err(error),
+            }
+        }
+        let orders = shard.journal_orders(self.view.progress);
+        let mut doubts = Vec::new();
+        self.is_searching = !search::search_keys(&self.disk, &self.view, shard, &mut doubts);
+        let writes = orders.pieces.into_iter().map(Job::Write).chain(orders.syncs.then_some(Job::Sync));
+        let messages = orders.messages.into_iter().map(|(from, bytes)| Job::Message(from, bytes));
+        for job in writes.chain(messages).chain(doubts.into_iter().map(Job::Check)) {
+            // A keeper that ends after a failure has said so.
+            if self.jobs.send(job).is_err() && self.news.is_empty() {
+                return Err(io::Error::other("the keeper of the journal has ended; see its message above"));
+            }
+        }
+        for task in orders.tasks {
+            let (client, request) = (task.client, task.request);
+            if self.tasks.try_send((task, self.view.clone())).is_err() {
+                ports.client(
+                    client,
+                    Response::Books { request, told: Box::new(Err(Unread::Busy(shard.shard()))) },
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether [`Journal::tend`] has something to do, even if the core has not.
+    pub fn has_work(&self) -> bool {
+        self.is_searching || !self.news.is_empty()
+    }
+}

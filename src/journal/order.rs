@@ -1,0 +1,224 @@
+//! Reads a journal in the order of stamps.
+//!
+//! The journal is in the order of application, where the outcome of a transaction across shards
+//! comes after events with higher stamps. Two times in each event make up for that:
+//!
+//! * The *shard's time* never falls, and no stamp up to that event is above it. So it tells where the
+//!   events of a range begin.
+//! * No later event has a stamp up to the *settled time*. So it tells how far to look ahead.
+//!
+//! A lock that waits for a dead shard keeps the settled time back for hours. A reader therefore
+//! looks only a short time ahead, and then at the events that the index lists as late.
+
+use std::collections::BTreeMap;
+
+use super::index::LATE_NANOS;
+use super::run::{self, PageCache, Record, Topic};
+use super::view::{Doubt, Source, View};
+use crate::ledger::{Entry, Page, Selection, Stamp};
+use crate::protocol::bank::{Event, Line};
+use crate::storage::Disk;
+
+/// The events that a reader follows: all of them, or those of the account at a position.
+#[derive(Clone, Copy)]
+pub(super) enum Track<'a> {
+    All,
+    Account(u32, &'a [u8]),
+}
+
+impl Track<'_> {
+    fn line(self, event: &Event<'_>) -> Option<Line> {
+        let Track::Account(account, _) = self else { return None };
+        event.lines().find(|line| line.position == account)
+    }
+}
+
+/// A journal up to the end that one state has, with an index of all of it.
+pub(super) struct Ordered<'a, D: Disk> {
+    pub source: Source<'a, D>,
+    view: &'a View<D::File>,
+    /// The sorted records of the events behind the runs.
+    recent: &'a [Record],
+    pub head: u64,
+    cache: PageCache,
+}
+
+impl<'a, D: Disk> Ordered<'a, D> {
+    pub(super) fn new(
+        source: Source<'a, D>,
+        view: &'a View<D::File>,
+        recent: &'a [Record],
+        head: u64,
+    ) -> Self {
+        Ordered { source, view, recent, head, cache: PageCache::default() }
+    }
+
+    /// The first event with this topic at or behind a position.
+    pub(super) fn next(&mut self, topic: Topic, from: u64) -> Result<Option<u64>, Doubt> {
+        let (record, mut found) = (Record::new(topic, from), None);
+        let under = |[_, next]: [Option<Record>; 2]| next.and_then(|next| next.position_under(topic));
+        for run in self.view.runs.iter().filter(|run| run.summary.end.position > from) {
+            found = under(run.around(record, &mut self.cache)?);
+            if found.is_some() {
+                break;
+            }
+        }
+        Ok(found.or_else(|| under(run::around(self.recent, record))).filter(|position| *position < self.head))
+    }
+
+    /// The last event with this topic before a position.
+    pub(super) fn previous(&mut self, topic: Topic, end: u64) -> Result<Option<u64>, Doubt> {
+        self.last_between(Record::new(topic, 0), Record::new(topic, end), end)
+    }
+
+    /// The position of the last record from `low` on and below `high`. It lies before `end`.
+    fn last_between(&mut self, low: Record, high: Record, end: u64) -> Result<Option<u64>, Doubt> {
+        let within = |[last, _]: [Option<Record>; 2]| last.filter(|last| *last >= low).map(Record::position);
+        let mut found = within(run::around(self.recent, high));
+        for run in self.view.runs.iter().rev().filter(|run| run.summary.start.position < end) {
+            if found.is_none() {
+                found = within(run.around(high, &mut self.cache)?);
+            }
+        }
+        Ok(found)
+    }
+
+    /// The position of the first event at which the shard's time had reached this one. All earlier
+    /// events have lower stamps.
+    pub(super) fn start_of(&mut self, time: u64) -> Result<u64, Doubt> {
+        let [low, high] = [0, time].map(|time| Record::new(Topic::Time(time), 0));
+        let mut position = self.last_between(low, high, self.head)?.unwrap_or(0).min(self.head);
+        while position < self.head {
+            let event = self.source.event(position)?;
+            if event.shard_time >= time {
+                break;
+            }
+            position += event.bytes.len() as u64;
+        }
+        Ok(position)
+    }
+
+    /// Visits the events of a track from a position on, until no later one can have a stamp up to
+    /// `limit`. Each visit may lower that.
+    fn look_ahead(
+        &mut self,
+        track: Track<'_>,
+        (mut from, mut limit): (u64, Stamp),
+        mut visit: impl FnMut(&Event<'_>, Option<Line>) -> Option<Stamp>,
+    ) -> Result<(), Doubt> {
+        let mut is_late = false;
+        loop {
+            let next = match track {
+                _ if is_late => self.next(Topic::Late, from)?,
+                Track::Account(account, _) => self.next(Topic::Account(account), from)?,
+                Track::All => (from < self.head).then_some(from),
+            };
+            let Some(position) = next else { return Ok(()) };
+            let event = self.source.event(position)?;
+            let line = track.line(&event);
+            if line.is_some() || matches!(track, Track::All) {
+                limit = visit(&event, line).ok_or(Doubt::Event(position))?;
+            }
+            if line.map_or(event.shard_settled, |line| line.settled) >= limit.nanos() {
+                return Ok(());
+            }
+            is_late |= event.shard_time > limit.nanos().saturating_add(LATE_NANOS);
+            from = position + event.bytes.len() as u64;
+        }
+    }
+
+    /// The balance of an account after all stamps up to `at`, whose time has the `start`.
+    pub(super) fn balance(&mut self, account: u32, at: Stamp, start: u64) -> Result<i128, Doubt> {
+        let track = Track::Account(account, &[]);
+        let mut balance = match self.previous(Topic::Account(account), start)? {
+            Some(position) => {
+                track.line(&self.source.event(position)?).ok_or(Doubt::Event(position))?.balance
+            }
+            None => 0,
+        };
+        self.look_ahead(track, (start, at), |event, line| {
+            balance += if event.stamp <= at { line?.change } else { 0 };
+            Some(at)
+        })?;
+        Ok(balance)
+    }
+
+    /// The first entries of a selection. The track is settled up to `settled`.
+    pub(super) fn page(
+        &mut self,
+        track: Track<'_>,
+        selection: Selection,
+        settled: Stamp,
+    ) -> Result<Page, Doubt> {
+        let selection = selection.to(selection.to.min(settled));
+        let Selection { from, to, is_reversed, .. } = selection;
+        let mut best = Best { selection, track, entries: BTreeMap::new(), bytes: 0, is_cut: false };
+        let origin = if is_reversed { to } else { from.previous() };
+        let start = self.start_of(origin.nanos())?;
+        self.look_ahead(track, (start, to), |event, line| {
+            best.offer(event, line).map(|()| best.selection.to)
+        })?;
+        let mut end = if is_reversed { start } else { 0 };
+        while end > 0 {
+            let previous = match track {
+                Track::Account(account, _) => self.previous(Topic::Account(account), end)?,
+                Track::All => Some(self.source.before(end)?),
+            };
+            let Some(position) = previous else { break };
+            let event = self.source.event(position)?;
+            best.offer(&event, track.line(&event)).ok_or(Doubt::Event(position))?;
+            end = if event.shard_time < best.selection.from.nanos() { 0 } else { position };
+        }
+        let is_cut = best.is_cut && best.entries.len() < selection.count;
+        let mut entries: Vec<Entry> = best.entries.into_values().collect();
+        if is_reversed {
+            entries.reverse();
+        }
+        if let (Track::Account(account, _), false) = (track, entries.is_empty()) {
+            // The events have the balances in the order of application.
+            let mut balance = self.balance(account, origin, start)?;
+            for entry in &mut entries {
+                let change = entry.change.unwrap_or_default();
+                entry.balance = Some(if is_reversed { balance } else { balance + change });
+                balance += if is_reversed { -change } else { change };
+            }
+        }
+        Ok(Page { entries, settled, is_cut })
+    }
+}
+
+/// The first entries of a selection among the events so far.
+struct Best<'a> {
+    /// Its range shrinks once the page is full.
+    selection: Selection,
+    track: Track<'a>,
+    entries: BTreeMap<Stamp, Entry>,
+    bytes: usize,
+    is_cut: bool,
+}
+
+impl Best<'_> {
+    /// Returns `None` if no bank writes such an event.
+    fn offer(&mut self, event: &Event<'_>, line: Option<Line>) -> Option<()> {
+        let Selection { from, to, count, is_reversed } = self.selection;
+        if !(from..=to).contains(&event.stamp) {
+            return Some(());
+        }
+        let only = if let Track::Account(_, name) = self.track { Some(name) } else { None };
+        let entry = Entry { change: line.map(|line| line.change), ..event.to_entry(only)? };
+        self.bytes += entry.bytes();
+        self.entries.insert(event.stamp, entry);
+        while self.entries.len() > count || self.entries.len() > 1 && self.bytes > Page::MAX_BYTES {
+            self.is_cut |= self.entries.len() <= count;
+            let dropped = if is_reversed { self.entries.pop_first() } else { self.entries.pop_last() };
+            self.bytes -= dropped?.1.bytes();
+        }
+        if self.is_cut || self.entries.len() == count {
+            self.selection = match is_reversed {
+                true => self.selection.from(*self.entries.first_key_value()?.0),
+                false => self.selection.to(*self.entries.last_key_value()?.0),
+            };
+        }
+        Some(())
+    }
+}

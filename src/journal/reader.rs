@@ -1,0 +1,239 @@
+//! Answers the questions about the past for which the core has found a settled time (J4).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crossbeam::channel::{Receiver, Sender};
+
+use super::index::list_event;
+use super::keeper::{Job, News};
+use super::order::{Ordered, Track};
+use super::run::{Record, Topic};
+use super::view::{Doubt, Source, View};
+use crate::ledger::{
+    Account, Balances, Books, Limit, ListCursor, ListedAccount, Page, Query, Reading, Selection, Stamp,
+    State, Totals, Unread, currency_of, is_world,
+};
+use crate::protocol::bank::{Row, index_hash};
+use crate::protocol::shard::Task;
+use crate::protocol::txn::message::{Response, Told};
+use crate::storage::Disk;
+use crate::types::ShardId;
+
+/// The most bytes behind the runs that a reader indexes by itself. An index that lags further is
+/// being built anew, and questions have to wait for it.
+const MAX_UNINDEXED_BYTES: u64 = 256 * 1024 * 1024;
+
+/// The index of the events behind the runs. It is built when a question needs it, so a bank without
+/// readers pays nothing for it.
+#[derive(Default)]
+struct Recent {
+    start: u64,
+    end: u64,
+    records: Vec<Record>,
+}
+
+impl Recent {
+    /// Covers the events from `start` to `end`, and possibly later ones.
+    fn cover<D: Disk>(&mut self, start: u64, end: u64, source: &mut Source<'_, D>) -> Result<(), Doubt> {
+        if !(self.start..=self.end).contains(&start) {
+            *self = Recent { start, end: start, records: Vec::new() };
+        } else if start > std::mem::replace(&mut self.start, start) {
+            self.records.retain(|record| record.position() >= start);
+        }
+        let (known, mut read) = (self.records.len(), Ok(()));
+        while self.end < end && read.is_ok() {
+            read = source.event(self.end).map(|event| {
+                list_event(self.end, &event, &mut self.records);
+                self.end += event.bytes.len() as u64;
+            });
+        }
+        if self.records.len() > known {
+            // The second sort finds two sorted parts, and only merges them.
+            self.records[known..].sort_unstable();
+            self.records.sort();
+        }
+        read
+    }
+}
+
+/// Reads the answers to a server's questions, one after the other.
+pub struct Reader<D: Disk> {
+    disk: D,
+    shard: ShardId,
+    tasks: Receiver<(Task, Arc<View<D::File>>)>,
+    news: Sender<News<D::File>>,
+    jobs: Sender<Job>,
+    recent: Recent,
+}
+
+impl<D: Disk> Reader<D> {
+    pub(super) fn new(
+        disk: D,
+        shard: ShardId,
+        tasks: Receiver<(Task, Arc<View<D::File>>)>,
+        news: Sender<News<D::File>>,
+        jobs: Sender<Job>,
+    ) -> Reader<D> {
+        Reader { disk, shard, tasks, news, jobs, recent: Recent::default() }
+    }
+
+    /// Whether a question waits.
+    pub fn has_work(&self) -> bool {
+        !self.tasks.is_empty()
+    }
+
+    /// Waits for a question, and answers it. Returns `false` once the server has ended.
+    pub fn work(&mut self) -> bool {
+        let Ok((task, view)) = self.tasks.recv() else { return false };
+        let told = Box::new(self.answer(&task, &view).map(Told::Reading));
+        self.news.send(News::Answer(task.client, Response::Books { request: task.request, told })).is_ok()
+    }
+
+    fn answer(&mut self, task: &Task, view: &View<D::File>) -> Result<Reading, Unread> {
+        if let Query::Statement { selection, .. } | Query::Stream { selection, .. } = *task.query
+            && (selection.count == 0 || selection.from > selection.to.min(task.at))
+        {
+            return Ok(Reading::Page(Page { entries: Vec::new(), settled: task.at, is_cut: false }));
+        }
+        let (indexed, mut source) = (view.progress.indexed, Source::new(&self.disk, view, &task.tail));
+        if task.head.saturating_sub(indexed) > MAX_UNINDEXED_BYTES {
+            return Err(Unread::Incomplete(self.shard));
+        }
+        let covered = self.recent.cover(indexed, task.head, &mut source);
+        let mut journal = Ordered::new(source, view, &self.recent.records, task.head);
+        match covered.and_then(|()| read(&mut journal, task, self.shard)) {
+            Ok(Reading::Books(books)) if books.currencies.len() > Query::MAX_CURRENCIES => {
+                Err(Unread::TooManyCurrencies)
+            }
+            Ok(reading) => Ok(reading),
+            Err(doubt) => {
+                // The keeper outlives the reader.
+                let _ = self.jobs.send(Job::Check(doubt));
+                Err(Unread::Incomplete(self.shard))
+            }
+        }
+    }
+}
+
+fn read<D: Disk>(journal: &mut Ordered<'_, D>, task: &Task, shard: ShardId) -> Result<Reading, Doubt> {
+    let (at, own) = (task.at, task.positions.first().copied().flatten());
+    Ok(match (&*task.query, own) {
+        (Query::Statement { account, selection }, Some(position)) => {
+            Reading::Page(journal.page(Track::Account(position, account.as_bytes()), *selection, at)?)
+        }
+        (Query::Lookup { account, key }, Some(position)) => {
+            Reading::Page(look_up(journal, (position, account), key, at)?)
+        }
+        // The account is in another shard.
+        (Query::Statement { .. } | Query::Lookup { .. }, None) => {
+            Reading::Page(Page { entries: Vec::new(), settled: Stamp::ZERO, is_cut: false })
+        }
+        (Query::Stream { selection, .. }, _) => Reading::Page(journal.page(Track::All, *selection, at)?),
+        (Query::Balances { .. }, _) => {
+            let start = journal.start_of(at.nanos())?;
+            let balance = |position: &Option<u32>| {
+                position.map_or(Ok(0), |position| journal.balance(position, at, start))
+            };
+            Reading::Balances(Balances {
+                at,
+                balances: task.positions.iter().map(balance).collect::<Result<_, _>>()?,
+            })
+        }
+        (Query::Books, _) => Reading::Books(add_up(journal, task)?),
+        (Query::Accounts { first, .. }, _) => list_accounts(journal, task, ListCursor { shard, ..*first })?,
+    })
+}
+
+/// The lines under one key of an account.
+fn look_up<D: Disk>(
+    journal: &mut Ordered<'_, D>,
+    (own, account): (u32, &Account),
+    key: &str,
+    at: Stamp,
+) -> Result<Page, Doubt> {
+    let (name, key) = (account.as_bytes(), key.as_bytes());
+    let (mut entries, mut from) = (Vec::new(), 0);
+    while let Some(position) = journal.next(Topic::Key(index_hash(name, key)), from)? {
+        let event = journal.source.event(position)?;
+        let (stamp, has_key) =
+            (event.stamp, event.entry.is_some_and(|entry| (entry.account, entry.key) == (name, key)));
+        if has_key && stamp <= at {
+            entries.extend(
+                journal.page(Track::Account(own, name), Selection::ALL.from(stamp).to(stamp), at)?.entries,
+            );
+        }
+        from = position + 1;
+    }
+    Ok(Page { entries, settled: at, is_cut: false })
+}
+
+/// Adds up the live balances, and takes back the events behind the moment of the question. Running
+/// totals would be faster, and would prove nothing.
+fn add_up<D: Disk>(journal: &mut Ordered<'_, D>, task: &Task) -> Result<Books, Doubt> {
+    let mut currencies: BTreeMap<String, Totals> = BTreeMap::new();
+    let mut add = |name: &[u8], amount: i128| {
+        let currency = String::from_utf8_lossy(currency_of(name));
+        let totals = match currencies.get_mut(&*currency) {
+            Some(totals) => totals,
+            None => currencies.entry(currency.into_owned()).or_default(),
+        };
+        if is_world(name) { totals.issued -= amount } else { totals.held += amount }
+    };
+    task.rows.iter_from(0).for_each(|row| add(row.name.as_bytes(), row.balance));
+    let mut position = journal.start_of(task.at.nanos())?;
+    while position < journal.head {
+        let event = journal.source.event(position)?;
+        event
+            .named_lines()
+            .filter(|_| event.stamp > task.at)
+            .for_each(|(name, line)| add(name, -line.change));
+        position += event.bytes.len() as u64;
+    }
+    Ok(Books { at: task.at, currencies })
+}
+
+fn list_accounts<D: Disk>(
+    journal: &mut Ordered<'_, D>,
+    task: &Task,
+    first: ListCursor,
+) -> Result<Reading, Doubt> {
+    let (at, start) = (task.at, journal.start_of(task.at.nanos())?);
+    // `world` has no stamp of its own, and comes just before the first account of its currency.
+    let was_open = |(row, _): &(&Row, u32)| Stamp::new(row.opened, first.shard) <= at;
+    let mut rows = task.rows.iter_from(first.position).zip(first.position..).take_while(was_open);
+    let mut accounts = Vec::new();
+    for (row, position) in rows.by_ref().take(Query::MAX_ACCOUNTS).filter(|(row, _)| !row.name.is_world()) {
+        let (limit, state) = terms(journal, position, at, start)?;
+        accounts.push(ListedAccount {
+            account: row.name.clone(),
+            balance: journal.balance(position, at, start)?,
+            limit,
+            state,
+        });
+    }
+    Ok(Reading::Accounts {
+        at,
+        accounts,
+        next: rows.next().map(|(_, position)| ListCursor { position, ..first }),
+    })
+}
+
+/// The limit and the state of an account after all stamps up to `at`, whose time has the `start`. An
+/// event that sets them has the shard's time as its stamp, so only the one at `start` can have `at`.
+fn terms<D: Disk>(
+    journal: &mut Ordered<'_, D>,
+    account: u32,
+    at: Stamp,
+    start: u64,
+) -> Result<(Limit, State), Doubt> {
+    let mut end = journal.head.min(start + 1);
+    while let Some(position) = journal.previous(Topic::Terms(account), end)? {
+        let event = journal.source.event(position)?;
+        if let Some(terms) = event.details.terms.filter(|_| event.stamp <= at) {
+            return Ok(terms);
+        }
+        end = position;
+    }
+    Err(Doubt::Event(start))
+}

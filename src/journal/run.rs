@@ -1,0 +1,286 @@
+//! A *run*: one file of the index, with the sorted records of a range of the journal.
+//!
+//! ```text
+//! run    pages, the first record of each page, the filter, the summary, CRC-32C of the last three
+//! page   up to 256 records of 16 bytes, CRC-32C
+//! ```
+//!
+//! Everything but the pages stays in memory. The filter is a Bloom filter of the keys, in which each
+//! key sets eight bits of one cache line. It takes two bytes for a key, and lets about one search in
+//! a thousand read a page in vain.
+
+use std::io;
+
+use serde::{Deserialize, Serialize};
+use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
+
+use super::files;
+use crate::codec;
+use crate::protocol::bank::Anchor;
+use crate::storage::{Disk, DiskFile};
+
+pub(super) const PREFIX: &str = "index-";
+const PAGE_RECORDS: usize = 256;
+const CHECKSUM: usize = size_of::<u32>();
+const PAGE_BYTES: usize = PAGE_RECORDS * size_of::<Record>() + CHECKSUM;
+const KEYS_PER_LINE: u64 = 32;
+/// Pages are written in portions of this size.
+const WRITE_BYTES: usize = 256 * 1024;
+
+/// The reasons for which the index lists an event.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Topic {
+    /// It has a key with this hash.
+    Key(u64),
+    /// It has a line of the account at this position.
+    Account(u32),
+    /// It sets the limit or the state of that account.
+    Terms(u32),
+    /// It was applied long after its stamp.
+    Late,
+    /// It is one of those from which a search by the shard's time begins.
+    Time(u64),
+}
+
+/// A topic and the position of an event. Records sort by topic, and then by position.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Record(u128);
+
+impl Record {
+    const POSITION_BITS: u32 = 62;
+    const KIND_SHIFT: u32 = Record::POSITION_BITS + u64::BITS;
+    pub(super) const MAX_POSITION: u64 = (1 << Record::POSITION_BITS) - 1;
+    /// It follows every real record.
+    pub(super) const END: Record = Record(u128::MAX);
+
+    pub(super) fn new(topic: Topic, position: u64) -> Record {
+        let (kind, subject): (u128, u64) = match topic {
+            Topic::Key(hash) => (0, hash),
+            Topic::Account(account) => (1, account.into()),
+            Topic::Terms(account) => (1, 1 << u32::BITS | u64::from(account)),
+            Topic::Late => (1, u64::MAX),
+            Topic::Time(time) => (2, time),
+        };
+        Record(
+            kind << Record::KIND_SHIFT | u128::from(subject) << Record::POSITION_BITS | u128::from(position),
+        )
+    }
+
+    pub(super) fn position(self) -> u64 {
+        self.0 as u64 & Record::MAX_POSITION
+    }
+
+    /// The position, if the record has this topic.
+    pub(super) fn position_under(self, topic: Topic) -> Option<u64> {
+        (self == Record::new(topic, self.position())).then(|| self.position())
+    }
+
+    /// The hash, if the topic is a key.
+    pub(super) fn key(self) -> Option<u64> {
+        (self.0 >> Record::KIND_SHIFT == 0).then_some((self.0 >> Record::POSITION_BITS) as u64)
+    }
+}
+
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable)]
+#[repr(C, align(64))]
+struct FilterLine([u64; 8]);
+
+/// The line of a key in a filter of this size, and its bit in each word.
+fn filter_place(hash: u64, lines: usize) -> (usize, [u64; 8]) {
+    let mixed = hash.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let bits = std::array::from_fn(|word| (1_u64 << (mixed >> (16 + 6 * word) & 63)).to_le());
+    (((u128::from(hash) * lines as u128) >> u64::BITS) as usize, bits)
+}
+
+/// The contents of a run.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Summary {
+    /// The part of the journal that it covers.
+    pub start: Anchor,
+    pub end: Anchor,
+    /// The number of merges that its records have been through.
+    pub tier: u32,
+    pub records: u64,
+    /// How many of these have a key.
+    pub keys: u64,
+}
+
+impl Summary {
+    pub(super) fn file_name(&self) -> String {
+        format!("{PREFIX}{:016x}-{:016x}", self.start.position, self.end.position)
+    }
+
+    fn pages(&self) -> u64 {
+        self.records.div_ceil(PAGE_RECORDS as u64)
+    }
+
+    fn pages_bytes(&self) -> u64 {
+        self.records * size_of::<Record>() as u64 + self.pages() * CHECKSUM as u64
+    }
+
+    fn new_filter(&self) -> Vec<FilterLine> {
+        vec![FilterLine::new_zeroed(); (self.keys / KEYS_PER_LINE + 1) as usize]
+    }
+
+    /// A page of another run or from another place has another checksum.
+    fn checksum(&self, page: usize, bytes: &[u8]) -> [u8; CHECKSUM] {
+        let place = [self.start.position, self.end.position, page as u64].map(u64::to_le);
+        crc32c::crc32c_append(crc32c::crc32c(place.as_bytes()), bytes).to_le_bytes()
+    }
+}
+
+fn decode(bytes: &[u8]) -> Vec<Record> {
+    bytes.as_chunks().0.iter().map(|record| Record(u128::from_le_bytes(*record))).collect()
+}
+
+/// A finished run.
+pub(super) struct Run<F> {
+    pub summary: Summary,
+    file: F,
+    firsts: Vec<Record>,
+    filter: Vec<FilterLine>,
+}
+
+/// A page of a run cannot be read, or does not have its checksum.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct BadRun {
+    pub start: u64,
+    pub end: u64,
+}
+
+/// The last page that was read, with the start of its run and its number.
+#[derive(Default)]
+pub(super) struct PageCache(Option<((u64, usize), Vec<Record>)>);
+
+impl<F: DiskFile> Run<F> {
+    /// Reads everything but the pages. `None` if that fails or does not have its checksum.
+    pub(super) fn load(file: F) -> Option<Run<F>> {
+        let (length, summary_bytes) = (file.len().ok()?, codec::encoded_len(&Summary::default()));
+        let mut end = vec![0; summary_bytes + CHECKSUM];
+        let end_at = length.checked_sub(end.len() as u64)?;
+        file.read_at(&mut end, end_at).ok()?;
+        let summary: Summary = codec::decode(&end[..summary_bytes]).ok()?;
+        if summary.records > length / size_of::<Record>() as u64 || summary.keys > summary.records {
+            return None;
+        }
+        let (mut firsts, mut filter) =
+            (vec![0; summary.pages() as usize * size_of::<Record>()], summary.new_filter());
+        file.read_at(&mut firsts, summary.pages_bytes()).ok()?;
+        file.read_at(filter.as_mut_bytes(), summary.pages_bytes() + firsts.len() as u64).ok()?;
+        let checksum =
+            [&firsts, filter.as_bytes(), &end[..summary_bytes]].into_iter().fold(0, crc32c::crc32c_append);
+        end.ends_with(&checksum.to_le_bytes()).then(|| Run { summary, file, firsts: decode(&firsts), filter })
+    }
+
+    /// Whether the run may have a key. It certainly has not otherwise.
+    pub(super) fn may_have(&self, hash: u64) -> bool {
+        let (line, bits) = filter_place(hash, self.filter.len());
+        self.filter[line].0.iter().zip(bits).fold(0, |missing, (word, bit)| missing | bit & !word) == 0
+    }
+
+    /// The records of a page, or none behind the last one.
+    pub(super) fn page(&self, page: usize) -> Result<Vec<Record>, BadRun> {
+        let offset = (page * PAGE_BYTES) as u64;
+        let mut bytes = vec![0; PAGE_BYTES.min(self.summary.pages_bytes().saturating_sub(offset) as usize)];
+        let Some(length) = bytes.len().checked_sub(CHECKSUM) else { return Ok(Vec::new()) };
+        match self.file.read_at(&mut bytes, offset) {
+            Ok(()) if bytes.ends_with(&self.summary.checksum(page, &bytes[..length])) => {
+                Ok(decode(&bytes[..length]))
+            }
+            _ => Err(BadRun { start: self.summary.start.position, end: self.summary.end.position }),
+        }
+    }
+
+    /// The records on either side of the place at which this one would be: the last one below it,
+    /// and the first one that is not.
+    pub(super) fn around(
+        &self,
+        record: Record,
+        cache: &mut PageCache,
+    ) -> Result<[Option<Record>; 2], BadRun> {
+        let later = self.firsts.partition_point(|first| *first < record);
+        let Some(page) = later.checked_sub(1) else { return Ok([None, self.firsts.first().copied()]) };
+        let place = (self.summary.start.position, page);
+        let cached = cache.0.take().filter(|(cached, _)| *cached == place);
+        let (_, records) =
+            cache.0.insert(cached.map_or_else(|| self.page(page).map(|records| (place, records)), Ok)?);
+        let [below, next] = around(records, record);
+        Ok([below, next.or(self.firsts.get(later).copied())])
+    }
+}
+
+/// Like [`Run::around`], for sorted records in memory.
+pub(super) fn around(records: &[Record], record: Record) -> [Option<Record>; 2] {
+    let (below, rest) = records.split_at(records.partition_point(|other| *other < record));
+    [below.last().copied(), rest.first().copied()]
+}
+
+/// A run that is being written. It gets its name when it is finished and synced.
+pub(super) struct Writer<F> {
+    run: Run<F>,
+    /// The bytes that are not written yet, and the number of those before them.
+    buffer: Vec<u8>,
+    written: u64,
+    count: usize,
+}
+
+impl<F: DiskFile> Writer<F> {
+    pub(super) fn create(disk: &impl Disk<File = F>, summary: Summary) -> io::Result<Writer<F>> {
+        let file = files::create(disk, &files::unfinished(&summary.file_name()))?;
+        let firsts = Vec::with_capacity(summary.pages() as usize);
+        let run = Run { summary, file, firsts, filter: summary.new_filter() };
+        Ok(Writer { run, buffer: Vec::new(), written: 0, count: 0 })
+    }
+
+    /// Adds the next of the records that the summary has announced.
+    #[inline]
+    pub(super) fn push(&mut self, record: Record) -> io::Result<()> {
+        if self.count.is_multiple_of(PAGE_RECORDS) {
+            self.run.firsts.push(record);
+        }
+        if let Some(hash) = record.key() {
+            let (line, bits) = filter_place(hash, self.run.filter.len());
+            self.run.filter[line].0.iter_mut().zip(bits).for_each(|(word, bit)| *word |= bit);
+        }
+        self.buffer.extend_from_slice(&record.0.to_le_bytes());
+        self.count += 1;
+        if self.count.is_multiple_of(PAGE_RECORDS) || self.count as u64 == self.run.summary.records {
+            self.end_page()?;
+        }
+        Ok(())
+    }
+
+    fn end_page(&mut self) -> io::Result<()> {
+        let page = self.run.firsts.len() - 1;
+        let start = self.buffer.len() - (self.count - page * PAGE_RECORDS) * size_of::<Record>();
+        let checksum = self.run.summary.checksum(page, &self.buffer[start..]);
+        self.buffer.extend_from_slice(&checksum);
+        if self.buffer.len() >= WRITE_BYTES {
+            self.run.file.write_at(&self.buffer, self.written)?;
+            // One large sync at the end would delay those of the log.
+            self.run.file.begin_writeback(self.written, self.buffer.len() as u64);
+            self.written += self.buffer.len() as u64;
+            self.buffer.clear();
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish(self, disk: &impl Disk<File = F>) -> io::Result<Run<F>> {
+        let Writer { mut run, buffer, mut written, count } = self;
+        assert_eq!(count as u64, run.summary.records, "J3: a run has every record of its range");
+        let firsts: Vec<u8> = run.firsts.iter().flat_map(|first| first.0.to_le_bytes()).collect();
+        let mut summary = Vec::new();
+        codec::encode(&run.summary, &mut summary);
+        let checksum = [&firsts, run.filter.as_bytes(), &summary].into_iter().fold(0, crc32c::crc32c_append);
+        for bytes in [
+            &[buffer, firsts].concat(),
+            run.filter.as_bytes(),
+            &[summary, checksum.to_le_bytes().into()].concat(),
+        ] {
+            run.file.write_at(bytes, written)?;
+            written += bytes.len() as u64;
+        }
+        files::publish(disk, &mut run.file, &run.summary.file_name())?;
+        Ok(run)
+    }
+}

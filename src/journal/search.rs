@@ -1,0 +1,90 @@
+//! A leader's search of the index for the keys of the requests that it is about to propose (J3).
+//!
+//! The filters in memory rule out nearly every new key. The others need the disk, and each turn
+//! reads only a few of them, so a flood of old keys cannot stall the event loop.
+
+use super::run::{PageCache, Record, Topic};
+use super::view::{Doubt, Source, View};
+use crate::protocol::bank::command::{self, Command, LedgerEntry};
+use crate::protocol::bank::{Finding, index_hash};
+use crate::protocol::shard::{KeySearch, Shard};
+use crate::storage::Disk;
+use crate::types::Value;
+
+/// The most keys for which one turn reads the disk.
+const READS_PER_TURN: usize = 64;
+/// The number of keys whose cache misses overlap.
+const BATCH: usize = 32;
+
+struct Searcher<'a, D: Disk> {
+    view: &'a View<D::File>,
+    source: Source<'a, D>,
+    reads_left: usize,
+    doubts: &'a mut Vec<Doubt>,
+}
+
+/// Continues the searches of the waiting requests. Returns whether all of them are finished.
+pub(super) fn search_keys<D: Disk>(
+    disk: &D,
+    view: &View<D::File>,
+    shard: &mut Shard,
+    doubts: &mut Vec<Doubt>,
+) -> bool {
+    let mut searcher =
+        Searcher { view, source: Source::new(disk, view, &[]), reads_left: READS_PER_TURN, doubts };
+    shard.key_searches().all(|(blocks, search)| searcher.search(blocks, search))
+}
+
+impl<D: Disk> Searcher<'_, D> {
+    /// Returns whether the search is finished.
+    fn search(&mut self, blocks: &Value, search: &mut KeySearch) -> bool {
+        let reach = self.view.progress.indexed;
+        search.reach = Some(search.reach.map_or(reach, |earlier| earlier.min(reach)));
+        let ledger = |block| if let Ok(Command::Ledger(block)) = block { Some(block) } else { None };
+        let mut entries =
+            command::blocks(&blocks.0).filter_map(ledger).flat_map(|block| block.entries()).skip(search.done);
+        let mut batch: Vec<(LedgerEntry<'_>, u64)> = Vec::with_capacity(BATCH);
+        loop {
+            batch.clear();
+            batch.extend(
+                entries.by_ref().take(BATCH).map(|entry| (entry, index_hash(entry.account, entry.key))),
+            );
+            let mut may_be_used = [false; BATCH];
+            for run in &self.view.runs {
+                batch.iter().zip(&mut may_be_used).for_each(|((_, hash), may)| *may |= run.may_have(*hash));
+            }
+            for ((entry, hash), may_be_used) in batch.iter().zip(may_be_used) {
+                if may_be_used && !entry.key.is_empty() {
+                    let Some(left) = self.reads_left.checked_sub(1) else { return false };
+                    self.reads_left = left;
+                    let found = self.find(entry, *hash).unwrap_or_else(|doubt| {
+                        self.doubts.push(doubt);
+                        Some(Finding::uncertain())
+                    });
+                    search.findings.extend(found.map(|finding| (search.done, finding)));
+                }
+                search.done += 1;
+            }
+            if batch.len() < BATCH {
+                return true;
+            }
+        }
+    }
+
+    /// Looks at the events with this hash, latest first. One counts only if it has the very key.
+    fn find(&mut self, request: &LedgerEntry<'_>, hash: u64) -> Result<Option<Finding>, Doubt> {
+        let (topic, mut cache) = (Topic::Key(hash), PageCache::default());
+        for run in self.view.runs.iter().rev().filter(|run| run.may_have(hash)) {
+            let mut end = Record::MAX_POSITION;
+            while let Some(position) = run.around(Record::new(topic, end), &mut cache)?[0]
+                .and_then(|last| last.position_under(topic))
+            {
+                if let Some(finding) = Finding::of(request, &self.source.event(position)?) {
+                    return Ok(Some(finding));
+                }
+                end = position;
+            }
+        }
+        Ok(None)
+    }
+}
