@@ -33,6 +33,8 @@ mod order;
 mod reader;
 mod run;
 mod search;
+#[cfg(test)]
+mod tests;
 mod view;
 
 use std::io;

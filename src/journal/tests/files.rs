@@ -1,0 +1,126 @@
+//! Damage and gaps in the files, and their repair from peers (J1).
+
+use super::*;
+use crate::config::Timeouts;
+use crate::journal::fetch::Fetcher;
+use crate::journal::files::HEADER_BYTES;
+use crate::journal::{Files, Span};
+
+/// The pieces of a journal with five files. Journals of different names have equal lengths.
+fn pieces(name: &str) -> Vec<Piece> {
+    let mut server = Server::new(2, limits());
+    (10..28).for_each(|key| _ = server.done(&pay(&format!("{name}{key}"), &own(0), &own(1))));
+    server.pieces.into_values().collect()
+}
+
+fn written<'a>(pieces: impl IntoIterator<Item = &'a Piece>) -> (MemDisk, Files<MemDisk>) {
+    let disk = MemDisk::new();
+    let mut files = Files::open(disk.clone(), FILE_BYTES).expect("a directory");
+    pieces.into_iter().for_each(|piece| files.write(piece).expect("space"));
+    (disk, files)
+}
+
+/// The files of a server that has started again at the end of these pieces.
+fn reopened(disk: &MemDisk, pieces: &[Piece]) -> Files<MemDisk> {
+    let mut files = Files::open(disk.clone(), FILE_BYTES).expect("a directory");
+    files.write(&Piece::empty(pieces[pieces.len() - 1].end)).expect("space");
+    files
+}
+
+/// The events of all files that are intact.
+fn check_all(files: &mut Files<MemDisk>) -> Vec<u8> {
+    let spans: Vec<Span> = files.spans().collect();
+    spans.into_iter().flat_map(|span| files.check(span).expect("a disk").unwrap_or_default()).collect()
+}
+
+fn bytes(pieces: &[Piece]) -> Vec<u8> {
+    pieces.iter().flat_map(|piece| piece.bytes.0.iter().copied()).collect()
+}
+
+/// Lets a server fetch what it lacks, for a while.
+fn repair(files: &mut Files<MemDisk>, peers: &mut [Files<MemDisk>]) {
+    let limits = Limits { piece_bytes: 200, ..limits() };
+    let fetcher =
+        |peers: usize| Fetcher::new((1..=peers as u16).map(NodeId).collect(), &Timeouts::default(), &limits);
+    let (mut asking, mut serving) = (fetcher(peers.len()), fetcher(1));
+    for _ in 0..200 {
+        let now = asking.due;
+        asking.ask(now, &files.lacking());
+        let Some((peer, want)) = asking.outbox.pop() else { return };
+        serving.hear(now, ME, want, &mut peers[peer.index()]).expect("a disk");
+        asking.hear(now, peer, serving.outbox.remove(0).1, files).expect("a disk");
+    }
+}
+
+#[test]
+fn every_flipped_bit_is_found_and_repaired() {
+    let pieces = pieces("a");
+    let (disk, mut peer) = written(&pieces);
+    let spans: Vec<Span> = peer.spans().collect();
+    for span in [spans[0], spans[2], spans[spans.len() - 1]] {
+        for offset in 0..(HEADER_BYTES + span.bytes()) as usize {
+            let disk = disk.copy();
+            flip(&disk, &span.file_name(), offset);
+            let mut files = reopened(&disk, &pieces);
+            check_all(&mut files);
+            let is_in_events = offset as u64 >= HEADER_BYTES;
+            assert_eq!(
+                (!files.lacking().is_empty(), !files.notices.is_empty()),
+                (is_in_events, is_in_events),
+                "{offset}"
+            );
+            repair(&mut files, std::slice::from_mut(&mut peer));
+            assert!(check_all(&mut reopened(&disk, &pieces)) == bytes(&pieces), "{offset} in {span:?}");
+        }
+    }
+}
+
+#[test]
+fn writing_goes_on_behind_gaps_which_peers_fill() {
+    let pieces = pieces("a");
+    for (gap, peer_gap) in [(0..20, 0..0), (3..4, 9..10), (5..17, 1..3), (0..9, 12..18)] {
+        let without =
+            |gap: &std::ops::Range<usize>| written(pieces[..gap.start].iter().chain(&pieces[gap.end..]));
+        let (disk, _) = without(&gap);
+        // Neither a restart nor the files of a peer with other boundaries are in the way.
+        let mut files = reopened(&disk, &pieces);
+        let lacking: Vec<_> = files.lacking().iter().map(|(start, end)| (*start, end.position)).collect();
+        assert_eq!(lacking, [(pieces[gap.start].start.position, pieces[gap.end - 1].end.position)]);
+        repair(&mut files, &mut [written([]).1, without(&peer_gap).1]);
+        assert!(files.lacking().is_empty() && check_all(&mut files) == bytes(&pieces), "{gap:?}");
+    }
+}
+
+#[test]
+fn two_damaged_copies_make_a_whole_one() {
+    let pieces = pieces("a");
+    let mut peers = [150, 400].map(|offset| {
+        let (disk, files) = written(&pieces);
+        flip(&disk, &files.sealed()[1].file_name(), offset);
+        files
+    });
+    let mut files = reopened(&MemDisk::new(), &pieces);
+    repair(&mut files, &mut peers);
+    assert!(check_all(&mut files) == bytes(&pieces));
+}
+
+#[test]
+fn events_with_right_checksums_and_another_hash_are_neither_fetched_nor_kept() {
+    let (pieces, foreign) = (pieces("a"), pieces("b"));
+    let (disk, liar) = written(&foreign);
+    let mut files = reopened(&disk.copy(), &pieces);
+    assert!(matches!(files.notices[..], [Notice::Damaged(_)]), "{:?}", files.notices);
+    let (lacking, mut peers) = (files.lacking(), [liar, written(&pieces).1]);
+    repair(&mut files, &mut peers[..1]);
+    assert!(!lacking.is_empty() && files.lacking() == lacking);
+    repair(&mut files, &mut peers);
+    assert!(files.lacking().is_empty() && check_all(&mut files) == bytes(&pieces));
+
+    // Somebody changes the events of one file, and leaves its header.
+    let (own, mut files) = written(&pieces);
+    let name = files.sealed()[2].file_name();
+    let [true_bytes, forged] = [&own, &disk].map(|disk| disk.contents(&name).expect("a file"));
+    own.overwrite(&name, [&true_bytes[..HEADER_BYTES as usize], &forged[HEADER_BYTES as usize..]].concat());
+    check_all(&mut files);
+    assert!(files.lacking().len() == 1 && own.contents(&format!("{name}.rejected")).is_some());
+}

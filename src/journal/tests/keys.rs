@@ -1,0 +1,176 @@
+//! Keys that have left the state (J3).
+
+use std::time::Duration;
+
+use super::*;
+use crate::ledger::{Cause, EntryKind};
+use crate::protocol::bank::keys::KeyAnswer;
+
+const REPEATED: Status = Status::Keyed(KeyAnswer::Done);
+const PENDING: Status = Status::Keyed(KeyAnswer::Pending);
+
+fn hold(key: &str, seconds: u64) -> ledger::Request {
+    ledger::Request::hold(key, &own(0), &own(1), Amount(5), Duration::from_secs(seconds))
+}
+
+fn post(key: &str, amount: u64) -> ledger::Request {
+    ledger::Request::post(key, &own(0), &own(1), Amount(amount))
+}
+
+#[test]
+fn an_old_key_gets_the_answers_of_a_recent_one() {
+    let mut server = Server::new(2, limits());
+    let (void, cancel) =
+        (|key| ledger::Request::void(key, &own(0)), |key| ledger::Request::cancel(key, &own(0)));
+    let paid = pay("paid", &own(0), &own(1));
+    let first = [
+        paid,
+        hold("posted", 9),
+        post("posted", 4),
+        hold("voided", 9),
+        void("voided"),
+        hold("ended", 1),
+        cancel("out"),
+        hold("open", 9),
+    ];
+    let stamps = first.each_ref().map(|request| server.done(request));
+    server.wall += 2_000_000_000;
+    let others = [
+        hold("paid", 9),
+        post("paid", 1),
+        post("posted", 3),
+        void("posted"),
+        post("voided", 1),
+        post("ended", 1),
+        void("ended"),
+        hold("out", 9),
+        cancel("paid"),
+    ];
+    let recent = others.each_ref().map(|request| server.execute(request));
+    assert!(matches!(recent[0].1, Some(Note::Decline(decline)) if decline.cause == Cause::KeyReused));
+    let end = server.shard.bank().ledger().head().position;
+    server.fill(100);
+    let ledger = server.shard.bank().ledger();
+    assert!(ledger.forgotten() > end && ledger.remembered_keys() < 12, "{}", ledger.remembered_keys());
+    for mut server in [server.restart(|_| ()), server] {
+        for (request, stamp) in first.iter().zip(stamps) {
+            assert_eq!(server.execute(request), (REPEATED, Some(Note::Stamp(stamp))), "{request}");
+        }
+        assert_eq!(others.each_ref().map(|request| server.execute(request)), recent);
+        let posted = server.done(&post("open", 5));
+        assert_eq!(server.execute(&post("open", 5)), (REPEATED, Some(Note::Stamp(posted))));
+        for (key, kinds) in [
+            ("open", &[EntryKind::Hold, EntryKind::Post][..]),
+            ("ended", &[EntryKind::Hold, EntryKind::Expire]),
+            ("unused", &[]),
+        ] {
+            let read = server.read(Query::Lookup { account: own(0), key: key.into() }, None);
+            assert!(
+                matches!(&read, Some(Ok(Reading::Page(page))) if page.entries.iter().map(|line| &line.kind).eq(kinds)),
+                "{read:?}"
+            );
+        }
+        // The key belongs to its account.
+        server.done(&pay("paid", &own(1), &own(0)));
+    }
+}
+
+/// A server whose first key is in the index alone, and the request that has used the key.
+fn with_an_old_key() -> (Server, ledger::Request) {
+    let (mut server, request) = (Server::new(2, limits()), pay("old", &own(0), &own(1)));
+    server.done(&request);
+    server.fill(12);
+    assert!(server.shard.bank().ledger().forgotten() > FILE_BYTES);
+    (server, request)
+}
+
+#[test]
+fn no_flipped_bit_in_the_index_pays_twice() {
+    let (server, request) = with_an_old_key();
+    let name = &server.files("index-")[0];
+    for offset in (0..server.disk.contents(name).expect("a file").len()).step_by(7) {
+        let mut server = server.restart(|disk| flip(disk, name, offset));
+        let first = server.execute(&request).0;
+        assert!([PENDING, REPEATED].contains(&first), "{first:?} with a flip at {offset}");
+        assert_eq!(server.execute(&request).0, REPEATED, "the index is built again");
+        assert!(
+            matches!(server.outbox.notices[..], [Notice::Damaged(_)]),
+            "{offset}: {:?}",
+            server.outbox.notices
+        );
+    }
+}
+
+#[test]
+fn a_leader_without_its_index_executes_no_key_until_that_is_rebuilt() {
+    let (server, request) = with_an_old_key();
+    let mut server =
+        server.restart(|disk| server.files("index-").iter().for_each(|name| disk.take_away(name)));
+    server.is_kept = false;
+    assert_eq!(server.execute(&request).0, PENDING);
+    assert!(!server.shard.has_whole_journal());
+    // It leads on, because other requests need no index.
+    server.done(&ledger::Request::open(&own(2), Limit::ZERO));
+    server.is_kept = true;
+    server.turn(Input::WallTime(server.wall));
+    assert!(server.execute(&request).0 == REPEATED && server.shard.has_whole_journal());
+}
+
+#[test]
+fn a_damaged_event_leaves_its_key_in_doubt_and_all_others_usable() {
+    let (mut server, request) = with_an_old_key();
+    let name = &server.files("journal-")[0];
+    let bytes = server.disk.contents(name).expect("a file");
+    flip(&server.disk, name, bytes.windows(3).position(|text| text == b"old").expect("the key"));
+    assert_eq!(server.execute(&request).0, PENDING);
+    assert!(!server.shard.has_whole_journal());
+    server.done(&pay("new", &own(0), &own(1)));
+}
+
+#[test]
+fn the_index_of_another_bank_covers_nothing() {
+    let (server, request) = with_an_old_key();
+    let mut other = Server::new(2, limits());
+    other.done(&pay("odd", &own(0), &own(1)));
+    other.fill(12);
+    assert_eq!(other.files("index-"), server.files("index-"));
+    let mut server = server.restart(|disk| {
+        other
+            .files("index-")
+            .iter()
+            .for_each(|name| disk.overwrite(name, other.disk.contents(name).expect("a file")));
+    });
+    server.is_kept = false;
+    assert_eq!(server.execute(&request).0, PENDING);
+    server.is_kept = true;
+    server.turn(Input::WallTime(server.wall));
+    assert_eq!(server.execute(&request).0, REPEATED);
+}
+
+#[test]
+fn a_request_with_more_old_keys_than_one_turn_reads_is_searched_whole() {
+    let mut server = Server::new(2, limits());
+    let requests: Vec<_> = (0..150).map(|key| pay(&key.to_string(), &own(0), &own(1))).collect();
+    for expected in [Status::Committed, REPEATED] {
+        let first = server.range.first + 1;
+        server.range.first += 150;
+        let session = server.range.session;
+        let response = server.submit(|out| {
+            for (n, block) in (0..).zip(requests.chunks(50)) {
+                let entries = |out: &mut Vec<u8>| {
+                    block.iter().for_each(|one| command::put_entry(out, one, "", |_| true))
+                };
+                command::put_ledger(
+                    out,
+                    Range { session, first: first + 50 * n, count: 50 },
+                    &BOTH[..1],
+                    entries,
+                );
+            }
+        });
+        let Response::Done { results, .. } = response else { panic!("{response:?}") };
+        assert!(results.iter().all(|result| result.unpack() == Some(vec![expected; 50])), "{results:?}");
+        server.fill(12);
+        assert!(server.shard.bank().ledger().remembered_keys() < 12);
+    }
+}

@@ -1,0 +1,238 @@
+//! One server that is alone in its cluster, with the production turn and a journal of tiny files. Its
+//! bank has a second shard, whose part the tests play.
+
+mod files;
+mod keys;
+mod reading;
+mod writing;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Journal, Keeper, Reader};
+use crate::config::{Limits, Topology};
+use crate::ledger::{self, Account, Amount, Limit, NamedTransfer, Query, Reading, Stamp, Unread};
+use crate::protocol::bank::command::{self, Range};
+use crate::protocol::bank::{BlockResult, Note, Status};
+use crate::protocol::drive::{self, Ports, ServerConfig};
+use crate::protocol::paxos::{self, Message};
+use crate::protocol::shard::{self, Input, Notice, Piece, Shard};
+use crate::protocol::txn::message::{Ask, Request, Response, Told};
+use crate::storage::{CommitStats, Disk, Expected, Identity, MemDisk, Wal};
+use crate::types::{ClientId, NodeId, Origin, Session, ShardId, Time, Value};
+
+const ME: NodeId = NodeId(1);
+const TOPOLOGY: Topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
+const BOTH: [ShardId; 2] = [ShardId(1), ShardId(2)];
+const FILE_BYTES: u64 = 512;
+const TODAY: u64 = 1_800_000_000_000_000_000;
+
+#[derive(Default)]
+struct Outbox {
+    responses: Vec<Response>,
+    notices: Vec<Notice>,
+}
+
+impl Ports for Outbox {
+    fn peer(&mut self, _: NodeId, _: &Message) {}
+    fn client(&mut self, _: ClientId, response: Response) {
+        self.responses.push(response);
+    }
+    fn remote(&mut self, _: NodeId, _: Request) {}
+    fn connect(&mut self, _: NodeId) {}
+    fn flush(&mut self) {}
+    fn synced(&mut self, _: &CommitStats) {}
+    fn paxos_event(&mut self, _: paxos::Event) {}
+    fn shard_event(&mut self, event: shard::Event) {
+        if let shard::Event::Journal(notice) = event {
+            self.notices.push(notice);
+        }
+    }
+}
+
+struct Server {
+    disk: MemDisk,
+    shard: Shard,
+    wal: Wal<MemDisk>,
+    journal: Journal<MemDisk>,
+    keeper: Keeper<MemDisk>,
+    reader: Reader<MemDisk>,
+    outbox: Outbox,
+    now: Time,
+    wall: u64,
+    /// Whether the keeper gets its turns.
+    is_kept: bool,
+    /// The last transaction.
+    range: Range,
+    /// All events that the server has computed, by position.
+    pieces: BTreeMap<u64, Piece>,
+}
+
+fn limits() -> Limits {
+    Limits { journal_file_bytes: FILE_BYTES, digest_slots: 4, snapshot_bytes: 20_000, ..Limits::default() }
+}
+
+/// The account with this number among those of a shard.
+fn account_in(shard: ShardId, number: usize) -> Account {
+    let all = (0..).map(|n| format!("a{n}/EUR").parse::<Account>().expect("a name"));
+    all.filter(|account| account.home(&TOPOLOGY.placement()) == Some(shard))
+        .nth(number)
+        .expect("names never end")
+}
+
+fn own(number: usize) -> Account {
+    account_in(BOTH[0], number)
+}
+
+fn pay(key: &str, from: &Account, to: &Account) -> ledger::Request {
+    ledger::Request::transfer(key, from, to, Amount(1))
+}
+
+impl Server {
+    /// A new server with so many accounts.
+    fn new(accounts: usize, limits: Limits) -> Server {
+        let disk = MemDisk::new();
+        let identity = Identity {
+            cluster_id: 1,
+            topology: TOPOLOGY,
+            server: ME,
+            incarnation: 1,
+            origin: Origin::Founder,
+        };
+        drop(Wal::format(disk.clone(), identity, 1 << 19).expect("an empty disk"));
+        let range = Range { session: Session::new(BOTH[1], 1), first: 0, count: 1 };
+        let mut server = Server::open(disk, limits, range, TODAY);
+        (0..accounts).for_each(|n| _ = server.done(&ledger::Request::open(&own(n), Limit::NONE)));
+        server
+    }
+
+    fn open(disk: MemDisk, limits: Limits, range: Range, wall: u64) -> Server {
+        let expected = Expected { cluster_id: Some(1), topology: TOPOLOGY, server: ME };
+        let (mut wal, recovered) = Wal::open(disk.clone(), expected).expect("a sound log");
+        let journal_held = super::held(&disk).expect("a directory");
+        let config = ServerConfig { limits, journal_held, ..ServerConfig::new(ME, TOPOLOGY) };
+        let shard = drive::restore(config, Time(0), 1, &mut wal, recovered).expect("a sound log");
+        let (journal, keeper, reader) = super::open(&disk, &shard).expect("a directory");
+        let (outbox, now, pieces) = Default::default();
+        let mut server = Server {
+            disk,
+            shard,
+            wal,
+            journal,
+            keeper,
+            reader,
+            outbox,
+            now,
+            wall,
+            is_kept: false,
+            range,
+            pieces,
+        };
+        while !server.shard.replica().is_leader() {
+            server.now = server.now.max(server.shard.next_deadline());
+            server.turn(Input::Timer { random: 1 });
+        }
+        server.is_kept = true;
+        server
+    }
+
+    /// Another server with a copy of the disk, to which something has happened.
+    fn restart(&self, harm: impl FnOnce(&MemDisk)) -> Server {
+        let disk = self.disk.copy();
+        harm(&disk);
+        Server::open(disk, *self.shard.limits(), self.range, self.wall)
+    }
+
+    /// Handles an input, and works until nothing is left to do.
+    fn turn(&mut self, input: Input) {
+        let mut input = Some(input);
+        loop {
+            let inputs = [Input::WallTime(self.wall)].into_iter().chain(input.take());
+            drive::turn(self.now, &mut self.shard, &mut self.wal, inputs, &mut self.outbox)
+                .expect("a sound disk");
+            self.pieces
+                .extend(self.shard.unwritten_events().map(|piece| (piece.start.position, piece.clone())));
+            self.journal.tend(&mut self.shard, &mut self.outbox).expect("a sound disk");
+            let has_worked = self.wal.has_work();
+            self.wal.prepare_ahead().expect("a sound disk");
+            let is_due =
+                self.is_kept && self.keeper.next_deadline(self.now).is_some_and(|due| due <= self.now);
+            if is_due {
+                self.keeper.work(self.now);
+            }
+            if self.reader.has_work() {
+                self.reader.work();
+            }
+            if !(has_worked || is_due || self.journal.has_work() || self.shard.has_backlog()) {
+                return;
+            }
+        }
+    }
+
+    fn ask(&mut self, request: Request) -> Option<Response> {
+        self.turn(Input::Request { client: ClientId(1), request });
+        self.outbox.responses.pop()
+    }
+
+    fn submit(&mut self, put: impl FnOnce(&mut Vec<u8>)) -> Response {
+        let mut blocks = Vec::new();
+        put(&mut blocks);
+        self.ask(Request::Submit { request: 1, blocks: Value(blocks.into()) }).expect("an answer")
+    }
+
+    fn send(&mut self, request: &ledger::Request) -> Response {
+        self.range.first += 1;
+        let is_in = |shard, t: &NamedTransfer| {
+            [&t.from, &t.to].iter().any(|a| a.home(&TOPOLOGY.placement()) == Some(shard))
+        };
+        let shards =
+            if request.transfers().iter().any(|t| is_in(BOTH[1], t)) { &BOTH[..] } else { &BOTH[..1] };
+        let entry = |out: &mut Vec<u8>| command::put_entry(out, request, "ann", |t| is_in(BOTH[0], t));
+        let range = self.range;
+        self.submit(|out| command::put_ledger(out, range, shards, entry))
+    }
+
+    /// The status of a transaction, and its note.
+    fn execute(&mut self, request: &ledger::Request) -> (Status, Option<Note>) {
+        let response = self.send(request);
+        let Response::Done { results, .. } = &response else { panic!("{request}: {response:?}") };
+        let result: &BlockResult = &results[0];
+        (result.unpack().expect("statuses")[0], result.notes().next().flatten())
+    }
+
+    /// The stamp of a transaction that takes effect, or of its YES.
+    fn done(&mut self, request: &ledger::Request) -> Stamp {
+        match self.execute(request) {
+            (Status::Committed | Status::Yes, Some(Note::Stamp(stamp))) => stamp,
+            other => panic!("{request}: {other:?}"),
+        }
+    }
+
+    /// Makes so many transfers with new keys.
+    fn fill(&mut self, transfers: u64) {
+        let (from, to) = (own(0), own(1));
+        (0..transfers).for_each(|_| _ = self.done(&pay(&format!("fill-{}", self.range.first), &from, &to)));
+    }
+
+    /// `None` while the question waits.
+    fn read(&mut self, query: Query, at: Option<Stamp>) -> Option<Result<Reading, Unread>> {
+        let response =
+            self.ask(Request::Books { request: 1, ask: Ask::Read { query: Arc::new(query), at } })?;
+        Some(reading_in(response))
+    }
+
+    fn files(&self, prefix: &str) -> Vec<String> {
+        self.disk.list().expect("a directory").into_iter().filter(|name| name.starts_with(prefix)).collect()
+    }
+}
+
+fn reading_in(response: Response) -> Result<Reading, Unread> {
+    let Response::Books { told, .. } = response else { panic!("{response:?}") };
+    told.map(|told| if let Told::Reading(reading) = told { reading } else { panic!("{told:?}") })
+}
+
+fn flip(disk: &MemDisk, name: &str, offset: usize) {
+    let mut bytes = disk.contents(name).expect("the file exists");
+    bytes[offset] ^= 1 << (offset % 8);
+    disk.overwrite(name, bytes);
+}

@@ -1,0 +1,87 @@
+//! When events reach their files, and what a restart finds there (J2).
+
+use super::*;
+use crate::journal::Files;
+use crate::protocol::bank::Anchor;
+use crate::protocol::txn::message::Refusal;
+use crate::storage::{Kept, Unsynced};
+
+#[test]
+fn only_confirmed_events_are_written() {
+    let mut server = Server::new(2, limits());
+    for _ in 0..10 {
+        let (before, written) = (server.shard.confirmed_digest(), server.shard.journal_progress().written);
+        server.fill(1);
+        assert_eq!(
+            server.shard.journal_progress().written > written,
+            server.shard.confirmed_digest() != before
+        );
+    }
+}
+
+#[test]
+fn a_snapshot_waits_for_the_journal() {
+    let mut server = Server::new(2, Limits { journal_file_bytes: 1 << 20, ..limits() });
+    server.is_kept = false;
+    server.fill(150);
+    assert_eq!(server.wal.snapshot(), None);
+    server.is_kept = true;
+    server.fill(2);
+    assert!(server.wal.snapshot().is_some());
+    let loses_events = |unsynced: Unsynced<'_>| {
+        if matches!(unsynced, Unsynced::Write { .. }) { Kept::Lost } else { Kept::Whole }
+    };
+    let mut server = server.restart(|disk| disk.crash(loses_events));
+    server.fill(4);
+    assert!(
+        server.shard.has_whole_journal() && server.outbox.notices.is_empty(),
+        "{:?}",
+        server.outbox.notices
+    );
+}
+
+#[test]
+fn a_power_failure_at_any_time_leaves_the_whole_journal() {
+    let mut server = Server::new(2, Limits { journal_file_bytes: 2000, snapshot_bytes: 3000, ..limits() });
+    for round in 0..40_u64 {
+        server.fill(round % 7 * 3);
+        let mask = round.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        server = server
+            .restart(|disk| disk.crash(|_| if round % 3 == 0 { Kept::Lost } else { Kept::Lines(mask) }));
+        server.fill(4);
+        assert!(
+            server.shard.has_whole_journal() && server.outbox.notices.is_empty(),
+            "{round}: {:?}",
+            server.outbox.notices
+        );
+    }
+    let mut files = Files::open(server.disk.copy(), 2000).expect("a directory");
+    let mut end = Anchor::default();
+    for span in files.spans().collect::<Vec<_>>() {
+        assert!(span.start == end && files.check(span).expect("a disk").is_some());
+        end = span.end;
+    }
+    assert!(end.position + 3000 > server.shard.bank().ledger().head().position);
+}
+
+#[test]
+fn a_journal_without_space_stops_new_work_and_no_server() {
+    let mut server = Server::new(2, Limits { unwritten_bytes: 3000, ..limits() });
+    server.fill(4);
+    // The log has its segments ready.
+    server.disk.set_capacity(Some(server.disk.used() + 50));
+    let refusal = (0..100).find_map(|key| match server.send(&pay(&key.to_string(), &own(0), &own(1))) {
+        Response::Refused { why, .. } => Some((key, why)),
+        _ => None,
+    });
+    assert!(matches!(refusal, Some((20.., Refusal::StorageFull))), "{refusal:?}");
+    let statement = Query::Statement { account: own(0), selection: ledger::Selection::ALL };
+    assert!(matches!(server.read(statement, None), Some(Ok(Reading::Page(page))) if page.entries.len() > 24));
+    server.disk.set_capacity(None);
+    server.now = server.now + std::time::Duration::from_secs(1);
+    server.turn(Input::WallTime(server.wall));
+    server.fill(4);
+    assert!(
+        server.shard.has_whole_journal() && matches!(server.outbox.notices[..], [Notice::Blocked(_), ..])
+    );
+}
