@@ -67,6 +67,10 @@ pub struct Bench {
     /// Kind of load: transfers, or the transactions of SmallBank.
     #[arg(long, value_enum, default_value_t = Kind::Transfers, conflicts_with_all = ["reads"])]
     mix: Kind,
+    /// Make transfers with random keys between named accounts, through the client library. The
+    /// servers then write their journals and indexes, too.
+    #[arg(long, conflicts_with_all = ["config", "reads", "mix"])]
+    named: bool,
     /// Operations per second, submitted regardless of answers. Latency counts from the time at
     /// which each was due.
     #[arg(long, value_parser = positive)]
@@ -168,6 +172,7 @@ impl Bench {
                 Kind::Transfers => Mix::Plain { cross: self.cross, reads: self.reads },
                 Kind::Smallbank => Mix::SmallBank { cross: self.cross },
             },
+            named: self.named,
             skew: self.skew,
             seed: self.seed,
             floor: self.floor.then_some(span),

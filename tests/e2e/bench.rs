@@ -69,6 +69,19 @@ fn the_text_says_what_ran_and_what_was_checked() {
     }
 }
 
+#[test]
+fn named_accounts_are_measured_and_their_books_checked() {
+    let shape = ["--named", "--clusters", "2", "--accounts", "300", "--batch", "50", "--cross", "0.3"];
+    let said = object(bench(&[&shape[..], &["--balance", "20", "--json"]].concat()));
+    for path in ["/throughput_tps", "/cpu_ns_per_transfer_by/clients", "/latency_us/cross/count"] {
+        assert!(number(&said, path) > 0.0, "{path} in {said}");
+    }
+    let aborted = said["aborted"].as_object().expect("reasons").values().filter_map(Value::as_f64);
+    let answered = number(&said, "/committed") + aborted.sum::<f64>();
+    assert!(answered >= 2000.0 && answered == number(&said, "/latency_us/transfer/count"), "{said}");
+    assert_eq!(said["settings"]["named"], true);
+}
+
 /// A batch contains more reads than the requested number of operations, and they are answered
 /// first. The run must continue until transfers are measured, too.
 #[test]
@@ -102,6 +115,8 @@ fn what_cannot_be_measured_is_refused_by_name() {
         (&["--servers", "2"], "--servers 2"),
         (&["--accounts", "1"], "needs at least 2 accounts"),
         (&["--rate", "0"], "--rate"),
+        (&["--named", "--reads", "0.5"], "--reads"),
+        (&["--named", "--clients", "300"], "--clients times --in-flight"),
         (&["--config", "/nowhere/cluster.toml"], "/nowhere/cluster.toml"),
         (&["--config", "x.toml", "--accounts", "5"], "--accounts"),
         (&["--data-dir", "/nowhere"], "/nowhere"),

@@ -82,6 +82,11 @@ pub(crate) fn agreement(fleet: &mut dyn Fleet, shard: ShardId) -> Result<Slot, C
     }
 }
 
+/// Waits for the [`agreement`] of every shard.
+pub(crate) fn all_agree(fleet: &mut dyn Fleet) -> Result<(), CommandError> {
+    fleet.context().roster().shards().try_for_each(|shard| agreement(fleet, shard).map(drop))
+}
+
 /// Compares the bank with the outcomes that its clients know.
 ///
 /// # Errors

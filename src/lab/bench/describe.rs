@@ -13,9 +13,14 @@ pub(crate) fn run(args: &BenchArgs, topology: &Topology) -> String {
         Place::Processes => "as processes".to_string(),
         Place::Elsewhere(config) => format!("as {} describes them", config.display()),
     };
+    let path = match args.named {
+        true => {
+            "The accounts are named, each transfer has a random key, and the clients use the Rust library."
+        }
+        false => "This is the bank's own protocol, without keys; Redis clients take a slower path.",
+    };
     format!(
-        "Bank: {} with synced logs, {place}, and {} accounts.\nLoad: {} This is the bank's own protocol, \
-         without keys; Redis clients take a slower path.",
+        "Bank: {} with synced logs, {place}, and {} accounts.\nLoad: {} {path}",
         shape(topology),
         grouped(topology.accounts),
         load(args, topology)
@@ -54,8 +59,13 @@ fn load(args: &BenchArgs, topology: &Topology) -> String {
 }
 
 /// Describes the check that a run has passed. The outcomes of `unresolved` transfers are unknown.
-pub(crate) fn check(topology: &Topology, unresolved: u64) -> String {
+pub(crate) fn check(topology: &Topology, is_named: bool, unresolved: u64) -> String {
     match unresolved {
+        0 if is_named => format!(
+            "Checked: the servers of each cluster agree, all {} balances match the committed transfers, and the \
+             books add up.",
+            grouped(topology.accounts)
+        ),
         0 => format!(
             "Checked: on every server, all {} balances match the committed transfers, and the total is unchanged.",
             grouped(topology.accounts)
@@ -74,8 +84,8 @@ mod tests {
 
     #[test]
     fn balances_that_could_not_be_checked_are_not_called_right() {
-        assert!(check(&Topology::default(), 0).contains("all 3,000 balances match"));
-        let unsure = check(&Topology::default(), 2);
+        assert!(check(&Topology::default(), false, 0).contains("all 3,000 balances match"));
+        let unsure = check(&Topology::default(), true, 2);
         assert!(
             !unsure.contains("match") && unsure.contains("2 transfers had an unknown outcome"),
             "{unsure}"

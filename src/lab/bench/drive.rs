@@ -40,7 +40,7 @@ const INDEX_BITS: u32 = 20;
 /// The tag of operations that belong to no batch.
 const LAST: u64 = u64::MAX;
 /// The longest sleep, and so the longest delay until an interrupt is noticed.
-const MAX_SLEEP: Duration = Duration::from_millis(100);
+pub(crate) const MAX_SLEEP: Duration = Duration::from_millis(100);
 /// The time for finding all leaders at the beginning, and for the last answers at the end.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The interval of the throughput over time.
@@ -101,6 +101,34 @@ impl Measured {
     /// The operations that were answered during the measurement.
     pub(crate) fn answered(&self) -> u64 {
         self.committed + self.reads + self.unknown + self.unread + self.aborted.values().sum::<u64>()
+    }
+
+    /// Counts commits at this time of the measurement.
+    pub(crate) fn add_to_course(&mut self, at: Duration, committed: u64) {
+        let interval = (at.as_micros() / INTERVAL.as_micros()) as usize;
+        if self.course.len() <= interval {
+            self.course.resize(interval + 1, 0);
+        }
+        self.course[interval] += committed;
+    }
+
+    /// The commits per second among the first `count` and among the last, unless those overlap.
+    pub(crate) fn first_and_last_rate(&self, count: u64) -> Option<[f64; 2]> {
+        let before_last = self.committed.checked_sub(count).filter(|before| *before >= count)?;
+        let last = self.seconds_until(self.committed) - self.seconds_until(before_last);
+        Some([self.seconds_until(count), last].map(|seconds| count as f64 / seconds))
+    }
+
+    /// The time that so many commits took, if they are spread evenly within each interval.
+    fn seconds_until(&self, mut count: u64) -> f64 {
+        for (start, &commits) in (0..).map(|n| INTERVAL * n).zip(&self.course) {
+            if count <= commits {
+                let length = INTERVAL.min(self.span.saturating_sub(start));
+                return start.as_secs_f64() + length.as_secs_f64() * count as f64 / commits as f64;
+            }
+            count -= commits;
+        }
+        self.span.as_secs_f64()
     }
 
     /// The latencies that were observed, with the names of their kinds.
@@ -523,12 +551,7 @@ impl Driver<'_> {
 
     fn flush_streak(&mut self) {
         let Streak { latency, kind, count, committed, at } = std::mem::take(&mut self.streak);
-        let course = &mut self.measured.course;
-        let interval = (at.as_micros() / INTERVAL.as_micros()) as usize;
-        if course.len() <= interval {
-            course.resize(interval + 1, 0);
-        }
-        course[interval] += committed;
+        self.measured.add_to_course(at, committed);
         let latencies = match kind {
             Kind::Within => &mut self.measured.within,
             Kind::Across => &mut self.measured.across,

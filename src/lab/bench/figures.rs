@@ -35,6 +35,8 @@ pub(crate) struct Figures {
     pub floor: Option<Floor>,
 }
 
+const MILLION: u64 = 1_000_000;
+
 /// The percentiles in the output, with their names.
 const QUANTILES: [(&str, f64); 5] =
     [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p999", 0.999), ("max", 1.0)];
@@ -135,6 +137,10 @@ impl Figures {
             "course": { "interval_ms": INTERVAL.as_millis() as u64, "committed": measured.course },
             "settings": self.settings,
         });
+        if let Some([first, last]) = measured.first_and_last_rate(MILLION) {
+            object["first_million_tps"] = json!(first.round());
+            object["last_million_tps"] = json!(last.round());
+        }
         if let Some(floor) = &self.floor {
             object["floor"] = json!({
                 "throughput_tps": floor.rate().round(),
@@ -156,6 +162,10 @@ impl Figures {
     pub(crate) fn table(&self) -> String {
         let measured = &self.measured;
         let mut lines = Vec::new();
+        if let Some(rates @ [first, last]) = measured.first_and_last_rate(MILLION) {
+            let (ratio, [first, last]) = (last / first, rates.map(|rate| grouped(rate.round() as u64)));
+            lines.push(format!("the first million: {first}/s; the last: {last}/s, or {ratio:.2} times that"));
+        }
         let aborted = joined(measured.aborted.iter().map(|(why, n)| format!("{} {why}", grouped(*n))));
         if !aborted.is_empty() {
             lines.push(format!("aborted: {aborted}"));
@@ -214,6 +224,14 @@ pub(super) fn grouped(number: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_first_and_the_last_commits_have_rates_of_their_own() {
+        let (course, span) = (vec![200, 0, 50, 25], INTERVAL * 7 / 2);
+        let measured = Measured { committed: 275, course, span, ..Measured::default() };
+        let rates = |count| measured.first_and_last_rate(count).map(|rates| rates.map(f64::round));
+        assert_eq!([rates(50), rates(138)], [Some([2000.0, 500.0]), None]);
+    }
 
     #[test]
     fn numbers_are_rounded_to_what_was_measured() {

@@ -2,8 +2,9 @@
 //! of resources.
 //!
 //! The servers are threads of this process, processes on this machine, or a bank that is already
-//! running. The clients are one thread with real connections. A run has a result only if every
-//! server ends with the balances that the committed transfers produce.
+//! running. The clients are one thread with real connections, or users of the library if the
+//! accounts are named. A run has a result only if every server ends with the balances that the
+//! committed transfers produce.
 //!
 //! Deliberately absent: any knowledge of how a server works. The benchmark measures what any client
 //! could see. Only the kernel and the servers' own counters add to that.
@@ -15,6 +16,7 @@ mod drive;
 mod figures;
 pub mod floor;
 mod machine;
+mod named;
 mod plot;
 mod report;
 mod usage;
@@ -42,6 +44,7 @@ use crate::commands::signals;
 use crate::config::{Locks, Settings, Topology};
 use crate::lab::bench::draw::Source;
 use crate::lab::bench::figures::{CLIENTS, Cost, Figures};
+use crate::lab::bench::named::Twins;
 use crate::print;
 use crate::types::NodeId;
 
@@ -78,6 +81,8 @@ pub struct BenchArgs {
     pub data_dir: Option<PathBuf>,
     pub load: Load,
     pub mix: Mix,
+    /// Whether the transfers have keys, and go between named accounts.
+    pub named: bool,
     /// From 0 to 1, see [`draw`].
     pub skew: f64,
     pub seed: u64,
@@ -96,6 +101,12 @@ pub fn run(args: &BenchArgs) -> Result<Exit, CommandError> {
         args.topology.validate().map_err(CommandError::usage)?;
         args.work_dir()?;
         return Err(CommandError::usage(NO_FORECAST));
+    }
+    if args.named && args.load.clients * args.load.in_flight > named::MAX_THREADS {
+        return Err(CommandError::usage(format!(
+            "--named needs a thread for each batch under way; --clients times --in-flight may be at most {}",
+            named::MAX_THREADS
+        )));
     }
     if let Place::Elsewhere(config) = &args.place {
         confirm(config, args.is_confirmed)?;
@@ -218,7 +229,11 @@ impl Bank {
             let processor_ns = match pid {
                 Some(pid) => Some(usage::process(*pid)?),
                 // Servers that run elsewhere have no threads here.
-                None => threads.get(&server.to_string()).copied(),
+                None => {
+                    let name = server.to_string();
+                    let own = threads.iter().filter(|(thread, _)| thread.split(' ').next() == Some(&name));
+                    own.map(|(_, ns)| *ns).reduce(|sum, ns| sum + ns)
+                }
             };
             let cost = Cost {
                 processor_ns,
@@ -249,7 +264,8 @@ fn free_ports(topology: &Topology) -> Result<u16, CommandError> {
 
 fn measure(args: &BenchArgs, mut bank: Bank, stop: &AtomicBool) -> Result<Figures, CommandError> {
     let topology = bank.fleet.context().topology;
-    topology.roster().shards().try_for_each(|shard| check::agreement(&mut *bank.fleet, shard).map(drop))?;
+    let twins = args.named.then(|| Twins::open(bank.fleet.context())).transpose()?;
+    check::all_agree(&mut *bank.fleet)?;
     let before = check::balances(&mut *bank.fleet)?;
     let costs_before = bank.costs()?;
     let source = Source::new(&topology, args.mix, args.skew, args.seed);
@@ -259,6 +275,9 @@ fn measure(args: &BenchArgs, mut bank: Bank, stop: &AtomicBool) -> Result<Figure
     let (bar, context) = (progress::bar(true, 1000, "{wide_bar} {percent} %"), bank.fleet.context());
     let clients = || {
         let progress = |share: f64| bar.set_position((share * 1000.0) as u64);
+        if let Some(twins) = &twins {
+            return twins.drive(args.load, source, stop, &progress);
+        }
         let finished = drive::drive(context, args.load, source, stop, &progress)?;
         // The kernel keeps the thread's statistics only while the thread exists.
         Ok((finished, usage::threads()?.get(CLIENTS).copied()))
@@ -283,10 +302,14 @@ fn measure(args: &BenchArgs, mut bank: Bank, stop: &AtomicBool) -> Result<Figure
         cost.net_bytes -= before.net_bytes;
     }
     costs.insert(CLIENTS.into(), Cost { processor_ns: ran, ..Cost::default() });
-    check::check(&mut *bank.fleet, &before, &finished).or_failure("the bank is in a wrong state")?;
+    let checked = match &twins {
+        Some(twins) => twins.check(&finished).and_then(|()| check::all_agree(&mut *bank.fleet)),
+        None => check::check(&mut *bank.fleet, &before, &finished),
+    };
+    checked.or_failure("the bank is in a wrong state")?;
     let settings = settings(args, &topology);
     let (description, checked) =
-        (describe::run(args, &topology), describe::check(&topology, finished.unresolved));
+        (describe::run(args, &topology), describe::check(&topology, args.named, finished.unresolved));
     let Bank { fleet, _stops: stops, dir, .. } = bank;
     drop((fleet, stops));
     let floor = args.floor.map(|span| floor::measure(pattern(args, &topology), span, dir.path()));
@@ -334,6 +357,7 @@ fn settings(args: &BenchArgs, topology: &Topology) -> Value {
         "batch": batch,
         "rate": rate,
         "mix": mix,
+        "named": args.named,
         "cross": cross,
         "reads": reads,
         "skew": args.skew,

@@ -23,6 +23,11 @@ pub(crate) fn threads() -> Result<BTreeMap<String, u64>, CommandError> {
     Ok(ran)
 }
 
+/// Returns the processor time of the calling thread in nanoseconds.
+pub(crate) fn this_thread() -> Option<u64> {
+    on_processor(Path::new("/proc/thread-self"))
+}
+
 /// Returns the processor time of all threads of a process in nanoseconds.
 ///
 /// # Errors
