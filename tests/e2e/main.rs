@@ -36,6 +36,7 @@ mod past;
 mod power;
 mod printing;
 mod process;
+mod reading;
 mod requests;
 mod resp;
 mod restart;

@@ -1,6 +1,7 @@
 //! The right `treasury`, and users who are bound to patterns of names.
 
 use std::collections::BTreeSet;
+use std::io::{BufRead, Write};
 use std::sync::Arc;
 
 use shardpaxosbank::client::{AccountId, Error};
@@ -15,7 +16,7 @@ use shardpaxosbank::types::NodeId;
 
 use super::secrets::{command, stopped};
 use super::{Encrypted, add_user, config_of, connect, launch, with_pages};
-use crate::common::{LIMIT, eventually};
+use crate::common::{LIMIT, eventually, typed};
 use crate::process::Processes;
 use crate::resp::tool;
 
@@ -78,10 +79,21 @@ fn programs_and_redis_clients_get_their_rights_and_the_log_names_them() {
         "VOID bob/EUR KEY no",
         "BALANCE bob/EUR",
         "ACCOUNT world/EUR",
+        "STATEMENT bob/EUR",
+        "XREVRANGE bob/EUR + -",
+        "LOOKUP bob/EUR KEY no",
+        "BALANCES alice/EUR bob/EUR",
     ] {
         let reply = redis.ask(&format!("{request}\n")).remove(0);
         assert!(reply.starts_with("-NOPERM app may not "), "{request}: {reply}");
     }
+    for reply in redis.ask("BOOKS\nXRANGE journal - +\nXREAD BLOCK 0 STREAMS journal $\n") {
+        assert!(
+            reply.starts_with("-NOPERM app is bound to some accounts, and may not read the whole"),
+            "{reply}"
+        );
+    }
+    assert_eq!(redis.ask("LOOKUP alice/EUR KEY no\n"), ["*0"]);
     assert_eq!(redis.ask("WITHDRAW alice/EUR 3 KEY out\n"), ["$26"]);
     let replies =
         Encrypted::of(&all, "shop").ask("CANCEL 3 KEY a\nCANCEL 4 KEY a\nTRANSACT 4 KEY b TRANSFER 4 1 1\n");
@@ -96,6 +108,24 @@ fn programs_and_redis_clients_get_their_rights_and_the_log_names_them() {
     assert_eq!(Encrypted::of(&all, "app").ask("BALANCE alice/EUR\n"), [":40"]);
     let log = eventually("S1 has the last request", || Some(recorded(&all)).filter(|log| log.len() >= 4));
     assert_eq!(Vec::from_iter(log), ["claim by app", "in by hook", "out by app", "pay by app"]);
+}
+
+#[test]
+fn a_prompt_names_its_user_and_a_removed_user_follows_the_journal_no_longer() {
+    let all = stopped();
+    add_user(&all, "viewer", "read", "", Some("look")).with_code(0);
+    let all = start(all);
+    let said = typed(&["client", &all.path], "open alice/EUR\nstatement alice/EUR --json\n");
+    assert!(said.contains(r#""type":"open","account":"alice/EUR","user":"operator""#), "{said}");
+
+    // The certificate stays valid. The read was accepted by the time that PING is answered.
+    let mut consumer = Encrypted::of(&all, "app");
+    let requests = "AUTH viewer look\r\nPING\r\nXREAD BLOCK 0 STREAMS journal $\r\n";
+    consumer.0.get_mut().write_all(requests.as_bytes()).expect("room");
+    let mut replies = consumer.0.lines().map_while(Result::ok);
+    assert_eq!(Vec::from_iter(replies.by_ref().take(2)), ["+OK", "+PONG"]);
+    command(&all, "user remove viewer").with_code(0);
+    assert_eq!(Vec::from_iter(replies), ["-ERR the rights of its user have changed; connect again"]);
 }
 
 #[test]
