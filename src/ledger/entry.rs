@@ -121,6 +121,17 @@ impl Entry {
         all.into_iter().filter(|(_, text)| !text.is_empty()).collect()
     }
 
+    /// The object that the commands print with `--json`: the stamp, its time, and the fields.
+    pub(crate) fn to_json(&self) -> serde_json::Value {
+        let times = [("stamp", self.stamp.to_string()), ("time", self.stamp.to_rfc3339())];
+        let field = |(name, text): (&'static str, String)| match name {
+            "transfers" => (name, self.transfers_as_json()),
+            "forced" => (name, self.is_forced.into()),
+            _ => (name, text.into()),
+        };
+        times.into_iter().chain(self.fields()).map(field).collect()
+    }
+
     /// Amounts are strings, because JavaScript rounds large numbers.
     pub(crate) fn transfers_as_json(&self) -> serde_json::Value {
         let object = |NamedTransfer { from, to, amount }: &NamedTransfer| serde_json::json!({ "from": from, "to": to, "amount": amount.to_string() });

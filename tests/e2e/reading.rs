@@ -9,9 +9,10 @@ use serde_json::{Value, json};
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, Amount, Request, Stamp};
 
-use crate::common::{LIMIT, Running, eventually, run, typed};
+use crate::common::{LIMIT, Running, eventually, run};
 use crate::process::{Guest, Processes, name_in};
 use crate::requests::three_running_shards;
+use crate::typed_requests::script;
 
 /// Reads a reply. Arrays and maps become arrays, and all other replies but null become strings.
 fn reply(guest: &mut Guest) -> Value {
@@ -215,7 +216,8 @@ fn the_command_line_and_the_prompt_show_tables_and_json() {
     let lines = format!(
         "lookup {a} key rent\nbalances {b}\nbooks\nxread block 1 streams journal $\nstatement x/EUR\n"
     );
-    let said = typed(&["client", &all.path], &lines).split_whitespace().collect::<Vec<_>>().join(" ");
+    let said = script(&["client", &all.path], &lines).with_code(0).out;
+    let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
     for part in [
         &format!(
             "{payment} -30 70 transfer {a} {} key rent 30 from {a} to {b} memo März",

@@ -19,7 +19,7 @@ fn client(dir: &Path, line: &str) -> Ran {
 }
 
 /// Runs `bank` with these lines on standard input.
-fn script(arguments: &[&str], lines: &str) -> Ran {
+pub fn script(arguments: &[&str], lines: &str) -> Ran {
     let (mut command, dir) = (bank(arguments), temp());
     command.stdin(File::open(put(dir.path(), "lines", lines)).expect("a file")).env("TMPDIR", dir.path());
     Running::start(command).finish()

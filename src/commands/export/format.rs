@@ -1,6 +1,6 @@
 //! The rows of an export.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::Subject;
 use crate::commands::csv::cell;
@@ -31,7 +31,7 @@ impl Format {
         match self {
             Format::Csv if entry.kind.moves_money() => transfer_rows(entry),
             Format::Csv => String::new(),
-            Format::Json => json_line(&object(entry)),
+            Format::Json => json_line(&entry.to_json()),
         }
     }
 
@@ -59,16 +59,6 @@ fn transfer_rows(entry: &Entry) -> String {
         format!("{stamp},{time},{kind},{account},{key},{from},{to},{amount},{date},{memo},{user}\n")
     };
     entry.transfers.iter().map(row).collect()
-}
-
-fn object(entry: &Entry) -> Value {
-    let times = [("stamp", entry.stamp.to_string()), ("time", entry.stamp.to_rfc3339())];
-    let field = |(name, text): (&str, String)| match name {
-        "transfers" => (name.to_string(), entry.transfers_as_json()),
-        "forced" => (name.to_string(), entry.is_forced.into()),
-        _ => (name.to_string(), text.into()),
-    };
-    times.into_iter().chain(entry.fields()).map(field).collect::<Map<_, _>>().into()
 }
 
 fn json_line(value: &Value) -> String {

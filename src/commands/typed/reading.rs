@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Map, json};
 
 use crate::commands::answer;
 use crate::commands::exit::CommandError;
@@ -33,7 +33,7 @@ pub(super) fn run(
         entries.extend(page.entries);
         match goes_on {
             true => {}
-            false if is_json => return Ok(stack(entries.iter().map(|entry| entry_json(entry).to_string()))),
+            false if is_json => return Ok(stack(entries.iter().map(|entry| entry.to_json().to_string()))),
             false => return Ok(entry_table(&entries)),
         }
     }
@@ -71,13 +71,6 @@ fn books(Books { at, currencies }: &Books, is_json: bool) -> String {
     let mut table = Grid::new(["currency", "from world", "in accounts"]).right([1, 2]).bare();
     rows.for_each(|row| table.add(row));
     format!("{table}\n{}", moment(*at))
-}
-
-fn entry_json(entry: &Entry) -> Value {
-    let times = [("stamp", entry.stamp.to_string()), ("time", entry.stamp.to_rfc3339())];
-    let value =
-        |name, text: String| if name == "transfers" { entry.transfers_as_json() } else { text.into() };
-    times.into_iter().chain(entry.fields()).map(|(name, text)| (name, value(name, text))).collect()
 }
 
 /// Each entry takes two rows or more. Only the lines of an account have a change and a balance.
@@ -147,7 +140,7 @@ mod tests {
             r"                                             memo \x1b[31m\x0ax",
         ];
         assert_eq!(table.lines().collect::<Vec<_>>(), expected);
-        let json = entry_json(&line);
+        let json = line.to_json();
         assert_eq!((&json["transfers"][0]["amount"], &json["memo"]), (&json!("5"), &json!(line.memo)));
     }
 }

@@ -16,9 +16,10 @@ use shardpaxosbank::types::NodeId;
 
 use super::secrets::{command, stopped};
 use super::{Encrypted, add_user, config_of, connect, launch, with_pages};
-use crate::common::{LIMIT, eventually, typed};
+use crate::common::{LIMIT, eventually};
 use crate::process::Processes;
 use crate::resp::tool;
+use crate::typed_requests::script;
 
 /// Adds four users with the role transfer, and starts the servers.
 fn start(mut all: Processes) -> Processes {
@@ -115,7 +116,8 @@ fn a_prompt_names_its_user_and_a_removed_user_follows_the_journal_no_longer() {
     let all = stopped();
     add_user(&all, "viewer", "read", "", Some("look")).with_code(0);
     let all = start(all);
-    let said = typed(&["client", &all.path], "open alice/EUR\nstatement alice/EUR --json\n");
+    let said =
+        script(&["client", &all.path], "open alice/EUR\nstatement alice/EUR --json\n").with_code(0).out;
     assert!(said.contains(r#""type":"open","account":"alice/EUR","user":"operator""#), "{said}");
 
     // The certificate stays valid. The read was accepted by the time that PING is answered.
