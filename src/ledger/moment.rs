@@ -1,7 +1,6 @@
 //! The times that users write at the ends of a range, and the time of a stamp as text.
 
 use std::str::FromStr;
-use std::time::UNIX_EPOCH;
 
 use crate::ledger::invalid::shown;
 use crate::ledger::{Date, Invalid, Stamp};
@@ -125,12 +124,15 @@ impl FromStr for Moment {
 /// The nanoseconds from 1970 to the beginning of a day.
 fn midnight(day: &str) -> Option<i128> {
     let code = i128::from(day.parse::<Date>().ok()?.code());
+    Some((days_before(code / 10_000 * 12 + code / 100 % 100 - 1) + code % 100 - 1) * DAY)
+}
+
+/// The days from 1970 to the beginning of a month. January of the year 0 is month 0.
+fn days_before(month: i128) -> i128 {
+    const DAYS_BEFORE_1970: i128 = 719_468;
     // The years of this count begin in March, so that a leap day is the last day of one.
-    let months = code / 10_000 * 12 + code / 100 % 100 - 3;
-    let (year, month) = (months / 12, months % 12);
-    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + code % 100;
-    const FIRST_DAY_OF_1970: i128 = 719_469;
-    Some((days - FIRST_DAY_OF_1970) * DAY)
+    let (year, month) = ((month - 2) / 12, (month - 2) % 12);
+    year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 - DAYS_BEFORE_1970
 }
 
 /// Parses `14:05:00.25` into nanoseconds since midnight, and those of its last digit.
@@ -168,7 +170,15 @@ fn two_digits(text: &str, max: i128) -> Option<i128> {
 impl Stamp {
     /// The time of the stamp in UTC and to the millisecond, such as `2026-12-25T22:04:46.123Z`.
     pub fn to_rfc3339(self) -> String {
-        humantime::format_rfc3339_millis(UNIX_EPOCH + self.unix_time()).to_string()
+        let (days, millis) = (i128::from(self.nanos()) / DAY, i128::from(self.nanos()) % DAY / MILLISECOND);
+        // No month has more than 31 days, so the search begins early enough.
+        let mut month = 1970 * 12 + days / 31;
+        while days_before(month + 1) <= days {
+            month += 1;
+        }
+        let (year, month, day) = (month / 12, month % 12 + 1, days - days_before(month) + 1);
+        let (hour, minute, second) = (millis / 3_600_000, millis / 60_000 % 60, millis / 1000 % 60);
+        format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", millis % 1000)
     }
 }
 

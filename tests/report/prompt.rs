@@ -213,7 +213,7 @@ fn errors_say_what_is_accepted() {
         ("PERF", "did you mean `performance`?"),
         ("res", "did you mean `restart` or `reshard`?"),
         ("audit", "unknown command `audit`; `help` lists all commands"),
-        ("x", "unknown command `x`; `help` lists all commands"),
+        ("z", "unknown command `z`; `help` lists all commands"),
         ("größe", "unknown command `größe`; `help` lists all commands"),
         ("balance", "balance A…: A is an account, a whole number from 1, or a range such as 1-10, got ``"),
         ("balance 0", "a whole number from 1"),

@@ -1,8 +1,8 @@
 //! The requests of the [grammar](crate::ledger::grammar), as people type them for `bank client` and
 //! at a prompt.
 //!
-//! People may do three things that Redis clients may not. They may write an option as a flag, such as
-//! `--key rent`, in any place. They may leave out the key of a new request for named accounts,
+//! People may do three things that Redis clients may not. They may write an option as a flag, such
+//! as `--key rent`, in any place. They may leave out the key of a new request for named accounts,
 //! which is then made up and shown. And they may ask for JSON instead of a table.
 //!
 //! Deliberately absent: code for a single request. The grammar has their forms and their help.
