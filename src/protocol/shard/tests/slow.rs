@@ -13,7 +13,7 @@ fn transfer(request: u64) -> Input {
 }
 
 /// An answer of S2 with this much free space.
-fn echo(space: Option<u64>) -> Input {
+pub(super) fn echo(space: Option<u64>) -> Input {
     let (ballot, round, position) = (Ballot::new(1, S1), 1, Slot::ZERO);
     let reply = HeartbeatReply {
         ballot,

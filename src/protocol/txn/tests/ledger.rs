@@ -6,12 +6,12 @@ use crate::ledger::{self, Account, AccountInfo, Amount, Cause, Decline, Directio
 use crate::protocol::bank::Note;
 use crate::protocol::bank::keys::KeyAnswer;
 
-fn account_in(shard: u16) -> Account {
+pub(super) fn account_in(shard: u16) -> Account {
     let is_there = |account: &Account| account.home(&TOPOLOGY.placement()) == Some(ShardId(shard));
     (0..).map(|n| format!("{n}/EUR").parse().expect("a name")).find(is_there).expect("some name")
 }
 
-fn client() -> World {
+pub(super) fn client() -> World {
     let mut world = World::client();
     world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, LEDGER));
     world

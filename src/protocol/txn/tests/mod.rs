@@ -8,6 +8,7 @@ mod copies;
 mod keys;
 mod ledger;
 mod named;
+mod queries;
 mod recovery;
 mod servers;
 mod sessions;
