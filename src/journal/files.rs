@@ -165,6 +165,8 @@ pub struct Files<D: Disk> {
     /// The sealed files before the head, in order.
     spans: Arc<Vec<Span>>,
     active: Option<(D::File, Span)>,
+    /// The position from which this process has written all events from the state's own bytes.
+    written_from: u64,
     /// The end of the last piece.
     head: Option<Anchor>,
     /// The damage that was found since somebody last took it out.
@@ -179,7 +181,16 @@ impl<D: Disk> Files<D> {
     /// The directory cannot be read.
     pub fn open(disk: D, file_bytes: u64) -> io::Result<Files<D>> {
         let (headers, spans, notices) = (read_headers(&disk)?, Arc::default(), Vec::new());
-        let mut files = Files { disk, file_bytes, headers, spans, active: None, head: None, notices };
+        let mut files = Files {
+            disk,
+            file_bytes,
+            headers,
+            spans,
+            active: None,
+            written_from: u64::MAX,
+            head: None,
+            notices,
+        };
         files.list_spans(u64::MAX);
         Ok(files)
     }
@@ -215,6 +226,11 @@ impl<D: Disk> Files<D> {
         lacking
     }
 
+    /// Whether this process has written a file itself, so that checksums suffice to trust it.
+    pub(super) fn has_written(&self, span: Span) -> bool {
+        span.start.position >= self.written_from
+    }
+
     /// Whether an unbroken chain of files leads from this place to the head, or to the last sealed
     /// file while the head is unknown. The state then vouches for everything before the place.
     pub(super) fn vouches_for(&self, anchor: Anchor) -> bool {
@@ -238,6 +254,7 @@ impl<D: Disk> Files<D> {
             None => {
                 self.seal()?;
                 self.settle(piece.start)?;
+                self.written_from = piece.start.position;
                 *self.head.insert(piece.start)
             }
         };

@@ -8,7 +8,7 @@
 use std::io;
 use std::sync::Arc;
 
-use super::files::{self, Files};
+use super::files::{self, Files, Span};
 use super::run::{self, BadRun, Record, Run, Summary, Topic, Writer};
 use crate::protocol::bank::{Anchor, Event};
 use crate::protocol::shard::Notice;
@@ -191,14 +191,11 @@ impl<D: Disk> Index<D> {
         let Some(&span) = next.filter(|span| span.start == start && !span.is_damaged) else {
             return Ok(false);
         };
-        let Some(bytes) = files.check(span)? else { return Ok(true) };
-        let mut position = start.position;
-        self.records.clear();
-        for event in Event::all(&bytes) {
-            list_event(position, &event, &mut self.records);
-            position += event.bytes.len() as u64;
+        let own = files.has_written(span).then(|| files.read(start.position, 0, span.bytes())).transpose()?;
+        if own.is_none_or(|bytes| !self.list_file(span, &bytes)) {
+            let Some(bytes) = files.check(span)? else { return Ok(true) };
+            assert!(self.list_file(span, &bytes), "J1: the events that the state vouches for can be decoded");
         }
-        assert_eq!(position, span.end.position, "J1: the events that the state vouches for can be decoded");
         self.records.sort_unstable();
         let keys = self.records.partition_point(|record| record.key().is_some()) as u64;
         let summary = Summary { start, end: span.end, tier: 0, records: self.records.len() as u64, keys };
@@ -208,6 +205,17 @@ impl<D: Disk> Index<D> {
         });
         self.runs.push(Arc::new(built.or_else(|e| self.abandon(summary, e))?));
         Ok(true)
+    }
+
+    /// Makes the records of a file. Returns whether all its events are intact.
+    fn list_file(&mut self, span: Span, bytes: &[u8]) -> bool {
+        let mut position = span.start.position;
+        self.records.clear();
+        for event in Event::all(bytes) {
+            list_event(position, &event, &mut self.records);
+            position += event.bytes.len() as u64;
+        }
+        position == span.end.position
     }
 
     /// Frees the space of a run that could not be written.

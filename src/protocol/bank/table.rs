@@ -14,13 +14,14 @@ use crate::protocol::bank::cache::{CACHE_LINE, prefetch};
 use crate::protocol::bank::digest::Shares;
 use crate::protocol::bank::part::{Part, StateTable};
 
-/// The number of buckets. A snapshot increments one reference count for each.
-const BUCKETS: usize = 1 << 14;
 const MAX_CHUNK_ENTRIES: usize = 1024;
 /// A full chunk makes room for at least so many entries.
 const MIN_GROWTH: usize = 16;
 
 pub trait Entry: Clone + Debug + Send + Sync + 'static {
+    /// The number of buckets. A snapshot increments one reference count for each.
+    const BUCKETS: usize = 1 << 14;
+
     /// A hash that no other entry of the table has.
     fn key(&self) -> u128;
 
@@ -109,14 +110,18 @@ impl<E: Entry> Chunk<E> {
         self.entries.push(entry);
     }
 
-    /// Makes the index anew after entries have left, and frees most of the memory that they took.
-    fn reindex(&mut self) {
-        self.entries.sort_unstable_by_key(Entry::key);
-        self.index.clear();
-        let places = (0..).zip(&self.entries).map(|(entry, e)| Place { prefix: prefix_of(e.key()), entry });
-        self.index.extend(places);
-        self.entries.shrink_to(self.index.len() + MIN_GROWTH);
-        self.index.shrink_to(self.index.len() + MIN_GROWTH);
+    /// Keeps the entries for which `keeps` holds. Their memory stays for new ones, unless most of it
+    /// would be unused for long.
+    fn retain(&mut self, mut keeps: impl FnMut(&E) -> bool) {
+        let (mut numbers, mut kept) = (Vec::with_capacity(self.len()), 0..);
+        self.entries
+            .retain(|entry| numbers.push_mut(if keeps(entry) { kept.next() } else { None }).is_some());
+        self.index
+            .retain_mut(|place| numbers[usize::from(place.entry)].map(|entry| place.entry = entry).is_some());
+        if self.entries.capacity() > 2 * (numbers.len() + MIN_GROWTH) {
+            self.entries.shrink_to_fit();
+            self.index.shrink_to_fit();
+        }
     }
 
     /// Removes an entry, and moves the last one into its gap.
@@ -231,8 +236,8 @@ impl<E: Entry + Hash> Hash for Table<E> {
     }
 }
 
-fn bucket_of(key: u128) -> usize {
-    (key >> 64) as usize % BUCKETS
+fn bucket_of<E: Entry>(key: u128) -> usize {
+    (key >> 64) as usize % E::BUCKETS
 }
 
 impl<E: Entry> Table<E> {
@@ -245,7 +250,7 @@ impl<E: Entry> Table<E> {
     }
 
     pub fn get(&self, key: u128) -> Option<&E> {
-        let bucket = self.buckets.get(bucket_of(key))?;
+        let bucket = self.buckets.get(bucket_of::<E>(key))?;
         let (n, rank) = bucket.find(key);
         Some(bucket.chunks()[n].get(rank.ok()?))
     }
@@ -253,7 +258,7 @@ impl<E: Entry> Table<E> {
     /// Requests the memory that looking these keys up will need, so that the cache misses of all
     /// keys overlap. A bucket leads to a chunk and that to its index, so there are three rounds.
     pub(crate) fn prefetch(&self, keys: &[u128]) {
-        let buckets = || keys.iter().filter_map(|key| self.buckets.get(bucket_of(*key)));
+        let buckets = || keys.iter().filter_map(|key| self.buckets.get(bucket_of::<E>(*key)));
         let chunks = || buckets().filter_map(|bucket| bucket.chunks().first());
         buckets().for_each(|bucket| prefetch(bucket));
         for chunk in chunks().map(Arc::as_ptr) {
@@ -269,24 +274,12 @@ impl<E: Entry> Table<E> {
         }
     }
 
-    /// The fourth round of [`Table::prefetch`], for keys that are likely to be there.
-    pub(crate) fn prefetch_entries(&self, keys: &[u128]) {
-        for key in keys {
-            let Some(bucket) = self.buckets.get(bucket_of(*key)) else { return };
-            let chunk = &bucket.chunks()[0];
-            let rank = chunk.index.partition_point(|place| place.prefix < prefix_of(*key));
-            if let Some(place) = chunk.index.get(rank) {
-                prefetch(chunk.entries.as_ptr().wrapping_add(place.entry.into()));
-            }
-        }
-    }
-
     /// Adds an entry, and returns the one that it replaces.
     pub fn insert(&mut self, entry: E) -> Option<E> {
         if self.buckets.is_empty() {
-            self.buckets = vec![Bucket::new(Vec::new()); BUCKETS];
+            self.buckets = vec![Bucket::new(Vec::new()); E::BUCKETS];
         }
-        let bucket = &mut self.buckets[bucket_of(entry.key())];
+        let bucket = &mut self.buckets[bucket_of::<E>(entry.key())];
         let (n, rank) = bucket.find(entry.key());
         let chunk = bucket.chunk_mut(n);
         self.totals.add(&entry);
@@ -307,7 +300,7 @@ impl<E: Entry> Table<E> {
     }
 
     pub fn remove(&mut self, key: u128) -> Option<E> {
-        let bucket = self.buckets.get_mut(bucket_of(key))?;
+        let bucket = self.buckets.get_mut(bucket_of::<E>(key))?;
         let (n, Ok(rank)) = bucket.find(key) else { return None };
         let entry = bucket.chunk_mut(n).remove(rank);
         if bucket.chunks()[n].len() == 0 {
@@ -336,9 +329,14 @@ impl<E: Entry> Table<E> {
                     continue;
                 }
                 let chunk = bucket.chunk_mut(n);
-                let old = chunk.entries.extract_if(.., |entry| is_old(entry));
-                count += old.inspect(|entry| self.totals.remove(entry)).count();
-                chunk.reindex();
+                chunk.retain(|entry| {
+                    let is_old = is_old(entry);
+                    if is_old {
+                        self.totals.remove(entry);
+                        count += 1;
+                    }
+                    !is_old
+                });
                 if chunk.len() == 0 && bucket.chunks().len() > 1 {
                     bucket.replace(n, []);
                 }

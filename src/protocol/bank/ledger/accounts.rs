@@ -7,17 +7,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
+use super::by_name::{ByName, hash_name};
 use crate::ledger::{Account, Limit, State};
 use crate::protocol::bank::ImageError;
 use crate::protocol::bank::cache::prefetch;
 use crate::protocol::bank::digest::{
     NAMED_ACCOUNT, NAMED_BALANCE, Shares, bytes_share, halves, share_of, stem,
 };
-use crate::protocol::bank::keys::truncate_hash;
 use crate::protocol::bank::part::{Part, StateTable};
-use crate::protocol::bank::table::{Entry, Table};
 
 /// The number of rows in a chunk. A snapshot increments one reference count for each chunk, and the
 /// first change afterwards copies 10 KiB.
@@ -59,33 +57,10 @@ pub(crate) fn rows_share(first: u32, rows: &[Row]) -> u64 {
     shares.collect::<Shares>().sum()
 }
 
-/// A cryptographic hash, so that users cannot choose names that slow the index down.
-pub(super) fn hash_name(name: &[u8]) -> u128 {
-    truncate_hash(Sha256::new_with_prefix(name))
-}
-
-/// An entry of the index.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct Position {
-    /// The hash of the name, in halves, which need no padding.
-    hash: [u64; 2],
-    position: u32,
-}
-
-impl Entry for Position {
-    fn key(&self) -> u128 {
-        u128::from(self.hash[1]) << 64 | u128::from(self.hash[0])
-    }
-
-    fn share(&self) -> u64 {
-        0
-    }
-}
-
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Accounts {
     rows: Rows,
-    index: Table<Position>,
+    index: ByName,
     /// The number of rows that are parts of `world`.
     worlds: u32,
 }
@@ -109,22 +84,15 @@ impl Accounts {
 
     /// Compares the whole name. With the hash alone, two names that share one would share their
     /// money, across currencies (L2).
-    pub(super) fn find_hashed(&self, name: &[u8], hash: u128) -> Option<u32> {
-        let position = self.index.get(hash)?.position;
-        (self.get(position).name.as_bytes() == name).then_some(position)
-    }
-
-    /// Whether some account has a name with this hash.
-    pub(super) fn is_taken(&self, hash: u128) -> bool {
-        self.index.get(hash).is_some()
+    pub(super) fn find_hashed(&self, name: &[u8], hash: u64) -> Option<u32> {
+        self.index.candidates(hash).find(|position| self.get(*position).name.as_bytes() == name)
     }
 
     /// Requests the memory that finding these accounts will need.
-    pub(super) fn prefetch(&self, hashes: &[u128]) {
-        self.index.prefetch(hashes);
-        self.index.prefetch_entries(hashes);
-        let found = hashes.iter().filter_map(|hash| self.index.get(*hash));
-        for row in found.map(|found| std::ptr::from_ref(self.get(found.position))) {
+    pub(super) fn prefetch(&self, hashes: &[u64]) {
+        hashes.iter().for_each(|hash| self.index.prefetch(*hash));
+        let found = hashes.iter().filter_map(|hash| self.index.candidates(*hash).next());
+        for row in found.map(|position| std::ptr::from_ref(self.get(position))) {
             prefetch(row);
             prefetch(row.wrapping_add(1).wrapping_byte_sub(1));
         }
@@ -138,10 +106,10 @@ impl Accounts {
         &mut Arc::make_mut(&mut self.rows.chunks[position as usize / CHUNK])[position as usize % CHUNK]
     }
 
-    /// Adds an account whose hash is not taken, and returns its position.
+    /// Adds an account whose name is not taken, and returns its position.
     pub(super) fn push(&mut self, row: Row) -> u32 {
         let (position, rows) = (self.rows.len, &mut self.rows);
-        self.index.insert(Position { hash: halves(hash_name(row.name.as_bytes())), position });
+        self.index.insert(hash_name(row.name.as_bytes()), position);
         self.worlds += u32::from(row.name.is_world());
         rows.shares.add(row.share(position));
         rows.name_bytes += row.name.as_bytes().len() as u64;
@@ -174,9 +142,13 @@ impl Accounts {
         if first != self.len() {
             return Err(ImageError::Impossible("its named accounts are out of order"));
         }
-        rows.iter().for_each(|row| _ = self.push(row.clone()));
-        let are_distinct = self.index.len() == self.len() as usize;
-        if are_distinct { Ok(()) } else { Err(ImageError::Impossible("a named account comes twice")) }
+        for row in rows {
+            if self.find(row.name.as_bytes()).is_some() {
+                return Err(ImageError::Impossible("a named account comes twice"));
+            }
+            self.push(row.clone());
+        }
+        Ok(())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::accounts::{Row, hash_name};
+use super::accounts::Row;
 use super::events::{Details, Events, Facts, Line};
 use super::keys::{KeyUse, Purpose, end_of, ends_reservation, short_hash};
 use super::plan::{Hashes, OwnKey, Plan};
@@ -87,7 +87,7 @@ impl Ledger {
     fn open(&mut self, name: &[u8], limit: Limit, stamp: Stamp) -> u32 {
         let account = Account::from_bytes(name).expect("P4: the leader has checked the entry");
         let world = account.world();
-        if !self.accounts.is_taken(hash_name(world.as_bytes())) {
+        if self.accounts.find(world.as_bytes()).is_none() {
             self.accounts.push(Row::new(world, Limit::NONE, 0));
         }
         self.accounts.push(Row::new(account, limit, stamp.nanos()))

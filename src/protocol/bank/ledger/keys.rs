@@ -13,7 +13,6 @@ use sha2::{Digest, Sha256};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::Event;
-use super::accounts::hash_name;
 use crate::ledger::{Kind, Stamp};
 use crate::protocol::bank::command::{LedgerEntry, StampRecord};
 use crate::protocol::bank::digest::{LASTING_KEY, halves, share_of, stem};
@@ -22,9 +21,9 @@ use crate::protocol::bank::part::Part;
 use crate::protocol::bank::table::{Entry, Stored};
 use crate::types::ShardId;
 
-/// The hash of a key, for the account whose name has the hash `account`.
-pub(super) fn hash_key(account: u128, key: &[u8]) -> u128 {
-    truncate_hash(Sha256::new_with_prefix(account.to_le_bytes()).chain_update(key))
+/// The hash of a key, with the name of its account.
+pub(super) fn hash_key(account: &[u8], key: &[u8]) -> u128 {
+    truncate_hash(Sha256::new_with_prefix([account.len() as u8]).chain_update(account).chain_update(key))
 }
 
 /// The part of a key's hash that an event records, and by which an index finds the event.
@@ -34,7 +33,7 @@ pub(super) fn short_hash(key: u128) -> u64 {
 
 /// The [`Details::key`](super::Details::key) of the events under a key of this account.
 pub fn index_hash(account: &[u8], key: &[u8]) -> u64 {
-    short_hash(hash_key(hash_name(account), key))
+    short_hash(hash_key(account, key))
 }
 
 /// Whether such a request ends the reservation under its key.
@@ -169,6 +168,9 @@ impl KeyUse {
 }
 
 impl Entry for KeyUse {
+    /// The state has about a hundred thousand keys. With few buckets, a search stays in the cache.
+    const BUCKETS: usize = 1 << 10;
+
     fn key(&self) -> u128 {
         self.key
     }

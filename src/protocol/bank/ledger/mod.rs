@@ -17,6 +17,7 @@
 //! account would make one shard take part in every deposit of the bank.
 
 mod accounts;
+mod by_name;
 mod claims;
 mod commit;
 mod events;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::Ledger;
-use super::accounts::hash_name;
+use super::by_name::hash_name;
 use super::keys::{Earlier, Finding, Purpose, end_of, ends_reservation, hash_key};
 use crate::ledger::{Cause, Decline, Direction, Kind, Limit, Mention, Stamp, State, bucket_of, is_world};
 use crate::protocol::bank::command::{EntryTransfer, LedgerBlock, LedgerEntry};
@@ -74,9 +74,9 @@ pub(crate) struct Plan {
 /// The hashes that nearly every entry needs, computed ahead of its turn.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Hashes {
-    owner: u128,
+    owner: u64,
     /// The other account of the first transfer.
-    other: u128,
+    other: u64,
     pub(super) key: u128,
 }
 
@@ -108,7 +108,7 @@ impl Ledger {
         let (mut all, mut count) = ([Hashes::default(); Ledger::LOOK_AHEAD], 0);
         for (hashes, entry) in all.iter_mut().zip(entries) {
             let owner = hash_name(entry.account);
-            let key = if entry.key.is_empty() { 0 } else { hash_key(owner, entry.key) };
+            let key = if entry.key.is_empty() { 0 } else { hash_key(entry.account, entry.key) };
             *hashes = Hashes { owner, other: other_account(&entry).map_or(0, hash_name), key };
             count += 1;
         }
@@ -172,7 +172,7 @@ impl Planning<'_> {
             Ok(Some(position)) if accounts.get(position).first_limit == limit => {
                 Err(Refusal::Repeated(Stamp::new(accounts.get(position).opened, *shard)))
             }
-            _ if accounts.is_taken(self.hashes.owner) => Err(Cause::Exists.into()),
+            Ok(Some(_)) => Err(Cause::Exists.into()),
             _ if self.ledger.placement.home_of_bucket(|| bucket_of(self.entry.account)) != *shard => {
                 Err(Cause::UnknownAccount.into())
             }
