@@ -65,7 +65,9 @@ impl Account {
         if name.len() > Account::MAX_BYTES {
             return Err(Invalid::NameLength { bytes: name.len() });
         }
-        let is_printable = |text: &&str| !text.chars().any(char::is_control) && !text.starts_with('/');
+        let is_plain = name.iter().fold(true, |is_plain, byte| is_plain & (b' '..=b'~').contains(byte));
+        let is_printable =
+            |text: &&str| (is_plain || !text.chars().any(char::is_control)) && !text.starts_with('/');
         let text =
             str::from_utf8(name).ok().filter(is_printable).ok_or_else(|| Invalid::Name(shown(name)))?;
         match currency_of(name) {

@@ -69,6 +69,14 @@ impl Stamp {
         self.nanos
     }
 
+    /// Like `to_string`, but fast enough for every reply.
+    pub(crate) fn to_text(self) -> String {
+        // Redis libraries take the second part for a number, so it must not begin with 0.
+        let rest = (NANOS_PER_MILLI + self.nanos % NANOS_PER_MILLI) * 100_000 + u64::from(self.shard.0);
+        [itoa::Buffer::new().format(self.nanos / NANOS_PER_MILLI), "-", itoa::Buffer::new().format(rest)]
+            .concat()
+    }
+
     /// The shard that issued the stamp.
     pub fn shard(self) -> ShardId {
         self.shard
@@ -77,9 +85,7 @@ impl Stamp {
 
 impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Redis libraries take the second part for a number, so it must not begin with 0.
-        let rest = (NANOS_PER_MILLI + self.nanos % NANOS_PER_MILLI) * 100_000 + u64::from(self.shard.0);
-        write!(f, "{}-{rest}", self.nanos / NANOS_PER_MILLI)
+        f.write_str(&self.to_text())
     }
 }
 

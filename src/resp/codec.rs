@@ -188,9 +188,9 @@ fn take_inline<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, Stop> {
 /// Parses decimal digits, with leading zeros allowed. Returns `None` for anything else and for
 /// overflow.
 pub(super) fn number(digits: &[u8]) -> Option<u64> {
-    // The parser of the standard library also accepts a plus sign.
-    let digits = digits.iter().all(u8::is_ascii_digit).then_some(digits)?;
-    std::str::from_utf8(digits).ok()?.parse().ok()
+    let append =
+        |number: u64, byte: &u8| number.checked_mul(10)?.checked_add(char::from(*byte).to_digit(10)?.into());
+    digits.iter().try_fold(0, append).filter(|_| !digits.is_empty())
 }
 
 /// Compares bytes with a word and ignores the letter case.
@@ -260,7 +260,7 @@ impl Reply {
 }
 
 pub(super) fn put_length(kind: u8, length: usize, out: &mut Vec<u8>) {
-    put_line(kind, &length.to_string(), out);
+    put_line(kind, itoa::Buffer::new().format(length), out);
 }
 
 /// Appends a line. An error may quote a client's text, in which a line end would begin another

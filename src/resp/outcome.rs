@@ -46,7 +46,7 @@ pub(crate) fn declined(cause: Cause, account: &Account) -> Reply {
 
 /// A transaction of named accounts has taken effect, now or earlier.
 pub(crate) fn stamped(stamp: Stamp) -> Reply {
-    Reply::Bulk(stamp.to_string().into_bytes())
+    Reply::Bulk(stamp.to_text().into_bytes())
 }
 
 /// The balance of a named account. That of `world` may be too large for an integer of RESP, and is

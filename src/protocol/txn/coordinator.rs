@@ -9,7 +9,7 @@ use crate::protocol::txn::accounts::KnownAccounts;
 use crate::protocol::txn::admission::{Admission, Work};
 use crate::protocol::txn::group::Group;
 use crate::protocol::txn::io::{Answer, Found, Input, Op, Outcome, Output};
-use crate::protocol::txn::ledger::{AccountReads, LedgerBody};
+use crate::protocol::txn::ledger::AccountReads;
 use crate::protocol::txn::link::{Question, ShardLink, TaskKind};
 use crate::protocol::txn::links::Links;
 use crate::protocol::txn::lookup::Lookups;
@@ -204,9 +204,7 @@ impl Coordinator {
             Op::KeyedBy { account, key, transfers, intent } => {
                 Txn::keyed(topology, Some(account), key, transfers, intent).map(Work::Txn)
             }
-            Op::Ledger { request, user } => {
-                Ok(Work::Txn(Txn::ledger(topology, LedgerBody { request, user })))
-            }
+            Op::Ledger { request, user } => Ok(Work::Txn(Txn::ledger(topology, request, user))),
             Op::Account(account) => {
                 let home = account.home(&topology.placement());
                 let shards = self.links.shards().filter(|shard| home.is_none_or(|home| home == *shard));

@@ -23,7 +23,10 @@ use crate::types::{Reason, ShardId, Time};
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct LedgerBody {
     pub request: Arc<Request>,
-    pub user: SmolStr,
+    user: SmolStr,
+    /// An upper bound for the size of its block. Later steps need it often, when the request has
+    /// left the cache.
+    pub block_bytes: usize,
 }
 
 /// The shards of the accounts of a transfer. `world` has its part beside the other account.
@@ -48,6 +51,10 @@ pub(super) fn participants(placement: &Placement, request: &Request) -> SmallVec
 }
 
 impl LedgerBody {
+    pub(super) fn new(request: Arc<Request>, user: SmolStr, participants: usize) -> LedgerBody {
+        LedgerBody { block_bytes: command::ledger_bytes(participants, &request), request, user }
+    }
+
     /// Appends the entry for one participant. `None` stands for the only one.
     pub(super) fn put(&self, placement: &Placement, shard: Option<ShardId>, out: &mut Vec<u8>) {
         let is_own =

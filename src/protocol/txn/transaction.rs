@@ -6,6 +6,8 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
+use smol_str::SmolStr;
+
 use crate::config::Topology;
 use crate::config::rules::{EXTENDED, LEDGER};
 use crate::ledger::Request;
@@ -116,9 +118,7 @@ impl Body {
         let alone = |shard| Participants::of(&[shard]);
         match self {
             Body::Transfer(one) => validate(topology, one).map(Participants::pair),
-            Body::Ledger(body) => {
-                Ok(Participants::of(&ledger::participants(&topology.placement(), &body.request)))
-            }
+            Body::Ledger(_) => unreachable!("`Txn::ledger` routes by names"),
             Body::Transfers(all) | Body::Post(all) => {
                 Ok(Participants::of(&transaction::participants(topology, all)?))
             }
@@ -187,12 +187,14 @@ impl Txn {
     }
 
     /// A transaction of named accounts.
-    pub(crate) fn ledger(topology: &Topology, body: LedgerBody) -> Txn {
-        let home = || ledger::owner_home(&topology.placement(), &body.request);
-        let identity =
-            if body.request.key.is_some() { Identity::LastingKey(home()) } else { Identity::Anonymous };
-        let body = Body::Ledger(body);
-        Txn { participants: body.route(topology).expect("every name has a shard"), body, identity }
+    pub(crate) fn ledger(topology: &Topology, request: Arc<Request>, user: SmolStr) -> Txn {
+        let participants = Participants::of(&ledger::participants(&topology.placement(), &request));
+        let identity = match participants[..] {
+            _ if request.key.is_none() => Identity::Anonymous,
+            [only] => Identity::LastingKey(only),
+            _ => Identity::LastingKey(ledger::owner_home(&topology.placement(), &request)),
+        };
+        Txn { body: Body::Ledger(LedgerBody::new(request, user, participants.len())), identity, participants }
     }
 
     /// The request, if the transaction is one of named accounts.
@@ -267,9 +269,9 @@ impl Txn {
 
     /// An upper bound for the size of its block.
     fn block_bytes(&self) -> usize {
-        match self.request() {
-            Some(request) => command::ledger_bytes(self.participants.len(), request),
-            None => command::transaction_bytes(self.participants.len(), self.body.transfers().len()),
+        match &self.body {
+            Body::Ledger(body) => body.block_bytes,
+            _ => command::transaction_bytes(self.participants.len(), self.body.transfers().len()),
         }
     }
 

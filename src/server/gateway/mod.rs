@@ -6,7 +6,7 @@
 //! Without an id, a repeated transfer is a new transfer. With an id it is the same one, at any
 //! server.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mio::Waker;
@@ -37,11 +37,13 @@ mod info;
 mod programs;
 mod reads;
 mod replies;
+mod tagged;
 
 use client::RespClient;
 use info::Load;
 use programs::Programs;
 use reads::Questions;
+use tagged::Tagged;
 
 /// The maximum number of transfers and reads in progress, over all connections. Above it, a
 /// connection is not read until some of its own requests are answered.
@@ -113,9 +115,9 @@ enum Form {
 pub(crate) struct Gateway {
     io: CoordinatorIo,
     settings: Settings,
-    clients: HashMap<usize, RespClient>,
+    clients: BTreeMap<usize, RespClient>,
     /// The requests that the coordinator is executing, by tag.
-    pending: HashMap<u64, Pending>,
+    pending: Tagged<Pending>,
     /// How many of them are requests for statements.
     statements: usize,
     /// The bytes of the names in them.
@@ -125,7 +127,6 @@ pub(crate) struct Gateway {
     /// Connections whose read of the past may be ready for its next question.
     reading: Vec<usize>,
     programs: Programs,
-    next_tag: u64,
     out: Output,
     /// Connections with replies to send, or to close.
     ready: Vec<usize>,
@@ -158,13 +159,12 @@ impl Gateway {
             programs: Programs::default(),
             io: CoordinatorIo { conns, coordinator: Coordinator::hosted(topology, settings.timeouts, now) },
             settings,
-            clients: HashMap::new(),
-            pending: HashMap::new(),
+            clients: BTreeMap::new(),
+            pending: Tagged::new(),
             statements: 0,
             names_bytes: 0,
             questions: Questions::default(),
             reading: Vec::new(),
-            next_tag: 1,
             out: Output::default(),
             ready: Vec::new(),
             unread: Vec::new(),
@@ -448,9 +448,7 @@ impl Gateway {
         self.statements += usize::from(matches!(op, Op::Statement(..)));
         self.names_bytes += names_bytes(&op);
         self.questions.count_of(&op).into_iter().for_each(|count| *count += 1);
-        let tag = self.next_tag;
-        self.next_tag += 1;
-        self.pending.insert(tag, Pending { from, op: op.clone(), form, since: now });
+        let tag = self.pending.insert(Pending { from, op: op.clone(), form, since: now });
         self.io.coordinator.step(now, Input::Submit { tag, op }, &mut self.out);
     }
 
@@ -486,7 +484,7 @@ impl Gateway {
             for answer in answers {
                 // A second answer tells how an unknown transfer ended. The client has its reply
                 // already.
-                let Some(Pending { from, op, form, since }) = self.pending.remove(&answer.tag) else {
+                let Some(Pending { from, op, form, since }) = self.pending.remove(answer.tag) else {
                     continue;
                 };
                 if let Some(durations) = self.durations(&op) {
