@@ -1,8 +1,9 @@
 //! Measures what a long history costs: `cargo bench --bench books -- [TRANSFERS [EARLY]]`.
 //!
 //! One cluster of three servers in this process commits 20 million transfers with random keys
-//! between random pairs of 10,000 named accounts. The bank at the end is compared with the same bank
-//! after `EARLY` transfers, which is a tenth by default. The files are read through the page cache.
+//! between random pairs of 10,000 named accounts. The bank at the end is compared with the same
+//! bank after `EARLY` transfers, which is a tenth by default. The files are read through the page
+//! cache.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -20,7 +21,8 @@ const SERVERS: u16 = 3;
 const BUSY_ACCOUNTS: usize = 10_000;
 /// There are so many quiet accounts, and as many dormant ones.
 const RARE_ACCOUNTS: usize = 100;
-/// The lines of a page. The history has as many stages, and each adds a line to every quiet account.
+/// The lines of a page. The history has as many stages, and each adds a line to every quiet
+/// account.
 const PAGE: usize = 100;
 const BATCH: usize = 4096;
 const SENDERS: usize = 3;

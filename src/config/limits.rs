@@ -73,8 +73,8 @@ pub const SEGMENT_BYTES: u64 = 4 * 1024 * 1024;
 pub const PIECE_BYTES: u32 = 256 * 1024;
 /// A file of the journal has the events that begin within one range of this size.
 pub(crate) const JOURNAL_FILE_BYTES: u64 = 8 * 1024 * 1024;
-/// Bytes of confirmed events that may wait for their file. Beyond it, a server reports that its disk
-/// has no room for new work.
+/// Bytes of confirmed events that may wait for their file. Beyond it, a server reports that its
+/// disk has no room for new work.
 pub(crate) const UNWRITTEN_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Limits that change how work is divided, and nothing else.

@@ -1,7 +1,7 @@
 //! Fetches the parts of a journal that a server lacks from its peers, one file at a time.
 //!
-//! It works backwards, because the hash at the end of a gap is the one that the state vouches for. A
-//! file is stored only after its events have led to that hash (J1). If a peer's copy is damaged,
+//! It works backwards, because the hash at the end of a gap is the one that the state vouches for.
+//! A file is stored only after its events have led to that hash (J1). If a peer's copy is damaged,
 //! too, the next peer continues at the damaged event.
 
 use std::io;
@@ -80,8 +80,8 @@ impl Fetcher {
         !self.peers.is_empty()
     }
 
-    /// Asks for one of the lacking parts if that is due. When all peers have failed, it turns to the
-    /// next part, which somebody may have.
+    /// Asks for one of the lacking parts if that is due. When all peers have failed, it turns to
+    /// the next part, which somebody may have.
     pub(super) fn ask(&mut self, now: Time, lacking: &[(u64, Anchor)]) {
         if lacking.is_empty() {
             (self.open, self.is_asking) = (None, false);

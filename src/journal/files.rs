@@ -95,8 +95,8 @@ fn file_name(position: u64) -> String {
     format!("{PREFIX}{position:016x}")
 }
 
-/// Opens a file, unless it is missing. Any other error counts as temporary, like a full disk, because
-/// the usual one is a lack of file descriptors.
+/// Opens a file, unless it is missing. Any other error counts as temporary, like a full disk,
+/// because the usual one is a lack of file descriptors.
 pub(super) fn open<D: Disk>(disk: &D, name: &str) -> io::Result<Option<D::File>> {
     match disk.open(name) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -241,8 +241,8 @@ impl<D: Disk> Files<D> {
         limit == Some(anchor)
     }
 
-    /// Appends a piece without syncing it. If it does not follow the last one, as after a restart or
-    /// a snapshot, the journal continues at its start.
+    /// Appends a piece without syncing it. If it does not follow the last one, as after a restart
+    /// or a snapshot, the journal continues at its start.
     ///
     /// # Errors
     ///

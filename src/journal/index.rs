@@ -1,7 +1,7 @@
 //! The index of a journal, by key, by account and by time.
 //!
-//! Each sealed file of the journal gets a [`Run`], and eight runs of one tier are merged into one of
-//! the next. The runs cover the journal from its beginning without a gap. They follow from the
+//! Each sealed file of the journal gets a [`Run`], and eight runs of one tier are merged into one
+//! of the next. The runs cover the journal from its beginning without a gap. They follow from the
 //! journal alone, so a run that is missing or damaged is built again, with all later ones. Until
 //! then it covers nothing, because a wrong "not found" would pay twice (J3).
 

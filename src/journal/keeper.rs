@@ -190,7 +190,8 @@ impl<D: Disk + Clone> Keeper<D> {
         Ok(())
     }
 
-    /// Verifies a file that a reader doubts, or the next one in turn. Returns whether doubts remain.
+    /// Verifies a file that a reader doubts, or the next one in turn. Returns whether doubts
+    /// remain.
     fn check(&mut self, now: Time) -> io::Result<bool> {
         let mut spans = self.files.spans().rev();
         let span = match self.doubts.pop_first() {

@@ -16,12 +16,12 @@
 //!
 //! * **J1** The state has the length and the running hash of the journal. A file counts only if its
 //!   events lead to that hash.
-//! * **J2** Events are written only after a majority has confirmed their slot, and are synced before
-//!   a snapshot that follows them. A server that lacks some is not ready, and fetches them.
+//! * **J2** Events are written only after a majority has confirmed their slot, and are synced
+//!   before a snapshot that follows them. A server that lacks some is not ready, and fetches them.
 //! * **J3** A key leaves the state only through the log, and a request that misses it there takes
 //!   effect only if its leader has searched an intact index up to that point.
-//! * **J4** A read answers only for a time up to which its accounts are settled, from the journal of
-//!   the very state that says so.
+//! * **J4** A read answers only for a time up to which its accounts are settled, from the journal
+//!   of the very state that says so.
 //!
 //! Deliberately absent: clocks and threads.
 

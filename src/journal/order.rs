@@ -3,8 +3,8 @@
 //! The journal is in the order of application, where the outcome of a transaction across shards
 //! comes after events with higher stamps. Two times in each event make up for that:
 //!
-//! * The *shard's time* never falls, and no stamp up to that event is above it. So it tells where the
-//!   events of a range begin.
+//! * The *shard's time* never falls, and no stamp up to that event is above it. So it tells where
+//!   the events of a range begin.
 //! * No later event has a stamp up to the *settled time*. So it tells how far to look ahead.
 //!
 //! A lock that waits for a dead shard keeps the settled time back for hours. A reader therefore

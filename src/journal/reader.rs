@@ -219,8 +219,9 @@ fn list_accounts<D: Disk>(
     })
 }
 
-/// The limit and the state of an account after all stamps up to `at`, whose time has the `start`. An
-/// event that sets them has the shard's time as its stamp, so only the one at `start` can have `at`.
+/// The limit and the state of an account after all stamps up to `at`, whose time has the `start`.
+/// An event that sets them has the shard's time as its stamp, so only the one at `start` can have
+/// `at`.
 fn terms<D: Disk>(
     journal: &mut Ordered<'_, D>,
     account: u32,

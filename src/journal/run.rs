@@ -5,9 +5,9 @@
 //! page   up to 256 records of 16 bytes, CRC-32C
 //! ```
 //!
-//! Everything but the pages stays in memory. The filter is a Bloom filter of the keys, in which each
-//! key sets eight bits of one cache line. It takes two bytes for a key, and lets about one search in
-//! a thousand read a page in vain.
+//! Everything but the pages stays in memory. The filter is a Bloom filter of the keys, in which
+//! each key sets eight bits of one cache line. It takes two bytes for a key, and lets about one
+//! search in a thousand read a page in vain.
 
 use std::io;
 

@@ -1,5 +1,5 @@
-//! One server that is alone in its cluster, with the production turn and a journal of tiny files. Its
-//! bank has a second shard, whose part the tests play.
+//! One server that is alone in its cluster, with the production turn and a journal of tiny files.
+//! Its bank has a second shard, whose part the tests play.
 
 mod files;
 mod keys;

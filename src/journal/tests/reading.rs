@@ -138,8 +138,8 @@ fn codec_bytes(page: &Page) -> usize {
     crate::codec::encoded_len(page)
 }
 
-/// T1 votes 10 here and 50 elsewhere, and is acknowledged. T2 locks the account at 20, and would hide
-/// line 50 from a statement that waits only once.
+/// T1 votes 10 here and 50 elsewhere, and is acknowledged. T2 locks the account at 20, and would
+/// hide line 50 from a statement that waits only once.
 #[test]
 fn a_statement_waits_twice() {
     let (mut server, foreign) = (Server::new(1, limits()), account_in(BOTH[1], 0));

@@ -158,7 +158,8 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Sends one batch after another until the run is over, and returns the thread's processor time.
+    /// Sends one batch after another until the run is over, and returns the thread's processor
+    /// time.
     fn send_batches(&self, bank: &Bank) -> Result<Option<u64>, CommandError> {
         let mut keys = SmallRng::seed_from_u64(rand::random());
         while let Some((due, batch)) = self.next_batch() {

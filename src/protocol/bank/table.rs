@@ -110,8 +110,8 @@ impl<E: Entry> Chunk<E> {
         self.entries.push(entry);
     }
 
-    /// Keeps the entries for which `keeps` holds. Their memory stays for new ones, unless most of it
-    /// would be unused for long.
+    /// Keeps the entries for which `keeps` holds. Their memory stays for new ones, unless most of
+    /// it would be unused for long.
     fn retain(&mut self, mut keeps: impl FnMut(&E) -> bool) {
         let (mut numbers, mut kept) = (Vec::with_capacity(self.len()), 0..);
         self.entries

@@ -128,7 +128,8 @@ pub(super) struct JournalState {
     reports: BTreeMap<NodeId, (Time, u64)>,
     /// Since when this leader's own journal or index is insufficient.
     behind_since: Option<Time>,
-    /// The last position up to which this leader proposed to forget keys, and when it may repeat that.
+    /// The last position up to which this leader proposed to forget keys, and when it may repeat
+    /// that.
     forgetting: (u64, Time),
 }
 

@@ -202,8 +202,8 @@ pub fn set_wall_time(mut blocks: &mut [u8], wall: u64) {
     }
 }
 
-/// Writes the results of a search into checked blocks. Each finding has the number of its entry among
-/// those of all blocks, and they ascend.
+/// Writes the results of a search into checked blocks. Each finding has the number of its entry
+/// among those of all blocks, and they ascend.
 pub fn set_findings(mut blocks: &mut [u8], searched: u64, mut findings: &[(usize, Finding)]) {
     let mut first = 0;
     while let Ok((header, _)) = Header::read_from_prefix(blocks) {

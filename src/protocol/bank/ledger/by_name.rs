@@ -1,7 +1,7 @@
 //! The index of named accounts by the hashes of their names.
 //!
-//! It takes eight bytes for an account, in a fixed number of sorted buckets, so it never has to grow
-//! as a whole. Users who choose names for one bucket slow a search down by a few comparisons.
+//! It takes eight bytes for an account, in a fixed number of sorted buckets, so it never has to
+//! grow as a whole. Users who choose names for one bucket slow a search down by a few comparisons.
 
 use std::hash::{DefaultHasher, Hasher};
 

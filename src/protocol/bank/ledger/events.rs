@@ -105,7 +105,8 @@ const BACKUP: u8 = 16;
 impl<'a> Event<'a> {
     /// The size of the length and the checksum with which an event ends.
     pub const TRAILER_BYTES: usize = 2 * LENGTH;
-    /// No event is larger: its entry fits into a slot, and each of its lines takes less than 64 bytes.
+    /// No event is larger: its entry fits into a slot, and each of its lines takes less than 64
+    /// bytes.
     pub const MAX_BYTES: usize = 512 * 1024;
 
     /// The size of an event, from its first four bytes or from those of its trailer.

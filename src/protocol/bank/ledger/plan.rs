@@ -274,8 +274,8 @@ impl Planning<'_> {
         }
     }
 
-    /// The position of the account that pays. A reservation is checked like a debit, and does not look
-    /// at the receiver.
+    /// The position of the account that pays. A reservation is checked like a debit, and does not
+    /// look at the receiver.
     fn hold(&self) -> Result<u32, Refusal> {
         let transfer = self.entry.transfers().next().expect("P4: the leader has checked the entry");
         let debit = self.leg(&transfer, Direction::Out)?.ok_or(Cause::UnknownAccount)?;
