@@ -114,6 +114,7 @@ fn a_violation_names_its_rule() {
     assert_eq!(broken("P2: two values").rule(), Some("P2"));
     assert_eq!(broken("assertion `left == right` failed: P4: the digest of S1").rule(), Some("P4"));
     assert_eq!(broken("not at rest 40 s after healing: T5: a lock is left").rule(), Some("T5"));
+    assert_eq!(broken("long after healing: J2: S1 lacks events").rule(), Some("J2"));
     assert_eq!(broken("attempt to subtract with overflow").rule(), None);
     assert_eq!(broken("Poisoned: lock").rule(), None);
 }

@@ -12,7 +12,7 @@ use shardpaxosbank::ledger::{Cause, Kind};
 use crate::log::Log;
 
 /// Every name that [`kind`] returns.
-pub const KINDS: [&str; 39] = [
+pub const KINDS: [&str; 41] = [
     "open",
     "open for ids",
     "touch",
@@ -52,6 +52,8 @@ pub const KINDS: [&str; 39] = [
     "post of named accounts across shards",
     "outcome with stamps",
     "wall time",
+    "raise",
+    "forget",
 ];
 
 pub fn kind(block: &Command<'_>) -> &'static str {

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::sim::{Plan, ledger_transcript};
-use shardpaxosbank::lab::history::ledger::{Event, Reply, Transcript, Vote, Write};
-use shardpaxosbank::ledger::{Account, Amount, Cause, Direction, Kind, Limit, Request, Stamp};
+use shardpaxosbank::lab::history::ledger::{Event, Question, Reply, Transcript, Vote, Write};
+use shardpaxosbank::ledger::{
+    Account, Amount, Cause, Direction, Kind, Limit, Page, Query, Reading, Request, Stamp, Unread,
+};
 use shardpaxosbank::types::ShardId;
 
 const SECOND: u64 = 1_000_000_000;
@@ -33,8 +35,9 @@ fn verdict(requests: &[Request]) -> String {
             lines,
         });
     }
-    let (reads, accounts) = Default::default();
-    let transcript = Transcript { placement: topology.placement(), writes, reads, events, accounts };
+    let (reads, questions, accounts) = Default::default();
+    let transcript =
+        Transcript { placement: topology.placement(), writes, reads, questions, events, accounts };
     transcript.check().expect_err("the last request must not take effect").to_string()
 }
 
@@ -83,10 +86,18 @@ fn answer(run: &mut Transcript, reply: Reply) -> Option<()> {
     run.writes[at].replied.as_mut().map(|(_, told)| *told = reply)
 }
 
+/// A page of a statement that has several lines.
+fn statement(run: &mut Transcript) -> Option<&mut Page> {
+    run.questions.iter_mut().find_map(|question| match (&question.query, &mut question.answer) {
+        (Query::Statement { .. }, Ok(Reading::Page(page))) if page.entries.len() > 1 => Some(page),
+        _ => None,
+    })
+}
+
 /// Falsifies a run. Returns `None` if the run has nothing of the kind.
 type Falsification = fn(&mut Transcript) -> Option<()>;
 
-const FALSIFICATIONS: [(&str, Falsification); 9] = [
+const FALSIFICATIONS: [(&str, Falsification); 14] = [
     ("T2", |run| across(run).map(|at| drop(run.events.remove(at)))),
     ("L3", |run| across(run).map(|at| run.events[at].stamp = run.events[at].vote.stamp)),
     ("L3", |run| answer(run, Reply::Stamped(Stamp::ZERO))),
@@ -109,6 +120,22 @@ const FALSIFICATIONS: [(&str, Falsification); 9] = [
             }
             _ => None,
         })
+    }),
+    ("J4", |run| statement(run).map(|page| _ = page.entries.pop())),
+    ("J4", |run| statement(run).map(|page| page.entries.swap(0, 1))),
+    ("J4", |run| statement(run)?.entries[0].balance.as_mut().map(|balance| *balance += 1)),
+    // The books of a past moment answer a question that began after everything else.
+    ("J4", |run| {
+        let last = run.events.iter().map(|event| event.stamp).max()?;
+        let is_early =
+            |one: &&mut Question| matches!(&one.answer, Ok(Reading::Books(books)) if books.at < last);
+        run.questions.iter_mut().find(is_early).map(|question| question.invoked = u64::MAX)
+    }),
+    ("J4", |run| {
+        let Event { stamp, request, .. } = run.events.first()?;
+        let query = Query::Balances { accounts: vec![request.account().clone()], at: Some(*stamp) };
+        run.questions.push(Question { query, invoked: u64::MAX, answer: Err(Unread::Future) });
+        Some(())
     }),
 ];
 

@@ -10,6 +10,7 @@ use crate::lab::sim::ledger::LedgerLoad;
 use crate::lab::sim::network::{Place, Weather};
 use crate::lab::sim::plan::{FAST_US, FORGETFUL_MS, Plan};
 use crate::lab::sim::plot::Plot;
+use crate::lab::sim::readers::Readers;
 use crate::lab::sim::trace::Trace;
 use crate::lab::sim::world::{Options, World};
 use crate::protocol::txn::{Op, Outcome};
@@ -17,7 +18,7 @@ use crate::trace::Recorder;
 use crate::types::{AccountId, NodeId, Reason, ShardId, Time, Transfer, TxnId, Value};
 
 /// Virtual time within which everything must come to rest after the world has healed.
-const REST_LIMIT_US: u64 = 60_000_000;
+pub(super) const REST_LIMIT_US: u64 = 60_000_000;
 /// The maximum number of open operations of one coordinator.
 const OPEN_MAX: usize = 40;
 
@@ -63,6 +64,7 @@ pub(super) struct Run {
     /// Transactions to which clients gave keys, the latest last.
     pub keyed: Vec<KeyedOp>,
     pub ledger: LedgerLoad,
+    pub readers: Readers,
     /// Servers that stay down when everything else heals.
     away: BTreeSet<NodeId>,
 }
@@ -95,7 +97,7 @@ pub fn ledger_transcript(seed: u64) -> Transcript {
 fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
     let plan = Plan::draw(seed);
     let mut world = World::new(Options { trace, ..plan.options.clone() });
-    world.chatter = true;
+    (world.chatter, world.thread_lag_us) = (true, plan.thread_lag_us);
     recorder.into_iter().for_each(|recorder| world.record(recorder));
     for _ in 0..plan.coordinators {
         world.add_client();
@@ -110,6 +112,7 @@ fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
         named: Vec::new(),
         keyed: Vec::new(),
         ledger: LedgerLoad::default(),
+        readers: Readers::default(),
         away: BTreeSet::new(),
     };
     run.set_wall_clocks();
@@ -118,6 +121,7 @@ fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
     let rest_us = run.rest();
     run.follow_up();
     run.check_service();
+    run.finish_journals();
     run.forget();
     run.finish_ledger();
     run.world.check_listings();
@@ -173,6 +177,7 @@ impl Run {
             self.flap();
             self.clog();
             self.go_on_plotting();
+            self.go_on_reading();
             for _ in 0..1 + self.below(3) {
                 if self.chance(self.plan.swarm.submit)
                     && let Some(client) = self.any_client()
@@ -313,6 +318,7 @@ impl Run {
         let away = self.choose_away();
         self.mend_network();
         self.steady_network(self.plan.steady_us);
+        self.world.thread_lag_us = self.world.thread_lag_us.min(FAST_US);
         let now = self.world.now;
         for id in topology.roster().servers() {
             self.world.skew(id, 1_000_000);
@@ -402,7 +408,7 @@ impl Run {
 
     /// Lets time pass in the healed world, and restarts a server that dies of a fault armed
     /// earlier.
-    fn calm(&mut self, length_us: u64) {
+    pub(super) fn calm(&mut self, length_us: u64) {
         self.world.run_until(Time(self.world.now.0 + length_us));
         for id in self.world.options.topology.roster().servers() {
             if self.world.servers[&id].running.is_none() && !self.away.contains(&id) {
@@ -472,7 +478,7 @@ impl Run {
         }
     }
 
-    fn ask_and_wait(&mut self, client: u32, op: Op) -> Vec<Outcome> {
+    pub(super) fn ask_and_wait(&mut self, client: u32, op: Op) -> Vec<Outcome> {
         let tag = self.world.submit(client, op);
         let end = Time(self.world.now.0 + 5_000_000);
         while !self.world.clients[&client].asked[&tag].is_answered() && self.world.now < end {

@@ -348,6 +348,7 @@ impl World {
                 let key = String::from_utf8_lossy(key);
                 format!("K{id} {intent:?} {key} {transfers:?} {}", outcome_text(&outcome))
             }
+            Op::Query(query) => format!("K{id} {query:?} {}", outcome_text(&outcome)),
             Op::Read(a) => format!("K{id} ({a}) {}", outcome_text(&outcome)),
             Op::Named { id: txn, transfer } => format!("K{id} {txn} {transfer} {}", outcome_text(&outcome)),
             Op::Lookup(txn) => format!("K{id} {txn}? {}", outcome_text(&outcome)),
@@ -368,6 +369,7 @@ impl World {
             (Op::Ledger { request, .. }, Outcome::Stamped(stamp)) => self.checker.told_stamp(request, stamp),
             (Op::Ledger { .. }, Outcome::Declined(decline)) => self.coverage.see(declined(decline.cause)),
             (Op::Ledger { .. }, Outcome::Unsupported) => self.coverage.see(Seen::LedgerUnsupported),
+            (Op::Query(query), outcome) => self.check_reading(query, &outcome),
             (Op::Account(account), Outcome::Account(_)) => {
                 self.coverage.see_if(account.is_world(), Seen::WorldRead)
             }

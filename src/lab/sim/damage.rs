@@ -44,7 +44,7 @@ const LOG: &[Damage] = &[
 /// file may be older than the log (W1).
 const AFTER_POWER: &[Damage] = &[Damage::Cut, Damage::Gone];
 /// Damage to any other file of a stopped server.
-const ANY: &[Damage] = &[Damage::Bit, Damage::Noise, Damage::Sector, Damage::Cut, Damage::Gone];
+pub(super) const ANY: &[Damage] = &[Damage::Bit, Damage::Noise, Damage::Sector, Damage::Cut, Damage::Gone];
 
 impl Damage {
     /// The situation to count once a server has reported this damage.
@@ -62,7 +62,7 @@ impl Damage {
     }
 }
 
-fn pick<T: Copy>(rng: &mut SplitMix64, all: &[T]) -> T {
+pub(super) fn pick<T: Copy>(rng: &mut SplitMix64, all: &[T]) -> T {
     all[rng.below(all.len() as u64) as usize]
 }
 
@@ -178,7 +178,7 @@ impl World {
 }
 
 /// Damages a file unless it is empty, and returns the position.
-fn inflict(rng: &mut SplitMix64, disk: &MemDisk, name: &str, harm: Damage) -> Option<u64> {
+pub(super) fn inflict(rng: &mut SplitMix64, disk: &MemDisk, name: &str, harm: Damage) -> Option<u64> {
     let mut content = disk.contents(name)?;
     let written = content.iter().rposition(|byte| *byte != 0)? as u64 + 1;
     // Half of the damage hits the latest writes.

@@ -5,7 +5,7 @@
 //! that was written but not synced may then have reached the medium completely, in part, or not at
 //! all.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -42,12 +42,12 @@ impl<'a> FaultyLog<'a> {
         FaultyLog { wal, fault, has_struck: false, misread: None, is_starting: false }
     }
 
-    /// The log of a starting server, which misreads an amount in the last value up to `last` that
-    /// contains one.
+    /// The log of a starting server, which misreads an amount or a memo in the last value up to
+    /// `last` that contains one.
     pub(crate) fn for_start(wal: &'a mut Wal<SimDisk>, last: Slot) -> FaultyLog<'a> {
         let wrong = |slot| {
             let (_, _, value) = wal.read(slot, 0).ok()?.into_iter().next()?;
-            Some((slot, with_other_amount(&value)?))
+            Some((slot, with_other_amount(&value).or_else(|| with_other_memo(&value))?))
         };
         let misread = (1..=last.0).rev().find_map(|slot| wrong(Slot(slot)));
         FaultyLog { misread, is_starting: true, ..FaultyLog::for_turn(wal, OverwriteFault::None) }
@@ -131,6 +131,17 @@ impl StableLog for FaultyLog<'_> {
     }
 }
 
+/// Changes the memo of a request of named accounts, so that only its event is wrong.
+fn with_other_memo(value: &Value) -> Option<Value> {
+    let memo = command::blocks(&value.0).flatten().find_map(|block| match block {
+        Command::Ledger(block) => block.entries().find_map(|entry| entry.memo.first()),
+        _ => None,
+    })?;
+    let mut wrong = value.0.to_vec();
+    wrong[std::ptr::from_ref(memo).addr() - value.0.as_ptr().addr()] ^= 1;
+    Some(Value::from_slice(&wrong))
+}
+
 fn with_other_amount(value: &Value) -> Option<Value> {
     let record = command::blocks(&value.0).flatten().find_map(|block| match block {
         Command::Transfers { records, .. } | Command::Prepare { records, .. } => records.first(),
@@ -145,6 +156,17 @@ fn with_other_amount(value: &Value) -> Option<Value> {
     Some(Value::from_slice(&wrong))
 }
 
+/// The size of the header with which a file of a journal begins.
+pub(super) const JOURNAL_HEADER_BYTES: u64 = 128;
+
+/// The position of the first event in a file, if the name is that of a journal's file.
+pub(super) fn journal_position(name: &str) -> Option<u64> {
+    u64::from_str_radix(name.strip_prefix("journal-")?, 16).ok()
+}
+
+/// The bytes that were appended to a journal, each with their position.
+type Appended = Vec<(u64, Vec<u8>)>;
+
 /// A handle to one server's disk; clones share it.
 #[derive(Clone, Default, Debug)]
 pub struct SimDisk {
@@ -152,6 +174,7 @@ pub struct SimDisk {
     /// Operations until the power fails.
     fuse: Rc<Cell<Option<u64>>>,
     reads: Rc<Cell<u64>>,
+    appended: Rc<RefCell<Appended>>,
 }
 
 #[derive(Debug)]
@@ -159,6 +182,8 @@ pub struct SimFile {
     inner: MemFile,
     fuse: Rc<Cell<Option<u64>>>,
     reads: Rc<Cell<u64>>,
+    /// For a file of a journal: its position, and the list for what is appended.
+    journal: Option<(u64, Rc<RefCell<Appended>>)>,
 }
 
 fn burn(fuse: &Cell<Option<u64>>) -> io::Result<()> {
@@ -189,8 +214,13 @@ impl SimDisk {
         self.reads.get()
     }
 
-    fn file(&self, inner: MemFile) -> SimFile {
-        SimFile { inner, fuse: self.fuse.clone(), reads: self.reads.clone() }
+    pub(super) fn take_appended_events(&self) -> Appended {
+        self.appended.take()
+    }
+
+    fn file(&self, name: &str, inner: MemFile) -> SimFile {
+        let journal = journal_position(name).map(|position| (position, self.appended.clone()));
+        SimFile { inner, fuse: self.fuse.clone(), reads: self.reads.clone(), journal }
     }
 }
 
@@ -199,11 +229,11 @@ impl Disk for SimDisk {
 
     fn create(&self, name: &str) -> io::Result<SimFile> {
         burn(&self.fuse)?;
-        Ok(self.file(self.inner.create(name)?))
+        Ok(self.file(name, self.inner.create(name)?))
     }
 
     fn open(&self, name: &str) -> io::Result<SimFile> {
-        Ok(self.file(self.inner.open(name)?))
+        Ok(self.file(name, self.inner.open(name)?))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -238,6 +268,11 @@ impl DiskFile for SimFile {
 
     fn write_at(&mut self, buf: &[u8], offset: u64) -> io::Result<()> {
         burn(&self.fuse)?;
+        if let Some(((start, appended), skip)) =
+            self.journal.as_ref().zip(offset.checked_sub(JOURNAL_HEADER_BYTES))
+        {
+            appended.borrow_mut().push((start + skip, buf.to_vec()));
+        }
         self.inner.write_at(buf, offset)
     }
 

@@ -17,6 +17,7 @@ impl Run {
         self.harm_memories();
         self.use_images();
         self.upgrade();
+        self.harm_journals();
     }
 
     /// Restarts a server whose release is outdated. Without this, few upgrades would be complete in
@@ -271,7 +272,7 @@ impl Run {
         }
     }
 
-    fn bring_back(&mut self, id: NodeId) {
+    pub(super) fn bring_back(&mut self, id: NodeId) {
         if self.world.servers[&id].lost {
             if self.chance(200) {
                 self.world.replace_disk(id);

@@ -67,7 +67,7 @@ impl World {
         let Some(Image { disk, told, flipped, .. }) = server.image.take() else { return };
         disk.kill();
         disk.set_capacity(None);
-        server.disk = SimDisk::default();
+        server.swap_disk(SimDisk::default());
         (server.disk.inner, server.told, server.flipped) = (disk, told, flipped);
         server.disks += 1;
         server.rollback = Some(rollback);

@@ -7,7 +7,7 @@ use crate::lab::sim::chaos::Run;
 use crate::ledger::{Account, Amount, Direction, Kind, Limit, NamedTransfer, Request, State};
 use crate::protocol::txn::Op;
 
-/// Clients come back to one of this many latest requests.
+/// Clients often come back to one of this many latest requests.
 const RECENT: u64 = 6;
 
 /// What the clients of named accounts have done so far.
@@ -32,6 +32,9 @@ impl Run {
     pub(super) fn ask_ledger(&mut self, client: u32) {
         let currency = if self.world.rng.one_in(5) { "USD" } else { "EUR" };
         let account = self.any_named(currency);
+        if self.chance(self.plan.swarm.queries) {
+            return self.ask_query(client, account);
+        }
         let is_open = self.world.checker.named_account(&account).is_some();
         let request = match self.below(100) {
             0..75 if !is_open => Request::open(&account, self.any_limit()),
@@ -58,15 +61,33 @@ impl Run {
     }
 
     fn submit_request(&mut self, client: u32, request: Request) {
-        self.ledger.submissions += 1;
-        let request = request.memo(&self.ledger.submissions.to_string());
         if request.check().is_ok() {
-            self.world.submit(client, Op::ledger(request));
+            let op = self.labelled(request);
+            self.world.submit(client, op);
         }
     }
 
+    /// The next submission of a request.
+    pub(super) fn labelled(&mut self, request: Request) -> Op {
+        self.ledger.submissions += 1;
+        Op::ledger(request.memo(&self.ledger.submissions.to_string()))
+    }
+
+    /// One of the requests so far, which may have been refused.
+    pub(super) fn earlier_request(&mut self) -> Option<Request> {
+        self.earlier(|load| &load.requests)
+    }
+
+    /// One of the requests that have taken effect, if it has a key.
+    pub(super) fn applied_request(&mut self) -> Option<Request> {
+        let place = self.below(self.world.checker.events.len() as u64) as usize;
+        self.world
+            .submitted(&self.world.checker.events[place].request.memo)
+            .filter(|request| request.key.is_some())
+    }
+
     /// An account of one of the holders, who are spread evenly over the shards.
-    fn any_named(&mut self, currency: &str) -> Account {
+    pub(super) fn any_named(&mut self, currency: &str) -> Account {
         while (self.ledger.holders.len() as u64) < self.plan.holders {
             let holder = self.new_holder(self.ledger.holders.len());
             self.ledger.holders.push(holder);
@@ -110,16 +131,17 @@ impl Run {
         format!("k{}", self.ledger.keys)
     }
 
-    /// One of the latest requests of a list.
-    fn recent(&mut self, list: fn(&LedgerLoad) -> &[Request]) -> Option<Request> {
-        let back = self.below(RECENT) as usize;
+    /// One of the latest requests of a list, or sometimes any of them.
+    fn earlier(&mut self, list: fn(&LedgerLoad) -> &[Request]) -> Option<Request> {
+        let reach = if self.world.rng.one_in(2) { RECENT } else { RECENT + list(&self.ledger).len() as u64 };
+        let back = self.below(reach) as usize;
         let list = list(&self.ledger);
         list.get(list.len().saturating_sub(1 + back)).cloned()
     }
 
     /// Repeats a request, cancels its key, or uses that key for something else.
     fn come_back(&mut self) -> Option<Request> {
-        let earlier = self.recent(|load| &load.requests)?;
+        let earlier = self.earlier_request()?;
         let account = &earlier.account;
         Some(match (self.below(10), &earlier.key) {
             (0, Some(key)) => Request::cancel(key, account),
@@ -181,7 +203,7 @@ impl Run {
 
     /// Voids a reservation, or posts all of it, a part, or too much.
     fn end_reservation(&mut self) -> Option<Request> {
-        let hold = self.recent(|load| &load.holds)?;
+        let hold = self.earlier(|load| &load.holds)?;
         let (key, NamedTransfer { amount: Amount(held), .. }) = (hold.key.as_ref()?, &hold.transfers[0]);
         let amount = match self.below(10) {
             0..3 => return Some(Request::void(key, &hold.account)),

@@ -14,7 +14,7 @@ impl World {
     /// committed, and lead back to the first balance if the list is complete.
     pub(crate) fn check_statements(&mut self) {
         for server in self.servers.values().filter(|server| server.is_up() && !server.flipped) {
-            let Some(Running { shard, wal }) = &server.running else { continue };
+            let Some(Running { shard, wal, .. }) = &server.running else { continue };
             let (bank, topology) = (shard.bank(), self.options.topology);
             let account = AccountId(*topology.placement().first_accounts(shard.shard()).start());
             let (Some(balance), slot) = (bank.balance(account), bank.applied()) else { continue };
@@ -53,7 +53,7 @@ impl World {
     /// Reads the log of every running server and checks the list that results.
     pub(crate) fn check_listings(&mut self) {
         for server in self.servers.values().filter(|server| server.is_up()) {
-            let Some(Running { shard, wal }) = &server.running else { continue };
+            let Some(Running { shard, wal, .. }) = &server.running else { continue };
             let applied = shard.bank().applied();
             let mut replay = Replay::new(wal, applied);
             let mut listing = Listing::default();

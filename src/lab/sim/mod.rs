@@ -4,8 +4,8 @@
 //!
 //! * [`World`] runs servers and coordinators. Scripts and random runs inject faults: `power` into
 //!   servers, `network` into messages, `partition` into links, `disk` between two operations,
-//!   `clock` into timers, `wall_clocks` into the time of day. `plot` combines faults into targeted
-//!   attacks on one rule.
+//!   `clock` into timers, `wall_clocks` into the time of day, `journal_files` into journals and
+//!   indexes. `plot` combines faults into targeted attacks on one rule.
 //! * [`Checker`] sees everything at once and panics with the number of the violated rule.
 //!   `promises` checks P1 for servers that restart, and `acceptances` checks P2 for servers that
 //!   lead and decide. At the end, [`crate::lab::history`] judges the transcript of the clients, and
@@ -30,6 +30,8 @@ mod disk;
 mod faults;
 mod helix;
 mod images;
+mod journal;
+mod journal_files;
 mod keys;
 mod ledger;
 mod listing;
@@ -41,6 +43,7 @@ mod plan;
 mod plot;
 mod power;
 mod promises;
+mod readers;
 pub mod releases;
 mod reservations;
 mod schedule;

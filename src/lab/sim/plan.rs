@@ -74,6 +74,12 @@ pub struct Swarm {
     pub keyed: u64,
     /// Of the submitted operations, those on named accounts; per thousand.
     pub ledger: u64,
+    /// Of these, the questions about the past; per thousand. A consumer follows the stream, too.
+    pub queries: u64,
+    /// The keeper of a journal stalls.
+    pub keeper_stall: u64,
+    /// A file of a journal or of an index is damaged.
+    pub journal_damage: u64,
     /// A client submits an operation; per thousand attempts.
     pub submit: u64,
 }
@@ -91,6 +97,8 @@ pub struct Plan {
     /// Whether some amounts of named accounts come close to 64 bits.
     pub has_huge_amounts: bool,
     pub wall_faults: WallFaults,
+    /// The longest time that the threads of a journal take to begin their work.
+    pub thread_lag_us: u64,
     /// Reads among all requests, per thousand.
     pub reads: u64,
     /// The initial balance and the usual amounts are multiples of this number. In some runs, they
@@ -193,7 +201,7 @@ impl Plan {
             trace: Trace::Off,
         };
         let (reads, chaos_us) = (100 + rng.below(600), 2_000_000 + rng.below(6_000_000));
-        let (later, holders, has_huge_amounts, wall_faults) = Default::default();
+        let (later, holders, has_huge_amounts, wall_faults, thread_lag_us) = Default::default();
         let steady_us = FAST_US;
         Plan {
             options,
@@ -203,6 +211,7 @@ impl Plan {
             holders,
             has_huge_amounts,
             wall_faults,
+            thread_lag_us,
             reads,
             unit,
             chaos_us,
@@ -278,6 +287,27 @@ impl Plan {
         (self.holders, self.has_huge_amounts) = (2 + rng.below(4), rng.one_in(4));
         // Keys that last make a state large, and each piece of it takes a round trip.
         self.options.limits.piece_bytes = self.options.limits.piece_bytes.max(256);
+        self.shrink_journals(rng);
+    }
+
+    /// A few events fill a file, so that keys soon leave the state, and the index has many runs.
+    fn shrink_journals(&mut self, rng: &mut SplitMix64) {
+        let limits = &mut self.options.limits;
+        let most = [200, 400, 800, 800, 4_000, 12_000][rng.below(6) as usize];
+        limits.journal_file_bytes = 200 + rng.below(most);
+        limits.digest_slots = limits.digest_slots.min(1 << rng.below(6));
+        limits.piece_bytes = limits.piece_bytes.min(256 << rng.below(4));
+        if rng.one_in(2) {
+            limits.unwritten_bytes = 200 + rng.below(2_000);
+        }
+        self.thread_lag_us = [100, 3_000, 30_000, 200_000][rng.below(4) as usize];
+        self.swarm.queries = if rng.one_in(5) { 0 } else { 50 + rng.below(300) };
+        self.swarm.keeper_stall = on(rng, 20);
+        self.swarm.journal_damage = if rng.one_in(3) { 0 } else { rng.below(100) };
+        // A journal grows long only in a bank that works most of the time.
+        if rng.one_in(3) {
+            self.swarm.mend += 50;
+        }
     }
 
     /// A value has to fit into a segment, however many sessions clients leave behind.

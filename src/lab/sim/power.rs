@@ -4,10 +4,12 @@
 use std::collections::BTreeSet;
 
 use crate::config::limits::WITNESS_REACH;
+use crate::journal;
 use crate::lab::sim::acceptances::first_disk;
 use crate::lab::sim::checker::Observed;
 use crate::lab::sim::coverage::Seen;
-use crate::lab::sim::disk::{FaultyLog, OverwriteFault, SimDisk};
+use crate::lab::sim::disk::{FaultyLog, OverwriteFault, SimDisk, journal_position};
+use crate::lab::sim::journal::Threads;
 use crate::lab::sim::network::{Packet, Place};
 use crate::lab::sim::promises::Told;
 use crate::lab::sim::schedule::Event;
@@ -132,6 +134,9 @@ impl World {
                     _ => (Kept::Sectors(dice.next_u64()), Seen::PowerTore),
                 };
                 coverage.see_if(matches!(unsynced, Unsynced::Write { .. }), situation);
+                let has_events =
+                    matches!(unsynced, Unsynced::Write { file, .. } if journal_position(file).is_some());
+                coverage.see_if(has_events && kept != Kept::Whole, Seen::JournalTorn);
                 kept
             });
         } else {
@@ -194,14 +199,16 @@ impl World {
             situations.extend((!recovered.votes.is_empty()).then_some(Seen::Restarted));
             let nothing = if misreads { recovered.decided } else { Slot::ZERO };
             let mut log = FaultyLog::for_start(&mut wal, nothing);
-            let config = ServerConfig { server: id, topology, timeouts, limits, journal_held: 0 };
+            let journal_held = journal::held(&server.disk).map_err(io("the journal", "read it"))?;
+            let config = ServerConfig { server: id, topology, timeouts, limits, journal_held };
             let mut shard = drive::restore(config, local, random, &mut log, recovered)?;
             misled = log.misreads();
             if is_witness {
                 shard = drive::watch(shard, random, &wal, WITNESS_REACH);
             }
-            let io = |source| StorageError::Io { file: "the log".into(), doing: "retire it", source };
-            Ok(Running { shard, wal: wal.with_retention(retention).map_err(io)? })
+            let wal = wal.with_retention(retention).map_err(io("the log", "retire it"))?;
+            let journal = Threads::open(&server.disk, &shard).map_err(io("the journal", "open it"))?;
+            Ok(Running { shard, wal, journal })
         });
         situations.into_iter().for_each(|situation| self.coverage.see(situation));
         match (started, server.disk_fault) {
@@ -338,7 +345,7 @@ impl World {
     pub(super) fn insert_disk(&mut self, id: NodeId, origin: Origin) {
         let Options { topology, segment_bytes, .. } = self.options;
         let server = self.server(id);
-        server.disk = SimDisk::default();
+        server.swap_disk(SimDisk::default());
         server.rejoining = true;
         server.disks += 1;
         // The new disk has not told anybody anything yet.
@@ -363,7 +370,8 @@ impl World {
         match server.other.replace(taken) {
             None => self.insert_new_disk(id),
             Some(RemovedDisk { disk, told, flipped }) => {
-                (server.disk, server.told, server.flipped) = (disk, told, flipped);
+                server.swap_disk(disk);
+                (server.told, server.flipped) = (told, flipped);
                 server.rejoining = true;
                 self.checker.acceptances.forget(id, Slot::ZERO);
                 self.note(|| format!("{id} gets its other disk back"));
@@ -377,7 +385,7 @@ impl World {
         self.note(|| format!("the disk of {id} is wiped"));
         let server = self.server(id);
         assert!(server.running.is_none(), "only stopped servers are wiped");
-        server.disk = SimDisk::default();
+        server.swap_disk(SimDisk::default());
         server.disk_fault = Some(DiskFault::Wiped);
     }
 
@@ -515,6 +523,10 @@ impl World {
         server.overwriting = OverwriteFault::None;
         server.disk.set_fuse(None);
     }
+}
+
+fn io(file: &'static str, doing: &'static str) -> impl Fn(std::io::Error) -> StorageError {
+    move |source| StorageError::Io { file: file.into(), doing, source }
 }
 
 /// The lowest slot above which a record resolves doubts (W2).

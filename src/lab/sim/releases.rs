@@ -126,7 +126,8 @@ impl World {
         }
         let is_new = |value: &Value| {
             command::blocks(&value.0).flatten().any(|block| match block {
-                Command::Ledger(_) | Command::WallTime(_) | Command::Outcome { stamps: [_, ..], .. } => true,
+                Command::Ledger(_) | Command::Outcome { stamps: [_, ..], .. } => true,
+                Command::WallTime(_) | Command::Raise(_) | Command::Forget(_) => true,
                 Command::Transaction { transaction, .. } => {
                     transaction.key.is_some_and(|key| key.intent == Intent::Cancel)
                 }
@@ -134,7 +135,8 @@ impl World {
             })
         };
         let is_too_new = match packet {
-            Packet::Peer(Message::WallTime(_)) | Packet::Request(_, Request::Account { .. }) => true,
+            Packet::Peer(Message::WallTime(_) | Message::Indexed(_) | Message::Journal(_)) => true,
+            Packet::Request(_, Request::Account { .. } | Request::Books { .. }) => true,
             Packet::Peer(Message::Accept(accept)) => accept.values.iter().any(is_new),
             Packet::Peer(Message::Entries(fetched)) => fetched.entries.iter().any(|(_, value)| is_new(value)),
             Packet::Request(_, Request::Submit { blocks, .. }) => is_new(blocks),

@@ -9,9 +9,20 @@ use crate::types::{ClientId, NodeId, Time};
 const EVENTS_LIMIT: u64 = 3_000_000;
 
 pub(crate) enum Event {
-    Arrive { from: Place, to: Place, packet: Packet },
+    Arrive {
+        from: Place,
+        to: Place,
+        packet: Packet,
+    },
     Wake(Place),
-    ConnectTimeout { owner: Place, server: NodeId, connection: ClientId },
+    /// A thread of a server's journal does its next piece of work.
+    Keeper(NodeId),
+    Reader(NodeId),
+    ConnectTimeout {
+        owner: Place,
+        server: NodeId,
+        connection: ClientId,
+    },
 }
 
 #[derive(Default)]

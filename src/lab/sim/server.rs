@@ -6,6 +6,8 @@ use crate::lab::sim::clock::Clock;
 use crate::lab::sim::damage::Damage;
 use crate::lab::sim::disk::{OverwriteFault, SimDisk};
 use crate::lab::sim::images::{Image, Rollback};
+use crate::lab::sim::journal::Threads;
+use crate::lab::sim::journal_files::JournalFaults;
 use crate::lab::sim::network::Place;
 use crate::lab::sim::promises::Told;
 use crate::protocol::shard::{Input, Shard};
@@ -107,6 +109,7 @@ pub struct RemovedDisk {
 pub struct Running {
     pub shard: Shard,
     pub wal: Wal<SimDisk>,
+    pub journal: Threads,
 }
 
 #[derive(Default)]
@@ -155,6 +158,7 @@ pub struct Server {
     pub installed: bool,
     /// Whether the files were ever damaged.
     pub flipped: bool,
+    pub journal_faults: JournalFaults,
     /// The server refused or dropped something for lack of space, and has not reported free space
     /// since.
     pub starved: bool,
@@ -174,6 +178,11 @@ pub struct Server {
 impl Server {
     pub fn new(id: NodeId, clock: Clock) -> Server {
         Server { id, clock, disk_slowness: 1, ..Server::default() }
+    }
+
+    /// Takes the disk out, and puts this one in.
+    pub(super) fn swap_disk(&mut self, disk: SimDisk) {
+        self.journal_faults.earlier_disks.push(std::mem::replace(&mut self.disk, disk).inner);
     }
 
     /// Records an event of this server, if it is recorded.

@@ -7,7 +7,9 @@ use crate::lab::sim::disk::SimDisk;
 use crate::lab::sim::outbox::{Outbox, Sent};
 use crate::lab::sim::server::Running;
 use crate::lab::sim::world::World;
-use crate::protocol::paxos::leadership_transfer::{STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS};
+use crate::protocol::paxos::leadership_transfer::{
+    STEP_DOWN_FOR_INDEX, STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS,
+};
 use crate::protocol::paxos::membership::{LOST_DISK_PROMISED, LOST_DISK_VOUCHED};
 use crate::protocol::paxos::replica::STEP_DOWN_FOR_FORGOTTEN_VOTES;
 use crate::protocol::paxos::{self, Message};
@@ -58,6 +60,9 @@ impl World {
         outbox: &Outbox,
         error: Option<&io::Error>,
     ) {
+        if let Some(snapshot) = after.snapshot.filter(|_| after.snapshot != before.log.snapshot) {
+            self.check_synced(id, snapshot.slot);
+        }
         let now = self.now;
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         let coverage = &mut self.coverage;
@@ -103,8 +108,17 @@ impl World {
     pub(super) fn see_refusal(&mut self, id: NodeId, response: &Response) {
         if matches!(response, Response::Refused { why: Refusal::StorageFull, .. }) {
             self.coverage.see(Seen::NewWorkRefused);
+            self.coverage.see_if(self.is_crowded_by_events(id), Seen::EventsCrowded);
             self.server(id).starved = true;
         }
+    }
+
+    /// Whether a server has too many unwritten events, while no disk of its cluster is full.
+    fn is_crowded_by_events(&self, id: NodeId) -> bool {
+        let mut cluster = self.options.topology.roster().cluster_of(id).map(|id| &self.servers[&id]);
+        let unwritten = self.servers[&id].running.iter().flat_map(|running| running.shard.unwritten_events());
+        unwritten.map(|piece| piece.bytes.len() as u64).sum::<u64>() > self.options.limits.unwritten_bytes
+            && cluster.all(|server| !server.disk.inner.is_bounded())
     }
 
     pub(super) fn see_paxos(&mut self, id: NodeId, event: &paxos::Event) {
@@ -126,6 +140,7 @@ impl World {
             }
             paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_SHUTDOWN => Seen::Resigned,
             paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_SLOWNESS => Seen::TooSlow,
+            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_INDEX => Seen::LeftForJournal,
             paxos::Event::Succeeds { .. } => Seen::Succeeded,
             paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_FORGOTTEN_VOTES => {
                 Seen::RenewedBallot
@@ -167,6 +182,7 @@ impl World {
                 let is_early = peers.any(|peer| self.servers[&peer].highest_level < rules.level);
                 self.coverage.see_if(is_early, Seen::RulesAtMajority);
             }
+            shard::Event::Journal(notice) => self.see_notice(id, notice),
             shard::Event::ReadWaits { .. } => self.coverage.see(Seen::ReadWaited),
             shard::Event::Draining { .. } => self.coverage.see(Seen::Draining),
             shard::Event::SnapshotBegun { .. } => self.server(id).was_sent_snapshot = true,

@@ -25,13 +25,14 @@ impl Server {
         let Some(running) = &self.running else { return Err(Time(u64::MAX)) };
         let mut inputs = std::mem::take(&mut self.inbox);
         self.spinning = if inputs.is_empty() { self.spinning + 1 } else { 0 };
+        let has_work = running.wal.has_work() || running.journal.has_work();
         if running.shard.next_deadline() <= self.clock.local(now) {
             inputs.push(Input::Timer { random });
-        } else if inputs.is_empty() && !running.shard.has_backlog() && !running.wal.has_work() {
+        } else if inputs.is_empty() && !running.shard.has_backlog() && !has_work {
             self.spinning = 0;
             return Err(self.clock.global(running.shard.next_deadline(), now));
         }
-        if running.wal.has_work() {
+        if has_work {
             self.spinning = 0;
         }
         Ok(inputs)
@@ -41,7 +42,7 @@ impl Server {
     fn next_turn(&mut self, now: Time, sync_us: u64) -> Time {
         let Some(running) = &self.running else { return now };
         let mut wake = self.clock.global(running.shard.next_deadline(), now);
-        if running.shard.has_backlog() {
+        if running.shard.has_backlog() || running.journal.has_work() {
             wake = now;
         } else if running.wal.has_work() {
             // Writing ahead takes time, during which messages arrive.
@@ -93,6 +94,7 @@ impl World {
         if !self.check_turn(id, done.is_ok()) {
             return self.crash(id);
         }
+        let done = done.and_then(|()| self.tend_journal(id, &mut outbox));
         let done = done.and_then(|()| self.maintain_log(id, random));
         self.see_repairs(id);
 
@@ -185,8 +187,8 @@ impl World {
         assert!(drive::newer_rules(error).is_none(), "P4: {id} stops during an upgrade: {error}");
         self.note(|| format!("{id} stops: {error}"));
         let server = &self.servers[&id];
-        let is_caused =
-            server.disk.is_dead() || server.flipped || error.to_string().contains("injected failure");
+        let is_damaged = server.flipped || server.journal_faults.has_occurred;
+        let is_caused = server.disk.is_dead() || is_damaged || error.to_string().contains("injected failure");
         assert!(is_caused || drive::divergence(error).is_some(), "P4: {id} stops for no reason: {error}");
         if let Some(divergence) = drive::divergence(error) {
             let topology = self.options.topology;

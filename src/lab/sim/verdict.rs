@@ -4,11 +4,12 @@
 use std::collections::HashMap;
 
 use crate::config::Topology;
-use crate::lab::history::ledger::{self, Read, Transcript, Write};
+use crate::lab::history::ledger::{self, Question, Read, Transcript, Write};
 use crate::lab::history::{self, Call, Failure, Operation, Reply};
 use crate::lab::sim::clients::{Asked, WithKey};
 use crate::lab::sim::reservations::Reservations;
 use crate::lab::sim::world::World;
+use crate::ledger::Request;
 use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::{AccountId, KeyText, Reason, TxnId};
@@ -124,11 +125,25 @@ fn read(asked: &Asked) -> Option<Read> {
     Some(Read { account: account.clone(), invoked: asked.invoked, answered: asked.answered?, info })
 }
 
+/// A question about the past, if it was answered.
+fn question(asked: &Asked) -> Option<Question> {
+    let (Op::Query(query), Outcome::Read(answer)) = (&asked.op, asked.outcomes.last()?) else { return None };
+    Some(Question { query: (**query).clone(), invoked: asked.invoked, answer: (**answer).clone() })
+}
+
 impl World {
     /// The operations of all coordinators, living or not.
     fn all_asked(&self) -> impl Iterator<Item = (u32, &Asked)> {
         let living = self.clients.iter().flat_map(|(id, client)| client.asked.values().map(|a| (*id, a)));
         living.chain(self.departed.iter().map(|(id, asked)| (*id, asked)))
+    }
+
+    /// The request of named accounts that was submitted with this memo.
+    pub(super) fn submitted(&self, memo: &str) -> Option<Request> {
+        self.all_asked().find_map(|(_, asked)| match &asked.op {
+            Op::Ledger { request, .. } if request.memo == memo => Some((**request).clone()),
+            _ => None,
+        })
     }
 
     /// Everything that clients and shards have said about named accounts.
@@ -137,6 +152,7 @@ impl World {
             placement: self.options.topology.placement(),
             writes: self.all_asked().filter_map(|(_, asked)| write(asked)).collect(),
             reads: self.all_asked().filter_map(|(_, asked)| read(asked)).collect(),
+            questions: self.all_asked().filter_map(|(_, asked)| question(asked)).collect(),
             events: self.checker.events.clone(),
             accounts: self.checker.named_accounts(),
         }

@@ -80,6 +80,8 @@ pub struct World {
     pub(super) recoverers: BTreeMap<TxnId, BTreeSet<NodeId>>,
     /// The number of pieces of the largest snapshot that a server was offered.
     pub(super) max_pieces: u64,
+    /// The longest time that the threads of a journal take to begin their work.
+    pub(super) thread_lag_us: u64,
     pub(super) next_client: u32,
     pub(super) next_tag: u64,
     pub(super) recorder: Option<Recorder>,
@@ -107,6 +109,7 @@ impl World {
             connections: Connections::default(),
             recoverers: BTreeMap::new(),
             max_pieces: 0,
+            thread_lag_us: 0,
             next_client: 1,
             next_tag: 1,
             recorder: None,
@@ -179,6 +182,8 @@ impl World {
                 Place::Client(id) => self.client_turn(id),
             },
             Event::Wake(_) => {}
+            Event::Keeper(id) => self.keeper_turn(id),
+            Event::Reader(id) => self.reader_turn(id),
             Event::ConnectTimeout { owner, server, connection } => {
                 let is_open = self.connections.open(owner, server).is_some();
                 if self.connections.has(owner, server, connection) && !is_open {

@@ -12,24 +12,15 @@ struct Judge<'a> {
     transactions: &'a Transactions<'a>,
     states: &'a States,
     /// The first moment at which a client had heard of each transaction, or a shard had applied it.
-    known: BTreeMap<Stamp, u64>,
+    known: &'a BTreeMap<Stamp, u64>,
 }
 
 pub(super) fn check(
     transcript: &Transcript,
     transactions: &Transactions<'_>,
     states: &States,
+    known: &BTreeMap<Stamp, u64>,
 ) -> Result<(), Broken> {
-    let applied = transcript.events.iter().map(|event| (event.stamp, event.moment));
-    let acknowledged = transcript.writes.iter().filter_map(|write| match write.replied? {
-        (moment, Reply::Stamped(stamp)) => Some((stamp, moment)),
-        _ => None,
-    });
-    let mut known = BTreeMap::new();
-    for (stamp, moment) in applied.chain(acknowledged) {
-        let first = known.entry(stamp).or_insert(moment);
-        *first = moment.min(*first);
-    }
     let judge = Judge { placement: transcript.placement, transactions, states, known };
     transcript.writes.iter().try_for_each(|write| judge.check_write(write))?;
     transcript.reads.iter().try_for_each(|read| judge.check_read(read))

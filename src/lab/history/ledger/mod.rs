@@ -9,6 +9,7 @@
 //! 3. [`states`] adds their effects up in the order in which each shard applied them. The results
 //!    must be the lines of the events, and at last the accounts of the shards.
 //! 4. [`answers`] compares what clients were told with those states.
+//! 5. [`readings`] compares statements, past balances and the stream with the model's changes.
 //!
 //! Every submission has a memo of its own, which tells it apart from the other ones with its key.
 
@@ -24,14 +25,18 @@ macro_rules! ensure {
 
 mod answers;
 mod model;
+mod readings;
 mod states;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::config::Placement;
-use crate::ledger::{Account, AccountInfo, Decline, Kind, NamedTransfer, Request, Stamp};
+use crate::ledger::{
+    Account, AccountInfo, Decline, Kind, NamedTransfer, Query, Reading, Request, Stamp, Unread,
+};
 use crate::types::ShardId;
 use model::Books;
+use readings::Past;
 use states::States;
 
 /// An account in its shard, or one shard's part of `world`.
@@ -100,12 +105,21 @@ pub struct Read {
     pub info: Option<AccountInfo>,
 }
 
+/// A question about the past that was answered.
+#[derive(Clone, Debug)]
+pub struct Question {
+    pub query: Query,
+    pub invoked: u64,
+    pub answer: Result<Reading, Unread>,
+}
+
 /// Everything that is known of a run at whose end no transaction is in doubt.
 #[derive(Clone, Debug)]
 pub struct Transcript {
     pub placement: Placement,
     pub writes: Vec<Write>,
     pub reads: Vec<Read>,
+    pub questions: Vec<Question>,
     /// Those of each shard are in the order of their application.
     pub events: Vec<Event>,
     /// The accounts of all shards at the end.
@@ -136,7 +150,25 @@ impl Transcript {
         }
         let states = States::of(&self.events, &changes)?;
         states.check_end(&self.accounts)?;
-        answers::check(self, &transactions, &states)
+        let known = self.known();
+        answers::check(self, &transactions, &states, &known)?;
+        let past = Past { transactions: &transactions, changes: &changes, known: &known };
+        self.questions.iter().try_for_each(|question| past.check(question))
+    }
+
+    /// The first moment at which a client had heard of each transaction, or a shard had applied it.
+    fn known(&self) -> BTreeMap<Stamp, u64> {
+        let applied = self.events.iter().map(|event| (event.stamp, event.moment));
+        let acknowledged = self.writes.iter().filter_map(|write| match write.replied? {
+            (moment, Reply::Stamped(stamp)) => Some((stamp, moment)),
+            _ => None,
+        });
+        let mut known = BTreeMap::new();
+        for (stamp, moment) in applied.chain(acknowledged) {
+            let first = known.entry(stamp).or_insert(moment);
+            *first = moment.min(*first);
+        }
+        known
     }
 
     /// Joins the events that have one stamp.

@@ -114,6 +114,8 @@ impl Books {
         if let Some(NamedTransfer { from, to, amount }) = self.use_key(transaction, &owner)? {
             changes.entry(self.part(&from, &to)).or_default().reserved -= i128::from(amount.0);
         }
+        // The account of the key has a line, even if `world` pays.
+        changes.entry(owner.clone()).or_default();
         match request.kind {
             Kind::Void => {}
             Kind::Hold { .. } if transaction.is_expiry => {}

@@ -38,7 +38,10 @@ impl States {
                 if matches!(request.kind, Kind::Open(_)) {
                     info.opened = stamp;
                 }
-                expected.insert(part.1.clone(), (change.balance, info.balance));
+                // A reservation has no line on `world`.
+                if !part.1.is_world() || request.kind.pays() {
+                    expected.insert(part.1.clone(), (change.balance, info.balance));
+                }
                 states.push(After { moment, stamp, info });
             }
             ensure!(

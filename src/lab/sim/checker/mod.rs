@@ -6,6 +6,7 @@
 
 mod expiry;
 mod growth;
+mod journal;
 mod keys;
 mod ledger;
 mod lookups;
@@ -18,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::config::{Limits, Topology};
 use crate::lab::history::ledger::Event;
 use crate::lab::sim::acceptances::Acceptances;
+use crate::lab::sim::checker::journal::Journal;
 use crate::lab::sim::checker::keys::Keys;
 use crate::lab::sim::checker::ledger::Followed;
 use crate::lab::sim::checker::mentions::Txn;
@@ -51,6 +53,7 @@ struct ShardLog {
     /// By account: the slot of each change, and the balance after it.
     balances: BTreeMap<AccountId, Vec<(Slot, u64)>>,
     ledger: Followed,
+    journal: Journal,
 }
 
 /// The state of the server that is compared.
@@ -101,6 +104,8 @@ pub struct Checker {
     walls: WallTimes,
     /// Everything that has happened to named accounts, in the order in which it was decided.
     pub(crate) events: Vec<Event>,
+    /// The number of blocks that have raised the time of a shard for a reader.
+    pub(crate) raises: u64,
     /// Counts invocations and final answers of clients; the count serves as their clock.
     moment: u64,
     pub committed: u64,
@@ -120,6 +125,7 @@ impl Checker {
                 bank,
                 balances: accounts.map(opened).collect(),
                 ledger: Followed::default(),
+                journal: Journal::default(),
             }
         });
         Checker {
@@ -145,6 +151,7 @@ impl Checker {
             stopped: BTreeMap::new(),
             walls: WallTimes::default(),
             events: Vec::new(),
+            raises: 0,
             moment: 0,
             committed: 0,
             coverage: Coverage::default(),
@@ -317,6 +324,7 @@ impl Checker {
             }
         }
         let of_ledger = self.follow_ledger(shard, value, &effects);
+        self.follow_journal(shard, value, &effects);
         self.coverage.see_if(effects.crowded, Seen::NoRoom);
         for (block, result) in command::blocks(&value.0).zip(&effects.results) {
             let Ok(block) = block else { panic!("P4: slot {slot} of {shard} holds malformed bytes") };

@@ -48,6 +48,14 @@ impl Checker {
         self.walls.allowance.insert(self.topology.roster().shard_of(server), allowance);
     }
 
+    /// Whether a majority of a cluster's clocks may have shown this time.
+    pub(super) fn clocks_have_reached(&self, shard: ShardId, wall: u64) -> bool {
+        let (roster, WallTimes { shown, now, allowance, .. }) = (self.topology.roster(), &self.walls);
+        let clocks = roster.servers_of(shard).filter_map(|server| shown.get(&server));
+        let allowance = allowance.get(&shard).copied().unwrap_or_default();
+        clocks.filter(|clock| now + clock.greatest_lead + allowance >= wall).count() >= roster.majority()
+    }
+
     /// Checks the wall time in a decided slot, and returns it.
     pub(super) fn check_wall_time(&mut self, shard: ShardId, value: &Value) -> Option<u64> {
         let wall = command::blocks(&value.0).find_map(|block| match block {
@@ -55,15 +63,14 @@ impl Checker {
             Ok(Command::WallTime(wall)) => Some(wall),
             _ => None,
         })?;
-        let (roster, WallTimes { shown, now, allowance, logged }) = (self.topology.roster(), &mut self.walls);
-        let clocks = || roster.servers_of(shard).filter_map(|server| shown.get(&server));
-        let allowance = allowance.get(&shard).copied().unwrap_or_default();
-        let reached = clocks().filter(|clock| *now + clock.greatest_lead + allowance >= wall).count();
+        let is_reached = self.clocks_have_reached(shard, wall);
         assert!(
-            reached >= roster.majority(),
-            "L4: {shard} logs the wall time {wall}, which {reached} clocks have reached"
+            is_reached,
+            "L4: {shard} logs the wall time {wall}, which most of its clocks have not reached"
         );
-        self.coverage.see_if(clocks().any(|clock| clock.last > wall + YEAR_NANOS), Seen::WallClockOutvoted);
+        let WallTimes { shown, logged, .. } = &mut self.walls;
+        let mut clocks = self.topology.roster().servers_of(shard).filter_map(|server| shown.get(&server));
+        self.coverage.see_if(clocks.any(|clock| clock.last > wall + YEAR_NANOS), Seen::WallClockOutvoted);
         self.coverage.see_if(logged.insert(shard, wall).is_some_and(|last| wall < last), Seen::WallTimeFell);
         Some(wall)
     }

@@ -1,0 +1,220 @@
+//! Compares the answers to questions about the past with the transactions of the whole run (J4).
+//!
+//! An answer names the stamp up to which it reaches. It must have exactly the transactions up to
+//! there, so it is complete and final. And that stamp must follow every transaction of its accounts
+//! that was known when the question began.
+
+use std::collections::BTreeMap;
+
+use super::model::{Change, Changes};
+use super::{Broken, Question, Transaction, Transactions};
+use crate::ledger::{
+    Account, Entry, EntryKind, Kind, ListCursor, ListedAccount, Query, Reading, Selection, Stamp, Totals,
+    Unread,
+};
+
+/// The past of a bank, in the order of stamps.
+pub(super) struct Past<'a> {
+    pub transactions: &'a Transactions<'a>,
+    pub changes: &'a BTreeMap<Stamp, Changes>,
+    /// The first moment at which a client had heard of each transaction, or a shard had applied it.
+    pub known: &'a BTreeMap<Stamp, u64>,
+}
+
+impl Transaction<'_> {
+    fn entry_kind(&self) -> EntryKind {
+        match self.request.kind {
+            _ if self.is_expiry => EntryKind::Expire,
+            Kind::Open(_) => EntryKind::Open,
+            Kind::Transfer => EntryKind::Transfer,
+            Kind::Hold { .. } => EntryKind::Hold,
+            Kind::Post => EntryKind::Post,
+            Kind::Void => EntryKind::Void,
+            Kind::Cancel => EntryKind::Cancel,
+            Kind::Limit(_) => EntryKind::Limit,
+            Kind::Freeze(_) => EntryKind::Freeze,
+            Kind::Unfreeze => EntryKind::Unfreeze,
+            Kind::Close => EntryKind::Close,
+        }
+    }
+}
+
+/// The first of these lines that a selection takes, if they are settled up to `settled`.
+fn select<T>(all: impl Iterator<Item = (Stamp, T)>, selection: Selection, settled: Stamp) -> Vec<(Stamp, T)> {
+    let Selection { from, to, count, is_reversed } = selection;
+    let mut taken: Vec<_> = all.filter(|(stamp, _)| (from..=to.min(settled)).contains(stamp)).collect();
+    if is_reversed {
+        taken.reverse();
+    }
+    taken.truncate(count);
+    taken
+}
+
+impl Past<'_> {
+    pub(super) fn check(&self, question: &Question) -> Result<(), Broken> {
+        let Question { query, invoked, answer } = question;
+        let reading = match answer {
+            Ok(reading) => reading,
+            Err(why) => return self.check_refusal(query, *invoked, why),
+        };
+        let at = match reading {
+            Reading::Page(page) => page.settled,
+            Reading::Balances(balances) => balances.at,
+            Reading::Books(books) => books.at,
+            Reading::Accounts { at, .. } => *at,
+        };
+        ensure!(query.at().is_none_or(|asked| asked == at), "J4", "{query:?} is answered for {at}");
+        let concerns = |stamp: &Stamp| {
+            let mut changed = self.changes[stamp].keys().map(|(_, account)| account);
+            // A reservation has no line on `world`.
+            let pays = self.transactions[stamp].entry_kind().moves_money();
+            query
+                .accounts()
+                .is_none_or(|asked| changed.any(|one| asked.contains(one) && (pays || !one.is_world())))
+        };
+        let later = self.known.range(at..).filter(|(stamp, _)| at < **stamp && **stamp <= query.end());
+        let missed =
+            later.filter(|(_, moment)| *moment <= invoked).map(|(stamp, _)| stamp).find(|s| concerns(s));
+        ensure!(
+            missed.is_none(),
+            "J4",
+            "{query:?} is answered for {at}, although {missed:?} was known before"
+        );
+        self.check_contents(query, reading, at)
+    }
+
+    fn check_refusal(&self, query: &Query, invoked: u64, why: &Unread) -> Result<(), Broken> {
+        let mut known = self.known.iter().filter(|(_, moment)| **moment <= invoked).map(|(stamp, _)| stamp);
+        let is_true = match why {
+            Unread::UnknownAccount(account) => {
+                !known.any(|stamp| self.transactions[stamp].request.account == *account)
+            }
+            Unread::Future => query.at().is_some_and(|at| known.all(|stamp| stamp.nanos() < at.nanos())),
+            other => other.is_temporary(),
+        };
+        ensure!(is_true, "J4", "{query:?} is refused for a cause that did not hold: {why}");
+        Ok(())
+    }
+
+    fn check_contents(&self, query: &Query, reading: &Reading, at: Stamp) -> Result<(), Broken> {
+        match (query, reading) {
+            (_, Reading::Page(page)) => {
+                let expected = self.entries(query, at);
+                let pairs = (0..=expected.len()).map(|n| (page.entries.get(n), expected.get(n)));
+                for (found, expected) in pairs {
+                    ensure!(found == expected, "J4", "{query:?} up to {at} has {found:?}, not {expected:?}");
+                }
+                ensure!(!page.is_cut, "J4", "{query:?} is cut, although its entries fit");
+            }
+            (Query::Balances { accounts, .. }, Reading::Balances(found)) => {
+                let expected: Vec<i128> = accounts.iter().map(|account| self.balance(account, at)).collect();
+                ensure!(found.balances == expected, "J4", "{query:?} gives {found:?}, not {expected:?}");
+            }
+            (Query::Books, Reading::Books(books)) => {
+                // A currency may be listed before its first account is opened.
+                let (mut found, mut expected) = (books.currencies.clone(), self.totals(at));
+                found.retain(|_, totals| *totals != Totals::default());
+                expected.retain(|_, totals| *totals != Totals::default());
+                ensure!(found == expected, "J4", "the books at {at} are {found:?}, not {expected:?}");
+            }
+            (Query::Accounts { first, .. }, Reading::Accounts { accounts, next, .. }) => {
+                let expected = self.listing(*first, at);
+                ensure!(
+                    *accounts == expected,
+                    "J4",
+                    "{query:?} at {at} gives {accounts:?}, not {expected:?}"
+                );
+                let is_last =
+                    || self.changes.values().flat_map(Changes::keys).all(|part| part.0 <= first.shard);
+                let follows = |next: ListCursor| (next.shard.0, next.position) == (first.shard.0 + 1, 0);
+                ensure!(next.map_or_else(is_last, follows), "J4", "{query:?} continues at {next:?}");
+            }
+            _ => return Err(Broken { rule: "J4", text: format!("{reading:?} is no answer to {query:?}") }),
+        }
+        Ok(())
+    }
+
+    /// The changes of an account in order. Those of `world` may share a stamp.
+    fn changes_of<'a>(&'a self, account: &'a Account) -> impl Iterator<Item = (Stamp, &'a Change)> {
+        self.changes.iter().flat_map(move |(stamp, changes)| {
+            changes.iter().filter(move |(part, _)| part.1 == *account).map(|(_, change)| (*stamp, change))
+        })
+    }
+
+    fn balance(&self, account: &Account, at: Stamp) -> i128 {
+        self.changes_of(account).take_while(|(stamp, _)| *stamp <= at).map(|(_, change)| change.balance).sum()
+    }
+
+    /// The entries of a page that is settled up to `at`.
+    fn entries(&self, query: &Query, at: Stamp) -> Vec<Entry> {
+        let (account, selection, key) = match query {
+            Query::Statement { account, selection } => (account, *selection, None),
+            Query::Lookup { account, key } => (account, Selection::ALL, Some(key.as_str())),
+            Query::Stream { selection, .. } => {
+                let all = select(self.transactions.keys().map(|stamp| (*stamp, ())), *selection, at);
+                return all.into_iter().map(|(stamp, ())| self.entry(stamp, None)).collect();
+            }
+            _ => return Vec::new(),
+        };
+        let lines = self.changes_of(account).scan(0, |balance, (stamp, change)| {
+            *balance += change.balance;
+            Some((stamp, (change.balance, *balance)))
+        });
+        let has_key = |(stamp, _): &(Stamp, _)| {
+            let request = self.transactions[stamp].request;
+            key.is_none() || (&request.account, request.key.as_deref()) == (account, key)
+        };
+        let line = |(stamp, (change, balance))| Entry {
+            change: Some(change),
+            balance: Some(balance),
+            ..self.entry(stamp, Some(account))
+        };
+        select(lines.filter(has_key), selection, at).into_iter().map(line).collect()
+    }
+
+    /// A transaction with all its transfers, or with those of one account.
+    fn entry(&self, stamp: Stamp, only: Option<&Account>) -> Entry {
+        let transaction @ Transaction { request, is_expiry, events, .. } = &self.transactions[&stamp];
+        let mut entry = Entry::new(stamp, transaction.entry_kind());
+        (entry.account, entry.key) =
+            (Some(request.account.clone()), request.key.as_deref().unwrap_or("").into());
+        if !is_expiry {
+            (entry.memo, entry.date, entry.is_forced) =
+                (request.memo.to_string(), request.date, request.is_forced);
+        }
+        let all = (0..).zip(request.transfers.iter().cloned());
+        (entry.places, entry.transfers) =
+            all.filter(|(_, one)| only.is_none_or(|own| [&one.from, &one.to].contains(&own))).unzip();
+        entry.until = events.values().find_map(|event| event.until);
+        let terms = self.changes[&stamp].values().find_map(|change| change.terms);
+        match request.kind {
+            Kind::Open(limit) | Kind::Limit(limit) => entry.limit = Some(limit),
+            _ => entry.state = terms.map(|terms| terms.state()),
+        }
+        entry
+    }
+
+    fn totals(&self, at: Stamp) -> BTreeMap<String, Totals> {
+        let mut all: BTreeMap<String, Totals> = BTreeMap::new();
+        for ((_, account), change) in self.changes.range(..=at).flat_map(|(_, changes)| changes) {
+            let totals = all.entry(account.currency().into()).or_default();
+            if account.is_world() { totals.issued -= change.balance } else { totals.held += change.balance }
+        }
+        all
+    }
+
+    /// All accounts of a shard, in the order of their opening. No run has more than fit on a page.
+    fn listing(&self, first: ListCursor, at: Stamp) -> Vec<ListedAccount> {
+        let opens = |one: &&Transaction<'_>| {
+            matches!(one.request.kind, Kind::Open(_)) && one.stamp.shard() == first.shard
+        };
+        let listed = |opening: &Transaction<'_>| {
+            let account = opening.request.account.clone();
+            let until_then = self.changes_of(&account).take_while(|(stamp, _)| *stamp <= at);
+            let terms = until_then.filter_map(|(_, change)| change.terms).last()?;
+            let balance = self.balance(&account, at);
+            Some(ListedAccount { account, balance, limit: terms.limit, state: terms.state() })
+        };
+        self.transactions.values().filter(opens).filter_map(listed).collect()
+    }
+}
