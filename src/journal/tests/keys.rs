@@ -80,7 +80,7 @@ fn with_an_old_key() -> (Server, ledger::Request) {
     let (mut server, request) = (Server::new(2, limits()), pay("old", &own(0), &own(1)));
     server.done(&request);
     server.fill(12);
-    assert!(server.shard.bank().ledger().forgotten() > FILE_BYTES);
+    assert!(server.shard.bank().ledger().forgotten() >= FILE_BYTES);
     (server, request)
 }
 

@@ -220,8 +220,11 @@ impl Shard {
         let (ledger, is_leading) = (self.bank.ledger(), self.leading.is_some() && self.leaves(now).is_none());
         let journal = &mut self.journal.0;
         journal.behind_since = is_behind.then(|| journal.behind_since.unwrap_or(now));
+        // A restart or a snapshot ends one server's file early. The others index the same events only
+        // when their file is full, which it never gets while they can execute no key.
+        let indexed = journal.progress.indexed.min(ledger.head().position);
         let (position, (proposed, due)) =
-            (journal.progress.indexed.min(ledger.head().position), journal.forgetting);
+            (indexed - indexed % self.limits.journal_file_bytes, journal.forgetting);
         if is_leading && position > ledger.forgotten() && (position > proposed || due <= now) {
             journal.forgetting = (position, now + self.timeouts.election());
             let mut block = Vec::new();
