@@ -4,6 +4,7 @@
 //! A file is stored only after its events have led to that hash (J1). If a peer's copy is damaged,
 //! too, the next peer continues at the damaged event.
 
+use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
@@ -15,6 +16,9 @@ use crate::protocol::bank::{Anchor, Event};
 use crate::protocol::shard::Notice;
 use crate::storage::Disk;
 use crate::types::{NodeId, Time, Value};
+
+/// The pause after a round in which all servers have failed, in election time-outs.
+const ROUND_PAUSE: u32 = 3;
 
 /// A message between the keepers of one cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -46,9 +50,12 @@ struct Received {
 }
 
 pub(super) struct Fetcher {
-    peers: Vec<NodeId>,
-    /// The number of failures, which selects the peer and the lacking part.
+    /// All servers of the cluster. The first one is asked.
+    sources: VecDeque<NodeId>,
+    /// The number of questions that have failed since the last intact event arrived.
     failures: usize,
+    /// The number of rounds in which all servers have failed. It selects the lacking part.
+    rounds: usize,
     /// The end of the part that was asked for, and what has arrived.
     open: Option<(Anchor, Option<Received>)>,
     is_asking: bool,
@@ -61,10 +68,11 @@ pub(super) struct Fetcher {
 }
 
 impl Fetcher {
-    pub(super) fn new(peers: Vec<NodeId>, timeouts: &Timeouts, limits: &Limits) -> Fetcher {
+    pub(super) fn new(sources: VecDeque<NodeId>, timeouts: &Timeouts, limits: &Limits) -> Fetcher {
         Fetcher {
-            peers,
+            sources,
             failures: 0,
+            rounds: 0,
             open: None,
             is_asking: false,
             due: Time::default(),
@@ -76,26 +84,31 @@ impl Fetcher {
         }
     }
 
-    pub(super) fn has_peers(&self) -> bool {
-        !self.peers.is_empty()
-    }
-
-    /// Asks for one of the lacking parts if that is due. When all peers have failed, it turns to
-    /// the next part, which somebody may have.
+    /// Asks for one of the lacking parts if that is due. When all servers have failed, it pauses,
+    /// and begins anew with another part and another server. The first bytes may have been foreign
+    /// ones.
     pub(super) fn ask(&mut self, now: Time, lacking: &[(u64, Anchor)]) {
         if lacking.is_empty() {
             (self.open, self.is_asking) = (None, false);
         }
-        if lacking.is_empty() || !self.has_peers() || self.due > now {
+        if lacking.is_empty() || self.due > now {
             return;
         }
-        self.failures += usize::from(std::mem::replace(&mut self.is_asking, true));
-        let (_, end) = lacking[self.failures / self.peers.len() % lacking.len()];
+        if std::mem::take(&mut self.is_asking) {
+            self.sources.rotate_left(1);
+            self.failures += 1;
+        }
+        if self.failures > self.sources.len() {
+            (self.open, self.failures, self.rounds) = (None, 0, self.rounds + 1);
+            self.due = now + self.patience * ROUND_PAUSE;
+            return;
+        }
+        self.is_asking = true;
+        let (_, end) = lacking[self.rounds % lacking.len()];
         self.open.take_if(|(other, _)| *other != end);
         let (_, received) = self.open.get_or_insert((end, None));
         let from = received.as_ref().map(|got| got.start.position + got.bytes.len() as u64);
-        self.outbox
-            .push((self.peers[self.failures % self.peers.len()], Message::Want { end: end.position, from }));
+        self.outbox.push((self.sources[0], Message::Want { end: end.position, from }));
         self.due = now + self.patience;
     }
 
@@ -159,12 +172,15 @@ impl Fetcher {
         let got = received.as_mut().filter(|got| follows(got))?;
         got.bytes.extend_from_slice(&bytes[..bytes.len().min((end.position - from) as usize)]);
         let intact = |got: &Received| (got.reached.position - got.start.position) as usize;
-        got.reached = got.reached.follow(&got.bytes[intact(got)..], end.position);
+        let reached = got.reached.follow(&got.bytes[intact(got)..], end.position);
+        if std::mem::replace(&mut got.reached, reached) != reached {
+            self.failures = 0;
+        }
         let (rest, left) = (&got.bytes[intact(got)..], (end.position - got.reached.position) as usize);
         let may_grow = Event::length(rest)
             .map_or(rest.len() < size_of::<u32>().min(left), |length| rest.len() < length && length <= left);
         if got.reached == *end {
-            (self.failures, self.is_asking, self.due) = (self.failures % self.peers.len(), false, now);
+            (self.is_asking, self.due) = (false, now);
             return self.open.take().and_then(|(end, received)| Some((end, received?)));
         } else if may_grow {
             (self.is_asking, self.due) = (false, now);
@@ -172,7 +188,9 @@ impl Fetcher {
         }
         got.bytes.truncate(intact(got));
         // Intact events that lead to another hash may be wrong anywhere.
-        received.take_if(|_| left == 0);
+        if received.take_if(|_| left == 0).is_some() {
+            self.failures = self.sources.len();
+        }
         self.due = now + self.pause;
         None
     }

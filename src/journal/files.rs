@@ -12,9 +12,9 @@ use std::io;
 use std::sync::Arc;
 
 use crate::codec;
-use crate::protocol::bank::Anchor;
+use crate::protocol::bank::{Anchor, Event};
 use crate::protocol::shard::{Notice, Piece};
-use crate::storage::{Disk, DiskFile, final_error};
+use crate::storage::{Disk, DiskFile, final_error, is_full};
 
 const PREFIX: &str = "journal-";
 const MAGIC: &[u8; 8] = b"SPBjour\n";
@@ -25,6 +25,9 @@ const ANCHOR_BYTES: usize = 40;
 pub(super) const HEADER_BYTES: u64 = 128;
 /// An unreadable sector costs the events of so many bytes at most.
 const READ_BYTES: usize = 64 * 1024;
+
+/// About the size of the events between two snapshots, with the default settings.
+const RECENT_BYTES: u64 = 128 * 1024 * 1024;
 
 /// The events in one file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,13 +98,22 @@ fn file_name(position: u64) -> String {
     format!("{PREFIX}{position:016x}")
 }
 
-/// Opens a file, unless it is missing. Any other error counts as temporary, like a full disk,
-/// because the usual one is a lack of file descriptors.
+/// Opens a file, unless it is missing or broken. A lack of file descriptors or memory is an error
+/// like a full disk.
 pub(super) fn open<D: Disk>(disk: &D, name: &str) -> io::Result<Option<D::File>> {
     match disk.open(name) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        opened => opened.map(Some).map_err(|e| io::Error::new(io::ErrorKind::QuotaExceeded, e.to_string())),
+        Err(e) if is_full(&e) || e.kind() == io::ErrorKind::OutOfMemory => {
+            Err(io::Error::new(io::ErrorKind::QuotaExceeded, e.to_string()))
+        }
+        opened => Ok(opened.ok()),
     }
+}
+
+/// Removes the files whose writing was interrupted.
+pub(super) fn remove_unfinished(disk: &impl Disk) -> io::Result<()> {
+    let mut names =
+        disk.list()?.into_iter().filter(|name| name.starts_with(PREFIX) && name.ends_with(&unfinished("")));
+    names.try_for_each(|name| remove(disk, &name))
 }
 
 /// Removes a file, unless it is missing.
@@ -127,31 +139,61 @@ pub(super) fn unfinished(name: &str) -> String {
     format!("{name}.new")
 }
 
+/// A file that this user may not open is an error. It is most likely a good one, copied in by hand.
 fn read_headers(disk: &impl Disk) -> io::Result<BTreeMap<u64, Header>> {
-    let position = |name: String| {
-        u64::from_str_radix(name.strip_prefix(PREFIX)?, 16)
-            .ok()
-            .filter(|position| name == file_name(*position))
-    };
-    disk.list()?
-        .into_iter()
-        .filter_map(position)
-        .map(|position| Ok((position, Header::read(disk, position)?)))
-        .collect()
+    let mut headers = BTreeMap::new();
+    for name in disk.list()? {
+        let position = name.strip_prefix(PREFIX).and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        let Some(position) = position.filter(|position| name == file_name(*position)) else { continue };
+        let header = Header::read(disk, position)?;
+        if header.start.is_none()
+            && let Some(denied) =
+                disk.open(&name).err().filter(|e| e.kind() == io::ErrorKind::PermissionDenied)
+        {
+            return Err(denied);
+        }
+        headers.insert(position, header);
+    }
+    Ok(headers)
 }
 
-/// The position up to which sealed files hold the journal of a directory without a gap.
+/// The position up to which sealed files hold the journal of a directory without a gap. The last
+/// ones count only if their events are intact, because the log can still replace them.
 ///
 /// # Errors
 ///
 /// The directory cannot be read.
 pub fn held(disk: &impl Disk) -> io::Result<u64> {
-    let (headers, mut end) = (read_headers(disk)?, Anchor::default());
+    let (headers, mut spans, mut end) = (read_headers(disk)?, Vec::new(), Anchor::default());
     while let Some(span) = headers.get(&end.position).and_then(Header::span).filter(|span| span.start == end)
     {
+        spans.push(span);
         end = span.end;
     }
+    for span in spans.into_iter().filter(|span| end.position - span.end.position < RECENT_BYTES) {
+        let bytes = read_events(disk, span.start.position, 0, span.bytes())?;
+        let mut intact = 0;
+        while let Some(event) = Event::frame(&bytes[intact..]) {
+            intact += event.len();
+        }
+        if intact as u64 != span.bytes() {
+            return Ok(span.start.position);
+        }
+    }
     Ok(end.position)
+}
+
+/// See [`Files::read`].
+fn read_events(disk: &impl Disk, position: u64, skip: u64, length: u64) -> io::Result<Vec<u8>> {
+    let Some(file) = open(disk, &file_name(position))? else { return Ok(Vec::new()) };
+    let offset = HEADER_BYTES + skip;
+    let mut bytes = vec![0; file.len().unwrap_or(0).saturating_sub(offset).min(length) as usize];
+    for (n, part) in bytes.chunks_mut(READ_BYTES).enumerate() {
+        if file.read_at(part, offset + (n * READ_BYTES) as u64).is_err() {
+            part.fill(0);
+        }
+    }
+    Ok(bytes)
 }
 
 /// The files of one journal, and their only writer.
@@ -231,10 +273,10 @@ impl<D: Disk> Files<D> {
         span.start.position >= self.written_from
     }
 
-    /// Whether an unbroken chain of files leads from this place to the head, or to the last sealed
-    /// file while the head is unknown. The state then vouches for everything before the place.
+    /// Whether an unbroken chain of files leads from this place to the head. The state then vouches
+    /// for everything before the place.
     pub(super) fn vouches_for(&self, anchor: Anchor) -> bool {
-        let mut limit = self.head.or(self.spans.last().map(|span| span.end));
+        let mut limit = self.head;
         for span in self.spans().rev().take_while(|span| span.start.position >= anchor.position) {
             limit = limit.filter(|limit| *limit == span.end).map(|_| span.start);
         }
@@ -362,13 +404,13 @@ impl<D: Disk> Files<D> {
                 return Ok(None);
             }
         };
-        // A failed sync may have left these bytes in the page cache alone.
-        self.store(span, &bytes[..span.bytes() as usize]).or_else(|e| {
-            match open(&self.disk, &file_name(position))? {
-                Some(mut file) if crate::storage::is_full(&e) => self.store_seal(&mut file, span),
-                _ => Err(e),
-            }
-        })?;
+        // A failed sync may have left the events in the page cache alone. Those of a damaged file
+        // stay as they are, because an error in reading them may pass.
+        let mut file = self.disk.open(&file_name(position))?;
+        if !span.is_damaged {
+            file.write_at(&bytes[..span.bytes() as usize], HEADER_BYTES)?;
+        }
+        self.store_seal(&mut file, span)?;
         Ok(Some(span))
     }
 
@@ -409,15 +451,7 @@ impl<D: Disk> Files<D> {
     ///
     /// The file cannot be opened at present.
     pub fn read(&self, position: u64, skip: u64, length: u64) -> io::Result<Vec<u8>> {
-        let Some(file) = open(&self.disk, &file_name(position))? else { return Ok(Vec::new()) };
-        let offset = HEADER_BYTES + skip;
-        let mut bytes = vec![0; file.len()?.saturating_sub(offset).min(length) as usize];
-        for (n, part) in bytes.chunks_mut(READ_BYTES).enumerate() {
-            if file.read_at(part, offset + (n * READ_BYTES) as u64).is_err() {
-                part.fill(0);
-            }
-        }
-        Ok(bytes)
+        read_events(&self.disk, position, skip, length)
     }
 
     /// Verifies one of the [files](Files::spans), and returns its events if they are intact.
@@ -436,6 +470,10 @@ impl<D: Disk> Files<D> {
             {
                 self.notices.push(Notice::Damaged(format!("{}: damaged (J1): its header", span.file_name())));
                 self.store(Span { is_damaged: false, ..span }, &bytes)?;
+            }
+            if span.is_damaged {
+                self.headers.insert(position, Header::sealed(Span { is_damaged: false, ..span }));
+                self.list_spans(self.head.map_or(u64::MAX, |head| head.position));
             }
             return Ok(Some(bytes));
         }

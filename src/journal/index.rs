@@ -86,10 +86,6 @@ impl<F: DiskFile> Merge<F> {
         self.heads = Some(heads);
         Ok(())
     }
-
-    fn covers(&self, run: &Run<F>) -> bool {
-        (self.summary.start.position..self.summary.end.position).contains(&run.summary.start.position)
-    }
 }
 
 /// The runs of one server, and their only writer. Its errors are like those of [`Files`].
@@ -98,6 +94,8 @@ pub(super) struct Index<D: Disk> {
     runs: Vec<Arc<Run<D::File>>>,
     /// The last merge comes first, so that small runs do not pile up behind a large merge.
     merges: Vec<Merge<D::File>>,
+    /// Merges that found no space, each with the end of the index from which it is tried again.
+    postponed: Vec<(Summary, u64)>,
     /// Runs whose files are removed when no reader has them any more.
     retired: Vec<Arc<Run<D::File>>>,
     records: Vec<Record>,
@@ -107,8 +105,8 @@ pub(super) struct Index<D: Disk> {
 impl<D: Disk> Index<D> {
     /// Loads the longest intact runs that follow each other, and removes all others.
     pub(super) fn open(disk: D) -> io::Result<Index<D>> {
-        let (runs, merges, retired, records, notices) = Default::default();
-        let mut index = Index { disk, runs, merges, retired, records, notices };
+        let (runs, merges, postponed, retired, records, notices) = Default::default();
+        let mut index = Index { disk, runs, merges, postponed, retired, records, notices };
         let mut names = index.disk.list()?;
         names.retain(|name| name.starts_with(run::PREFIX));
         loop {
@@ -156,7 +154,7 @@ impl<D: Disk> Index<D> {
     /// Does the next piece of work, and returns whether there was any.
     pub(super) fn work(&mut self, files: &mut Files<D>) -> io::Result<bool> {
         // Only a journal without gaps shows that a run belongs to other files.
-        let has_no_gap = files.head().is_some() && files.vouches_for(Anchor::default());
+        let has_no_gap = files.vouches_for(Anchor::default());
         let is_foreign = has_no_gap && !files.vouches_for(self.end());
         self.retired.extend(self.runs.pop_if(|_| is_foreign));
         self.tidy()?;
@@ -203,7 +201,8 @@ impl<D: Disk> Index<D> {
             self.records.iter().try_for_each(|record| writer.push(*record))?;
             writer.finish(&self.disk)
         });
-        self.runs.push(Arc::new(built.or_else(|e| self.abandon(summary, e))?));
+        let run = built.or_else(|e| self.abandon(summary, e))?;
+        self.runs.push(Arc::new(run));
         Ok(true)
     }
 
@@ -218,13 +217,28 @@ impl<D: Disk> Index<D> {
         position == span.end.position
     }
 
-    /// Frees the space of a run that could not be written.
-    fn abandon<T>(&self, summary: Summary, error: io::Error) -> io::Result<T> {
+    /// Frees the space of a run that could not be written. A merge waits until the index has grown
+    /// by one of its inputs. Otherwise it would take the last space from the log again and again.
+    fn abandon<T>(&mut self, summary: Summary, error: io::Error) -> io::Result<T> {
+        let input_bytes = (summary.end.position - summary.start.position) / MERGED_RUNS as u64;
+        self.postponed.extend((summary.tier > 0).then_some((summary, self.end().position + input_bytes)));
         files::remove(&self.disk, &files::unfinished(&summary.file_name())).and(Err(error))
     }
 
     fn begin_merge(&mut self) -> io::Result<()> {
-        let is_free = |run: &Arc<Run<D::File>>| !self.merges.iter().any(|merge| merge.covers(run));
+        let end = self.end().position;
+        self.postponed.retain(|(summary, until)| (summary.end.position..*until).contains(&end));
+        let taken = || {
+            self.merges
+                .iter()
+                .map(|merge| merge.summary)
+                .chain(self.postponed.iter().map(|(summary, _)| *summary))
+        };
+        let is_free = |run: &Arc<Run<D::File>>| {
+            taken().all(|other| {
+                !(other.start.position..other.end.position).contains(&run.summary.start.position)
+            })
+        };
         let are_alike = |runs: &&[Arc<Run<D::File>>]| {
             runs.iter().all(|run| run.summary.tier == runs[0].summary.tier && is_free(run))
         };

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
 
 use super::fetch::Fetcher;
-use super::files::Files;
+use super::files::{self, Files};
 use super::index::Index;
 use super::view::{Doubt, View};
 use crate::codec;
@@ -28,6 +28,8 @@ pub(super) enum Job {
     Write(Piece),
     /// Make the earlier pieces durable.
     Sync,
+    /// Let the index reach this position, which the files have reached.
+    Index(u64),
     Message(NodeId, Value),
     Check(Doubt),
 }
@@ -44,6 +46,7 @@ pub(super) enum News<F> {
 
 /// The only writer of a server's journal and index.
 pub struct Keeper<D: Disk> {
+    me: NodeId,
     files: Files<D>,
     index: Index<D>,
     fetcher: Fetcher,
@@ -55,6 +58,7 @@ pub struct Keeper<D: Disk> {
     /// The positions of events that a reader could not read.
     doubts: BTreeSet<u64>,
     synced: u64,
+    must_index: u64,
     /// The last view that the event loop has got.
     shown: Option<Arc<View<D::File>>>,
     /// The background check goes from new files to old ones. The last one began at this position.
@@ -73,17 +77,21 @@ impl<D: Disk + Clone> Keeper<D> {
         jobs: Receiver<Job>,
         news: Sender<News<D::File>>,
     ) -> io::Result<Keeper<D>> {
-        let peers = shard.topology().roster().peers_of(shard.id()).collect();
+        // Its own damaged copy may have the very events that the others lack.
+        let sources = shard.topology().roster().peers_of(shard.id()).chain([shard.id()]).collect();
+        files::remove_unfinished(disk)?;
         Ok(Keeper {
+            me: shard.id(),
             files: Files::open(disk.clone(), shard.limits().journal_file_bytes)?,
             index: Index::open(disk.clone())?,
-            fetcher: Fetcher::new(peers, shard.timeouts(), shard.limits()),
+            fetcher: Fetcher::new(sources, shard.timeouts(), shard.limits()),
             jobs,
             news,
             writes: VecDeque::new(),
             messages: Vec::new(),
             doubts: BTreeSet::new(),
             synced: 0,
+            must_index: 0,
             shown: None,
             checked: u64::MAX,
             check_due: Time::default(),
@@ -101,18 +109,20 @@ impl<D: Disk + Clone> Keeper<D> {
             indexed: runs.last().map_or(0, |run| run.summary.end.position),
             lacking: self.files.lacking().iter().map(|(start, end)| end.position - start).sum(),
         };
-        View { sealed: self.files.sealed().clone(), active: self.files.active(), runs, progress }
+        // Nothing vouches for the files before the first piece.
+        let sealed = if self.files.head().is_some() { self.files.sealed().clone() } else { Arc::default() };
+        View { sealed, active: self.files.active(), runs, progress }
     }
 
     /// When [`Keeper::work`] has something to do, unless a job arrives before.
     pub fn next_deadline(&self, now: Time) -> Option<Time> {
         if self.has_failed {
             return None;
-        } else if self.is_busy || !self.jobs.is_empty() {
+        } else if self.is_busy || !self.jobs.is_empty() || !self.messages.is_empty() {
             return Some(now);
         }
         let lacks = self.shown.as_ref().is_some_and(|view| view.progress.lacking > 0);
-        let fetch = (lacks && self.fetcher.has_peers()).then_some(self.fetcher.due);
+        let fetch = (lacks).then_some(self.fetcher.due);
         let has_files = self.files.spans().next().is_some() || self.index.has_retired();
         let check = has_files.then_some(self.check_due.max(self.pauses[0].unwrap_or_default()));
         [fetch, check].into_iter().chain(self.pauses).flatten().min()
@@ -132,6 +142,7 @@ impl<D: Disk + Clone> Keeper<D> {
         match job {
             Job::Write(piece) => self.writes.push_back(Some(piece)),
             Job::Sync => self.writes.push_back(None),
+            Job::Index(position) => self.must_index = position,
             Job::Message(from, bytes) => self.messages.push((from, bytes)),
             Job::Check(Doubt::Event(position)) => _ = self.doubts.insert(position),
             Job::Check(Doubt::Run(bad)) => self.index.distrust(bad),
@@ -187,6 +198,11 @@ impl<D: Disk + Clone> Keeper<D> {
             }
             self.writes.pop_front();
         }
+        // The leader's file has ended early, as after a restart. A quiet bank might never fill this
+        // one, and this server could then lead without finding any key.
+        if self.files.active().is_some_and(|active| active.start.position < self.must_index) {
+            self.files.seal()?;
+        }
         Ok(())
     }
 
@@ -231,7 +247,10 @@ impl<D: Disk + Clone> Keeper<D> {
         for (to, message) in self.fetcher.outbox.drain(..) {
             let mut bytes = Vec::new();
             codec::encode(&message, &mut bytes);
-            news.push(News::Message(to, Value(bytes.into())));
+            match to == self.me {
+                true => self.messages.push((to, Value(bytes.into()))),
+                false => news.push(News::Message(to, Value(bytes.into()))),
+            }
         }
         news.extend(self.files.notices.drain(..).chain(self.index.notices.drain(..)).map(News::Notice));
         let view = self.view();

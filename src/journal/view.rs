@@ -23,7 +23,7 @@ pub(super) struct View<F> {
 impl<F> View<F> {
     pub(super) fn is_same(&self, other: &View<F>) -> bool {
         (self.progress, self.active) == (other.progress, other.active)
-            && Arc::ptr_eq(&self.sealed, &other.sealed)
+            && self.sealed == other.sealed
             && self.runs.iter().map(Arc::as_ptr).eq(other.runs.iter().map(Arc::as_ptr))
     }
 

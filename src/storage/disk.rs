@@ -210,7 +210,7 @@ impl Disk for FileDisk {
     fn open(&self, name: &str) -> io::Result<RealFile> {
         let path = self.dir.join(name);
         let opened = OpenOptions::new().read(true).write(self.lock.is_some()).open(&path);
-        self.file(path, opened)
+        self.file(path, opened.map_err(short))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {

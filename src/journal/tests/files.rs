@@ -46,7 +46,7 @@ fn repair(files: &mut Files<MemDisk>, peers: &mut [Files<MemDisk>]) {
     for _ in 0..200 {
         let now = asking.due;
         asking.ask(now, &files.lacking());
-        let Some((peer, want)) = asking.outbox.pop() else { return };
+        let Some((peer, want)) = asking.outbox.pop() else { continue };
         serving.hear(now, ME, want, &mut peers[peer.index()]).expect("a disk");
         asking.hear(now, peer, serving.outbox.remove(0).1, files).expect("a disk");
     }
@@ -102,6 +102,27 @@ fn two_damaged_copies_make_a_whole_one() {
     let mut files = reopened(&MemDisk::new(), &pieces);
     repair(&mut files, &mut peers);
     assert!(check_all(&mut files) == bytes(&pieces));
+}
+
+#[test]
+fn a_foreign_copy_with_other_boundaries_does_not_block_the_true_one() {
+    let (pieces, foreign) = (pieces("a"), pieces("abc"));
+    let mut files = reopened(&MemDisk::new(), &pieces);
+    repair(&mut files, &mut [written(&foreign).1, written(&pieces).1]);
+    assert!(check_all(&mut files) == bytes(&pieces));
+}
+
+#[test]
+fn a_file_that_can_be_read_again_is_whole_again() {
+    let pieces = pieces("a");
+    let (disk, files) = written(&pieces);
+    let name = files.active().expect("a file").file_name();
+    // A restart meanwhile must not write what it could not read.
+    flip(&disk, &name, 150);
+    let mut files = reopened(&disk, &pieces);
+    assert_eq!(files.lacking().len(), 1);
+    flip(&disk, &name, 150);
+    assert!(check_all(&mut files) == bytes(&pieces) && files.lacking().is_empty());
 }
 
 #[test]

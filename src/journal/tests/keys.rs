@@ -174,3 +174,21 @@ fn a_request_with_more_old_keys_than_one_turn_reads_is_searched_whole() {
         assert!(server.shard.bank().ledger().remembered_keys() < 12);
     }
 }
+
+/// The file of an earlier leader has ended early, because that server restarted.
+#[test]
+fn the_index_follows_keys_that_are_forgotten_in_the_middle_of_a_file() {
+    let mut server = Server::new(2, Limits { journal_file_bytes: 1 << 20, ..limits() });
+    let request = pay("old", &own(0), &own(1));
+    server.done(&request);
+    server.fill(4);
+    let mut forget = Vec::new();
+    command::put_forget(&mut forget, server.shard.journal_progress().written);
+    let (slot, ballot) = (server.shard.bank().applied().next(), server.shard.replica().promised());
+    server.wal.append(&crate::types::Record::Accept { slot, ballot, value: Value(forget.into()) });
+    server.wal.commit().expect("space");
+    let mut server = server.restart(|_| ());
+    server.turn(Input::WallTime(server.wall));
+    assert!(server.shard.bank().ledger().forgotten() > 0);
+    assert!(server.shard.has_whole_journal() && server.execute(&request).0 == REPEATED);
+}

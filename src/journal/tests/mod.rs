@@ -140,7 +140,13 @@ impl Server {
     fn restart(&self, harm: impl FnOnce(&MemDisk)) -> Server {
         let disk = self.disk.copy();
         harm(&disk);
-        Server::open(disk, *self.shard.limits(), self.range, self.wall)
+        let mut server = Server::open(disk, *self.shard.limits(), self.range, self.wall);
+        // The keeper learns where the state is, and has no time for more.
+        server.keeper.work(server.now);
+        server.is_kept = false;
+        server.turn(Input::WallTime(self.wall));
+        server.is_kept = true;
+        server
     }
 
     /// Handles an input, and works until nothing is left to do.

@@ -85,3 +85,36 @@ fn a_journal_without_space_stops_new_work_and_no_server() {
         server.shard.has_whole_journal() && matches!(server.outbox.notices[..], [Notice::Blocked(_), ..])
     );
 }
+
+#[test]
+fn a_restart_replaces_a_damaged_file_from_the_log() {
+    let mut server = Server::new(2, limits());
+    server.fill(20);
+    let mut server = server.restart(|disk| flip(disk, &server.files("journal-")[1], 200));
+    server.fill(4);
+    let statement = Query::Statement { account: own(0), selection: ledger::Selection::ALL };
+    assert!(
+        matches!(server.read(statement, None), Some(Ok(Reading::Page(page))) if page.entries.len() == 25)
+    );
+}
+
+#[test]
+fn a_merge_without_space_waits_for_the_index_to_grow() {
+    let mut server = Server::new(2, limits());
+    while server.files("index-").len() < 7 {
+        server.fill(1);
+    }
+    // The next file and its run fit, but the merge of eight runs does not.
+    server.disk.set_capacity(Some(server.disk.used() + 1500));
+    while server.outbox.notices.is_empty() {
+        server.fill(1);
+    }
+    assert_eq!(server.files("index-").len(), 8);
+    let writes = server.disk.counts().writes;
+    server.now = server.now + std::time::Duration::from_secs(1);
+    server.keeper.work(server.now);
+    assert_eq!(server.disk.counts().writes, writes);
+    server.disk.set_capacity(None);
+    server.fill(12);
+    assert!(server.files("index-").len() < 8);
+}

@@ -143,7 +143,7 @@ impl Shard {
             self.wall.raising = (time, now + self.timeouts.election());
             let mut block = Vec::new();
             command::put_raise(&mut block, time);
-            self.requests.push_own(block);
+            self.requests.push_for_journal(block);
         }
     }
 

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::config::Limits;
 use crate::protocol::bank::{Anchor, command};
 use crate::protocol::paxos::Message;
 use crate::protocol::shard::Shard;
@@ -59,6 +60,9 @@ pub(crate) struct Orders {
     pub pieces: Vec<Piece>,
     /// Whether everything up to the last piece has to be synced.
     pub syncs: bool,
+    /// The position before which the state has forgotten keys, if that is news and beyond the
+    /// index.
+    pub forgotten: Option<u64>,
     pub messages: Vec<(NodeId, Value)>,
     pub tasks: Vec<Task>,
 }
@@ -124,6 +128,8 @@ pub(super) struct JournalState {
     pub orders: Orders,
     /// The position up to which the keeper was asked to sync.
     sync_asked: u64,
+    /// The last position of which the keeper has heard that the index has to reach it.
+    index_asked: u64,
     /// The last report of each peer whose journal is whole: when it came, and how far its index is.
     reports: BTreeMap<NodeId, (Time, u64)>,
     /// Since when this leader's own journal or index is insufficient.
@@ -171,10 +177,16 @@ impl Shard {
         let mut orders =
             Orders { pieces: journal.tail.hand_over(confirmed), ..std::mem::take(&mut journal.orders) };
         // J2: a restart computes no event before its snapshot again.
-        if let Some(needed) =
-            self.snapshot_schedule.needs_journal(confirmed).filter(|end| *end > journal.sync_asked)
+        if let Some(needed) = self
+            .snapshot_schedule
+            .needs_journal(confirmed)
+            .filter(|end| (journal.sync_asked + 1..=progress.written).contains(end))
         {
             (journal.sync_asked, orders.syncs) = (needed, true);
+        }
+        let forgotten = self.bank.ledger().forgotten();
+        if forgotten > progress.indexed.max(journal.index_asked) && forgotten <= progress.written {
+            (journal.index_asked, orders.forgotten) = (forgotten, Some(forgotten));
         }
         orders
     }
@@ -186,11 +198,16 @@ impl Shard {
 
     /// Limits the space that the log reports while too many events wait for their files. Nothing
     /// else would keep them from filling the memory.
+    /// The reserve still takes outcomes. It is offered anew in each turn, so at twice the limit
+    /// only the part for promises is left.
     pub(super) fn space_beside_journal(&self, free: Option<u64>) -> Option<u64> {
-        if self.journal.0.tail.handed_bytes <= self.limits.unwritten_bytes {
-            return free;
-        }
-        Some(free.unwrap_or(u64::MAX).min(self.limits.reserve_bytes))
+        let Limits { unwritten_bytes, reserve_bytes, .. } = self.limits;
+        let most = match self.journal.0.tail.handed_bytes {
+            waiting if waiting <= unwritten_bytes => return free,
+            waiting if waiting <= 2 * unwritten_bytes => reserve_bytes,
+            _ => reserve_bytes / 4,
+        };
+        Some(free.unwrap_or(most).min(most))
     }
 
     /// The report about this server's index, if its peers may rely on it.
@@ -220,8 +237,8 @@ impl Shard {
         let (ledger, is_leading) = (self.bank.ledger(), self.leading.is_some() && self.leaves(now).is_none());
         let journal = &mut self.journal.0;
         journal.behind_since = is_behind.then(|| journal.behind_since.unwrap_or(now));
-        // A restart or a snapshot ends one server's file early. The others index the same events only
-        // when their file is full, which it never gets while they can execute no key.
+        // A restart or a snapshot ends one server's file early. The others index the same events
+        // only when their file is full, which it never gets while they can execute no key.
         let indexed = journal.progress.indexed.min(ledger.head().position);
         let (position, (proposed, due)) =
             (indexed - indexed % self.limits.journal_file_bytes, journal.forgetting);
@@ -229,7 +246,7 @@ impl Shard {
             journal.forgetting = (position, now + self.timeouts.election());
             let mut block = Vec::new();
             command::put_forget(&mut block, position);
-            self.requests.push_own(block);
+            self.requests.push_for_journal(block);
         }
     }
 }

@@ -492,7 +492,7 @@ impl Shard {
                 self.recovery_step(now, input, out);
             }
             Requester::Clock => self.clock.answered(now, &response),
-            Requester::Nobody => {}
+            Requester::Journal | Requester::Nobody => {}
         }
     }
 

@@ -17,6 +17,8 @@ pub(super) enum Requester {
     Recoverer,
     /// The leader's clock, which has proposed a later time.
     Clock,
+    /// The leader's journal, which needs no answer.
+    Journal,
     /// Nobody: the leader itself made the request, or its client is gone.
     Nobody,
 }
@@ -145,6 +147,15 @@ impl ProposalQueue {
         }
         self.push(own);
         true
+    }
+
+    /// Queues a block that raises the shard's time or forgets keys. In contrast to the leader's
+    /// other blocks, it is right behind any open slot, so it keeps no request waiting.
+    pub(crate) fn push_for_journal(&mut self, block: Vec<u8>) {
+        let own = Queued::own(Requester::Journal, block);
+        if self.blocks().all(|waiting| *waiting != own.blocks) {
+            self.push(own);
+        }
     }
 
     /// Queues a later time ahead of all requests, which may wait for it.
