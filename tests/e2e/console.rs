@@ -6,6 +6,7 @@ use std::path::Path;
 use serde_json::json;
 use shardpaxosbank::client::{AccountId, Bank, admin, config_file};
 use shardpaxosbank::internal::connections::admin_command::AdminCommand;
+use shardpaxosbank::ledger::{Amount, Request};
 use shardpaxosbank::types::{NodeId, Transfer};
 
 use crate::browser::Browser;
@@ -116,6 +117,41 @@ fn processes_count_each_transaction_once_and_show_an_outage() {
     browser.until("document.querySelector('#found').textContent.split('11stale: ').length === 4");
 }
 
+/// The account has two lines and the balance 2^53 + 1, and the page shows it.
+fn the_books_are_shown(browser: &mut Browser, bank: &Bank, name: &str) {
+    let account = name.parse().expect("a name");
+    let withdraw =
+        |n| Request::withdraw(&format!("<b>&{n}"), &account, Amount(2)).memo("<img src=x>\r\n\u{202e}");
+    let stamps: Vec<_> = (1..=9).map(|n| bank.execute(withdraw(n)).expect("it is covered")).collect();
+    let shows = |browser: &mut Browser, selector: &str, text: &str| {
+        let node = format!("document.querySelector('{selector}')");
+        browser.until(&format!("{node}?.checkVisibility() && {node}.textContent.includes({})", json!(text)));
+    };
+    let click = |browser: &mut Browser, selector: &str| {
+        browser.until(&format!("(document.querySelector('{selector}').click(), true)"));
+    };
+    let newest = "<b>&9<img src=x>\\u000d\n\\u202e-29007199254740975";
+    shows(browser, "#statement tbody tr", newest);
+    shows(browser, "#curve", "0 to 9007199254740993");
+    shows(browser, "#curve .number", "9007199254740975");
+    shows(browser, "#books", "The books add up.");
+    shows(browser, "#books tbody", "EUR90071992547409759007199254740975");
+    shows(browser, "#latest tbody tr", "<b>&9");
+    browser.until("document.querySelector('main :is(img, bdi *)') === null");
+
+    click(browser, "#older");
+    shows(browser, "#statement tbody tr", &format!("open{name} limit 5"));
+    browser.until("document.querySelector('#older').disabled");
+    click(browser, "#newer");
+    shows(browser, "#statement tbody tr", newest);
+    click(browser, "#statement td:nth-child(4) a");
+    shows(browser, "#found", &format!("The key <b>&9 of {name}"));
+    shows(browser, "#found tbody", newest);
+    click(browser, "#found td a");
+    shows(browser, "#found", &format!("Transaction {}", stamps[8]));
+    shows(browser, "#found tbody", &format!("{name} → world/EUR 2"));
+}
+
 #[test]
 fn people_see_the_bank_and_find_accounts_and_transactions() {
     let bank = Local::started();
@@ -157,6 +193,8 @@ fn people_see_the_bank_and_find_accounts_and_transactions() {
     assert!(found.contains("limit: 5"), "{found}");
     let figures = "1 named account, 1 key, 0 reservations; clocks ";
     browser.until(&format!("document.querySelector('.ledger').textContent.startsWith('{figures}')"));
+
+    the_books_are_shown(&mut browser, &Bank::connect(&bank.config).expect("a bank"), name);
 
     admin::ask(&config, NodeId(3), &AdminCommand::Fail).expect("S3 answers");
     browser.until("document.querySelector('#verdict').textContent.includes('S3 is down')");

@@ -16,6 +16,7 @@ mod crowd;
 mod demo;
 mod docs;
 mod examples;
+mod export;
 mod failing_disk;
 mod founding;
 mod full;
