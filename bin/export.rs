@@ -44,7 +44,7 @@ impl Export {
     pub fn args(self) -> ExportArgs {
         let (from, to) = (self.from.unwrap_or(Start::FIRST), self.to.map_or(Stamp::MAX, Moment::end));
         let subject = match self.accounts {
-            true => Subject::Accounts { at: self.at.map(Moment::end) },
+            true => Subject::Accounts { at: self.at.map(Moment::end).filter(|at| *at != Stamp::MAX) },
             false => Subject::Journal(Range { from, to, is_followed: self.follow }),
         };
         let format = if self.json { Format::Json } else { Format::Csv };

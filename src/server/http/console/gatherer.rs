@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use super::ask::{Answers, Found, look_up};
+use super::books::Question;
 use super::course::{Course, Seconds};
 use super::{Rights, Search, Sought, overview};
 use crate::connections::Context;
@@ -27,6 +28,8 @@ use crate::types::{AccountId, NodeId, ShardId, Transfer, TxnId};
 const PERIOD: Duration = Duration::from_secs(1);
 /// The same time after a server did not answer.
 const RETRY: Duration = Duration::from_secs(3);
+/// The books add up all accounts, so the pause after them is this many times as long as they took.
+const BOOKS_PAUSE: u32 = 10;
 /// How long the answers of a round are awaited before the others are published.
 const GRACE: Duration = Duration::from_millis(300);
 /// How long the thread goes on after the last visit.
@@ -167,7 +170,7 @@ pub(super) struct Doubt {
 struct Lookup {
     wanted_until: Instant,
     is_running: bool,
-    /// When to ask again, because the answer may have changed.
+    /// When to ask again, because the answer may have changed. While it runs: when it began.
     ask_at: Instant,
 }
 
@@ -344,7 +347,7 @@ impl Worker {
             let asks =
                 move || _ = sender.send(Event::Found(sought.clone(), look_up(&context, &servers, &sought)));
             if Builder::new().name(format!("{} console", self.me)).spawn(asks).is_ok() {
-                lookup.is_running = true;
+                (lookup.is_running, lookup.ask_at) = (true, now);
                 free -= 1;
             }
         }
@@ -353,7 +356,9 @@ impl Worker {
     fn found(&mut self, sought: Sought, found: Found) {
         let Some(lookup) = self.lookups.get_mut(&sought) else { return };
         lookup.is_running = false;
-        lookup.ask_at = Instant::now() + RETRY;
+        let is_costly = sought == Sought::Past(Question::Books) && found.is_ok();
+        let pause = if is_costly { lookup.ask_at.elapsed() * BOOKS_PAUSE } else { Duration::ZERO };
+        lookup.ask_at = Instant::now() + pause.max(RETRY);
         let shown = match &sought {
             Sought::Txn(id) => overview::transaction(*id, &found),
             Sought::Named(account) => overview::named_account(&self.context, account, &found),
