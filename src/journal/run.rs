@@ -16,7 +16,7 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
 use super::files;
 use crate::codec;
-use crate::protocol::bank::Anchor;
+use crate::protocol::bank::{Anchor, prefetch};
 use crate::storage::{Disk, DiskFile};
 
 pub(super) const PREFIX: &str = "index-";
@@ -85,11 +85,22 @@ impl Record {
 #[repr(C, align(64))]
 struct FilterLine([u64; 8]);
 
-/// The line of a key in a filter of this size, and its bit in each word.
-fn filter_place(hash: u64, lines: usize) -> (usize, [u64; 8]) {
-    let mixed = hash.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    let bits = std::array::from_fn(|word| (1_u64 << (mixed >> (16 + 6 * word) & 63)).to_le());
-    (((u128::from(hash) * lines as u128) >> u64::BITS) as usize, bits)
+/// The places of a key in all filters.
+pub(super) struct Probe {
+    pub hash: u64,
+    /// Its bit in each word of its line.
+    bits: [u64; 8],
+}
+
+impl Probe {
+    pub(super) fn new(hash: u64) -> Probe {
+        let mixed = hash.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        Probe { hash, bits: std::array::from_fn(|word| (1_u64 << (mixed >> (16 + 6 * word) & 63)).to_le()) }
+    }
+
+    fn line(&self, filter: &[FilterLine]) -> usize {
+        ((u128::from(self.hash) * filter.len() as u128) >> u64::BITS) as usize
+    }
 }
 
 /// The contents of a run.
@@ -173,9 +184,14 @@ impl<F: DiskFile> Run<F> {
     }
 
     /// Whether the run may have a key. It certainly has not otherwise.
-    pub(super) fn may_have(&self, hash: u64) -> bool {
-        let (line, bits) = filter_place(hash, self.filter.len());
-        self.filter[line].0.iter().zip(bits).fold(0, |missing, (word, bit)| missing | bit & !word) == 0
+    pub(super) fn may_have(&self, key: &Probe) -> bool {
+        let words = self.filter[key.line(&self.filter)].0.iter();
+        words.zip(key.bits).fold(0, |missing, (word, bit)| missing | bit & !word) == 0
+    }
+
+    /// Requests the memory that [`Run::may_have`] will need.
+    pub(super) fn prefetch(&self, key: &Probe) {
+        prefetch(&self.filter[key.line(&self.filter)]);
     }
 
     /// The records of a page, or none behind the last one.
@@ -238,9 +254,9 @@ impl<F: DiskFile> Writer<F> {
         if self.count.is_multiple_of(PAGE_RECORDS) {
             self.run.firsts.push(record);
         }
-        if let Some(hash) = record.key() {
-            let (line, bits) = filter_place(hash, self.run.filter.len());
-            self.run.filter[line].0.iter_mut().zip(bits).for_each(|(word, bit)| *word |= bit);
+        if let Some(key) = record.key().map(Probe::new) {
+            let line = key.line(&self.run.filter);
+            self.run.filter[line].0.iter_mut().zip(key.bits).for_each(|(word, bit)| *word |= bit);
         }
         self.buffer.extend_from_slice(&record.0.to_le_bytes());
         self.count += 1;

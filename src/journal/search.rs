@@ -3,7 +3,7 @@
 //! The filters in memory rule out nearly every new key. The others need the disk, and each turn
 //! reads only a few of them, so a flood of old keys cannot stall the event loop.
 
-use super::run::{PageCache, Record, Topic};
+use super::run::{PageCache, Probe, Record, Topic};
 use super::view::{Doubt, Source, View};
 use crate::protocol::bank::command::{self, Command, LedgerEntry};
 use crate::protocol::bank::{Finding, index_hash};
@@ -14,7 +14,7 @@ use crate::types::Value;
 /// The most keys for which one turn reads the disk.
 const READS_PER_TURN: usize = 64;
 /// The number of keys whose cache misses overlap.
-const BATCH: usize = 32;
+const BATCH: usize = 16;
 
 struct Searcher<'a, D: Disk> {
     view: &'a View<D::File>,
@@ -43,21 +43,22 @@ impl<D: Disk> Searcher<'_, D> {
         let ledger = |block| if let Ok(Command::Ledger(block)) = block { Some(block) } else { None };
         let mut entries =
             command::blocks(&blocks.0).filter_map(ledger).flat_map(|block| block.entries()).skip(search.done);
-        let mut batch: Vec<(LedgerEntry<'_>, u64)> = Vec::with_capacity(BATCH);
+        let mut batch: Vec<(LedgerEntry<'_>, Probe)> = Vec::with_capacity(BATCH);
         loop {
             batch.clear();
             batch.extend(
-                entries.by_ref().take(BATCH).map(|entry| (entry, index_hash(entry.account, entry.key))),
+                entries
+                    .by_ref()
+                    .take(BATCH)
+                    .map(|entry| (entry, Probe::new(index_hash(entry.account, entry.key)))),
             );
-            let mut may_be_used = [false; BATCH];
-            for run in &self.view.runs {
-                batch.iter().zip(&mut may_be_used).for_each(|((_, hash), may)| *may |= run.may_have(*hash));
-            }
-            for ((entry, hash), may_be_used) in batch.iter().zip(may_be_used) {
-                if may_be_used && !entry.key.is_empty() {
+            let runs = &self.view.runs;
+            batch.iter().for_each(|(_, key)| runs.iter().for_each(|run| run.prefetch(key)));
+            for (entry, key) in &batch {
+                if !entry.key.is_empty() && runs.iter().any(|run| run.may_have(key)) {
                     let Some(left) = self.reads_left.checked_sub(1) else { return false };
                     self.reads_left = left;
-                    let found = self.find(entry, *hash).unwrap_or_else(|doubt| {
+                    let found = self.find(entry, key).unwrap_or_else(|doubt| {
                         self.doubts.push(doubt);
                         Some(Finding::uncertain())
                     });
@@ -72,9 +73,9 @@ impl<D: Disk> Searcher<'_, D> {
     }
 
     /// Looks at the events with this hash, latest first. One counts only if it has the very key.
-    fn find(&mut self, request: &LedgerEntry<'_>, hash: u64) -> Result<Option<Finding>, Doubt> {
-        let (topic, mut cache) = (Topic::Key(hash), PageCache::default());
-        for run in self.view.runs.iter().rev().filter(|run| run.may_have(hash)) {
+    fn find(&mut self, request: &LedgerEntry<'_>, key: &Probe) -> Result<Option<Finding>, Doubt> {
+        let (topic, mut cache) = (Topic::Key(key.hash), PageCache::default());
+        for run in self.view.runs.iter().rev().filter(|run| run.may_have(key)) {
             let mut end = Record::MAX_POSITION;
             while let Some(position) = run.around(Record::new(topic, end), &mut cache)?[0]
                 .and_then(|last| last.position_under(topic))

@@ -44,6 +44,7 @@ pub(crate) mod transaction;
 
 pub use apply::{Bank, Committed, Effects};
 pub(crate) use apply::{NewerRules, begin_anew, validate};
+pub(crate) use cache::prefetch;
 pub(crate) use expired::Span;
 pub use fingerprint::Fingerprint;
 pub(crate) use image::ImageError;
