@@ -26,8 +26,8 @@ const RARE_ACCOUNTS: usize = 100;
 const PAGE: usize = 100;
 const BATCH: usize = 4096;
 const SENDERS: usize = 3;
-/// The number of questions behind each percentile.
-const SAMPLES: usize = 1000;
+/// The number of questions behind each percentile, if the history has a million transfers or more.
+const QUESTIONS: usize = 1000;
 /// The time of a restart depends on the distance from the last snapshot. So the server restarts
 /// after each of the last stages, and the median counts.
 const RESTARTS: usize = 5;
@@ -154,7 +154,7 @@ impl History {
         })
     }
 
-    fn print_reads(&mut self) {
+    fn print_reads(&mut self, questions: usize) {
         let History { bank, busy, quiet, dormant, samples, random, .. } = self;
         for (kind, accounts) in [("busy", &*busy), ("quiet", quiet), ("dormant", dormant)] {
             let mut measure = |what: &str, ask: &dyn Fn(&Account, Stamp)| {
@@ -162,7 +162,7 @@ impl History {
                     let (account, (_, stamp)) = (pick(accounts, random), pick(samples, random));
                     timed(|| ask(account, *stamp))
                 };
-                print_latencies(&format!("{what}, {kind} account"), (0..SAMPLES).map(one).collect());
+                print_latencies(&format!("{what}, {kind} account"), (0..questions).map(one).collect());
             };
             let page = |account: &Account, selection: Selection| {
                 bank.statement(account, selection.count(PAGE)).expect("a statement").len()
@@ -180,11 +180,11 @@ impl History {
             let (request, stamp) = pick(samples, random);
             timed(|| assert_eq!(bank.execute(request.clone()).expect("a repetition"), *stamp))
         };
-        print_latencies("a repeated key of any age", (0..SAMPLES).map(repeat).collect());
+        print_latencies("a repeated key of any age", (0..questions).map(repeat).collect());
     }
 }
 
-fn long_history(transfers: usize, early: usize) {
+fn long_history(transfers: usize, early: usize, questions: usize) {
     let ((servers, dir), stage) = (start(1), transfers / PAGE);
     let (mut history, early_stages) =
         (History::new(servers), (early / stage).clamp(RESTARTS, PAGE - RESTARTS));
@@ -212,18 +212,18 @@ fn long_history(transfers: usize, early: usize) {
     let [journal, index, all] =
         ["journal-", "index-", ""].map(|prefix| file_bytes(&dir.join("S1"), prefix) / (stage * PAGE) as f64);
     println!("bytes a transfer on each disk: {journal:.1} journal, {index:.1} index, {all:.1} with the log");
-    history.print_reads();
+    history.print_reads(questions);
 }
 
 /// Measures the time from the acknowledgment of a transfer until a waiting consumer has it.
-fn waiting_consumer() {
+fn waiting_consumer(count: usize) {
     let (servers, _) = start(3);
     let (producer, consumer, mut random) = (connect(&servers), connect(&servers), SplitMix64::new(2));
     let accounts = open(&producer, "user", RARE_ACCOUNTS);
     let mut last = consumer.present().expect("the present");
     let consume = move || {
         let mut seen = std::collections::BTreeMap::new();
-        while seen.len() < SAMPLES {
+        while seen.len() < count {
             let entries = consumer.follow(Selection::ALL.after(last), Duration::from_secs(30));
             let (entries, now) = (entries.expect("the stream"), Instant::now());
             last = entries.last().expect("an entry within 30 seconds").stamp;
@@ -237,7 +237,7 @@ fn waiting_consumer() {
         (producer.execute(request).expect("a transfer"), Instant::now())
     };
     let acknowledged: Vec<_> =
-        crossbeam::channel::tick(LIGHT_PAUSE).iter().take(SAMPLES).map(produce).collect();
+        crossbeam::channel::tick(LIGHT_PAUSE).iter().take(count).map(produce).collect();
     let seen = consuming.join().expect("the consumer ends");
     let delays = acknowledged.iter().map(|(stamp, at)| seen[stamp].saturating_duration_since(*at));
     print_latencies("from commit to a consumer, three shards", delays.collect());
@@ -247,6 +247,7 @@ fn main() {
     let numbers = std::env::args().skip(1).filter(|word| word != "--bench");
     let mut numbers = numbers.map(|word| word.parse::<usize>().expect("a number of transfers"));
     let transfers = numbers.next().unwrap_or(20_000_000).max(PAGE * SENDERS);
-    long_history(transfers, numbers.next().unwrap_or(transfers / 10));
-    waiting_consumer();
+    let questions = (transfers / 1000).clamp(10, QUESTIONS);
+    long_history(transfers, numbers.next().unwrap_or(transfers / 10), questions);
+    waiting_consumer(questions);
 }

@@ -14,9 +14,7 @@ pub(crate) fn run(args: &BenchArgs, topology: &Topology) -> String {
         Place::Elsewhere(config) => format!("as {} describes them", config.display()),
     };
     let path = match args.named {
-        true => {
-            "The accounts are named, each transfer has a random key, and the clients use the Rust library."
-        }
+        true => "Each transfer has a random key, and goes between named accounts through the Rust library.",
         false => "This is the bank's own protocol, without keys; Redis clients take a slower path.",
     };
     format!(
