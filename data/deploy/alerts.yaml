@@ -17,13 +17,18 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer; see its log. Its cluster works while a majority of its servers is up."
       # Every server names all shards, so this also finds a shard of which no server is left. A disconnected server keeps
-      # its role, but is not ready.
+      # its role, but is not ready. One that mends its journal is not ready either, but leads.
       - alert: BankWithoutLeader
         expr: |
           group by (shard) (
             shardpaxosbank_role or label_replace(shardpaxosbank_unreachable_servers, "shard", "$1", "of_shard", "(.*)")
           )
-          unless on (shard) (shardpaxosbank_role{role="leader"} == 1 unless on (server) shardpaxosbank_ready == 0)
+          unless on (shard) (
+            shardpaxosbank_role{role="leader"} == 1 unless on (server) (
+              shardpaxosbank_cut_off == 1
+              or (shardpaxosbank_ready == 0 unless on (server) shardpaxosbank_findings{kind=~"journal-incomplete|index-behind"} > 0)
+            )
+          )
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -33,7 +38,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.server }} takes no part in its cluster. Its page /readyz says why."
+          summary: "{{ $labels.server }} is not ready. Its page /readyz says why."
       # Servers that are down or disconnected have alerts of their own.
       - alert: BankServerUnreachable
         expr: shardpaxosbank_findings{kind="unreachable"} > 0 unless on () (up{job="bank"} == 0 or shardpaxosbank_cut_off == 1)
@@ -61,7 +66,7 @@ groups:
 
       # ---- findings: every kind that has no rule of its own ----
       - alert: BankFault
-        expr: shardpaxosbank_findings{severity="fault", kind!~"unreachable|isolated|disk-full"} > 0
+        expr: shardpaxosbank_findings{severity="fault", kind!~"unreachable|isolated|disk-full|journal-incomplete|index-behind"} > 0
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -106,6 +111,22 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Another server of {{ $labels.shard }} had another state than {{ $labels.server }} after the same slot."
+
+      # ---- journals: a repair may take hours, and is a problem only if it does not advance ----
+      - alert: BankJournalIncomplete
+        expr: shardpaxosbank_journal_lacking_bytes > 0 unless shardpaxosbank_journal_lacking_bytes < shardpaxosbank_journal_lacking_bytes offset 2m
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.server }} lacks {{ $value | humanize1024 }}B of its journal, and gets them from no other server. Replace no disk; `bank status` names the remedy."
+      - alert: BankIndexBehind
+        expr: |
+          shardpaxosbank_findings{kind="index-behind"} > 0
+          unless on (server) shardpaxosbank_journal_unindexed_bytes < shardpaxosbank_journal_unindexed_bytes offset 2m
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The index of {{ $labels.server }} does not catch up, so that server cannot find old keys. Is its disk full or slow?"
 
       # ---- requests ----
       # A busy bank always has transfers between shards in doubt, but each only for a moment.

@@ -112,7 +112,8 @@ spec:
               port: admin
             periodSeconds: 2
             failureThreshold: 1800
-          # A server is ready if it is in contact with its cluster's leader, and alive if its event loop runs.
+          # A server is ready if it is in contact with its cluster's leader and has its whole journal. It is alive if its
+          # event loop runs.
           readinessProbe:
             httpGet:
               path: /readyz

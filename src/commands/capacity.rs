@@ -1,10 +1,10 @@
-//! Checks whether the machine has enough file descriptors, memory and disk space for many servers.
+//! Checks whether the machine has enough file descriptors, threads, memory and disk space for many servers.
 
 use std::path::Path;
 use std::thread::available_parallelism;
 
 use rustix::fs::statvfs;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, getuid, setrlimit};
 
 use crate::commands::exit::CommandError;
 use crate::config::limits::{CONNECTIONS_LEAST, SEGMENT_BYTES, WITNESS_REACH};
@@ -12,8 +12,8 @@ use crate::config::{Timeouts, Topology};
 
 /// File descriptors that each server keeps for its disk, peers, pages and operators, and the number
 /// added for each server of the bank, because the gateway and the recoverer may connect to all of
-/// them.
-const KEPT: u64 = 64;
+/// them. The index of a terabyte of journal has up to 42 open files.
+const KEPT: u64 = 112;
 const KEPT_FOR_EACH: u64 = 2;
 
 /// File descriptors that a running server needs at least, with one client, and apart from two for
@@ -21,9 +21,12 @@ const KEPT_FOR_EACH: u64 = 2;
 const OPEN_AT_ONCE: u64 = 14;
 const OPEN_BESIDES: u64 = 16;
 
-/// Memory of a server at its start, and the amount added for each server of the bank, for its
+/// The threads of a server: its event loop, and the keeper and the reader of its journal.
+const THREADS: u64 = 3;
+
+/// Memory of a server and its threads at its start, and the amount added for each server of the bank, for its
 /// address and connection state.
-const MEMORY: u64 = 256 << 10;
+const MEMORY: u64 = 320 << 10;
 const MEMORY_FOR_EACH: u64 = 1400;
 
 /// With more servers than this on a core, heartbeats at the default interval would take most of its
@@ -91,6 +94,27 @@ pub(crate) fn witness_reach(topology: &Topology) -> u16 {
     let servers = topology.roster().server_count();
     let needed = needed_descriptors(topology) + 2 * servers as u64 * remote_witnesses(topology);
     if servers <= SERVERS_ON_A_CORE && 2 * needed <= descriptors() { WITNESS_REACH } else { 0 }
+}
+
+/// Checks that the user may start the threads of all servers of a bank. No limit applies to root.
+///
+/// # Errors
+///
+/// The limit is too low. The error says how to raise it.
+pub(crate) fn check_threads(topology: &Topology) -> Result<(), CommandError> {
+    let limit = getrlimit(Resource::Nproc).current.filter(|_| !getuid().is_root());
+    check_threads_against(topology, limit.unwrap_or(u64::MAX))
+}
+
+fn check_threads_against(topology: &Topology, limit: u64) -> Result<(), CommandError> {
+    let servers = topology.roster().server_count() as u64;
+    match servers * THREADS {
+        needed if needed > limit => Err(CommandError::usage(format!(
+            "{servers} servers need {needed} threads, and this user may have {limit}: raise the limit (`ulimit -u`), \
+             or start fewer clusters"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Checks that there is enough memory for all servers of a bank in this process.
@@ -180,6 +204,9 @@ mod tests {
         let bank = |clusters| Topology { clusters, ..Topology::default() };
         assert!(needed_descriptors(&bank(3)) < 256 && needed_descriptors(&bank(30)) > 1024);
         assert!(needed_memory(&bank(3)) < 3 << 20 && needed_memory(&bank(1000)) > 12 << 30);
+        let said = check_threads_against(&bank(100), 899).expect_err("too few threads");
+        assert!(said.message.starts_with("300 servers need 900 threads"), "{said}");
+        assert_eq!(check_threads_against(&bank(100), 900), Ok(()));
         assert_eq!(available("MemFree:    7 kB\nMemAvailable:    2048 kB\n"), Some(2 << 20));
         // This file system has no free space.
         let said = check_space(Path::new("/proc/none"), &bank(100)).expect_err("too little space");

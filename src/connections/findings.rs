@@ -33,6 +33,12 @@ named_enum! {
         /// Servers of one cluster have different states after the same slot (P4).
         StatesDiffer => "states-differ",
         DiskFull => "disk-full",
+        /// A part of this server's journal is missing or damaged (J2).
+        JournalIncomplete => "journal-incomplete",
+        /// This server does not know yet whether its journal is complete.
+        JournalUnchecked => "journal-unchecked",
+        /// This server's index does not reach the keys that the state has forgotten (J3).
+        IndexBehind => "index-behind",
         /// The shard remembers as many keys as it may.
         KeysFull => "keys-full",
         /// `users.toml` or a certificate has changed and is not in force.
@@ -51,10 +57,16 @@ named_enum! {
 }
 
 impl Kind {
+    /// Whether the kind with this name says that a server is mending its journal or its index. It
+    /// votes meanwhile, and may lead.
+    pub fn is_repair(name: &str) -> bool {
+        [Kind::JournalIncomplete, Kind::IndexBehind].iter().any(|kind| kind.name() == name)
+    }
+
     pub fn severity(self) -> Severity {
         match self {
             Kind::CertificateExpires | Kind::ClockDiffers => Severity::Warning,
-            Kind::ShortHistory => Severity::Note,
+            Kind::ShortHistory | Kind::JournalUnchecked => Severity::Note,
             _ => Severity::Fault,
         }
     }
@@ -86,7 +98,8 @@ impl Finding {
         Finding { about: Some(server), ..self }
     }
 
-    /// Lets the reporter's page `/readyz` fail. One cause must not do that to all servers.
+    /// Lets the reporter's page `/readyz` fail. One cause must not do that to all servers, unless
+    /// an operator would lose data by taking them for ready.
     pub(crate) fn unready(self) -> Finding {
         Finding { is_unready: true, ..self }
     }

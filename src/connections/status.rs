@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::connections::findings::Finding;
 use crate::metrics::{Latencies, ServerMetrics};
+use crate::protocol::shard::Shard;
 use crate::resp::ErrorCounts;
 use crate::types::{Ballot, NodeId, Slot, named_enum};
 
@@ -93,10 +94,34 @@ pub struct Status {
 pub struct LedgerStatus {
     /// Closed accounts count, and `world` does not.
     pub accounts: u64,
-    /// The keys of these accounts, which stay in memory.
+    /// The recent keys of these accounts. Older ones are only in the index.
     pub keys: u64,
     pub reservations: u64,
     pub clocks: ClockDifferences,
+    pub journal: JournalStatus,
+}
+
+/// A server's copy of its shard's journal, in bytes.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct JournalStatus {
+    pub length: u64,
+    /// The newest events, which are only in memory and in the log.
+    pub unwritten: u64,
+    /// The end that the index does not cover. It includes the file that is being written.
+    pub unindexed: u64,
+    /// The parts that are missing or damaged.
+    pub lacking: u64,
+}
+
+impl JournalStatus {
+    pub(crate) fn of(shard: &Shard) -> JournalStatus {
+        let (length, progress) = (shard.bank().ledger().head().position, shard.journal_progress());
+        // Until the files are compared with the state, their progress says nothing.
+        let in_memory = shard.unwritten_events().next().map_or(length, |piece| piece.start.position);
+        let unwritten = length.saturating_sub(progress.written.max(in_memory));
+        let unindexed = length.saturating_sub(progress.indexed);
+        JournalStatus { length, unwritten, unindexed, lacking: progress.lacking }
+    }
 }
 
 /// How far wall clocks are apart (L4). `None` means that the server knows no such other clock.

@@ -59,7 +59,12 @@ impl Cluster {
             match readiness(status, status.uptime) {
                 Ok(_) if status.role == Role::Leader => leader = Some(status.server),
                 Ok(_) => {}
-                Err(why) => troubles.push((status.server, why)),
+                Err(why) => {
+                    if status.role == Role::Leader && Kind::is_repair(&why.kind) {
+                        leader = Some(status.server);
+                    }
+                    troubles.push((status.server, why));
+                }
             }
             let reported = status.findings.iter().filter(|finding| finding.about.is_none_or(is_up));
             let all = reported.cloned().chain(difference(status, &connected));

@@ -10,16 +10,16 @@ use parking_lot::Mutex;
 use crate::connections::activity::{Sample, Samples, Tally};
 use crate::connections::clock::uptime;
 use crate::connections::failures::Failures;
-use crate::connections::findings::Finding;
-use crate::connections::status::{ClockDifferences, Role, Status, Won, awaits};
+use crate::connections::findings::{Finding, Kind};
+use crate::connections::status::{ClockDifferences, JournalStatus, Role, Status, Won, awaits};
 use crate::metrics::{Counts, Served, ServerMetrics};
 use crate::protocol::bank::LockTable;
 use crate::protocol::drive;
 use crate::protocol::paxos::{self, Standing};
-use crate::protocol::shard::{self, Shard};
+use crate::protocol::shard::{self, Notice, Shard};
 use crate::resp::ErrorCounts;
 use crate::storage::{Disk, Wal};
-use crate::types::{Slot, Time, TxnId};
+use crate::types::{NodeId, Slot, Time, TxnId};
 
 /// The maximum number of distinct disk faults that a server reports.
 const REPORTED_FAULTS: usize = 1000;
@@ -40,8 +40,12 @@ pub(crate) struct TurnLog {
     pub damage: Vec<String>,
     /// The loss of data that stops the cluster (W2), if there is one.
     pub lost: Option<String>,
+    /// Whether a snapshot has replaced the state since the last inspection.
+    pub has_jumped: bool,
     pub wal_bytes: u64,
     pub won: Vec<Won>,
+    /// Whether a part of the journal has arrived from a peer.
+    has_fetched: bool,
     counts: Counts,
     half_commits: u64,
 }
@@ -63,7 +67,11 @@ impl TurnLog {
                 self.half_commits += half_commits;
                 aborted.iter().for_each(|why| self.counts.abort(*why));
             }
-            shard::Event::SnapshotInstalled { .. } => self.counts.snapshots_installed += 1,
+            shard::Event::SnapshotInstalled { .. } => {
+                self.counts.snapshots_installed += 1;
+                self.has_jumped = true;
+            }
+            shard::Event::Journal(Notice::Fetched { .. }) => self.has_fetched = true,
             shard::Event::DigestsDiffer { .. } => self.counts.digest_mismatches += 1,
             _ => {}
         }
@@ -128,7 +136,8 @@ pub(crate) struct StatusPublisher {
     turn: TurnLog,
     /// The highest slot that a leader has reported as decided.
     known_decided: Slot,
-    /// Every fault of the disk that was reported since the start.
+    /// Every fault of the disk that was reported since the start. Those of the journal are left out
+    /// once they are repaired, so that they count again if they return.
     damage: BTreeSet<String>,
     samples: Samples,
     failures: Failures,
@@ -163,10 +172,18 @@ impl StatusPublisher {
     }
 
     /// Publishes what takes too long to find out in every turn.
-    pub(crate) fn publish_inspection(&self, findings: Vec<Finding>, clocks: ClockDifferences) {
-        let mut status = self.status.lock();
+    pub(crate) fn publish_inspection(&mut self, findings: Vec<Finding>, clocks: ClockDifferences) {
+        let repair = |all: &[Finding]| all.iter().find(|finding| Kind::is_repair(&finding.kind)).cloned();
+        let (present, mut status) = (repair(&findings), self.status.lock());
+        let (server, earlier) = (status.server, repair(&status.findings));
         status.findings = findings;
         status.ledger.get_or_insert_default().clocks = clocks;
+        drop(status);
+        match (earlier, present) {
+            (None, Some(finding)) => log::warn!("{server} is not ready: {}", finding.text),
+            (Some(_), None) => log::info!("{server}: its journal and its index are complete again"),
+            _ => {}
+        }
     }
 
     /// Publishes the reason why the server has stopped for good.
@@ -176,13 +193,21 @@ impl StatusPublisher {
         status.stopped = Some(error.to_string());
     }
 
-    /// Publishes the server as it is at the end of this turn.
-    pub(crate) fn publish<D: Disk>(&mut self, now: Time, shard: &Shard, wal: &Wal<D>, state: LoopState) {
-        // Every campaign and every read of the log finds the same faults again.
+    /// Logs the faults of this turn that are new. Every campaign and every read of the log finds the
+    /// same ones again.
+    fn report_damage(&mut self, server: NodeId) {
         let damage = &mut self.turn.damage;
         damage.extend(self.turn.lost.take());
         damage.retain(|what| self.damage.len() < REPORTED_FAULTS && self.damage.insert(what.clone()));
-        damage.iter().for_each(|what| log::error!("{}: {what}", shard.id()));
+        damage.iter().for_each(|what| log::error!("{server}: {what}"));
+        if std::mem::take(&mut self.turn.has_fetched) {
+            self.damage.retain(|what| !what.starts_with("journal-"));
+        }
+    }
+
+    /// Publishes the server as it is at the end of this turn.
+    pub(crate) fn publish<D: Disk>(&mut self, now: Time, shard: &Shard, wal: &Wal<D>, state: LoopState) {
+        self.report_damage(shard.id());
         let (replica, bank) = (shard.replica(), shard.bank());
         let standing = replica.standing(now);
         let leader = match standing {
@@ -228,6 +253,7 @@ impl StatusPublisher {
         figures.accounts = bank.ledger().opened_accounts();
         figures.keys = bank.ledger().remembered_keys() as u64;
         figures.reservations = bank.ledger().open_reservations() as u64;
+        figures.journal = JournalStatus::of(shard);
         status.queued = queued as u64;
         status.queued_bytes = queued_bytes as u64;
         status.in_flight = in_flight;

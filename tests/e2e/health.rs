@@ -2,6 +2,7 @@
 //! them. This file has those of servers and connections.
 
 mod clocks;
+mod journal;
 mod prometheus;
 mod requests;
 mod secrets;
@@ -180,8 +181,10 @@ fn a_healthy_bank_raises_nothing_whatever_strangers_and_clients_get_wrong() {
 
     // The kinds that are left out here have rules of their own.
     let own_rules = [Kind::Isolated, Kind::DiskFull, Kind::CertificateExpires, Kind::ClockDiffers];
-    for (name, severity) in
-        Kind::ALL.iter().filter(|kind| !own_rules.contains(kind)).map(|k| (k.name(), k.severity()))
+    for (name, severity) in Kind::ALL
+        .iter()
+        .filter(|kind| !own_rules.contains(kind) && !Kind::is_repair(kind.name()))
+        .map(|k| (k.name(), k.severity()))
     {
         let reported = recording.clone().with(&format!("kind=\"{name}\""), 1.0);
         match severity {
@@ -349,6 +352,7 @@ fn every_alert_has_a_test_and_every_kind_of_finding_is_documented() {
     let tests = [
         include_str!("health.rs"),
         include_str!("health/clocks.rs"),
+        include_str!("health/journal.rs"),
         include_str!("health/requests.rs"),
         include_str!("health/secrets.rs"),
         include_str!("health/storage.rs"),

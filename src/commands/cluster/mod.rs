@@ -19,7 +19,7 @@ use mio::net::TcpListener;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use crate::commands::capacity::{affordable, check_descriptors, check_memory, witness_reach};
+use crate::commands::capacity::{affordable, check_descriptors, check_memory, check_threads, witness_reach};
 use crate::commands::cores;
 use crate::commands::exit::{CommandError, ResultExt, cannot_be};
 use crate::commands::report::{Change, ServerState};
@@ -249,6 +249,7 @@ impl Cluster {
     pub fn start(topology: Topology, settings: Settings, data: DataDir) -> Result<Cluster, CommandError> {
         topology.validate().map_err(CommandError::usage)?;
         check_descriptors(&topology)?;
+        check_threads(&topology)?;
         check_memory(&topology)?;
         let connections = affordable(settings.connections, topology.roster().server_count(), &topology);
         let settings = Settings { connections, ..settings };

@@ -20,7 +20,7 @@ const PAGE_BYTES: u64 = 4096;
 
 /// Reasons for which a server is not ready although it is connected. They end by themselves, after
 /// a time that depends on the size of the bank.
-const CATCHING_UP: [&str; 2] = ["learner:", "repairing:"];
+const CATCHING_UP: [&str; 4] = ["learner:", "repairing:", "journal-incomplete:", "index-behind:"];
 /// The reason that only an operator ends.
 const DISCONNECTED: &str = "failed:";
 

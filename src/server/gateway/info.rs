@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use crate::config::Settings;
+use crate::connections::status::JournalStatus;
 use crate::protocol::shard::Shard;
 use crate::server::usage;
 
@@ -54,7 +55,7 @@ pub(super) fn text(sections: &[String], shard: &Shard, load: &Load) -> String {
 }
 
 fn server(shard: &Shard, load: &Load) -> Fields {
-    let (topology, ledger) = (shard.topology(), shard.bank().ledger());
+    let (topology, ledger, journal) = (shard.topology(), shard.bank().ledger(), JournalStatus::of(shard));
     vec![
         ("redis_version", REDIS_VERSION.into()),
         ("redis_mode", "standalone".into()),
@@ -71,6 +72,10 @@ fn server(shard: &Shard, load: &Load) -> Fields {
         ("shard_named_accounts", ledger.opened_accounts().to_string()),
         ("shard_named_keys", ledger.remembered_keys().to_string()),
         ("shard_named_reservations", ledger.open_reservations().to_string()),
+        ("journal_bytes", journal.length.to_string()),
+        ("journal_unwritten_bytes", journal.unwritten.to_string()),
+        ("journal_unindexed_bytes", journal.unindexed.to_string()),
+        ("journal_lacking_bytes", journal.lacking.to_string()),
     ]
 }
 

@@ -262,10 +262,27 @@ impl Server {
     }
 
     fn ledger(&self, page: &mut Page<'_>) -> fmt::Result {
-        let LedgerStatus { accounts, keys, reservations, clocks } = self.status.ledger.unwrap_or_default();
+        let LedgerStatus { accounts, keys, reservations, clocks, journal } =
+            self.status.ledger.unwrap_or_default();
         page.gauge("named_accounts", "Named accounts in this shard, closed ones included", accounts)?;
-        page.gauge("named_keys", "Keys of named accounts that this shard keeps in memory", keys)?;
+        page.gauge("named_keys", "Recent keys of named accounts, which this shard keeps in memory", keys)?;
         page.gauge("named_reservations", "Open reservations of named accounts in this shard", reservations)?;
+        for (name, help, bytes) in [
+            ("journal_bytes", "Length of the journal of this shard", journal.length),
+            (
+                "journal_unwritten_bytes",
+                "Newest events that are not in a file of the journal",
+                journal.unwritten,
+            ),
+            (
+                "journal_unindexed_bytes",
+                "End of the journal that the index does not cover",
+                journal.unindexed,
+            ),
+            ("journal_lacking_bytes", "Parts of the journal that are missing or damaged", journal.lacking),
+        ] {
+            page.gauge(name, help, bytes)?;
+        }
         let wall = self.around.wall;
         page.gauge("clock_timestamp_seconds", "The wall clock of this server, in seconds since 1970", wall)?;
         let differences = [("servers", clocks.within_cluster), ("clusters", clocks.between_clusters)];

@@ -205,6 +205,7 @@ pub(crate) fn describe(status: &Status, shard: ShardId, now: Duration) -> Value 
         "level": status.level,
         "accounts": status.accounts,
         "named": status.ledger.as_ref().map(describe_named),
+        "journal": status.ledger.as_ref().map(describe_journal),
         "clock_difference_s": status.ledger.as_ref().map(describe_clocks),
         "disputed": status.disputed,
         "in_doubt": status.in_doubt,
@@ -222,6 +223,15 @@ pub(crate) fn describe(status: &Status, shard: ShardId, now: Duration) -> Value 
 
 pub(super) fn describe_named(ledger: &LedgerStatus) -> Value {
     json!({"accounts": ledger.accounts, "keys": ledger.keys, "reservations": ledger.reservations})
+}
+
+fn describe_journal(LedgerStatus { journal, .. }: &LedgerStatus) -> Value {
+    json!({
+        "bytes": journal.length,
+        "unwritten_bytes": journal.unwritten,
+        "unindexed_bytes": journal.unindexed,
+        "lacking_bytes": journal.lacking,
+    })
 }
 
 pub(super) fn describe_clocks(LedgerStatus { clocks, .. }: &LedgerStatus) -> Value {

@@ -17,7 +17,7 @@ use crate::config::{Timeouts, Topology};
 use crate::connections::admin_command::AdminCommand;
 use crate::connections::clock::Clock;
 use crate::connections::status::Role;
-use crate::connections::status::{ClockDifferences, LedgerStatus, Status, Won};
+use crate::connections::status::{ClockDifferences, JournalStatus, LedgerStatus, Status, Won};
 use crate::connections::{Audience, Context};
 use crate::metrics::Durations;
 use crate::net::Address;
@@ -44,7 +44,8 @@ fn leader() -> Status {
     (status.queued, status.queued_bytes, status.in_flight, status.in_doubt) = (5, 640, 2, 9);
     (status.log_bytes, status.keys, status.accounts) = (8 << 20, 12, 5000);
     let clocks = ClockDifferences { within_cluster: Some(s(0.25)), between_clusters: None };
-    status.ledger = Some(LedgerStatus { accounts: 31, keys: 32, reservations: 33, clocks });
+    let journal = JournalStatus { length: 900, unwritten: 34, unindexed: 35, lacking: 36 };
+    status.ledger = Some(LedgerStatus { accounts: 31, keys: 32, reservations: 33, clocks, journal });
     status.elections = vec![Won { ballot: status.ballot, at_us: 1, reproposed: 0 }];
     let metrics = &mut status.metrics;
     metrics.counts.committed = 1000;
@@ -128,6 +129,10 @@ const NUMBERS: &[(&str, f64)] = &[
     ("named_accounts", 31.0),
     ("named_keys", 32.0),
     ("named_reservations", 33.0),
+    ("journal_bytes", 900.0),
+    ("journal_unwritten_bytes", 34.0),
+    ("journal_unindexed_bytes", 35.0),
+    ("journal_lacking_bytes", 36.0),
     ("clock_timestamp_seconds", 1.8e9),
     ("transaction_keys", 12.0),
     ("transaction_keys_limit", 0.0),
@@ -326,6 +331,7 @@ fn the_status_is_json() {
         "stopped": null, "failed": false, "role": "leader", "ballot": "7.S4", "leader": "S4",
         "decided": 42, "applied": 42, "lag": 3, "digest": "000000000000beef", "level": 1, "disputed": false,
         "accounts": 5000, "named": {"accounts": 31, "keys": 32, "reservations": 33},
+        "journal": {"bytes": 900, "unwritten_bytes": 34, "unindexed_bytes": 35, "lacking_bytes": 36},
         "clock_difference_s": {"servers": 0.25, "clusters": null},
         "in_doubt": 9, "queued": 5, "in_flight": 2, "disk": {"log_bytes": 8388608, "room_bytes": null},
         "awaited": [], "repairing": false, "damage_found": 1, "damage": ["wal-00000001.seg: \"a\\b\"\nat 4096"],

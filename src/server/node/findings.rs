@@ -13,6 +13,7 @@ use crate::protocol::shard::Past;
 use crate::security::Condition;
 use crate::server::health::list;
 use crate::server::node::Node;
+use crate::server::node::completeness::Facts;
 use crate::storage::SharedDisk;
 use crate::types::{NodeId, Time};
 
@@ -58,7 +59,8 @@ impl Probes {
 impl<D: SharedDisk> Node<D> {
     /// Keeps the findings up to date. Called in every turn.
     pub(super) fn inspect_when_due(&mut self, now: Time) {
-        let is_due = self.inspect_at <= now;
+        // No status may show the server as ready with the gap that a snapshot has left.
+        let is_due = self.inspect_at <= now || self.publisher.turn().has_jumped;
         // Probes need a turn after an event of theirs, and now and then to dial again.
         if let Some(probes) = self.probes.as_mut().filter(|p| !self.failed && (is_due || p.conns.has_more()))
         {
@@ -75,6 +77,10 @@ impl<D: SharedDisk> Node<D> {
     pub(super) fn inspect(&mut self, now: Time) {
         let (clocks, wrong_clock) = self.clocks.compare(now, &self.shard);
         let mut findings = self.findings(now);
+        if std::mem::take(&mut self.publisher.turn().has_jumped) {
+            self.completeness.jumped();
+        }
+        findings.extend(self.completeness.judge(now, Facts::of(&self.shard)));
         findings.extend(wrong_clock);
         self.publisher.publish_inspection(findings, clocks);
     }

@@ -10,6 +10,7 @@
 
 mod admin;
 mod clocks;
+mod completeness;
 mod findings;
 mod journal;
 mod leaving;
@@ -48,6 +49,7 @@ use crate::types::{ClientId, NodeId, Time};
 
 use admin::PendingCommands;
 use clocks::Clocks;
+use completeness::Completeness;
 use findings::Probes;
 use journal::JournalThreads;
 use leaving::Leaving;
@@ -123,6 +125,7 @@ struct Node<D: SharedDisk> {
     publisher: StatusPublisher,
     probes: Option<Probes>,
     clocks: Clocks,
+    completeness: Completeness,
     inspect_at: Time,
     /// An operator has disconnected the server.
     failed: bool,
@@ -200,6 +203,7 @@ impl<D: SharedDisk> Node<D> {
             control,
             publisher: StatusPublisher::new(status),
             probes,
+            completeness: Completeness::default(),
             inspect_at: now,
             failed: false,
             leaving: None,

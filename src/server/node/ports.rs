@@ -153,7 +153,9 @@ impl Ports for NodePorts<'_> {
             Journal(Notice::Fetched { from, start, end }) => {
                 log::info!("{me} has fetched bytes {start} to {end} of its journal from {from}")
             }
-            Journal(Notice::Blocked(why)) => log::warn!("{me}: the journal has to wait: {why}"),
+            Journal(Notice::Blocked(why)) => log::warn!(
+                "{me}: a file of its journal or index cannot be written for now ({why}); it keeps trying, so free some space"
+            ),
             DigestsDiffer { slot } => {
                 log::warn!("{me}: another server reports another state after slot {slot}")
             }

@@ -66,6 +66,15 @@ impl Recording {
         self
     }
 
+    /// Lets the series whose text contains `part` fall by one in each minute.
+    pub fn falling(mut self, part: &str) -> Recording {
+        for (minute, samples) in (0..).zip(&mut self.0) {
+            let chosen = samples.iter_mut().filter(|(series, _)| series.contains(part));
+            chosen.for_each(|(_, value)| *value -= f64::from(minute));
+        }
+        self
+    }
+
     /// Replaces a part of the names and labels of all series.
     pub fn renamed(self, from: &str, to: &str) -> Recording {
         let rename = |samples: Samples| samples.into_iter().map(|(s, v)| (s.replace(from, to), v)).collect();

@@ -11,14 +11,15 @@ use crate::process::Guest;
 const S3: &str = r#"server="S3""#;
 const FIRST_SEGMENT: &str = "wal-00000001.seg";
 
-/// Restarts S3 under strace, which tampers with its calls on one file.
-fn tamper(bank: &mut Watched, file: &str, injection: &str) {
-    bank.all.kill(3);
-    let (file, trace) = (bank.all.place(3).join(file), bank.all.dir.path().join("trace"));
+/// Restarts a server under strace, which tampers with its calls on one file.
+pub(super) fn tamper(bank: &mut Watched, server: usize, file: &str, injection: &str) {
+    bank.all.kill(server);
+    let (file, trace) =
+        (bank.all.place(server).join(file), bank.all.dir.path().join(format!("trace-{server}")));
     let options = ["-P", &file.display().to_string(), "-e", &format!("inject={injection}")];
-    let command = traced(&bank.all.command(3, "--format"), &trace, &options);
-    bank.all.launch_as(3, command);
-    bank.all.listens(3);
+    let command = traced(&bank.all.command(server, "--format"), &trace, &options);
+    bank.all.launch_as(server, command);
+    bank.all.listens(server);
 }
 
 /// Moves money back and forth, with many transfers in each slot.
@@ -39,7 +40,7 @@ fn a_full_disk_is_a_fault_and_one_that_fills_up_a_warning() {
     recording.clone().with("disk_free_bytes", 0.09 * size).fires("BankDiskNearlyFull", S3);
     recording.with("disk_free_bytes", 0.11 * size).spares(r#"alertname=~"BankDisk(Nearly)?Full""#);
 
-    tamper(&mut bank, "wal-00000002.seg.new", "pwrite64:error=ENOSPC");
+    tamper(&mut bank, 3, "wal-00000002.seg.new", "pwrite64:error=ENOSPC");
     eventually("a full disk", || (pay(&bank, 100), (bank.metric(3, "disk_full") == 1.0).then_some(())).1);
     bank.status_says(1, "Fault at S3: the disk is full");
     bank.readyz_says(3, 200, "ok");
@@ -49,7 +50,7 @@ fn a_full_disk_is_a_fault_and_one_that_fills_up_a_warning() {
 #[test]
 fn a_slow_disk_is_reported() {
     let mut bank = Watched::start(1, "");
-    tamper(&mut bank, FIRST_SEGMENT, "fdatasync:delay_enter=200ms");
+    tamper(&mut bank, 3, FIRST_SEGMENT, "fdatasync:delay_enter=200ms");
     let before = Recording::default().scrape(&bank);
     let syncs = || bank.metric(3, "sync_duration_seconds_count");
     let earlier = syncs();
@@ -61,7 +62,7 @@ fn a_slow_disk_is_reported() {
 fn a_disk_that_hangs_stalls_its_server() {
     let mut bank = Watched::start(1, "");
     // The first syncs belong to the start.
-    tamper(&mut bank, FIRST_SEGMENT, "fdatasync:delay_enter=8s:when=4+");
+    tamper(&mut bank, 3, FIRST_SEGMENT, "fdatasync:delay_enter=8s:when=4+");
     let is_stalled = || (5.0..6.5).contains(&bank.metric(3, "last_turn_age_seconds"));
     let recording = eventually("a stall", || {
         if bank.metric(3, "last_turn_age_seconds") < 1.0 {
