@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use shardpaxosbank::lab::workload::SplitMix64;
 
+use crate::journal::{self, Damage};
 use crate::net::{self, Drop};
 use crate::proxy::Mode;
 use crate::servers::{PROXIED, SERVERS, Servers};
@@ -56,6 +57,8 @@ pub struct Tally {
     harms: BTreeMap<String, (u64, u64)>,
     /// The times from restarting a killed server until all servers were healthy.
     pub back: Vec<Duration>,
+    /// The number of times that a journal or an index was damaged.
+    damaged: usize,
 }
 
 impl Tally {
@@ -80,6 +83,7 @@ impl Tally {
     /// of this length should have injected but did not.
     pub fn missed(&self, time: Duration) -> Vec<String> {
         let all = ALL.iter().map(|harm| format!("{harm:?}")).chain([DISK_FULL.into()]);
+        let all = all.chain(Damage::ALL.iter().map(|damage| format!("{damage:?}")));
         let never = |harm: &String| match self.harms.get(harm) {
             None => time >= FULL_RUN,
             Some((done, met)) => *met == 0 && (*done > 3 || time >= FULL_RUN),
@@ -132,6 +136,19 @@ pub fn fill_disk(servers: &mut Servers, server: u16, tally: &mut Tally) -> Resul
     crate::pause(Duration::from_secs(1));
     let filler = filler(servers, server);
     std::fs::remove_file(&filler).map_err(|e| format!("{}: {e}", filler.display()))
+}
+
+/// Does the next kind of damage to a server's journal or index, and waits for the repair.
+pub fn damage_journal(
+    servers: &mut Servers,
+    server: u16,
+    rng: &mut SplitMix64,
+    tally: &mut Tally,
+) -> Result<(), String> {
+    let damage = Damage::ALL[tally.damaged % Damage::ALL.len()];
+    tally.damaged += 1;
+    tally.count(format!("{damage:?}"), journal::damage(servers, server, damage, rng)?);
+    Ok(())
 }
 
 fn begin(servers: &mut Servers, rng: &mut SplitMix64, harm: Harm, server: u16) -> Result<Under, String> {

@@ -7,6 +7,7 @@
 //! prove anything.
 
 mod faults;
+mod journal;
 #[path = "../../tests/e2e/load/mod.rs"]
 mod load;
 mod net;
@@ -136,6 +137,7 @@ fn attack(servers: &mut Servers, seed: u64, time: Duration) -> Result<ExitCode, 
     let mut rng = SplitMix64::new(seed);
     let mut missed = throttle(servers, &load)?;
     load.pace(USUAL_RATE);
+    load.fill_journals();
     let (mut tally, mut blows) = (Tally::default(), Vec::new());
     let (start, before) = (Instant::now(), load.committed());
     while start.elapsed() < time {
@@ -270,6 +272,7 @@ fn episode(
             load.pace(USUAL_RATE);
             done
         }
+        57..69 => faults::damage_journal(servers, members[rng.below(3) as usize], rng, tally),
         _ => faults::some_harm(servers, rng, tally),
     }
 }

@@ -16,6 +16,7 @@ use shardpaxosbank::internal::connections::status::Role;
 use shardpaxosbank::internal::connections::status::Status;
 use shardpaxosbank::types::{NodeId, ShardId};
 
+use crate::load::state::has_journal;
 use crate::net;
 use crate::proxy::Proxy;
 
@@ -29,8 +30,8 @@ const PEER: u16 = 7000;
 const CLIENT: u16 = 7100;
 /// Space for the log that `KEEP` retains, for two snapshots, and for a third that is being written.
 /// The ids of clients are kept until their session expires after ten minutes, which adds up to a
-/// hundred megabytes in each shard at full speed.
-const DISK: &str = "640m";
+/// hundred megabytes in each shard at full speed. The journal of an hour takes 400 MB more.
+const DISK: &str = "1g";
 const KEEP: &str = "[keep]\nsnapshot_mib = 8\naudit_mib = 32\n";
 
 /// The time in which all servers must recover from any fault.
@@ -193,7 +194,8 @@ impl Servers {
         self.members(shard).into_iter().find(leads)
     }
 
-    /// Waits until every server runs, every shard has a leader, and no server is far behind.
+    /// Waits until every server runs and has its whole journal, every shard has a leader, and no
+    /// server is far behind.
     ///
     /// # Errors
     ///
@@ -211,10 +213,10 @@ impl Servers {
                 let well =
                     status.role != Role::Learner && !status.repairing && !status.disputed && status.lag < 64;
                 let led = status.leader.is_some() && status.room.is_none();
-                (!well || !led).then(|| {
+                (!well || !led || !has_journal(&status)).then(|| {
                     format!(
-                        "S{server}: {:?}, leader {:?}, lag {}, room {:?}",
-                        status.role, status.leader, status.lag, status.room
+                        "S{server}: {:?}, leader {:?}, lag {}, room {:?}, {:?}",
+                        status.role, status.leader, status.lag, status.room, status.findings
                     )
                 })
             });

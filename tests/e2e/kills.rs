@@ -16,7 +16,7 @@ use shardpaxosbank::types::{AccountId, NodeId, Transfer};
 use crate::common::{LIMIT, Ran, eventually, numbered, run};
 use crate::harm::{Harm, Tally};
 use crate::inspect::transfer;
-use crate::load::state::{Logs, State};
+use crate::load::state::{Logs, State, has_journal};
 use crate::load::{Load, pause, verdict};
 use crate::process::{Guest, Processes};
 
@@ -30,8 +30,9 @@ fn can_be_spared(all: &Processes, server: usize) -> bool {
     let topology = all.topology();
     let shard = topology.roster().shard_of(NodeId(server as u16));
     let votes = |server: NodeId| {
-        all.status(usize::from(server.0))
-            .is_some_and(|status| status.role != Role::Learner && status.applied.0 > 0)
+        all.status(usize::from(server.0)).is_some_and(|status| {
+            status.role != Role::Learner && status.applied.0 > 0 && has_journal(&status)
+        })
     };
     topology.roster().servers_of(shard).all(votes)
 }
@@ -193,6 +194,7 @@ fn servers_that_are_killed_again_and_again_lose_and_repeat_nothing() -> Result<(
         eventually("a snapshot", || has_one().then_some(()));
     }
     load.pace(RATE);
+    load.fill_journals();
     (0..kills).for_each(|_| torture.kill_one());
     context.roster().shards().try_for_each(|shard| load.await_commits(shard, 1))?;
     let records = load.end()?;
@@ -207,6 +209,11 @@ fn servers_that_are_killed_again_and_again_lose_and_repeat_nothing() -> Result<(
         torture.replaced,
         torture.tally.table()
     );
+    let has_index = |server| {
+        let files = std::fs::read_dir(torture.all.place(server)).expect("a directory");
+        files.flatten().any(|file| file.file_name().to_string_lossy().starts_with("index-"))
+    };
+    assert!(kills < LONG || (1..=9).all(has_index), "some journal never filled a file");
     let never = torture.tally.never_met();
     assert!(kills < LONG || never.is_empty(), "no server met {never:?}");
     Ok(())

@@ -14,6 +14,7 @@ use shardpaxosbank::config::{Limits, Settings, Timeouts, Topology};
 use shardpaxosbank::internal::connections::clock::Clock;
 use shardpaxosbank::internal::connections::status::Status;
 use shardpaxosbank::internal::connections::{Audience, Context, Endpoints};
+use shardpaxosbank::internal::journal;
 use shardpaxosbank::internal::net::{Address, listen};
 use shardpaxosbank::internal::protocol::drive::{self, ServerConfig};
 use shardpaxosbank::internal::server::node::{self, Control, Setup, poll_and_waker};
@@ -46,12 +47,16 @@ struct Bank {
     servers: BTreeMap<NodeId, Server>,
     /// The number of starts from a snapshot.
     from_snapshot: u64,
+    /// The number of starts with a sealed file of the journal.
+    with_sealed_files: u64,
 }
 
 /// Causes the first snapshot after a few hundred transfers. Its pieces are tiny, so that the power
-/// sometimes fails while one is being written.
+/// sometimes fails while one is being written. A few dozen events fill a file of the journal, so
+/// files are sealed, indexed and merged all the time, and most keys are only in the index.
 fn limits() -> Limits {
-    Limits { snapshot_bytes: 8 << 10, piece_bytes: 64, digest_slots: 8, ..Limits::default() }
+    let (snapshot_bytes, journal_file_bytes) = (8 << 10, 4 << 10);
+    Limits { snapshot_bytes, journal_file_bytes, piece_bytes: 64, digest_slots: 8, ..Limits::default() }
 }
 
 impl Bank {
@@ -77,7 +82,8 @@ impl Bank {
         }
         let context =
             Context { cluster_id: CLUSTER, topology: TOPOLOGY, timeouts: Timeouts::default(), addresses };
-        let mut bank = Bank { context, clock: Clock::start(), servers, from_snapshot: 0 };
+        let mut bank =
+            Bank { context, clock: Clock::start(), servers, from_snapshot: 0, with_sealed_files: 0 };
         listeners.into_iter().for_each(|(server, listener)| bank.launch(server, listener));
         bank
     }
@@ -92,7 +98,9 @@ impl Bank {
         let (control, commands) = unbounded();
         let (poll, waker) = poll_and_waker().expect("an event loop");
         let (context, clock) = (self.context.clone(), self.clock);
-        let config = ServerConfig { limits: limits(), ..ServerConfig::new(id, TOPOLOGY) };
+        let journal_held = journal::held(&server.disk).expect("a disk that works");
+        self.with_sealed_files += u64::from(journal_held > 0);
+        let config = ServerConfig { limits: limits(), journal_held, ..ServerConfig::new(id, TOPOLOGY) };
         let random = u64::from(id.0);
         let shard = drive::restore(config, clock.now(), random, &mut wal, recovered);
         let shard = shard.unwrap_or_else(|e| panic!("W1: {id}: {e}"));
@@ -167,7 +175,7 @@ fn victims(round: u64, rng: &mut SplitMix64) -> Vec<NodeId> {
 fn what_was_answered_survives_the_loss_of_power() -> Result<(), String> {
     let cuts: u64 = std::env::var("POWER_CUTS").ok().and_then(|n| n.parse().ok()).unwrap_or(CUTS_PER_BANK);
     let (ports, mut rng) = (free_ports(TOPOLOGY.roster().server_count()), SplitMix64::new(cuts));
-    let mut from_snapshot = 0;
+    let (mut from_snapshot, mut with_sealed_files) = (0, 0);
     for first in (0..cuts).step_by(CUTS_PER_BANK as usize) {
         let mut bank = Bank::start(&ports);
         let load = Load::start(&bank.context, rng.next_u64(), LIMIT)?;
@@ -184,8 +192,10 @@ fn what_was_answered_survives_the_loss_of_power() -> Result<(), String> {
         let faults = verdict::judge(&TOPOLOGY, &records, &State::read(&bank.context, &records, LIMIT)?);
         assert!(faults.is_empty(), "{}", faults.join("\n"));
         from_snapshot += bank.from_snapshot;
+        with_sealed_files += bank.with_sealed_files;
     }
-    println!("{cuts} cuts, {from_snapshot} starts from a snapshot");
+    println!("{cuts} cuts, {from_snapshot} starts from a snapshot, {with_sealed_files} with sealed files");
     assert!(from_snapshot > 0, "no server started from a snapshot");
+    assert!(with_sealed_files > 0, "no server started with a sealed file of its journal");
     Ok(())
 }

@@ -58,8 +58,14 @@ impl Run {
         run.ask(Request::Read(AccountId(4)), Identity::Anonymous, Answer::Balance(108));
 
         [(1, 88, 0), (2, 103, 0), (3, 99, 0), (4, 108, 2)].into_iter().for_each(|funds| run.set(funds));
-        let replica =
-            |server| Replica { server, level: HIGHEST_LEVEL, applied: Slot(9), digest: 7, in_doubt: 0 };
+        let replica = |server| Replica {
+            server,
+            level: HIGHEST_LEVEL,
+            applied: Slot(9),
+            digest: 7,
+            in_doubt: 0,
+            has_journal: true,
+        };
         run.state.replicas = TOPOLOGY.roster().servers().map(replica).collect();
         run.state.found.insert("D1-1:1".into(), "committed".into());
         run.list("plain", 1, &[transfer(1, 2, 10)]);

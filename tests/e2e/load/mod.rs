@@ -3,9 +3,10 @@
 //!
 //! Eight [`redis`] clients send transfers under ids or keys, singly or several in one transaction,
 //! and reserve money. A ninth client is its own [`coordinator`], like `bank run`, and sends plain
-//! transfers. All of these read balances. Two further Redis clients use [`named`] accounts. Each
-//! client keeps a [`record`] of its requests and their answers. The [`verdict`] compares these
-//! records with each other and with the final [`state`] of the servers.
+//! transfers. All of these read balances. Two further Redis clients use [`named`] accounts, and two
+//! [readers](named::readers) their past. Each client keeps a [`record`] of its requests and their
+//! answers. The [`verdict`] compares these records with each other and with the final [`state`] of
+//! the servers.
 
 mod connection;
 mod coordinator;
@@ -19,7 +20,7 @@ pub mod verdict;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -31,7 +32,7 @@ use shardpaxosbank::types::ShardId;
 
 use record::{Answer, Entry, Feature, Record, Request};
 
-/// The number of clients, of which all but the first speak RESP.
+/// The number of clients that write, of which all but the first speak RESP.
 pub const CLIENTS: u32 = 11;
 /// The clients from this number on use named accounts.
 const FIRST_NAMED_CLIENT: u32 = 9;
@@ -59,6 +60,7 @@ pub struct Load {
     shared: Arc<Shared>,
     patience: Duration,
     clients: Vec<JoinHandle<Record>>,
+    readers: Vec<JoinHandle<Record>>,
 }
 
 impl Load {
@@ -75,6 +77,8 @@ impl Load {
             interval_us: AtomicU64::new(0),
             deadline: Mutex::new(None),
             commits: Mutex::default(),
+            fills_journals: AtomicBool::new(false),
+            is_quiet: AtomicBool::new(false),
         });
         let client = |number: u32| {
             let (shared, rng) = (shared.clone(), SplitMix64::new(seed ^ u64::from(number) << 32));
@@ -83,7 +87,12 @@ impl Load {
                 _ => redis::run(&shared, rng, number),
             })
         };
-        Ok(Load { clients: (0..CLIENTS).map(client).collect(), shared, patience })
+        let reader = |read: fn(&Shared, SplitMix64) -> Record| {
+            let shared = shared.clone();
+            thread::spawn(move || read(&shared, SplitMix64::new(!seed)))
+        };
+        let readers = vec![reader(named::readers::consume), reader(named::readers::look)];
+        Ok(Load { clients: (0..CLIENTS).map(client).collect(), readers, shared, patience })
     }
 
     /// The microseconds since the start, by the clock of the records.
@@ -95,6 +104,11 @@ impl Load {
     pub fn pace(&self, rate: u32) {
         let interval = Duration::from_secs(1) * CLIENTS / rate;
         self.shared.interval_us.store(interval.as_micros() as u64, Ordering::Relaxed);
+    }
+
+    /// Adds large transactions from now on, so that files of the real size are sealed and indexed.
+    pub fn fill_journals(&self) {
+        self.shared.fills_journals.store(true, Ordering::Relaxed);
     }
 
     /// The number of payments between numbered accounts that have been committed.
@@ -122,8 +136,11 @@ impl Load {
             }
         })?;
         *self.shared.deadline.lock() = Some(Instant::now() + self.patience);
-        let records: Vec<Record> =
-            self.clients.drain(..).map(|client| client.join().expect("no client panics")).collect();
+        let join = |client: JoinHandle<Record>| client.join().expect("no client panics");
+        let mut records: Vec<Record> = self.clients.drain(..).map(join).collect();
+        *self.shared.deadline.lock() = Some(Instant::now() + self.patience);
+        self.shared.is_quiet.store(true, Ordering::Release);
+        records.extend(self.readers.drain(..).map(join));
         let in_doubt = records.iter().flat_map(|record| &record.entries).filter(|entry| entry.was_unknown);
         println!(
             "load: {} payments in {} s, {} outcomes unknown for a while; {used:?}",
@@ -138,7 +155,7 @@ impl Load {
 impl Drop for Load {
     fn drop(&mut self) {
         *self.shared.deadline.lock() = Some(Instant::now());
-        self.clients.drain(..).for_each(|client| _ = client.join());
+        self.clients.drain(..).chain(self.readers.drain(..)).for_each(|client| _ = client.join());
     }
 }
 
@@ -151,6 +168,9 @@ struct Shared {
     /// The moment at which clients give up. It is set when the load ends.
     deadline: Mutex<Option<Instant>>,
     commits: Mutex<Commits>,
+    fills_journals: AtomicBool,
+    /// Whether all clients that write have ended.
+    is_quiet: AtomicBool,
 }
 
 #[derive(Default)]
@@ -181,15 +201,19 @@ impl Shared {
         self.deadline.lock().is_some_and(|deadline| deadline <= Instant::now())
     }
 
+    /// Counts a use of a feature that has worked.
+    fn count(&self, feature: Feature) {
+        *self.commits.lock().by_feature.entry(feature).or_default() += 1;
+    }
+
     /// Records the final answer to a request, and counts it.
     fn answer(&self, entry: &mut Entry, answer: Answer) {
         entry.answer = Some((self.now(), answer));
-        let mut commits = self.commits.lock();
         if let Some(feature) = entry.feature(self.topology()) {
-            *commits.by_feature.entry(feature).or_default() += 1;
+            self.count(feature);
         }
         if matches!((&entry.request, answer), (Request::Pay(_), Answer::Done)) {
-            *commits.by_shard.entry(entry.request.only_shard(self.topology())).or_default() += 1;
+            *self.commits.lock().by_shard.entry(entry.request.only_shard(self.topology())).or_default() += 1;
         }
     }
 }

@@ -6,12 +6,17 @@ use shardpaxosbank::config::Topology;
 use shardpaxosbank::ledger::{self, Kind, Stamp};
 use shardpaxosbank::types::{AccountId, Reason, ShardId, Transfer};
 
+use super::named::readers::{Sight, Streamed};
+
 #[derive(Clone, Default, Debug)]
 pub struct Record {
     /// The requests, in the order in which they were first sent.
     pub entries: Vec<Entry>,
     /// Descriptions of answers that no correct bank gives.
     pub complaints: Vec<String>,
+    /// The entries that a consumer of the stream has got, in order.
+    pub stream: Option<Vec<Streamed>>,
+    pub sights: Vec<Sight>,
 }
 
 /// One request, however often it had to be sent.
@@ -82,10 +87,15 @@ pub enum Feature {
     NamedVoid,
     NamedExpiry,
     Cancel,
+    Stream,
+    Balances,
+    PastBalances,
+    Statement,
+    Books,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 19] = {
+    pub const ALL: [Feature; 24] = {
         use Feature::*;
         [
             Read,
@@ -107,6 +117,11 @@ impl Feature {
             NamedVoid,
             NamedExpiry,
             Cancel,
+            Stream,
+            Balances,
+            PastBalances,
+            Statement,
+            Books,
         ]
     };
 

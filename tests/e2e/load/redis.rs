@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use shardpaxosbank::lab::workload::SplitMix64;
@@ -34,6 +35,8 @@ const MAX_RESERVED_MS: u64 = 1500;
 const EXPIRY_POLL: Duration = Duration::from_millis(100);
 /// At the end, a client of named accounts repeats about so many requests from the whole run.
 const LAST_REPETITIONS: usize = 300;
+/// Before the end, it looks for an old payment to repeat once in so many new requests.
+const REPETITION_EVERY: u64 = 8;
 
 /// Sends requests until the load ends, and moves on to the next server whenever one fails.
 pub fn run(shared: &Shared, rng: SplitMix64, number: u32) -> Record {
@@ -188,13 +191,17 @@ impl Client<'_> {
     /// Plans to repeat payments of named accounts, whose keys have to outlast all harm.
     fn look_back(&mut self) {
         let (entries, now) = (&self.record.entries, Instant::now());
-        let is_paid = |(_, entry): &(usize, &Entry)| {
-            entry.request.named().is_some_and(|request| request.kind() == Kind::Transfer)
-                && matches!(entry.answer, Some((_, Answer::Stamped(_))))
-        };
-        let paid: Vec<_> = entries.iter().enumerate().filter(is_paid).collect();
+        let paid: Vec<_> = entries.iter().enumerate().filter(|(_, entry)| is_named_payment(entry)).collect();
         let chosen = paid.iter().step_by(1 + paid.len() / LAST_REPETITIONS);
         self.planned.extend(chosen.map(|(index, entry)| ((now, *index), entry.request.clone())));
+    }
+
+    /// Plans to repeat a request of any age, if it is a payment. Its key may have left the memory.
+    fn repeat_old_payment(&mut self) {
+        let index = self.rng.below(self.record.entries.len() as u64) as usize;
+        if let Some(entry) = self.record.entries.get(index).filter(|entry| is_named_payment(entry)) {
+            self.planned.insert((Instant::now(), index), entry.request.clone());
+        }
     }
 
     fn new_key(&self) -> String {
@@ -209,7 +216,9 @@ impl Client<'_> {
             self.next_at += interval;
             let (topology, key) = (self.shared.topology(), self.new_key());
             let request = if let Some(customers) = &mut self.customers {
-                let Some(request) = customers.draw(&mut self.rng, &key) else { break };
+                let fills = self.shared.fills_journals.load(Ordering::Relaxed);
+                let large = fills.then(|| customers.draw_large(&mut self.rng, &key)).flatten();
+                let Some(request) = large.or_else(|| customers.draw(&mut self.rng, &key)) else { break };
                 Request::Named(request.into())
             } else if self.uses_keys() && self.rng.one_in(6) {
                 let transfer = draw::transfer(topology, &mut self.rng);
@@ -232,6 +241,9 @@ impl Client<'_> {
                 self.expiring = Some(identity.clone());
             }
             self.invoke(request, identity, Purpose::New);
+            if self.customers.is_some() && self.rng.one_in(REPETITION_EVERY) {
+                self.repeat_old_payment();
+            }
         }
     }
 
@@ -350,6 +362,11 @@ impl Client<'_> {
     }
 }
 
+fn is_named_payment(entry: &Entry) -> bool {
+    entry.request.named().is_some_and(|request| request.kind() == Kind::Transfer)
+        && matches!(entry.answer, Some((_, Answer::Stamped(_))))
+}
+
 fn open_session(connection: &mut Connection) -> io::Result<String> {
     connection.send("SESSION\r\n")?;
     let reply = connection.reply()?;
@@ -389,8 +406,15 @@ fn text(entry: &Entry) -> String {
         }
         Request::Post(transfer) => format!("POST {} {identity}\r\n", words(transfer)),
         Request::Void(account) => format!("VOID {} {identity}\r\n", account.0),
-        Request::Named(request) => named::text(request, &identity) + "\r\n",
+        Request::Named(request) => as_array(&named::text(request, &identity)),
     }
+}
+
+/// Encodes the words of a request that may be too long for a line.
+fn as_array(line: &str) -> String {
+    let words: Vec<String> =
+        line.split_whitespace().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+    format!("*{}\r\n{}", words.len(), words.concat())
 }
 
 /// The definite answer that the first word of a reply stands for.

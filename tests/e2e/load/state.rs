@@ -6,10 +6,13 @@ use std::time::Duration;
 use shardpaxosbank::internal::connections::Context;
 use shardpaxosbank::internal::connections::admin;
 use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
+use shardpaxosbank::internal::connections::findings::Kind;
+use shardpaxosbank::internal::connections::status::Status;
 use shardpaxosbank::ledger::{Account, Stamp};
 use shardpaxosbank::types::{NodeId, ShardId, Slot, Transfer};
 
 use super::connection::Connection;
+use super::named::readers::{Streamed, whole_stream};
 use super::record::{Identity, Record};
 use super::{retry, verdict};
 
@@ -26,6 +29,8 @@ pub struct State {
     pub local: BTreeMap<(u64, NodeId), i64>,
     /// The named accounts that the clients have used, and `world` of their currencies.
     pub named: BTreeMap<Account, NamedFunds>,
+    /// The stream of named accounts, read again from its beginning.
+    pub stream: Vec<Streamed>,
     pub replicas: Vec<Replica>,
     /// The replies to `TXN`, by id.
     pub found: BTreeMap<String, String>,
@@ -73,6 +78,7 @@ pub struct Replica {
     pub applied: Slot,
     pub digest: u64,
     pub in_doubt: u64,
+    pub has_journal: bool,
 }
 
 impl State {
@@ -96,6 +102,8 @@ impl State {
             let funds = NamedFunds::parse(&reply).ok_or_else(|| format!("{reply:?} describes no account"))?;
             state.named.insert(account, funds);
         }
+        state.stream =
+            whole_stream(context, patience).map_err(|e| format!("the stream cannot be read: {e}"))?;
         for shard in topology.roster().shards() {
             // The verdict reports servers that still differ at the end.
             let mut replicas = Vec::new();
@@ -136,11 +144,20 @@ fn named_accounts(records: &[Record]) -> BTreeSet<Account> {
 
 pub fn replica(context: &Context, server: NodeId) -> Result<Replica, String> {
     match admin::ask(context, server, &AdminCommand::Status).map_err(|e| e.to_string())? {
-        Report::Status(s) => {
-            Ok(Replica { server, level: s.level, applied: s.applied, digest: s.digest, in_doubt: s.in_doubt })
+        Report::Status(status) => {
+            let Status { level, applied, digest, in_doubt, .. } = *status;
+            Ok(Replica { server, level, applied, digest, in_doubt, has_journal: has_journal(&status) })
         }
         other => Err(format!("{server} answers {other:?} instead of its status")),
     }
+}
+
+/// Whether a server knows that it has its whole journal, and an index that keeps up.
+pub fn has_journal(status: &Status) -> bool {
+    !status
+        .findings
+        .iter()
+        .any(|finding| Kind::is_repair(&finding.kind) || finding.is(Kind::JournalUnchecked))
 }
 
 fn integer(reply: &str) -> Result<i64, String> {

@@ -5,8 +5,8 @@
 //! * The answers are strictly serializable.
 //! * Every account has exactly the available and the reserved money that follow from them, on every
 //!   server. All money is therefore conserved (B2), and nothing has happened twice (B3, B4).
-//! * All servers follow the shipped rules, those of a cluster have the same state (P4), and no
-//!   transaction is in doubt.
+//! * All servers follow the shipped rules, those of a cluster have the same state (P4) and
+//!   their whole journals (J2), and no transaction is in doubt.
 //! * Lookups of ids confirm the answers, and the logs list exactly the committed transfers.
 //! * Named accounts pass [their own checks](named::verdict).
 
@@ -38,7 +38,7 @@ pub fn judge(topology: &Topology, records: &[Record], state: &State) -> Vec<Stri
         check_lookups(records, &state.found),
         state.logs.as_ref().map_or(Vec::new(), |logs| ledger.check_logs(logs)),
     ];
-    let named = named::verdict::judge(records, &state.named);
+    let named = named::verdict::judge(records, state);
     checks.into_iter().chain(named).flat_map(|faults| faults.into_iter().take(MAX_FAULTS)).collect()
 }
 
@@ -252,10 +252,14 @@ pub fn check_level(&Replica { server, level, .. }: &Replica) -> Result<(), Strin
     }
 }
 
-/// Checks that the servers of a cluster have the same state, and no transaction in doubt.
+/// Checks that the servers of a cluster have the same state, whole journals, and no transaction in
+/// doubt.
 pub fn check_agreement(cluster: &[Replica]) -> Result<(), String> {
     let agrees =
         |r: &Replica| (r.applied, r.digest, r.in_doubt) == (cluster[0].applied, cluster[0].digest, 0);
+    if let Some(Replica { server, .. }) = cluster.iter().find(|replica| !replica.has_journal) {
+        return Err(format!("{server} lacks a part of its journal or of its index"));
+    }
     match cluster.iter().all(agrees) {
         true => Ok(()),
         false => Err(format!("servers differ, or have a transaction in doubt: {cluster:?}")),

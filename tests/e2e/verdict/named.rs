@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Stamp};
+use shardpaxosbank::ledger::{Account, Amount, EntryKind, Limit, Request, Stamp};
 use shardpaxosbank::types::{Reason, ShardId};
 
 use super::{Run, SPENT, assert_found, key};
 use crate::load::named::SHORT_TTL;
+use crate::load::named::past::Effect;
+use crate::load::named::readers::{Sight, Streamed};
 use crate::load::record::{self, Answer, Identity};
 use crate::load::state::NamedFunds;
 
@@ -89,6 +91,32 @@ impl Run {
         {
             self.state.named.insert(account.clone(), NamedFunds { balance, reserved, opened });
         }
+        self.read_stream();
+        self.see(45, &[("alice", 40), ("bob", 10), ("world", -50)], None);
+        self.see(130, &[("alice", -1), ("bob", 20)], Some(u64::MAX));
+    }
+
+    /// Gives both readers of the stream every request that has a stamp.
+    fn read_stream(&mut self) {
+        let streamed = |entry: &record::Entry| {
+            let (replied, Answer::Stamped(stamp)) = entry.answer? else { return None };
+            Some(
+                Effect { stamp, request: entry.request.named()?, key: entry.identity.key(), replied }
+                    .streamed(),
+            )
+        };
+        self.state.stream = self.record.entries.iter().filter_map(streamed).collect();
+        self.state.stream.dedup();
+        self.record.stream = Some(self.state.stream.clone());
+    }
+
+    fn consumed(&mut self) -> &mut Vec<Streamed> {
+        self.record.stream.as_mut().expect("a stream")
+    }
+
+    fn see(&mut self, nanos: u64, balances: &[(&str, i128)], invoked: Option<u64>) {
+        let balances = balances.iter().map(|(holder, balance)| (euros(holder), *balance)).collect();
+        self.record.sights.push(Sight { at: stamp(nanos), balances, invoked });
     }
 
     fn send(&mut self, (request, identity): Keyed, answer: Answer) {
@@ -154,6 +182,28 @@ fn stamps_that_are_no_serial_order_are_found() {
     assert_found("alice/EUR exceeds its limit", |run| run.send(pay("early", 6), at(25)));
     assert_found("alice/EUR exceeds its limit", |run| run.send(hold("beyond", 1, LONG_TTL), at(140)));
     assert_found("ends before it begins", |run| run.send(void("kept"), at(115)));
+}
+
+#[test]
+fn a_stream_that_is_not_the_acknowledged_one_is_found() {
+    assert_found("the consumer misses", |run| _ = run.consumed().remove(3));
+    assert_found("the consumer misses", |run| _ = run.consumed().pop());
+    assert_found("a later reader misses", |run| _ = run.state.stream.remove(0));
+    assert_found(" behind ", |run| run.consumed().extend_from_within(12..));
+    assert_found(" behind ", |run| run.consumed().swap(3, 4));
+    assert_found("which nobody was told", |run| run.consumed()[12].stamp = stamp(140));
+    assert_found("the consumer gets", |run| run.consumed()[3].transfers += 1);
+    assert_found("the consumer gets", |run| run.consumed()[3].kind = EntryKind::Expire);
+    assert_found("S2 lacks a part of its journal", |run| run.state.replicas[1].has_journal = false);
+}
+
+#[test]
+fn a_wrong_or_stale_balance_is_found() {
+    // Half of a transfer, and a transfer from the future.
+    assert_found("sees 0 in bob/EUR", |run| run.see(40, &[("alice", 40), ("bob", 0)], None));
+    assert_found("sees 40 in alice/EUR", |run| run.see(39, &[("alice", 40), ("bob", 10)], None));
+    assert_found("sees -49 in world/EUR", |run| run.see(45, &[("world", -49)], None));
+    assert_found("of bob/EUR was acknowledged", |run| run.see(45, &[("bob", 10)], Some(u64::MAX)));
 }
 
 #[test]

@@ -6,6 +6,8 @@
 //! A refusal says nothing about an earlier attempt whose reply was lost. The client then sends
 //! `CANCEL`, and the request once more, which gets either `CANCELLED` or the stamp of that attempt.
 
+pub mod past;
+pub mod readers;
 pub mod verdict;
 
 use std::sync::Arc;
@@ -26,6 +28,18 @@ pub const SHORT_TTL: Duration = Duration::from_secs(1);
 /// requests meet the expiry.
 const MAX_DELAY_MS: u64 = 1500;
 
+/// Some customers have names of almost the greatest length. A large transaction has so many transfers
+/// between two of them, which makes 25 kB.
+const LONG_NAMES: [usize; 5] = [3, 7, 11, 15, 19];
+const LARGE_TRANSFERS: usize = 100;
+
+/// The account that clients open in this place.
+fn account(number: usize) -> Account {
+    let (customer, currency) = (number / CURRENCIES.len(), CURRENCIES[number % CURRENCIES.len()]);
+    let width = if LONG_NAMES.contains(&customer) { 112 } else { 0 };
+    format!("customer:{customer:0width$}/{currency}").parse().expect("a name")
+}
+
 /// The accounts that one client knows.
 #[derive(Default)]
 pub struct Customers {
@@ -33,6 +47,8 @@ pub struct Customers {
     requested: usize,
     /// The accounts whose opening was acknowledged, by currency.
     opened: [Vec<Account>; CURRENCIES.len()],
+    /// The number of large transactions that it has drawn.
+    large: u64,
 }
 
 impl Customers {
@@ -56,11 +72,28 @@ impl Customers {
         })
     }
 
+    /// Sometimes draws a large transaction, which changes no balance. They get rarer with time, so
+    /// that the disks last for hours.
+    pub fn draw_large(&mut self, rng: &mut SplitMix64, key: &str) -> Option<Request> {
+        if !rng.one_in(10 + self.large / 50) {
+            return None;
+        }
+        let (currency, count) = (rng.below(CURRENCIES.len() as u64) as usize, LONG_NAMES.len() as u64);
+        let first = rng.below(count);
+        let pair = [first, (first + 1 + rng.below(count - 1)) % count];
+        let [a, b] = &pair.map(|place| account(LONG_NAMES[place as usize] * CURRENCIES.len() + currency));
+        if !self.opened[currency].contains(a) || !self.opened[currency].contains(b) {
+            return None;
+        }
+        self.large += 1;
+        let there_and_back = [(a, b), (b, a)].map(|(from, to)| NamedTransfer::new(from, to, Amount(1)));
+        Some(Request::transact(key, a, there_and_back.into_iter().cycle().take(LARGE_TRANSFERS)))
+    }
+
     /// Every third customer has an overdraft.
     fn open_next(&mut self) -> Request {
-        let (customer, currency) = (self.requested / CURRENCIES.len(), self.requested % CURRENCIES.len());
+        let (customer, account) = (self.requested / CURRENCIES.len(), account(self.requested));
         self.requested += 1;
-        let account = format!("customer:{customer}/{}", CURRENCIES[currency]).parse().expect("a name");
         Request::open(&account, Limit::of(Amount(if customer % 3 == 0 { 50 } else { 0 })))
     }
 

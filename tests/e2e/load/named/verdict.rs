@@ -5,6 +5,7 @@
 //! * Stamps are unique, and in their order no account ever exceeds its limit (L1, L3).
 //! * Every account has exactly the money that follows from the acknowledged requests, so none of
 //!   them is lost or done twice. Each currency adds up to zero with `world` (L2).
+//! * The stream and all balances that readers have seen [fit these requests](super::past).
 
 use std::collections::BTreeMap;
 
@@ -12,11 +13,12 @@ use shardpaxosbank::ledger::{Account, Kind, NamedTransfer, Request, Stamp};
 use shardpaxosbank::types::Reason;
 
 use super::super::record::{Answer, Entry, Record};
-use super::super::state::NamedFunds;
+use super::super::state::{NamedFunds, State};
 use super::SHORT_TTL;
+use super::past::{self, Effect};
 
 /// Returns the faults that each check finds.
-pub fn judge(records: &[Record], found: &BTreeMap<Account, NamedFunds>) -> [Vec<String>; 5] {
+pub fn judge(records: &[Record], state: &State) -> [Vec<String>; 8] {
     let entries = records.iter().flat_map(|record| &record.entries);
     let answered: Vec<Answered> = entries.filter_map(Answered::of).collect();
     let mut effects = Effects::default();
@@ -24,7 +26,12 @@ pub fn judge(records: &[Record], found: &BTreeMap<Account, NamedFunds>) -> [Vec<
     let impossible = answered.iter().filter(|one| !effects.allow(one));
     let refusals = impossible.map(|one| format!("{:?} has an impossible answer", one.entry)).collect();
     let (expected, order) = effects.replay();
-    [stamps, refusals, order, check_funds(&expected, found), check_sums(found)]
+    let (effects, found) = (effects.in_order(), &state.named);
+    let streams = records.iter().filter_map(|record| record.stream.as_ref());
+    let consumed = streams.flat_map(|stream| past::check_stream("the consumer", stream, &effects)).collect();
+    let reread = past::check_stream("a later reader", &state.stream, &effects);
+    let seen = past::check_sights(records.iter().flat_map(|record| &record.sights), &effects);
+    [stamps, refusals, order, check_funds(&expected, found), check_sums(found), consumed, reread, seen]
 }
 
 /// A request of named accounts and its final answer.
@@ -106,6 +113,18 @@ impl<'a> Effects<'a> {
             Answer::Refused(Reason::LockContention | Reason::NoQuorum | Reason::StorageFull) => true,
             Answer::Refused(_) | Answer::Done | Answer::Balance(_) => false,
         }
+    }
+
+    fn in_order(&self) -> Vec<Effect<'a>> {
+        let effect = |&(stamp, one): &(Stamp, &'a Answered<'a>)| Effect {
+            stamp,
+            request: one.request,
+            key: one.entry.identity.key(),
+            replied: one.replied,
+        };
+        let mut effects: Vec<Effect> = self.0.values().map(effect).collect();
+        effects.sort_by_key(|effect| effect.stamp);
+        effects
     }
 
     /// Applies the effects in the order of their stamps. Returns the resulting accounts, and the
