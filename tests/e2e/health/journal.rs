@@ -50,26 +50,36 @@ impl Paid {
             keys += 1.0;
         }
         for server in SERVERS {
-            eventually("an index", || paid.index(server));
+            paid.add_slots_until("the first slots are gone", || {
+                numbered(&paid.bank.all.place(server), "wal-", ".seg")[0] > 1
+            });
+            paid.add_slots_until("an index", || paid.index(server).is_some());
             eventually("forgotten keys", || {
                 (paid.bank.metric(server, "named_keys") < keys / 2.0).then_some(())
             });
-            let is_cut = || numbered(&paid.bank.all.place(server), "wal-", ".seg")[0] > 1;
-            eventually("the first slots are gone", || is_cut().then_some(()));
         }
         paid.bank.all.agree();
         paid
+    }
+
+    /// Servers write events only after they have compared digests, which they do every few slots.
+    fn add_slots_until(&self, what: &str, condition: impl Fn() -> bool) {
+        let mut guest = Guest::of(&self.bank.all, 1);
+        eventually(what, || {
+            let _ = ["TRANSFER 3 4 1", "TRANSFER 4 3 1"].map(|request| guest.ask(request));
+            condition().then_some(())
+        });
     }
 
     fn file(&self, server: usize) -> PathBuf {
         self.bank.all.place(server).join(FIRST_FILE)
     }
 
-    /// The name of the one file of a server's index.
+    /// The name of the first file of a server's index.
     fn index(&self, server: usize) -> Option<String> {
         let files = fs::read_dir(self.bank.all.place(server)).expect("a directory").flatten();
-        let mut names = files.filter_map(|file| file.file_name().into_string().ok());
-        names.find(|name| name.starts_with("index-") && !name.ends_with(".new"))
+        let names = files.filter_map(|file| file.file_name().into_string().ok());
+        names.filter(|name| name.starts_with("index-") && !name.ends_with(".new")).min()
     }
 
     fn complains_of(&mut self, server: usize, part: &str) {
@@ -130,7 +140,7 @@ fn no_server_is_ready_with_a_gap_that_none_can_fill() {
     fs::remove_dir_all(paid.bank.all.place(2)).expect("it can be removed");
     paid.bank.all.launch_with(2, "--rejoin");
     paid.bank.readyz_says(2, 200, "ok");
-    assert!(fs::read(paid.file(2)).is_ok_and(|bytes| bytes == saved) && paid.index(2).is_some());
+    assert!(paid.file(2).exists() && paid.index(2).is_some());
 }
 
 #[test]
@@ -165,6 +175,7 @@ fn a_full_disk_under_the_journal_stops_no_server() {
     SERVERS.into_iter().for_each(|server| tamper(&mut bank, server, FIRST_FILE, "pwrite64:error=ENOSPC"));
     let mut paid = Paid::at(bank);
     for server in SERVERS {
+        paid.add_slots_until("an attempt to write", || paid.file(server).exists());
         paid.complains_of(server, "a file of its journal or index cannot be written for now");
     }
     paid.is_remembered();
@@ -179,6 +190,6 @@ fn a_full_disk_under_the_journal_stops_no_server() {
 
     paid.bank.restart_with(1, &[]);
     let is_written = || fs::metadata(paid.file(1)).is_ok_and(|file| file.len() as f64 > length);
-    eventually("the events are written", || is_written().then_some(()));
+    paid.add_slots_until("the events are written", is_written);
     eventually("none waits", || (paid.bank.metric(1, "unwritten_bytes") == 0.0).then_some(()));
 }

@@ -89,7 +89,7 @@ fn keep_asking(
 }
 
 /// Follows the stream with nothing but its last stamp, until it has all that was acknowledged.
-pub fn consume(shared: &Shared, rng: SplitMix64) -> Record {
+pub(in super::super) fn consume(shared: &Shared, rng: SplitMix64) -> Record {
     keep_asking(shared, rng, |bank, rng, record| {
         let stream = record.stream.get_or_insert_default();
         let is_quiet = shared.is_quiet.load(Ordering::Acquire);
@@ -124,7 +124,7 @@ pub fn whole_stream(context: &Context, patience: Duration) -> Result<Vec<Streame
 }
 
 /// Reads present and past balances until the load ends.
-pub fn look(shared: &Shared, rng: SplitMix64) -> Record {
+pub(in super::super) fn look(shared: &Shared, rng: SplitMix64) -> Record {
     let mut accounts: Vec<Account> = (0..FIRST_ACCOUNTS * CURRENCIES.len()).map(account).collect();
     accounts.push(accounts[0].world());
     keep_asking(shared, rng, |bank, rng, record| {
