@@ -44,10 +44,18 @@ impl Paid {
         let [a, b] = &paid.accounts;
         let there_and_back = [(a, b), (b, a)].map(|(from, to)| NamedTransfer::new(from, to, Amount(1)));
         let mut keys = 1.0;
-        while paid.bank.metric(1, "_journal_bytes") < f64::from(9 << 20) {
-            let transfers = there_and_back.iter().cycle().take(700).cloned();
-            paid.client.execute(Request::transact(&keys.to_string(), a, transfers)).expect("a transaction");
-            keys += 1.0;
+        // A server cuts its log only behind the older of two snapshots.
+        for (snapshots, mib) in [(1, 5), (2, 9)] {
+            while paid.bank.metric(1, "_journal_bytes") < f64::from(mib << 20) {
+                let transfers = there_and_back.iter().cycle().take(700).cloned();
+                paid.client
+                    .execute(Request::transact(&keys.to_string(), a, transfers))
+                    .expect("a transaction");
+                keys += 1.0;
+            }
+            let has_them =
+                |server| numbered(&paid.bank.all.place(server), "snapshot-", ".snap").len() >= snapshots;
+            paid.add_slots_until("a snapshot", || SERVERS.into_iter().all(has_them));
         }
         for server in SERVERS {
             paid.add_slots_until("the first slots are gone", || {
