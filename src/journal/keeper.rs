@@ -28,8 +28,6 @@ pub(super) enum Job {
     Write(Piece),
     /// Make the earlier pieces durable.
     Sync,
-    /// Let the index reach this position, which the files have reached.
-    Index(u64),
     Message(NodeId, Value),
     Check(Doubt),
 }
@@ -58,7 +56,6 @@ pub struct Keeper<D: Disk> {
     /// The positions of events that a reader could not read.
     doubts: BTreeSet<u64>,
     synced: u64,
-    must_index: u64,
     /// The last view that the event loop has got.
     shown: Option<Arc<View<D::File>>>,
     /// The background check goes from new files to old ones. The last one began at this position.
@@ -91,7 +88,6 @@ impl<D: Disk + Clone> Keeper<D> {
             messages: Vec::new(),
             doubts: BTreeSet::new(),
             synced: 0,
-            must_index: 0,
             shown: None,
             checked: u64::MAX,
             check_due: Time::default(),
@@ -142,7 +138,6 @@ impl<D: Disk + Clone> Keeper<D> {
         match job {
             Job::Write(piece) => self.writes.push_back(Some(piece)),
             Job::Sync => self.writes.push_back(None),
-            Job::Index(position) => self.must_index = position,
             Job::Message(from, bytes) => self.messages.push((from, bytes)),
             Job::Check(Doubt::Event(position)) => _ = self.doubts.insert(position),
             Job::Check(Doubt::Run(bad)) => self.index.distrust(bad),
@@ -197,11 +192,6 @@ impl<D: Disk + Clone> Keeper<D> {
                 }
             }
             self.writes.pop_front();
-        }
-        // The leader's file has ended early, as after a restart. A quiet bank might never fill this
-        // one, and this server could then lead without finding any key.
-        if self.files.active().is_some_and(|active| active.start.position < self.must_index) {
-            self.files.seal()?;
         }
         Ok(())
     }

@@ -102,12 +102,7 @@ impl<D: Disk> Journal<D> {
         let orders = shard.journal_orders(self.view.progress);
         let mut doubts = Vec::new();
         self.is_searching = !search::search_keys(&self.disk, &self.view, shard, &mut doubts);
-        let writes = orders
-            .pieces
-            .into_iter()
-            .map(Job::Write)
-            .chain(orders.syncs.then_some(Job::Sync))
-            .chain(orders.forgotten.map(Job::Index));
+        let writes = orders.pieces.into_iter().map(Job::Write).chain(orders.syncs.then_some(Job::Sync));
         let messages = orders.messages.into_iter().map(|(from, bytes)| Job::Message(from, bytes));
         for job in writes.chain(messages).chain(doubts.into_iter().map(Job::Check)) {
             // A keeper that ends after a failure has said so.

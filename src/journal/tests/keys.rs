@@ -175,20 +175,13 @@ fn a_request_with_more_old_keys_than_one_turn_reads_is_searched_whole() {
     }
 }
 
-/// The file of an earlier leader has ended early, because that server restarted.
+/// The other servers still have these events in their open files, and so not in their indexes.
 #[test]
-fn the_index_follows_keys_that_are_forgotten_in_the_middle_of_a_file() {
-    let mut server = Server::new(2, Limits { journal_file_bytes: 1 << 20, ..limits() });
-    let request = pay("old", &own(0), &own(1));
-    server.done(&request);
-    server.fill(4);
-    let mut forget = Vec::new();
-    command::put_forget(&mut forget, server.shard.journal_progress().written);
-    let (slot, ballot) = (server.shard.bank().applied().next(), server.shard.replica().promised());
-    server.wal.append(&crate::types::Record::Accept { slot, ballot, value: Value(forget.into()) });
-    server.wal.commit().expect("space");
+fn a_file_that_a_restart_has_ended_early_lets_no_key_be_forgotten() {
+    let mut server = Server::new(2, Limits { journal_file_bytes: 1 << 20, snapshot_bytes: 1, ..limits() });
+    server.fill(20);
     let mut server = server.restart(|_| ());
-    server.turn(Input::WallTime(server.wall));
-    assert!(server.shard.bank().ledger().forgotten() > 0);
-    assert!(server.shard.has_whole_journal() && server.execute(&request).0 == REPEATED);
+    server.fill(4);
+    assert!(server.shard.journal_progress().indexed > 0);
+    assert_eq!(server.shard.bank().ledger().forgotten(), 0);
 }

@@ -60,9 +60,6 @@ pub(crate) struct Orders {
     pub pieces: Vec<Piece>,
     /// Whether everything up to the last piece has to be synced.
     pub syncs: bool,
-    /// The position before which the state has forgotten keys, if that is news and beyond the
-    /// index.
-    pub forgotten: Option<u64>,
     pub messages: Vec<(NodeId, Value)>,
     pub tasks: Vec<Task>,
 }
@@ -128,8 +125,6 @@ pub(super) struct JournalState {
     pub orders: Orders,
     /// The position up to which the keeper was asked to sync.
     sync_asked: u64,
-    /// The last position of which the keeper has heard that the index has to reach it.
-    index_asked: u64,
     /// The last report of each peer whose journal is whole: when it came, and how far its index is.
     reports: BTreeMap<NodeId, (Time, u64)>,
     /// Since when this leader's own journal or index is insufficient.
@@ -183,10 +178,6 @@ impl Shard {
             .filter(|end| (journal.sync_asked + 1..=progress.written).contains(end))
         {
             (journal.sync_asked, orders.syncs) = (needed, true);
-        }
-        let forgotten = self.bank.ledger().forgotten();
-        if forgotten > progress.indexed.max(journal.index_asked) && forgotten <= progress.written {
-            (journal.index_asked, orders.forgotten) = (forgotten, Some(forgotten));
         }
         orders
     }
