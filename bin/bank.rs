@@ -3,6 +3,7 @@
 
 mod access;
 mod arguments;
+mod audit;
 mod bench;
 mod export;
 mod import;
@@ -123,6 +124,8 @@ enum Command {
     Import(import::Import),
     /// Write the transfers or the accounts as CSV or JSON lines.
     Export(export::Export),
+    /// Prove that the books add up and that their past is unchanged.
+    Audit(audit::Audit),
     /// Verify or print the write-ahead log in a data directory.
     #[command(after_help = "The server may be running. Nothing is changed.")]
     #[command(subcommand)]
@@ -217,8 +220,8 @@ fn config_file() -> impl TypedValueParser<Value = PathBuf> {
 
 #[derive(Subcommand)]
 enum WalCommand {
-    /// Verify every byte of all records and snapshots, compare the directories of each cluster, and
-    /// name every fault. Exit code 1 if there is one.
+    /// Verify every byte of all records, snapshots and journals, compare the directories of each
+    /// cluster, and name every fault. Exit code 1 if there is one.
     Verify {
         /// A server's data directory, or a directory that contains several.
         dir: PathBuf,
@@ -580,6 +583,7 @@ fn execute(command: Command, typed: Option<Typed>) -> Result<Exit, CommandError>
         }
         Command::Import(import) => shardpaxosbank::internal::commands::import::import(&import.args())?,
         Command::Export(export) => shardpaxosbank::internal::commands::export::export(&export.args())?,
+        Command::Audit(audit) => shardpaxosbank::internal::commands::audit::audit(&audit.args())?,
         Command::Up(Local { bank, data_dir }) => done(local::up(&bank.path(), data_dir)?),
         Command::Down(Local { bank, data_dir }) => done(local::down(&bank.path(), data_dir)?),
         Command::Cert(cert) => done(cert.run()?),

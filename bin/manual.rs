@@ -16,14 +16,14 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Try", &["demo", "run"]),
     ("Use", &["init", "up", "down", "client", "import", "export", "status"]),
     ("Operate", &["node", "grow", "cert", "user", "backup", "restore"]),
-    ("Inspect", &["log", "wal"]),
+    ("Inspect", &["audit", "log", "wal"]),
     ("Test", &["bench", "sim"]),
 ];
 
 /// Gives `bank` a help that lists its commands in groups, which clap cannot do by itself.
 pub fn grouped(command: clap::Command) -> clap::Command {
     let (heading, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
-    let mut help = "A fault-tolerant, sharded bank: Multi-Paxos and two-phase commit.\n\n".to_string();
+    let mut help = "A fault-tolerant, sharded bank: Multi-Paxos and two-phase commit.\n".to_string();
     for (group, names) in GROUPS {
         let listed = names.iter().filter_map(|name| command.find_subcommand(name));
         for (index, listed) in listed.enumerate() {
@@ -33,7 +33,7 @@ pub fn grouped(command: clap::Command) -> clap::Command {
             help += &format!("{about}\n");
         }
     }
-    help += "\nUsage: bank COMMAND. See also: bank help COMMAND, man, completions, --version.\n";
+    help += "Usage: bank COMMAND. See also: bank help COMMAND, man, completions, --version.\n";
     help += &format!("Begin with the tour: {literal}bank demo{literal:#}\n");
     command.override_help(help)
 }

@@ -58,7 +58,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("trace", &["types", "ledger", "config", "storage", "protocol"]),
     (
         "connections",
-        &["types", "ledger", "config", "codec", "metrics", "security", "net", "resp", "protocol"],
+        &["types", "ledger", "config", "codec", "metrics", "security", "net", "resp", "protocol", "journal"],
     ),
     (
         "client",

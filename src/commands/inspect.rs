@@ -14,6 +14,7 @@ use crate::commands::cluster::is_server_dir;
 use crate::commands::exit::{CommandError, Exit, ResultExt, after_output, cannot_be};
 use crate::commands::report::layout::{count, joined, key_text};
 use crate::config::Scope;
+use crate::journal;
 use crate::ledger::Stamp;
 use crate::print;
 use crate::protocol::audit::{self, Listing, Replay};
@@ -21,8 +22,10 @@ use crate::protocol::bank::Committed;
 use crate::protocol::bank::command::{self, Command, LedgerEntry};
 use crate::protocol::bank::reservations::Intent;
 use crate::protocol::drive::{self, ServerConfig};
+use crate::protocol::shard::Shard;
 use crate::storage::{
-    Audit, Expected, FileDisk, Identity, Overlay, Seen, StorageError, Survey, Wal, holds_log, survey,
+    Audit, Expected, FileDisk, Identity, Overlay, Seen, StorageError, Survey, Wal, holds_log, read_identity,
+    survey,
 };
 use crate::types::{AccountId, Loss, Slot, Time, Transfer, TxnId};
 
@@ -54,7 +57,8 @@ pub fn command(dir: &Path, look: &Look) -> Exit {
         let disk = FileDisk::look(dir);
         let place = print::escape_hidden(&dir.display().to_string());
         let done = match look {
-            Look::Verify => verify(&disk, &place, &mut out),
+            Look::Verify => verify(&disk, &place, &mut out)
+                .and_then(|sound| Ok(verify_journal(&disk, &place, &mut out)? && sound)),
             Look::Dump { slots, json } => dump(&disk, &place, *slots, *json, &mut out),
             Look::Log { json, account } => {
                 let form = Form { json: *json, names: dirs.len() > 1, account: *account };
@@ -106,6 +110,14 @@ pub(super) fn servers(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
     Ok(dirs)
 }
 
+/// The state with which the server of a directory would start. Nothing is written.
+pub(super) fn look_at_server(dir: &Path) -> Result<Shard, StorageError> {
+    let disk = Overlay::new(FileDisk::look(dir));
+    let (Identity { cluster_id, topology, server, .. }, _) = read_identity(&disk)?;
+    let (mut wal, recovered) = Wal::open(disk, Expected { cluster_id: Some(cluster_id), topology, server })?;
+    drive::restore(ServerConfig::new(server, topology), Time::default(), 0, &mut wal, recovered)
+}
+
 /// Prints all faults. Returns whether there are none.
 fn verify(disk: &FileDisk, place: &str, out: &mut impl Write) -> Result<bool, Problem> {
     let mut survey = survey(disk, |_| {})?;
@@ -132,11 +144,34 @@ fn verify(disk: &FileDisk, place: &str, out: &mut impl Write) -> Result<bool, Pr
     };
     let (segments, records, groups) =
         (count(segments.into(), "segment"), count(records, "record"), count(groups, "group"));
-    let verdict = match faults.len() as u64 {
-        0 => "sound".to_string(),
-        n => count(n, "fault"),
-    };
+    let verdict = verdict(faults.len());
     writeln!(out, "{place}: {segments} with {records} in {groups}, {bytes} bytes; {snapshots}: {verdict}")?;
+    Ok(faults.is_empty())
+}
+
+fn verdict(faults: usize) -> String {
+    if faults == 0 { "sound".into() } else { count(faults as u64, "fault") }
+}
+
+/// Like [`verify`], for the files of the journal and of its index, if there are any.
+fn verify_journal(disk: &FileDisk, place: &str, out: &mut impl Write) -> Result<bool, Problem> {
+    let unreadable = |source| StorageError::Io { file: "journal-*".into(), doing: "read", source };
+    let journal::Survey { inventory, index_files, faults } = journal::Survey::of(disk).map_err(unreadable)?;
+    for fault in &faults {
+        writeln!(out, "{place}/{fault}")?;
+    }
+    for name in &inventory.rejected {
+        writeln!(out, "{place}/{name} (set aside by the server, because its events were changed)")?;
+    }
+    if !inventory.files.is_empty() || index_files > 0 {
+        let bytes: u64 = inventory.files.iter().map(|file| file.bytes).sum();
+        let (files, index) = (count(inventory.files.len() as u64, "file"), count(index_files, "file"));
+        writeln!(
+            out,
+            "{place}: a journal of {bytes} bytes in {files}, an index in {index}: {}",
+            verdict(faults.len())
+        )?;
+    }
     Ok(faults.is_empty())
 }
 

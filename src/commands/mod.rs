@@ -10,6 +10,7 @@
 //! | `bank export` | [`export`] |
 //! | `bank status` | [`status`] |
 //! | `bank inspect`, `bank log` | [`inspect`] |
+//! | `bank audit` | [`audit`] |
 //! | `bank backup`, `bank restore` | [`backup`] |
 //!
 //! [`exit`] has the exit codes, and [`report`] the output of a run as tables, as JSON and at the
@@ -19,6 +20,7 @@
 pub mod access;
 pub mod allocator;
 mod answer;
+pub mod audit;
 pub mod backup;
 pub(crate) mod capacity;
 pub mod client;

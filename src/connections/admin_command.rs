@@ -8,13 +8,15 @@ use serde::{Deserialize, Serialize};
 use crate::connections::activity::{Activity, Tally};
 use crate::connections::findings::Finding;
 use crate::connections::status::{LedgerStatus, Status};
+use crate::journal::{AuditAnswer, AuditQuestion};
 use crate::protocol::audit::Listing;
 use crate::protocol::bank::money::Money;
 use crate::protocol::shard::Shard;
 use crate::types::{AccountId, Slot, TxnId};
 
 /// Each command is answered with one [`Report`]. Reports come in the order of the commands, except
-/// for [`AdminCommand::AwaitApplied`] and [`AdminCommand::Log`], which take time.
+/// for [`AdminCommand::AwaitApplied`], [`AdminCommand::Log`] and [`AdminCommand::Audit`], which
+/// take time.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum AdminCommand {
     /// Disconnect the server: both directions drop, and timers stop. Memory and disk stay.
@@ -47,6 +49,9 @@ pub enum AdminCommand {
     Money {
         about: Vec<TxnId>,
     },
+    /// A question of `bank audit`. Only servers whose shard has rules of level
+    /// [`LEDGER`](crate::config::rules::LEDGER) are sure to know this command.
+    Audit(AuditQuestion),
 }
 
 impl AdminCommand {
@@ -81,6 +86,7 @@ pub enum Report {
     Money(Money),
     /// How a [`Report::Status`] travels to programs that speak [`LEDGER_VERSION`].
     StatusWithLedger(Box<Status>, Vec<Finding>, Option<LedgerStatus>),
+    Audit(AuditAnswer),
 }
 
 /// The first version of the wire format in which a status comes with its findings.

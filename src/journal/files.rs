@@ -16,7 +16,9 @@ use crate::protocol::bank::{Anchor, Event};
 use crate::protocol::shard::{Notice, Piece};
 use crate::storage::{Disk, DiskFile, final_error, is_full};
 
-const PREFIX: &str = "journal-";
+pub(super) const PREFIX: &str = "journal-";
+/// Ends the name of a file that was set aside.
+pub(super) const REJECTED: &str = ".rejected";
 const MAGIC: &[u8; 8] = b"SPBjour\n";
 /// The offsets of the two anchors in the header. Each is followed by its checksum.
 const START: usize = MAGIC.len();
@@ -50,9 +52,9 @@ impl Span {
 
 /// The intact parts of a file's header.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-struct Header {
-    start: Option<Anchor>,
-    end: Option<Anchor>,
+pub(super) struct Header {
+    pub start: Option<Anchor>,
+    pub end: Option<Anchor>,
     /// This is not stored, because the next check finds the damage again.
     is_damaged: bool,
 }
@@ -78,7 +80,7 @@ impl Header {
         bytes
     }
 
-    fn read(disk: &impl Disk, position: u64) -> io::Result<Header> {
+    pub(super) fn read(disk: &impl Disk, position: u64) -> io::Result<Header> {
         let mut bytes = [0; HEADER_BYTES as usize];
         if open(disk, &file_name(position))?.is_none_or(|file| file.read_at(&mut bytes, 0).is_err()) {
             return Ok(Header::default());
@@ -94,7 +96,7 @@ impl Header {
     }
 }
 
-fn file_name(position: u64) -> String {
+pub(super) fn file_name(position: u64) -> String {
     format!("{PREFIX}{position:016x}")
 }
 
@@ -140,7 +142,7 @@ pub(super) fn unfinished(name: &str) -> String {
 }
 
 /// A file that this user may not open is an error. It is most likely a good one, copied in by hand.
-fn read_headers(disk: &impl Disk) -> io::Result<BTreeMap<u64, Header>> {
+pub(super) fn read_headers(disk: &impl Disk) -> io::Result<BTreeMap<u64, Header>> {
     let mut headers = BTreeMap::new();
     for name in disk.list()? {
         let position = name.strip_prefix(PREFIX).and_then(|digits| u64::from_str_radix(digits, 16).ok());
@@ -184,7 +186,7 @@ pub fn held(disk: &impl Disk) -> io::Result<u64> {
 }
 
 /// See [`Files::read`].
-fn read_events(disk: &impl Disk, position: u64, skip: u64, length: u64) -> io::Result<Vec<u8>> {
+pub(super) fn read_events(disk: &impl Disk, position: u64, skip: u64, length: u64) -> io::Result<Vec<u8>> {
     let Some(file) = open(disk, &file_name(position))? else { return Ok(Vec::new()) };
     let offset = HEADER_BYTES + skip;
     let mut bytes = vec![0; file.len().unwrap_or(0).saturating_sub(offset).min(length) as usize];
@@ -367,9 +369,26 @@ impl<D: Disk> Files<D> {
         Ok(())
     }
 
+    /// Removes the files before `limit` whose events an earlier file has, too. An operator may have
+    /// copied that one from a backup to fill a gap between them, so it must not be cut short.
+    fn remove_repeated(&mut self, limit: u64) -> io::Result<()> {
+        let spans: Vec<Span> = self.headers.range(..limit).filter_map(|(_, header)| header.span()).collect();
+        for (n, outer) in spans.iter().enumerate() {
+            for inner in spans[n + 1..].iter().take_while(|inner| inner.end.position <= outer.end.position) {
+                let bytes = self.read(outer.start.position, 0, outer.bytes())?;
+                if outer.start.follow(&bytes, inner.end.position) == inner.end {
+                    remove(&self.disk, &inner.file_name())?;
+                    self.headers.remove(&inner.start.position);
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Makes all files before a trusted place sealed ones that do not overlap, and that agree
     /// wherever they meet.
     fn settle(&mut self, trusted: Anchor) -> io::Result<()> {
+        self.remove_repeated(trusted.position)?;
         let (mut limit, mut below) = (trusted, trusted.position);
         while let Some((&position, header)) = self.headers.range(..below).next_back() {
             let fitting =
@@ -428,7 +447,7 @@ impl<D: Disk> Files<D> {
 
     /// Sets a file aside whose events are not those of this journal. It stays for inspection.
     fn reject(&mut self, position: u64) -> io::Result<()> {
-        let (name, aside) = (file_name(position), format!("{}.rejected", file_name(position)));
+        let (name, aside) = (file_name(position), file_name(position) + REJECTED);
         self.disk.rename(&name, &aside)?;
         self.headers.remove(&position);
         let text = format!(

@@ -25,6 +25,8 @@
 //!
 //! Deliberately absent: clocks and threads.
 
+mod copies;
+mod disclosure;
 mod fetch;
 mod files;
 mod index;
@@ -33,6 +35,7 @@ mod order;
 mod reader;
 mod run;
 mod search;
+mod stored;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -49,9 +52,15 @@ use crate::protocol::shard::{Event, Shard, Task};
 use crate::protocol::txn::message::Response;
 use crate::storage::Disk;
 
+pub use copies::Extent;
+pub(crate) use copies::{JournalCopy, Part, Stretch, trace};
+pub use disclosure::{AuditAnswer, AuditQuestion};
+pub(crate) use disclosure::{Disclosure, Pages};
 pub use files::{Files, Span, held};
 pub use keeper::Keeper;
 pub use reader::Reader;
+pub(crate) use stored::Survey;
+pub use stored::{Inventory, StoredFile};
 
 use keeper::{Job, News};
 use view::View;

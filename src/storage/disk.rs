@@ -123,6 +123,9 @@ impl Drop for Lock {
 }
 
 impl FileDisk {
+    /// The file that [`FileDisk::open`] leaves in the directory.
+    pub(crate) const LOCK: &str = LOCK;
+
     /// Opens a data directory and locks it, because two servers on one log would destroy it.
     /// Creates the directory if it is missing. The lock belongs to the operating system and ends
     /// with the process, so a remaining lock file is harmless.

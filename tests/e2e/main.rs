@@ -4,6 +4,7 @@
 //! Every test waits for conditions, with generous limits, and never for time to pass, because
 //! machines may be slow.
 
+mod audit;
 mod backup;
 mod bad_input;
 mod bench;

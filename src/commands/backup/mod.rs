@@ -2,12 +2,14 @@
 //! from a copy.
 //!
 //! ```text
-//! backup.json    the bank's identity; the slot, digest and file of each shard; a checksum
-//! shard-1.image  the state of shard 1; see `protocol::bank::image`. Its digest covers every byte.
+//! backup.json       the bank's identity; the slot, digest and file of each shard; a checksum
+//! shard-1.image     the state of shard 1 (`protocol::bank::image`). Its digest covers every byte.
+//! shard-1.journal/  the files of its journal, if it has one. They lead to the hash in the state.
 //! ```
 
 pub mod copy;
 mod currencies;
+mod journal;
 mod target;
 
 use std::fmt::Display;
@@ -19,6 +21,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use crate::commands::backup::copy::{Backup, Source};
+use crate::commands::backup::journal::Verified;
+pub(super) use crate::commands::backup::journal::journal_dir;
 use crate::commands::backup::target::fill;
 use crate::commands::cluster::server_dir;
 use crate::commands::exit::{CommandError, Exit, ResultExt, cannot_be};
@@ -28,14 +32,17 @@ use crate::config::{Topology, limits};
 use crate::print;
 use crate::protocol::bank::{self, Bank, ImageError, Incoming};
 use crate::protocol::drive::{self, Checked, ServerConfig};
+use crate::protocol::shard::Piece;
 use crate::protocol::shard::witness::Memory;
-use crate::storage::{Expected, FileDisk, Identity, Overlay, Wal};
+use crate::storage::{Expected, FileDisk, Identity, Overlay, Wal, read_identity};
 use crate::types::{Origin, ShardId, Slot, SnapshotInfo, Time};
 
 const MANIFEST: &str = "backup.json";
-/// The format of new copies. States in format 2 may have parts that releases before 0.2.0 do not
-/// know.
-const FORMAT: u32 = 2;
+/// The format of new copies that have a journal.
+const FORMAT: u32 = 3;
+/// The format of other new copies, which release 0.2.0 reads. Their states may have parts that
+/// earlier releases do not know.
+const FORMAT_WITHOUT_JOURNAL: u32 = 2;
 /// The oldest format that this release reads.
 const OLDEST_FORMAT: u32 = 1;
 
@@ -83,9 +90,14 @@ pub fn backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comman
 
 /// `bank restore`: creates directories for all servers of the bank whose copy is in `from`.
 pub fn restore(from: &Path, to: &Path, cluster_id: Option<u128>) -> Result<Exit, CommandError> {
-    let manifest = from.join(MANIFEST);
-    File::open(&manifest).or_usage(cannot_be("read", &manifest))?;
+    find_manifest(from)?;
     Ok(write_servers(from, to, cluster_id.unwrap_or_else(rand::random)).unwrap_or_else(|e| e.report_plain()))
+}
+
+/// Checks that a directory is meant as a copy.
+pub(super) fn find_manifest(dir: &Path) -> Result<(), CommandError> {
+    let manifest = dir.join(MANIFEST);
+    File::open(&manifest).map(drop).or_usage(cannot_be("read", &manifest))
 }
 
 /// Prints what was done. It is a failure if the copy has gaps.
@@ -120,7 +132,7 @@ pub(super) fn sources(dirs: &[PathBuf]) -> Vec<Source<impl Fn() -> Overlay>> {
 }
 
 fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, CommandError> {
-    let Backup { cluster_id, topology, banks, left_out, faults } = copy::read(&sources(dirs))?;
+    let Backup { cluster_id, topology, banks, events, left_out, faults } = copy::read(&sources(dirs))?;
     faults.iter().for_each(|fault| print::note(format_args!("warning: {fault}")));
     if !left_out.is_empty() && !salvage {
         return Err(CommandError::failure(format!(
@@ -132,18 +144,25 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
     let text = fill(to, |to| {
         let mut shards = Vec::new();
         let mut text = String::new();
-        for (shard, bank) in topology.roster().shards().zip(&banks) {
+        for ((shard, bank), events) in topology.roster().shards().zip(&banks).zip(events) {
+            find_journal(dirs, shard, bank, events)?.store(to, shard)?;
             let mut image = bank.image(limits::PIECE_BYTES);
             let SnapshotInfo { slot, digest, bytes, .. } = image.info();
             let name = format!("shard-{}.image", shard.0);
             let mut pieces = 0..image.info().pieces();
             create(&to.join(&name), |mut file| pieces.try_for_each(|_| file.write_all(&image.next_piece())))?;
             let (digest, units) = (format!("{digest:016x}"), bank.total());
-            text += &format!("{shard}: slot {slot}, digest {digest}, {bytes} bytes, {units} units\n");
+            text += &format!("{shard}: slot {slot}, digest {digest}, {bytes} bytes, {units} units");
+            text += &match bank.ledger().head().position {
+                0 => "\n".into(),
+                journal => format!(", a journal of {journal} bytes\n"),
+            };
             shards.push(ShardFile { shard: shard.0, slot: slot.0, digest, bytes, file: name });
         }
         let cluster_id = format!("{cluster_id:032x}");
-        let content = Content { format: FORMAT, cluster_id, topology, shards, left_out: left_out.clone() };
+        let has_journal = banks.iter().any(|bank| bank.ledger().head().position > 0);
+        let format = if has_journal { FORMAT } else { FORMAT_WITHOUT_JOURNAL };
+        let content = Content { format, cluster_id, topology, shards, left_out: left_out.clone() };
         let manifest = Manifest { crc32c: content.crc(), content };
         create(&to.join(MANIFEST), |mut file| {
             writeln!(file, "{}", serde_json::to_string_pretty(&manifest)?)
@@ -153,8 +172,29 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
     Ok(finish(&(text + &currencies::describe(&banks)), &left_out))
 }
 
+/// Finds the journal of a shard up to its state in the servers' directories. `events` are the last
+/// ones.
+fn find_journal(
+    dirs: &[PathBuf],
+    shard: ShardId,
+    bank: &Bank,
+    events: Vec<Piece>,
+) -> Result<Verified, CommandError> {
+    let is_own = |dir: &&Path| {
+        read_identity(&FileDisk::look(dir))
+            .is_ok_and(|(own, _)| own.topology.roster().shard_of(own.server) == shard)
+    };
+    let own: Vec<&Path> = dirs.iter().map(PathBuf::as_path).filter(is_own).collect();
+    Verified::of_servers(&own, events, bank.ledger().head()).map_err(|lost| {
+        CommandError::failure(format!(
+            "{shard}: in every directory, {lost}\nno copy was made, because it would lack a part of the history; name \
+             the directories of all servers, or mend the journal with the files of an earlier backup"
+        ))
+    })
+}
+
 /// Reads a copy and verifies its checksums and digests (P4). Returns what it lacks, too.
-fn read_backup(from: &Path) -> Result<(Topology, Vec<Bank>, Vec<String>), CommandError> {
+pub(super) fn read_backup(from: &Path) -> Result<(Topology, Vec<Bank>, Vec<String>), CommandError> {
     let path = from.join(MANIFEST);
     let text = fs::read(&path).or_failure(cannot_be("read", &path))?;
     let Manifest { crc32c, content } = serde_json::from_slice(&text)
@@ -199,9 +239,14 @@ fn read_backup(from: &Path) -> Result<(Topology, Vec<Bank>, Vec<String>), Comman
 fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Exit, CommandError> {
     let (topology, mut banks, left_out) = read_backup(from)?;
     let copied: Vec<(Slot, u64)> = banks.iter().map(|bank| (bank.applied(), bank.digest())).collect();
+    let verify = |(shard, bank): (ShardId, &Bank)| {
+        let dir = journal_dir(from, shard);
+        Verified::in_directory(&dir, bank.ledger().head()).map_err(|lost| unusable(&dir, lost))
+    };
+    let journals: Vec<_> = topology.roster().shards().zip(&banks).map(verify).collect::<Result<_, _>>()?;
     // The clock only has to advance between two restores of the same copy.
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    bank::begin_anew(&mut banks, seconds).or_failure(from.display())?;
+    let events = bank::begin_anew(&mut banks, seconds).or_failure(from.display())?;
     currencies::check(&topology, &banks).map_err(|e| unusable(from, e))?;
     let text = fill(to, |to| {
         for (shard, bank) in topology.roster().shards().zip(&banks) {
@@ -215,6 +260,11 @@ fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Exit, Comma
                 write_server(&server_dir(to, server), identity, bank)?;
             }
         }
+        for ((shard, mut journal), events) in topology.roster().shards().zip(journals).zip(events) {
+            let dirs: Vec<_> =
+                topology.roster().servers_of(shard).map(|server| server_dir(to, server)).collect();
+            journal.write_to(&dirs, &events)?;
+        }
         // Opens each directory as its server will, to verify the result.
         let mut text = String::new();
         for ((shard, bank), (slot, before)) in topology.roster().shards().zip(&banks).zip(copied) {
@@ -222,6 +272,8 @@ fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Exit, Comma
                 let dir = server_dir(to, server);
                 let expected = Expected { cluster_id: Some(cluster_id), topology, server };
                 let digest = restored_digest(&dir, expected)?;
+                let journal = Verified::in_directory(&dir, bank.ledger().head());
+                journal.map_err(|lost| format!("{lost}; check the disk")).or_failure(dir.display())?;
                 if digest != bank.digest() {
                     let digests = format!("{digest:016x} instead of {:016x}", bank.digest());
                     let message = format!("{}: digest {digests}; check the disk", dir.display());

@@ -30,6 +30,7 @@ use crate::connections::clock::Clock;
 use crate::connections::status::Status;
 use crate::connections::{Audience, Context, Endpoints};
 use crate::journal;
+use crate::journal::Inventory;
 use crate::net::{Address, listen};
 use crate::protocol::drive::{self, ServerConfig};
 use crate::server::http::{self, Http, Pages};
@@ -187,6 +188,14 @@ pub(crate) fn open_log(
     if let Blank::Format(cluster_id, origin) = blank
         && !is_formatted(&disk).or_usage(dir.display())?
     {
+        // They may be all that is left of a bank's history, and the new server would overwrite them.
+        if let Some(file) = Inventory::of(&disk).or_usage(dir.display())?.files.first() {
+            return Err(CommandError::usage(format!(
+                "{}: already here, and formatting would destroy a journal; choose an empty directory, or move the \
+                 files journal-* away",
+                dir.join(file.name()).display()
+            )));
+        }
         let identity = Identity { cluster_id, topology, server, incarnation: rand::random(), origin };
         format_log(disk.clone(), identity).map_err(named)?;
     }

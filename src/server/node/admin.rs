@@ -13,6 +13,7 @@ use crate::connections::activity::{Activity, LISTED_IN_DOUBT};
 use crate::connections::admin_command::{AdminCommand, Report, withheld};
 use crate::connections::login::Login;
 use crate::connections::refusals;
+use crate::journal::AuditQuestion;
 use crate::protocol::audit::{Listing, Replay};
 use crate::protocol::bank::money::Money;
 use crate::protocol::shard::Input;
@@ -98,7 +99,10 @@ impl<D: SharedDisk> Node<D> {
         }
         if matches!(
             command,
-            AdminCommand::Fail | AdminCommand::Recover | AdminCommand::Accounts { at_least: 1.. }
+            AdminCommand::Fail
+                | AdminCommand::Recover
+                | AdminCommand::Accounts { at_least: 1.. }
+                | AdminCommand::Audit(AuditQuestion::Begin)
         ) {
             log::info!("{}: {who} sends {command:?}", self.me);
         }
@@ -143,6 +147,10 @@ impl<D: SharedDisk> Node<D> {
                 let shard = topology.roster().shard_of(self.me);
                 Report::Money(Money::count(self.shard.bank(), topology, shard, about))
             }),
+            AdminCommand::Audit(question) => match withheld(&self.shard) {
+                Some(refusal) => refusal,
+                None => return self.audits.ask(reply, question, &self.shard, self.wal.disk()),
+            },
             AdminCommand::AwaitApplied(slot) => return self.pending.awaited_slots.push((slot, reply)),
             AdminCommand::Log => return self.begin_listing(false, reply),
             AdminCommand::KeyedLog => return self.begin_listing(true, reply),
@@ -201,6 +209,9 @@ impl<D: SharedDisk> Node<D> {
         let over: Vec<_> = self.pending.awaited_slots.extract_if(.., |(slot, _)| is_over(*slot)).collect();
         for (slot, reply) in over {
             self.report(reply, if slot <= applied { Report::Done } else { Report::Behind { applied } });
+        }
+        while let Some((reply, report)) = self.audits.next_report() {
+            self.report(reply, report);
         }
         if let Some(report) = self.continue_listing() {
             let ListingJob { reply, .. } = self.pending.listings.remove(0);

@@ -9,6 +9,7 @@
 //! order.
 
 mod admin;
+mod audits;
 mod clocks;
 mod completeness;
 mod findings;
@@ -48,6 +49,7 @@ use crate::trace::{Recorder, ServerTap, What};
 use crate::types::{ClientId, NodeId, Time};
 
 use admin::PendingCommands;
+use audits::Audits;
 use clocks::Clocks;
 use completeness::Completeness;
 use findings::Probes;
@@ -131,6 +133,7 @@ struct Node<D: SharedDisk> {
     failed: bool,
     leaving: Option<Leaving>,
     pending: PendingCommands,
+    audits: Audits,
     asked: Asked,
     statements: Statements<D>,
     /// Servers of other clusters to which a request could not be sent. The core learns of them in
@@ -180,6 +183,7 @@ impl<D: SharedDisk> Node<D> {
             Ok(Conns::new(context.clone(), registry.try_clone()?, waker.clone(), FIRST_PROBE))
         })?;
         let (statements, gateway_waker) = (Statements::new(me, waker.clone()), waker.clone());
+        let audits = Audits::new(me, waker.clone());
         let (journal, _journal_threads) = journal::start(wal.disk(), &shard, clock, &waker)?;
         let mut conns = Conns::new(context, registry.try_clone()?, waker, FIRST_CONN);
         conns.limit_connections(settings.connections as usize);
@@ -208,6 +212,7 @@ impl<D: SharedDisk> Node<D> {
             failed: false,
             leaving: None,
             pending: PendingCommands::default(),
+            audits,
             asked: Asked::default(),
             statements,
             unreached: Vec::new(),
@@ -462,7 +467,10 @@ impl<D: SharedDisk> Node<D> {
         match role {
             Role::Resp | Role::Caller => self.gateway.disconnected(token),
             Role::Peer(from) => self.handshake.peer_closed(from, token),
-            Role::Admin => _ = self.pending.versions.remove(&token),
+            Role::Admin => {
+                self.pending.versions.remove(&token);
+                self.audits.forget(token);
+            }
             Role::Client => {
                 self.gateway.disconnected(token);
                 self.asked.forget(ClientId(token as u64));

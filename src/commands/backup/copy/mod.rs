@@ -28,6 +28,7 @@ use crate::commands::exit::CommandError;
 use crate::config::Topology;
 use crate::protocol::bank::command::{self, Command};
 use crate::protocol::bank::{Bank, Effects, Status, validate};
+use crate::protocol::shard::Piece;
 use crate::storage::{Disk, Identity, newest_snapshot, read_identity};
 use crate::types::{Session, ShardId, Slot, TxnId, Value};
 
@@ -47,6 +48,8 @@ pub struct Backup {
     pub cluster_id: u128,
     pub topology: Topology,
     pub banks: Vec<Bank>,
+    /// The events that each shard's log adds between its snapshot and that state.
+    pub events: Vec<Vec<Piece>>,
     /// Names the slots that the state lacks although clients may have been told of them. The copy
     /// is complete only if this is empty.
     pub left_out: Vec<String>,
@@ -83,7 +86,15 @@ pub fn read<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Backup, Comm
         if is_final || attempt == ATTEMPTS {
             // A write that overtakes the reading looks like damage, but only once.
             faults.retain(|fault| before.as_ref().is_none_or(|(_, earlier)| earlier.contains(fault)));
-            return Ok(Backup { cluster_id, topology, banks, left_out, faults: [nameless, faults].concat() });
+            let events = logs.iter().zip(&banks).map(|(log, bank)| log.events(bank)).collect();
+            return Ok(Backup {
+                cluster_id,
+                topology,
+                banks,
+                events,
+                left_out,
+                faults: [nameless, faults].concat(),
+            });
         }
         before = Some((ends, faults));
     }
@@ -266,6 +277,21 @@ impl ShardLog {
             }
         }
         Ok((bank, across))
+    }
+
+    /// The events from the snapshot up to a state that the log leads to (J5).
+    fn events(&self, state: &Bank) -> Vec<Piece> {
+        let (mut bank, mut effects, mut pieces) = (self.base.clone(), Effects::default(), Vec::new());
+        for (slot, value) in self.behind_base(state.applied()) {
+            let start = bank.ledger().head();
+            if start == state.ledger().head() {
+                break;
+            }
+            bank.apply(slot, value, &mut effects);
+            let (end, bytes) = (bank.ledger().head(), effects.events.bytes());
+            pieces.extend((end != start).then(|| Piece { start, end, bytes: Value::from_slice(bytes) }));
+        }
+        pieces
     }
 
     /// The slot before the first one, up to `upto`, that holds a matching command, if there is one.

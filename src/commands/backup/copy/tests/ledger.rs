@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::ledger::{Account, Amount, Limit, NamedTransfer, Request, Stamp};
-use crate::protocol::bank::{BlockResult, Note, begin_anew};
+use crate::protocol::bank::{BlockResult, Event, Note, begin_anew};
 
 const THREE: Topology = Topology { clusters: 3, accounts: 12, ..TOPOLOGY };
 const SECOND: u64 = 1_000_000_000;
@@ -176,5 +176,28 @@ fn a_restored_reservation_ends_by_the_wall_clock() {
     for (seconds, reserved) in [(99, 25), (100, 0)] {
         ask(&mut banks, &[1], &Request::open(&account(1), Limit::ZERO), BEGIN + seconds);
         assert_eq!(banks[0].ledger().account(&account(1)).map(|info| info.reserved), Some(reserved));
+    }
+}
+
+/// The log of D2 is cut before the commit, and so is its journal.
+#[test]
+fn a_copy_has_the_events_up_to_its_state() {
+    let logs = Logs::new().vote(&[1, 2]).commit(&[2]);
+    for (log, bank) in logs.logs().iter().zip(logs.copy()) {
+        assert_eq!(log.events(&bank).last().map(|piece| piece.end), Some(bank.ledger().head()));
+    }
+}
+
+/// A consumer that has read the payroll in the copied bank must read it again, and not skip it.
+#[test]
+fn a_restore_journals_what_it_finishes_and_up_to_when_the_copy_was_settled() {
+    let mut banks = Logs::new().vote(&[1, 2, 3]).commit(&[2]).copy();
+    let heads: Vec<_> = banks.iter().map(|bank| bank.ledger().head()).collect();
+    let added = begin_anew(&mut banks, BEGIN + 60).expect("numbers are left");
+    for ((bank, head), (added, count)) in banks.iter().zip(heads).zip(added.iter().zip([2, 1, 2])) {
+        assert_eq!((head.follow(added, u64::MAX), Event::all(added).count()), (bank.ledger().head(), count));
+        let restore = Event::all(added).last().expect("an event");
+        assert_eq!(restore.details.backup, Some((BEGIN + 86_400) * SECOND - 1), "the vote of D1 is in doubt");
+        assert!(restore.stamp > payday());
     }
 }

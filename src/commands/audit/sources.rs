@@ -1,0 +1,183 @@
+//! Takes a state and a copy of the journal from each server, or from a backup.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::Subject;
+use super::report::{Difference, Differences};
+use crate::commands::backup::{find_manifest, journal_dir, read_backup};
+use crate::commands::configuration::{self, advise_start};
+use crate::commands::exit::{CommandError, ResultExt};
+use crate::commands::inspect::{look_at_server, servers};
+use crate::commands::status::ask_all;
+use crate::config::Topology;
+use crate::config::rules::LEDGER;
+use crate::connections::Context;
+use crate::connections::admin::{AdminConnection, AskError};
+use crate::connections::admin_command::{AdminCommand, Report};
+use crate::journal::{AuditAnswer, AuditQuestion, Disclosure, JournalCopy};
+use crate::ledger::Account;
+use crate::protocol::bank::Anchor;
+use crate::protocol::shard::Piece;
+use crate::storage::{Disk, FileDisk, read_identity};
+use crate::types::{NodeId, ShardId};
+
+/// How long a server may take for one answer.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The facts that the state of one server claims.
+#[derive(Default)]
+pub(super) struct Claim {
+    pub head: Anchor,
+    /// The journal has every event of the shard whose stamp is up to this time.
+    pub settled: u64,
+    pub balances: Vec<(Account, i128)>,
+}
+
+pub(super) struct Source {
+    pub claim: Claim,
+    pub copy: JournalCopy,
+}
+
+impl Source {
+    fn add(&mut self, page: AuditAnswer) {
+        let Source { claim, copy } = self;
+        match page {
+            AuditAnswer::Head(head, settled) => (claim.head, claim.settled) = (head, settled),
+            AuditAnswer::Balances(balances) => claim.balances.extend(balances),
+            AuditAnswer::Tail(pieces) => {
+                copy.tail.extend(pieces.into_iter().map(|(start, end, bytes)| Piece { start, end, bytes }))
+            }
+            AuditAnswer::Files(files) => copy.inventory.files.extend(files),
+            AuditAnswer::Rejected(names) => copy.inventory.rejected.extend(names),
+            AuditAnswer::End | AuditAnswer::Bytes(_) => {}
+        }
+    }
+
+    pub(super) fn on_disk(name: String, state: Disclosure, disk: impl Disk + 'static) -> io::Result<Source> {
+        let pages = state.pages(&disk)?;
+        let copy = JournalCopy::new(name, move |extent| extent.read(&disk));
+        let mut source = Source { claim: Claim::default(), copy };
+        pages.for_each(|page| source.add(page));
+        Ok(source)
+    }
+
+    /// Asks a running server. Below the level of named accounts, it has no journal, and may be of a
+    /// release that knows no audits.
+    fn of_server(context: &Context, server: NodeId, level: u32) -> io::Result<Source> {
+        let mut connection = AdminConnection::open(context, server, PATIENCE).map_err(io::Error::other)?;
+        let (mut pages, mut question) = (Vec::new(), AuditQuestion::Begin);
+        while level >= LEDGER && !matches!(pages.last(), Some(AuditAnswer::End)) {
+            pages.push(ask(&mut connection, question)?);
+            question = AuditQuestion::Continue;
+        }
+        let read = move |extent| match ask(&mut connection, AuditQuestion::Read(extent))? {
+            AuditAnswer::Bytes(bytes) => Ok(bytes.0.to_vec()),
+            _ => Err(io::Error::other("the server answered another question")),
+        };
+        let mut source = Source { claim: Claim::default(), copy: JournalCopy::new(server.to_string(), read) };
+        pages.into_iter().for_each(|page| source.add(page));
+        Ok(source)
+    }
+}
+
+fn ask(connection: &mut AdminConnection, question: AuditQuestion) -> io::Result<AuditAnswer> {
+    match connection.ask(&AdminCommand::Audit(question)).map_err(io::Error::other)? {
+        Report::Audit(answer) => Ok(answer),
+        Report::Failed(why) => Err(io::Error::other(why)),
+        _ => Err(io::Error::other("the server answered another question")),
+    }
+}
+
+/// Everything that an audit reads.
+pub(super) struct Sources {
+    pub topology: Topology,
+    /// The sources of each shard, in order.
+    pub shards: Vec<Vec<Source>>,
+    /// The servers that cannot be audited.
+    pub differences: Differences,
+}
+
+impl Sources {
+    pub(super) fn new(topology: Topology) -> Sources {
+        let shards = topology.roster().shards().map(|_| Vec::new()).collect();
+        Sources { topology, shards, differences: Differences::default() }
+    }
+
+    pub(super) fn of(subject: &Subject) -> Result<Sources, CommandError> {
+        let sources = match subject {
+            Subject::Servers(config) => Sources::of_servers(config),
+            Subject::Directories(dirs) => Sources::of_directories(dirs),
+            Subject::Backup(dir) => Sources::of_backup(dir),
+        }?;
+        match sources.differences.listed().first() {
+            Some(first) if sources.shards.iter().all(Vec::is_empty) => Err(CommandError::usage(first)),
+            _ => Ok(sources),
+        }
+    }
+
+    fn add(&mut self, shard: ShardId, name: &str, source: io::Result<Source>) {
+        match source {
+            Ok(source) => self.shards[shard.index()].push(source),
+            Err(e) => self.differences.add(Difference::new(shard, format!("not audited: {e}")).of(name)),
+        }
+    }
+
+    fn of_servers(config: &Path) -> Result<Sources, CommandError> {
+        let context = &configuration::load(config)?.context;
+        let (said, mut sources) = (ask_all(context), Sources::new(context.topology));
+        if said.values().all(|said| matches!(said, Err(AskError::Unreachable(_)))) {
+            let advice = advise_start(context, config);
+            return Err(CommandError::usage(format!("{advice}, or audit their directories with --dirs")));
+        }
+        for (server, status) in said {
+            let source = status
+                .map_err(io::Error::other)
+                .and_then(|status| Source::of_server(context, server, status.level));
+            sources.add(context.roster().shard_of(server), &server.to_string(), source);
+        }
+        Ok(sources)
+    }
+
+    fn of_directories(dirs: &[PathBuf]) -> Result<Sources, CommandError> {
+        let dirs = dirs.iter().map(|dir| servers(dir)).collect::<Result<Vec<_>, _>>()?.concat();
+        let identify = |dir: &PathBuf| read_identity(&FileDisk::look(dir)).map(|(identity, _)| identity);
+        let identities = dirs.iter().map(|dir| identify(dir).map_err(|e| e.what()).or_failure(dir.display()));
+        let identities: Vec<_> = identities.collect::<Result<_, _>>()?;
+        let first = *identities.first().ok_or_else(|| CommandError::usage("name a directory to audit"))?;
+        let mut sources = Sources::new(first.topology);
+        for (dir, identity) in dirs.iter().zip(identities) {
+            let name = dir.display().to_string();
+            if (identity.cluster_id, identity.topology) != (first.cluster_id, first.topology) {
+                let other = dirs[0].display();
+                return Err(CommandError::usage(format!("{name} and {other} belong to different banks")));
+            }
+            let state = look_at_server(dir).map_err(|e| io::Error::other(e.what()));
+            let source = state
+                .and_then(|shard| Source::on_disk(name.clone(), Disclosure::of(&shard), FileDisk::look(dir)));
+            sources.add(first.topology.roster().shard_of(identity.server), &name, source);
+        }
+        Ok(sources)
+    }
+
+    fn of_backup(backup: &Path) -> Result<Sources, CommandError> {
+        find_manifest(backup)?;
+        let (topology, banks, _) = read_backup(backup)?;
+        let mut sources = Sources::new(topology);
+        for (shard, bank) in topology.roster().shards().zip(banks) {
+            let dir = journal_dir(backup, shard);
+            let name = dir.display().to_string();
+            let mut source =
+                Source::on_disk(name.clone(), Disclosure::of_ledger(bank.ledger()), FileDisk::look(dir));
+            // In a backup, a shard has voted on everything that another one has committed.
+            if let Ok(source) = &mut source
+                && bank.locks().is_empty()
+            {
+                source.claim.settled = u64::MAX;
+            }
+            sources.add(shard, &name, source);
+        }
+        Ok(sources)
+    }
+}

@@ -1,0 +1,233 @@
+//! Carries the journal of a shard from servers into a backup, and from there into new servers (J5).
+//!
+//! A backup has one file for each fixed range of the journal, whatever files the servers have. So
+//! all backups of a bank have the same files, apart from the last one.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use indicatif::ProgressBar;
+
+use crate::commands::exit::{CommandError, ResultExt, cannot_be};
+use crate::commands::inspect::look_at_server;
+use crate::commands::report::progress;
+use crate::config::limits::JOURNAL_FILE_BYTES;
+use crate::journal::{Files, JournalCopy, Part, Stretch, trace};
+use crate::protocol::bank::Anchor;
+use crate::protocol::shard::{Piece, Shard};
+use crate::storage::{Disk, FileDisk};
+use crate::types::{ShardId, Value};
+
+/// The directory of a shard's journal in a backup.
+pub(in crate::commands) fn journal_dir(backup: &Path, shard: ShardId) -> PathBuf {
+    backup.join(format!("shard-{}.journal", shard.0))
+}
+
+/// A journal whose parts all lead to the hash in a state.
+pub(super) struct Verified {
+    copies: Vec<JournalCopy>,
+    parts: Vec<Part>,
+    head: Anchor,
+}
+
+/// A part of a journal that no copy has intact.
+#[derive(Debug, thiserror::Error)]
+#[error("the bytes {} to {} of the journal are missing, damaged or changed (J1){places}", .part.start.position, .part.end.position)]
+pub(super) struct Lost {
+    part: Part,
+    /// Names the files that should have them.
+    places: String,
+}
+
+impl Lost {
+    fn new(part: Part, copies: &[JournalCopy]) -> Lost {
+        let place = |copy: &JournalCopy| match (&copy.failure, copy.file_at(part.start.position)) {
+            (Some(failure), _) => Some(format!("; {failure}")),
+            (None, file) => Some(format!("; see {}/{}", copy.name, file?.name())),
+        };
+        Lost { part, places: copies.iter().filter_map(place).collect() }
+    }
+}
+
+fn files_in(dir: &Path) -> JournalCopy {
+    JournalCopy::on_disk(dir.display().to_string(), FileDisk::look(dir))
+}
+
+fn bar(head: Anchor, what: &'static str) -> ProgressBar {
+    let template = "{msg} {wide_bar} {decimal_bytes}/{decimal_total_bytes}";
+    progress::bar(head.position > JOURNAL_FILE_BYTES, head.position, template).with_message(what)
+}
+
+impl Verified {
+    pub(super) fn new(mut copies: Vec<JournalCopy>, head: Anchor) -> Result<Verified, Lost> {
+        let bar = bar(head, "verifying a journal");
+        let parts = trace(&mut copies, head, |bytes| bar.inc(bytes));
+        bar.finish_and_clear();
+        match parts.iter().find(|part| !part.is_intact) {
+            Some(part) => Err(Lost::new(*part, &copies)),
+            None => Ok(Verified { copies, parts, head }),
+        }
+    }
+
+    /// The journal in the files of one directory.
+    pub(super) fn in_directory(dir: &Path, head: Anchor) -> Result<Verified, Lost> {
+        Verified::new(vec![files_in(dir)], head)
+    }
+
+    /// The journal of the servers with these directories. `logged` are its last events.
+    pub(super) fn of_servers(dirs: &[&Path], logged: Vec<Piece>, head: Anchor) -> Result<Verified, Lost> {
+        let verify = |copy_of: fn(&Path) -> JournalCopy| {
+            let mut log = JournalCopy::new("the log".into(), |_| Ok(Vec::new()));
+            log.tail = logged.clone();
+            Verified::new([log].into_iter().chain(dirs.iter().map(|dir| copy_of(dir))).collect(), head)
+        };
+        // The newest snapshot may have come from a server that has not written its events yet.
+        // They then follow from the log behind an older snapshot.
+        verify(files_in).or_else(|_| {
+            verify(|dir| {
+                let shard = look_at_server(dir).ok();
+                let mut copy = files_in(dir);
+                copy.tail = shard.iter().flat_map(Shard::unwritten_events).cloned().collect();
+                copy
+            })
+        })
+    }
+
+    /// Writes the journal, and the events that follow it, to each of these directories.
+    pub(super) fn write_to(&mut self, dirs: &[PathBuf], following: &[u8]) -> Result<(), CommandError> {
+        let open = |dir: &PathBuf| {
+            let files = FileDisk::open(dir).and_then(|disk| Files::open(disk, JOURNAL_FILE_BYTES));
+            files.or_failure(cannot_be("written", dir))
+        };
+        self.write(&mut dirs.iter().map(open).collect::<Result<Vec<_>, _>>()?, following)
+    }
+
+    pub(super) fn write<D: Disk>(
+        &mut self,
+        targets: &mut [Files<D>],
+        following: &[u8],
+    ) -> Result<(), CommandError> {
+        const FAILED: &str = "the journal cannot be written";
+        let mut write = |start, end, bytes: &[u8]| {
+            let piece = Piece { start, end, bytes: Value::from_slice(bytes) };
+            targets.iter_mut().try_for_each(|files| files.write(&piece)).or_failure(FAILED)
+        };
+        let bar = bar(self.head, "copying a journal");
+        for part in &self.parts {
+            let events = Stretch::new(&mut self.copies, *part).verified();
+            let events = events.ok_or_else(|| Lost::new(*part, &self.copies));
+            write(part.start, part.end, &events.or_failure("a file changed while it was read")?)?;
+            bar.inc(part.bytes());
+        }
+        bar.finish_and_clear();
+        write(self.head, self.head.follow(following, u64::MAX), following)?;
+        targets.iter_mut().try_for_each(Files::seal).or_failure(FAILED)
+    }
+
+    /// Adds the journal to a backup, unless it is empty.
+    pub(super) fn store(&mut self, backup: &Path, shard: ShardId) -> Result<(), CommandError> {
+        if self.head.position == 0 {
+            return Ok(());
+        }
+        let dir = journal_dir(backup, shard);
+        self.write_to(std::slice::from_ref(&dir), &[])?;
+        // Nobody may copy this into the directory of a server.
+        let lock = dir.join(FileDisk::LOCK);
+        fs::remove_file(&lock).or_failure(cannot_be("removed", &lock))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::journal::Inventory;
+    use crate::storage::MemDisk;
+
+    const EVENT_BYTES: u64 = 100;
+    const FILE_BYTES: u64 = 450;
+    const HEADER_BYTES: usize = 128;
+
+    /// The frame of an event, filled with one byte.
+    fn event(filling: u8) -> Vec<u8> {
+        let length = (EVENT_BYTES as u32).to_le_bytes();
+        let covered = [&length[..], &[filling; EVENT_BYTES as usize - 12], &length].concat();
+        [&covered[..], &crc32c::crc32c(&covered).to_le_bytes()].concat()
+    }
+
+    /// The events with these numbers.
+    fn piece(numbers: std::ops::Range<u8>) -> Piece {
+        let [start, end] = [numbers.start, numbers.end]
+            .map(|count| (0..count).fold(Anchor::default(), |at, n| at.after(&event(n))));
+        Piece { start, end, bytes: Value::from_slice(&numbers.flat_map(event).collect::<Vec<_>>()) }
+    }
+
+    /// The disk of a server that has begun a file at each of these events, and ends before the last.
+    fn disk(restarts: &[u8]) -> MemDisk {
+        let disk = MemDisk::new();
+        let mut files = Files::open(disk.clone(), FILE_BYTES).expect("a disk");
+        for pair in restarts.windows(2) {
+            files.write(&piece(pair[0]..pair[1])).and_then(|()| files.seal()).expect("space");
+        }
+        disk
+    }
+
+    fn name(first_event: u64) -> String {
+        format!("journal-{:016x}", first_event * EVENT_BYTES)
+    }
+
+    /// Overwrites bytes behind the header of the first file.
+    fn overwrite(disk: &MemDisk, position: usize, new: &[u8]) {
+        let mut bytes = disk.contents(&name(0)).expect("a file");
+        bytes[HEADER_BYTES + position..][..new.len()].copy_from_slice(new);
+        disk.overwrite(&name(0), bytes);
+    }
+
+    fn contents(disk: &MemDisk) -> Vec<(Option<Vec<u8>>, String)> {
+        disk.list().expect("names").into_iter().map(|name| (disk.contents(&name), name)).collect()
+    }
+
+    /// A backup of the first twelve events. The log has the last two.
+    fn backup(disks: &[&MemDisk]) -> Result<MemDisk, Lost> {
+        let copy = |disk: &&MemDisk| JournalCopy::on_disk("S".into(), disk.copy());
+        let (mut copies, target): (Vec<_>, _) = (disks.iter().map(copy).collect(), MemDisk::new());
+        copies[0].tail.push(piece(10..12));
+        let mut verified = Verified::new(copies, piece(0..12).end)?;
+        verified.write(&mut [Files::open(target.clone(), FILE_BYTES).expect("a disk")], &[]).expect("space");
+        Ok(target)
+    }
+
+    #[test]
+    fn a_backup_has_the_same_files_whatever_the_servers_have() {
+        let expected = contents(&disk(&[0, 12]));
+        let (one, other, ahead) = (disk(&[0, 3, 7, 10]), disk(&[0, 4, 6]), disk(&[0, 20]));
+        assert_eq!(contents(&backup(&[&ahead]).expect("it has more than enough")), expected);
+        overwrite(&one, 150, b"damage");
+        overwrite(&other, 250, b"damage");
+        assert_eq!(contents(&backup(&[&one, &other]).expect("each event is intact somewhere")), expected);
+    }
+
+    #[test]
+    fn a_backup_takes_no_event_that_does_not_lead_to_the_hash() {
+        let (forged, honest) = (disk(&[0, 10]), disk(&[0, 10]));
+        overwrite(&forged, 100, &event(77));
+        assert_eq!(contents(&backup(&[&forged, &honest]).expect("one is honest")), contents(&disk(&[0, 12])));
+        honest.remove(&name(0)).expect("a file");
+        let Err(lost) = backup(&[&forged, &honest]) else { panic!("the copy has a forged event") };
+        let expected = format!(
+            "the bytes 0 to 500 of the journal are missing, damaged or changed (J1); see S/{}",
+            name(0)
+        );
+        assert_eq!(lost.to_string(), expected);
+    }
+
+    #[test]
+    fn a_file_of_a_backup_fills_a_gap_between_the_smaller_files_of_a_server() {
+        let (server, copy) = (disk(&[0, 1, 2, 3, 12]), disk(&[0, 7]));
+        server.remove(&name(2)).expect("a file");
+        server.overwrite(&name(0), copy.contents(&name(0)).expect("a file"));
+        let mut files = Files::open(server.clone(), FILE_BYTES).expect("a disk");
+        files.write(&piece(12..12)).expect("space");
+        assert_eq!(files.lacking(), []);
+        assert_eq!(Inventory::of(&server).expect("a disk").files.len(), 3);
+    }
+}

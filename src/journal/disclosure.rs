@@ -1,0 +1,98 @@
+//! The things that a server shows to an auditor: one state, and the files of its journal.
+
+use std::io;
+use std::iter::{from_fn, once};
+
+use serde::{Deserialize, Serialize};
+
+use super::copies::Extent;
+use super::stored::{Inventory, StoredFile};
+use crate::ledger::Account;
+use crate::protocol::bank::{Anchor, Ledger, Rows};
+use crate::protocol::shard::{Piece, Shard};
+use crate::storage::Disk;
+use crate::types::Value;
+
+/// The number of accounts or files in one answer.
+const PAGE_ITEMS: usize = 8192;
+
+/// A request of an auditor.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum AuditQuestion {
+    /// Takes the present state, and asks for its first page.
+    Begin,
+    /// Asks for the next page of the state that this connection has taken.
+    Continue,
+    Read(Extent),
+}
+
+/// A page of a state, or the bytes of an extent.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum AuditAnswer {
+    /// The end of the journal, and the time up to which the shard is settled.
+    Head(Anchor, u64),
+    /// Accounts in the order of their positions.
+    Balances(Vec<(Account, i128)>),
+    /// Events that may be in no file yet, between two places each.
+    Tail(Vec<(Anchor, Anchor, Value)>),
+    Files(Vec<StoredFile>),
+    Rejected(Vec<String>),
+    /// The state has no further page.
+    End,
+    Bytes(Value),
+}
+
+/// The pages of one state.
+pub(crate) type Pages = Box<dyn Iterator<Item = AuditAnswer>>;
+
+/// One state of a shard. It shares its memory with the living state, so an event loop can take it.
+pub(crate) struct Disclosure {
+    head: Anchor,
+    settled: u64,
+    rows: Rows,
+    tail: Vec<Piece>,
+}
+
+impl Disclosure {
+    pub(crate) fn of(shard: &Shard) -> Disclosure {
+        let tail = shard.unwritten_events().cloned().collect();
+        Disclosure { tail, ..Disclosure::of_ledger(shard.bank().ledger()) }
+    }
+
+    /// A state whose whole journal is in files.
+    pub(crate) fn of_ledger(ledger: &Ledger) -> Disclosure {
+        let (head, settled, rows) = (ledger.head(), ledger.all_settled(), ledger.rows().clone());
+        Disclosure { head, settled, rows, tail: Vec::new() }
+    }
+
+    /// Lists the files. By now they have all events of the state that its tail lacks.
+    ///
+    /// # Errors
+    ///
+    /// The directory cannot be read.
+    pub(crate) fn pages(self, disk: &impl Disk) -> io::Result<Pages> {
+        let Disclosure { head, settled, rows, tail } = self;
+        let Inventory { files, rejected } = match Inventory::of(disk) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Inventory::default(),
+            listed => listed?,
+        };
+        let balances = (0..).step_by(PAGE_ITEMS).map_while(move |first| {
+            let page = rows.iter_from(first).take(PAGE_ITEMS).map(|row| (row.name.clone(), row.balance));
+            Some(page.collect::<Vec<_>>()).filter(|page| !page.is_empty()).map(AuditAnswer::Balances)
+        });
+        let mut tail = tail.into_iter();
+        let pieces = from_fn(move || {
+            let (mut page, mut size) = (Vec::new(), 0);
+            while size < Extent::MAX_BYTES as usize
+                && let Some(Piece { start, end, bytes }) = tail.next()
+            {
+                size += bytes.len();
+                page.push((start, end, bytes));
+            }
+            (!page.is_empty()).then_some(AuditAnswer::Tail(page))
+        });
+        let files: Vec<_> = files.chunks(PAGE_ITEMS).map(|page| AuditAnswer::Files(page.to_vec())).collect();
+        let pages = once(AuditAnswer::Head(head, settled)).chain(balances).chain(pieces).chain(files);
+        Ok(Box::new(pages.chain([AuditAnswer::Rejected(rejected)])))
+    }
+}

@@ -1,0 +1,130 @@
+//! Lists and verifies the files of a journal without changing them, also while their server runs.
+
+use std::io;
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use super::files::{self, HEADER_BYTES, Header, PREFIX, REJECTED};
+use super::run::{self, Run};
+use crate::protocol::bank::Anchor;
+use crate::storage::{Disk, DiskFile};
+
+/// A file of a journal, as its name and its header describe it. Nothing of this is verified.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StoredFile {
+    pub position: u64,
+    /// The number of bytes behind its header, as far as its seal covers them.
+    pub bytes: u64,
+    /// `None` if the header is damaged.
+    pub start: Option<Anchor>,
+    /// `None` if the file is not sealed.
+    pub end: Option<Anchor>,
+}
+
+impl StoredFile {
+    pub fn name(&self) -> String {
+        files::file_name(self.position)
+    }
+
+    /// The positions of the journal for which the file has bytes.
+    pub fn positions(&self) -> Range<u64> {
+        self.position..self.position.saturating_add(self.bytes)
+    }
+
+    /// The offset in the file of one of its positions.
+    pub fn offset_of(&self, position: u64) -> u64 {
+        HEADER_BYTES + (position - self.position)
+    }
+}
+
+/// The journal files in a directory.
+#[derive(Clone, Default, Debug)]
+pub struct Inventory {
+    /// In the order of their positions.
+    pub files: Vec<StoredFile>,
+    /// The names of the files that the server has set aside, because they do not lead to its hash.
+    pub rejected: Vec<String>,
+}
+
+impl Inventory {
+    /// # Errors
+    ///
+    /// The directory or one of the files cannot be opened.
+    pub fn of(disk: &impl Disk) -> io::Result<Inventory> {
+        let mut inventory = Inventory::default();
+        for (position, header) in files::read_headers(disk)? {
+            let Some(file) = files::open(disk, &files::file_name(position))? else { continue };
+            // A running server may have created the file just before its header was read.
+            let length = file.len()?;
+            let header = if header.start.is_some() { header } else { Header::read(disk, position)? };
+            let sealed = header.end.map_or(u64::MAX, |end| end.position - position);
+            let bytes = length.saturating_sub(HEADER_BYTES).min(sealed);
+            inventory.files.push(StoredFile { position, bytes, start: header.start, end: header.end });
+        }
+        let is_rejected = |name: &String| name.starts_with(PREFIX) && name.ends_with(REJECTED);
+        inventory.rejected = disk.list()?.into_iter().filter(is_rejected).collect();
+        Ok(inventory)
+    }
+}
+
+/// The result of verifying each file of a journal and of its index by itself.
+#[derive(Default, Debug)]
+pub(crate) struct Survey {
+    pub inventory: Inventory,
+    pub index_files: u64,
+    /// Each begins with the name of a file.
+    pub faults: Vec<String>,
+}
+
+impl Survey {
+    /// Only the state can vouch for the last hash, and for the end of a file without a seal.
+    pub(crate) fn of(disk: &impl Disk) -> io::Result<Survey> {
+        let mut survey = Survey { inventory: Inventory::of(disk)?, ..Survey::default() };
+        let mut before = Anchor::default();
+        for file in &survey.inventory.files {
+            let mut fault = |what: String| survey.faults.push(format!("{}{what}", file.name()));
+            let Some(start) = file.start else {
+                if file.bytes > 0 {
+                    fault(": damaged (J1): its header".into());
+                }
+                before = file.end.unwrap_or(before);
+                continue;
+            };
+            if start.position > before.position {
+                let (first, end) = (before.position, start.position);
+                fault(format!(": no file has the bytes {first} to {end} of the journal before it (J2)"));
+            } else if start.position == before.position && start != before {
+                fault(": damaged (J1): it begins with another hash than the previous file ends with".into());
+            }
+            let reached = start.follow(&files::read_events(disk, file.position, 0, file.bytes)?, u64::MAX);
+            match file.end {
+                Some(end) if reached.position < end.position => fault(format!(
+                    " at offset {}: damaged (J1): no intact event",
+                    file.offset_of(reached.position)
+                )),
+                Some(end) if reached != end => {
+                    fault(": damaged (J1): its events do not lead to the hash in its header".into())
+                }
+                _ => {}
+            }
+            let end = file.end.unwrap_or(reached);
+            before = if end.position >= before.position { end } else { before };
+        }
+        for name in disk.list()?.iter().filter(|name| name.starts_with(run::PREFIX) && !name.contains('.')) {
+            let Some(file) = files::open(disk, name)? else { continue };
+            let is_intact = Run::load(file).is_some_and(|run| is_intact(&run));
+            // A running server shortens the runs that it has merged and removed.
+            if !is_intact && disk.list()?.contains(name) {
+                survey.faults.push(format!("{name}: damaged (J3); the server builds its index again"));
+            }
+            survey.index_files += 1;
+        }
+        Ok(survey)
+    }
+}
+
+fn is_intact<F: DiskFile>(run: &Run<F>) -> bool {
+    let mut pages = (0..).map(|page| run.page(page));
+    pages.find(|page| !page.as_ref().is_ok_and(|records| !records.is_empty())).is_some_and(|end| end.is_ok())
+}

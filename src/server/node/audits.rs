@@ -1,0 +1,130 @@
+//! Answers the questions of auditors on a thread, because they read files and list all accounts.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use crossbeam::channel::{Receiver, Sender, unbounded};
+use mio::Waker;
+
+use super::admin::ReplyTo;
+use crate::connections::admin_command::Report;
+use crate::journal::{AuditAnswer, AuditQuestion, Disclosure, Pages};
+use crate::protocol::shard::Shard;
+use crate::storage::{Disk, SharedDisk};
+use crate::types::{NodeId, Value};
+
+/// The number of questions that may wait. An auditor asks one at a time.
+const WAITING: usize = 64;
+
+enum Job {
+    /// A question, with the state that it takes.
+    Answer(ReplyTo, AuditQuestion, Option<Box<Disclosure>>),
+    /// This connection has ended.
+    Forget(usize),
+}
+
+/// The thread for audits. It starts with the first question.
+pub(super) struct Audits {
+    me: NodeId,
+    waker: Arc<Waker>,
+    thread: Option<(Sender<Job>, JoinHandle<()>)>,
+    answered: Sender<(ReplyTo, Report)>,
+    answers: Receiver<(ReplyTo, Report)>,
+}
+
+impl Audits {
+    pub(super) fn new(me: NodeId, waker: Arc<Waker>) -> Audits {
+        let (answered, answers) = unbounded();
+        Audits { me, waker, thread: None, answered, answers }
+    }
+
+    /// Passes a question to the thread. Its report comes from [`Audits::next_report`].
+    pub(super) fn ask(
+        &mut self,
+        reply: ReplyTo,
+        question: AuditQuestion,
+        shard: &Shard,
+        disk: &impl SharedDisk,
+    ) {
+        let started = if self.thread.is_none() { self.start(disk.clone()) } else { Ok(()) };
+        let why = match (&self.thread, started) {
+            (Some((jobs, _)), _) if jobs.len() < WAITING => {
+                let state = (question == AuditQuestion::Begin).then(|| Box::new(Disclosure::of(shard)));
+                // The thread ends only after this sender.
+                let _ = jobs.send(Job::Answer(reply, question, state));
+                return;
+            }
+            (_, Err(e)) => format!("no thread for audits: {e}"),
+            _ => "too many audits run at once; try again later".into(),
+        };
+        // The receiver is in this struct.
+        let _ = self.answered.send((reply, Report::Failed(format!("{}: {why}", self.me))));
+    }
+
+    /// Frees the state that a connection has taken.
+    pub(super) fn forget(&self, token: usize) {
+        self.thread.iter().for_each(|(jobs, _)| _ = jobs.send(Job::Forget(token)));
+    }
+
+    pub(super) fn next_report(&self) -> Option<(ReplyTo, Report)> {
+        self.answers.try_recv().ok()
+    }
+
+    fn start(&mut self, disk: impl SharedDisk) -> io::Result<()> {
+        let (jobs, waiting) = unbounded();
+        let (me, waker, answered) = (self.me, self.waker.clone(), self.answered.clone());
+        let works = move || {
+            let mut states: BTreeMap<Option<usize>, Option<Pages>> = BTreeMap::new();
+            for job in waiting {
+                match job {
+                    Job::Forget(token) => _ = states.remove(&Some(token)),
+                    Job::Answer(reply, question, state) => {
+                        let token = if let ReplyTo::Connection(token) = reply { Some(token) } else { None };
+                        let answer = answer(&disk, question, state, states.entry(token).or_default());
+                        let report =
+                            answer.map_or_else(|e| Report::Failed(format!("{me}: {e}")), Report::Audit);
+                        // These fail only if the event loop has ended.
+                        let _ = answered.send((reply, report));
+                        let _ = waker.wake();
+                    }
+                }
+            }
+        };
+        self.thread = Some((jobs, std::thread::Builder::new().name(format!("{me} audits")).spawn(works)?));
+        Ok(())
+    }
+}
+
+/// `pages` are the remaining ones of the state that this auditor has taken.
+fn answer(
+    disk: &impl Disk,
+    question: AuditQuestion,
+    state: Option<Box<Disclosure>>,
+    pages: &mut Option<Pages>,
+) -> io::Result<AuditAnswer> {
+    if let AuditQuestion::Read(extent) = question {
+        return extent.read(disk).map(|bytes| AuditAnswer::Bytes(Value(bytes.into())));
+    }
+    if let Some(state) = state {
+        *pages = Some(state.pages(disk)?);
+    }
+    let page = pages.as_mut().ok_or_else(|| io::Error::other("this connection has begun no audit"))?.next();
+    if page.is_none() {
+        *pages = None;
+    }
+    Ok(page.unwrap_or(AuditAnswer::End))
+}
+
+/// The thread uses the directory, which may be opened again at once.
+impl Drop for Audits {
+    fn drop(&mut self) {
+        if let Some((jobs, handle)) = self.thread.take() {
+            drop(jobs);
+            if handle.join().is_err() {
+                log::error!("{}: the thread for audits has panicked; see its message above", self.me);
+            }
+        }
+    }
+}
