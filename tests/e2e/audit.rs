@@ -1,5 +1,7 @@
 //! `bank audit` of a bank under load, of its directories and its backup, and of forged files.
 
+use std::fs::OpenOptions;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -34,7 +36,8 @@ fn forge(file: &Path) -> usize {
     bytes[at] += 1;
     let checksum = crc32c::crc32c(&bytes[start..end - 4]);
     bytes[end - 4..end].copy_from_slice(&checksum.to_le_bytes());
-    std::fs::write(file, bytes).expect("a file");
+    let opened = OpenOptions::new().write(true).open(file);
+    opened.and_then(|file| file.write_all_at(&bytes[start..end], start as u64)).expect("a file");
     start
 }
 
@@ -52,9 +55,10 @@ fn an_audit_passes_under_load_and_fails_for_one_changed_amount() {
     let (stop, dir) = (AtomicBool::new(false), all.dir.path().to_path_buf());
     let pay =
         |n: u64| bank.execute(Request::transfer(&format!("{n}"), &payer, &payee, Amount(1))).expect("money");
-    pay(0);
+    // Servers write events once they have compared their digests, which they do every 64 slots.
+    (0..40).for_each(|n| _ = pay(n));
     let audits = std::thread::scope(|scope| {
-        scope.spawn(|| (1..).take_while(|_| !stop.load(Ordering::Relaxed)).for_each(|n| _ = pay(n)));
+        scope.spawn(|| (40..).take_while(|_| !stop.load(Ordering::Relaxed)).for_each(|n| _ = pay(n)));
         let first = audit(&[]);
         let second = audit(&["--json", "--since", &put(&dir, "first.txt", &first.out)]);
         stop.store(true, Ordering::Relaxed);

@@ -88,6 +88,7 @@ fn the_manual_lists_the_threads_of_a_server() {
     let bank = Local::started();
     bank.page(1, "/console.json");
     bank.run("client", &["history", "1"]).with_code(0);
+    bank.run("audit", &[]).with_code(0);
     let threads_of = |server: &str| {
         let pid_file = Path::new(&bank.config).with_file_name(format!("{server}.pid"));
         let pid = fs::read_to_string(pid_file).expect("a process id");

@@ -9,7 +9,7 @@ use shardpaxosbank::internal::storage::FileDisk;
 use shardpaxosbank::ledger::{Account, Amount, EntryKind, Limit, NamedTransfer, Request, Selection};
 
 use super::{backup, text};
-use crate::common::{LIMIT, eventually, run};
+use crate::common::{LIMIT, eventually, numbered, run};
 use crate::process::Processes;
 
 const FIRST_FILE: &str = "journal-0000000000000000";
@@ -22,7 +22,8 @@ fn journal_bytes(all: &Processes, server: usize) -> u64 {
 
 /// Gives each server an empty directory, as soon as the previous one has the whole journal again.
 fn replace_disks(all: &mut Processes) {
-    all.agree();
+    let has_snapshot = |server: &usize| !numbered(&all.place(*server), "snapshot-", ".snap").is_empty();
+    eventually("snapshots", || SERVERS.iter().all(has_snapshot).then_some(()));
     let bytes = SERVERS.map(|server| journal_bytes(all, server)).into_iter().max().expect("three");
     for server in SERVERS {
         all.kill(server);
@@ -61,12 +62,17 @@ fn the_first_line_and_the_first_key_outlive_three_disks_and_a_restore() {
     let payroll = |n| {
         Request::transact(&format!("{n}"), &payer, vec![NamedTransfer::new(&payer, &payee, Amount(1)); 1000])
     };
-    let last = (0..42).map(|n| bank.execute(payroll(n)).expect("money")).max().expect("42");
+    // Snapshots come at every 64th slot.
+    let small = (0..64).map(|n| Request::transfer(&format!("small {n}"), &payer, &payee, Amount(1)));
+    let stamps = (0..42).map(payroll).chain(small).map(|request| bank.execute(request).expect("money"));
+    let last = stamps.max().expect("some");
     drop(bank);
     replace_disks(&mut all);
 
     let (copy, again) = (all.dir.path().join("copy"), all.dir.path().join("again"));
     backup(all.dir.path(), &copy).with_code(0);
+    let manifest = fs::read_to_string(copy.join("backup.json")).expect("a file");
+    assert!(manifest.contains("\"format\": 3"), "earlier releases would restore it without its journal");
     SERVERS.into_iter().for_each(|server| all.kill(server));
     let id = "000102030405060708090a0b0c0d0e0f";
     run(&["restore", &text(&copy), "--to", &text(&again), "--cluster-id", id]).with_code(0);
