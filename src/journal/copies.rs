@@ -152,8 +152,8 @@ impl Part {
     }
 }
 
-/// Divides the journal up to `head` into parts, and returns them in order. The state vouches for all
-/// of them if all are intact. `progress` hears the size of each.
+/// Divides the journal up to `head` into parts, and returns them in order. The state vouches for
+/// all of them if all are intact. `progress` hears the size of each.
 pub(crate) fn trace(copies: &mut [JournalCopy], head: Anchor, mut progress: impl FnMut(u64)) -> Vec<Part> {
     let claimed = copies.iter().flat_map(JournalCopy::anchors).filter(|anchor| anchor.position > 0);
     let anchors: BTreeSet<_> =

@@ -1,7 +1,7 @@
 //! Joins the events that the participants of a transaction have under one stamp.
 //!
-//! A transaction is whole when every transfer has both of its sides, and all transfers together give
-//! the hash of the request. Only that hash shows a participant that trades with no other one.
+//! A transaction is whole when every transfer has both of its sides, and all transfers together
+//! give the hash of the request. Only that hash shows a participant that trades with no other one.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

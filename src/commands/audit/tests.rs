@@ -77,7 +77,7 @@ impl Story {
         self.commit_in(shards, shards, request);
     }
 
-    /// All `shards` vote on a request, one second after the previous one, and some hear the outcome.
+    /// All `shards` vote on a request, one second after the last one. Some hear the outcome.
     fn commit_in(&mut self, told: &[u16], shards: &[u16], request: &Request) {
         self.seq += 1;
         let range = Range { session: Session::new(ShardId(1), 1), first: self.seq, count: 1 };

@@ -1,5 +1,5 @@
-//! Walks through the journal of one shard: verifies its hashes (J1), compares all copies with it, and
-//! passes each event to the checks of its content.
+//! Walks through the journal of one shard: verifies its hashes (J1), compares all copies with it,
+//! and passes each event to the checks of its content.
 
 use std::collections::BTreeSet;
 

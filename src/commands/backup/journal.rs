@@ -161,7 +161,7 @@ mod tests {
         Piece { start, end, bytes: Value::from_slice(&numbers.flat_map(event).collect::<Vec<_>>()) }
     }
 
-    /// The disk of a server that has begun a file at each of these events, and ends before the last.
+    /// The disk of a server that has begun a file at each of these events, up to the last.
     fn disk(restarts: &[u8]) -> MemDisk {
         let disk = MemDisk::new();
         let mut files = Files::open(disk.clone(), FILE_BYTES).expect("a disk");

@@ -188,7 +188,7 @@ pub(crate) fn open_log(
     if let Blank::Format(cluster_id, origin) = blank
         && !is_formatted(&disk).or_usage(dir.display())?
     {
-        // They may be all that is left of a bank's history, and the new server would overwrite them.
+        // They may be all that is left of a bank's history, and the server would overwrite them.
         if let Some(file) = Inventory::of(&disk).or_usage(dir.display())?.files.first() {
             return Err(CommandError::usage(format!(
                 "{}: already here, and formatting would destroy a journal; choose an empty directory, or move the \
