@@ -1,15 +1,17 @@
-//! `bank export`.
+//! The readers of the whole journal: `bank export`, and the example `warehouse.py`.
 
-use std::fs::File;
+use std::fs::{self, File};
+use std::net::TcpListener;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use shardpaxosbank::client::Bank;
-use shardpaxosbank::ledger::{Account, Amount, Limit, Request};
+use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Selection, Stamp};
 
-use crate::common::{LIMIT, bank, put, run};
-use crate::process::Processes;
+use crate::common::{LIMIT, Ran, Running, bank, put, run};
+use crate::process::{Processes, name_in};
 use crate::requests::three_running_shards;
 
 const NAMES: [&str; 3] = ["=1+1/EUR", "@a,\"b\";-c/EUR", " 'Zoë\u{202e}/EUR"];
@@ -91,4 +93,92 @@ fn names_keys_and_memos_survive_an_export_and_an_import() {
         let closed = ended(flags, unread.into());
         assert!(closed.status.success() && closed.stderr.is_empty(), "{closed:?}");
     }
+}
+
+/// Runs the example until it has caught up, and returns the words of its tables.
+fn warehouse(all: &Processes, servers: &[String]) -> (Ran, String) {
+    let file = all.dir.path().join("books.db");
+    let python = |mut command: Command| {
+        command.arg(&file).env("BANK_URLS", servers.join(","));
+        Running::start(command).finish().with_code(0)
+    };
+    let [mut example, mut query] = ["/usr/bin/python3"; 2].map(Command::new);
+    example.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/warehouse.py"));
+    let select = "SELECT stamp, type, ifnull(sum(amount), 0) FROM entries LEFT JOIN transfers USING (stamp) \
+                  GROUP BY stamp UNION ALL SELECT 'all', 'transfers', sum(amount) FROM transfers";
+    let script = format!("for row in sqlite3.connect(sys.argv[1]).execute({select:?}): print(*row)");
+    query.args(["-c", &format!("import sqlite3, sys\n{script}")]);
+    (python(example), python(query).out)
+}
+
+/// The address of a server that closes every connection.
+fn broken_server() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = format!("redis://{}", listener.local_addr().expect("a socket"));
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+    address
+}
+
+/// What [`warehouse`] must return.
+fn expected_tables(bank: &Bank) -> String {
+    let (mut text, mut total) = (String::new(), 0);
+    for entry in bank.journal(Selection::ALL).expect("the journal") {
+        let moved = entry.transfers.iter().filter(|_| entry.kind.moves_money());
+        let sum: i128 = moved.map(|transfer| i128::from(transfer.amount.0)).sum();
+        (text, total) = (text + &format!("{} {} {sum}\n", entry.stamp, entry.kind), total + sum);
+    }
+    text + &format!("all transfers {total}\n")
+}
+
+/// Replaces the bank by a copy that has its id and its addresses.
+fn restore(all: &mut Processes, copy: &str) {
+    (1..=3).for_each(|server| all.kill(server));
+    let again = all.dir.path().join("again");
+    let id = "000102030405060708090a0b0c0d0e0f";
+    run(&["restore", copy, "--to", &again.display().to_string(), "--cluster-id", id]).with_code(0);
+    for server in 1..=3 {
+        fs::remove_dir_all(all.place(server)).expect("the old directory");
+        fs::rename(again.join(format!("S{server}")), all.place(server)).expect("the new one");
+    }
+    all.launch_all(&[1, 2, 3]);
+}
+
+#[test]
+fn consumers_outlive_servers_and_notice_a_restore() {
+    let mut all = three_running_shards();
+    let (bank, [a, b]) = (connect(&all), [1, 2].map(|shard| name_in(&all, shard).parse().expect("a name")));
+    let pay = |key, amount| bank.execute(Request::transfer(key, &a, &b, Amount(amount))).expect("it pays");
+    for account in [&a, &b] {
+        bank.execute(Request::open(account, Limit::NONE)).expect("it opens");
+    }
+    pay("kept", 1);
+    bank.execute(Request::hold("card", &a, &b, Amount(8), Duration::from_secs(3600))).expect("it reserves");
+    let copy = all.dir.path().join("copy").display().to_string();
+    run(&["backup", &all.dir.path().display().to_string(), "--to", &copy]).with_code(0);
+
+    let mut follower = Running::start(command(&all, &["--follow"]));
+    let shows = |follower: &mut Running, stamp: Stamp| {
+        let mut rows = std::iter::from_fn(|| follower.line());
+        assert!(rows.any(|row| row.starts_with(&stamp.to_string())), "it ends before {stamp}");
+    };
+    let lost = pay("lost", 2);
+    shows(&mut follower, lost);
+    let servers = [1, 2].map(|server| format!("redis://{}", all.client_address(server)));
+    assert_eq!(warehouse(&all, &servers).1, expected_tables(&bank));
+
+    restore(&mut all, &copy);
+    let later = pay("later", 4);
+    let stopped = follower.finish().with_code(1);
+    assert!(stopped.out.is_empty() && stopped.err.contains("restored from a backup"), "{stopped:?}");
+    let continued = Running::start(command(&all, &["--from", &format!("({lost}")])).finish().with_code(1);
+    let advice = continued.err.rsplit('\'').nth(1).expect("a flag in quotes");
+    let mut follower = Running::start(command(&all, &["--follow", "--from", advice]));
+    shows(&mut follower, later);
+    follower.interrupt();
+    assert!(follower.finish().with_code(130).err.contains(&format!("--from '({later}'")));
+
+    let (ran, tables) = warehouse(&all, &[broken_server(), servers[1].clone()]);
+    assert!(ran.err.contains("asking the next server") && ran.err.contains("was restored"), "{ran:?}");
+    assert!(tables.contains(" restore 0\n") && tables.ends_with("all transfers 5\n"), "{tables}");
+    assert_eq!(tables, expected_tables(&bank));
 }
