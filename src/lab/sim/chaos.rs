@@ -98,6 +98,7 @@ fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
     let plan = Plan::draw(seed);
     let mut world = World::new(Options { trace, ..plan.options.clone() });
     (world.chatter, world.thread_lag_us) = (true, plan.thread_lag_us);
+    world.reads_back = plan.swarm.queries > 0;
     recorder.into_iter().for_each(|recorder| world.record(recorder));
     for _ in 0..plan.coordinators {
         world.add_client();
@@ -119,6 +120,7 @@ fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
     run.chaos();
     run.heal();
     let rest_us = run.rest();
+    run.world.reads_back = false;
     run.follow_up();
     run.check_service();
     run.finish_journals();

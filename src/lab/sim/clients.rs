@@ -366,7 +366,10 @@ impl World {
             return self.checker.told_keyed(id, keyed, &outcome);
         }
         match (op, outcome) {
-            (Op::Ledger { request, .. }, Outcome::Stamped(stamp)) => self.checker.told_stamp(request, stamp),
+            (Op::Ledger { request, .. }, Outcome::Stamped(stamp)) => {
+                self.checker.told_stamp(request, stamp);
+                self.read_back(id, request);
+            }
             (Op::Ledger { .. }, Outcome::Declined(decline)) => self.coverage.see(declined(decline.cause)),
             (Op::Ledger { .. }, Outcome::Unsupported) => self.coverage.see(Seen::LedgerUnsupported),
             (Op::Query(query), outcome) => self.check_reading(query, &outcome),

@@ -26,6 +26,8 @@ pub struct Threads {
     stalled_until: Time,
     /// Whether the server called its journal whole after its last turn.
     was_whole: bool,
+    /// The furthest index that a peer has reported to the server.
+    reported: Option<u64>,
 }
 
 impl Threads {
@@ -39,6 +41,7 @@ impl Threads {
             reads: None,
             stalled_until: Time(0),
             was_whole: false,
+            reported: None,
         })
     }
 
@@ -64,6 +67,20 @@ impl World {
         self.coverage.see_if(is_behind, Seen::LedWithoutJournal);
         self.wake_threads(id);
         tended
+    }
+
+    pub(super) fn hear_of_index(&mut self, id: NodeId, position: u64) {
+        if let Some(running) = &mut self.server(id).running {
+            running.journal.reported = running.journal.reported.max(Some(position));
+        }
+    }
+
+    /// Checks that a leader who leaves because of its journal knows of a better one. Leadership
+    /// would circle otherwise (J3).
+    pub(super) fn check_successor(&self, id: NodeId) {
+        let Some(running) = &self.servers[&id].running else { return };
+        let is_known = running.journal.reported >= Some(running.shard.bank().ledger().forgotten());
+        assert!(is_known, "J3: {id} transfers leadership, although no peer has reported a sufficient index");
     }
 
     /// Keeps the keeper of a server from its work, as a slow disk or a large merge does.

@@ -8,7 +8,7 @@ use crate::lab::sim::chaos::{REST_LIMIT_US, Run};
 use crate::lab::sim::coverage::Seen;
 use crate::lab::sim::wall_clocks::YEAR_NANOS;
 use crate::lab::sim::world::World;
-use crate::ledger::{Account, ListCursor, Query, Reading, Selection, Stamp, Unread};
+use crate::ledger::{Account, ListCursor, Query, Reading, Request, Selection, Stamp, Unread};
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::{NodeId, Reason, ShardId, Time};
 
@@ -65,6 +65,20 @@ impl World {
             (_, Err(Unread::Incomplete(_))) => Seen::UnreadIncomplete,
             (_, Err(_)) => return,
         });
+    }
+
+    /// Sometimes lets a client ask about an account as soon as its payment is acknowledged. The
+    /// shards may not have the outcome yet.
+    pub(super) fn read_back(&mut self, client: u32, request: &Request) {
+        let Some(last) = request.transfers.last().filter(|_| self.reads_back && self.rng.one_in(3)) else {
+            return;
+        };
+        let account = if self.rng.one_in(2) { last.from.clone() } else { last.to.clone() };
+        let query = match account.is_world() || self.rng.one_in(2) {
+            true => Query::Balances { accounts: vec![account], at: None },
+            false => Query::Statement { account, selection: Selection::ALL.reversed().count(3) },
+        };
+        self.submit_query(client, query);
     }
 
     fn submit_query(&mut self, client: u32, query: Query) -> Ticket {

@@ -91,6 +91,9 @@ impl World {
 
     /// Examines a message that reaches a server.
     pub(super) fn see_message(&mut self, to: NodeId, message: &Message) {
+        if let Message::Indexed(position) = message {
+            self.hear_of_index(to, *position);
+        }
         if let Message::Snapshot(info) = message {
             self.max_pieces = self.max_pieces.max(info.pieces());
         }
@@ -140,7 +143,10 @@ impl World {
             }
             paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_SHUTDOWN => Seen::Resigned,
             paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_SLOWNESS => Seen::TooSlow,
-            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_INDEX => Seen::LeftForJournal,
+            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_INDEX => {
+                self.check_successor(id);
+                Seen::LeftForJournal
+            }
             paxos::Event::Succeeds { .. } => Seen::Succeeded,
             paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_FORGOTTEN_VOTES => {
                 Seen::RenewedBallot

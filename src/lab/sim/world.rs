@@ -82,6 +82,8 @@ pub struct World {
     pub(super) max_pieces: u64,
     /// The longest time that the threads of a journal take to begin their work.
     pub(super) thread_lag_us: u64,
+    /// Whether clients ask about their payments of named accounts at once.
+    pub(super) reads_back: bool,
     pub(super) next_client: u32,
     pub(super) next_tag: u64,
     pub(super) recorder: Option<Recorder>,
@@ -110,6 +112,7 @@ impl World {
             recoverers: BTreeMap::new(),
             max_pieces: 0,
             thread_lag_us: 0,
+            reads_back: false,
             next_client: 1,
             next_tag: 1,
             recorder: None,
