@@ -182,7 +182,7 @@ pub struct SimFile {
     inner: MemFile,
     fuse: Rc<Cell<Option<u64>>>,
     reads: Rc<Cell<u64>>,
-    /// For a file of a journal: its position, and the list for what is appended.
+    /// For a new file of a journal: its position, and the list for what is appended.
     journal: Option<(u64, Rc<RefCell<Appended>>)>,
 }
 
@@ -218,9 +218,8 @@ impl SimDisk {
         self.appended.take()
     }
 
-    fn file(&self, name: &str, inner: MemFile) -> SimFile {
-        let journal = journal_position(name).map(|position| (position, self.appended.clone()));
-        SimFile { inner, fuse: self.fuse.clone(), reads: self.reads.clone(), journal }
+    fn file(&self, inner: MemFile) -> SimFile {
+        SimFile { inner, fuse: self.fuse.clone(), reads: self.reads.clone(), journal: None }
     }
 }
 
@@ -229,11 +228,12 @@ impl Disk for SimDisk {
 
     fn create(&self, name: &str) -> io::Result<SimFile> {
         burn(&self.fuse)?;
-        Ok(self.file(name, self.inner.create(name)?))
+        let journal = journal_position(name).map(|position| (position, self.appended.clone()));
+        Ok(SimFile { journal, ..self.file(self.inner.create(name)?) })
     }
 
     fn open(&self, name: &str) -> io::Result<SimFile> {
-        Ok(self.file(name, self.inner.open(name)?))
+        Ok(self.file(self.inner.open(name)?))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
