@@ -423,13 +423,17 @@ impl<D: Disk> Files<D> {
                 return Ok(None);
             }
         };
-        // A failed sync may have left the events in the page cache alone. Those of a damaged file
-        // stay as they are, because an error in reading them may pass.
         let mut file = self.disk.open(&file_name(position))?;
-        if !span.is_damaged {
+        if span.is_damaged {
+            // The file stays as it is. An error in reading it may pass, and a write to a bad
+            // sector would stop the server after every start.
+            file.sync_data().and_then(|()| self.disk.sync_dir()).map_err(final_error)?;
+            self.headers.insert(position, Header::sealed(span));
+        } else {
+            // A failed sync may have left the events in the page cache alone.
             file.write_at(&bytes[..span.bytes() as usize], HEADER_BYTES)?;
+            self.store_seal(&mut file, span)?;
         }
-        self.store_seal(&mut file, span)?;
         Ok(Some(span))
     }
 
