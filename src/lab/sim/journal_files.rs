@@ -37,11 +37,19 @@ fn names(disk: &MemDisk) -> Vec<String> {
     disk.list().expect("a memory disk lists its files")
 }
 
+fn sealed_files(disk: &MemDisk) -> Files<MemDisk> {
+    Files::open(disk.clone(), u64::MAX).expect("a memory disk lists its files")
+}
+
 /// The positions of a journal that each file of a disk has, up to its first wrong byte.
 fn intact_parts(disk: &MemDisk, journal: &[u8]) -> Vec<Range<u64>> {
+    let files = sealed_files(disk);
     let part = |name: String| {
         let (start, file) = (journal_position(&name)?, disk.open(&name).ok()?);
-        let mut bytes = vec![0; file.len().ok()? as usize];
+        // A restart may have sealed the file before its end.
+        let span = files.spans().find(|span| span.start.position == start);
+        let sealed = span.map_or(u64::MAX, |span| JOURNAL_HEADER_BYTES + span.bytes());
+        let mut bytes = vec![0; file.len().ok()?.min(sealed) as usize];
         file.read_at(&mut bytes, 0).ok()?;
         let (header, events) = bytes.split_at_checked(JOURNAL_HEADER_BYTES as usize)?;
         let has_start = header[START.end..].starts_with(&crc32c::crc32c(&header[START]).to_le_bytes());
@@ -246,7 +254,7 @@ impl World {
     /// Checks the hashes in the sealed files of a server whose journal is whole (J1).
     pub(super) fn check_seals(&mut self, id: NodeId) {
         let (disk, shard) = (&self.servers[&id].disk.inner, self.options.topology.roster().shard_of(id));
-        let files = Files::open(disk.clone(), self.options.limits.journal_file_bytes).expect("a memory disk");
+        let files = sealed_files(disk);
         for anchor in files.spans().flat_map(|span| [span.start, span.end]) {
             assert!(self.checker.has_anchor(shard, anchor), "J1: a file of {id} names {anchor:?}");
         }
