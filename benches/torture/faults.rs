@@ -72,6 +72,11 @@ impl Tally {
         self.harms.is_empty()
     }
 
+    /// Whether some kind of damage to a journal was not tried yet.
+    pub fn lacks_damage(&self) -> bool {
+        self.damaged < Damage::ALL.len()
+    }
+
     pub fn print(&self) {
         println!("harm to single servers, and how often it was seen to meet them:");
         for (harm, (done, met)) in &self.harms {

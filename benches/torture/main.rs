@@ -218,8 +218,9 @@ fn episode(
     let shard = ShardId(1 + rng.below(u64::from(CLUSTERS)) as u16);
     let members = servers.members(shard);
     let mut blow = |blow| blows.push((blow, shard, load.now()));
-    // Every run begins with the rarest fault, a full disk.
-    match if tally.is_empty() { 53 } else { rng.below(100) } {
+    // Every run begins with the rarest faults: a full disk, and each kind of damage to a journal.
+    let first = if tally.is_empty() { Some(53) } else { tally.lacks_damage().then_some(57) };
+    match first.unwrap_or_else(|| rng.below(100)) {
         0..25 => {
             if rng.one_in(3) {
                 // A server that has just returned must help to elect a leader at once.

@@ -96,31 +96,16 @@ impl Health {
 
     /// The named accounts and the clocks of each cluster, if any server tells them.
     pub(crate) fn ledger_table(&self) -> Option<String> {
-        let header = [
-            "cluster",
-            "named accounts",
-            "recent keys",
-            "reservations",
-            "journal",
-            "clocks apart",
-            "from others",
-        ];
-        let mut table = Grid::new(header).right(1..7);
+        let header = ["cluster", "named accounts", "keys", "reservations", "clocks apart", "from others"];
+        let mut table = Grid::new(header).right(1..6);
         for cluster in &self.clusters {
             let figures =
-                cluster.ledger.map(|LedgerStatus { accounts, keys, reservations, clocks, journal }| {
+                cluster.ledger.map(|LedgerStatus { accounts, keys, reservations, clocks, .. }| {
                     let [within, between] = [clocks.within_cluster, clocks.between_clusters]
                         .map(|by| by.map_or(NONE.into(), layout::duration));
-                    [
-                        accounts.to_string(),
-                        keys.to_string(),
-                        reservations.to_string(),
-                        layout::bytes(journal.length),
-                        within,
-                        between,
-                    ]
+                    [accounts.to_string(), keys.to_string(), reservations.to_string(), within, between]
                 });
-            let figures = figures.unwrap_or_else(|| [NONE; 6].map(String::from));
+            let figures = figures.unwrap_or_else(|| [NONE; 5].map(String::from));
             table.add([layout::cluster(cluster.shard)].into_iter().chain(figures));
         }
         self.clusters.iter().any(|cluster| cluster.ledger.is_some()).then(|| table.to_string())
@@ -261,7 +246,7 @@ mod tests {
         };
         let table = health(tell, &[2, 3]).ledger_table().expect("two servers tell them");
         let table = strip_str(&table).to_string().replace([' ', '│'], "");
-        assert!(table.contains("C1┆2┆8┆0┆0B┆250ms┆—\n") && table.contains("C2┆—┆—┆—┆—┆—┆—"), "{table}");
+        assert!(table.contains("C1┆2┆8┆0┆250ms┆—\n") && table.contains("C2┆—┆—┆—┆—┆—"), "{table}");
     }
 
     #[test]
