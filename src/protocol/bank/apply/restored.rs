@@ -77,15 +77,13 @@ pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>
     Ok(events)
 }
 
-/// Sets the time of all shards, if the bank has ever issued a stamp. All shards of the copy were
-/// `settled` up to that time.
+/// Sets the time of all shards, and says in their journals that those of the copy were `settled` up
+/// to that time. A copy without any stamp needs that, too: its bank may have issued some later.
 fn raise_times(banks: &mut [Bank], seconds: u64, settled: u64, events: &mut [Vec<u8>]) {
     let latest = banks.iter().map(|bank| bank.ledger.time()).max().unwrap_or_default();
     // The present second has begun, so the next one is beyond the clock.
     let clock = seconds.saturating_add(1).saturating_mul(1_000_000_000).min(Stamp::MAX_WALL_NANOS);
-    for (bank, events) in
-        banks.iter_mut().zip(events).filter(|(bank, _)| latest > 0 && bank.rules.level >= LEDGER)
-    {
+    for (bank, events) in banks.iter_mut().zip(events).filter(|(bank, _)| bank.rules.level >= LEDGER) {
         let mut restore = Events::default();
         bank.ledger.begin_anew(clock.max(latest + 1), settled, &mut restore);
         events.extend_from_slice(restore.bytes());
@@ -257,6 +255,15 @@ mod tests {
         begin_anew(&mut bank, SECONDS + 1).expect("numbers are left");
         let unused = |session| bank[0].sessions().lookup(TxnId { session, seq: 1 });
         assert_eq!([copied, new].map(unused), [None; 2]);
+    }
+
+    #[test]
+    fn a_copy_from_before_the_first_stamp_tells_consumers_to_drop_everything() {
+        let mut bank = new_bank().map(Bank::with_shipped_rules);
+        for events in begin_anew(&mut bank, SECONDS).expect("numbers are left") {
+            let backups = crate::protocol::bank::Event::all(&events).map(|event| event.details.backup);
+            assert!(backups.eq([Some(0)]));
+        }
     }
 
     /// The restored state is written to the servers' disks, read back and compared.
