@@ -1,4 +1,5 @@
-//! Checks whether the machine has enough file descriptors, threads, memory and disk space for many servers.
+//! Checks whether the machine has enough file descriptors, threads, memory and disk space for many
+//! servers.
 
 use std::path::Path;
 use std::thread::available_parallelism;
@@ -24,8 +25,8 @@ const OPEN_BESIDES: u64 = 16;
 /// The threads of a server: its event loop, and the keeper and the reader of its journal.
 const THREADS: u64 = 3;
 
-/// Memory of a server and its threads at its start, and the amount added for each server of the bank, for its
-/// address and connection state.
+/// Memory of a server and its threads at its start, and the amount added for each server of the
+/// bank, for its address and connection state.
 const MEMORY: u64 = 320 << 10;
 const MEMORY_FOR_EACH: u64 = 1400;
 

@@ -193,8 +193,8 @@ impl StatusPublisher {
         status.stopped = Some(error.to_string());
     }
 
-    /// Logs the faults of this turn that are new. Every campaign and every read of the log finds the
-    /// same ones again.
+    /// Logs the faults of this turn that are new. Every campaign and every read of the log finds
+    /// the same ones again.
     fn report_damage(&mut self, server: NodeId) {
         let damage = &mut self.turn.damage;
         damage.extend(self.turn.lost.take());

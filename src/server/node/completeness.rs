@@ -32,7 +32,8 @@ impl Facts {
 pub(super) struct Completeness {
     /// Whether the index has been in time since the start, and since the last loss.
     keeps_up: bool,
-    /// A position that the index has yet to reach, and since when. Under load it may never be level.
+    /// A position that the index has yet to reach, and since when. Under load it may never be
+    /// level.
     owed: Option<(Time, u64)>,
     /// How far the index was at the last look.
     indexed: u64,
@@ -46,7 +47,7 @@ impl Completeness {
 
     /// The reason for which the server is not ready, if there is one.
     pub(super) fn judge(&mut self, now: Time, facts: Facts) -> Option<Finding> {
-        let Facts { progress: Progress { indexed, lacking, .. }, forgotten, is_whole } = facts;
+        let Facts { progress: Progress { written, indexed, lacking, .. }, forgotten, is_whole } = facts;
         if let Some((since, _)) = self.owed.take_if(|(_, position)| *position <= indexed) {
             self.keeps_up = now.since(since) <= GRACE;
         }
@@ -65,7 +66,7 @@ impl Completeness {
                  docs/operations.md describes"
             );
             (Kind::JournalIncomplete, text)
-        } else if indexed < forgotten {
+        } else if indexed < forgotten && written > 0 {
             let text = format!(
                 "its index lacks {} bytes of the journal, so it cannot find old keys; it builds the index by \
                  itself, as long as its disk has space",
@@ -73,6 +74,7 @@ impl Completeness {
             );
             (Kind::IndexBehind, text)
         } else {
+            // After a start, even an intact index covers nothing until then.
             let text =
                 "it compares the files of its journal with its state, once a majority has confirmed that";
             (Kind::JournalUnchecked, text.into())
@@ -89,7 +91,7 @@ mod tests {
 
     impl Completeness {
         fn at(&mut self, seconds: u64, indexed: u64, forgotten: u64, lacking: u64) -> Option<Kind> {
-            let progress = Progress { indexed, lacking, ..Progress::default() };
+            let progress = Progress { written: 2000, indexed, lacking, ..Progress::default() };
             let facts = Facts { progress, forgotten, is_whole: lacking == 0 && indexed >= forgotten };
             let finding = self.judge(Time::default() + Duration::from_secs(seconds), facts)?;
             assert!(finding.is_unready, "{finding:?}");
@@ -137,7 +139,7 @@ mod tests {
 
     #[test]
     fn files_that_were_not_compared_with_the_state_are_not_ready() {
-        let facts = Facts { progress: Progress::default(), forgotten: 0, is_whole: false };
+        let facts = Facts { progress: Progress::default(), forgotten: 10, is_whole: false };
         let finding = Completeness::default().judge(Time::default(), facts).expect("a finding");
         assert!(finding.is(Kind::JournalUnchecked) && finding.is_unready);
     }

@@ -28,8 +28,8 @@ pub const SHORT_TTL: Duration = Duration::from_secs(1);
 /// requests meet the expiry.
 const MAX_DELAY_MS: u64 = 1500;
 
-/// Some customers have names of almost the greatest length. A large transaction has so many transfers
-/// between two of them, which makes 25 kB.
+/// Some customers have names of almost the greatest length. A large transaction has so many
+/// transfers between two of them, which makes 25 kB.
 const LONG_NAMES: [usize; 5] = [3, 7, 11, 15, 19];
 const LARGE_TRANSFERS: usize = 100;
 

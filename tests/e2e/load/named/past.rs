@@ -75,8 +75,8 @@ pub fn check_sights<'a>(sights: impl Iterator<Item = &'a Sight>, effects: &[Effe
         *balances.entry(from).or_default() -= i128::from(amount.0);
         *balances.entry(to).or_default() += i128::from(amount.0);
     }
-    // Walks back in time, and undoes the payments. `acknowledged` has the first reply among those of
-    // each account that are undone.
+    // Walks back in time, and undoes the payments. `acknowledged` has the first reply among those
+    // of each account that are undone.
     let (mut sights, mut effects) = (sights.collect::<Vec<_>>(), effects.iter().rev().peekable());
     let (mut acknowledged, mut faults) = (BTreeMap::<&Account, (u64, Stamp)>::new(), Vec::new());
     sights.sort_by_key(|sight| sight.at);
