@@ -43,7 +43,8 @@ fn start(clusters: u16) -> (Cluster, PathBuf) {
 
 fn connect(servers: &Cluster) -> Bank {
     let (context, settings) = (servers.context().clone(), Settings::default());
-    Bank::connect_to(&ClusterConfig { context, settings, allow_admin: false }).expect("a connection")
+    let bank = Bank::connect_to(&ClusterConfig { context, settings, allow_admin: false });
+    bank.expect("a connection").with_timeout(Duration::from_secs(600))
 }
 
 fn execute(bank: &Bank, requests: impl IntoIterator<Item = Request>) -> Vec<Stamp> {
