@@ -314,10 +314,10 @@ impl<D: Disk> Files<D> {
             file.write_at(&rest[..(end.position - head.position) as usize], HEADER_BYTES + span.bytes())?;
             let start = span.start.position;
             (span.end, self.head, head) = (end, Some(end), end);
+            self.remove_within(start, end.position)?;
             if end.position >= limit {
                 self.seal()?;
             }
-            self.remove_within(start, end.position)?;
         }
         Ok(())
     }
