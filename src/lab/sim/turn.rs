@@ -188,7 +188,10 @@ impl World {
         self.note(|| format!("{id} stops: {error}"));
         let server = &self.servers[&id];
         let is_damaged = server.flipped || server.journal_faults.has_occurred;
-        let is_caused = server.disk.is_dead() || is_damaged || error.to_string().contains("injected failure");
+        // The power may be back by the time that the keeper's failure reaches the event loop.
+        let is_injected =
+            ["injected failure", "the power has failed"].iter().any(|text| error.to_string().contains(text));
+        let is_caused = server.disk.is_dead() || is_damaged || is_injected;
         assert!(is_caused || drive::divergence(error).is_some(), "P4: {id} stops for no reason: {error}");
         if let Some(divergence) = drive::divergence(error) {
             let topology = self.options.topology;
