@@ -241,3 +241,17 @@ impl Shard {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_confirms_no_event_that_was_computed_before_it() {
+        let at = |position| Anchor { position, ..Anchor::default() };
+        let mut tail = Tail::default();
+        (1..=2).for_each(|n| tail.applied(Slot(n), at(n - 1), at(n), &[0]));
+        tail.jump(Slot(1), at(9));
+        assert!(tail.hand_over(Slot(9)).iter().map(|piece| piece.end.position).eq([1, 9]));
+    }
+}

@@ -94,3 +94,18 @@ fn a_deposit_can_be_reserved_under_the_key_of_its_receiver() {
     d1.done("POST world/EUR a/EUR 4 KEY k");
     assert_eq!([d1.money("world/EUR"), d1.money("a/EUR")], [(-4, 0), (4, 0)]);
 }
+
+/// The index knows only a part of a key's hash, which other keys may share.
+#[test]
+fn an_event_is_a_finding_only_for_its_own_account_and_key() {
+    let d1 = Shard::after(&["OPEN a/EUR", "DEPOSIT a/EUR 5 KEY k"]);
+    let event = d1.effects.events.iter().next().expect("an event");
+    for (line, is_found) in
+        [("DEPOSIT a/EUR 5 KEY k", true), ("DEPOSIT a/EUR 5 KEY j", false), ("DEPOSIT b/EUR 5 KEY k", false)]
+    {
+        let mut bytes = Vec::new();
+        command::put_entry(&mut bytes, &request(line), "", |_| true);
+        let entry = command::LedgerEntry::decode(&bytes).expect("an entry");
+        assert_eq!(crate::protocol::bank::Finding::of(&entry, &event).is_some(), is_found, "{line}");
+    }
+}
