@@ -119,7 +119,7 @@ fn broken_server() -> String {
     address
 }
 
-/// What [`warehouse`] must return.
+/// The expected result of [`warehouse`].
 fn expected_tables(bank: &Bank) -> String {
     let (mut text, mut total) = (String::new(), 0);
     for entry in bank.journal(Selection::ALL).expect("the journal") {

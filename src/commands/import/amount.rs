@@ -26,7 +26,7 @@ pub(super) enum AmountError {
     NoNumber,
 }
 
-/// What a column shows about each of [`MARKS`].
+/// The evidence of a column about each of [`MARKS`].
 #[derive(Default)]
 pub(super) struct Amounts {
     separates_thousands: [bool; 2],

@@ -53,7 +53,7 @@ enum Meaning {
     ByOrder { day_first: Option<Date>, month_first: Option<Date> },
 }
 
-/// What the user or a column says about the order of day and month.
+/// The order of day and month, as the user or a column gives it.
 #[derive(Default)]
 pub(super) struct Dates {
     given: Option<DateOrder>,

@@ -20,7 +20,7 @@ pub(super) struct Entry {
     pub request: Request,
 }
 
-/// What only all rows together show.
+/// The facts that only all rows together show.
 #[derive(Default)]
 struct Survey {
     amounts: Amounts,
@@ -67,7 +67,7 @@ impl Reading {
         self.contents
     }
 
-    /// What the user should know about how the file is read.
+    /// Notes for the user on how the file is read.
     pub(super) fn notes(&self) -> Vec<String> {
         let others = Some(self.header.others()).filter(|others| !others.is_empty());
         let others = others.map(|others| format!("these columns are passed over: {}", joined(&others)));

@@ -29,7 +29,7 @@ named_enum! {
     }
 }
 
-/// What a file lists.
+/// The things that a file lists.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Contents {
     Transfers,

@@ -52,7 +52,7 @@ impl Console {
         Console { me, context, gatherer: Mutex::new(None) }
     }
 
-    /// What is known about the bank, and about the things that `query` names, as JSON. The
+    /// The state of the bank, and of the things that `query` names, as JSON. The
     /// bank has at least so many `accounts`.
     ///
     /// # Errors
