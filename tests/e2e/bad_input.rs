@@ -123,7 +123,7 @@ fn wrong_flags_are_named() {
 fn help_fits_an_ordinary_terminal() {
     let all = run(&[]).with_code(2).err;
     assert_eq!(all, run(&["help"]).with_code(0).out);
-    let commands = all.lines().skip(2).take_while(|line| !line.is_empty());
+    let commands = all.lines().skip(1).take_while(|line| !line.starts_with("Usage:"));
     let names: Vec<&str> = commands.filter_map(|line| line[9..].split(' ').next()).collect();
     assert!(["demo", "run", "up", "status"].iter().all(|name| names.contains(name)), "{all}");
     for name in names.into_iter().chain(["completions", "man"]) {
