@@ -488,14 +488,16 @@ impl<D: Disk> Files<D> {
         let bytes = self.read(position, 0, span.bytes())?;
         let reached = span.start.follow(&bytes, span.end.position);
         if reached == span.end {
-            if !is_active
-                && Header::read(&self.disk, position)?.span() != Some(Span { is_damaged: false, ..span })
-            {
+            let (header, whole) = (Header::read(&self.disk, position)?, Span { is_damaged: false, ..span });
+            let has_bad_header =
+                header.start != Some(span.start) || !is_active && header.end != Some(span.end);
+            if has_bad_header && span.bytes() > 0 {
                 self.notices.push(Notice::Damaged(format!("{}: damaged (J1): its header", span.file_name())));
-                self.store(Span { is_damaged: false, ..span }, &bytes)?;
+                self.store(whole, &bytes)?;
+                self.active.take_if(|_| is_active);
             }
-            if span.is_damaged {
-                self.headers.insert(position, Header::sealed(Span { is_damaged: false, ..span }));
+            if has_bad_header && span.bytes() > 0 || span.is_damaged {
+                self.headers.insert(position, Header::sealed(whole));
                 self.list_spans(self.head.map_or(u64::MAX, |head| head.position));
             }
             return Ok(Some(bytes));

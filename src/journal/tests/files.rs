@@ -145,3 +145,14 @@ fn events_with_right_checksums_and_another_hash_are_neither_fetched_nor_kept() {
     check_all(&mut files);
     assert!(files.lacking().len() == 1 && own.contents(&format!("{name}.rejected")).is_some());
 }
+
+#[test]
+fn the_header_of_the_open_file_is_checked_too() {
+    let pieces = pieces("a");
+    let (disk, mut files) = written(&pieces[..3]);
+    flip(&disk, &files.active().expect("a file").file_name(), 20);
+    check_all(&mut files);
+    assert!(matches!(files.notices[..], [Notice::Damaged(_)]), "{:?}", files.notices);
+    pieces[3..].iter().for_each(|piece| files.write(piece).expect("space"));
+    assert!(files.lacking().is_empty() && check_all(&mut reopened(&disk, &pieces)) == bytes(&pieces));
+}

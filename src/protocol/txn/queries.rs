@@ -129,14 +129,13 @@ impl Coordinator {
         let is_reached = end.nanos() <= open.time.max(open.wall);
         if !is_reached && open.query.at().is_some() {
             // The stamp may come from a shard whose clock is ahead.
-            let others = self
-                .links
-                .iter()
-                .filter(|link| link.level.reaches(LEDGER) || open.shards.contains(&link.shard));
-            let all: Vec<ShardId> = others.map(|link| link.shard).collect();
-            return match all.len() > open.asked {
-                true => self.begin_round(now, tag, open, &all, out),
-                false => self.end_query(tag, Err(Unread::Future), out),
+            let (known, silent): (Vec<ShardId>, _) =
+                self.links.shards().partition(|shard| self.links[shard.index()].level.reaches(LEDGER));
+            return match silent.first() {
+                _ if known.len() > open.asked => self.begin_round(now, tag, open, &known, out),
+                // It has not told its level, so it has had no majority.
+                Some(shard) => self.end_query(tag, Err(Unread::NoMajority(*shard)), out),
+                None => self.end_query(tag, Err(Unread::Future), out),
             };
         }
         let at = if is_reached { end } else { Stamp::last_of(open.time) };

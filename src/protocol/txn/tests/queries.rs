@@ -119,3 +119,12 @@ fn the_stream_joins_the_sides_of_a_transaction_and_ends_with_a_page_that_was_cut
     let out = tell(&mut world, &out, parts.map(Told::Reading));
     assert_eq!(result(&out), Ok(page(vec![entry(1, &[0]), entry(2, &[0, 1, 2]), entry(3, &[0])], true)));
 }
+
+#[test]
+fn no_time_is_called_future_while_a_shard_was_never_heard() {
+    let mut world = World::client();
+    world.coordinator.links[0].level.reported(0, crate::config::rules::LEDGER);
+    world.lose_s2();
+    let out = world.turn([balances(&[1], Some(30))]);
+    assert_eq!(result(&tell(&mut world, &out, [time(10)])), Err(Unread::NoMajority(ShardId(2))));
+}
