@@ -11,7 +11,7 @@ const SECOND: i128 = 1000 * MILLISECOND;
 const DAY: i128 = 86_400 * SECOND;
 /// Smaller numbers are dates before 1974 as milliseconds, so their writer meant something else.
 const MIN_MILLIS: u64 = 100_000_000_000;
-/// The same holds for numbers beyond the last stamp, but Redis libraries write this one for `+`.
+/// Redis libraries write this number for `+`. Lower numbers beyond the last stamp are refused.
 const ENDLESS_MILLIS: u64 = i64::MAX as u64;
 
 /// A time as a user writes it. It covers all stamps that agree with the digits that it has.

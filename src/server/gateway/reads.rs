@@ -135,7 +135,7 @@ impl Gateway {
             let Some(job) = client.reads.jobs.front_mut() else { continue };
             let is_first = job.began.is_none();
             let waited = now.since(*job.began.get_or_insert(now));
-            // Whoever has said goodbye gets what there is, and nobody waits for one who is gone.
+            // A read does not block for a client that is closing its connection or has hung up.
             let is_leaving = client.is_closing || conns.has_hung_up(token);
             let op = Op::Query(Arc::new(job.read.question(if is_leaving { Duration::MAX } else { waited })));
             job.is_asking = true;

@@ -143,7 +143,7 @@ fn no_server_is_ready_with_a_gap_that_none_can_fill() {
     paid.bank.is_well();
     paid.is_remembered();
 
-    // Whoever waits for the page before the next disk finds the whole journal on this one.
+    // A server that is ready has its whole journal, so the next disk may be replaced.
     paid.bank.all.kill(2);
     fs::remove_dir_all(paid.bank.all.place(2)).expect("it can be removed");
     paid.bank.all.launch_with(2, "--rejoin");

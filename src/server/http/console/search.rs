@@ -1,4 +1,4 @@
-//! What a visitor looks for besides the overview, and whether the visitor may see it.
+//! The searches of the console, and the rights that each of them needs.
 
 use std::collections::BTreeMap;
 
