@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::client::keyed::UNSUPPORTED;
 use crate::client::{Bank, Error};
+use crate::ledger::read::Read;
 use crate::ledger::{
     Account, Balances, Books, Cause, Entry, Invalid, ListCursor, ListedAccount, Page, Query, Reading,
     Selection, Stamp, Unread,
@@ -55,20 +56,8 @@ impl Bank {
     ///
     /// Those of [`Bank::journal`].
     pub fn follow(&self, selection: Selection, patience: Duration) -> Result<Vec<Entry>, Error> {
-        let (began, mut selection) = (Instant::now(), selection);
-        loop {
-            let wait_ms =
-                u64::try_from(patience.saturating_sub(began.elapsed()).as_millis()).unwrap_or(u64::MAX);
-            let page = self.all_pages(Query::Stream { selection, wait_ms })?;
-            if !page.entries.is_empty()
-                || wait_ms == 0
-                || selection.count == 0
-                || page.settled >= selection.to
-            {
-                return Ok(page.entries);
-            }
-            selection.from = selection.from.max(page.settled.next());
-        }
+        let read = Read::unlimited(Query::Stream { selection, wait_ms: 0 }, Some(patience));
+        Ok(self.read_pages(read)?.entries)
     }
 
     /// A stamp that follows everything that was acknowledged before the call. No transaction will
@@ -132,19 +121,24 @@ impl Bank {
         pages.flatten()
     }
 
-    /// Asks until an answer is whole. Each page has its own time-out.
     fn all_pages(&self, query: Query) -> Result<Page, Error> {
-        let mut all = Page { entries: Vec::new(), settled: Stamp::MAX, is_cut: false };
-        let mut next = Some(query);
-        while let Some(query) = next {
-            let page = match self.query(query.clone())? {
+        self.read_pages(Read::unlimited(query, None))
+    }
+
+    /// Asks until an answer is whole. Each page has its own time-out.
+    fn read_pages(&self, mut read: Read) -> Result<Page, Error> {
+        let (began, mut entries) = (Instant::now(), Vec::new());
+        loop {
+            let page = match self.query(read.question(began.elapsed()))? {
                 Reading::Page(page) => page,
                 other => unreachable!("a gateway answers a question for entries with {other:?}"),
             };
-            (next, all.settled) = (query.rest(&page), page.settled);
-            all.entries.extend(page.entries);
+            let goes_on = read.advance(&page).expect("the library's reads have no limit");
+            entries.extend(page.entries);
+            if !goes_on {
+                return Ok(Page { entries, ..page });
+            }
         }
-        Ok(all)
     }
 
     /// Repeats a question while it may yet get an answer.

@@ -1,7 +1,7 @@
 //! The course of one reading request, which may take several questions to the bank.
 //!
-//! One answer is at most a page, and may end a wait early. The gateway, `bank client` and the
-//! prompts each run the same loop: they ask [`Read::question`], and pass a page to
+//! One answer is at most a page, and may end a wait early. The gateway, the library, `bank client`
+//! and the prompts each run the same loop: they ask [`Read::question`], and pass a page to
 //! [`Read::advance`] until the reply is whole.
 
 use std::time::Duration;
@@ -30,6 +30,8 @@ pub struct Read {
     /// The number and the size of the entries so far.
     entries: usize,
     bytes: usize,
+    /// Whether the limits of a reply apply.
+    is_limited: bool,
 }
 
 /// A reply is refused instead of being cut, because its reader would take it for the whole.
@@ -49,7 +51,12 @@ impl Read {
             // One entry too many shows that the reply has to be refused.
             selection.count = selection.count.min(MAX_ENTRIES + 1);
         }
-        Read { query, block: None, count_from_now: None, entries: 0, bytes: 0 }
+        Read { is_limited: true, ..Read::unlimited(query, None) }
+    }
+
+    /// A request of the library, whose caller chooses how many entries it can hold.
+    pub(crate) fn unlimited(query: Query, block: Option<Duration>) -> Read {
+        Read { query, block, count_from_now: None, entries: 0, bytes: 0, is_limited: false }
     }
 
     /// `XREAD` from a stamp on, or else from the present.
@@ -92,14 +99,16 @@ impl Read {
             return Ok(true);
         }
         for bytes in page.entries.iter().map(Entry::bytes) {
-            if self.entries == MAX_ENTRIES || self.bytes + bytes > MAX_BYTES {
+            if self.is_limited && (self.entries == MAX_ENTRIES || self.bytes + bytes > MAX_BYTES) {
                 return Err(TooLong { fitting: self.entries });
             }
             (self.entries, self.bytes) = (self.entries + 1, self.bytes + bytes);
         }
         match (self.query.rest(page), &mut self.query) {
             (Some(rest), query) => *query = rest,
-            (None, Query::Stream { selection, wait_ms: 1.. }) if self.entries == 0 => {
+            (None, Query::Stream { selection, wait_ms: 1.. })
+                if self.entries == 0 && selection.count > 0 && page.settled < selection.to =>
+            {
                 selection.from = selection.from.max(page.settled.next());
             }
             _ => return Ok(false),

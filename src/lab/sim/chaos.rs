@@ -466,10 +466,13 @@ impl Run {
             if !self.used.insert(key) {
                 return;
             }
-            let crashes = self.world.coverage.count(Seen::Crashed);
+            let upsets =
+                |world: &World| [Seen::Crashed, Seen::EventsCrowded].map(|x| world.coverage.count(x));
+            let before = upsets(&self.world);
             let outcomes = self.ask_and_wait(client, Op::Transfer(transfer));
-            if self.world.coverage.count(Seen::Crashed) > crashes {
-                // A fault that was armed earlier struck after all.
+            if upsets(&self.world) != before {
+                // A fault that was armed earlier struck after all, or the events of a single slot
+                // exceeded the plan's tiny limit for unwritten ones (J2).
                 return;
             }
             if outcomes == [Outcome::Aborted(Reason::NoSession)] {

@@ -100,7 +100,7 @@ impl World {
 
     /// Wipes a disk from the past that has not been recognised yet.
     pub(super) fn give_up_rollback(&mut self, id: NodeId) {
-        if self.server(id).rollback.take().is_some() {
+        if self.servers[&id].rollback.is_some() {
             if self.servers[&id].running.is_some() {
                 self.stop(id, false, false);
             }

@@ -386,7 +386,7 @@ impl World {
         let server = self.server(id);
         assert!(server.running.is_none(), "only stopped servers are wiped");
         server.swap_disk(SimDisk::default());
-        server.disk_fault = Some(DiskFault::Wiped);
+        (server.disk_fault, server.rollback) = (Some(DiskFault::Wiped), None);
     }
 
     /// Restarts a server with a memory fault, which makes its state wrong from some slot on (P4).

@@ -39,6 +39,8 @@ use model::Books;
 use readings::Past;
 use states::States;
 
+pub use readings::expected_kind;
+
 /// An account in its shard, or one shard's part of `world`.
 pub type Part = (ShardId, Account);
 

@@ -23,19 +23,23 @@ pub(super) struct Past<'a> {
 
 impl Transaction<'_> {
     fn entry_kind(&self) -> EntryKind {
-        match self.request.kind {
-            _ if self.is_expiry => EntryKind::Expire,
-            Kind::Open(_) => EntryKind::Open,
-            Kind::Transfer => EntryKind::Transfer,
-            Kind::Hold { .. } => EntryKind::Hold,
-            Kind::Post => EntryKind::Post,
-            Kind::Void => EntryKind::Void,
-            Kind::Cancel => EntryKind::Cancel,
-            Kind::Limit(_) => EntryKind::Limit,
-            Kind::Freeze(_) => EntryKind::Freeze,
-            Kind::Unfreeze => EntryKind::Unfreeze,
-            Kind::Close => EntryKind::Close,
-        }
+        if self.is_expiry { EntryKind::Expire } else { expected_kind(self.request.kind) }
+    }
+}
+
+/// The kind of entry that a request must leave. The checks do not take it from the servers' code.
+pub fn expected_kind(kind: Kind) -> EntryKind {
+    match kind {
+        Kind::Open(_) => EntryKind::Open,
+        Kind::Transfer => EntryKind::Transfer,
+        Kind::Hold { .. } => EntryKind::Hold,
+        Kind::Post => EntryKind::Post,
+        Kind::Void => EntryKind::Void,
+        Kind::Cancel => EntryKind::Cancel,
+        Kind::Limit(_) => EntryKind::Limit,
+        Kind::Freeze(_) => EntryKind::Freeze,
+        Kind::Unfreeze => EntryKind::Unfreeze,
+        Kind::Close => EntryKind::Close,
     }
 }
 

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use shardpaxosbank::lab::history::ledger::expected_kind;
 use shardpaxosbank::ledger::{Account, EntryKind, Kind, NamedTransfer, Request, Stamp};
 
 use super::readers::{Sight, Streamed, fingerprint};
@@ -23,15 +24,7 @@ pub struct Effect<'a> {
 impl Effect<'_> {
     /// The entry that stands for this request in the stream.
     pub fn streamed(&self) -> Streamed {
-        let kind = match self.request.kind() {
-            Kind::Open(_) => EntryKind::Open,
-            Kind::Transfer => EntryKind::Transfer,
-            Kind::Hold { .. } => EntryKind::Hold,
-            Kind::Post => EntryKind::Post,
-            Kind::Void => EntryKind::Void,
-            Kind::Cancel => EntryKind::Cancel,
-            _ => unreachable!("the load does not draw {}", self.request),
-        };
+        let kind = expected_kind(self.request.kind());
         let (account, key) = (Some(self.request.account().clone()), self.key.unwrap_or_default().into());
         Streamed { stamp: self.stamp, kind, account, key, transfers: fingerprint(self.request.transfers()) }
     }
