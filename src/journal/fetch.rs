@@ -24,7 +24,8 @@ const ROUND_PAUSE: u32 = 3;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) enum Message {
     /// Asks for bytes of the file that has the event before `end`: from a position on, or from the
-    /// start of that file if it has no such position.
+    /// start of that file if it has no such position. A server without that file sends what it has
+    /// at the position.
     Want {
         end: u64,
         from: Option<u64>,
@@ -39,6 +40,10 @@ pub(super) enum Message {
     Lack {
         end: u64,
     },
+    /// Asks a keeper to make its events up to this position durable.
+    Sync(u64),
+    /// The sender's events are durable up to this position.
+    Synced(u64),
 }
 
 /// The events that have arrived for the end of a lacking part.
@@ -140,14 +145,17 @@ impl Fetcher {
                 }
             }
             Message::Lack { end } if is_awaited(end) => self.due = now + self.pause,
-            Message::Part { .. } | Message::Lack { .. } => {}
+            _ => {}
         }
         Ok(())
     }
 
     fn serve<D: Disk>(&self, end: u64, from: Option<u64>, files: &Files<D>) -> io::Result<Message> {
         let span = files.spans().rev().find(|span| span.start.position < end && end <= span.end.position);
-        let Some(start) = span.map(|span| span.start) else { return Ok(Message::Lack { end }) };
+        let earlier = || files.start_before(from.filter(|from| *from < end)?);
+        let Some(start) = span.map(|span| span.start).or_else(earlier) else {
+            return Ok(Message::Lack { end });
+        };
         let from = from.filter(|from| (start.position..end).contains(from)).unwrap_or(start.position);
         let bytes = files.read(start.position, from - start.position, self.piece_bytes.min(end - from))?;
         Ok(if bytes.is_empty() {

@@ -6,6 +6,9 @@
 //!
 //! Trust runs backwards. The state vouches for the end of the last file, and the start of each file
 //! for the end of the one before (J1).
+//!
+//! After a restart, the state may lag behind the files. The events ahead of it stay on the disk,
+//! because the server may continue from a snapshot and never compute them again (J2).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -254,6 +257,13 @@ impl<D: Disk> Files<D> {
         self.spans.iter().copied().chain(self.active())
     }
 
+    /// The start of the last file that begins at or before a position, whether it counts or not.
+    pub(super) fn start_before(&self, position: u64) -> Option<Anchor> {
+        let closed = self.headers.range(..=position).next_back().and_then(|(_, header)| header.start);
+        let active = self.active().map(|span| span.start).filter(|start| start.position <= position);
+        closed.into_iter().chain(active).max_by_key(|start| start.position)
+    }
+
     pub fn head(&self) -> Option<Anchor> {
         self.head
     }
@@ -303,23 +313,61 @@ impl<D: Disk> Files<D> {
             }
         };
         while head != piece.end {
-            let (file, span) = match self.active.take() {
-                Some(active) => self.active.insert(active),
-                None => self.active.insert(begin(&self.disk, &mut self.headers, head)?),
-            };
-            let limit = (span.start.position / self.file_bytes + 1) * self.file_bytes;
+            let start = self.active().map_or(head, |span| span.start).position;
+            let next_file = self.headers.range(start + 1..).next().map_or(u64::MAX, |(next, _)| *next);
+            let limit = next_file.min((start / self.file_bytes + 1) * self.file_bytes);
             let rest = &piece.bytes.0[(head.position - piece.start.position) as usize..];
             let end = if piece.end.position <= limit { piece.end } else { head.follow(rest, limit) };
             assert!(end.position > head.position, "J1: a piece has intact events up to its end");
-            file.write_at(&rest[..(end.position - head.position) as usize], HEADER_BYTES + span.bytes())?;
-            let start = span.start.position;
-            (span.end, self.head, head) = (end, Some(end), end);
             self.remove_within(start, end.position)?;
+            let active = self.active.take().map_or_else(|| self.begin(head), Ok)?;
+            let (file, span) = self.active.insert(active);
+            file.write_at(&rest[..(end.position - head.position) as usize], HEADER_BYTES + span.bytes())?;
+            (span.end, self.head, head) = (end, Some(end), end);
             if end.position >= limit {
                 self.seal()?;
             }
         }
         Ok(())
+    }
+
+    /// Opens the file that begins at this place. It keeps the intact events that it already has,
+    /// and the same bytes are written over them.
+    fn begin(&mut self, start: Anchor) -> io::Result<(D::File, Span)> {
+        let header = Header { start: Some(start), ..Header::default() };
+        let (_, ahead) = self.events_behind(start.position, start)?;
+        let file = if ahead.is_empty() {
+            self.headers.remove(&start.position);
+            let mut file = create(&self.disk, &file_name(start.position))?;
+            file.write_at(&header.encode(), 0).map(|()| file)?
+        } else {
+            let file = self.replace(start.position, header, &ahead)?;
+            self.headers.remove(&start.position);
+            file
+        };
+        Ok((file, Span { start, end: start, is_damaged: false }))
+    }
+
+    /// The intact events that the file at `position` has behind a place, and their end.
+    fn events_behind(&self, position: u64, place: Anchor) -> io::Result<(Anchor, Vec<u8>)> {
+        let mut bytes = self.read(position, place.position - position, u64::MAX)?;
+        let next_file = self.headers.range(place.position + 1..).next().map_or(u64::MAX, |(next, _)| *next);
+        let end = place.follow(&bytes, next_file);
+        bytes.truncate((end.position - place.position) as usize);
+        Ok((end, bytes))
+    }
+
+    /// Gives the events behind a span a file of their own, before a seal hides them. A lack of
+    /// space must not keep a restarted server from reading its journal, so it is no error.
+    fn keep_rest(&mut self, span: Span) -> io::Result<()> {
+        if span.bytes() == 0 || self.headers.contains_key(&span.end.position) {
+            return Ok(());
+        }
+        let kept = self.events_behind(span.start.position, span.end).and_then(|(end, bytes)| {
+            let rest = Span { start: span.end, end, is_damaged: false };
+            if bytes.is_empty() { Ok(()) } else { self.store(rest, &bytes) }
+        });
+        kept.or_else(|e| if is_full(&e) { Ok(()) } else { Err(e) })
     }
 
     /// Makes all pieces durable.
@@ -340,7 +388,9 @@ impl<D: Disk> Files<D> {
     pub fn seal(&mut self) -> io::Result<()> {
         let Some((mut file, span)) = self.active.take() else { return Ok(()) };
         if span.bytes() == 0 {
-            return remove(&self.disk, &span.file_name());
+            // It may have events of an earlier process, which the next piece settles.
+            self.headers.insert(span.start.position, Header { start: Some(span.start), ..Header::default() });
+            return Ok(());
         }
         self.store_seal(&mut file, span)?;
         self.list_spans(span.end.position);
@@ -349,6 +399,7 @@ impl<D: Disk> Files<D> {
 
     /// A seal promises that the events before it are durable.
     fn store_seal(&mut self, file: &mut D::File, span: Span) -> io::Result<()> {
+        self.keep_rest(span)?;
         let header = Header::sealed(span);
         let synced = file.sync_data().and_then(|()| self.disk.sync_dir());
         let sealed = synced.and_then(|()| file.write_at(&header.encode(), 0)).and_then(|()| file.sync_data());
@@ -417,11 +468,7 @@ impl<D: Disk> Files<D> {
             }
             Some((start, end)) if end != start => Span { start, end, is_damaged: false },
             None if !bytes.is_empty() => return self.reject(position).map(|()| None),
-            _ => {
-                remove(&self.disk, &file_name(position))?;
-                self.headers.remove(&position);
-                return Ok(None);
-            }
+            _ => return self.pass_over(position, start).map(|()| None),
         };
         let mut file = self.disk.open(&file_name(position))?;
         if span.is_damaged {
@@ -437,16 +484,33 @@ impl<D: Disk> Files<D> {
         Ok(Some(span))
     }
 
-    /// Writes a whole file in place of any other that begins at the same position.
+    /// Removes a file without an intact first event, if it is certain to have no other one. Any
+    /// other file stays until a fetched one replaces it, because an error in reading it may pass.
+    fn pass_over(&mut self, position: u64, start: Option<Anchor>) -> io::Result<()> {
+        let length = self.disk.open(&file_name(position)).and_then(|file| file.len());
+        if length.map_or_else(|e| e.kind() == io::ErrorKind::NotFound, |length| length <= HEADER_BYTES) {
+            remove(&self.disk, &file_name(position))?;
+            self.headers.remove(&position);
+        } else {
+            self.headers.insert(position, Header { start, ..Header::default() });
+        }
+        Ok(())
+    }
+
+    /// Writes a sealed file in place of any other that begins at the same position.
     fn store(&mut self, span: Span, bytes: &[u8]) -> io::Result<()> {
-        let (name, header) = (span.file_name(), Header::sealed(span));
+        self.replace(span.start.position, Header::sealed(span), bytes).map(drop)
+    }
+
+    fn replace(&mut self, position: u64, header: Header, bytes: &[u8]) -> io::Result<D::File> {
+        let name = file_name(position);
         let mut file = create(&self.disk, &unfinished(&name))?;
         if let Err(e) = file.write_at(&header.encode(), 0).and_then(|()| file.write_at(bytes, HEADER_BYTES)) {
             return remove(&self.disk, &unfinished(&name)).and(Err(e));
         }
         publish(&self.disk, &mut file, &name)?;
-        self.headers.insert(span.start.position, header);
-        Ok(())
+        self.headers.insert(position, header);
+        Ok(file)
     }
 
     /// Sets a file aside whose events are not those of this journal. It stays for inspection.
@@ -525,16 +589,4 @@ impl<D: Disk> Files<D> {
         self.remove_within(start.position, end.position)?;
         self.settle(self.active().map(|span| span.start).or(self.head).unwrap_or(end))
     }
-}
-
-/// Creates the file that begins at this place.
-fn begin<D: Disk>(
-    disk: &D,
-    headers: &mut BTreeMap<u64, Header>,
-    start: Anchor,
-) -> io::Result<(D::File, Span)> {
-    headers.remove(&start.position);
-    let mut file = create(disk, &file_name(start.position))?;
-    file.write_at(&Header { start: Some(start), ..Header::default() }.encode(), 0)?;
-    Ok((file, Span { start, end: start, is_damaged: false }))
 }

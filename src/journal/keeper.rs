@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
 
-use super::fetch::Fetcher;
+use super::durable::Durable;
+use super::fetch::{Fetcher, Message};
 use super::files::{self, Files};
 use super::index::Index;
 use super::view::{Doubt, View};
@@ -26,7 +27,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// A request to the keeper.
 pub(super) enum Job {
     Write(Piece),
-    /// Make the earlier pieces durable.
+    /// Make the earlier pieces durable, here and in a majority of the cluster.
     Sync,
     Message(NodeId, Value),
     Check(Doubt),
@@ -55,7 +56,7 @@ pub struct Keeper<D: Disk> {
     messages: Vec<(NodeId, Value)>,
     /// The positions of events that a reader could not read.
     doubts: BTreeSet<u64>,
-    synced: u64,
+    durable: Durable,
     /// The last view that the event loop has got.
     shown: Option<Arc<View<D::File>>>,
     /// The background check goes from new files to old ones. The last one began at this position.
@@ -87,7 +88,10 @@ impl<D: Disk + Clone> Keeper<D> {
             writes: VecDeque::new(),
             messages: Vec::new(),
             doubts: BTreeSet::new(),
-            synced: 0,
+            durable: Durable::new(
+                shard.topology().roster().peers_of(shard.id()),
+                shard.timeouts().heartbeat(),
+            ),
             shown: None,
             checked: u64::MAX,
             check_due: Time::default(),
@@ -101,7 +105,7 @@ impl<D: Disk + Clone> Keeper<D> {
         let runs = self.index.trusted(&self.files);
         let progress = Progress {
             written: self.files.head().map_or(0, |head| head.position),
-            synced: self.synced,
+            synced: self.durable.position(),
             indexed: runs.last().map_or(0, |run| run.summary.end.position),
             lacking: self.files.lacking().iter().map(|(start, end)| end.position - start).sum(),
         };
@@ -121,7 +125,7 @@ impl<D: Disk + Clone> Keeper<D> {
         let fetch = (lacks).then_some(self.fetcher.due);
         let has_files = self.files.spans().next().is_some() || self.index.has_retired();
         let check = has_files.then_some(self.check_due.max(self.pauses[0].unwrap_or_default()));
-        [fetch, check].into_iter().chain(self.pauses).flatten().min()
+        [fetch, check, self.durable.next_deadline()].into_iter().chain(self.pauses).flatten().min()
     }
 
     /// Waits for a job, at most for so long. Returns `false` once the server has ended.
@@ -157,6 +161,7 @@ impl<D: Disk + Clone> Keeper<D> {
         let done = done.and_then(|()| self.talk(now));
         let done = done.and_then(|()| self.attempt(now, 1, |keeper| keeper.index.work(&mut keeper.files)));
         self.fetcher.ask(now, &self.files.lacking());
+        self.durable.ask(now, &mut self.fetcher.outbox);
         self.report(done);
     }
 
@@ -186,14 +191,21 @@ impl<D: Disk + Clone> Keeper<D> {
         while let Some(next) = self.writes.front() {
             match next {
                 Some(piece) => self.files.write(piece)?,
-                None => {
-                    self.files.sync()?;
-                    self.synced = self.files.head().map_or(0, |head| head.position);
-                }
+                None => self.durable.wanted = self.sync(u64::MAX)?,
             }
             self.writes.pop_front();
         }
         Ok(())
+    }
+
+    /// Syncs the files unless they are durable up to `end`. Returns how far they are durable.
+    fn sync(&mut self, end: u64) -> io::Result<u64> {
+        let written = self.files.head().map_or(0, |head| head.position);
+        if self.durable.own < end.min(written) {
+            self.files.sync()?;
+            self.durable.own = written;
+        }
+        Ok(self.durable.own)
     }
 
     /// Verifies a file that a reader doubts, or the next one in turn. Returns whether doubts
@@ -222,10 +234,17 @@ impl<D: Disk + Clone> Keeper<D> {
     /// Handles the messages of peers. If there is no space for a file, it is fetched again later.
     fn talk(&mut self, now: Time) -> io::Result<()> {
         for (from, bytes) in std::mem::take(&mut self.messages) {
-            let Ok(message) = codec::decode(&bytes.0) else { continue };
-            match self.fetcher.hear(now, from, message, &mut self.files) {
-                Err(e) if is_full(&e) => self.fetcher.due = now + CHECK_INTERVAL,
-                done => done?,
+            match codec::decode(&bytes.0) {
+                Ok(Message::Sync(end)) => {
+                    let synced = self.sync(end)?;
+                    self.fetcher.outbox.push((from, Message::Synced(synced)));
+                }
+                Ok(Message::Synced(position)) => self.durable.hear(from, position),
+                Ok(message) => match self.fetcher.hear(now, from, message, &mut self.files) {
+                    Err(e) if is_full(&e) => self.fetcher.due = now + CHECK_INTERVAL,
+                    done => done?,
+                },
+                Err(_) => {}
             }
         }
         Ok(())

@@ -27,6 +27,7 @@
 
 mod copies;
 mod disclosure;
+mod durable;
 mod fetch;
 mod files;
 mod index;

@@ -156,3 +156,40 @@ fn the_header_of_the_open_file_is_checked_too() {
     pieces[3..].iter().for_each(|piece| files.write(piece).expect("space"));
     assert!(files.lacking().is_empty() && check_all(&mut reopened(&disk, &pieces)) == bytes(&pieces));
 }
+
+/// The server restarts, computes some events again, and then continues from a snapshot.
+#[test]
+fn events_ahead_of_a_restarted_state_are_kept() {
+    let pieces = pieces("a");
+    let (disk, _) = written(&pieces);
+    for restart in 0..pieces.len() {
+        for again in [0, 1, 6] {
+            let mut files = Files::open(disk.copy(), FILE_BYTES).expect("a directory");
+            let [first, last] = [pieces[restart].start, pieces[pieces.len() - 1].end].map(Piece::empty);
+            let all = [&first].into_iter().chain(pieces[restart..].iter().take(again)).chain([&last]);
+            all.for_each(|piece| files.write(piece).expect("space"));
+            assert!(
+                files.lacking().is_empty() && check_all(&mut files) == bytes(&pieces),
+                "{restart}, {again}"
+            );
+        }
+    }
+}
+
+/// One copy of a file is damaged at its third event. The other one ends behind that event, and is
+/// intact, or damaged at one of the first two.
+#[test]
+fn a_short_copy_mends_a_damaged_one() {
+    let pieces = pieces("a");
+    let offset = |n: usize| (HEADER_BYTES + pieces[n].start.position) as usize + 20;
+    for damaged in [None, Some(0), Some(1)] {
+        let ((whole, long), (short, _)) = (written(&pieces), written(&pieces[..3]));
+        let first = long.sealed()[0];
+        assert!(first.end.position > pieces[2].end.position);
+        flip(&whole, &first.file_name(), offset(2));
+        damaged.into_iter().for_each(|n| flip(&short, &first.file_name(), offset(n)));
+        let mut files = reopened(&MemDisk::new(), &pieces);
+        repair(&mut files, &mut [long, reopened(&short, &pieces)]);
+        assert!(files.lacking().is_empty() && check_all(&mut files) == bytes(&pieces), "{damaged:?}");
+    }
+}

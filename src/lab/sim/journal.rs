@@ -10,7 +10,7 @@ use crate::lab::sim::network::Place;
 use crate::lab::sim::outbox::Outbox;
 use crate::lab::sim::schedule::Event;
 use crate::lab::sim::world::World;
-use crate::protocol::shard::Shard;
+use crate::protocol::shard::{Progress, Shard};
 use crate::types::{NodeId, Time};
 
 /// The journal of a running server, with its two threads.
@@ -56,17 +56,32 @@ impl World {
     pub(super) fn tend_journal(&mut self, id: NodeId, outbox: &mut Outbox) -> io::Result<()> {
         let Some(running) = &mut self.server(id).running else { return Ok(()) };
         let tended = running.journal.journal.tend(&mut running.shard, outbox);
-        let lacks = running.shard.journal_progress().lacking > 0;
+        let progress = running.shard.journal_progress();
+        let lacks = progress.lacking > 0;
         let is_whole = running.shard.has_whole_journal();
         let is_behind = running.shard.replica().is_leader() && !is_whole;
         if !std::mem::replace(&mut running.journal.was_whole, is_whole) && is_whole {
             self.check_whole(id);
         }
+        self.check_durable(id, progress);
         self.coverage.see_if(tended.is_err(), Seen::KeeperFailed);
         self.coverage.see_if(lacks && !self.servers[&id].journal_faults.has_occurred, Seen::JournalGap);
         self.coverage.see_if(is_behind, Seen::LedWithoutJournal);
         self.wake_threads(id);
         tended
+    }
+
+    /// Checks that a majority has written the events that a snapshot may follow (J2).
+    fn check_durable(&mut self, id: NodeId, Progress { written, synced, .. }: Progress) {
+        let server = self.server(id);
+        server.journal_written = server.journal_written.max(written);
+        let roster = self.options.topology.roster();
+        let copies =
+            roster.cluster_of(id).filter(|peer| self.servers[peer].journal_written >= synced).count();
+        assert!(
+            copies >= roster.majority(),
+            "J2: {id} relies on {copies} copies of the events up to {synced}"
+        );
     }
 
     pub(super) fn hear_of_index(&mut self, id: NodeId, position: u64) {

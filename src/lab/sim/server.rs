@@ -159,6 +159,8 @@ pub struct Server {
     /// Whether the files were ever damaged.
     pub flipped: bool,
     pub journal_faults: JournalFaults,
+    /// The furthest position that any of its keepers has written.
+    pub journal_written: u64,
     /// The server refused or dropped something for lack of space, and has not reported free space
     /// since.
     pub starved: bool,

@@ -36,6 +36,7 @@ impl Piece {
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Progress {
     pub written: u64,
+    /// A majority of the cluster has synced its files up to here, this server included.
     pub synced: u64,
     /// The index has every key before this position.
     pub indexed: u64,

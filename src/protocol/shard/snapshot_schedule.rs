@@ -78,8 +78,8 @@ impl SnapshotSchedule {
     /// one (P4). A later digest confirms the earlier state as well. Snapshots go to other servers
     /// and replace log, so they must hold a state that a majority had.
     ///
-    /// The journal has to be `synced` up to the snapshot. After a power failure, all servers would
-    /// otherwise restart from the same snapshot, with the same gap before it (J2).
+    /// A majority has to have `synced` the journal up to the snapshot, because a server that starts
+    /// from the snapshot computes no earlier event (J2).
     pub(crate) fn take_confirmed(&mut self, confirmed: Slot, synced: u64) -> Option<Image> {
         self.needs_journal(confirmed).filter(|needed| *needed <= synced)?;
         self.waiting.take().map(|(image, _)| image)

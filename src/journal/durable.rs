@@ -1,0 +1,77 @@
+//! Finds out how far a majority of a cluster has synced its journal (J2).
+//!
+//! A server that continues from a snapshot never computes the events before it. A snapshot
+//! therefore waits until these events would survive the loss of any minority of the disks.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::fetch::Message;
+use crate::types::{NodeId, Time};
+
+pub(super) struct Durable {
+    /// The position up to which this server has synced its files.
+    pub own: u64,
+    /// The position that a waiting snapshot needs.
+    pub wanted: u64,
+    /// The last report of each peer.
+    peers: BTreeMap<NodeId, u64>,
+    interval: Duration,
+    due: Time,
+}
+
+impl Durable {
+    pub(super) fn new(peers: impl Iterator<Item = NodeId>, interval: Duration) -> Durable {
+        let peers = peers.map(|peer| (peer, 0)).collect();
+        Durable { own: 0, wanted: 0, peers, interval, due: Time::default() }
+    }
+
+    /// The position that a majority has synced, this server included.
+    pub(super) fn position(&self) -> u64 {
+        let mut reports: Vec<u64> = self.peers.values().copied().collect();
+        reports.sort_unstable();
+        reports.get(reports.len() / 2).map_or(self.own, |report| self.own.min(*report))
+    }
+
+    pub(super) fn hear(&mut self, peer: NodeId, synced: u64) {
+        self.peers.entry(peer).and_modify(|known| *known = synced.max(*known));
+    }
+
+    /// When the peers have to be asked next.
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        (self.position() < self.wanted).then_some(self.due)
+    }
+
+    /// Asks the peers that lag, if that is due.
+    pub(super) fn ask(&mut self, now: Time, outbox: &mut Vec<(NodeId, Message)>) {
+        if self.next_deadline().is_some_and(|due| due <= now) {
+            self.due = now + self.interval;
+            let lagging = self.peers.iter().filter(|(_, synced)| **synced < self.wanted);
+            outbox.extend(lagging.map(|(peer, _)| (*peer, Message::Sync(self.wanted))));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_are_durable_once_a_majority_with_this_server_has_synced_them() {
+        for (own, reports, expected) in [
+            (7, &[][..], 7),
+            (7, &[0, 0], 0),
+            (7, &[0, 5], 5),
+            (7, &[9, 9], 7),
+            (7, &[9, 0, 0, 0], 0),
+            (7, &[9, 0, 6, 0], 6),
+        ] {
+            let peers = (2..).map(NodeId).take(reports.len());
+            let mut durable = Durable { own, wanted: own, ..Durable::new(peers.clone(), Duration::ZERO) };
+            peers.zip(reports).for_each(|(peer, synced)| durable.hear(peer, *synced));
+            let mut asked = Vec::new();
+            durable.ask(Time::default(), &mut asked);
+            assert_eq!((durable.position(), asked.is_empty()), (expected, expected == own), "{reports:?}");
+        }
+    }
+}
