@@ -68,7 +68,8 @@ pub struct Bench {
     #[arg(long, value_enum, default_value_t = Kind::Transfers, conflicts_with_all = ["reads"])]
     mix: Kind,
     /// Make transfers with random keys between named accounts, through the client library. The
-    /// servers then write their journals and indexes, too.
+    /// servers then write their journals and indexes, too. A journal lasts for ever, so this cannot
+    /// be used with --config.
     #[arg(long, conflicts_with_all = ["config", "reads", "mix"])]
     named: bool,
     /// Operations per second, submitted regardless of answers. Latency counts from the time at

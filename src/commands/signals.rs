@@ -7,7 +7,7 @@ use crossbeam::channel::{Receiver, bounded};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::commands::exit::{CommandError, ResultExt};
+use crate::commands::exit::{CommandError, Exit, ResultExt};
 
 /// Calls `react` for each such signal, on a separate thread. If SIGHUP is ignored, as under
 /// `nohup`, it stays ignored.
@@ -33,6 +33,22 @@ pub(crate) fn on_termination(mut react: impl FnMut() + Send + 'static) -> Result
 pub(crate) fn interrupt() -> Result<Receiver<()>, CommandError> {
     let (send, interrupt) = bounded(1);
     on_termination(move || _ = send.try_send(()))?;
+    Ok(interrupt)
+}
+
+/// Like [`interrupt`], for a command that finishes its present piece of work. A second signal ends
+/// the process, because that work may be blocked.
+///
+/// # Errors
+///
+/// See [`on_termination`].
+pub(crate) fn interrupt_or_exit() -> Result<Receiver<()>, CommandError> {
+    let (send, interrupt) = bounded(1);
+    on_termination(move || {
+        if send.try_send(()).is_err_and(|e| e.is_full()) {
+            std::process::exit(Exit::Interrupted as i32);
+        }
+    })?;
     Ok(interrupt)
 }
 

@@ -90,6 +90,10 @@ fn ask(connection: &mut AdminConnection, question: AuditQuestion) -> io::Result<
     }
 }
 
+fn is_backup(dir: &Path) -> CommandError {
+    CommandError::usage(format!("{0} is a backup; audit it with --backup {0}", configuration::quoted(dir)))
+}
+
 /// Everything that an audit reads.
 pub(super) struct Sources {
     pub topology: Topology,
@@ -107,6 +111,18 @@ impl Sources {
 
     pub(super) fn of(subject: &Subject) -> Result<Sources, CommandError> {
         let sources = match subject {
+            Subject::Servers(path)
+                if let Some(dir) = path.parent()
+                    && !path.exists()
+                    && find_manifest(dir).is_ok() =>
+            {
+                Err(is_backup(dir))
+            }
+            Subject::Directories(dirs)
+                if let Some(dir) = dirs.iter().find(|dir| find_manifest(dir).is_ok()) =>
+            {
+                Err(is_backup(dir))
+            }
             Subject::Servers(config) => Sources::of_servers(config),
             Subject::Directories(dirs) => Sources::of_directories(dirs),
             Subject::Backup(dir) => Sources::of_backup(dir),

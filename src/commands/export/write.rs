@@ -6,13 +6,13 @@ use std::io::{self, ErrorKind, Seek, SeekFrom, Write};
 use std::os::fd::{AsFd, AsRawFd};
 use std::time::{Duration, Instant};
 
-use crossbeam::channel::{Receiver, bounded, select_biased};
+use crossbeam::channel::{Receiver, select_biased};
 use indicatif::{HumanCount, ProgressBar};
 
 use super::read::{Event, Piece, Stop};
 use crate::commands::exit::{CommandError, Exit, ResultExt};
 use crate::commands::report::progress::bar;
-use crate::commands::signals::on_termination;
+use crate::commands::signals::interrupt_or_exit;
 use crate::ledger::Stamp;
 use crate::print;
 
@@ -22,7 +22,7 @@ const BAR_STEPS: u64 = 1000;
 
 /// Writes what the reader sends, until the export ends in one way or another.
 pub(super) fn write(events: &Receiver<Event>, header: &str) -> Result<Exit, CommandError> {
-    let interrupt = interrupt()?;
+    let interrupt = interrupt_or_exit()?;
     let mut output = Output::open().or_failure("standard output cannot be written")?;
     loop {
         let event = select_biased! {
@@ -57,18 +57,6 @@ pub(super) fn write(events: &Receiver<Event>, header: &str) -> Result<Exit, Comm
             }
         }
     }
-}
-
-/// The first signal lets the present piece be written. The second one ends the process, whose
-/// output may be blocked.
-fn interrupt() -> Result<Receiver<()>, CommandError> {
-    let (send, interrupt) = bounded(1);
-    on_termination(move || {
-        if send.try_send(()).is_err_and(|e| e.is_full()) {
-            std::process::exit(Exit::Interrupted as i32);
-        }
-    })?;
-    Ok(interrupt)
 }
 
 struct Output {

@@ -28,6 +28,7 @@ use crate::commands::configuration::{self, advise_start};
 use crate::commands::csv::{self, RowError};
 use crate::commands::exit::{CommandError, Exit, ResultExt, after_output};
 use crate::commands::report::layout::Tone;
+use crate::commands::signals::interrupt_or_exit;
 use crate::ledger::{Kind, Request};
 use crate::print;
 pub use date::DateOrder;
@@ -86,7 +87,7 @@ pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
     }
     let bank = Bank::connect_to(&config).map_err(CommandError::usage)?;
     let execute = |request| bank.execute(request);
-    send::send(&reading, checked.requests, execute).map_err(|e| e.about(&name))?;
+    send::send(&reading, checked.requests, &interrupt_or_exit()?, execute).map_err(|e| e.about(&name))?;
     let done = args.contents.counted(checked.requests);
     print::remark(Tone::Good.paint(format!("the bank has the {done} of {name}")));
     Ok(Exit::Success)

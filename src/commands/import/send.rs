@@ -5,6 +5,8 @@
 
 use std::time::{Duration, Instant};
 
+use crossbeam::channel::Receiver;
+
 use super::reading::Reading;
 use crate::client::{Error, TIMEOUT};
 use crate::commands::exit::{CommandError, Exit};
@@ -16,18 +18,24 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// Up to so many requests, the import ends before a bar could be read.
 const FEW_REQUESTS: u64 = 100;
 
-/// Passes the `total` requests to `execute`, and stops at the first that does not take effect.
+/// Passes the `total` requests to `execute`, and stops at the first that does not take effect, or
+/// at an interrupt.
 pub(super) fn send(
     reading: &Reading,
     total: u64,
+    interrupt: &Receiver<()>,
     mut execute: impl FnMut(Request) -> Result<Stamp, Error>,
 ) -> Result<(), CommandError> {
     let template = "importing {wide_bar} {human_pos}/{human_len}, {per_sec:0}, {eta} left";
     let bar = bar(total > FEW_REQUESTS, total, template);
     let (mut entries, mut done) = (reading.entries().map_err(CommandError::failure)?, 0);
     while let Some(entry) = entries.read().map_err(CommandError::failure)? {
-        if let Err(error) = persist(|| execute(entry.request.clone())) {
-            let (line, (exit, cause, remedy)) = (entry.line, explain(&error));
+        let stop = match interrupt.is_empty() {
+            true => persist(|| execute(entry.request.clone())).err().map(|error| explain(&error)),
+            false => Some((Exit::Interrupted, "interrupted".into(), "to continue")),
+        };
+        if let Some((exit, cause, remedy)) = stop {
+            let line = entry.line;
             let total = reading.contents().counted(total);
             let state = format!("done before line {line}: {done} of {total}; nothing behind it was sent");
             let again = "run the same command again, which does nothing twice";
@@ -56,7 +64,11 @@ fn explain(error: &Error) -> (Exit, String, &'static str) {
         Error::UnknownKey { refusal, .. } => {
             let why = refusal.as_deref().unwrap_or("the bank did not answer in time");
             let cause = format!("unknown: it may or may not take effect ({why})");
-            return (Exit::Unknown, cause, "once the bank answers");
+            return (
+                Exit::Unknown,
+                cause,
+                "`bank status` names a cluster that is down; once the bank answers",
+            );
         }
         Error::Declined { cause: Cause::KeyReused, account } => {
             format!(

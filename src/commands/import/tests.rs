@@ -174,11 +174,20 @@ fn sending_outlasts_contention_and_stops_at_any_other_error() {
             keys.extend(request.key);
             replies.next().expect("nothing is sent behind the error")
         };
-        let stop = send::send(&reading, 5, execute).expect_err("it stops");
+        let stop = send::send(&reading, 5, &crossbeam::channel::never(), execute).expect_err("it stops");
         assert_eq!(keys, ["salary-11", "rent-11", "rent-11", "order-17", "loan-1"]);
         assert_eq!(stop.exit, exit);
         assert!(stop.message.contains("done before line 6: 3 of 5 transactions"), "{stop}");
     }
+}
+
+#[test]
+fn an_interrupted_import_says_how_far_it_has_got() {
+    let reading = reading(SAMPLE.as_bytes(), Contents::Transfers).expect("valid");
+    let (signal, interrupt) = crossbeam::channel::unbounded();
+    let execute = |_| signal.send(()).map(|()| Stamp::ZERO).map_err(|_| unreachable!("the import listens"));
+    let stop = send::send(&reading, 5, &interrupt, execute).expect_err("it stops");
+    assert!(stop.exit == Exit::Interrupted && stop.message.contains("1 of 5 transactions"), "{stop}");
 }
 
 proptest! {
