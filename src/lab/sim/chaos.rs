@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::config::Limits;
 use crate::lab::history::ledger::Transcript;
 use crate::lab::sim::coverage::{Coverage, Seen};
 use crate::lab::sim::keys::KeyedOp;
@@ -466,13 +467,15 @@ impl Run {
             if !self.used.insert(key) {
                 return;
             }
-            let upsets =
-                |world: &World| [Seen::Crashed, Seen::EventsCrowded].map(|x| world.coverage.count(x));
-            let before = upsets(&self.world);
+            let crashes = self.world.coverage.count(Seen::Crashed);
             let outcomes = self.ask_and_wait(client, Op::Transfer(transfer));
-            if upsets(&self.world) != before {
-                // A fault that was armed earlier struck after all, or the events of a single slot
-                // exceeded the plan's tiny limit for unwritten ones (J2).
+            if self.world.coverage.count(Seen::Crashed) > crashes {
+                // A fault that was armed earlier struck after all.
+                return;
+            }
+            let is_tiny = self.world.options.limits.unwritten_bytes < Limits::default().unwritten_bytes;
+            if is_tiny && outcomes == [Outcome::Aborted(Reason::StorageFull)] {
+                // The events of a single slot may exceed such a limit until they are written (J2).
                 return;
             }
             if outcomes == [Outcome::Aborted(Reason::NoSession)] {
