@@ -12,12 +12,11 @@ use shardpaxosbank::internal::commands::typed::{Keyword, MANUAL, NOTES, Page};
 use shardpaxosbank::internal::print;
 
 /// The commands by purpose. The help has one line for each, so that it fits 24 rows.
-const GROUPS: [(&str, &[&str]); 5] = [
-    ("Try", &["demo", "run"]),
+const GROUPS: [(&str, &[&str]); 4] = [
+    ("Try", &["demo", "run", "bench", "sim"]),
     ("Use", &["init", "up", "down", "client", "import", "export", "status"]),
-    ("Operate", &["node", "grow", "cert", "user", "backup", "restore"]),
-    ("Inspect", &["audit", "log", "wal"]),
-    ("Test", &["bench", "sim"]),
+    ("Operate", &["node", "restart", "grow", "cert", "user"]),
+    ("Protect", &["audit", "backup", "restore", "recover"]),
 ];
 
 /// Gives `bank` a help that lists its commands in groups, which clap cannot do by itself.
@@ -33,7 +32,7 @@ pub fn grouped(command: clap::Command) -> clap::Command {
             help += &format!("{about}\n");
         }
     }
-    help += "Usage: bank COMMAND. See also: bank help COMMAND, man, completions, --version.\n";
+    help += "Usage: bank COMMAND. Also: help COMMAND, log, wal, man, completions, --version.\n";
     help += &format!("Begin with the tour: {literal}bank demo{literal:#}\n");
     command.override_help(help)
 }

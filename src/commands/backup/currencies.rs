@@ -13,13 +13,13 @@ const MAX_NAMED: usize = 20;
 /// A currency whose balances, `world` included, do not add up to zero.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
 #[error("L2: the accounts in {currency} add up to {sum} instead of 0")]
-pub(super) struct Imbalance {
+pub(in crate::commands) struct Imbalance {
     currency: String,
     sum: i128,
 }
 
 /// Adds up all shards in order. A transaction in doubt counts if another shard has committed it.
-pub(super) fn check(topology: &Topology, banks: &[Bank]) -> Result<(), Imbalance> {
+pub(in crate::commands) fn check(topology: &Topology, banks: &[Bank]) -> Result<(), Imbalance> {
     let (mut sums, placement) = (BTreeMap::<String, i128>::new(), topology.placement());
     let mut add = |currency: &str, amount| *sums.entry(currency.into()).or_default() += amount;
     for (shard, bank) in topology.roster().shards().zip(banks) {
@@ -45,7 +45,7 @@ pub(super) fn check(topology: &Topology, banks: &[Bank]) -> Result<(), Imbalance
 }
 
 /// A line about the named accounts of shards that have passed [`check`], if they have any.
-pub(super) fn describe(banks: &[Bank]) -> String {
+pub(in crate::commands) fn describe(banks: &[Bank]) -> String {
     let ledgers = || banks.iter().map(Bank::ledger);
     let currencies: BTreeSet<&str> = ledgers().flat_map(|ledger| ledger.sums().into_keys()).collect();
     let named = match currencies.len() {

@@ -24,7 +24,7 @@ pub(in crate::commands) fn journal_dir(backup: &Path, shard: ShardId) -> PathBuf
 }
 
 /// A journal whose parts all lead to the hash in a state.
-pub(super) struct Verified {
+pub(in crate::commands) struct Verified {
     copies: Vec<JournalCopy>,
     parts: Vec<Part>,
     head: Anchor,
@@ -33,7 +33,7 @@ pub(super) struct Verified {
 /// A part of a journal that no copy has intact.
 #[derive(Debug, thiserror::Error)]
 #[error("the bytes {} to {} of the journal are missing, damaged or changed (J1){places}", .part.start.position, .part.end.position)]
-pub(super) struct Lost {
+pub(in crate::commands) struct Lost {
     part: Part,
     /// Names the files that should have them.
     places: String,
@@ -93,6 +93,23 @@ impl Verified {
         })
     }
 
+    /// Passes each part with its events to `take`, in order. `what` names the work.
+    pub(in crate::commands) fn read(
+        &mut self,
+        what: &'static str,
+        mut take: impl FnMut(Part, &[u8]) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
+        let bar = bar(self.head, what);
+        for part in &self.parts {
+            let events = Stretch::new(&mut self.copies, *part).verified();
+            let events = events.ok_or_else(|| Lost::new(*part, &self.copies));
+            take(*part, &events.or_failure("a file changed while it was read")?)?;
+            bar.inc(part.bytes());
+        }
+        bar.finish_and_clear();
+        Ok(())
+    }
+
     /// Writes the journal, and the events that follow it, to each of these directories.
     pub(super) fn write_to(&mut self, dirs: &[PathBuf], following: &[u8]) -> Result<(), CommandError> {
         let open = |dir: &PathBuf| {
@@ -112,14 +129,7 @@ impl Verified {
             let piece = Piece { start, end, bytes: Value::from_slice(bytes) };
             targets.iter_mut().try_for_each(|files| files.write(&piece)).or_failure(FAILED)
         };
-        let bar = bar(self.head, "copying a journal");
-        for part in &self.parts {
-            let events = Stretch::new(&mut self.copies, *part).verified();
-            let events = events.ok_or_else(|| Lost::new(*part, &self.copies));
-            write(part.start, part.end, &events.or_failure("a file changed while it was read")?)?;
-            bar.inc(part.bytes());
-        }
-        bar.finish_and_clear();
+        self.read("copying a journal", |part, events| write(part.start, part.end, events))?;
         write(self.head, self.head.follow(following, u64::MAX), following)?;
         targets.iter_mut().try_for_each(Files::seal).or_failure(FAILED)
     }

@@ -8,34 +8,31 @@
 //! ```
 
 pub mod copy;
-mod currencies;
-mod journal;
-mod target;
+pub(super) mod currencies;
+pub(super) mod journal;
+pub(super) mod restore;
+pub(super) mod target;
 
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
 use crate::commands::backup::copy::{Backup, Source};
-use crate::commands::backup::journal::Verified;
 pub(super) use crate::commands::backup::journal::journal_dir;
+use crate::commands::backup::journal::{Lost, Verified};
+pub use crate::commands::backup::restore::restore;
 use crate::commands::backup::target::fill;
-use crate::commands::cluster::server_dir;
 use crate::commands::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::commands::inspect::servers;
-use crate::commands::report::layout::joined;
 use crate::config::{Topology, limits};
 use crate::print;
-use crate::protocol::bank::{self, Bank, ImageError, Incoming};
-use crate::protocol::drive::{self, Checked, ServerConfig};
+use crate::protocol::bank::{Bank, ImageError, Incoming};
 use crate::protocol::shard::Piece;
-use crate::protocol::shard::witness::Memory;
-use crate::storage::{Expected, FileDisk, Identity, Overlay, Wal, read_identity};
-use crate::types::{Origin, ShardId, Slot, SnapshotInfo, Time};
+use crate::storage::{FileDisk, Overlay, read_identity};
+use crate::types::{ShardId, Slot, SnapshotInfo};
 
 const MANIFEST: &str = "backup.json";
 /// The format of new copies that have a journal.
@@ -86,12 +83,6 @@ impl Content {
 pub fn backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, CommandError> {
     let dirs: Vec<_> = dirs.iter().map(|dir| servers(dir)).collect::<Result<_, _>>()?;
     Ok(write_backup(&dirs.concat(), to, salvage).unwrap_or_else(|e| e.report_plain()))
-}
-
-/// `bank restore`: creates directories for all servers of the bank whose copy is in `from`.
-pub fn restore(from: &Path, to: &Path, cluster_id: Option<u128>) -> Result<Exit, CommandError> {
-    find_manifest(from)?;
-    Ok(write_servers(from, to, cluster_id.unwrap_or_else(rand::random)).unwrap_or_else(|e| e.report_plain()))
 }
 
 /// Checks that a directory is meant as a copy.
@@ -145,7 +136,13 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
         let mut shards = Vec::new();
         let mut text = String::new();
         for ((shard, bank), events) in topology.roster().shards().zip(&banks).zip(events) {
-            find_journal(dirs, shard, bank, events)?.store(to, shard)?;
+            let journal = find_journal(dirs, shard, bank, events).map_err(|lost| {
+                CommandError::failure(format!(
+                    "{shard}: in every directory, {lost}\nno copy was made, because it would lack a part of the history; \
+                     name the directories of all servers, or mend the journal with the files of an earlier backup"
+                ))
+            });
+            journal?.store(to, shard)?;
             let mut image = bank.image(limits::PIECE_BYTES);
             let SnapshotInfo { slot, digest, bytes, .. } = image.info();
             let name = format!("shard-{}.image", shard.0);
@@ -174,23 +171,18 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
 
 /// Finds the journal of a shard up to its state in the servers' directories. `events` are the last
 /// ones.
-fn find_journal(
+pub(super) fn find_journal(
     dirs: &[PathBuf],
     shard: ShardId,
     bank: &Bank,
     events: Vec<Piece>,
-) -> Result<Verified, CommandError> {
+) -> Result<Verified, Lost> {
     let is_own = |dir: &&Path| {
         read_identity(&FileDisk::look(dir))
             .is_ok_and(|(own, _)| own.topology.roster().shard_of(own.server) == shard)
     };
     let own: Vec<&Path> = dirs.iter().map(PathBuf::as_path).filter(is_own).collect();
-    Verified::of_servers(&own, events, bank.ledger().head()).map_err(|lost| {
-        CommandError::failure(format!(
-            "{shard}: in every directory, {lost}\nno copy was made, because it would lack a part of the history; name \
-             the directories of all servers, or mend the journal with the files of an earlier backup"
-        ))
-    })
+    Verified::of_servers(&own, events, bank.ledger().head())
 }
 
 /// Reads a copy and verifies its checksums and digests (P4). Returns what it lacks, too.
@@ -234,92 +226,4 @@ pub(super) fn read_backup(from: &Path) -> Result<(Topology, Vec<Bank>, Vec<Strin
         })?);
     }
     Ok((topology, banks, content.left_out))
-}
-
-fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Exit, CommandError> {
-    let (topology, mut banks, left_out) = read_backup(from)?;
-    let copied: Vec<(Slot, u64)> = banks.iter().map(|bank| (bank.applied(), bank.digest())).collect();
-    let verify = |(shard, bank): (ShardId, &Bank)| {
-        let dir = journal_dir(from, shard);
-        Verified::in_directory(&dir, bank.ledger().head()).map_err(|lost| unusable(&dir, lost))
-    };
-    let journals: Vec<_> = topology.roster().shards().zip(&banks).map(verify).collect::<Result<_, _>>()?;
-    // The clock only has to advance between two restores of the same copy.
-    let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    let events = bank::begin_anew(&mut banks, seconds).or_failure(from.display())?;
-    currencies::check(&topology, &banks).map_err(|e| unusable(from, e))?;
-    let text = fill(to, |to| {
-        for (shard, bank) in topology.roster().shards().zip(&banks) {
-            for server in topology.roster().servers_of(shard) {
-                // W3: if the server was readmitted with a new disk, only that disk's incarnation
-                // counts.
-                let known = bank.members().get(&server);
-                let incarnation = known.map_or_else(rand::random, |known| known.incarnation.0);
-                let identity =
-                    Identity { cluster_id, topology, server, incarnation, origin: Origin::Founder };
-                write_server(&server_dir(to, server), identity, bank)?;
-            }
-        }
-        for ((shard, mut journal), events) in topology.roster().shards().zip(journals).zip(events) {
-            let dirs: Vec<_> =
-                topology.roster().servers_of(shard).map(|server| server_dir(to, server)).collect();
-            journal.write_to(&dirs, &events)?;
-        }
-        // Opens each directory as its server will, to verify the result.
-        let mut text = String::new();
-        for ((shard, bank), (slot, before)) in topology.roster().shards().zip(&banks).zip(copied) {
-            for server in topology.roster().servers_of(shard) {
-                let dir = server_dir(to, server);
-                let expected = Expected { cluster_id: Some(cluster_id), topology, server };
-                let digest = restored_digest(&dir, expected)?;
-                let journal = Verified::in_directory(&dir, bank.ledger().head());
-                journal.map_err(|lost| format!("{lost}; check the disk")).or_failure(dir.display())?;
-                if digest != bank.digest() {
-                    let digests = format!("{digest:016x} instead of {:016x}", bank.digest());
-                    let message = format!("{}: digest {digests}; check the disk", dir.display());
-                    return Err(CommandError::failure(message));
-                }
-            }
-            let (now, servers) = (bank.digest(), joined(topology.roster().servers_of(shard)));
-            let digests = format!("digest {before:016x}, with new session numbers {now:016x}");
-            text += &format!("{shard}: slot {slot}, {digests}, equal at {servers}\n");
-        }
-        Ok(text)
-    })?;
-    let named = currencies::describe(&banks);
-    Ok(finish(&format!("{text}{named}cluster id {cluster_id:032x}"), &left_out))
-}
-
-/// The error for a file in a server's directory. `what` begins with its name.
-fn in_directory(dir: &Path, what: impl Display) -> CommandError {
-    CommandError::failure(format!("{}/{what}", dir.display()))
-}
-
-fn write_server(dir: &Path, identity: Identity, bank: &Bank) -> Result<(), CommandError> {
-    let Identity { topology, server, .. } = identity;
-    let disk = FileDisk::open(dir).map_err(CommandError::failure)?;
-    let mut wal = Wal::format(disk, identity, limits::SEGMENT_BYTES).map_err(|e| in_directory(dir, e))?;
-    let image = bank.image(limits::PIECE_BYTES);
-    let cut = image.info();
-    let checked = Checked::new(image, &topology, topology.roster().shard_of(server));
-    wal.begin_snapshot(Box::new(checked), true).map_err(|e| in_directory(dir, e))?;
-    while wal.has_work() {
-        wal.prepare_ahead().map_err(|e| in_directory(dir, e))?;
-    }
-    // W4: the founding tells this directory from those of the copied bank.
-    let founding = Memory::founded(cut.digest).encode();
-    if wal.snapshot() != Some(cut) || !wal.store_memory(None, &founding).map_err(|e| in_directory(dir, e))? {
-        return Err(in_directory(dir, "no space is left for the state; free some and begin again"));
-    }
-    Ok(())
-}
-
-/// Restores a server from its directory, and returns the digest of its state.
-fn restored_digest(dir: &Path, expected: Expected) -> Result<u64, CommandError> {
-    let disk = FileDisk::open(dir).map_err(CommandError::failure)?;
-    let (mut wal, recovered) = Wal::open(disk, expected).map_err(|e| in_directory(dir, e))?;
-    let config = ServerConfig::new(expected.server, expected.topology);
-    let shard =
-        drive::restore(config, Time::default(), 0, &mut wal, recovered).map_err(|e| in_directory(dir, e))?;
-    Ok(shard.bank().digest())
 }

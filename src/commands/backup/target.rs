@@ -22,6 +22,26 @@ pub(super) fn fill<T>(
     to: &Path,
     fill: impl FnOnce(&Path) -> Result<T, CommandError>,
 ) -> Result<T, CommandError> {
+    let (exists, partial) = (to.is_dir(), check(to)?);
+    let parent = partial.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let made = fs::create_dir_all(parent).and_then(|()| DirBuilder::new().mode(0o700).create(&partial));
+    made.or_failure(cannot_be("made", &partial))?;
+    let done = fill(&partial).and_then(|done| {
+        seal(&partial).or_failure(cannot_be("synced", &partial))?;
+        let moved = if exists { move_up(&partial, to) } else { fs::rename(&partial, to) };
+        moved.or_failure(cannot_be("renamed", to))?;
+        sync(parent).or_failure(cannot_be("synced", parent))?;
+        Ok(done)
+    });
+    if done.is_err() {
+        // The original error matters more than a failure to clean up.
+        let _ = fs::remove_dir_all(&partial);
+    }
+    done
+}
+
+/// Checks that [`fill`] may use a directory. Returns the one in which it prepares the content.
+pub(in crate::commands) fn check(to: &Path) -> Result<PathBuf, CommandError> {
     let exists = to.is_dir();
     let partial = if exists {
         to.join(PARTIAL)
@@ -40,21 +60,7 @@ pub(super) fn fill<T>(
     if to.is_file() || exists && is_used().or_failure(cannot_be("read", to))? {
         return Err(CommandError::failure("already there; name a new or empty directory").about(to.display()));
     }
-    let parent = partial.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let made = fs::create_dir_all(parent).and_then(|()| DirBuilder::new().mode(0o700).create(&partial));
-    made.or_failure(cannot_be("made", &partial))?;
-    let done = fill(&partial).and_then(|done| {
-        seal(&partial).or_failure(cannot_be("synced", &partial))?;
-        let moved = if exists { move_up(&partial, to) } else { fs::rename(&partial, to) };
-        moved.or_failure(cannot_be("renamed", to))?;
-        sync(parent).or_failure(cannot_be("synced", parent))?;
-        Ok(done)
-    });
-    if done.is_err() {
-        // The original error matters more than a failure to clean up.
-        let _ = fs::remove_dir_all(&partial);
-    }
-    done
+    Ok(partial)
 }
 
 fn names(dir: &Path) -> io::Result<Vec<PathBuf>> {
