@@ -8,6 +8,7 @@ mod bench;
 mod export;
 mod import;
 mod manual;
+mod recover;
 mod request;
 
 use std::path::PathBuf;
@@ -169,6 +170,8 @@ enum Command {
         #[arg(long, value_name = "HEX", value_parser = cluster_id)]
         cluster_id: Option<u128>,
     },
+    /// Make a bank anew after the loss of most disks of a cluster.
+    Recover(recover::Recover),
     /// Test the servers' own code against simulated failures.
     Sim(Sim),
     /// Put a bank under load, and measure it.
@@ -597,6 +600,7 @@ fn execute(command: Command, typed: Option<Typed>) -> Result<Exit, CommandError>
         }
         Command::Backup { dirs, to, salvage } => backup::backup(&dirs, &to, salvage)?,
         Command::Restore { backup: from, to, cluster_id } => backup::restore(&from, &to, cluster_id)?,
+        Command::Recover(recover) => shardpaxosbank::internal::commands::recover::recover(&recover.args())?,
         Command::Sim(sim) => sim.run(),
         Command::Bench(bench) => shardpaxosbank::internal::bench::run(&bench.args())?,
         Command::Completions { shell } => manual::completions(definitions(), shell),

@@ -89,6 +89,10 @@
 //!   every other server.
 //! * **W4** A disk that is behind what another server remembers of it does not vote, and a shard
 //!   that is behind serves nobody.
+//! * **R1** A recovery from lost disks makes a new bank, in which no old disk or server counts.
+//! * **R2** A shard gets its side of every transaction of named accounts that another shard has.
+//! * **R3** A transaction of numbered accounts is completed if all payers have paid, and otherwise
+//!   undone. An account of the operator's choice takes any difference.
 
 #![warn(unreachable_pub)]
 

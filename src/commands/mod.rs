@@ -12,6 +12,7 @@
 //! | `bank inspect`, `bank log` | [`inspect`] |
 //! | `bank audit` | [`audit`] |
 //! | `bank backup`, `bank restore` | [`backup`] |
+//! | `bank recover` | [`recover`] |
 //!
 //! [`exit`] has the exit codes, and [`report`] the output of a run as tables, as JSON and at the
 //! prompt. `tour` guides through a run, and `demo` has the addresses and the load of `bank demo`.
@@ -39,6 +40,7 @@ mod interactive;
 pub mod local;
 pub mod logs;
 pub mod node;
+pub mod recover;
 pub mod report;
 pub mod run;
 pub mod runner;

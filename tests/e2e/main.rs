@@ -39,6 +39,7 @@ mod power;
 mod printing;
 mod process;
 mod reading;
+mod recover;
 mod requests;
 mod resp;
 mod restart;

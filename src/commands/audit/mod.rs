@@ -73,6 +73,25 @@ pub fn audit(args: &AuditArgs) -> Result<Exit, CommandError> {
     Ok(deliver(text, if report.differences.is_empty() { Exit::Success } else { Exit::Failure }))
 }
 
+/// The differences that an audit finds in stopped shards with these whole journals.
+#[cfg(test)]
+pub(super) fn differences_in(
+    topology: Topology,
+    banks: &[crate::protocol::bank::Bank],
+    journals: &[Vec<u8>],
+) -> Vec<String> {
+    let mut sources = Sources::new(topology);
+    for ((bank, journal), shard) in banks.iter().zip(journals).zip(&mut sources.shards) {
+        let state = crate::journal::Disclosure::of_ledger(bank.ledger());
+        let mut source =
+            sources::Source::on_disk("S".into(), state, crate::storage::MemDisk::new()).expect("a disk");
+        let (end, bytes) = (bank.ledger().head(), crate::types::Value::from_slice(journal));
+        source.copy.tail.push(crate::protocol::shard::Piece { start: Default::default(), end, bytes });
+        shard.push(source);
+    }
+    examine(sources, &[]).differences.listed().iter().map(ToString::to_string).collect()
+}
+
 /// The checks to which all shards contribute.
 struct Books {
     topology: Topology,

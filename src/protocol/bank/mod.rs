@@ -43,7 +43,7 @@ mod table;
 pub(crate) mod transaction;
 
 pub use apply::{Bank, Committed, Effects};
-pub(crate) use apply::{NewerRules, begin_anew, validate};
+pub(crate) use apply::{NewerRules, StoppedShards, begin_anew, begin_mended, validate};
 pub(crate) use cache::prefetch;
 pub(crate) use expired::Span;
 pub use fingerprint::Fingerprint;

@@ -61,8 +61,8 @@ impl fmt::Display for Past {
             Past::Shard { shard, decided } => write!(
                 f,
                 "{shard} had decided slot {decided}, but most of its directories are empty or from the past, \
-                 so it serves nobody; start its servers on their latest directories, or else restore the whole \
-                 bank from a backup"
+                 so it serves nobody; start its servers on their latest directories, or else stop all servers \
+                 and use `bank recover`"
             ),
         }
     }

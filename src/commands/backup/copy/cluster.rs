@@ -18,6 +18,7 @@ use crate::protocol::bank::{Bank, Effects, command};
 use crate::protocol::drive;
 use crate::protocol::paxos::choose;
 use crate::protocol::paxos::message::Promise;
+use crate::protocol::shard::witness::Memory;
 use crate::storage::{Disk, Expected, Identity, Recovered, StorageError, Wal};
 use crate::types::{NodeId, Origin, Rejoined, ShardId, Slot, SnapshotInfo, Value};
 
@@ -32,6 +33,9 @@ pub(super) struct Cluster<'a, D: Disk> {
     topology: Topology,
     shard: ShardId,
     disks: Vec<ServerLog<'a, D>>,
+    /// Whether a single disk suffices, whether it has a vote or not. Decided slots may then be
+    /// missing.
+    pub trusts_any: bool,
     /// The faults of single disks, including those that cannot be opened.
     pub faults: Vec<String>,
 }
@@ -104,7 +108,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
                 Err(e) => faults.push(named(e.message)),
             }
         }
-        Cluster { topology, shard, disks, faults }
+        Cluster { topology, shard, disks, trusts_any: false, faults }
     }
 
     /// Reads the log from a snapshot of the slot `newest` or an earlier one.
@@ -117,7 +121,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
         let Decided { base, values: decided } = self.compare(newest)?;
         let mut members = base.members().clone();
         let mut log = ShardLog { shard: self.shard, base, values: Vec::new(), lost: None };
-        let known = self.disks.iter().map(|disk| disk.promise.known()).max().unwrap_or_default();
+        let known = self.known();
         loop {
             let next = log.last().next();
             let found = match decided.get(&next) {
@@ -127,7 +131,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
                     if next > known {
                         self.check_majority(promises.len())?;
                     }
-                    let (votes, doubtful) = choose(&promises, log.last(), self.topology.roster().majority());
+                    let (votes, doubtful) = choose(&promises, log.last(), self.quorum());
                     let vouched = (next.0..doubtful.map_or(u64::MAX, |slot| slot.0)).map(Slot);
                     let open = vouched.take_while(|slot| !decided.contains_key(slot));
                     let chosen: Vec<Value> =
@@ -148,7 +152,21 @@ impl<'a, D: Disk> Cluster<'a, D> {
     }
 
     fn check_majority(&self, found: usize) -> Result<(), CommandError> {
-        enough(&self.topology, self.shard, found, &self.faults)
+        if found >= self.quorum() { Ok(()) } else { enough(&self.topology, self.shard, found, &self.faults) }
+    }
+
+    fn quorum(&self) -> usize {
+        if self.trusts_any { 1 } else { self.topology.roster().majority() }
+    }
+
+    /// The last slot that any disk knows as decided.
+    pub(super) fn known(&self) -> Slot {
+        self.disks.iter().map(|disk| disk.promise.known()).max().unwrap_or_default()
+    }
+
+    /// What the servers remember as witnesses (W4).
+    pub(super) fn memories(&self) -> impl Iterator<Item = Memory> + '_ {
+        self.disks.iter().map(|disk| Memory::decode(None, disk.wal.memory().1))
     }
 
     /// The promises of the disks that count for the slots after `decided`. A vote may show that a
@@ -158,11 +176,13 @@ impl<'a, D: Disk> Cluster<'a, D> {
         members: &BTreeMap<NodeId, Rejoined>,
         decided: Slot,
     ) -> BTreeMap<NodeId, Promise> {
-        let voters = self.disks.iter().filter(|disk| disk.votes(members));
+        let voters = self.disks.iter().filter(|disk| self.trusts_any || disk.votes(members));
         let mut promises: BTreeMap<_, _> = voters.map(|disk| (disk.server, disk.promise.clone())).collect();
         let (votes, _) = choose(&promises, decided, self.topology.roster().majority());
         for (server, known) in votes.values().flat_map(|(_, value)| command::rejoined(value)) {
-            promises.retain(|of, promise| *of != server || promise.incarnation == known.incarnation);
+            promises.retain(|of, promise| {
+                self.trusts_any || *of != server || promise.incarnation == known.incarnation
+            });
         }
         promises
     }

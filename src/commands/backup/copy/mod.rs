@@ -18,6 +18,7 @@
 //! newer ones are not used: the state in an accepted snapshot precedes the reading of every log.
 
 mod cluster;
+pub(in crate::commands) mod remains;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -65,6 +66,9 @@ pub struct Backup {
 /// servers is missing or unreadable, or the servers advance faster than they can be read.
 pub fn read<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Backup, CommandError> {
     let Sorted { identity: Identity { cluster_id, topology, .. }, shards, nameless } = sort(sources)?;
+    for shard in topology.roster().shards() {
+        enough(&topology, shard, shards.get(&shard).map_or(0, Vec::len), &nameless)?;
+    }
     // The ends of the logs and the faults in the previous reading.
     let mut before: Option<(Vec<Slot>, Vec<String>)> = None;
     let mut attempt = 0;
@@ -155,9 +159,6 @@ fn sort<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Sorted<'_, F>, C
     }
     let none = || format!("no directory of a server can be read ({})", nameless.join("; "));
     let (identity, _) = first.ok_or_else(|| CommandError::failure(none()))?;
-    for shard in identity.topology.roster().shards() {
-        enough(&identity.topology, shard, shards.get(&shard).map_or(0, Vec::len), &nameless)?;
-    }
     Ok(Sorted { identity, shards, nameless })
 }
 
@@ -179,8 +180,8 @@ fn read_logs<D: Disk, F: Fn() -> D>(
     Ok((logs, faults))
 }
 
-/// The latest consistent state that the logs lead to.
-fn state_of(topology: &Topology, logs: &[ShardLog]) -> Result<Vec<Bank>, CommandError> {
+/// Checks that no log is from before a restoration of the others.
+fn check_origins(logs: &[ShardLog]) -> Result<(), CommandError> {
     for (log, other) in logs.iter().flat_map(|log| logs.iter().map(move |other| (log, other))) {
         // A restoration tells all shards where the session numbers of each continue.
         if other.base.sessions().floor(log.shard) < log.base.sessions().floor(log.shard) {
@@ -191,6 +192,12 @@ fn state_of(topology: &Topology, logs: &[ShardLog]) -> Result<Vec<Bank>, Command
             )));
         }
     }
+    Ok(())
+}
+
+/// The latest consistent state that the logs lead to.
+fn state_of(topology: &Topology, logs: &[ShardLog]) -> Result<Vec<Bank>, CommandError> {
+    check_origins(logs)?;
     let lost: Vec<&str> = logs.iter().filter_map(|log| log.lost.as_deref()).collect();
     consistent(topology, logs).map_err(|e| match lost.is_empty() {
         true => e,

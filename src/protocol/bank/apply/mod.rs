@@ -10,7 +10,8 @@
 //!
 //! The other files of this folder serve these steps: [`keys`] uses keys and reservations up,
 //! `ledger` takes the steps for named accounts, `prefetch` hides cache misses, `parts` lists the
-//! state for digests and snapshots, and `restored` turns a copy into a new bank.
+//! state for digests and snapshots, and `restored` turns a copy into a new bank with the help of
+//! `stopped`.
 
 mod commit;
 mod effects;
@@ -22,6 +23,7 @@ mod prefetch;
 mod restored;
 mod rules;
 mod state;
+mod stopped;
 #[cfg(test)]
 mod tests;
 
@@ -47,7 +49,8 @@ use crate::types::{NodeId, Reason, Rejoined, ShardId, Slot, Transfer, TxnId, Val
 pub(crate) use effects::NewerRules;
 pub use effects::{Committed, Effects};
 use prefetch::KeyHashes;
-pub(crate) use restored::begin_anew;
+pub(crate) use restored::{begin_anew, begin_mended};
+pub(crate) use stopped::StoppedShards;
 
 /// One shard's accounts, locks, vote registers and sessions after a prefix of its log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

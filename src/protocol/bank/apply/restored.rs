@@ -13,13 +13,11 @@
 //! * All shards get one time beyond the clock and beyond their own times, so that no stamp of the
 //!   copied bank is issued again (L3). Their journals say so, and how far the copy reached (J5).
 
-use super::{Bank, Effects};
+use super::{Bank, Effects, StoppedShards};
 use crate::config::rules::LEDGER;
 use crate::ledger::Stamp;
-use crate::protocol::bank::command::{self, Range};
-use crate::protocol::bank::locks::Lock;
-use crate::protocol::bank::{BlockResult, Events, Fingerprint, Note, Sessions, Status};
-use crate::types::{Session, ShardId, Slot, TxnId, Value};
+use crate::protocol::bank::{Events, Sessions, Status};
+use crate::types::{Session, ShardId, Slot, Value};
 
 /// More sessions than any shard opens in a second. Session numbers follow the clock. They are
 /// therefore above those of the copied bank and of other banks that were restored from the same
@@ -46,6 +44,20 @@ pub(crate) struct NumbersUsedUp(ShardId);
 ///
 /// A shard has too few session numbers left.
 pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>>, NumbersUsedUp> {
+    begin_mended(banks, seconds, |shards| shards.finish_doubts()).map(|(events, ())| events)
+}
+
+/// Like [`begin_anew`], for shards that may not fit together. `mend` makes them fit, and finishes
+/// all transactions in doubt.
+///
+/// # Errors
+///
+/// A shard has too few session numbers left.
+pub(crate) fn begin_mended<T>(
+    banks: &mut [Bank],
+    seconds: u64,
+    mend: impl FnOnce(&mut StoppedShards<'_>) -> T,
+) -> Result<(Vec<Vec<u8>>, T), NumbersUsedUp> {
     for bank in banks.iter_mut() {
         let by_the_clock = seconds.saturating_mul(IN_A_SECOND).min(BY_THE_CLOCK);
         let copied = bank.sessions.next_number();
@@ -61,7 +73,7 @@ pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>
     }
     let mut events = vec![Vec::new(); banks.len()];
     let settled = banks.iter().map(|bank| bank.ledger.all_settled()).min().unwrap_or_default();
-    finish_doubts(banks, &mut events);
+    let mended = mend(&mut StoppedShards { banks, events: &mut events });
     raise_times(banks, seconds, settled, &mut events);
     let issuers: Vec<Sessions> = banks.iter().map(|bank| bank.sessions.clone()).collect();
     for Bank { sessions, locks, rules, notes, .. } in banks {
@@ -74,7 +86,7 @@ pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>
             assert_eq!(closed, Status::Done, "T7: nothing of {session} is in doubt");
         }
     }
-    Ok(events)
+    Ok((events, mended))
 }
 
 /// Sets the time of all shards, and says in their journals that those of the copy were `settled` up
@@ -90,48 +102,13 @@ fn raise_times(banks: &mut [Bank], seconds: u64, settled: u64, events: &mut [Vec
     }
 }
 
-/// Finishes every transaction that is in doubt in any shard: a fence in each participant, then the
-/// outcome.
-fn finish_doubts(banks: &mut [Bank], events: &mut [Vec<u8>]) {
-    // One id may stand for two transfers, each in doubt in another shard. A transfer that is in
-    // doubt in both of its shards is finished twice, which changes nothing.
-    type Doubt = (TxnId, Vec<ShardId>, Option<Fingerprint>);
-    let doubt = |(id, lock): (TxnId, &Lock)| (id, lock.participants().to_vec(), lock.name());
-    let in_doubt: Vec<Doubt> = banks.iter().flat_map(|bank| bank.locks.iter().map(doubt)).collect();
-    for (id, participants, name) in in_doubt {
-        let range = Range::one(id);
-        let mut apply = |put: &dyn Fn(&mut Vec<u8>)| -> Vec<BlockResult> {
-            let one = |shard: &ShardId| {
-                let (bank, mut bytes, mut effects) =
-                    (&mut banks[shard.index()], Vec::new(), Effects::default());
-                put(&mut bytes);
-                bank.apply(bank.applied.next(), &Value(bytes.into()), &mut effects);
-                events[shard.index()].extend_from_slice(effects.events.bytes());
-                effects.results.remove(0)
-            };
-            participants.iter().map(one).collect()
-        };
-        let votes = apply(&|out| match name {
-            Some(name) => command::named::put_fence(out, range, &[name]),
-            None => command::put_fence(out, range),
-        });
-        let commits = votes.iter().all(|vote| vote.has(Status::Yes) || vote.has(Status::YesCommitted));
-        let stamp = votes.iter().flat_map(BlockResult::notes).flatten().filter_map(Note::stamp).max();
-        let bits = command::bits([commits]);
-        apply(&|out| match name {
-            Some(name) => command::named::put_outcome(out, range, &bits, &[name]),
-            None if commits && stamp.is_some() => command::put_stamped_outcome(out, range, &[stamp]),
-            None => command::put_outcome(out, range, &bits),
-        });
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::Topology;
-    use crate::protocol::bank::Incoming;
-    use crate::types::{AccountId, Transfer};
+    use crate::protocol::bank::command::{self, Range};
+    use crate::protocol::bank::{BlockResult, Incoming};
+    use crate::types::{AccountId, Transfer, TxnId};
 
     const TOPOLOGY: Topology =
         Topology { clusters: 2, servers_per_cluster: 1, accounts: 8, initial_balance: 10 };

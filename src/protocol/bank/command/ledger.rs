@@ -413,11 +413,31 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
     texts.iter().for_each(|text| out.extend_from_slice(text.as_bytes()));
     for (place, transfer) in (0..).zip(&request.transfers).filter(|(_, transfer)| is_own(transfer)) {
         let (from, to) = (transfer.from.as_bytes(), transfer.to.as_bytes());
-        let (place, amount) = (U16::new(place), U64::new(transfer.amount.0));
-        let head = TransferHead { place, from_bytes: from.len() as u8, to_bytes: to.len() as u8, amount };
-        [head.as_bytes(), from, to].into_iter().for_each(|bytes| out.extend_from_slice(bytes));
+        put_transfer(out, EntryTransfer { place, from, to, amount: transfer.amount.0 });
     }
     set_length(&mut out[start..]);
+}
+
+/// Appends the entry of a further participant, made from the `sides` that others have of the same
+/// transaction. It has those of their transfers that `is_own` selects.
+pub(crate) fn put_joined_entry(
+    out: &mut Vec<u8>,
+    sides: &[LedgerEntry<'_>],
+    is_own: impl Fn(&EntryTransfer<'_>) -> bool,
+) {
+    let (start, first) = (out.len(), sides[0]);
+    out.extend_from_slice(&first.bytes[..first.bytes.len() - first.transfers.len()]);
+    let mut transfers: Vec<_> = sides.iter().flat_map(LedgerEntry::transfers).filter(is_own).collect();
+    transfers.sort_by_key(|transfer| transfer.place);
+    transfers.dedup_by_key(|transfer| transfer.place);
+    transfers.into_iter().for_each(|transfer| put_transfer(out, transfer));
+    set_length(&mut out[start..]);
+}
+
+fn put_transfer(out: &mut Vec<u8>, EntryTransfer { place, from, to, amount }: EntryTransfer<'_>) {
+    let (place, amount) = (U16::new(place), U64::new(amount));
+    let head = TransferHead { place, from_bytes: from.len() as u8, to_bytes: to.len() as u8, amount };
+    [head.as_bytes(), from, to].into_iter().for_each(|bytes| out.extend_from_slice(bytes));
 }
 
 /// Completes a block or an entry, each of which begins with its length.

@@ -29,6 +29,7 @@ use crate::types::{
 };
 
 pub use encode::*;
+pub(crate) use ledger::put_joined_entry;
 pub use ledger::{
     EntryTransfer, LedgerBlock, LedgerEntry, StampRecord, put_entry, put_ledger, set_findings, set_wall_time,
 };

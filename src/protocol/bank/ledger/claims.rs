@@ -27,6 +27,8 @@ pub(super) struct Claims {
     /// The nanoseconds of the vote of each lock, and the same for each of its accounts.
     votes: BTreeSet<u64>,
     votes_by_account: BTreeSet<(u32, u64)>,
+    /// While a recovery adds lost transactions: the earliest vote that any of them can have had.
+    pub lost_vote: Option<u64>,
 }
 
 impl Claims {
@@ -35,11 +37,12 @@ impl Claims {
     }
 
     pub(super) fn first_vote(&self) -> Option<u64> {
-        self.votes.first().copied()
+        self.votes.first().copied().into_iter().chain(self.lost_vote).min()
     }
 
     pub(super) fn first_vote_on(&self, position: u32) -> Option<u64> {
-        self.votes_by_account.range((position, 0)..=(position, u64::MAX)).next().map(|(_, vote)| *vote)
+        let first = self.votes_by_account.range((position, 0)..=(position, u64::MAX)).next();
+        first.map(|(_, vote)| *vote).into_iter().chain(self.lost_vote).min()
     }
 
     /// Adds to the reserved money of an account, or takes from it.

@@ -94,7 +94,7 @@ impl Ledger {
     }
 
     /// Changes the balances, uses the key up, and adds the event to the journal.
-    fn take_effect(
+    pub(super) fn take_effect(
         &mut self,
         (stamp, details): (Stamp, Details),
         entry: &LedgerEntry<'_>,

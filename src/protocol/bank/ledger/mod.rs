@@ -22,6 +22,7 @@ mod claims;
 mod commit;
 mod events;
 mod keys;
+mod lost;
 mod plan;
 mod reservations;
 #[cfg(test)]

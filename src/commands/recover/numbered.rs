@@ -1,0 +1,138 @@
+//! Finds the transactions of numbered accounts that a shard lacks, and settles them (R3).
+//!
+//! Only the paying shard knows the key of such a transaction. If that shard lacks it, a client that
+//! repeats the request would pay again. So it is completed if all payers have paid, and otherwise
+//! undone.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::report::Item;
+use crate::commands::report::layout::joined;
+use crate::config::Placement;
+use crate::protocol::bank::{Bank, Committed, Status, StoppedShards};
+use crate::types::{AccountId, ShardId, Transfer, TxnId};
+
+/// How far a shard has got with a transaction that another one has committed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Applied,
+    Locked,
+    Lost,
+}
+
+fn side(bank: &Bank, shard: ShardId, id: TxnId) -> Side {
+    // An issuer takes a session that it has never opened for an expired one.
+    let is_unopened = id.session.shard() == shard && !bank.sessions().has_opened(id.session);
+    match bank.sessions().status(id).filter(|_| !is_unopened) {
+        Some(Status::YesCommitted | Status::Finished | Status::Expired) => Side::Applied,
+        Some(Status::Yes) => Side::Locked,
+        _ => Side::Lost,
+    }
+}
+
+/// The transactions that some shard has not applied, with the transfers that each shard knows.
+pub(super) struct Evidence {
+    placement: Placement,
+    transactions: BTreeMap<TxnId, BTreeMap<ShardId, Vec<Transfer>>>,
+}
+
+/// The net changes that make the shards fit.
+#[derive(Default)]
+pub(super) struct Changes(BTreeMap<AccountId, i128>);
+
+impl Evidence {
+    pub(super) fn new(placement: Placement) -> Evidence {
+        Evidence { placement, transactions: BTreeMap::new() }
+    }
+
+    fn homes(&self, transfers: &[Transfer]) -> BTreeSet<ShardId> {
+        transfers
+            .iter()
+            .flat_map(|one| [one.from, one.to])
+            .filter_map(|account| self.placement.home_of(account))
+            .collect()
+    }
+
+    /// Looks at consecutive transactions in the log of a shard.
+    pub(super) fn add(&mut self, banks: &[Bank], shard: ShardId, committed: &[Committed]) {
+        for own in committed.chunk_by(|one, next| one.id == next.id) {
+            let id = own[0].id;
+            let mut homes = own
+                .iter()
+                .flat_map(|one| [one.transfer.from, one.transfer.to])
+                .filter_map(|account| self.placement.home_of(account));
+            if homes.any(|home| home != shard && side(&banks[home.index()], home, id) != Side::Applied) {
+                self.transactions
+                    .entry(id)
+                    .or_default()
+                    .insert(shard, own.iter().map(|one| one.transfer).collect());
+            }
+        }
+    }
+
+    /// Ends the locks of these transactions, and returns the changes that the other shards need.
+    pub(super) fn end_locks(mut self, shards: &mut StoppedShards<'_>, items: &mut Vec<Item>) -> Changes {
+        let mut changes = Changes::default();
+        for (id, mut known) in std::mem::take(&mut self.transactions) {
+            let sides = self.follow_locks(shards.banks(), id, &mut known);
+            let side_of = |account| self.placement.home_of(account).map(|home| sides[&home]);
+            // Both shards of a transfer may list it.
+            let listed =
+                known.iter().flat_map(|(shard, transfers)| transfers.iter().map(move |one| (*shard, *one)));
+            let is_first = |(shard, one): &(ShardId, Transfer)| {
+                self.placement
+                    .home_of(one.from)
+                    .is_some_and(|payer| payer == *shard || !known.contains_key(&payer))
+            };
+            let transfers: Vec<Transfer> = listed.filter(is_first).map(|(_, one)| one).collect();
+            let completes = transfers.iter().all(|one| side_of(one.from) != Some(Side::Lost));
+            let (changed, sign) = if completes { (Side::Lost, 1) } else { (Side::Applied, -1) };
+            for one in &transfers {
+                for (account, change) in [(one.from, -one.amount), (one.to, one.amount)] {
+                    if side_of(account) == Some(changed) {
+                        *changes.0.entry(account).or_default() += sign * i128::from(change);
+                    }
+                }
+            }
+            for (shard, side) in sides {
+                let text = || format!("{id} {}", joined(&transfers));
+                match side {
+                    Side::Locked => shards.end_lock(shard, id, completes, None),
+                    Side::Lost if completes => items.push(Item::Completed(shard, text())),
+                    Side::Lost => items.push(Item::Undone(shard, text())),
+                    Side::Applied => {}
+                }
+            }
+        }
+        changes
+    }
+
+    /// Adds the transfers in the locks of a transaction, which may name further shards. Returns the
+    /// sides of all shards that are named.
+    fn follow_locks(
+        &self,
+        banks: &[Bank],
+        id: TxnId,
+        known: &mut BTreeMap<ShardId, Vec<Transfer>>,
+    ) -> BTreeMap<ShardId, Side> {
+        let mut sides: BTreeMap<_, _> = known.keys().map(|shard| (*shard, Side::Applied)).collect();
+        while let Some(shard) =
+            known.values().flat_map(|all| self.homes(all)).find(|home| !sides.contains_key(home))
+        {
+            let bank = &banks[shard.index()];
+            sides.insert(shard, side(bank, shard, id));
+            known.extend(bank.locks().get(&id).map(|lock| (shard, lock.transfers().to_vec())));
+        }
+        sides
+    }
+}
+
+impl Changes {
+    /// Makes the changes, and names the accounts that have spent the money which they should return.
+    pub(super) fn make(self, shards: &mut StoppedShards<'_>, items: &mut Vec<Item>) {
+        for (account, change) in self.0 {
+            let owed = shards.change_balance(account, change) - change;
+            items.extend((owed > 0).then_some(Item::Owes(account, owed)));
+        }
+    }
+}
