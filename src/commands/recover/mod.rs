@@ -145,11 +145,12 @@ fn plan<D: Disk, F: Fn() -> D>(
         })?;
     }
     let opened = i128::from(topology.accounts) * i128::from(topology.initial_balance);
+    let mut items = Vec::new();
+    let changes = numbered.judge(&banks, &mut items);
     let mend = |shards: &mut StoppedShards<'_>| {
-        let mut items = Vec::new();
         shards.align();
         let lost = named.commit_locks(shards, &mut items);
-        let changes = numbered.end_locks(shards, &mut items);
+        changes.end_locks(shards);
         items.extend(doubts(remains, shards.banks()));
         shards.finish_doubts();
         lost.adopt(shards, &mut items);
@@ -160,9 +161,9 @@ fn plan<D: Disk, F: Fn() -> D>(
             items.extend((change != 0).then_some(Item::Absorbs(*account, change)));
             surplus += change;
         }
-        (items, surplus)
+        surplus
     };
-    let (events, (items, surplus)) =
+    let (events, surplus) =
         bank::begin_mended(&mut banks, seconds_now(), mend).map_err(CommandError::failure)?;
     if let Err(imbalance) = currencies::check(&topology, &banks) {
         // The last votes of a lone disk may be for values that were never decided.

@@ -36,9 +36,13 @@ pub(super) struct Evidence {
     transactions: BTreeMap<TxnId, BTreeMap<ShardId, Vec<Transfer>>>,
 }
 
-/// The net changes that make the shards fit.
+/// The changes that make the shards fit.
 #[derive(Default)]
-pub(super) struct Changes(BTreeMap<AccountId, i128>);
+pub(super) struct Changes {
+    /// Each with whether it commits.
+    locks: Vec<(ShardId, TxnId, bool)>,
+    balances: BTreeMap<AccountId, i128>,
+}
 
 impl Evidence {
     pub(super) fn new(placement: Placement) -> Evidence {
@@ -70,11 +74,12 @@ impl Evidence {
         }
     }
 
-    /// Ends the locks of these transactions, and returns the changes that the other shards need.
-    pub(super) fn end_locks(mut self, shards: &mut StoppedShards<'_>, items: &mut Vec<Item>) -> Changes {
+    /// Decides about each transaction. The banks must not have begun anew, which would hide the
+    /// sessions that they never opened.
+    pub(super) fn judge(mut self, banks: &[Bank], items: &mut Vec<Item>) -> Changes {
         let mut changes = Changes::default();
         for (id, mut known) in std::mem::take(&mut self.transactions) {
-            let sides = self.follow_locks(shards.banks(), id, &mut known);
+            let sides = self.follow_locks(banks, id, &mut known);
             let side_of = |account| self.placement.home_of(account).map(|home| sides[&home]);
             // Both shards of a transfer may list it.
             let listed =
@@ -90,14 +95,14 @@ impl Evidence {
             for one in &transfers {
                 for (account, change) in [(one.from, -one.amount), (one.to, one.amount)] {
                     if side_of(account) == Some(changed) {
-                        *changes.0.entry(account).or_default() += sign * i128::from(change);
+                        *changes.balances.entry(account).or_default() += sign * i128::from(change);
                     }
                 }
             }
             for (shard, side) in sides {
                 let text = || format!("{id} {}", joined(&transfers));
                 match side {
-                    Side::Locked => shards.end_lock(shard, id, completes, None),
+                    Side::Locked => changes.locks.push((shard, id, completes)),
                     Side::Lost if completes => items.push(Item::Completed(shard, text())),
                     Side::Lost => items.push(Item::Undone(shard, text())),
                     Side::Applied => {}
@@ -128,9 +133,13 @@ impl Evidence {
 }
 
 impl Changes {
+    pub(super) fn end_locks(&self, shards: &mut StoppedShards<'_>) {
+        self.locks.iter().for_each(|(shard, id, commits)| shards.end_lock(*shard, *id, *commits, None));
+    }
+
     /// Makes the changes, and names the accounts that have spent the money which they should return.
     pub(super) fn make(self, shards: &mut StoppedShards<'_>, items: &mut Vec<Item>) {
-        for (account, change) in self.0 {
+        for (account, change) in self.balances {
             let owed = shards.change_balance(account, change) - change;
             items.extend((owed > 0).then_some(Item::Owes(account, owed)));
         }
