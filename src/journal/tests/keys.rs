@@ -129,17 +129,27 @@ fn a_damaged_event_leaves_its_key_in_doubt_and_all_others_usable() {
 
 #[test]
 fn the_index_of_another_bank_covers_nothing() {
-    let (server, request) = with_an_old_key();
-    let mut other = Server::new(2, limits());
-    other.done(&pay("odd", &own(0), &own(1)));
-    other.fill(12);
-    assert_eq!(other.files("index-"), server.files("index-"));
-    let mut server = server.restart(|disk| {
-        other
-            .files("index-")
-            .iter()
-            .for_each(|name| disk.overwrite(name, other.disk.contents(name).expect("a file")));
+    // A snapshot keeps a restart from computing the first events again.
+    let [(server, request), (other, _)] = ["old", "odd"].map(|key| {
+        let mut server = Server::new(2, Limits { snapshot_bytes: 1, ..limits() });
+        let request = pay(key, &own(0), &own(1));
+        server.done(&request);
+        server.fill(40);
+        (server, request)
     });
+    assert_eq!(other.files("index-"), server.files("index-"));
+    let replace_index = |disk: &MemDisk| {
+        for name in other.files("index-") {
+            disk.overwrite(&name, other.disk.contents(&name).expect("a file"));
+        }
+    };
+    // With a gap in the journal, nothing shows that the index is a foreign one.
+    let mut with_gap = server.restart(|disk| {
+        replace_index(disk);
+        disk.take_away(&server.files("journal-")[0]);
+    });
+    assert_eq!(with_gap.execute(&request).0, PENDING);
+    let mut server = server.restart(replace_index);
     server.is_kept = false;
     assert_eq!(server.execute(&request).0, PENDING);
     server.is_kept = true;
