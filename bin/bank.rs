@@ -27,6 +27,7 @@ use shardpaxosbank::internal::commands::exit::{CommandError, Exit};
 use shardpaxosbank::internal::commands::grow;
 use shardpaxosbank::internal::commands::inspect::{self, Look};
 use shardpaxosbank::internal::commands::local::{self, InitArgs};
+use shardpaxosbank::internal::commands::logs;
 use shardpaxosbank::internal::commands::node::{self, NodeArgs};
 use shardpaxosbank::internal::commands::run::{self, RunArgs};
 use shardpaxosbank::internal::commands::runner::Options;
@@ -84,6 +85,17 @@ enum Command {
     Up(Local),
     /// Stop the servers that `bank up` started.
     Down(Local),
+    /// Restart the servers of `bank up` one by one, without an outage.
+    #[command(after_help = "The servers start with this executable, this environment and the present \
+        configuration. A server is stopped only while the others of its cluster are a majority and ready.")]
+    Restart {
+        #[command(flatten)]
+        local: Local,
+        /// Give up if a server has not stopped, or is not ready again, after this many seconds.
+        #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+        #[arg(value_parser = clap::value_parser!(u32).range(1..=86_400))]
+        wait: u32,
+    },
     /// Create, list or renew the certificates of a secured bank.
     Cert(access::Cert),
     /// Add, remove or list the users of a secured bank.
@@ -530,8 +542,8 @@ fn definitions() -> clap::Command {
 fn main() -> ExitCode {
     allocator::merge_at_once();
     print::obey_dumb_terminals();
-    let mut words = std::env::args_os().collect();
-    let typed = match arguments::take_request(&mut words) {
+    let mut words: Vec<_> = std::env::args_os().collect();
+    let typed = match logs::choose_format(&words).and_then(|()| arguments::take_request(&mut words)) {
         Ok(typed) => typed,
         Err(e) => return ExitCode::from(e.report() as u8),
     };
@@ -541,7 +553,7 @@ fn main() -> ExitCode {
         Err(e) => return ExitCode::from(manual::bad_arguments(&e) as u8),
     };
     let default = if matches!(cli.command, Command::Node(_)) { "info" } else { "error" };
-    shardpaxosbank::internal::commands::logs::begin(default);
+    logs::begin(default);
     ExitCode::from(execute(cli.command, typed).unwrap_or_else(|e| e.report()) as u8)
 }
 
@@ -589,6 +601,9 @@ fn execute(command: Command, typed: Option<Typed>) -> Result<Exit, CommandError>
         Command::Audit(audit) => shardpaxosbank::internal::commands::audit::audit(&audit.args())?,
         Command::Up(Local { bank, data_dir }) => done(local::up(&bank.path(), data_dir)?),
         Command::Down(Local { bank, data_dir }) => done(local::down(&bank.path(), data_dir)?),
+        Command::Restart { local: Local { bank, data_dir }, wait } => {
+            done(local::restart(&bank.path(), data_dir, Duration::from_secs(wait.into()))?)
+        }
         Command::Cert(cert) => done(cert.run()?),
         Command::User(user) => done(user.run()?),
         Command::Wal(WalCommand::Verify { dir }) => inspect::command(&dir, &Look::Verify),

@@ -7,16 +7,48 @@
 //!
 //! Much of what is printed quotes users: keys, names, files. A terminal obeys some characters
 //! instead of showing them, so they are escaped here, whoever quotes them.
+//!
+//! A server can be asked for logs in JSON. Its remarks and notes then become records of that log.
 
 use std::fmt::{Display, Write as _};
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, StdoutLock, Write};
+use std::sync::OnceLock;
+use std::time::SystemTime;
 
 use anstream::adapter::strip_str;
 use anstream::{AutoStream, ColorChoice};
+use log::Level;
 use serde::Serialize;
+use serde_json::json;
 
 /// Clears a terminal if it begins a line.
 pub(crate) const CLEAR: &str = "\x1b[H\x1b[2J\x1b[3J";
+
+/// Set if this process logs in JSON: the name of its server, if its arguments have one.
+static JSON_SERVER: OnceLock<Option<String>> = OnceLock::new();
+
+/// Turns all further remarks and notes into JSON records of this server.
+pub(crate) fn log_in_json(server: Option<String>) {
+    JSON_SERVER.get_or_init(|| server);
+}
+
+pub(crate) fn logs_in_json() -> bool {
+    JSON_SERVER.get().is_some()
+}
+
+/// A message as one line of JSON, if this process logs in that format.
+pub(crate) fn json_record(level: Level, module: Option<&str>, message: impl Display) -> Option<String> {
+    let server = JSON_SERVER.get()?;
+    let record = json!({
+        "time": humantime::format_rfc3339_micros(SystemTime::now()).to_string(),
+        "level": level.as_str().to_lowercase(),
+        "server": server,
+        "message": message.to_string(),
+        "thread": std::thread::current().name(),
+        "module": module,
+    });
+    Some(escape_hidden(&record.to_string()))
+}
 
 /// Writes a line to standard output and flushes it.
 ///
@@ -98,7 +130,7 @@ pub(crate) fn has_colours() -> bool {
 /// Writes a line to standard output that does not affect the command's result. If it cannot be
 /// written, completed work stands and a server continues.
 pub fn remark(text: impl Display) {
-    delivered(line(text));
+    delivered(line(json_record(Level::Info, None, &text).unwrap_or_else(|| text.to_string())));
 }
 
 /// Returns standard output for many lines. The caller flushes it to learn whether they were
@@ -109,8 +141,10 @@ pub(crate) fn buffered() -> BufWriter<StdoutLock<'static>> {
 
 /// Writes a line to standard error. An error is ignored, because no place is left to report it.
 pub fn note(text: impl Display) {
+    let text = text.to_string();
+    let record = json_record(Level::Error, None, text.strip_prefix("error: ").unwrap_or(&text));
     // A single write keeps the lines of several processes apart.
-    let text = format!("{text}\n");
+    let text = record.unwrap_or(text) + "\n";
     let mut stream = io::stderr();
     let _ = stream.write_all(seen(&text, &stream).as_bytes());
 }

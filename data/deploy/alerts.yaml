@@ -1,4 +1,5 @@
 # Alerts for Prometheus. They expect the /metrics of all servers of one bank as targets of the job "bank".
+# The annotation `runbook` names the section of the manual that says what to do.
 groups:
   - name: shardpaxosbank
     rules:
@@ -9,6 +10,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No server of the bank answers."
+          runbook: docs/runbooks.md#bankdown
       # A server that stops for good ends its process, so it shows here, too.
       - alert: BankServerDown
         expr: up{job="bank"} == 0
@@ -16,6 +18,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer; see its log. Its cluster works while a majority of its servers is up."
+          runbook: docs/runbooks.md#bankserverdown
       # Every server names all shards, so this also finds a shard of which no server is left. A disconnected server keeps
       # its role, but is not ready. One that mends its journal is not ready either, but leads.
       - alert: BankWithoutLeader
@@ -33,12 +36,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No server leads {{ $labels.shard }}, so its accounts cannot be used."
+          runbook: docs/runbooks.md#bankwithoutleader
       - alert: BankServerNotReady
         expr: shardpaxosbank_ready == 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.server }} is not ready. Its page /readyz says why."
+          runbook: docs/runbooks.md#bankservernotready
       # Servers that are down or disconnected have alerts of their own.
       - alert: BankServerUnreachable
         expr: shardpaxosbank_findings{kind="unreachable"} > 0 unless on () (up{job="bank"} == 0 or shardpaxosbank_cut_off == 1)
@@ -46,23 +51,27 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.server }} cannot connect to servers that are up. `bank status` names them."
+          runbook: docs/runbooks.md#bankserverunreachable
       - alert: BankServerStalled
         expr: shardpaxosbank_last_turn_age_seconds > 5
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The event loop of {{ $labels.server }} stands still."
+          runbook: docs/runbooks.md#bankserverstalled
       - alert: BankServerLags
         expr: shardpaxosbank_lag_slots > 1000
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.server }} falls behind by {{ $value }} slots."
+          runbook: docs/runbooks.md#bankserverlags
       - alert: BankElectsOften
         expr: sum by (shard) (increase(shardpaxosbank_elections_won_total[10m])) > 3
         labels: {severity: warning}
         annotations:
           summary: "The leader of {{ $labels.shard }} changes often. Look for a slow disk, processor or network."
+          runbook: docs/runbooks.md#bankelectsoften
 
       # ---- findings: every kind that has no rule of its own ----
       - alert: BankFault
@@ -71,12 +80,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.server }} reports the fault {{ $labels.kind }}. `bank status` names the cause and the remedy."
+          runbook: docs/runbooks.md#bankfault
       - alert: BankWarning
         expr: shardpaxosbank_findings{severity="warning", kind!~"certificate-expires|clock-differs"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.server }} warns of {{ $labels.kind }}. `bank status` names the cause and the remedy."
+          runbook: docs/runbooks.md#bankwarning
 
       # ---- disks and states ----
       - alert: BankDiskFull
@@ -84,18 +95,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.server }} is full."
+          runbook: docs/runbooks.md#bankdiskfull
       - alert: BankDiskNearlyFull
         expr: shardpaxosbank_disk_free_bytes / shardpaxosbank_disk_size_bytes < 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Only {{ $value | humanizePercentage }} of the disk of {{ $labels.server }} is free."
+          runbook: docs/runbooks.md#bankdisknearlyfull
       - alert: BankDiskSlow
         expr: histogram_quantile(0.99, rate(shardpaxosbank_sync_duration_seconds_bucket[5m])) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "One of 100 syncs of {{ $labels.server }} takes more than {{ $value | humanizeDuration }}."
+          runbook: docs/runbooks.md#bankdiskslow
       # What a server counts before its first scrape is no increase.
       - alert: BankDataDamaged
         expr: |
@@ -104,6 +118,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.server }} found damage on its disk. Its page /status has the places."
+          runbook: docs/runbooks.md#bankdatadamaged
       - alert: BankStatesDiffer
         expr: |
           increase(shardpaxosbank_digest_mismatches_total[1h]) > 0
@@ -111,6 +126,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Another server of {{ $labels.shard }} had another state than {{ $labels.server }} after the same slot."
+          runbook: docs/runbooks.md#bankstatesdiffer
 
       # ---- journals: a repair may take hours, and is a problem only if it does not advance ----
       - alert: BankJournalIncomplete
@@ -119,6 +135,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.server }} lacks {{ $value | humanize1024 }}B of its journal, and gets them from no other server. Replace no disk; `bank status` names the remedy."
+          runbook: docs/runbooks.md#bankjournalincomplete
       - alert: BankIndexBehind
         expr: |
           shardpaxosbank_findings{kind="index-behind"} > 0
@@ -127,6 +144,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The index of {{ $labels.server }} does not catch up, so that server cannot find old keys. Is its disk full or slow?"
+          runbook: docs/runbooks.md#bankindexbehind
 
       # ---- requests ----
       # A busy bank always has transfers between shards in doubt, but each only for a moment.
@@ -136,6 +154,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A transfer keeps money of {{ $labels.shard }} locked. Is another shard without a majority?"
+          runbook: docs/runbooks.md#banktransferundecided
       # These replies blame the bank, not the request. A change of leader causes them only for a moment.
       - alert: BankRequestsFail
         expr: rate(shardpaxosbank_client_error_replies_total{word=~"NOQUORUM|UNAVAILABLE|UNKNOWN|STORAGEFULL|SESSIONFULL"}[2m]) > 0
@@ -143,17 +162,20 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.server }} keeps answering requests with {{ $labels.word }}."
+          runbook: docs/runbooks.md#bankrequestsfail
       - alert: BankRefusesRequests
         expr: rate(shardpaxosbank_client_requests_refused_total[5m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.server }} refuses requests with BUSY, because too many are in progress."
+          runbook: docs/runbooks.md#bankrefusesrequests
       - alert: BankKeysNearlyFull
         expr: max by (shard) (shardpaxosbank_transaction_keys / (shardpaxosbank_transaction_keys_limit > 0)) > 0.9
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.shard }} remembers {{ $value | humanizePercentage }} of the keys that it may. Raise `keys`."
+          runbook: docs/runbooks.md#bankkeysnearlyfull
 
       # ---- clocks ----
       - alert: BankClockDiffers
@@ -162,6 +184,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The clock of {{ $labels.server }} differs from those of other servers. Synchronise it with NTP."
+          runbook: docs/runbooks.md#bankclockdiffers
       # Prometheus' own clock is the measure, so this also finds a bank whose clocks are all wrong. A scrape may take 10 s.
       - alert: BankClusterClocksWrong
         expr: |
@@ -171,6 +194,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Most clocks of {{ $labels.shard }} are wrong, and so are its stamps and the ends of its reservations. Synchronise them with NTP."
+          runbook: docs/runbooks.md#bankclusterclockswrong
 
       # ---- secured banks ----
       - alert: BankCertificateExpires
@@ -178,13 +202,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.server }} expires soon: `bank cert renew`."
+          runbook: docs/runbooks.md#bankcertificateexpires
       - alert: BankAuthorityExpires
         expr: min(shardpaxosbank_authority_expiry_timestamp_seconds) - time() < 30 * 86400
         labels: {severity: warning}
         annotations:
           summary: "The authority of the bank expires soon. docs/security.md says how to replace it."
+          runbook: docs/runbooks.md#bankauthorityexpires
       - alert: BankLoginsFail
         expr: increase(shardpaxosbank_failed_logins_total[10m]) > 10
         labels: {severity: warning}
         annotations:
           summary: "Many logins fail at {{ $labels.server }}. Its log has the addresses."
+          runbook: docs/runbooks.md#bankloginsfail

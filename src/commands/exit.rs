@@ -58,6 +58,9 @@ impl CommandError {
 
     /// Prints the error on standard error, and returns the exit code.
     pub fn report(&self) -> Exit {
+        if print::logs_in_json() {
+            return self.report_plain();
+        }
         print::note(format_args!("{} {}", Tone::Bad.paint("error:"), self.message));
         self.exit
     }

@@ -60,7 +60,7 @@ pub struct NodeArgs {
 ///
 /// The server cannot start, or it has stopped for good.
 pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
-    let (server, config) = configure(&args)?;
+    let (server, config) = configure(&args.config, &args.server)?;
     let topology = config.context.topology;
     let named = |e: CommandError| e.about(server);
     let host = args.listen.as_deref();
@@ -118,10 +118,10 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     ended.map(|()| Exit::Success).or_failure("the server has stopped for good")
 }
 
-/// Reads the configuration from the view of the server that these arguments name.
-fn configure(args: &NodeArgs) -> Result<(NodeId, ClusterConfig), CommandError> {
-    let mut config = config_file::load(&args.config).map_err(CommandError::usage)?;
-    let server = config_file::parse_server(&args.server, &config.context.topology).or_usage("--server")?;
+/// Reads the configuration from the view of the server with this name.
+pub(super) fn configure(path: &Path, name: &str) -> Result<(NodeId, ClusterConfig), CommandError> {
+    let mut config = config_file::load(path).map_err(CommandError::usage)?;
+    let server = config_file::parse_server(name, &config.context.topology).or_usage("--server")?;
     config.context.act_as(Subject::Server(server));
     if let Some(security) = config.context.security() {
         security.check().or_usage(server)?;

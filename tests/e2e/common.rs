@@ -37,6 +37,7 @@ pub fn bank(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_bank"));
     // The tests compare output at the default log level, whatever level the user has set.
     command.args(arguments).env_remove("RUST_LOG").env_remove("BANK_CONFIG").stdin(Stdio::null());
+    command.env_remove("BANK_LOG_FORMAT");
     command
 }
 

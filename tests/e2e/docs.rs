@@ -1,6 +1,6 @@
 //! Runs the commands of the manual exactly as they are written, for a user who has installed `bank`
-//! and has no checkout. The info string of a code block may say `no-run`, or `running` if the block
-//! needs the nine processes of the README.
+//! and has no checkout. The info string of a code block may say `no-run`, `running` if the block
+//! needs the nine processes of the README, or `secured` if it needs the files of the bank `safe`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,14 +15,25 @@ fn read(page: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).expect("a page")
 }
 
-/// The shell commands of a page by block, and whether each block needs servers.
-pub fn blocks(page: &str) -> Vec<(String, bool)> {
+/// The shell commands of a page by block, each with its info string.
+pub fn blocks(page: &str) -> Vec<(String, String)> {
     let text = read(page);
     let fenced = text.split("\n```").skip(1).step_by(2);
     let (infos, codes): (Vec<&str>, Vec<&str>) = fenced.filter_map(|block| block.split_once('\n')).unzip();
     let shell = infos.into_iter().zip(codes).filter(|(info, _)| info.split(' ').next() == Some("sh"));
     let runs = shell.filter(|(info, _)| !info.contains("no-run"));
-    runs.map(|(info, code)| (code.to_string(), info.contains("running"))).collect()
+    runs.map(|(info, code)| (code.to_string(), info.to_string())).collect()
+}
+
+/// Stops the servers of all banks in a directory, whichever the commands have started.
+struct StopsAll<'a>(&'a Path);
+
+impl Drop for StopsAll<'_> {
+    fn drop(&mut self) {
+        let entries = fs::read_dir(self.0).into_iter().flatten().flatten();
+        let configs = entries.map(|entry| entry.path().join("cluster.toml")).filter(|path| path.exists());
+        configs.for_each(|config| drop(Stops(config.display().to_string())));
+    }
 }
 
 /// Runs all commands of a page in an empty directory, and returns their output. The servers get
@@ -33,10 +44,13 @@ fn run_page(page: &str) -> String {
     let search_path = format!("{}:{}", installed.path().display(), std::env::var("PATH").expect("a PATH"));
     let path = |name: &str| dir.path().join(name).display().to_string();
     let (base, config) = (base_port(9), path("mybank/cluster.toml"));
-    let _stops = [Stops(config.clone()), Stops(path("safe/cluster.toml"))];
+    let _stops = StopsAll(dir.path());
     let mut printed = String::new();
-    for (code, needs_servers) in blocks(page) {
-        if needs_servers && !Path::new(&config).exists() {
+    for (code, info) in blocks(page) {
+        if info.contains("secured") && !dir.path().join("safe").exists() {
+            run(&["init", &path("safe"), "--tls", "--clusters", "1", "--config-only"]).with_code(0);
+        }
+        if info.contains("running") && !Path::new(&config).exists() {
             run(&["init", &path("mybank"), "--base-port", &base.to_string()]).with_code(0);
             run(&["up", "--config", &config]).with_code(0);
         }
@@ -72,6 +86,9 @@ fn the_commands_of_the_manual_run() {
     let names = docs.map(|entry| format!("docs/{}", entry.expect("a page").file_name().display()));
     let pages: Vec<String> = names.filter(|page| page.ends_with(".md") && !blocks(page).is_empty()).collect();
     assert!(pages.len() >= 5, "{pages:?}");
+    for page in ["docs/recovery.md", "docs/runbooks.md"] {
+        assert!(pages.iter().any(|found| found == page), "{page} has no commands that run");
+    }
     for page in pages {
         run_page(&page);
     }

@@ -82,7 +82,7 @@ fn the_directions_of_a_new_bank_can_be_pasted() {
 }
 
 impl Local {
-    fn new() -> Local {
+    pub fn new() -> Local {
         let dir = temp();
         let place = dir.path().join("bank").display().to_string();
         let config = format!("{place}/cluster.toml");
@@ -124,7 +124,7 @@ impl Local {
         get(self.base_port + 200 + server, path)
     }
 
-    fn process_id(&self, server: &str) -> i32 {
+    pub fn process_id(&self, server: &str) -> i32 {
         let text = std::fs::read_to_string(format!("{}/{server}.pid", self.place)).expect("its number");
         text.trim().parse().expect("a number")
     }

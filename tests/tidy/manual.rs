@@ -84,6 +84,25 @@ fn links_lead_somewhere() {
     assert_clean(unlisted.map(|page| format!("README.md does not list {page}")).collect());
 }
 
+/// `tests/e2e/docs.rs` runs the commands.
+#[test]
+fn every_alert_links_to_a_runbook_with_commands() {
+    let rules = fs::read_to_string(root().join("data/deploy/alerts.yaml")).expect("the alerts");
+    let rules: BTreeMap<&str, &str> =
+        rules.split("- alert: ").filter_map(|rule| rule.split_once('\n')).skip(1).collect();
+    let page = &pages()["docs/runbooks.md"];
+    let runbooks: BTreeMap<&str, &str> =
+        page.split("\n### ").skip(1).filter_map(|section| section.split_once('\n')).collect();
+    assert!(rules.contains_key("BankDown"), "{rules:?}");
+    assert_eq!(rules.keys().collect::<Vec<_>>(), runbooks.keys().collect::<Vec<_>>());
+    for (alert, rule) in rules {
+        let link = format!(" runbook: docs/runbooks.md#{}\n", anchor(alert));
+        assert!(rule.contains(&link), "{alert} lacks the annotation{link}");
+        let runs = |(info, _): &(&str, String)| info.starts_with("sh") && !info.contains("no-run");
+        assert!(split(runbooks[alert]).1.iter().any(runs), "the runbook of {alert} has no commands that run");
+    }
+}
+
 /// Programs of the manual also stand in the documentation of the library, where `cargo test`
 /// compiles them.
 #[test]

@@ -1,5 +1,5 @@
-//! `bank init`, `bank up` and `bank down`: a whole bank as processes of this machine, from one
-//! configuration.
+//! `bank init`, `bank up`, `bank restart` and `bank down`: a whole bank as processes of this
+//! machine, from one configuration.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -19,10 +19,14 @@ use crate::types::{NodeId, Origin};
 
 mod cut_off;
 mod directions;
+mod launch;
 mod processes;
+mod readiness;
+mod restart;
 
 pub(crate) use processes::pids;
 pub use processes::{down, up};
+pub use restart::restart;
 
 /// Arguments of `bank init`.
 pub struct InitArgs {

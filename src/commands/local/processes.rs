@@ -2,15 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
-use std::fs::{self, File};
-use std::io::{Read, Seek, SeekFrom};
+use std::fs;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::net::UnixDatagram;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crossbeam::channel::RecvTimeoutError;
@@ -21,13 +17,12 @@ use crate::commands::cluster::server_dir;
 use crate::commands::configuration;
 use crate::commands::coordinator::{self, CoordinatorThread, News};
 use crate::commands::exit::{CommandError, ResultExt};
+use crate::commands::local::launch::{Launcher, Started, log_file, pid_file};
 use crate::commands::local::{cut_off, directions};
-use crate::commands::node::{NOTIFY_SOCKET, socket_of};
 use crate::commands::report::layout::joined;
 use crate::config::Topology;
 use crate::print;
 use crate::protocol::txn::{Op, Outcome, Reach};
-use crate::security::keep_private;
 use crate::types::{NodeId, ShardId};
 
 /// How long to wait until every cluster has a leader, or until all servers have stopped.
@@ -39,7 +34,7 @@ const LOOK_AFTER: Duration = Duration::from_millis(50);
 
 /// The parent of the servers' directories: `given`, or else the directory of the configuration. The
 /// result is absolute, so that it does not depend on the working directory.
-fn data_dir(config: &Path, given: Option<PathBuf>) -> Result<PathBuf, CommandError> {
+pub(super) fn data_dir(config: &Path, given: Option<PathBuf>) -> Result<PathBuf, CommandError> {
     if let Some(dir) = given.as_ref().filter(|dir| !dir.is_dir()) {
         return Err(CommandError::usage(format!("--data-dir {}: no such directory", dir.display())));
     }
@@ -48,95 +43,13 @@ fn data_dir(config: &Path, given: Option<PathBuf>) -> Result<PathBuf, CommandErr
     fs::canonicalize(&dir).or_failure(dir.display())
 }
 
-fn pid_file(data: &Path, server: NodeId) -> PathBuf {
-    data.join(format!("{server}.pid"))
-}
-
-fn log_file(data: &Path, server: NodeId) -> PathBuf {
-    data.join(format!("{server}.log"))
-}
-
 // ---- up ----
-
-/// The socket on which servers report that they listen. Its name is abstract, so a full disk does
-/// not matter.
-struct Ready {
-    socket: UnixDatagram,
-    name: String,
-}
-
-impl Ready {
-    fn open() -> Result<Ready, CommandError> {
-        let name = format!("@bank-up-{:032x}", rand::random::<u128>());
-        let socket = socket_of(OsStr::new(&name)).and_then(|address| UnixDatagram::bind_addr(&address));
-        let socket = socket.and_then(|socket| socket.set_nonblocking(true).map(|()| socket));
-        Ok(Ready { socket: socket.or_failure("no socket for messages of servers")?, name })
-    }
-
-    /// The processes that have reported since the last call.
-    fn hear(&self) -> BTreeSet<u32> {
-        let mut message = [0; 256];
-        std::iter::from_fn(|| self.socket.recv(&mut message).ok().map(|length| pid_in(&message[..length])))
-            .flatten()
-            .collect()
-    }
-}
-
-/// The process id in a message.
-fn pid_in(message: &[u8]) -> Option<u32> {
-    let text = std::str::from_utf8(message).ok()?;
-    text.lines().find_map(|line| line.strip_prefix("MAINPID="))?.parse().ok()
-}
-
-/// A server process that this command started, and the size of its log file before that.
-struct Started {
-    server: NodeId,
-    child: Child,
-    logged: u64,
-    listens: bool,
-}
-
-impl Started {
-    fn launch(server: NodeId, all: &Starting) -> Result<Started, CommandError> {
-        let Starting { config, data, ready, .. } = all;
-        let program = std::env::current_exe().or_failure("the path of this program cannot be found")?;
-        let shown = log_file(data, server);
-        let named = format!("{server} cannot be started: {}", shown.display());
-        let log = File::options().append(true).create(true).open(&shown).or_failure(&named)?;
-        if all.is_secured {
-            keep_private(&shown).or_failure(&named)?;
-        }
-        let logged = log.metadata().or_failure(&named)?.len();
-        let mut command = Command::new(&program);
-        command.arg("node").arg("--config").arg(config).arg("--server").arg(server.to_string());
-        command.arg("--data-dir").arg(server_dir(data, server));
-        command.arg("--pid-file").arg(pid_file(data, server));
-        command.env(NOTIFY_SOCKET, &ready.name).stdin(Stdio::null());
-        command.stdout(log.try_clone().or_failure(&named)?).stderr(log);
-        // Ctrl-C in this terminal must not reach the servers.
-        command.process_group(0);
-        let child = command.spawn().or_failure(format_args!("{server} cannot be started"))?;
-        Ok(Started { server, child, logged, listens: false })
-    }
-
-    /// How the process ended, if it did.
-    fn end(&mut self, data: &Path) -> Option<String> {
-        let status = self.child.try_wait().ok()??;
-        Some(format!("{} has ended ({status}): {}", self.server, self.last_words(data)))
-    }
-
-    fn last_words(&self, data: &Path) -> String {
-        last_words(&log_file(data, self.server), self.logged)
-    }
-}
 
 /// The servers of a configuration while they start.
 struct Starting {
-    config: PathBuf,
+    launcher: Launcher,
     topology: Topology,
-    is_secured: bool,
     data: PathBuf,
-    ready: Ready,
     /// Processes that were already running.
     older: BTreeMap<NodeId, OwnedFd>,
     started: Vec<Started>,
@@ -150,7 +63,7 @@ struct Starting {
 
 impl Starting {
     fn launch(&mut self, server: NodeId) {
-        match Started::launch(server, self) {
+        match self.launcher.launch(server) {
             Ok(started) => self.started.push(started),
             Err(e) => self.failed.push(e.message),
         }
@@ -167,7 +80,7 @@ impl Starting {
             self.running.remove(&server);
             self.launch(server);
         }
-        let ready = self.ready.hear();
+        let ready = self.launcher.ready.hear();
         let (data, failed) = (&self.data, &mut self.failed);
         for started in &mut self.started {
             started.listens |= ready.contains(&started.child.id());
@@ -252,11 +165,9 @@ pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
     let older: BTreeMap<NodeId, OwnedFd> =
         running(&data, &topology).into_iter().map(|(server, (_, process))| (server, process)).collect();
     let mut all = Starting {
-        config: path.to_path_buf(),
+        launcher: Launcher::new(path, &config.context, &data)?,
         topology,
-        is_secured: config.context.security().is_some(),
         data,
-        ready: Ready::open()?,
         running: older.keys().copied().collect(),
         older,
         started: Vec::new(),
@@ -327,23 +238,10 @@ fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) 
     }
 }
 
-/// The last line that a server wrote to its log file after position `since`.
-fn last_words(path: &Path, since: u64) -> String {
-    let mut text = String::new();
-    let read = File::open(path).and_then(|mut file| {
-        file.seek(SeekFrom::Start(since))?;
-        file.take(1 << 20).read_to_string(&mut text)
-    });
-    match text.lines().rfind(|line| !line.trim().is_empty()) {
-        Some(line) if read.is_ok() => line.to_string(),
-        _ => format!("see {}", path.display()),
-    }
-}
-
 // ---- running processes ----
 
 /// The processes that run servers of this data directory and that [`up`] started.
-fn running(data: &Path, topology: &Topology) -> BTreeMap<NodeId, (u32, OwnedFd)> {
+pub(super) fn running(data: &Path, topology: &Topology) -> BTreeMap<NodeId, (u32, OwnedFd)> {
     let place = |server| Some((file_of(&server_dir(data, server))?, server));
     let places: BTreeMap<(u64, u64), NodeId> = topology.roster().servers().filter_map(place).collect();
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -362,7 +260,7 @@ pub(crate) fn pids(data: &Path, topology: &Topology) -> BTreeMap<NodeId, u32> {
 }
 
 /// Whether a process ends within `patience`.
-fn ends_within(process: &OwnedFd, patience: Duration) -> bool {
+pub(super) fn ends_within(process: &OwnedFd, patience: Duration) -> bool {
     let mut poll = libc::pollfd { fd: process.as_raw_fd(), events: libc::POLLIN, revents: 0 };
     // SAFETY: one structure, which lives until the call returns.
     let ended = unsafe { libc::poll(&raw mut poll, 1, patience.as_millis() as i32) };
@@ -415,16 +313,4 @@ pub fn down(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> 
         1 => "1 server has stopped".to_string(),
         _ => format!("{count} servers have stopped"),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_server_that_listens_is_told_from_other_messages() {
-        assert_eq!(pid_in(b"READY=1\nMAINPID=42"), Some(42));
-        assert_eq!(pid_in(b"STATUS=hello"), None);
-        assert_eq!(pid_in(&[0xff]), None);
-    }
 }
