@@ -295,7 +295,7 @@ fn copies_and_restored_directories_are_private_and_fit_into_a_volume() {
     }
     backup(&kept, &first).with_code(0);
     restore(&first, &second).with_code(0);
-    for (volume, entries) in [(&first, 4), (&second, 9)] {
+    for (volume, entries) in [(&first, 4), (&second, 10)] {
         std::fs::remove_dir(volume.join("lost+found")).expect("it is still there");
         let inside = volume.read_dir().expect("a directory").flatten();
         assert_eq!(inside.map(|entry| assert_private(&entry.path())).count(), entries);

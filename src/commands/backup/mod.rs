@@ -11,11 +11,13 @@ pub mod copy;
 pub(super) mod currencies;
 pub(super) mod journal;
 pub(super) mod restore;
+pub(super) mod settings;
 pub(super) mod target;
 
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -102,9 +104,14 @@ fn finish(text: &str, left_out: &[String]) -> Exit {
     Exit::Failure
 }
 
-/// Writes a new file, and syncs it.
+/// Writes a new file that only its owner can read, and syncs it.
 fn create(path: &Path, write: impl FnOnce(&File) -> io::Result<()>) -> Result<(), CommandError> {
-    let written = File::create_new(path).and_then(|file| write(&file).and_then(|()| file.sync_all()));
+    let written = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)
+        .and_then(|file| write(&file).and_then(|()| file.sync_all()));
     written.or_failure(cannot_be("written", path))
 }
 

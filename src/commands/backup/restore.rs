@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::journal::{Verified, journal_dir};
+use super::settings::OldSettings;
 use super::target::fill;
 use super::{currencies, find_manifest, finish, read_backup, unusable};
 use crate::commands::cluster::server_dir;
@@ -33,7 +34,8 @@ fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Exit, Comma
     let journals: Vec<_> = topology.roster().shards().zip(&banks).map(verify).collect::<Result<_, _>>()?;
     let events = bank::begin_anew(&mut banks, seconds_now()).or_failure(from.display())?;
     currencies::check(&topology, &banks).map_err(|e| unusable(from, e))?;
-    NewBank { cluster_id, topology, banks: &banks, journals, events }.write(to)?;
+    let settings = OldSettings::default();
+    let directions = NewBank { cluster_id, topology, settings, banks: &banks, journals, events }.write(to)?;
     let mut text = String::new();
     for ((shard, bank), (slot, before)) in topology.roster().shards().zip(&banks).zip(copied) {
         let (now, servers) = (bank.digest(), joined(topology.roster().servers_of(shard)));
@@ -41,7 +43,7 @@ fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Exit, Comma
         text += &format!("{shard}: slot {slot}, {digests}, equal at {servers}\n");
     }
     let named = currencies::describe(&banks);
-    Ok(finish(&format!("{text}{named}cluster id {cluster_id:032x}"), &left_out))
+    Ok(finish(&format!("{text}{named}{directions}"), &left_out))
 }
 
 /// The time for [`bank::begin_anew`]. It only has to advance between two banks of the same origin.
@@ -53,6 +55,7 @@ pub(in crate::commands) fn seconds_now() -> u64 {
 pub(in crate::commands) struct NewBank<'a> {
     pub cluster_id: u128,
     pub topology: Topology,
+    pub settings: OldSettings,
     pub banks: &'a [Bank],
     /// The journals of the earlier bank, and the events that follow them.
     pub journals: Vec<Verified>,
@@ -60,10 +63,12 @@ pub(in crate::commands) struct NewBank<'a> {
 }
 
 impl NewBank<'_> {
-    /// Fills a new or empty directory with those of all servers, and reads them back.
-    pub(in crate::commands) fn write(self, to: &Path) -> Result<(), CommandError> {
-        let NewBank { cluster_id, topology, banks, journals, events } = self;
-        fill(to, |to| {
+    /// Fills a new or empty directory with those of all servers, and reads them back. Adds the
+    /// configuration, and returns the directions for the operator.
+    pub(in crate::commands) fn write(self, destination: &Path) -> Result<String, CommandError> {
+        let NewBank { cluster_id, topology, settings, banks, journals, events } = self;
+        fill(destination, |to| {
+            let directions = settings.write(to, destination, cluster_id, topology)?;
             let shards = topology.roster().shards().zip(banks);
             for ((shard, bank), (mut journal, events)) in shards.zip(journals.into_iter().zip(events)) {
                 let servers = || topology.roster().servers_of(shard);
@@ -83,7 +88,7 @@ impl NewBank<'_> {
                     verify_server(&server_dir(to, server), expected, bank)?;
                 }
             }
-            Ok(())
+            Ok(format!("cluster id {cluster_id:032x}\n{directions}"))
         })
     }
 }

@@ -96,7 +96,7 @@ pub(crate) fn port_stride(topology: &Topology) -> u32 {
 }
 
 /// The text of the configuration file.
-fn example(args: &InitArgs, cluster_id: u128) -> Result<String, CommandError> {
+pub(super) fn example(args: &InitArgs, cluster_id: u128) -> Result<String, CommandError> {
     let Topology { clusters, servers_per_cluster, accounts, initial_balance } = args.topology;
     let stride = port_stride(&args.topology);
     let last = u32::from(args.base_port) + 3 * stride;

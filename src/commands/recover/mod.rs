@@ -20,6 +20,7 @@ use crate::commands::backup::copy::Source;
 use crate::commands::backup::copy::remains::{self, Remains};
 use crate::commands::backup::journal::Verified;
 use crate::commands::backup::restore::{NewBank, seconds_now};
+use crate::commands::backup::settings::OldSettings;
 use crate::commands::backup::{currencies, find_journal, sources, target};
 use crate::commands::configuration;
 use crate::commands::exit::{CommandError, Exit, ResultExt, deliver};
@@ -102,9 +103,11 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
     if !args.is_confirmed {
         confirm()?;
     }
-    let cluster_id = rand::random();
-    NewBank { cluster_id, topology: identity.topology, banks: &banks, journals, events }.write(&args.to)?;
-    print::remark(format_args!("cluster id {cluster_id:032x}"));
+    let (cluster_id, topology, settings) =
+        (rand::random(), identity.topology, OldSettings::read(&args.config)?);
+    print::remark(
+        NewBank { cluster_id, topology, settings, banks: &banks, journals, events }.write(&args.to)?,
+    );
     Ok(Exit::Success)
 }
 
