@@ -4,6 +4,7 @@
 mod access;
 mod arguments;
 mod audit;
+mod backup;
 mod bench;
 mod export;
 mod import;
@@ -20,7 +21,6 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use shardpaxosbank::config::{Keep, Locks, Topology};
 use shardpaxosbank::internal::commands::allocator;
-use shardpaxosbank::internal::commands::backup;
 use shardpaxosbank::internal::commands::client::{self, ClientRequest};
 use shardpaxosbank::internal::commands::configuration;
 use shardpaxosbank::internal::commands::exit::{CommandError, Exit};
@@ -156,32 +156,10 @@ enum Command {
         #[arg(long, value_name = "A")]
         account: Option<u64>,
     },
-    /// Copy the state of a bank to a new directory.
-    #[command(after_help = "The servers may be running. Nothing else is changed.")]
-    Backup {
-        /// The servers' data directories, or directories that contain them: a majority of each
-        /// cluster.
-        #[arg(required = true)]
-        dirs: Vec<PathBuf>,
-        /// A new or empty directory.
-        #[arg(long, value_name = "DIR")]
-        to: PathBuf,
-        /// Write a copy even if damage keeps acknowledged transfers out of it. The exit code is 1
-        /// all the same.
-        #[arg(long)]
-        salvage: bool,
-    },
-    /// Create the data directories of all servers from a backup.
-    Restore {
-        /// The directory that `bank backup` wrote.
-        backup: PathBuf,
-        /// A new or empty directory, which will contain one directory for each server.
-        #[arg(long, value_name = "DIR")]
-        to: PathBuf,
-        /// The new bank's cluster id, 32 hexadecimal digits; random by default.
-        #[arg(long, value_name = "HEX", value_parser = cluster_id)]
-        cluster_id: Option<u128>,
-    },
+    /// Copy a bank to a directory, or verify such a copy.
+    Backup(backup::Backup),
+    /// Create a bank from a backup.
+    Restore(backup::Restore),
     /// Make a bank anew after the loss of most disks of a cluster.
     Recover(recover::Recover),
     /// Test the servers' own code against simulated failures.
@@ -613,8 +591,8 @@ fn execute(command: Command, typed: Option<Typed>) -> Result<Exit, CommandError>
         Command::Log { dir, json, account } => {
             inspect::command(&dir, &Look::Log { json, account: account.map(AccountId) })
         }
-        Command::Backup { dirs, to, salvage } => backup::backup(&dirs, &to, salvage)?,
-        Command::Restore { backup: from, to, cluster_id } => backup::restore(&from, &to, cluster_id)?,
+        Command::Backup(backup) => backup.run()?,
+        Command::Restore(restore) => restore.run()?,
         Command::Recover(recover) => shardpaxosbank::internal::commands::recover::recover(&recover.args())?,
         Command::Sim(sim) => sim.run(),
         Command::Bench(bench) => shardpaxosbank::internal::bench::run(&bench.args())?,

@@ -80,6 +80,7 @@
 //! * **J4** A read of the past answers only for a time up to which its accounts are settled.
 //! * **J5** A backup has the journal exactly up to its state, and a restore says in the journal up
 //!   to which stamp it has kept everything.
+//! * **J6** A backup replaces the previous one in one step, and only if it continues its history.
 //! * **W1** Only the group of records that a crash interrupted is cut from the log's end.
 //! * **W2** Everything else that does not fit is damage: it is named, and its server vouches for no
 //!   vote that it may have forgotten.

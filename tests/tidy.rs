@@ -58,7 +58,10 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("trace", &["types", "ledger", "config", "storage", "protocol"]),
     (
         "connections",
-        &["types", "ledger", "config", "codec", "metrics", "security", "net", "resp", "protocol", "journal"],
+        &[
+            "types", "ledger", "config", "codec", "metrics", "security", "net", "resp", "storage",
+            "protocol", "journal",
+        ],
     ),
     (
         "client",

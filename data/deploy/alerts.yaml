@@ -177,6 +177,16 @@ groups:
           summary: "{{ $labels.shard }} remembers {{ $value | humanizePercentage }} of the keys that it may. Raise `keys`."
           runbook: docs/runbooks.md#bankkeysnearlyfull
 
+      # ---- backups ----
+      # This expects a backup every hour. The series is 0 until the first one, so a new bank has an hour for that.
+      - alert: BankBackupOld
+        expr: time() - max(shardpaxosbank_backup_timestamp_seconds) > 2 * 3600
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The bank has no backup from the last three hours, or none at all."
+          runbook: docs/runbooks.md#bankbackupold
+
       # ---- clocks ----
       - alert: BankClockDiffers
         expr: shardpaxosbank_findings{kind="clock-differs"} > 0

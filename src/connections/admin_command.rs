@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::connections::activity::{Activity, Tally};
+use crate::connections::backup::{BackupAnswer, BackupQuestion};
 use crate::connections::findings::Finding;
 use crate::connections::status::{LedgerStatus, Status};
 use crate::journal::{AuditAnswer, AuditQuestion};
@@ -15,8 +16,8 @@ use crate::protocol::shard::Shard;
 use crate::types::{AccountId, Slot, TxnId};
 
 /// Each command is answered with one [`Report`]. Reports come in the order of the commands, except
-/// for [`AdminCommand::AwaitApplied`], [`AdminCommand::Log`] and [`AdminCommand::Audit`], which
-/// take time.
+/// for [`AdminCommand::AwaitApplied`], [`AdminCommand::Log`], [`AdminCommand::Audit`] and
+/// [`AdminCommand::Backup`], which take time.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum AdminCommand {
     /// Disconnect the server: both directions drop, and timers stop. Memory and disk stay.
@@ -52,6 +53,9 @@ pub enum AdminCommand {
     /// A question of `bank audit`. Only servers whose shard has rules of level
     /// [`LEDGER`](crate::config::rules::LEDGER) are sure to know this command.
     Audit(AuditQuestion),
+    /// A question of `bank backup`. Servers of an [older release](Status::is_of_older_release) do
+    /// not know this command.
+    Backup(BackupQuestion),
 }
 
 impl AdminCommand {
@@ -87,6 +91,7 @@ pub enum Report {
     /// How a [`Report::Status`] travels to programs that speak [`LEDGER_VERSION`].
     StatusWithLedger(Box<Status>, Vec<Finding>, Option<LedgerStatus>),
     Audit(AuditAnswer),
+    Backup(BackupAnswer),
 }
 
 /// The first version of the wire format in which a status comes with its findings.

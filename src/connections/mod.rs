@@ -7,6 +7,7 @@
 pub(crate) mod activity;
 pub mod admin;
 pub mod admin_command;
+pub mod backup;
 pub mod call;
 pub(crate) mod client_loop;
 pub mod clock;

@@ -60,6 +60,9 @@ pub struct Status {
     pub key_limit: u64,
     #[serde(skip)]
     pub error_replies: ErrorCounts,
+    /// When the last backup over the network began, in seconds since 1970, or 0.
+    #[serde(skip)]
+    pub last_backup: u64,
     /// Accounts in the whole bank, and in this shard. Others have to ask for them, too.
     #[serde(skip)]
     pub accounts: u64,

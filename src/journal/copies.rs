@@ -155,24 +155,35 @@ impl Part {
 /// Divides the journal up to `head` into parts, and returns them in order. The state vouches for
 /// all of them if all are intact. `progress` hears the size of each.
 pub(crate) fn trace(copies: &mut [JournalCopy], head: Anchor, mut progress: impl FnMut(u64)) -> Vec<Part> {
+    let found = trace_back(copies, head).map(|(part, _)| part);
+    let mut parts: Vec<Part> = found.inspect(|part| progress(part.bytes())).collect();
+    parts.reverse();
+    parts
+}
+
+/// The parts of [`trace`] from the last one to the first, each with its events if it is intact.
+pub(crate) fn trace_back(
+    copies: &mut [JournalCopy],
+    head: Anchor,
+) -> impl Iterator<Item = (Part, Option<Vec<u8>>)> + '_ {
     let claimed = copies.iter().flat_map(JournalCopy::anchors).filter(|anchor| anchor.position > 0);
     let anchors: BTreeSet<_> =
         claimed.chain([Anchor::default()]).map(|one| (one.position, one.hash)).collect();
-    let (mut parts, mut end) = (Vec::new(), head);
-    while end.position > 0 {
+    let mut end = head;
+    std::iter::from_fn(move || {
         let starts = anchors.range(..(end.position, [0; 32])).rev();
-        let possible =
-            starts.map(|&(position, hash)| Part { start: Anchor { position, hash }, end, is_intact: true });
-        let nearest = possible.clone().next().expect("the beginning is before every other place");
+        let possible = starts.map(move |&(position, hash)| Part {
+            start: Anchor { position, hash },
+            end,
+            is_intact: true,
+        });
+        let nearest = possible.clone().next()?;
         let mut near = possible.take_while(|part| part.bytes() <= MAX_PART_BYTES);
-        let intact = near.find(|part| Stretch::new(copies, *part).verified().is_some());
-        let part = intact.unwrap_or(Part { is_intact: false, ..nearest });
-        progress(part.bytes());
-        parts.push(part);
+        let intact = near.find_map(|part| Some((part, Some(Stretch::new(copies, part).verified()?))));
+        let (part, events) = intact.unwrap_or((Part { is_intact: false, ..nearest }, None));
         end = part.start;
-    }
-    parts.reverse();
-    parts
+        Some((part, events))
+    })
 }
 
 /// One part in all copies. A copy is read only if it is needed.

@@ -497,8 +497,15 @@ impl<D: Disk> Files<D> {
         Ok(())
     }
 
+    /// Whether one of the sealed files has exactly these events.
+    pub(crate) fn has(&self, span: Span, bytes: &[u8]) -> bool {
+        let position = span.start.position;
+        self.headers.get(&position).and_then(Header::span) == Some(span)
+            && self.read(position, 0, span.bytes()).is_ok_and(|stored| stored == bytes)
+    }
+
     /// Writes a sealed file in place of any other that begins at the same position.
-    fn store(&mut self, span: Span, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn store(&mut self, span: Span, bytes: &[u8]) -> io::Result<()> {
         self.replace(span.start.position, Header::sealed(span), bytes).map(drop)
     }
 

@@ -54,7 +54,7 @@ use crate::protocol::txn::message::Response;
 use crate::storage::Disk;
 
 pub use copies::Extent;
-pub(crate) use copies::{JournalCopy, Part, Stretch, trace};
+pub(crate) use copies::{JournalCopy, Part, Stretch, trace, trace_back};
 pub use disclosure::{AuditAnswer, AuditQuestion};
 pub(crate) use disclosure::{Disclosure, Pages};
 pub use files::{Files, Span, held};

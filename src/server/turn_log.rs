@@ -186,6 +186,10 @@ impl StatusPublisher {
         }
     }
 
+    pub(crate) fn publish_backup(&self, seconds: u64) {
+        self.status.lock().last_backup = seconds;
+    }
+
     /// Publishes the reason why the server has stopped for good.
     pub(crate) fn stopped(&self, error: &io::Error) {
         let mut status = self.status.lock();

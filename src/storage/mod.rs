@@ -42,6 +42,7 @@ mod direct;
 mod disk;
 mod format;
 mod founding_level;
+mod frozen;
 mod memdisk;
 mod next_group;
 mod overlay;
@@ -62,6 +63,8 @@ use format::{OLDEST_VERSION, VERSION};
 
 pub(crate) use disk::SharedDisk;
 pub use disk::{Disk, DiskFile, FileDisk, RealFile};
+pub use frozen::{FrozenContent, FrozenFile};
+pub(crate) use frozen::{freeze, read_frozen};
 pub(crate) use memdisk::MemFile;
 pub use memdisk::{Kept, MemDisk, Unsynced};
 pub use overlay::Overlay;

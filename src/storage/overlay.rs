@@ -6,31 +6,31 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::disk::{Disk, DiskFile, FileDisk, RealFile};
+use super::disk::{Disk, DiskFile, FileDisk};
 
 /// State of a file: unchanged, changed, or removed.
 type Changes = Arc<Mutex<BTreeMap<String, Option<Vec<u8>>>>>;
 
 /// See the module documentation.
 #[derive(Clone, Debug)]
-pub struct Overlay {
-    base: FileDisk,
+pub struct Overlay<D = FileDisk> {
+    base: D,
     changes: Changes,
 }
 
 #[derive(Debug)]
-pub struct OverlayFile {
-    base: Option<RealFile>,
+pub struct OverlayFile<F> {
+    base: Option<F>,
     name: String,
     changes: Changes,
 }
 
-impl Overlay {
-    pub fn new(base: FileDisk) -> Overlay {
+impl<D: Disk> Overlay<D> {
+    pub fn new(base: D) -> Overlay<D> {
         Overlay { base, changes: Changes::default() }
     }
 
-    fn file(&self, name: &str, base: Option<RealFile>) -> OverlayFile {
+    fn file(&self, name: &str, base: Option<D::File>) -> OverlayFile<D::File> {
         OverlayFile { base, name: name.to_string(), changes: self.changes.clone() }
     }
 }
@@ -39,15 +39,15 @@ fn missing(name: &str) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, format!("{name}: no such file"))
 }
 
-impl Disk for Overlay {
-    type File = OverlayFile;
+impl<D: Disk> Disk for Overlay<D> {
+    type File = OverlayFile<D::File>;
 
-    fn create(&self, name: &str) -> io::Result<OverlayFile> {
+    fn create(&self, name: &str) -> io::Result<Self::File> {
         self.changes.lock().insert(name.to_string(), Some(Vec::new()));
         Ok(self.file(name, None))
     }
 
-    fn open(&self, name: &str) -> io::Result<OverlayFile> {
+    fn open(&self, name: &str) -> io::Result<Self::File> {
         match self.changes.lock().get(name) {
             Some(Some(_)) => Ok(self.file(name, None)),
             Some(None) => Err(missing(name)),
@@ -82,7 +82,7 @@ impl Disk for Overlay {
     }
 }
 
-impl OverlayFile {
+impl<F: DiskFile> OverlayFile<F> {
     fn content(&self) -> io::Result<Vec<u8>> {
         if let Some(Some(content)) = self.changes.lock().get(&self.name) {
             return Ok(content.clone());
@@ -94,7 +94,7 @@ impl OverlayFile {
     }
 }
 
-impl DiskFile for OverlayFile {
+impl<F: DiskFile> DiskFile for OverlayFile<F> {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         if let Some(Some(content)) = self.changes.lock().get(&self.name) {
             let part = content.get(offset as usize..).and_then(|rest| rest.get(..buf.len()));

@@ -2,6 +2,7 @@
 
 mod damage;
 mod journal;
+mod network;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -26,6 +27,11 @@ fn text(path: &Path) -> String {
 
 fn backup(dirs: &Path, to: &Path) -> Ran {
     run(&["backup", &text(dirs), "--to", &text(to)])
+}
+
+/// A backup over the network.
+fn fetch(config: &str, to: &Path) -> Ran {
+    run(&["backup", "--config", config, "--to", &text(to)])
 }
 
 fn restore(from: &Path, to: &Path) -> Ran {
@@ -68,12 +74,15 @@ fn a_copy_of_a_bank_under_load_is_a_whole_bank() {
     };
     let dir = temp();
     let mut seen = Vec::new();
-    for n in 0..5 {
-        let (copy, restored) = (dir.path().join(format!("copy-{n}")), dir.path().join(format!("bank-{n}")));
-        let made = backup(all.dir.path(), &copy).with_code(0).out;
+    for n in 0..6 {
+        // Every other backup comes over the network, and replaces the one before.
+        let (copy, restored) =
+            (dir.path().join(format!("copy-{}", n / 2)), dir.path().join(format!("bank-{n}")));
+        let made = if n % 2 == 0 { backup(all.dir.path(), &copy) } else { fetch(&all.path, &copy) };
+        let made = made.with_code(0).out;
         let said = restore(&copy, &restored).with_code(0).out;
         assert_eq!(said.matches("equal at").count(), usize::from(topology.clusters), "{said}");
-        for line in made.lines() {
+        for line in made.lines().filter(|line| line.starts_with('D')) {
             let digest = line.split(", ").nth(1).expect("slot, digest, size");
             assert!(said.contains(digest), "{line}: {said}");
         }

@@ -1,6 +1,7 @@
 //! Outages of real servers, and what `bank status`, `/readyz`, `bank up` and the alerts make of
 //! them. This file has those of servers and connections.
 
+mod backups;
 mod clocks;
 mod journal;
 mod prometheus;

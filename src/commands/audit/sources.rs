@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Subject;
 use super::report::{Difference, Differences};
-use crate::commands::backup::{find_manifest, journal_dir, read_backup};
+use crate::commands::backup::{Stored, find_manifest, journal_dir, journal_disk, read_backup};
 use crate::commands::configuration::{self, advise_start};
 use crate::commands::exit::{CommandError, ResultExt};
 use crate::commands::inspect::{look_at_server, servers};
@@ -111,9 +111,9 @@ impl Sources {
 
     pub(super) fn of(subject: &Subject) -> Result<Sources, CommandError> {
         let sources = match subject {
+            // The configuration in a backup leads to the running bank, which the user does not mean.
             Subject::Servers(path)
                 if let Some(dir) = path.parent()
-                    && !path.exists()
                     && find_manifest(dir).is_ok() =>
             {
                 Err(is_backup(dir))
@@ -179,13 +179,15 @@ impl Sources {
 
     fn of_backup(backup: &Path) -> Result<Sources, CommandError> {
         find_manifest(backup)?;
-        let (topology, banks, _) = read_backup(backup)?;
+        let Stored { topology, banks, .. } = read_backup(backup)?;
         let mut sources = Sources::new(topology);
         for (shard, bank) in topology.roster().shards().zip(banks) {
-            let dir = journal_dir(backup, shard);
-            let name = dir.display().to_string();
-            let mut source =
-                Source::on_disk(name.clone(), Disclosure::of_ledger(bank.ledger()), FileDisk::look(dir));
+            let name = journal_dir(backup, shard).display().to_string();
+            let mut source = Source::on_disk(
+                name.clone(),
+                Disclosure::of_ledger(bank.ledger()),
+                journal_disk(backup, shard),
+            );
             // In a backup, a shard has voted on everything that another one has committed.
             if let Ok(source) = &mut source
                 && bank.locks().is_empty()

@@ -4,23 +4,35 @@
 //! all backups of a bank have the same files, apart from the last one.
 
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
 
+use super::manifest::History;
+use super::place::Layers;
 use crate::commands::exit::{CommandError, ResultExt, cannot_be};
 use crate::commands::inspect::look_at_server;
 use crate::commands::report::progress;
 use crate::config::limits::JOURNAL_FILE_BYTES;
-use crate::journal::{Files, JournalCopy, Part, Stretch, trace};
-use crate::protocol::bank::Anchor;
+use crate::journal::{Files, JournalCopy, Part, Span, Stretch, trace, trace_back};
+use crate::protocol::bank::{Anchor, Event};
 use crate::protocol::shard::{Piece, Shard};
 use crate::storage::{Disk, FileDisk};
 use crate::types::{ShardId, Value};
 
 /// The directory of a shard's journal in a backup.
 pub(in crate::commands) fn journal_dir(backup: &Path, shard: ShardId) -> PathBuf {
-    backup.join(format!("shard-{}.journal", shard.0))
+    backup.join(journal_name(shard))
+}
+
+/// The same directory for reading.
+pub(in crate::commands) fn journal_disk(backup: &Path, shard: ShardId) -> Layers {
+    Layers::of(backup, &journal_name(shard))
+}
+
+fn journal_name(shard: ShardId) -> String {
+    format!("shard-{}.journal", shard.0)
 }
 
 /// A journal whose parts all lead to the hash in a state.
@@ -49,7 +61,14 @@ impl Lost {
     }
 }
 
-fn files_in(dir: &Path) -> JournalCopy {
+/// The last events of a journal, which follow from a log.
+pub(super) fn in_log(events: Vec<Piece>) -> JournalCopy {
+    let mut log = JournalCopy::new("the log".into(), |_| Ok(Vec::new()));
+    log.tail = events;
+    log
+}
+
+pub(super) fn files_in(dir: &Path) -> JournalCopy {
     JournalCopy::on_disk(dir.display().to_string(), FileDisk::look(dir))
 }
 
@@ -74,11 +93,15 @@ impl Verified {
         Verified::new(vec![files_in(dir)], head)
     }
 
+    pub(super) fn in_backup(backup: &Path, shard: ShardId, head: Anchor) -> Result<Verified, Lost> {
+        let name = journal_dir(backup, shard).display().to_string();
+        Verified::new(vec![JournalCopy::on_disk(name, journal_disk(backup, shard))], head)
+    }
+
     /// The journal of the servers with these directories. `logged` are its last events.
     pub(super) fn of_servers(dirs: &[&Path], logged: Vec<Piece>, head: Anchor) -> Result<Verified, Lost> {
         let verify = |copy_of: fn(&Path) -> JournalCopy| {
-            let mut log = JournalCopy::new("the log".into(), |_| Ok(Vec::new()));
-            log.tail = logged.clone();
+            let log = in_log(logged.clone());
             Verified::new([log].into_iter().chain(dirs.iter().map(|dir| copy_of(dir))).collect(), head)
         };
         // The newest snapshot may have come from a server that has not written its events yet.
@@ -145,6 +168,66 @@ impl Verified {
         let lock = dir.join(FileDisk::LOCK);
         fs::remove_file(&lock).or_failure(cannot_be("removed", &lock))
     }
+}
+
+#[derive(Debug)]
+pub(super) enum FetchError {
+    Lost(Box<Lost>),
+    /// The journal does not continue the earlier one.
+    OtherHistory,
+    Unwritable(io::Error),
+}
+
+/// Verifies a journal, and passes each file of its backup to `store`, the last one first. Unlike
+/// [`Verified`], this reads each event only once, from the first copy that has it.
+pub(super) fn fetch(
+    copies: &mut [JournalCopy],
+    head: Anchor,
+    earlier: Option<&History>,
+    file_bytes: u64,
+    mut store: impl FnMut(Span, &[u8]) -> io::Result<()>,
+) -> Result<(), FetchError> {
+    if earlier.is_some_and(|earlier| earlier.journal_bytes > head.position) {
+        return Err(FetchError::OtherHistory);
+    }
+    // The end of the next file, and those of its events that are known.
+    let (bar, mut end, mut later) = (bar(head, "fetching a journal"), head, Vec::new());
+    let mut lost = None;
+    for (part, events) in trace_back(copies, head) {
+        let Some(mut events) = events else {
+            lost = Some(part);
+            break;
+        };
+        let within = part.start.position + 1..=part.end.position;
+        if let Some(earlier) = earlier.filter(|earlier| within.contains(&earlier.journal_bytes))
+            && !earlier.has_journal_up_to(part.start.follow(&events, earlier.journal_bytes))
+        {
+            return Err(FetchError::OtherHistory);
+        }
+        for start in file_starts(part, &events, file_bytes) {
+            let mut bytes = events.split_off((start.position - part.start.position) as usize);
+            bytes.append(&mut later);
+            if start != end {
+                store(Span { start, end, is_damaged: false }, &bytes).map_err(FetchError::Unwritable)?;
+            }
+            end = start;
+        }
+        events.append(&mut later);
+        later = events;
+        bar.inc(part.bytes());
+    }
+    bar.finish_and_clear();
+    lost.map_or(Ok(()), |part| Err(FetchError::Lost(Lost::new(part, copies).into())))
+}
+
+/// The places at which a part shows that a file of a backup begins, the last one first. A file ends
+/// with the first event that reaches a multiple of its size.
+fn file_starts(Part { start, end, .. }: Part, events: &[u8], file_bytes: u64) -> Vec<Anchor> {
+    let last_event = Event::length(&events[events.len() - Event::TRAILER_BYTES..]).unwrap_or(0) as u64;
+    // Nearly all parts are whole files, and need no hashing.
+    let behind = |limit| if end.position - limit < last_event { end } else { start.follow(events, limit) };
+    let multiples = (start.position / file_bytes + 1..=end.position / file_bytes).rev();
+    multiples.map(|n| behind(n * file_bytes)).chain((start.position == 0).then_some(start)).collect()
 }
 
 #[cfg(test)]
@@ -214,6 +297,42 @@ mod tests {
         overwrite(&one, 150, b"damage");
         overwrite(&other, 250, b"damage");
         assert_eq!(contents(&backup(&[&one, &other]).expect("each event is intact somewhere")), expected);
+    }
+
+    /// Fetches the first twelve events after a backup of this history.
+    fn fetched(disks: &[&MemDisk], earlier: Anchor) -> Result<MemDisk, FetchError> {
+        let copy = |disk: &&MemDisk| JournalCopy::on_disk("S".into(), disk.copy());
+        let (mut copies, target): (Vec<_>, _) = (disks.iter().map(copy).collect(), MemDisk::new());
+        let mut files = Files::open(target.clone(), FILE_BYTES).expect("a disk");
+        let (journal_bytes, journal_hash) = (earlier.position, super::super::manifest::hex(&earlier.hash));
+        let earlier = History { restoration: 0, decided_slot: 0, journal_bytes, journal_hash };
+        fetch(&mut copies, piece(0..12).end, Some(&earlier), FILE_BYTES, |span, bytes| {
+            files.store(span, bytes)
+        })?;
+        Ok(target)
+    }
+
+    #[test]
+    fn a_fetched_journal_has_the_same_files_and_continues_the_earlier_one() {
+        let (expected, earlier) = (contents(&disk(&[0, 12])), piece(0..7).end);
+        for restarts in [&[0, 12][..], &[0, 1, 2, 7, 11, 20]] {
+            let files = fetched(&[&disk(&[0, 7]), &disk(restarts)], earlier).expect("the same history");
+            assert_eq!(contents(&files), expected);
+        }
+        // The earlier backup ends with a vote that was never decided.
+        let overruled = disk(&[0, 7]);
+        let (start, bytes) = (piece(0..7).end, Value::from_slice(&event(77)));
+        let mut files = Files::open(overruled.clone(), FILE_BYTES).expect("a disk");
+        files
+            .write(&Piece { start, end: start.after(&event(77)), bytes })
+            .and_then(|()| files.seal())
+            .expect("space");
+        let server = disk(&[0, 12]);
+        assert_eq!(contents(&fetched(&[&overruled, &server], earlier).expect("the same history")), expected);
+        for other in [earlier.after(&event(77)), piece(0..13).end] {
+            assert!(matches!(fetched(&[&overruled, &server], other), Err(FetchError::OtherHistory)));
+        }
+        assert!(matches!(fetched(&[&disk(&[0, 7])], earlier), Err(FetchError::Lost(_))));
     }
 
     #[test]

@@ -1,13 +1,14 @@
-//! `bank restore`, and the directories of a bank that begins with the states of another one.
+//! `bank restore` and `bank backup verify`, and the directories of a bank that begins with the
+//! states of another one.
 
 use std::fmt::Display;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::journal::{Verified, journal_dir};
 use super::settings::OldSettings;
 use super::target::fill;
-use super::{currencies, find_manifest, finish, read_backup, unusable};
+use super::{Stored, currencies, describe, find_manifest, finish, read_backup, unusable};
 use crate::commands::cluster::server_dir;
 use crate::commands::exit::{CommandError, Exit, ResultExt};
 use crate::commands::report::layout::joined;
@@ -18,23 +19,57 @@ use crate::protocol::shard::witness::Memory;
 use crate::storage::{Expected, FileDisk, Identity, Wal};
 use crate::types::{Origin, ShardId, Slot, Time};
 
-/// `bank restore`: creates directories for all servers of the bank whose copy is in `from`.
-pub fn restore(from: &Path, to: &Path, cluster_id: Option<u128>) -> Result<Exit, CommandError> {
+/// `bank restore`: creates directories for all servers of the bank whose copy is in `from`, and
+/// their configuration. `certificates` are those of the copied bank.
+pub fn restore(
+    from: &Path,
+    to: &Path,
+    cluster_id: Option<u128>,
+    certificates: Option<PathBuf>,
+) -> Result<Exit, CommandError> {
     find_manifest(from)?;
-    Ok(write_servers(from, to, cluster_id.unwrap_or_else(rand::random)).unwrap_or_else(|e| e.report_plain()))
+    let written = write_servers(from, to, cluster_id.unwrap_or_else(rand::random), certificates);
+    Ok(written.unwrap_or_else(|e| e.report_plain()))
 }
 
-fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Exit, CommandError> {
-    let (topology, mut banks, left_out) = read_backup(from)?;
-    let copied: Vec<(Slot, u64)> = banks.iter().map(|bank| (bank.applied(), bank.digest())).collect();
+/// `bank backup verify`: makes all checks of a restoration, and writes nothing.
+pub fn verify(from: &Path) -> Result<Exit, CommandError> {
+    find_manifest(from)?;
+    let checked = read_backup(from).and_then(|Stored { manifest, topology, mut banks, .. }| {
+        let text = describe(&manifest, &banks);
+        begin_anew(from, &topology, &mut banks)?;
+        Ok(finish(&format!("{text}all files are intact"), &manifest.content.left_out))
+    });
+    Ok(checked.unwrap_or_else(|e| e.report_plain()))
+}
+
+/// Verifies the journals of a copy, and turns its states into those of a new bank. Returns the
+/// journals, and the events that follow them.
+fn begin_anew(
+    from: &Path,
+    topology: &Topology,
+    banks: &mut [Bank],
+) -> Result<(Vec<Verified>, Vec<Vec<u8>>), CommandError> {
     let verify = |(shard, bank): (ShardId, &Bank)| {
-        let dir = journal_dir(from, shard);
-        Verified::in_directory(&dir, bank.ledger().head()).map_err(|lost| unusable(&dir, lost))
+        let journal = Verified::in_backup(from, shard, bank.ledger().head());
+        journal.map_err(|lost| unusable(&journal_dir(from, shard), lost))
     };
-    let journals: Vec<_> = topology.roster().shards().zip(&banks).map(verify).collect::<Result<_, _>>()?;
-    let events = bank::begin_anew(&mut banks, seconds_now()).or_failure(from.display())?;
-    currencies::check(&topology, &banks).map_err(|e| unusable(from, e))?;
-    let settings = OldSettings::default();
+    let journals = topology.roster().shards().zip(&*banks).map(verify).collect::<Result<_, _>>()?;
+    let events = bank::begin_anew(banks, seconds_now()).or_failure(from.display())?;
+    currencies::check(topology, banks).map_err(|e| unusable(from, e))?;
+    Ok((journals, events))
+}
+
+fn write_servers(
+    from: &Path,
+    to: &Path,
+    cluster_id: u128,
+    certificates: Option<PathBuf>,
+) -> Result<Exit, CommandError> {
+    let Stored { manifest, topology, mut banks, settings } = read_backup(from)?;
+    let copied: Vec<(Slot, u64)> = banks.iter().map(|bank| (bank.applied(), bank.digest())).collect();
+    let (journals, events) = begin_anew(from, &topology, &mut banks)?;
+    let settings = OldSettings { certificates, ..settings };
     let directions = NewBank { cluster_id, topology, settings, banks: &banks, journals, events }.write(to)?;
     let mut text = String::new();
     for ((shard, bank), (slot, before)) in topology.roster().shards().zip(&banks).zip(copied) {
@@ -42,8 +77,8 @@ fn write_servers(from: &Path, to: &Path, cluster_id: u128) -> Result<Exit, Comma
         let digests = format!("digest {before:016x}, with new session numbers {now:016x}");
         text += &format!("{shard}: slot {slot}, {digests}, equal at {servers}\n");
     }
-    let named = currencies::describe(&banks);
-    Ok(finish(&format!("{text}{named}{directions}"), &left_out))
+    let (named, made) = (currencies::describe(&banks), manifest.describe());
+    Ok(finish(&format!("{text}{named}{made}{directions}"), &manifest.content.left_out))
 }
 
 /// The time for [`bank::begin_anew`]. It only has to advance between two banks of the same origin.

@@ -101,6 +101,10 @@ impl OldSettings {
     fn write_certificates(&self, dir: &Path, config: &Path) -> Result<(), CommandError> {
         fs::create_dir(dir).or_failure(cannot_be("made", dir))?;
         if let Some(old) = &self.certificates {
+            if !old.join(AUTHORITY).is_file() {
+                let what = format!("has no {AUTHORITY}; name the directory of the old bank's certificates");
+                return Err(CommandError::usage(what).about(old.display()));
+            }
             copy_files(old, dir).or_failure(cannot_be("copied", old))?;
         }
         // The users beside the old certificates are at least as recent as those of a backup.
@@ -120,7 +124,7 @@ impl OldSettings {
             Some(old) => format!("{dir} is a copy of {}, so all logins stay valid.\n", old.display()),
             None => format!(
                 "{dir} has a new authority, and certificates for the servers and the user {OPERATOR}.\nAll \
-                 clients need its {AUTHORITY}. Passwords stay valid. Other users get new certificates from\n  \
+                 clients need its {AUTHORITY}. Passwords stay valid. Once the bank runs, other users get new ones with\n  \
                  bank cert renew --config {bank} NAME\n"
             ),
         }

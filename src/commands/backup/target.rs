@@ -6,13 +6,13 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use super::MANIFEST;
+use super::manifest::MANIFEST;
 use crate::commands::exit::{CommandError, ResultExt, cannot_be};
 
 /// Ends the name of a directory that is being filled.
-const PARTIAL: &str = ".partial";
+pub(super) const PARTIAL: &str = ".partial";
 /// The directory that an empty file system has in its root.
-const LOST_AND_FOUND: &str = "lost+found";
+pub(super) const LOST_AND_FOUND: &str = "lost+found";
 
 /// Fills a new or empty directory.
 ///
@@ -63,16 +63,16 @@ pub(in crate::commands) fn check(to: &Path) -> Result<PathBuf, CommandError> {
     Ok(partial)
 }
 
-fn names(dir: &Path) -> io::Result<Vec<PathBuf>> {
+pub(super) fn names(dir: &Path) -> io::Result<Vec<PathBuf>> {
     fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().into())).collect()
 }
 
-fn sync(path: &Path) -> io::Result<()> {
+pub(super) fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
 /// Makes a file, or a directory with all that is in it, private and durable.
-fn seal(path: &Path) -> io::Result<()> {
+pub(super) fn seal(path: &Path) -> io::Result<()> {
     let is_dir = path.is_dir();
     if is_dir {
         names(path)?.iter().try_for_each(|name| seal(&path.join(name)))?;

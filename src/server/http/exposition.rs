@@ -182,6 +182,11 @@ impl Server {
             "1 while votes that damage destroyed are not repaired",
             u64::from(self.status.repairing),
         )?;
+        page.gauge(
+            "backup_timestamp_seconds",
+            "When the last complete backup over the network began, in seconds since 1970; 0 if none is known",
+            self.status.last_backup,
+        )?;
         page.counter("damage_found", "Faults found on the disk", metrics.damage_found)?;
         page.counter(
             "values_rewritten",

@@ -11,6 +11,7 @@ use crossbeam::channel::{Sender, TryRecvError};
 use crate::codec::{OLDEST_VERSION, kind};
 use crate::connections::activity::{Activity, LISTED_IN_DOUBT};
 use crate::connections::admin_command::{AdminCommand, Report, withheld};
+use crate::connections::backup::{BackupAnswer, BackupQuestion};
 use crate::connections::login::Login;
 use crate::connections::refusals;
 use crate::journal::AuditQuestion;
@@ -103,6 +104,9 @@ impl<D: SharedDisk> Node<D> {
                 | AdminCommand::Recover
                 | AdminCommand::Accounts { at_least: 1.. }
                 | AdminCommand::Audit(AuditQuestion::Begin)
+                | AdminCommand::Backup(
+                    BackupQuestion::Freeze | BackupQuestion::Users | BackupQuestion::Done { .. }
+                )
         ) {
             log::info!("{}: {who} sends {command:?}", self.me);
         }
@@ -151,6 +155,9 @@ impl<D: SharedDisk> Node<D> {
                 Some(refusal) => refusal,
                 None => return self.audits.ask(reply, question, &self.shard, self.wal.disk()),
             },
+            AdminCommand::Backup(question) => {
+                return self.audits.ask_for_backup(reply, question, self.wal.disk());
+            }
             AdminCommand::AwaitApplied(slot) => return self.pending.awaited_slots.push((slot, reply)),
             AdminCommand::Log => return self.begin_listing(false, reply),
             AdminCommand::KeyedLog => return self.begin_listing(true, reply),
@@ -211,6 +218,9 @@ impl<D: SharedDisk> Node<D> {
             self.report(reply, if slot <= applied { Report::Done } else { Report::Behind { applied } });
         }
         while let Some((reply, report)) = self.audits.next_report() {
+            if let Report::Backup(BackupAnswer::Noted(seconds)) = report {
+                self.publisher.publish_backup(seconds);
+            }
             self.report(reply, report);
         }
         if let Some(report) = self.continue_listing() {

@@ -1,7 +1,9 @@
-//! Answers the questions of auditors on a thread, because they read files and list all accounts.
+//! Answers the questions of audits and backups on a thread, because they read files and list all
+//! accounts.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
@@ -9,18 +11,27 @@ use crossbeam::channel::{Receiver, Sender, unbounded};
 use mio::Waker;
 
 use super::admin::ReplyTo;
+use super::backups;
+use crate::connections::Context;
 use crate::connections::admin_command::Report;
+use crate::connections::backup::BackupQuestion;
 use crate::journal::{AuditAnswer, AuditQuestion, Disclosure, Pages};
 use crate::protocol::shard::Shard;
+use crate::security::users;
 use crate::storage::{Disk, SharedDisk};
 use crate::types::{NodeId, Value};
 
 /// The number of questions that may wait. An auditor asks one at a time.
 const WAITING: usize = 64;
 
+enum Question {
+    /// With the state that the question takes.
+    Audit(AuditQuestion, Option<Box<Disclosure>>),
+    Backup(BackupQuestion),
+}
+
 enum Job {
-    /// A question, with the state that it takes.
-    Answer(ReplyTo, AuditQuestion, Option<Box<Disclosure>>),
+    Answer(ReplyTo, Question),
     /// This connection has ended.
     Forget(usize),
 }
@@ -29,15 +40,18 @@ enum Job {
 pub(super) struct Audits {
     me: NodeId,
     waker: Arc<Waker>,
+    /// The path of `users.toml`, in a secured bank.
+    users: Option<PathBuf>,
     thread: Option<(Sender<Job>, JoinHandle<()>)>,
     answered: Sender<(ReplyTo, Report)>,
     answers: Receiver<(ReplyTo, Report)>,
 }
 
 impl Audits {
-    pub(super) fn new(me: NodeId, waker: Arc<Waker>) -> Audits {
+    pub(super) fn new(me: NodeId, waker: Arc<Waker>, context: &Context) -> Audits {
+        let users = context.security().map(|security| security.dir().join(users::FILE));
         let (answered, answers) = unbounded();
-        Audits { me, waker, thread: None, answered, answers }
+        Audits { me, waker, users, thread: None, answered, answers }
     }
 
     /// Passes a question to the thread. Its report comes from [`Audits::next_report`].
@@ -48,16 +62,30 @@ impl Audits {
         shard: &Shard,
         disk: &impl SharedDisk,
     ) {
+        let state = (question == AuditQuestion::Begin).then(|| Box::new(Disclosure::of(shard)));
+        self.pass(reply, Question::Audit(question, state), disk);
+    }
+
+    /// The same for a question of a backup.
+    pub(super) fn ask_for_backup(
+        &mut self,
+        reply: ReplyTo,
+        question: BackupQuestion,
+        disk: &impl SharedDisk,
+    ) {
+        self.pass(reply, Question::Backup(question), disk);
+    }
+
+    fn pass(&mut self, reply: ReplyTo, question: Question, disk: &impl SharedDisk) {
         let started = if self.thread.is_none() { self.start(disk.clone()) } else { Ok(()) };
         let why = match (&self.thread, started) {
             (Some((jobs, _)), _) if jobs.len() < WAITING => {
-                let state = (question == AuditQuestion::Begin).then(|| Box::new(Disclosure::of(shard)));
                 // The thread ends only after this sender.
-                let _ = jobs.send(Job::Answer(reply, question, state));
+                let _ = jobs.send(Job::Answer(reply, question));
                 return;
             }
             (_, Err(e)) => format!("no thread for audits: {e}"),
-            _ => "too many audits run at once; try again later".into(),
+            _ => "too many audits and backups run at once; try again later".into(),
         };
         // The receiver is in this struct.
         let _ = self.answered.send((reply, Report::Failed(format!("{}: {why}", self.me))));
@@ -75,16 +103,24 @@ impl Audits {
     fn start(&mut self, disk: impl SharedDisk) -> io::Result<()> {
         let (jobs, waiting) = unbounded();
         let (me, waker, answered) = (self.me, self.waker.clone(), self.answered.clone());
+        let users = self.users.clone();
         let works = move || {
             let mut states: BTreeMap<Option<usize>, Option<Pages>> = BTreeMap::new();
             for job in waiting {
                 match job {
                     Job::Forget(token) => _ = states.remove(&Some(token)),
-                    Job::Answer(reply, question, state) => {
+                    Job::Answer(reply, question) => {
                         let token = if let ReplyTo::Connection(token) = reply { Some(token) } else { None };
-                        let answer = answer(&disk, question, state, states.entry(token).or_default());
-                        let report =
-                            answer.map_or_else(|e| Report::Failed(format!("{me}: {e}")), Report::Audit);
+                        let answer = match question {
+                            Question::Audit(question, state) => {
+                                answer(&disk, question, state, states.entry(token).or_default())
+                                    .map(Report::Audit)
+                            }
+                            Question::Backup(question) => {
+                                backups::answer(&disk, users.as_deref(), question).map(Report::Backup)
+                            }
+                        };
+                        let report = answer.unwrap_or_else(|e| Report::Failed(format!("{me}: {e}")));
                         // These fail only if the event loop has ended.
                         let _ = answered.send((reply, report));
                         let _ = waker.wake();

@@ -10,6 +10,7 @@
 
 mod admin;
 mod audits;
+mod backups;
 mod clocks;
 mod completeness;
 mod findings;
@@ -183,7 +184,8 @@ impl<D: SharedDisk> Node<D> {
             Ok(Conns::new(context.clone(), registry.try_clone()?, waker.clone(), FIRST_PROBE))
         })?;
         let (statements, gateway_waker) = (Statements::new(me, waker.clone()), waker.clone());
-        let audits = Audits::new(me, waker.clone());
+        let audits = Audits::new(me, waker.clone(), &context);
+        status.lock().last_backup = backups::last_backup(wal.disk());
         let (journal, _journal_threads) = journal::start(wal.disk(), &shard, clock, &waker)?;
         let mut conns = Conns::new(context, registry.try_clone()?, waker, FIRST_CONN);
         conns.limit_connections(settings.connections as usize);

@@ -1,6 +1,7 @@
 //! The journal outlives all disks of its cluster, and the bank itself.
 
 use std::fs;
+use std::path::Path;
 
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::internal::connections::status::Role;
@@ -8,7 +9,7 @@ use shardpaxosbank::internal::journal::Inventory;
 use shardpaxosbank::internal::storage::FileDisk;
 use shardpaxosbank::ledger::{Account, Amount, EntryKind, Limit, NamedTransfer, Request, Selection};
 
-use super::{backup, text};
+use super::{backup, fetch, text};
 use crate::common::{LIMIT, eventually, numbered, run};
 use crate::process::Processes;
 
@@ -45,6 +46,23 @@ fn replace_disks(all: &mut Processes) {
     }
 }
 
+/// A backup over the network moves each file and each snapshot once, and later only what it lacks.
+fn fetch_three_times(all: &Processes, copy: &Path) {
+    let place = all.dir.path().join("fetched");
+    let fetched = || {
+        let said = fetch(&all.path, &place).with_code(0).out;
+        let number = |before: &str| said.split(before).next()?.rsplit(' ').next()?.parse::<usize>().ok();
+        [" bytes of states", " bytes of journals"].map(|words| number(words).expect("a number"))
+    };
+    let [file, expected] = [&place, copy].map(|dir| dir.join("shard-1.journal").join(FIRST_FILE));
+    let expected = fs::read(expected).expect("a file");
+    let ([logs, first], [_, second]) = (fetched(), fetched());
+    assert!(first > expected.len() / 2 && first < journal_bytes(all, 1) as usize * 11 / 10, "{first}");
+    assert!(second == 0 && logs < 4 << 20, "{logs} bytes of logs, then {second} of the journal");
+    fs::write(&file, &expected[..1000]).expect("a file");
+    assert!(fetched()[1] > 0 && fs::read(&file).expect("a file") == expected, "a damaged file is replaced");
+}
+
 #[test]
 fn the_first_line_and_the_first_key_outlive_three_disks_and_a_restore() {
     let mut all =
@@ -71,6 +89,7 @@ fn the_first_line_and_the_first_key_outlive_three_disks_and_a_restore() {
 
     let (copy, again) = (all.dir.path().join("copy"), all.dir.path().join("again"));
     backup(all.dir.path(), &copy).with_code(0);
+    fetch_three_times(&all, &copy);
     let manifest = fs::read_to_string(copy.join("backup.json")).expect("a file");
     assert!(manifest.contains("\"format\": 3"), "earlier releases would restore it without its journal");
     SERVERS.into_iter().for_each(|server| all.kill(server));

@@ -66,6 +66,12 @@ impl Recording {
         self
     }
 
+    /// Keeps only the series whose text contains `part`, so that long recordings stay quick.
+    pub fn only(mut self, part: &str) -> Recording {
+        self.0.iter_mut().for_each(|samples| samples.retain(|series, _| series.contains(part)));
+        self
+    }
+
     /// Lets the series whose text contains `part` fall by one in each minute.
     pub fn falling(mut self, part: &str) -> Recording {
         for (minute, samples) in (0..).zip(&mut self.0) {

@@ -59,11 +59,10 @@ pub(super) struct Decided {
 
 impl<'a, D: Disk> ServerLog<'a, D> {
     /// Opens a disk, and returns its damage, too.
-    fn open<F: Fn() -> D>((identity, source): Directory<'a, F>) -> Result<(Self, Vec<String>), CommandError> {
+    fn open<F>((identity, source): Directory<'a, F>, disk: D) -> Result<(Self, Vec<String>), CommandError> {
         let Identity { cluster_id, topology, server, .. } = identity;
         let expected = Expected { cluster_id: Some(cluster_id), topology, server };
-        let (wal, recovered) =
-            Wal::open((source.open)(), expected).map_err(|e| CommandError::failure(e.what()))?;
+        let (wal, recovered) = Wal::open(disk, expected).map_err(|e| CommandError::failure(e.what()))?;
         let Recovered { incarnation, origin, promised, decided, snapshot, votes, loss, damaged, .. } =
             recovered;
         if let Some(((slot, ..), _)) = votes.iter().zip(decided.0 + 1..).find(|(vote, n)| vote.0.0 != *n) {
@@ -97,10 +96,20 @@ impl<'a, D: Disk> ServerLog<'a, D> {
 
 impl<'a, D: Disk> Cluster<'a, D> {
     pub(crate) fn open<F: Fn() -> D>(topology: Topology, shard: ShardId, dirs: &[Directory<'a, F>]) -> Self {
+        Cluster::on_disks(topology, shard, dirs, dirs.iter().map(|(_, source)| (source.open)()).collect())
+    }
+
+    /// `opened` has the disk of each directory.
+    pub(super) fn on_disks<F>(
+        topology: Topology,
+        shard: ShardId,
+        dirs: &[Directory<'a, F>],
+        opened: Vec<D>,
+    ) -> Self {
         let (mut disks, mut faults) = (Vec::new(), Vec::new());
-        for dir in dirs {
+        for (dir, disk) in dirs.iter().zip(opened) {
             let named = |what: String| format!("{}/{what}", dir.1.name);
-            match ServerLog::open(*dir) {
+            match ServerLog::open(*dir, disk) {
                 Ok((disk, damaged)) => {
                     disks.push(disk);
                     faults.extend(damaged.into_iter().map(named));
@@ -120,8 +129,8 @@ impl<'a, D: Disk> Cluster<'a, D> {
         self.check_majority(self.disks.len())?;
         let Decided { base, values: decided } = self.compare(newest)?;
         let mut members = base.members().clone();
-        let mut log = ShardLog { shard: self.shard, base, values: Vec::new(), lost: None };
         let known = self.known();
+        let mut log = ShardLog { shard: self.shard, base, values: Vec::new(), known, lost: None };
         loop {
             let next = log.last().next();
             let found = match decided.get(&next) {

@@ -28,7 +28,7 @@ use crate::commands::backup::currencies;
 use crate::commands::exit::CommandError;
 use crate::config::Topology;
 use crate::protocol::bank::command::{self, Command};
-use crate::protocol::bank::{Bank, Effects, Status, validate};
+use crate::protocol::bank::{Anchor, Bank, Effects, Status, validate};
 use crate::protocol::shard::Piece;
 use crate::storage::{Disk, Identity, newest_snapshot, read_identity};
 use crate::types::{Session, ShardId, Slot, TxnId, Value};
@@ -51,6 +51,8 @@ pub struct Backup {
     pub banks: Vec<Bank>,
     /// The events that each shard's log adds between its snapshot and that state.
     pub events: Vec<Vec<Piece>>,
+    /// The last slot of each state that a disk knows as decided, and the end of the journal there.
+    pub decided: Vec<(Slot, Anchor)>,
     /// Names the slots that the state lacks although clients may have been told of them. The copy
     /// is complete only if this is empty.
     pub left_out: Vec<String>,
@@ -90,12 +92,13 @@ pub fn read<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Backup, Comm
         if is_final || attempt == ATTEMPTS {
             // A write that overtakes the reading looks like damage, but only once.
             faults.retain(|fault| before.as_ref().is_none_or(|(_, earlier)| earlier.contains(fault)));
-            let events = logs.iter().zip(&banks).map(|(log, bank)| log.events(bank)).collect();
+            let (events, decided) = logs.iter().zip(&banks).map(|(log, bank)| log.events(bank)).unzip();
             return Ok(Backup {
                 cluster_id,
                 topology,
                 banks,
                 events,
+                decided,
                 left_out,
                 faults: [nameless, faults].concat(),
             });
@@ -172,8 +175,11 @@ fn read_logs<D: Disk, F: Fn() -> D>(
     let newest: Vec<Slot> =
         shards.values().map(|dirs| dirs.iter().filter_map(snapshot).max().unwrap_or_default()).collect();
     let (mut logs, mut faults) = (Vec::new(), Vec::new());
-    for ((shard, dirs), newest) in shards.iter().zip(newest) {
-        let mut cluster = Cluster::open(topology, *shard, dirs);
+    // A remote disk stays as it is opened, so the logs end at nearly the same moment.
+    let open = |dirs: &Vec<Directory<'_, F>>| dirs.iter().map(|(_, source)| (source.open)()).collect();
+    let opened: Vec<Vec<D>> = shards.values().map(open).collect();
+    for (((shard, dirs), newest), disks) in shards.iter().zip(newest).zip(opened) {
+        let mut cluster = Cluster::on_disks(topology, *shard, dirs, disks);
         logs.push(cluster.read(newest)?);
         faults.append(&mut cluster.faults);
     }
@@ -239,6 +245,8 @@ struct ShardLog {
     base: Bank,
     /// The values of the slots after the snapshot.
     values: Vec<Value>,
+    /// The last slot that a disk knows as decided. The values of later ones are votes.
+    known: Slot,
     /// Why the values end too early, if damage is the cause.
     lost: Option<String>,
 }
@@ -286,8 +294,10 @@ impl ShardLog {
         Ok((bank, across))
     }
 
-    /// The events from the snapshot up to a state that the log leads to (J5).
-    fn events(&self, state: &Bank) -> Vec<Piece> {
+    /// The events from the snapshot up to a state that the log leads to (J5). Also returns the last
+    /// slot of that state that is known as decided, and the end of the journal there.
+    fn events(&self, state: &Bank) -> (Vec<Piece>, (Slot, Anchor)) {
+        let (known, mut known_head) = (self.known.min(state.applied()), self.base.ledger().head());
         let (mut bank, mut effects, mut pieces) = (self.base.clone(), Effects::default(), Vec::new());
         for (slot, value) in self.behind_base(state.applied()) {
             let start = bank.ledger().head();
@@ -297,8 +307,9 @@ impl ShardLog {
             bank.apply(slot, value, &mut effects);
             let (end, bytes) = (bank.ledger().head(), effects.events.bytes());
             pieces.extend((end != start).then(|| Piece { start, end, bytes: Value::from_slice(bytes) }));
+            known_head = if slot <= known { end } else { known_head };
         }
-        pieces
+        (pieces, (known, known_head))
     }
 
     /// The slot before the first one, up to `upto`, that holds a matching command, if there is one.

@@ -33,7 +33,7 @@ impl Remains {
     /// The last state, and the events since the snapshot.
     pub(in crate::commands) fn state(&self, identity: &Identity) -> Result<(Bank, Vec<Piece>), CommandError> {
         let (bank, _) = self.log.at(&identity.topology, self.log.last())?;
-        let events = self.log.events(&bank);
+        let (events, _) = self.log.events(&bank);
         Ok((bank, events))
     }
 

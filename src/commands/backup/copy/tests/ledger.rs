@@ -184,7 +184,7 @@ fn a_restored_reservation_ends_by_the_wall_clock() {
 fn a_copy_has_the_events_up_to_its_state() {
     let logs = Logs::new().vote(&[1, 2]).commit(&[2]);
     for (log, bank) in logs.logs().iter().zip(logs.copy()) {
-        assert_eq!(log.events(&bank).last().map(|piece| piece.end), Some(bank.ledger().head()));
+        assert_eq!(log.events(&bank).0.last().map(|piece| piece.end), Some(bank.ledger().head()));
     }
 }
 

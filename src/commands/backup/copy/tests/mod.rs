@@ -50,7 +50,13 @@ fn log(shard: u16, values: &[Value]) -> ShardLog {
 
 fn log_of(topology: Topology, shard: u16, values: &[Value]) -> ShardLog {
     let shard = ShardId(shard);
-    ShardLog { shard, base: Bank::new(topology, shard), values: values.to_vec(), lost: None }
+    ShardLog {
+        shard,
+        base: Bank::new(topology, shard),
+        values: values.to_vec(),
+        known: Slot::ZERO,
+        lost: None,
+    }
 }
 
 /// The number of slots of each log that remain in the copy.

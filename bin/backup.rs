@@ -1,0 +1,83 @@
+//! The arguments of `bank backup` and `bank restore`.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use shardpaxosbank::client::config_file::CERTIFICATES;
+use shardpaxosbank::internal::commands::backup;
+use shardpaxosbank::internal::commands::exit::{CommandError, Exit};
+
+use crate::{Named, cluster_id, config_file};
+
+const USAGE: &str = "\
+bank backup [--config <BANK>] --to <DIR>
+       bank backup <DIRS>... --to <DIR>
+       bank backup verify <DIR>";
+
+const HELP: &str = "\
+The first form copies a running bank over the network. It needs an operator and
+allow_admin. Repeat it with the same directory: it fetches only the new part of
+the journal, and replaces the previous backup when the new one is complete.
+
+The second form reads data directories, whether their servers run or not. The
+third checks a backup without restoring it. For example:
+
+  bank backup --config mybank --to copy
+  bank backup verify copy
+  bank restore copy --to again";
+
+#[derive(Args)]
+#[command(override_usage = USAGE, after_help = HELP)]
+pub struct Backup {
+    /// The servers' data directories, or directories that contain them: a majority of each
+    /// cluster.
+    dirs: Vec<PathBuf>,
+    /// The running bank. The default is $BANK_CONFIG, or ./cluster.toml if it is unset.
+    #[arg(long, value_name = "BANK", value_parser = config_file(), conflicts_with = "dirs")]
+    config: Option<PathBuf>,
+    /// A new or empty directory. Over the network, also that of the bank's previous backup.
+    #[arg(long, value_name = "DIR")]
+    to: Option<PathBuf>,
+    /// Write a copy even if damage keeps acknowledged transfers out of it. The exit code is 1 all
+    /// the same.
+    #[arg(long, requires = "to")]
+    salvage: bool,
+}
+
+impl Backup {
+    /// With `--to`, the word `verify` names a directory like any other.
+    pub fn run(self) -> Result<Exit, CommandError> {
+        let Backup { dirs, config, to, salvage } = self;
+        match (&dirs[..], to) {
+            ([], Some(to)) => backup::backup_servers(&Named { bank: None, config }.path(), &to, salvage),
+            (dirs, Some(to)) => backup::backup(dirs, &to, salvage),
+            ([word, dir], None) if word == Path::new("verify") => backup::verify(dir),
+            (_, None) => Err(CommandError::usage(
+                "name the directory of the new backup with --to DIR, or check one with `bank backup verify DIR`",
+            )),
+        }
+    }
+}
+
+#[derive(Args)]
+pub struct Restore {
+    /// The directory that `bank backup` wrote.
+    backup: PathBuf,
+    /// A new or empty directory, which will contain `cluster.toml` and one directory for each
+    /// server.
+    #[arg(long, value_name = "DIR")]
+    to: PathBuf,
+    /// The new bank's cluster id, 32 hexadecimal digits; random by default.
+    #[arg(long, value_name = "HEX", value_parser = cluster_id)]
+    cluster_id: Option<u128>,
+    /// The certificates of the copied bank, if it is secured. Without them, the new bank gets a new
+    /// authority, and all clients need new files.
+    #[arg(long, value_name = "DIR", env = CERTIFICATES)]
+    certificates: Option<PathBuf>,
+}
+
+impl Restore {
+    pub fn run(self) -> Result<Exit, CommandError> {
+        backup::restore(&self.backup, &self.to, self.cluster_id, self.certificates)
+    }
+}

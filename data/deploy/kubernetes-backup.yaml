@@ -1,0 +1,80 @@
+# An hourly backup of the bank of kubernetes.yaml, on a volume of its own. Once the bank runs:
+#
+#   bank user add backup --role operator
+#   kubectl create secret generic bank-backup $(ls certificates/{ca.crt,backup.*} | sed s/^/--from-file=/)
+#   kubectl apply -f kubernetes-backup.yaml
+#
+# Choose a storage class that outlives the servers' volumes. Each backup replaces the previous one, and snapshots of
+# the volume keep older ones. For a longer interval, also change the alert BankBackupOld in alerts.yaml.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: bank-backup
+spec:
+  accessModes: ["ReadWriteOnce"]
+  resources:
+    requests:
+      storage: 60Gi
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: bank-backup
+spec:
+  schedule: "0 * * * *"
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      template:
+        metadata:
+          # With the servers' label, their Services would select this pod.
+          labels:
+            app: bank-backup
+        spec:
+          restartPolicy: Never
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 999
+            fsGroup: 999
+            fsGroupChangePolicy: OnRootMismatch
+          containers:
+            - name: backup
+              image: shardpaxosbank:latest
+              imagePullPolicy: IfNotPresent
+              command: ["/bin/sh", "-c"]
+              args:
+                - >-
+                  bank backup --config /etc/bank/cluster.toml --to /backup/latest
+                  && bank backup verify /backup/latest
+              env:
+                - name: BANK_USER
+                  value: backup
+                - name: BANK_CERTIFICATES
+                  value: /etc/bank-certificates
+              volumeMounts:
+                - name: backup
+                  mountPath: /backup
+                - name: config
+                  mountPath: /etc/bank
+                - name: certificates
+                  mountPath: /etc/bank-certificates
+                  readOnly: true
+              # The job holds the states of all shards in memory.
+              resources:
+                requests:
+                  cpu: 500m
+                  memory: 1Gi
+                limits:
+                  memory: 6Gi
+          volumes:
+            - name: backup
+              persistentVolumeClaim:
+                claimName: bank-backup
+            - name: config
+              configMap:
+                name: bank
+            - name: certificates
+              secret:
+                secretName: bank-backup
+                defaultMode: 0440
