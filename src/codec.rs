@@ -74,7 +74,7 @@ pub struct Hello {
     pub version: u32,
     pub cluster_id: u128,
     pub topology: Topology,
-    /// All servers and clients of a bank need the same time-outs, or they would disturb each other.
+    /// They may differ from the acceptor's, unless that runs release 0.2.0.
     pub timeouts: Timeouts,
     /// The server that the opener wants to reach.
     pub to: NodeId,
@@ -92,8 +92,6 @@ pub enum Mismatch {
     Bank { theirs: u128, ours: u128 },
     #[error("its topology is {theirs:?}, here it is {ours:?}")]
     Topology { theirs: Topology, ours: Topology },
-    #[error("its configuration differs: [timeouts] {name} is {theirs}, here it is {ours}")]
-    Timeout { name: &'static str, theirs: u64, ours: u64 },
     #[error("it looks for {wanted}, this is {me}")]
     Server { wanted: NodeId, me: NodeId },
     #[error("{server} is no peer of {me}")]
@@ -130,9 +128,6 @@ impl Hello {
             }
             _ if self.topology != own.topology => {
                 Mismatch::Topology { theirs: self.topology, ours: own.topology }
-            }
-            _ if let Some((name, theirs, ours)) = self.timeouts.difference(&own.timeouts) => {
-                Mismatch::Timeout { name, theirs, ours }
             }
             _ if self.to != me => Mismatch::Server { wanted: self.to, me },
             Opener::Peer { server, .. } if !roster.peers_of(me).any(|peer| peer == server) => {
@@ -174,8 +169,8 @@ impl Capabilities {
     }
 }
 
-/// Decodes the reason for a refusal. Release 0.1.0 names only wire versions, so this adds what to
-/// do.
+/// Decodes the reason for a refusal. Release 0.1.0 names only wire versions, and release 0.2.0 only
+/// the time-out that differs, so this adds what to do.
 pub(crate) fn decode_rejection(payload: &[u8]) -> Result<String, DecodeError> {
     let reason: String = decode(payload)?;
     let version = reason.rsplit_once(", this is ").and_then(|(said, version)| {
@@ -184,6 +179,10 @@ pub(crate) fn decode_rejection(payload: &[u8]) -> Result<String, DecodeError> {
     });
     Ok(match version {
         Some(version) => format!("{reason}; {}", remedy(version)),
+        None if reason.contains("its configuration differs: [timeouts]") => format!(
+            "{reason}; that server runs release 0.2.0, which needs equal time-outs: change them only when \
+             all servers are upgraded"
+        ),
         None => reason,
     })
 }
@@ -265,6 +264,13 @@ mod tests {
         };
         let said = explained("S1 turned it away: it speaks wire version 11, this is 8");
         assert!(said.contains("this is 8; release 0.1.0 cannot work with release"), "{said}");
+        let said = explained(
+            "S1 turned it away: its configuration differs: [timeouts] read_timeout_ms is 9, here it is 5000",
+        );
+        assert!(
+            said.contains("here it is 5000; that server runs release 0.2.0, which needs equal"),
+            "{said}"
+        );
         for reason in ["S1 turned it away: it looks for S2, this is S1", &later] {
             assert_eq!(explained(reason), reason);
         }

@@ -100,6 +100,7 @@ mod books;
 mod call;
 pub mod config_file;
 mod error;
+pub(crate) mod followed;
 pub(crate) mod keyed;
 pub(crate) mod ledger;
 pub(crate) mod relay;
@@ -110,6 +111,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::client::call::NamedOp;
+use crate::client::followed::FollowedConfig;
 use crate::client::relay::{Relay, Reply};
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::MAX_HISTORY;
@@ -161,14 +163,16 @@ struct Shared {
 }
 
 impl Bank {
-    /// Reads `cluster.toml` and connects; see [`Bank::connect_to`].
+    /// Reads `cluster.toml` and connects; see [`Bank::connect_to`]. When a server fails, the
+    /// library reads the addresses again, and so finds servers that have moved.
     ///
     /// # Errors
     ///
     /// [`Error::Config`] if the file cannot be read or is invalid, and the errors of
     /// [`Bank::connect_to`].
     pub fn connect(config: impl AsRef<Path>) -> Result<Bank, Error> {
-        Bank::connect_to(&config_file::load(config.as_ref()).map_err(Error::Config)?)
+        let (config, file) = FollowedConfig::open(config.as_ref()).map_err(Error::Config)?;
+        Bank::start(&config, file)
     }
 
     /// Starts the library's thread and connects to a server. Connecting succeeds even if no server
@@ -180,10 +184,14 @@ impl Bank {
     /// server accepts the program and one reported that the configuration or the certificate does
     /// not match, and [`Error::Broken`] if the system has no threads or file descriptors left.
     pub fn connect_to(config: &ClusterConfig) -> Result<Bank, Error> {
+        Bank::start(config, None)
+    }
+
+    fn start(config: &ClusterConfig, file: Option<FollowedConfig>) -> Result<Bank, Error> {
         if let Some(security) = config.context.security() {
             security.check().map_err(|e| Error::Config(e.to_string()))?;
         }
-        let relay = Relay::start(&config.context).map_err(|e| Error::Broken(e.to_string()))?;
+        let relay = Relay::following(&config.context, file).map_err(|e| Error::Broken(e.to_string()))?;
         let patience = config.context.timeouts.unreachable() * (relay::MAX_WAIT + 1);
         let reply = relay.ask(Op::Confirm { anew: false }, patience);
         if let Ok(Reply { refusal: Some(why), .. }) = reply {

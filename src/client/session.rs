@@ -18,9 +18,9 @@ use crate::types::{self, AccountId, Time, Transfer, TxnId};
 ///
 /// A session of the bank has 4096 ids and expires when it is idle. This handle opens a new session
 /// in time, so the handle itself never expires. An id that was taken and not submitted stays valid
-/// for half of `session_idle_timeout_ms`, which is five minutes by default. It may expire sooner if
-/// clients open more sessions than the bank keeps. The old session is left to expire by itself, so
-/// the outcomes of its transfers stay known.
+/// for half of the servers' `session_idle_timeout_ms`, which is five minutes by default. It may
+/// expire sooner if clients open more sessions than the bank keeps. The old session is left to
+/// expire by itself, so the outcomes of its transfers stay known.
 #[derive(Clone)]
 pub struct Session {
     bank: Bank,
@@ -200,7 +200,8 @@ impl Ids {
     /// Whether the next ids will stay valid for half of the idle time-out. The issuing shard may
     /// have recorded the last use up to a sixteenth of the time-out too early.
     fn lives(&self, bank: &Bank, now: Time) -> bool {
-        let Some(idle) = bank.shared.config.settings.timeouts.session_idle() else { return true };
+        // The program's own configuration may be older than that of the servers.
+        let Some(idle) = bank.shared.relay.gateway_timeouts(PATIENCE).session_idle() else { return true };
         let unused = now.since(self.used_at);
         if self.is_unusable || unused >= idle * 7 / 16 {
             return false;

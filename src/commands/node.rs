@@ -10,16 +10,20 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crossbeam::channel::Sender;
+use mio::Waker;
 use mio::net::TcpListener;
 use parking_lot::Mutex;
 
 use crate::client::config_file::{self, ClusterConfig};
+use crate::client::followed::FollowedConfig;
 use crate::commands::capacity::affordable;
 use crate::commands::cluster::{Blank, EventLoop, open_log, prepare};
 use crate::commands::exit::{CommandError, Exit, ResultExt};
 use crate::commands::signals;
 use crate::config::{Settings, limits};
 use crate::connections::clock::Clock;
+use crate::connections::news::{ConfigNews, LatestNews};
 use crate::connections::status::Status;
 use crate::connections::{Audience, Context, Endpoints};
 use crate::net::{Address, listen};
@@ -60,7 +64,7 @@ pub struct NodeArgs {
 ///
 /// The server cannot start, or it has stopped for good.
 pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
-    let (server, config) = configure(&args.config, &args.server)?;
+    let (server, config, file) = configure(&args.config, &args.server)?;
     let topology = config.context.topology;
     let named = |e: CommandError| e.about(server);
     let host = args.listen.as_deref();
@@ -89,6 +93,10 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
         let _ = stop.send(if again { Control::Stop } else { Control::Leave });
         let _ = wake.wake();
     })?;
+    let news = LatestNews::default();
+    let tell = teller(news.clone(), control.clone(), waker.clone());
+    let watcher = file.map(|file| file.watch(server, config.clone(), tell)).transpose();
+    let _watcher = watcher.or_usage(format_args!("{server}: no thread"))?;
     let (status, clock) = (Arc::new(Mutex::new(Status::new(server))), Clock::start());
     let (admin, reach) = (config.allow_admin, limits::WITNESS_REACH);
     let event_loop =
@@ -101,7 +109,7 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let setup = prepare(server, context.clone(), settings, clock, log, event_loop)?;
     // Serves the pages until this function returns.
     let pages = || Pages::new(status.clone(), context.clone(), clock).with_directory(&args.data_dir);
-    let serve = |address| bind(address, host, |found| http::serve(found, pages()));
+    let serve = |address| bind(address, host, |found| http::serve(found, pages().with_news(news.clone())));
     let _http = context.addresses[&server].admin.as_ref().map(serve).transpose().map_err(named)?;
     // The lock on the directory guarantees that no running server's file is overwritten.
     if let Some(path) = &args.pid_file {
@@ -118,16 +126,29 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     ended.map(|()| Exit::Success).or_failure("the server has stopped for good")
 }
 
+/// Returns the function that passes news of the configuration to the pages and to the event loop.
+fn teller(latest: LatestNews, control: Sender<Control>, waker: Arc<Waker>) -> impl Fn(Arc<ConfigNews>) {
+    move |news| {
+        *latest.lock() = Some(news.clone());
+        // If the loop has ended, the process is about to end too.
+        let _ = control.send(Control::Configured(news));
+        let _ = waker.wake();
+    }
+}
+
 /// Reads the configuration from the view of the server with this name.
-pub(super) fn configure(path: &Path, name: &str) -> Result<(NodeId, ClusterConfig), CommandError> {
-    let mut config = config_file::load(path).map_err(CommandError::usage)?;
+pub(super) fn configure(
+    path: &Path,
+    name: &str,
+) -> Result<(NodeId, ClusterConfig, Option<FollowedConfig>), CommandError> {
+    let (mut config, file) = FollowedConfig::open(path).map_err(CommandError::usage)?;
     let server = config_file::parse_server(name, &config.context.topology).or_usage("--server")?;
     config.context.act_as(Subject::Server(server));
     if let Some(security) = config.context.security() {
         security.check().or_usage(server)?;
         security.users().or_usage(server)?;
     }
-    Ok((server, config))
+    Ok((server, config, file))
 }
 
 /// Keeps other users of the machine out of the data directory of a secured bank.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 /// Time-outs of the protocol. They decide how fast failures are noticed, but never whether money is
-/// safe.
+/// safe, so servers and clients may have different ones.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Timeouts {
@@ -40,6 +40,9 @@ impl Default for Timeouts {
 }
 
 impl Timeouts {
+    /// The largest `session_idle_timeout_ms`, a thousand days.
+    pub(crate) const MAX_SESSION_IDLE_MS: u64 = 86_400_000_000;
+
     pub fn heartbeat(&self) -> Duration {
         Duration::from_millis(self.heartbeat_interval_ms)
     }
@@ -88,7 +91,7 @@ impl Timeouts {
             ));
         }
         let idle = self.session_idle_timeout_ms;
-        if idle != 0 && !(1000..=86_400_000_000).contains(&idle) {
+        if idle != 0 && !(1000..=Timeouts::MAX_SESSION_IDLE_MS).contains(&idle) {
             return Err(format!(
                 "session_idle_timeout_ms {idle}: must be 1000 to 86400000000, or 0 (sessions never expire)"
             ));

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::Timeouts;
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::Reason;
 
@@ -34,6 +35,6 @@ pub(crate) enum CallResult {
     Denied(String),
     /// The server has too much to do. Nothing was done.
     Busy,
-    /// The newest wire version of the gateway.
-    Version(u32),
+    /// The newest wire version of the gateway, and its time-outs.
+    Version(u32, Timeouts),
 }

@@ -10,7 +10,7 @@ use crate::security::Security;
 use crate::security::certificate::Subject;
 use crate::types::NodeId;
 
-/// The configuration of this end. Every hello carries it, and is compared with it.
+/// The configuration of this end. Every hello carries it, apart from the addresses.
 #[derive(Clone, Debug)]
 pub struct Context {
     pub cluster_id: u128,
@@ -38,6 +38,13 @@ impl From<Address> for Endpoints {
 }
 
 impl Endpoints {
+    /// Returns the places of `other`, protected like these endpoints. A change of the protection
+    /// needs a restart.
+    pub(crate) fn moved_to(&self, other: &Endpoints) -> Endpoints {
+        let (peer, client) = (self.peer.moved_to(&other.peer), self.client.moved_to(&other.client));
+        Endpoints { peer, client, admin: other.admin.clone() }
+    }
+
     /// The command that connects `redis-cli` to this server, if its bank is open.
     pub(crate) fn redis_cli(&self) -> String {
         match self.client.host() {

@@ -1,12 +1,13 @@
 //! Connections that this end opens, and reopens.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::codec::{Opener, kind};
 use crate::config::limits;
 use crate::connections::reach::Attempts;
-use crate::connections::{Audience, Conns, GREETING, Item, Role};
+use crate::connections::{Audience, Conn, Conns, Endpoints, GREETING, Item, Role};
 use crate::net::{Connection, Limits};
 use crate::types::{NodeId, Time};
 
@@ -152,6 +153,21 @@ impl Conns {
         let Some((token, conn)) = dial.token.and_then(|t| Some((t, self.conns.get(&t)?))) else { return };
         if !conn.established && now > dial.retry_at || conn.connection.unanswered().is_some() {
             self.abandon(token, "the other end has started again", received);
+        }
+    }
+
+    /// Dials these addresses from now on. A connection that works stays open, so a server remains
+    /// in its cluster until it has really moved, and also if its new address is a mistake.
+    pub(crate) fn move_to(&mut self, addresses: &BTreeMap<NodeId, Endpoints>, received: &mut Vec<Item>) {
+        let before = std::mem::replace(&mut self.context.addresses, addresses.clone());
+        for (server, _) in addresses.iter().filter(|(server, now)| before.get(server) != Some(now)) {
+            let is_stuck = |conn: &Conn| !conn.established || conn.connection.unanswered().is_some();
+            match self.dialled(*server) {
+                Some(token) if !self.conns.get(&token).is_some_and(is_stuck) => continue,
+                Some(token) => self.abandon(token, "the other end has a new address", received),
+                None => {}
+            }
+            self.dials.entry(*server).and_modify(|dial| dial.reach = Attempts::default());
         }
     }
 

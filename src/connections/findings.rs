@@ -41,8 +41,12 @@ named_enum! {
         IndexBehind => "index-behind",
         /// The shard remembers as many keys as it may.
         KeysFull => "keys-full",
-        /// `users.toml` or a certificate has changed and is not in force.
+        /// The configuration, `users.toml` or a certificate has changed and is not in force.
         FileRefused => "file-refused",
+        /// The configuration has a change that takes effect only when this server restarts.
+        RestartNeeded => "restart-needed",
+        /// A connected server has other time-outs than this one.
+        TimeoutsDiffer => "timeouts-differ",
         /// This server's certificate or an authority is near its end.
         CertificateExpires => "certificate-expires",
         /// This server continued from a snapshot of another one, so its log lacks transactions.
@@ -65,8 +69,8 @@ impl Kind {
 
     pub fn severity(self) -> Severity {
         match self {
-            Kind::CertificateExpires | Kind::ClockDiffers => Severity::Warning,
-            Kind::ShortHistory | Kind::JournalUnchecked => Severity::Note,
+            Kind::CertificateExpires | Kind::ClockDiffers | Kind::RestartNeeded => Severity::Warning,
+            Kind::ShortHistory | Kind::JournalUnchecked | Kind::TimeoutsDiffer => Severity::Note,
             _ => Severity::Fault,
         }
     }
@@ -91,6 +95,10 @@ impl Finding {
     pub fn new(kind: Kind, text: impl Into<String>) -> Finding {
         let (name, severity) = (kind.name(), kind.severity());
         Finding { kind: name.into(), severity, text: text.into(), about: None, is_unready: false }
+    }
+
+    pub(crate) fn file_refused(why: String) -> Finding {
+        Finding::new(Kind::FileRefused, format!("a changed file is not in force: {why}"))
     }
 
     /// Leaves the finding out of verdicts that report `server` as down.

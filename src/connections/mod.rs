@@ -19,6 +19,7 @@ mod draining;
 pub(crate) mod failures;
 pub mod findings;
 pub(crate) mod login;
+pub mod news;
 pub(crate) mod reach;
 mod read;
 mod received;
@@ -37,8 +38,8 @@ use mio::{Registry, Token, Waker};
 use serde::Serialize;
 
 use crate::codec::{self, Capabilities, kind};
-use crate::config::limits;
 use crate::config::rules::HIGHEST_LEVEL;
+use crate::config::{Timeouts, limits};
 use crate::connections::connection_limit::ConnectionLimit;
 use crate::connections::login::{Login, LoginError};
 use crate::net::{Connection, Limits, Resolver};
@@ -115,6 +116,8 @@ struct Conn {
     is_admitted: bool,
     /// The server of another cluster that testifies on this connection (W4).
     witness: Option<NodeId>,
+    /// The time-outs in the hello of the other end.
+    timeouts: Option<Timeouts>,
     /// Requests in RESP without a reply so far.
     unanswered: usize,
     /// The connection is not read until it has fewer unanswered requests than this.
@@ -212,6 +215,11 @@ impl Conns {
         }
     }
 
+    /// Creates further connections for the same event loop, with tokens from `first_token` on.
+    pub(crate) fn sibling(&self, first_token: usize) -> std::io::Result<Conns> {
+        Ok(Conns::new(self.context.clone(), self.registry.try_clone()?, self.resolver.waker(), first_token))
+    }
+
     /// Bytes received and sent on all connections since the start.
     pub(crate) fn bytes(&self) -> (u64, u64) {
         self.conns
@@ -231,6 +239,11 @@ impl Conns {
     /// The other end of a connection, for logs.
     pub(crate) fn name(&self, token: usize) -> String {
         self.conns.get(&token).map_or_else(|| "somebody".into(), Conn::name)
+    }
+
+    /// The time-outs of the other end of an accepted connection, once it has sent its hello.
+    pub(crate) fn timeouts(&self, token: usize) -> Option<Timeouts> {
+        self.conns.get(&token)?.timeouts
     }
 
     /// The audience of the listener that accepted a connection.
@@ -284,6 +297,7 @@ impl Conns {
             audience,
             is_admitted: is_required != Some(true),
             witness: None,
+            timeouts: None,
             unanswered: 0,
             resumes_below: None,
             remote,

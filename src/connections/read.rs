@@ -146,6 +146,9 @@ fn take(
         let Some(message) = next_message(conn).inspect_err(|e| log_closing(conn, e))? else {
             return Ok(Taken::All);
         };
+        if let Received::Hello(hello) = &message {
+            conn.timeouts = Some(hello.timeouts);
+        }
         received.push(Item { token, role: conn.role, received: message });
         *left -= 1;
         // A stranger sends only its hello. The handshake sets new limits before the rest, including

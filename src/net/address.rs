@@ -98,6 +98,11 @@ impl Address {
         self.security = Some(security);
     }
 
+    /// Returns the place of `other`, with the protection of this address.
+    pub(crate) fn moved_to(&self, other: &Address) -> Address {
+        Address { text: other.text.clone(), security: self.security.clone() }
+    }
+
     /// Looks up the present socket addresses. This may take seconds.
     ///
     /// # Errors
@@ -171,6 +176,10 @@ impl Resolver {
     /// Creates a resolver that wakes `waker` whenever an answer arrives.
     pub(crate) fn new(waker: Arc<Waker>) -> Resolver {
         Resolver { asked: Arc::default(), waker }
+    }
+
+    pub(crate) fn waker(&self) -> Arc<Waker> {
+        self.waker.clone()
     }
 
     /// Returns the socket addresses of an address, or `None` while the look-up runs.

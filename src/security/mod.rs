@@ -21,7 +21,7 @@ mod credentials;
 mod error;
 mod files;
 pub mod names;
-mod reloaded;
+pub(crate) mod reloaded;
 pub(crate) mod session;
 pub mod users;
 mod verifier;

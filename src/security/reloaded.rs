@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 /// How long the files are taken for unchanged after a look at them.
-const TRUSTED: Duration = Duration::from_secs(1);
+pub(crate) const TRUSTED: Duration = Duration::from_secs(1);
 
-pub(super) struct Reloaded<T> {
+pub(crate) struct Reloaded<T> {
     files: Vec<PathBuf>,
     current: Mutex<Option<Current<T>>>,
 }
@@ -70,7 +70,7 @@ impl<T> Reloaded<T> {
         current.versions = versions;
         match read(Some(&current.value)) {
             Ok(value) => {
-                log::info!("{} has changed and is in force", self.files[self.files.len() - 1].display());
+                log::info!("{} has changed, and was read again", self.files[self.files.len() - 1].display());
                 (current.value, current.refusal) = (Arc::new(value), None);
             }
             Err(e) => {

@@ -7,6 +7,7 @@ mod journal;
 mod prometheus;
 mod requests;
 mod secrets;
+mod settings;
 mod storage;
 
 use std::fs;

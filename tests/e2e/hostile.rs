@@ -6,7 +6,7 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::Path;
 
 use shardpaxosbank::client::config_file;
-use shardpaxosbank::config::{Timeouts, Topology, limits};
+use shardpaxosbank::config::{Topology, limits};
 use shardpaxosbank::internal::codec::{self, Hello, Opener, kind};
 use shardpaxosbank::internal::connections::Context;
 use shardpaxosbank::internal::net::{FrameReader, encode};
@@ -199,14 +199,12 @@ fn send_damaged_hellos(bank: &mut Bank) {
 fn send_hellos_of_strangers(bank: &mut Bank) {
     let client = bank.hello(Opener::Client);
     let topology = Topology { accounts: 11, ..client.topology };
-    let timeouts = Timeouts { election_timeout_ms: 77, ..client.timeouts };
     let other_disk = Opener::Peer { server: NodeId(2), incarnation: 7, process: 7 };
     for (wrong, reason) in [
         (Hello { magic: 1, ..client }, "does not speak this protocol"),
         (Hello { version: 77, ..client }, "version 77"),
         (Hello { cluster_id: 3, ..client }, "bank 00000000000000000000000000000003"),
         (Hello { topology, ..client }, "accounts: 11"),
-        (Hello { timeouts, ..client }, "[timeouts] election_timeout_ms is 77, here it is 300"),
         (Hello { to: NodeId(2), ..client }, "looks for S2"),
         (bank.hello(bank.peer(1)), "S1 is no peer"),
         (bank.hello(bank.peer(9)), "S9 is no peer"),

@@ -169,13 +169,15 @@ fn one_call_after_the_other_finds_no_lock_of_the_last() {
 fn a_server_that_turns_a_client_away_is_not_the_bank() {
     let mut all = Processes::start(|text| text);
     let text = std::fs::read_to_string(&all.path).expect("a file");
-    let other =
-        put(all.dir.path(), "other.toml", &format!("{text}\n[timeouts]\nelection_timeout_ms = 301\n"));
+    let other = put(all.dir.path(), "other.toml", &text.replace("0d0e0f", "0d0e00"));
     let odd = (1..=3).find(|server| *server != all.leader(1..=3)).expect("a follower");
     all.kill(odd);
-    let data = all.place(odd).display().to_string();
+    let data = all.dir.path().join("other").display().to_string();
     let name = format!("n{odd}");
-    all.launch_as(odd, bank(&["node", "--config", &other, "--server", &name, "--data-dir", &data]));
+    all.launch_as(
+        odd,
+        bank(&["node", "--config", &other, "--server", &name, "--data-dir", &data, "--format"]),
+    );
     all.listens(odd);
     let client =
         |config: &str, arguments: &[&str]| run(&[&["client", "--config", config], arguments].concat());
@@ -183,9 +185,9 @@ fn a_server_that_turns_a_client_away_is_not_the_bank() {
         assert_eq!(client(&all.path, &["transfer", "1", "2", "1"]).with_code(0).out, "committed\n");
     }
     let said = client(&other, &["transfer", "1", "2", "1"]).with_code(2).err;
-    assert!(said.contains("election_timeout_ms is 301"), "{said}");
+    assert!(said.contains("belongs to the bank"), "{said}");
     let said = client(&other, &["txn", "D1-1:1"]).with_code(2).err;
-    assert!(said.contains("election_timeout_ms is 301"), "{said}");
+    assert!(said.contains("belongs to the bank"), "{said}");
 }
 
 #[test]

@@ -428,13 +428,15 @@ fn what_a_configuration_lacks_is_named() {
 }
 
 /// Sessions expire soon here. An idle session is replaced by a new one, and its ids are reported as
-/// too old.
+/// too old. The time-out of the servers counts, whatever the program's configuration says.
 #[test]
 fn an_idle_session_is_followed_by_another_one() {
     let all = Processes::start_clusters(1, |text| {
         text.replace("[servers]", "[timeouts]\nsession_idle_timeout_ms = 10000\n[servers]")
     });
-    let bank = connect(&all);
+    let text = std::fs::read_to_string(&all.path).expect("the configuration");
+    let own = put(all.dir.path(), "own.toml", &text.replace("timeout_ms = 10000", "timeout_ms = 0"));
+    let bank = Bank::connect(own).expect("the bank").with_timeout(LIMIT);
     let session = bank.session().expect("a session");
     let first = session.transfer(AccountId(1), AccountId(2), 1).expect("an open session").id;
     let kept = session.next_id().expect("an id");

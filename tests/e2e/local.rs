@@ -174,8 +174,7 @@ fn a_bank_of_processes_is_used_with_files_and_requests() {
     let text = std::fs::read_to_string(&bank.config).expect("the configuration");
     let hasty = text.replace("election_timeout_ms = 300", "election_timeout_ms = 301");
     let other = put(bank.dir.path(), "other.toml", &hasty);
-    let said = run(&["client", "--config", &other, "balance", "2"]).with_code(2).err;
-    assert!(said.contains("election_timeout_ms is 301, here it is 300"), "{said}");
+    assert_eq!(run(&["client", "--config", &other, "balance", "2"]).with_code(0).out, "12\n");
 }
 
 #[test]

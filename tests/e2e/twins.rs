@@ -12,23 +12,6 @@ fn commits(all: &Processes, server: usize) {
     assert_eq!(talk(&all.client_address(server), b"TRANSFER 1 2 1\r\n"), "+OK\r\n");
 }
 
-#[test]
-fn a_server_with_other_time_outs_is_turned_away() {
-    let mut all = Processes::start_clusters(1, |text| text);
-    all.kill(3);
-    let text = fs::read_to_string(&all.path).expect("the configuration");
-    let other = text.replace("[servers]", "[timeouts]\nelection_timeout_ms = 400\n[servers]");
-    let path = std::mem::replace(&mut all.path, put(all.dir.path(), "other.toml", &other));
-    all.launch(3);
-    all.listens(3);
-    let odd = all.running[2].as_mut().expect("it was launched");
-    odd.complains_of(
-        "turned it away: its configuration differs: [timeouts] election_timeout_ms is 400, here it is 300",
-    );
-    all.path = path;
-    commits(&all, 1);
-}
-
 /// A copied directory contains the same promises and votes. Two servers that continue from it would
 /// tell different servers different things under one name.
 #[test]

@@ -21,12 +21,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, unbounded};
+use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 
+use crate::client::followed::FollowedConfig;
 use crate::codec::{Opener, kind};
+use crate::config::Timeouts;
 use crate::connections::call::{Call, CallAnswer, CallResult};
 use crate::connections::client_loop::{ClientThread, Poller};
 use crate::connections::{Conns, Context, Item, Received, Role};
@@ -76,21 +80,55 @@ type Batch = (Vec<(usize, Op)>, ReplyTo);
 
 /// A handle for the relay's thread. Dropping it stops the thread, and the gateway finishes the
 /// transactions in progress.
-pub struct Relay(ClientThread<Batch>);
+pub struct Relay(ClientThread<Batch>, Arc<Mutex<GatewayTimeouts>>);
+
+/// The time-outs of the last gateway that has answered a ping, and the program's own before that.
+struct GatewayTimeouts {
+    timeouts: Timeouts,
+    /// The relay has left that gateway, and the next one may have others.
+    is_outdated: bool,
+}
+
+impl GatewayTimeouts {
+    fn shared(context: &Context) -> Arc<Mutex<GatewayTimeouts>> {
+        Arc::new(Mutex::new(GatewayTimeouts { timeouts: context.timeouts, is_outdated: false }))
+    }
+}
 
 impl Relay {
     /// Starts a relay that tries the servers in random order, so that programs spread over them.
     pub fn start(context: &Context) -> io::Result<Relay> {
-        Relay::start_at(context, shuffled_servers(context))
+        Relay::following(context, None)
+    }
+
+    /// Like [`Relay::start`]. Whenever a server fails, the relay looks for new addresses in `file`.
+    pub(super) fn following(context: &Context, file: Option<FollowedConfig>) -> io::Result<Relay> {
+        Relay::spawn(context, shuffled_servers(context), file)
     }
 
     /// Starts a relay that tries these servers in turn.
     pub fn start_at(context: &Context, servers: Vec<NodeId>) -> io::Result<Relay> {
+        Relay::spawn(context, servers, None)
+    }
+
+    fn spawn(context: &Context, servers: Vec<NodeId>, file: Option<FollowedConfig>) -> io::Result<Relay> {
+        let told = GatewayTimeouts::shared(context);
+        let shared = told.clone();
         let run = |mut poller, conns, batches| {
-            let mut relay = RelayLoop::new(conns, servers);
+            let mut relay = RelayLoop { file, told: shared, ..RelayLoop::new(conns, servers) };
             while relay.turn(&mut poller, &batches).is_some() {}
         };
-        ClientThread::spawn("relay", context.clone(), run).map(Relay)
+        ClientThread::spawn("relay", context.clone(), run).map(|thread| Relay(thread, told))
+    }
+
+    /// The time-outs of the gateway. After a change of the gateway, the first caller waits up to
+    /// `patience` for those of the next one.
+    pub(super) fn gateway_timeouts(&self, patience: Duration) -> Timeouts {
+        if std::mem::take(&mut self.1.lock().is_outdated) {
+            // The relay pings a gateway before the first call.
+            let _ = self.ask(Op::Settle, patience);
+        }
+        self.1.lock().timeouts
     }
 
     /// Submits operations. Each gets one reply, under the number that comes with it.
@@ -185,6 +223,8 @@ struct RelayLoop {
     /// The first one is the gateway, and the second one gets the probes.
     servers: Vec<NodeId>,
     gateway: Gateway,
+    told: Arc<Mutex<GatewayTimeouts>>,
+    file: Option<FollowedConfig>,
     /// Replays come first.
     unsent: VecDeque<Pending>,
     sent: BTreeMap<u64, Pending>,
@@ -209,6 +249,8 @@ struct RelayLoop {
 impl RelayLoop {
     fn new(conns: Conns, servers: Vec<NodeId>) -> RelayLoop {
         RelayLoop {
+            told: GatewayTimeouts::shared(&conns.context),
+            file: None,
             conns,
             servers,
             gateway: Gateway::default(),
@@ -286,6 +328,12 @@ impl RelayLoop {
             (self.gateway.is_ready, self.failures) = (true, 0);
             self.gateway.is_old = matches!(result, CallResult::Done(..));
             self.refusals.remove(&self.servers[0]);
+            let timeouts = match result {
+                CallResult::Version(_, timeouts) => timeouts,
+                // Release 0.2.0 serves only programs that have its own.
+                _ => self.conns.context.timeouts,
+            };
+            *self.told.lock() = GatewayTimeouts { timeouts, is_outdated: false };
         }
         let Some(pending) = self.sent.remove(&tag) else { return };
         match result {
@@ -297,7 +345,7 @@ impl RelayLoop {
                 self.reply(pending, outcome, trouble, None);
             }
             CallResult::Denied(why) => self.reply(pending, Outcome::Unknown, None, Some(why)),
-            CallResult::Version(_) => self.reply(pending, Outcome::Unknown, None, None),
+            CallResult::Version(..) => self.reply(pending, Outcome::Unknown, None, None),
             CallResult::Busy => {
                 self.resume_at = now + BUSY_PAUSE;
                 self.unsent.push_front(pending);
@@ -380,6 +428,10 @@ impl RelayLoop {
     fn change_gateway(&mut self, now: Time) {
         self.hang_up(self.servers[0]);
         self.servers.rotate_left(1);
+        self.told.lock().is_outdated |= self.gateway.is_ready;
+        if let Some(addresses) = self.file.as_ref().map(|file| file.addresses(&self.conns.context)) {
+            self.conns.move_to(&addresses, &mut Vec::new());
+        }
         (self.gateway, self.probe) = (Gateway { silent_since: now, ..Gateway::default() }, None);
         for pending in std::mem::take(&mut self.sent).into_values() {
             match pending.caller {
@@ -389,8 +441,7 @@ impl RelayLoop {
             }
         }
         // The recoverers have had time to free the locks of older transactions (T4).
-        let timeouts = self.conns.context.timeouts;
-        let recovery = timeouts.in_doubt() + timeouts.unreachable() * 2;
+        let recovery = self.told.lock().timeouts.in_doubt() + self.conns.context.timeouts.unreachable() * 2;
         for (_, op) in self.decided.drain(..).filter(|(at, _)| now.since(*at) < recovery) {
             self.unsent.push_front(Pending { op, since: now, caller: None });
         }

@@ -233,6 +233,6 @@ fn a_gateway_of_release_0_2_0_gets_no_call_that_it_cannot_decode() {
     program.submit(std::slice::from_ref(&read));
     let mut new = program.accept(1);
     let ping = new.expect(Op::Settle);
-    new.answer(ping, CallResult::Version(codec::VERSION));
+    new.answer(ping, CallResult::Version(codec::VERSION, Timeouts::default()));
     new.expect(read);
 }

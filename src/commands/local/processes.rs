@@ -242,8 +242,12 @@ fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) 
 
 /// The processes that run servers of this data directory and that [`up`] started.
 pub(super) fn running(data: &Path, topology: &Topology) -> BTreeMap<NodeId, (u32, OwnedFd)> {
+    running_among(data, topology.roster().servers())
+}
+
+fn running_among(data: &Path, servers: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, (u32, OwnedFd)> {
     let place = |server| Some((file_of(&server_dir(data, server))?, server));
-    let places: BTreeMap<(u64, u64), NodeId> = topology.roster().servers().filter_map(place).collect();
+    let places: BTreeMap<(u64, u64), NodeId> = servers.filter_map(place).collect();
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let server = |pid: u32| {
@@ -286,15 +290,30 @@ fn started_on(pid: u32) -> Option<PathBuf> {
 
 // ---- down ----
 
-/// Tells all servers that [`up`] started to stop, and waits until they have.
+/// The servers that have a directory in `data`.
+fn servers_in(data: &Path) -> impl Iterator<Item = NodeId> {
+    let entries = fs::read_dir(data).into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.strip_prefix('S')?.parse().ok().map(NodeId))
+}
+
+/// Tells all servers that [`up`] started to stop, and waits until they have. It finds them by their
+/// directories, so it also works if the configuration is broken.
 ///
 /// # Errors
 ///
-/// The configuration cannot be used, or a server does not end in time. The error names it.
+/// No server runs and the configuration cannot be used, or a server does not end in time. The error
+/// names it.
 pub fn down(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
-    let config = config_file::load(path).map_err(CommandError::usage)?;
-    let data = data_dir(path, data)?;
-    let ending = running(&data, &config.context.topology);
+    let broken = config_file::load(path).err();
+    let data = data_dir(path, data).map_err(|e| broken.clone().map_or(e, CommandError::usage))?;
+    let ending = running_among(&data, servers_in(&data));
+    match broken {
+        Some(why) if ending.is_empty() => return Err(CommandError::usage(why)),
+        Some(why) => {
+            print::note(format_args!("{why}; the servers cannot start again until that is corrected"))
+        }
+        None => {}
+    }
     for (server, (_, process)) in &ending {
         pidfd_send_signal(process, Signal::TERM)
             .or_failure(format_args!("{server} cannot be told to stop"))?;

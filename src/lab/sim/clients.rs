@@ -130,6 +130,7 @@ impl World {
         let id = self.next_client;
         self.next_client += 1;
         let Options { topology, timeouts, limits, odd_clocks, .. } = self.options;
+        let timeouts = self.options.releases.timeouts(None, self.now, timeouts);
         let shown = if odd_clocks { self.rng.below(1 << 40) } else { 0 };
         let clock = Clock::new(Time(shown));
         let client = Client {

@@ -166,6 +166,10 @@ impl Plan {
         if !plan.options.releases.keeps_first_rules() && rng.below(5) < 2 {
             plan.use_named_accounts(rng);
         }
+        // No seed in `data/seeds.txt` had this remainder, so all of those runs stay as they were.
+        if seed % 25 == 13 {
+            plan.change_timeouts(rng);
+        }
         plan
     }
 
@@ -231,16 +235,21 @@ impl Plan {
     }
 
     fn choose_final_delay(&mut self, rng: &mut SplitMix64) {
-        // A campaign needs a round trip within an election timeout, a read and a probe need one
-        // within their own timeouts, and so does a new connection.
-        let Timeouts { election_timeout_ms, read_timeout_ms, .. } = self.options.timeouts;
-        let most = (election_timeout_ms * 375).min(read_timeout_ms * 300).min(120_000);
-        let slow_us = 1000 + rng.below(most);
+        let slow_us = 1000 + rng.below(longest_delay_us(&self.options.timeouts));
         self.steady_us = match rng.below(4) {
             0 if self.options.limits == Limits::default() => slow_us,
             1 => slow_us.min(5_000),
             _ => FAST_US,
         };
+    }
+
+    /// Lets servers and clients have two sets of time-outs, as during a rolling restart.
+    fn change_timeouts(&mut self, rng: &mut SplitMix64) {
+        let session_idle_timeout_ms = self.options.timeouts.session_idle_timeout_ms;
+        let new = Timeouts { session_idle_timeout_ms, ..odd_timeouts(rng) };
+        self.steady_us = self.steady_us.min(longest_delay_us(&new));
+        let servers = self.options.topology.roster().servers().filter(|_| rng.one_in(2)).collect();
+        self.options.releases = self.options.releases.clone().with_new_timeouts(new, servers);
     }
 
     /// In half of the runs, idle sessions expire soon, and some of these have few sessions.
@@ -372,13 +381,21 @@ fn swarm(rng: &mut SplitMix64) -> Swarm {
     }
 }
 
-/// Returns the default timeouts in half of the runs. In the others they fit together badly:
-/// recovery interferes with healthy coordinators, and clients give up before servers do, or the
-/// other way round.
+/// The longest delay of a network in which these time-outs work. A campaign needs a round trip
+/// within an election timeout, a read and a probe need one within their own timeouts, and so does a
+/// new connection.
+fn longest_delay_us(timeouts: &Timeouts) -> u64 {
+    (timeouts.election_timeout_ms * 375).min(timeouts.read_timeout_ms * 300).min(120_000)
+}
+
+/// Returns the default timeouts in half of the runs.
 fn timeouts(rng: &mut SplitMix64) -> Timeouts {
-    if rng.one_in(2) {
-        return Timeouts::default();
-    }
+    if rng.one_in(2) { Timeouts::default() } else { odd_timeouts(rng) }
+}
+
+/// Returns timeouts that fit together badly: recovery interferes with healthy coordinators, and
+/// clients give up before servers do, or the other way round.
+fn odd_timeouts(rng: &mut SplitMix64) -> Timeouts {
     let heartbeat_interval_ms = 10 + rng.below(60);
     Timeouts {
         heartbeat_interval_ms,

@@ -2,6 +2,7 @@
 //! clocks.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::config::limits::WITNESS_REACH;
 use crate::journal;
@@ -178,6 +179,7 @@ impl World {
         let Options { topology, timeouts, limits, retention, .. } = self.options;
         let (now, random) = (self.now, self.rng.next_u64());
         let limits = self.options.releases.limits(id, now, limits);
+        let timeouts = self.options.releases.timeouts(Some(id), now, timeouts);
         let is_witness = self.options.releases.is_witness(id, now);
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         assert!(server.running.is_none(), "{id} is already running");
@@ -256,6 +258,25 @@ impl World {
         }
     }
 
+    /// Tells all running servers each other's time-outs, in a run in which these may differ.
+    fn exchange_timeouts(&mut self) {
+        if self.options.releases.new_timeouts().is_none() {
+            return;
+        }
+        let of = |(id, server): (&NodeId, &Server)| Some((*id, *server.running.as_ref()?.shard.timeouts()));
+        let (ids, all): (Vec<NodeId>, Vec<_>) = self.servers.iter().filter_map(of).unzip();
+        for id in ids {
+            self.server(id).inbox.push(Input::Timeouts(all.clone()));
+            self.wake(Place::Server(id), self.now);
+        }
+    }
+
+    /// The longest election time-out that any server may have.
+    fn longest_election(&self) -> Duration {
+        let new = self.options.releases.new_timeouts().map(|timeouts| timeouts.election());
+        self.options.timeouts.election().max(new.unwrap_or_default())
+    }
+
     /// Checks a server that has started, and lets it run.
     fn started(&mut self, id: NodeId, running: Running, start: Start) {
         let Start { damaged, named, misled } = start;
@@ -282,6 +303,7 @@ impl World {
         server.tap.iter_mut().for_each(ServerTap::restarted);
         server.record(self.now, What::Up);
         self.exchange_levels(id);
+        self.exchange_timeouts();
         self.note(|| format!("{id} starts: promised {promised}, decided {decided}, log up to {last}"));
         self.wake(Place::Server(id), self.now);
     }
@@ -487,7 +509,7 @@ impl World {
         self.note(|| format!("the clock of {id} runs at {rate} millionths"));
         self.server(id).clock.run_at(now, rate);
         if rate > 1_000_000 {
-            self.checker.timer_gains(id, self.options.timeouts.election());
+            self.checker.timer_gains(id, self.longest_election());
         }
         self.wake(Place::Server(id), now);
     }
@@ -500,7 +522,7 @@ impl World {
         server.clock.jump(now, by_us);
         server.jumped = Some(by_us > 0);
         if by_us > 0 {
-            self.checker.timer_gains(id, self.options.timeouts.election());
+            self.checker.timer_gains(id, self.longest_election());
         }
         self.wake(Place::Server(id), now);
     }

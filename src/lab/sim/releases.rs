@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::config::rules::{EXTENDED, HIGHEST_LEVEL, LEDGER};
-use crate::config::{Limits, Locks};
+use crate::config::{Limits, Locks, Timeouts};
 use crate::lab::sim::coverage::Seen;
 use crate::lab::sim::network::Packet;
 use crate::lab::sim::world::World;
@@ -35,6 +35,9 @@ pub struct Releases {
     differing: BTreeSet<NodeId>,
     /// Whether servers of the newest release are witnesses (W4). Those of release 0.2.0 are not.
     witnesses: bool,
+    /// Other time-outs, and the servers that always have them. Servers and clients that start after
+    /// `upgrade_at` have them, too.
+    retimed: Option<(Timeouts, BTreeSet<NodeId>)>,
 }
 
 impl Releases {
@@ -61,6 +64,7 @@ impl Releases {
             locks,
             differing,
             witnesses: false,
+            retimed: None,
         }
     }
 
@@ -72,6 +76,24 @@ impl Releases {
     /// Makes the older release 0.2.0, which has everything but named accounts.
     pub(crate) fn with_extended_old(self) -> Releases {
         Releases { old_level: EXTENDED, ..self }
+    }
+
+    /// Lets the time-outs change by a rolling restart, which these servers have behind them.
+    pub(crate) fn with_new_timeouts(self, timeouts: Timeouts, servers: BTreeSet<NodeId>) -> Releases {
+        Releases { retimed: Some((timeouts, servers)), ..self }
+    }
+
+    pub(crate) fn new_timeouts(&self) -> Option<Timeouts> {
+        self.retimed.as_ref().map(|(timeouts, _)| *timeouts)
+    }
+
+    /// The time-outs of a server, or else of a client, that starts now.
+    pub(crate) fn timeouts(&self, server: Option<NodeId>, now: Time, first: Timeouts) -> Timeouts {
+        match &self.retimed {
+            Some((new, _)) if now >= self.upgrade_at => *new,
+            Some((new, servers)) if server.is_some_and(|server| servers.contains(&server)) => *new,
+            _ => first,
+        }
     }
 
     pub(crate) fn keeps_first_rules(&self) -> bool {

@@ -407,7 +407,7 @@ impl Replica {
             phase1_end,
             progress,
             round: 0,
-            heartbeat_due: now + self.timeouts.heartbeat(),
+            heartbeat_due: now + self.heartbeat_interval,
             race: (Slot::ZERO, now),
             race_due: true,
         });

@@ -64,6 +64,8 @@ pub struct Replica {
     /// The servers of the cluster, this one included.
     pub(super) servers: Vec<NodeId>,
     pub(super) timeouts: Timeouts,
+    /// The time between two heartbeats. Other servers may need a shorter one than `timeouts` has.
+    pub(super) heartbeat_interval: Duration,
     pub(super) limits: Limits,
     pub(super) promised: Ballot,
     /// Every slot up to this one is accepted in the promised ballot, or decided (P2).
@@ -121,6 +123,7 @@ impl Replica {
             me,
             servers,
             timeouts,
+            heartbeat_interval: timeouts.heartbeat(),
             limits: Limits::default(),
             promised,
             position,
@@ -146,6 +149,14 @@ impl Replica {
     /// Replaces the default limits.
     pub fn with_limits(self, limits: Limits) -> Replica {
         Replica { limits, ..self }
+    }
+
+    /// Sends heartbeats at this interval from now on, whenever this server leads.
+    pub(crate) fn set_heartbeat_interval(&mut self, now: Time, interval: Duration) {
+        self.heartbeat_interval = interval;
+        if let Role::Leader(leader) = &mut self.role {
+            leader.heartbeat_due = leader.heartbeat_due.min(now + interval);
+        }
     }
 
     pub fn promised(&self) -> Ballot {
@@ -307,7 +318,7 @@ impl Replica {
         let me = self.me;
         let majority = self.majority();
         let timeout = self.timeouts.election();
-        let interval = self.timeouts.heartbeat();
+        let interval = self.heartbeat_interval;
         let transfers_leadership = self.transfers_leadership(now);
         let remembers_votes = self.forgotten_votes() == ForgottenVotes::None;
         let leader = self.leading();

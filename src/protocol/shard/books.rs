@@ -75,8 +75,7 @@ impl Shard {
         let (query, first_goal) = match &waiting.ask {
             Ask::Watch { from, wait_ms } => {
                 // A client takes a longer silence for a sign of trouble.
-                let until =
-                    waiting.arrived + Duration::from_millis(*wait_ms).min(self.timeouts.unreachable() / 2);
+                let until = waiting.arrived + Duration::from_millis(*wait_ms).min(self.pace.unreachable / 2);
                 let is_over = Stamp::last_of(time) >= *from || until <= now;
                 return if is_over {
                     Step::Tell(Ok(Told::Time { time, wall }))

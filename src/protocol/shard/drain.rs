@@ -213,7 +213,7 @@ impl Shard {
     /// suspect that a transaction or this leader is lost. `too_short` is the limit of an earlier
     /// drain in vain.
     fn longest_drain(&self, too_short: Option<Duration>) -> Duration {
-        let most = (self.timeouts.in_doubt() / 2).min(self.timeouts.unreachable() / 4);
+        let most = (self.pace.in_doubt / 2).min(self.pace.unreachable / 4);
         (self.in_doubt.longest_recent().max(too_short.unwrap_or(SHORTEST)) * 2).min(most)
     }
 }

@@ -146,10 +146,15 @@ impl IdleSessions {
         let Some((at, after)) = self.check_at.zip(after) else { return false };
         let has_slept = now.since(at) >= after / USED;
         if has_slept {
-            self.used.values_mut().for_each(|used| *used = now);
-            self.check_at = Some(now + after / USED);
+            self.count_all_as_used(now, after);
         }
         has_slept
+    }
+
+    /// Lets the idle time of every session begin now.
+    pub(crate) fn count_all_as_used(&mut self, now: Time, after: Duration) {
+        self.used.values_mut().for_each(|used| *used = now);
+        self.check_at = self.check_at.map(|_| now + after / USED);
     }
 
     /// The most bytes of log that forgetting sessions may take at any moment.

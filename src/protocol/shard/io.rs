@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config::Rules;
+use crate::config::{Rules, Timeouts};
 use crate::protocol::bank::{Image, ImageError, NewerRules};
 use crate::protocol::paxos::{self, Message, Purpose};
 use crate::protocol::shard::witness::Testimony;
@@ -42,6 +42,8 @@ pub enum Input {
         server: NodeId,
         level: u32,
     },
+    /// The time-outs of the other servers that are connected, of any cluster, have changed.
+    Timeouts(Vec<Timeouts>),
     /// A message from a witness, in this cluster or another one (W4).
     Testimony(Box<Testimony>),
     /// This server's wall clock shows these nanoseconds since 1970. Drivers send this in each turn.

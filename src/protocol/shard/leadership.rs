@@ -81,7 +81,7 @@ impl Shard {
         self.idle_sessions = IdleSessions::default();
         self.recovery_step(now, txn::Input::Abandon, out);
         if leading.is_some() {
-            self.idle_sessions = IdleSessions::begin(now, self.timeouts.session_idle(), &self.bank);
+            self.idle_sessions = IdleSessions::begin(now, self.pace.session_idle, &self.bank);
             let locks: Vec<TxnId> = self.bank.locks().iter().map(|(id, _)| id).collect();
             locks.into_iter().for_each(|id| self.watch(now, Range::one(id)));
         }

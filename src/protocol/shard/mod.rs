@@ -23,6 +23,7 @@ mod key_limit;
 mod later_locks;
 mod leadership;
 mod learners;
+mod pace;
 mod past;
 mod reads;
 mod recovery;
@@ -65,6 +66,7 @@ use drain::Drain;
 use idle::IdleSessions;
 use in_doubt::InDoubt;
 use journal::JournalState;
+use pace::Pace;
 use past::Guard;
 use reads::{Pending, Question};
 use requests::{Batch, ProposalQueue, Queued, Requester};
@@ -80,6 +82,7 @@ pub struct Shard {
     shard: ShardId,
     topology: Topology,
     timeouts: Timeouts,
+    pace: Pace,
     limits: Limits,
     random: u64,
 
@@ -142,6 +145,7 @@ impl Shard {
             shard,
             topology,
             timeouts,
+            pace: Pace::new(&timeouts, &[]),
             limits: Limits::default(),
             random: u64::from(me.0),
             replica,
@@ -302,6 +306,7 @@ impl Shard {
                 self.levels.reported(server, level);
                 self.compare_digests();
             }
+            Input::Timeouts(others) => self.keep_pace(now, &others),
             Input::Testimony(testimony) => self.on_testimony(now, &testimony, out),
             Input::WallTime(wall) => self.wall.read(now, self.me, wall),
             Input::Timer { random } => {
@@ -556,7 +561,7 @@ impl Shard {
         let undisturbed = self.drain.undisturbed_since(now);
         effects.settled.iter().for_each(|range| self.in_doubt.settle(now, *range, undisturbed));
         self.drain.applied(&self.bank, effects);
-        let after = self.timeouts.session_idle();
+        let after = self.pace.session_idle;
         self.idle_sessions.used(now, after, &effects.used, is_own, &self.bank);
         if effects.crowded {
             self.idle_sessions.crowded(now, after);

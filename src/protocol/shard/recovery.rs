@@ -74,7 +74,7 @@ impl Shard {
         if self.next_idle_check().is_none_or(|at| at > now) {
             return;
         }
-        let after = self.timeouts.session_idle();
+        let after = self.pace.session_idle;
         if self.idle_sessions.discount_pause(now, after) {
             return;
         }

@@ -272,7 +272,7 @@ impl Shard {
                 let free = free_sessions.get_or_insert_with(|| self.free_client_sessions());
                 // `apply` decides about opens in one request with other blocks.
                 if opens == next.size.blocks && opens > *free {
-                    self.idle_sessions.crowded(now, self.timeouts.session_idle());
+                    self.idle_sessions.crowded(now, self.pace.session_idle);
                     let refused = Response::Refused { request: next.request, why: Refusal::Busy };
                     self.reply(now, next.requester, refused, out);
                     continue;

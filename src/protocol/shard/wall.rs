@@ -20,7 +20,8 @@ use crate::protocol::paxos::Message;
 use crate::protocol::shard::{Output, Shard};
 use crate::types::{NodeId, Time};
 
-/// Servers send a reading once in an election time-out, and it counts for so many of these.
+/// Servers send a reading once in the shortest election time-out, and it counts for so many of the
+/// receiver's.
 const READING_LIFETIME: u32 = 5;
 
 /// The time that a clock showed, in nanoseconds since 1970, and when this server learned that.
@@ -97,7 +98,7 @@ impl Shard {
     /// needs no deadline of its own.
     pub(super) fn follow_wall_clocks(&mut self, now: Time, out: &mut Output) {
         if self.next_clock_report().is_some_and(|due| due <= now) {
-            self.wall.report_due = now + self.timeouts.election();
+            self.wall.report_due = now + self.pace.election;
             let wall = self.wall.readings[&self.me].advanced(now);
             for report in [Message::WallTime(wall)].into_iter().chain(self.index_report()) {
                 let peers = self.topology.roster().peers_of(self.me);

@@ -135,7 +135,7 @@ impl Gateway {
                     refusals::LOGINS.log(format_args!("refused {}: {denied}", conns.name(token)));
                     CallResult::Denied(denied.to_string())
                 }
-                Ok(()) if tag == Call::PING.tag => CallResult::Version(VERSION),
+                Ok(()) if tag == Call::PING.tag => CallResult::Version(VERSION, self.settings.timeouts),
                 // Programs send these two only to learn that this server serves them. A search for
                 // all leaders would hold up the transfers of others.
                 Ok(()) if matches!(op, Op::Confirm { .. } | Op::Settle) => {

@@ -18,7 +18,7 @@ use crate::connections::clock::uptime;
 use crate::connections::coordinator_io::{CoordinatorIo, Refusals};
 use crate::connections::failures::Failures;
 use crate::connections::login::Visitor;
-use crate::connections::{Conns, Item, Role};
+use crate::connections::{Conns, Endpoints, Item, Role};
 use crate::ledger::grammar;
 use crate::metrics::{Durations, Served};
 use crate::protocol::bank::reservations::{Intent, Ttl};
@@ -29,7 +29,7 @@ use crate::resp::transaction::Step;
 use crate::resp::{self, Command, ErrorCounts, Reply};
 use crate::security::Security;
 use crate::server::passwords::Passwords;
-use crate::types::{KeyText, Time, Transfer};
+use crate::types::{KeyText, NodeId, Time, Transfer};
 
 mod access;
 mod client;
@@ -271,6 +271,15 @@ impl Gateway {
     pub(crate) fn disconnected(&mut self, token: usize) {
         self.clients.remove(&token);
         self.programs.disconnected(token);
+    }
+
+    /// Dials these addresses from now on.
+    pub(crate) fn move_to(&mut self, now: Time, addresses: &BTreeMap<NodeId, Endpoints>) {
+        let mut closed = Vec::new();
+        self.io.conns.move_to(addresses, &mut closed);
+        for item in closed {
+            self.io.take(now, item, &mut self.out);
+        }
     }
 
     /// Drops all clients, because an operator disconnects the server. Their requests stay

@@ -35,6 +35,8 @@ pub(super) struct Surroundings {
     pub wall: f64,
     /// The state of the server's secrets, in a secured bank.
     pub security: Option<Condition>,
+    /// How often a changed configuration file was refused.
+    pub refused_configs: u64,
     /// The available and the total bytes of the file system that holds the log.
     pub space: Option<(u64, u64)>,
 }
@@ -108,6 +110,9 @@ impl Server {
     }
 
     fn security(&self, page: &mut Page<'_>) -> fmt::Result {
+        let secrets = self.around.security.as_ref().map_or(0, |condition| condition.failed_reloads);
+        let help = "Changes of the configuration, of users.toml or of certificates that were refused";
+        page.counter("failed_reloads", help, self.around.refused_configs + secrets)?;
         let Some(condition) = &self.around.security else { return Ok(()) };
         if let Some(expires) = condition.expires {
             let help = "When the certificate of this server expires, in seconds since 1970";
@@ -118,9 +123,7 @@ impl Server {
             page.gauge("authority_expiry_timestamp_seconds", help, expires)?;
         }
         let help = "Logins with a wrong or unchecked password, or with the certificate of no user";
-        page.counter("failed_logins", help, condition.failed_logins)?;
-        let help = "Changes of users.toml or of certificates that were refused";
-        page.counter("failed_reloads", help, condition.failed_reloads)
+        page.counter("failed_logins", help, condition.failed_logins)
     }
 
     fn findings(&self, page: &mut Page<'_>) -> fmt::Result {

@@ -13,6 +13,7 @@ use crate::connections::Context;
 use crate::connections::clock::{Clock, uptime, wall_time};
 use crate::connections::findings::Finding;
 use crate::connections::login::Login;
+use crate::connections::news::LatestNews;
 use crate::connections::status::Role;
 use crate::connections::status::{LedgerStatus, Status, awaits};
 use crate::security::Security;
@@ -41,6 +42,7 @@ pub(crate) struct Pages {
     security: Option<Arc<Security>>,
     /// The server's data directory, if the metrics show its free space.
     dir: Option<PathBuf>,
+    news: LatestNews,
 }
 
 /// One response.
@@ -76,7 +78,17 @@ impl Pages {
         let started = now.saturating_sub(uptime(clock.now())).as_secs_f64();
         let (roster, security) = (context.roster(), context.security().cloned());
         let console = Console::new(server, context);
-        Pages { server, roster, status, clock, started, console, security, dir: None }
+        Pages {
+            server,
+            roster,
+            status,
+            clock,
+            started,
+            console,
+            security,
+            dir: None,
+            news: LatestNews::default(),
+        }
     }
 
     /// Lets the metrics show the space on the file system of this directory.
@@ -84,9 +96,16 @@ impl Pages {
         Pages { dir: Some(dir.into()), ..self }
     }
 
+    /// Lets the console and the metrics follow the configuration file.
+    pub(crate) fn with_news(self, news: LatestNews) -> Pages {
+        Pages { console: self.console.with_news(news.clone()), news, ..self }
+    }
+
     fn surroundings(&self) -> exposition::Surroundings {
         let found = self.dir.as_ref().and_then(|dir| rustix::fs::statvfs(dir).ok());
+        let refused_configs = self.news.lock().as_ref().map_or(0, |news| news.failed_reloads);
         exposition::Surroundings {
+            refused_configs,
             roster: self.roster,
             started: self.started,
             wall: Duration::from_nanos(wall_time()).as_secs_f64(),

@@ -76,6 +76,7 @@ fn follower() -> Status {
 
 pub(super) fn around(started: f64) -> exposition::Surroundings {
     exposition::Surroundings {
+        refused_configs: 0,
         roster: crate::config::Topology::default().roster(),
         started,
         wall: 1.8e9,
@@ -146,6 +147,7 @@ const NUMBERS: &[(&str, f64)] = &[
     ("applied_slot", 42.0),
     ("lag_slots", 3.0),
     ("elections_won_total", 1.0),
+    ("failed_reloads_total", 0.0),
     ("leadership_losses_total", 0.0),
     ("digest_mismatches_total", 0.0),
     ("syncs_total", 0.0),

@@ -69,6 +69,7 @@ impl<D: SharedDisk> Node<D> {
                     self.command(now, command, ReplyTo::Channel(reply), inputs)
                 }
                 Ok(Control::PauseRecovery(is_paused)) => self.shard.pause_recovery(is_paused),
+                Ok(Control::Configured(news)) => self.follow_config(now, news, inputs),
                 Ok(Control::Leave) => self.begin_to_leave(now, inputs),
                 Err(TryRecvError::Empty) => return true,
                 // A closed channel means that the owner of this server is gone.

@@ -106,6 +106,8 @@ impl<D: SharedDisk> Node<D> {
             Past::Shard { .. } => Finding::new(Kind::ShardFromThePast, past.to_string()),
         }));
         findings.extend(self.storage_findings());
+        findings.extend(self.config_news.iter().flat_map(|news| news.findings.iter().cloned()));
+        findings.extend(self.other_timeouts.finding(self.shard.timeouts()));
         if let Some(security) = self.conns.context.security() {
             let date = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
             findings.extend(security_findings(security.condition(), date as i64));
@@ -188,7 +190,6 @@ impl<D: SharedDisk> Node<D> {
 
 /// What is wrong with the secrets of a server at `date`, in seconds since 1970.
 fn security_findings(condition: Condition, date: i64) -> impl Iterator<Item = Finding> {
-    let refused = |why| Finding::new(Kind::FileRefused, format!("a changed file is not in force: {why}"));
     let ends = [
         (condition.expires, "its certificate", "`bank cert renew` makes a new one"),
         (condition.authority_expires, "the bank's authority", "replace it as docs/security.md describes"),
@@ -202,7 +203,7 @@ fn security_findings(condition: Condition, date: i64) -> impl Iterator<Item = Fi
         };
         Some(Finding::new(Kind::CertificateExpires, format!("{what} {when}; {remedy}")))
     };
-    condition.refused.into_iter().map(refused).chain(ends.into_iter().filter_map(near_its_end))
+    condition.refused.into_iter().map(Finding::file_refused).chain(ends.into_iter().filter_map(near_its_end))
 }
 
 #[cfg(test)]

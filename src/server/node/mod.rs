@@ -5,8 +5,8 @@
 //! fails is closed and logged, and does not affect the others.
 //!
 //! [`admin`] carries out the commands of operators, [`ports`] sends what the core has to say,
-//! [`findings`] and [`clocks`] look for what is wrong, and [`leaving`] stops the server in good
-//! order.
+//! [`findings`] and [`clocks`] look for what is wrong, [`settings`] follows changes of addresses
+//! and time-outs, and [`leaving`] stops the server in good order.
 
 mod admin;
 mod audits;
@@ -17,6 +17,7 @@ mod findings;
 mod journal;
 mod leaving;
 mod ports;
+mod settings;
 mod statements;
 
 use std::io;
@@ -33,6 +34,7 @@ use crate::config::Settings;
 use crate::connections::admin_command::{AdminCommand, Report};
 use crate::connections::clock::{Clock, until, uptime, wall_time};
 use crate::connections::coordinator_io::Refusals;
+use crate::connections::news::ConfigNews;
 use crate::connections::refusals;
 use crate::connections::status::Status;
 use crate::connections::{Audience, Conns, Context, Item, Received, Role};
@@ -57,6 +59,7 @@ use findings::Probes;
 use journal::JournalThreads;
 use leaving::Leaving;
 use ports::NodePorts;
+use settings::OtherTimeouts;
 use statements::{Asked, Statements};
 
 const LISTENER: Token = Token(0);
@@ -78,6 +81,8 @@ pub enum Control {
     /// because a program that ended during the pause would leave accounts locked in servers that
     /// outlive it.
     PauseRecovery(bool),
+    /// The configuration file has changed.
+    Configured(Arc<ConfigNews>),
     /// Stop in good order; see [`leaving`].
     Leave,
     /// Leave the loop at once, as if the process were killed: nothing is flushed or announced.
@@ -128,6 +133,8 @@ struct Node<D: SharedDisk> {
     publisher: StatusPublisher,
     probes: Option<Probes>,
     clocks: Clocks,
+    other_timeouts: OtherTimeouts,
+    config_news: Option<Arc<ConfigNews>>,
     completeness: Completeness,
     inspect_at: Time,
     /// An operator has disconnected the server.
@@ -178,16 +185,13 @@ impl<D: SharedDisk> Node<D> {
         let me = shard.id();
         let topology = context.topology;
         let incarnation = wal.identity().incarnation;
-        let gateway_conns =
-            Conns::new(context.clone(), registry.try_clone()?, waker.clone(), GATEWAY_FIRST_CONN);
-        let probes = Probes::of(me, &context, || {
-            Ok(Conns::new(context.clone(), registry.try_clone()?, waker.clone(), FIRST_PROBE))
-        })?;
         let (statements, gateway_waker) = (Statements::new(me, waker.clone()), waker.clone());
         let audits = Audits::new(me, waker.clone(), &context);
         status.lock().last_backup = backups::last_backup(wal.disk());
         let (journal, _journal_threads) = journal::start(wal.disk(), &shard, clock, &waker)?;
         let mut conns = Conns::new(context, registry.try_clone()?, waker, FIRST_CONN);
+        let gateway_conns = conns.sibling(GATEWAY_FIRST_CONN)?;
+        let probes = Probes::of(me, &conns.context, || conns.sibling(FIRST_PROBE))?;
         conns.limit_connections(settings.connections as usize);
         conns.capabilities = Capabilities::up_to_level(settings.highest_level);
         let node = Node {
@@ -196,6 +200,8 @@ impl<D: SharedDisk> Node<D> {
             opener: Opener::Peer { server: me, incarnation, process: rand::random() },
             gateway: Gateway::new(gateway_conns, gateway_waker, settings, now),
             clocks: Clocks::new(&conns.context.timeouts),
+            other_timeouts: OtherTimeouts::default(),
+            config_news: None,
             conns,
             shard,
             wal,
@@ -302,6 +308,7 @@ impl<D: SharedDisk> Node<D> {
         for peer in self.peers.clone() {
             self.conns.dial(now, peer, self.opener);
         }
+        inputs.extend(self.other_timeouts.take_change());
         inputs.push(Input::WallTime(wall_time()));
         if self.shard.next_deadline() <= now {
             inputs.push(Input::Timer { random: rand::random() });
@@ -384,6 +391,7 @@ impl<D: SharedDisk> Node<D> {
             }
             Received::Capabilities(Capabilities { highest_level: level, .. }) => {
                 let Role::Peer(server) = role else { return };
+                self.note_timeouts(server, token);
                 return inputs.push(Input::Supports { server, level });
             }
             Received::Testimony(testimony, wall) => {
@@ -453,6 +461,7 @@ impl<D: SharedDisk> Node<D> {
         if role == Role::Client && is_remote && self.conns.login(token).is_ok_and(|l| l.may_speak_for(m.from))
         {
             self.conns.exempt_witness(token, m.from);
+            self.note_timeouts(m.from, token);
             wall.into_iter().for_each(|wall| self.clocks.read(now, m.from, wall));
         } else if role != Role::Peer(m.from) {
             return;
@@ -466,6 +475,7 @@ impl<D: SharedDisk> Node<D> {
     }
 
     fn closed(&mut self, token: usize, role: Role, inputs: &mut Vec<Input>) {
+        self.other_timeouts.closed(token);
         match role {
             Role::Resp | Role::Caller => self.gateway.disconnected(token),
             Role::Peer(from) => self.handshake.peer_closed(from, token),

@@ -206,6 +206,11 @@ impl Comparison {
         Comparison { every, ..self }
     }
 
+    /// Replaces the time between two reports.
+    pub(crate) fn set_pace(&mut self, pace: Duration) {
+        self.pace = pace;
+    }
+
     /// The last agreed slot at which a majority had this server's digest, and the digest.
     pub(crate) fn confirmed(&self) -> Option<(Slot, u64)> {
         self.confirmed

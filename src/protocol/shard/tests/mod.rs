@@ -3,6 +3,7 @@
 mod drain;
 mod journal;
 mod keys;
+mod pace;
 mod past;
 mod queue;
 mod rules;

@@ -83,6 +83,8 @@ pub(crate) struct Witness {
     me: NodeId,
     topology: Topology,
     heartbeat: Duration,
+    /// The time between two testimonies, once this server has stopped waiting for answers.
+    pause: Duration,
     process: u64,
     others: BTreeMap<NodeId, Other>,
     /// The disk at the start, under its present incarnation.
@@ -112,6 +114,7 @@ impl Witness {
             me,
             topology,
             heartbeat,
+            pause: heartbeat * PACE,
             process,
             others: witnesses(&topology, me, reach).map(|server| (server, Other::default())).collect(),
             disk,
@@ -236,6 +239,15 @@ impl Witness {
         self.due <= now || self.others.values().any(|other| other.asks.is_some())
     }
 
+    /// Testifies often enough for a server with this heartbeat interval. The wait for answers at
+    /// the start stays as long as it is.
+    pub(crate) fn set_pace(&mut self, now: Time, heartbeat: Duration) {
+        self.pause = heartbeat * PACE;
+        if self.rounds == 0 {
+            self.due = self.due.min(now + self.pause);
+        }
+    }
+
     /// Testifies and stores the memory after this turn, because the server is about to stop.
     pub(crate) fn hurry(&mut self, now: Time) {
         self.due = now;
@@ -255,7 +267,7 @@ impl Witness {
         let is_due = self.due <= now;
         if is_due {
             self.rounds = self.rounds_left().saturating_sub(1);
-            self.due = now + self.heartbeat * if self.rounds > 0 { 1 } else { PACE };
+            self.due = now + if self.rounds > 0 { self.heartbeat } else { self.pause };
             self.may_store = true;
             led.into_iter().for_each(|led| self.raise(self.home(), led));
         }

@@ -21,6 +21,7 @@ use super::course::{Course, Seconds};
 use super::{Rights, Search, Sought, overview};
 use crate::connections::Context;
 use crate::connections::admin::AskError;
+use crate::connections::news::ConfigNews;
 use crate::connections::status::{Status, Won};
 use crate::types::{AccountId, NodeId, ShardId, Transfer, TxnId};
 
@@ -53,6 +54,7 @@ enum Event {
     Visit(Search, u64),
     Answered(NodeId, Result<Answers, AskError>),
     Found(Sought, Found),
+    Configured(Arc<ConfigNews>),
     End,
 }
 
@@ -95,6 +97,12 @@ impl Gatherer {
         };
         let thread = Builder::new().name(format!("{me} console")).spawn(move || worker.run())?;
         Ok(Gatherer { events, published, thread: Some(thread) })
+    }
+
+    /// Asks the servers at these addresses from now on.
+    pub(crate) fn follow(&self, news: Arc<ConfigNews>) {
+        // This fails only if the thread has panicked.
+        let _ = self.events.send(Event::Configured(news));
     }
 
     /// Notes a visit, and returns what is known so far. The bank has at least so many `accounts`.
@@ -223,8 +231,11 @@ impl Worker {
                 }
                 Ok(Event::Answered(server, answers)) => self.answered(server, answers),
                 Ok(Event::Found(sought, found)) => self.found(sought, found),
+                Ok(Event::Configured(news)) if news.addresses != self.context.addresses => {
+                    Arc::make_mut(&mut self.context).addresses.clone_from(&news.addresses);
+                }
                 Ok(Event::End) | Err(RecvTimeoutError::Disconnected) => return,
-                Err(RecvTimeoutError::Timeout) => {}
+                Ok(Event::Configured(_)) | Err(RecvTimeoutError::Timeout) => {}
             }
         }
     }

@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 
 use crate::connections::Context;
 use crate::connections::login::Login;
+use crate::connections::news::LatestNews;
 use crate::server::http::pages::Answer;
 use crate::types::NodeId;
 use books::Question;
@@ -34,6 +35,7 @@ pub(super) const PAGE: &str = include_str!("page.html");
 pub(super) struct Console {
     me: NodeId,
     context: Context,
+    news: LatestNews,
     /// Runs from the first visit on.
     gatherer: Mutex<Option<Gatherer>>,
 }
@@ -49,7 +51,12 @@ struct Rights {
 
 impl Console {
     pub(crate) fn new(me: NodeId, context: Context) -> Console {
-        Console { me, context, gatherer: Mutex::new(None) }
+        Console { me, context, news: LatestNews::default(), gatherer: Mutex::new(None) }
+    }
+
+    /// Lets the console follow servers that move.
+    pub(crate) fn with_news(self, news: LatestNews) -> Console {
+        Console { news, ..self }
     }
 
     /// The state of the bank, and of the things that `query` names, as JSON. The
@@ -72,6 +79,8 @@ impl Console {
             *gatherer =
                 Some(started.map_err(|e| Answer::new(503, &format!("no thread for the console: {e}")))?);
         }
+        let news = self.news.lock().clone();
+        gatherer.iter().zip(news).for_each(|(gatherer, news)| gatherer.follow(news));
         Ok(gatherer.as_ref().map(|gatherer| gatherer.show(&search, accounts, rights)).unwrap_or_default())
     }
 }

@@ -186,7 +186,12 @@ fn visitors_see_only_what_they_may_read() {
     let ask: Arc<Ask> = Arc::new(|_, server, accounts, _| Ok(answers(server, accounts)));
     let gatherer = Gatherer::start(NodeId(1), context(1), ask).expect("a thread");
     page_with(&gatherer, "The cluster works");
-    let console = Console { me: NodeId(1), context: context(1), gatherer: Mutex::new(Some(gatherer)) };
+    let console = Console {
+        news: LatestNews::default(),
+        me: NodeId(1),
+        context: context(1),
+        gatherer: Mutex::new(Some(gatherer)),
+    };
     let shown = logins.map(|login| {
         let page: Value =
             serde_json::from_str(&console.answer("", 0, &login).expect("a page")).expect("JSON");
