@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::disk::{Disk, DiskFile};
-use super::format::{Kind, LAST, Position, record_at, segment_name, segment_number};
+use super::format::{Kind, LAST, Position, first_nonzero, record_at, segment_name, segment_number};
 use super::recover::{damaged_file, gapless, read_identity};
 use super::scan::{Unreadable, read_sectors};
 use super::wal::{Wal, io_error};
@@ -131,7 +131,7 @@ impl Audit {
                     }
                     continue;
                 }
-                _ if image[self.at.offset as usize..].iter().all(|byte| *byte == 0) => {
+                _ if first_nonzero(&image[self.at.offset as usize..]).is_none() => {
                     return Ok((self.at != begun).then_some(entries));
                 }
                 Ok(_) => return Err(damaged_file(&name, self.at.offset, "record of another segment")),

@@ -388,6 +388,16 @@ pub(super) fn record_bytes(payload: usize) -> u64 {
     HEADER + payload.next_multiple_of(8) as u64
 }
 
+/// The position of the first byte that is not zero.
+///
+/// Most of a segment is usually zeros, and comparing whole blocks is many times faster than a loop
+/// over their bytes.
+pub(super) fn first_nonzero(bytes: &[u8]) -> Option<usize> {
+    static ZEROS: [u8; BLOCK as usize] = [0; BLOCK as usize];
+    let start = bytes.chunks(ZEROS.len()).position(|block| *block != ZEROS[..block.len()])? * ZEROS.len();
+    bytes[start..].iter().position(|byte| *byte != 0).map(|at| start + at)
+}
+
 /// Decodes and verifies the record at `offset` of a segment's image.
 pub(super) fn record_at(image: &[u8], offset: u64) -> Result<(RecordHeader, Kind), Bad> {
     let bytes = usize::try_from(offset).ok().and_then(|at| image.get(at..)).ok_or(Bad::Length)?;
@@ -433,6 +443,16 @@ mod tests {
     fn a_record_is_no_longer_than_the_core_believes() {
         for len in 0..100 {
             assert!(record_bytes(len) <= len as u64 + crate::config::limits::RECORD_BYTES);
+        }
+    }
+
+    #[test]
+    fn the_first_byte_that_is_not_zero_is_found_in_any_block() {
+        let mut bytes = vec![0; 2 * BLOCK as usize + 9];
+        assert_eq!((first_nonzero(&[]), first_nonzero(&bytes)), (None, None));
+        for at in [8200, 8192, 8191, 4096, 4095, 0] {
+            bytes[at] = 1;
+            assert_eq!(first_nonzero(&bytes), Some(at));
         }
     }
 }

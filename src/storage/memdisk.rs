@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 
 use super::direct::BLOCK;
 use super::disk::{Disk, DiskFile};
+use super::format::first_nonzero;
 
 const SECTOR: u64 = 512;
 const LINE: u64 = 64;
@@ -429,7 +430,7 @@ impl DiskFile for MemFile {
             let end = offset as usize + buf.len();
             assert!(end <= content.len(), "an append at {offset} would make the file longer");
             let zeros = &content[offset as usize..end.next_multiple_of(BLOCK as usize).min(content.len())];
-            assert!(zeros.iter().all(|byte| *byte == 0), "an append at {offset} would write over something");
+            assert!(first_nonzero(zeros).is_none(), "an append at {offset} would write over something");
         }
         self.write_at(buf, offset)
     }

@@ -8,8 +8,8 @@ use super::Identity;
 use super::contents::Contents;
 use super::disk::{Disk, DiskFile};
 use super::format::{
-    BLOCK, Bad, Block, HEADER, Kind, Position, RecordHeader, check_payload, record_at, segment_name,
-    segment_name_new,
+    BLOCK, Bad, Block, HEADER, Kind, Position, RecordHeader, check_payload, first_nonzero, record_at,
+    segment_name, segment_name_new,
 };
 use super::recover::{UNPROVED, check_segment, damaged_file, is_one_bit_off};
 use super::snapshot::Start;
@@ -284,7 +284,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         }
         // Nothing is ever written behind an End record, so this is not a torn write.
         let rest = self.image.get(next.offset as usize..).unwrap_or_default();
-        if let Some(i) = rest.iter().position(|b| *b != 0) {
+        if let Some(i) = first_nonzero(rest) {
             let mut records = (i & !7..rest.len()).step_by(8).filter_map(|i| {
                 let (header, _) = RecordHeader::decode(&rest[i..]).ok()?;
                 (header.segment.get() == at.segment).then_some(i as u64 + header.record_bytes())
@@ -431,7 +431,7 @@ impl<'a, D: Disk> Scan<'a, D> {
             self.load(segment)?;
             let begin = if segment == from.segment { from.offset } else { BLOCK };
             let rest = self.image.get(begin as usize..).unwrap_or_default();
-            if rest.iter().all(|byte| *byte == 0) {
+            if first_nonzero(rest).is_none() {
                 continue;
             }
             for offset in (begin..self.segment_bytes.saturating_sub(HEADER)).step_by(8) {
@@ -485,7 +485,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         let mut torn = false;
         for segment in end.segment..=self.segments {
             self.load(segment)?;
-            torn |= self.image[rest(segment) as usize..].iter().any(|b| *b != 0);
+            torn |= first_nonzero(&self.image[rest(segment) as usize..]).is_some();
         }
         for segment in end.segment..=self.segments {
             if self.broken.contains(&segment) {

@@ -9,7 +9,7 @@ use std::fmt;
 use super::contents::Contents;
 use super::disk::{Disk, DiskFile};
 use super::format::{
-    BLOCK, Bad, Block, Kind, Position, RecordHeader, record_at, segment_name, segment_number,
+    BLOCK, Bad, Block, Kind, Position, RecordHeader, first_nonzero, record_at, segment_name, segment_number,
 };
 use super::recover::{check_names, check_segment, damaged_file, gapless, read_block};
 use super::scan::{Unreadable, read_sectors};
@@ -259,7 +259,7 @@ impl Walk {
                     let payload = &image[at.offset as usize + size_of::<RecordHeader>()..];
                     self.record(at, &header, kind, &payload[..header.payload_len.get() as usize], show);
                     if kind == Kind::End {
-                        if let Some(i) = image[offset as usize..].iter().position(|byte| *byte != 0) {
+                        if let Some(i) = first_nonzero(&image[offset as usize..]) {
                             let at = Position { segment: number, offset: offset + i as u64 };
                             self.fault(at, "not zero behind the last record of the segment");
                         }
@@ -268,7 +268,7 @@ impl Walk {
                 }
                 found => {
                     let what = found.map_or_else(Bad::text, |_| "record of another segment");
-                    let rest = image[offset as usize..].iter().all(|byte| *byte == 0);
+                    let rest = first_nonzero(&image[offset as usize..]).is_none();
                     if rest {
                         // The log ends here unless more follows in later segments.
                         return;
