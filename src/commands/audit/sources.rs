@@ -111,7 +111,8 @@ impl Sources {
 
     pub(super) fn of(subject: &Subject) -> Result<Sources, CommandError> {
         let sources = match subject {
-            // The configuration in a backup leads to the running bank, which the user does not mean.
+            // The configuration in a backup leads to the running bank, which the user does not
+            // mean.
             Subject::Servers(path)
                 if let Some(dir) = path.parent()
                     && find_manifest(dir).is_ok() =>

@@ -25,7 +25,8 @@ use crate::types::{NodeId, ShardId};
 
 /// How long a server may take for one answer.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// A server that takes so long to fail is not asked again. One that fails at once may be restarting.
+/// A server that takes so long to fail is not asked again. One that fails at once may be
+/// restarting.
 const SLOW_FAILURE: Duration = Duration::from_secs(1);
 /// The first block of a file is its header, which differs from server to server.
 const HEADER_BYTES: u64 = 4096;

@@ -137,7 +137,8 @@ impl Changes {
         self.locks.iter().for_each(|(shard, id, commits)| shards.end_lock(*shard, *id, *commits, None));
     }
 
-    /// Makes the changes, and names the accounts that have spent the money which they should return.
+    /// Makes the changes, and names the accounts that have spent the money which they should
+    /// return.
     pub(super) fn make(self, shards: &mut StoppedShards<'_>, items: &mut Vec<Item>) {
         for (account, change) in self.balances {
             let owed = shards.change_balance(account, change) - change;

@@ -74,7 +74,8 @@ impl Remains {
     }
 }
 
-/// Returns the identity of any directory, the remains of all shards, and the faults of single disks.
+/// Returns the identity of any directory, the remains of all shards, and the faults of single
+/// disks.
 ///
 /// # Errors
 ///
