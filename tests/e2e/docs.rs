@@ -48,7 +48,8 @@ fn run_page(page: &str) -> String {
     let mut printed = String::new();
     for (code, info) in blocks(page) {
         if info.contains("secured") && !dir.path().join("safe").exists() {
-            run(&["init", &path("safe"), "--tls", "--clusters", "1", "--config-only"]).with_code(0);
+            let port = base_port(3).to_string();
+            run(&["init", &path("safe"), "--tls", "--clusters", "1", "--base-port", &port]).with_code(0);
         }
         if info.contains("running") && !Path::new(&config).exists() {
             run(&["init", &path("mybank"), "--base-port", &base.to_string()]).with_code(0);

@@ -56,6 +56,22 @@ fn a_bank_without_pages_is_secured_by_two_restarts() {
 }
 
 #[test]
+fn a_restart_brings_other_time_outs_and_addresses() {
+    let bank = Local::started();
+    bank.run("client", &["transfer", "1", "2", "3"]).with_code(0);
+    edit(&bank, |text| {
+        let slower = text.replace("election_timeout_ms = 300", "election_timeout_ms = 400");
+        let ports = [2, 102, 202].map(|port| bank.base_port + port);
+        ports
+            .iter()
+            .fold(slower, |text, port| text.replace(&format!(":{port}\""), &format!(":{}\"", port + 3)))
+    });
+    restart_all(&bank);
+    assert!(bank.page(5, "/status").contains("\"server\": \"S2\""));
+    assert_eq!(bank.run("client", &["balance", "2"]).with_code(0).out, "13\n");
+}
+
+#[test]
 fn no_server_stops_if_the_configuration_is_wrong_or_a_majority_would_be_lost() {
     let bank = Local::started();
     let (before, sound) = (pids(&bank), fs::read_to_string(&bank.config).expect("the configuration"));
