@@ -163,9 +163,19 @@ fn a_cluster_of_older_copies_is_shut_out() {
         all.kill(server);
         copy(&old, &all.place(server));
     }
+    let [dir, to] =
+        [all.dir.path().into(), all.dir.path().join("new")].map(|path: PathBuf| path.display().to_string());
+    let refused = run(&["backup", &dir, "--to", &format!("{to}-copy")]).with_code(1).err;
+    assert!(refused.contains("which other servers remember"), "{refused}");
     restart(&mut all, &[1, 2, 3]);
     (1..=3).for_each(|server| reports(&all, server, Kind::ShardFromThePast));
     assert_shut_out(&all);
+    all.topology().roster().servers().for_each(|server| all.kill(server.0.into()));
+    let report = run(&["recover", "--config", &all.path, &dir, "--to", &to, "--yes"]).with_code(0).out;
+    assert!(
+        report.contains("D1: reaches slot") && report.contains("(1, 11, 60); D1 has lost the debit"),
+        "{report}"
+    );
 }
 
 #[test]

@@ -137,7 +137,7 @@ fn plan<D: Disk, F: Fn() -> D>(
         journals.push(journal(shard.shard(), &bank, events)?);
         banks.push(bank);
     }
-    let summary = remains.iter().zip(&banks).map(|(shard, bank)| report::describe(shard, bank)).collect();
+    let before = banks.clone();
     let mut named = named::Evidence::new(topology.placement(), &banks);
     let mut numbered = numbered::Evidence::new(topology.placement());
     for (shard, journal) in remains.iter().zip(&mut journals).filter(|_| topology.clusters > 1) {
@@ -154,6 +154,10 @@ fn plan<D: Disk, F: Fn() -> D>(
         shards.align();
         let lost = named.commit_locks(shards, &mut items);
         changes.end_locks(shards);
+        // Old copies pass for whole ones if no witness remembers more.
+        for shard in lost.shards().chain(items.iter().filter_map(Item::lacking_shard)) {
+            remains[shard.index()].is_whole = false;
+        }
         items.extend(doubts(remains, shards.banks()));
         shards.finish_doubts();
         lost.adopt(shards, &mut items);
@@ -180,6 +184,7 @@ fn plan<D: Disk, F: Fn() -> D>(
     if surplus != 0 {
         return Err(unbalanced(surplus, &items));
     }
+    let summary = remains.iter().zip(&before).map(|(shard, bank)| report::describe(shard, bank)).collect();
     Ok(Recovered { banks, journals, events, summary, items })
 }
 

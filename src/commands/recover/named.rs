@@ -9,7 +9,7 @@ use super::report::Item;
 use crate::config::Placement;
 use crate::ledger::{Account, Stamp, bucket_of, is_world};
 use crate::protocol::bank::command::{self, LedgerEntry};
-use crate::protocol::bank::{Bank, Event, StoppedShards};
+use crate::protocol::bank::{Bank, Event, Status, StoppedShards};
 use crate::types::{ShardId, TxnId, Value};
 
 /// The shards of the accounts that an entry names. `world` has a part in each of them.
@@ -83,14 +83,17 @@ impl Evidence {
             let mut entries: Vec<LedgerEntry<'_>> = sides.values().flatten().map(decode).collect();
             let lacks =
                 |shard: &ShardId| !sides.contains_key(shard) && stamp.nanos() > self.settled[shard.index()];
-            // Of several attempts, only the last one can have committed.
             let mut locks = entries
                 .first()
                 .and_then(|entry| self.locks.get(&identify(entry)))
                 .cloned()
                 .unwrap_or_default();
             locks.retain(|(shard, vote, _)| lacks(shard) && *vote <= stamp);
-            locks.sort_unstable();
+            // A shard may hold locks of several attempts, and the last one in this order counts. If
+            // the others have forgotten which one committed, any will do, and the rest abort.
+            let has_committed =
+                |id| banks.iter().any(|bank| bank.sessions().status(id) == Some(Status::YesCommitted));
+            locks.sort_unstable_by_key(|(_, vote, id)| (has_committed(*id), *vote));
             let locks: BTreeMap<ShardId, TxnId> =
                 locks.into_iter().map(|(shard, _, id)| (shard, id)).collect();
             let locked =
@@ -136,6 +139,10 @@ impl Evidence {
 pub(super) struct LostSides(Vec<Lacking>);
 
 impl LostSides {
+    pub(super) fn shards(&self) -> impl Iterator<Item = ShardId> + '_ {
+        self.0.iter().map(|side| side.shard)
+    }
+
     /// Adds them, and names the accounts that are beyond their limits afterwards.
     pub(super) fn adopt(self, shards: &mut StoppedShards<'_>, items: &mut Vec<Item>) {
         let mut payers: BTreeSet<(ShardId, Account)> = BTreeSet::new();

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::report::Item;
 use crate::commands::report::layout::joined;
 use crate::config::Placement;
-use crate::protocol::bank::{Bank, Committed, Status, StoppedShards};
-use crate::types::{AccountId, ShardId, Transfer, TxnId};
+use crate::protocol::bank::{Bank, Committed, Lock, Status, StoppedShards};
+use crate::types::{AccountId, Session, ShardId, Transfer, TxnId};
 
 /// How far a shard has got with a transaction that another one has committed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,6 +42,8 @@ pub(super) struct Changes {
     /// Each with whether it commits.
     locks: Vec<(ShardId, TxnId, bool)>,
     balances: BTreeMap<AccountId, i128>,
+    /// The sessions whose registers no longer tell the outcome of some transaction.
+    sessions: BTreeSet<Session>,
 }
 
 impl Evidence {
@@ -99,6 +101,7 @@ impl Evidence {
                     }
                 }
             }
+            changes.sessions.extend(sides.values().any(|side| *side == Side::Lost).then_some(id.session));
             for (shard, side) in sides {
                 let text = || format!("{id} {}", joined(&transfers));
                 match side {
@@ -121,6 +124,18 @@ impl Evidence {
         known: &mut BTreeMap<ShardId, Vec<Transfer>>,
     ) -> BTreeMap<ShardId, Side> {
         let mut sides: BTreeMap<_, _> = known.keys().map(|shard| (*shard, Side::Applied)).collect();
+        for (shard, bank) in (1..).map(ShardId).zip(banks) {
+            // A client may have given the same id to another transaction.
+            let is_same = |lock: &&Lock| {
+                let has_applied = |other: &&ShardId| sides.get(other) == Some(&Side::Applied);
+                let mut applied = lock.participants().iter().filter(has_applied);
+                applied.any(|other| banks[other.index()].sessions().name(id) == lock.name())
+            };
+            if let Some(lock) = bank.locks().get(&id).filter(is_same) {
+                sides.insert(shard, Side::Locked);
+                known.insert(shard, lock.transfers().to_vec());
+            }
+        }
         while let Some(shard) =
             known.values().flat_map(|all| self.homes(all)).find(|home| !sides.contains_key(home))
         {
@@ -140,6 +155,7 @@ impl Changes {
     /// Makes the changes, and names the accounts that have spent the money which they should
     /// return.
     pub(super) fn make(self, shards: &mut StoppedShards<'_>, items: &mut Vec<Item>) {
+        self.sessions.into_iter().for_each(|session| shards.expire(session));
         for (account, change) in self.balances {
             let owed = shards.change_balance(account, change) - change;
             items.extend((owed > 0).then_some(Item::Owes(account, owed)));

@@ -24,6 +24,16 @@ pub(super) enum Item {
     Absorbs(AccountId, i128),
 }
 
+impl Item {
+    /// The shard that has certainly lost this transaction.
+    pub(super) fn lacking_shard(&self) -> Option<ShardId> {
+        match self {
+            Item::Completed(shard, _) | Item::Undone(shard, _) | Item::Unsettled(shard, _) => Some(*shard),
+            _ => None,
+        }
+    }
+}
+
 impl fmt::Display for Item {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -57,9 +67,12 @@ pub(super) fn describe(remains: &Remains, bank: &Bank) -> String {
     };
     let mut text =
         format!("{shard}: reaches slot {last}, from {servers}; {lost}, with their acknowledged transactions");
+    if remains.known < last {
+        let votes = slots(remains.known.next(), last);
+        text += &format!("; for {votes} it has only votes, and clients may have heard of other outcomes");
+    }
     if bank.ledger().time() > 0 {
-        text +=
-            &format!("; its named accounts are whole up to {}", Stamp::last_of(bank.ledger().all_settled()));
+        text += &format!("; its named accounts end at {}", Stamp::last_of(bank.ledger().time()));
     }
     text
 }

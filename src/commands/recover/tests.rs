@@ -285,6 +285,8 @@ fn the_paying_shard_decides_about_a_transfer_of_numbered_accounts() {
     let expected =
         ["completed: D1-1:1 (1, 3, 5); D2 gets its side", "undone: D1-1:2 (4, 2, 7); D2 has lost the debit"];
     assert_eq!(recovered.lines(), expected);
+    let answers = recovered.banks.iter().map(|bank| bank.sessions().lookup(history.range.id(1)));
+    assert!(answers.eq([Some(Status::Expired); 3]), "R3: a client must not hear that its payment aborted");
     assert!(recovered.summary[0].starts_with("D1: whole up to slot"), "{:?}", recovered.summary);
     assert!(
         recovered.summary[1].starts_with("D2: reaches slot 1, from S4; any later slots are lost"),
@@ -325,4 +327,38 @@ fn a_vote_that_contradicts_the_other_shards_is_dropped() {
     history.logs[1] = deposed;
     let recovered = history.recover([None, Some(length), None], &[]).expect("without the vote, all fits");
     assert_eq!(recovered.banks[1].ledger().account(&two).map(|info| info.balance), Some(5));
+}
+
+/// The client has repeated its request, and the payee holds locks of both attempts.
+#[test]
+fn the_lock_of_the_attempt_that_committed_is_the_one_that_commits() {
+    let (mut history, [payer, payee]) = (History::new(), [1, 2].map(account_in));
+    [&payer, &payee].into_iter().for_each(|account| history.execute(&Request::open(account, Limit::NONE)));
+    let (request, session) = (Request::transfer("rent", &payer, &payee, Amount(5)), history.range.session);
+    let attempt = |first| Range { session, first, count: 1 };
+    let mut stamp = None;
+    for (shard, first) in [(2, 10), (2, 11), (1, 10)] {
+        history.wall += 1000;
+        let entry = |out: &mut Vec<u8>| command::put_entry(out, &request, "", |_| true);
+        let vote = history
+            .apply(ShardId(shard), |out| command::put_ledger(out, attempt(first), &SHARDS[..2], entry));
+        stamp = vote.notes().flatten().find_map(Note::stamp);
+    }
+    history.apply(SHARDS[0], |out| command::put_stamped_outcome(out, attempt(10), &[stamp]));
+    let recovered = history.recover([None; 3], &[]).expect("R2: one credit");
+    assert_eq!(recovered.banks[1].ledger().account(&payee).map(|info| info.balance), Some(5));
+}
+
+/// D1 pays D2, which pays D3. D1 has committed, D2 has lost everything, and D3 holds its lock.
+#[test]
+fn a_lock_behind_a_lost_shard_counts_for_the_whole_transaction() {
+    let (mut history, both) = (History::new(), [transfer(1, 3, 5), transfer(3, 5, 5)]);
+    history.decide(&SHARDS, |out, range, shard| {
+        let own = [&both[..1], &both, &both[1..]][shard.index()];
+        command::put_transaction(out, range.id(range.first), &SHARDS, own, None, None);
+    });
+    history.deliver(0);
+    let recovered = history.recover([None, Some(1), None], &[]).expect("the sum is right");
+    assert_eq!(recovered.numbered(), [20; 6]);
+    assert!(matches!(recovered.items[..], [Item::Undone(ShardId(2), _)]), "{:?}", recovered.items);
 }

@@ -51,7 +51,7 @@ pub(crate) use image::ImageError;
 pub use image::{Image, Incoming, Verifier};
 pub use ledger::{Anchor, Details, Event, Events, Finding, Ledger, Line, Row, Rows, index_hash};
 pub use locks::AccountRef;
-pub(crate) use locks::LockTable;
+pub(crate) use locks::{Lock, LockTable};
 pub use notes::Note;
 pub use session::named_window;
 pub use sessions::Sessions;

@@ -374,6 +374,12 @@ impl Sessions {
         self.next_number
     }
 
+    pub(super) fn forget(&mut self, session: Session) {
+        if self.known.contains(session) {
+            self.known.remove(session);
+        }
+    }
+
     pub(super) fn skip_to(&mut self, next_number: u64) {
         self.next_number = next_number;
     }

@@ -130,7 +130,14 @@ impl<'a, D: Disk> Cluster<'a, D> {
         let Decided { base, values: decided } = self.compare(newest)?;
         let mut members = base.members().clone();
         let known = self.known();
-        let mut log = ShardLog { shard: self.shard, base, values: Vec::new(), known, lost: None };
+        let mut log = ShardLog {
+            shard: self.shard,
+            base,
+            values: Vec::new(),
+            known,
+            lost: None,
+            remembered: Slot::ZERO,
+        };
         loop {
             let next = log.last().next();
             let found = match decided.get(&next) {

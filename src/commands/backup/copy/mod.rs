@@ -30,6 +30,7 @@ use crate::config::Topology;
 use crate::protocol::bank::command::{self, Command};
 use crate::protocol::bank::{Anchor, Bank, Effects, Status, validate};
 use crate::protocol::shard::Piece;
+use crate::protocol::shard::witness::Memory;
 use crate::storage::{Disk, Identity, newest_snapshot, read_identity};
 use crate::types::{Session, ShardId, Slot, TxnId, Value};
 
@@ -73,7 +74,8 @@ pub fn read<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Backup, Comm
     }
     // The ends of the logs and the faults in the previous reading.
     let mut before: Option<(Vec<Slot>, Vec<String>)> = None;
-    let mut attempt = 0;
+    // Witnesses may be ahead of a log that is read with them, but not of one that is read later.
+    let (mut attempt, mut earlier_marks) = (0, None);
     loop {
         attempt += 1;
         let read = read_logs(topology, &shards);
@@ -84,7 +86,10 @@ pub fn read<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Backup, Comm
             Err(_) => continue,
         };
         let ends: Vec<Slot> = logs.iter().map(ShardLog::last).collect();
-        let left_out = left_out(&logs, &banks, before.as_ref().map_or(&ends, |(ends, _)| ends));
+        let marks: &Vec<Slot> =
+            earlier_marks.get_or_insert_with(|| logs.iter().map(|log| log.remembered).collect());
+        let mut left_out = left_out(&logs, &banks, before.as_ref().map_or(&ends, |(ends, _)| ends));
+        left_out.extend(logs.iter().zip(marks).filter_map(|(log, mark)| log.behind(*mark)));
         let is_final = match &before {
             None => left_out.is_empty() && faults.is_empty(),
             Some((earlier, _)) => left_out.is_empty() || *earlier == ends,
@@ -174,7 +179,7 @@ fn read_logs<D: Disk, F: Fn() -> D>(
     let snapshot = |(_, source): &Directory<'_, F>| newest_snapshot(&(source.open)()).ok();
     let newest: Vec<Slot> =
         shards.values().map(|dirs| dirs.iter().filter_map(snapshot).max().unwrap_or_default()).collect();
-    let (mut logs, mut faults) = (Vec::new(), Vec::new());
+    let (mut logs, mut faults, mut memories) = (Vec::new(), Vec::new(), Vec::new());
     // A remote disk stays as it is opened, so the logs end at nearly the same moment.
     let open = |dirs: &Vec<Directory<'_, F>>| dirs.iter().map(|(_, source)| (source.open)()).collect();
     let opened: Vec<Vec<D>> = shards.values().map(open).collect();
@@ -182,8 +187,17 @@ fn read_logs<D: Disk, F: Fn() -> D>(
         let mut cluster = Cluster::on_disks(topology, *shard, dirs, disks);
         logs.push(cluster.read(newest)?);
         faults.append(&mut cluster.faults);
+        memories.extend(cluster.memories());
     }
+    note_marks(&mut logs, &memories);
     Ok((logs, faults))
+}
+
+fn note_marks(logs: &mut [ShardLog], memories: &[Memory]) {
+    for log in logs {
+        log.remembered =
+            memories.iter().map(|memory| memory.shard(log.shard).decided).max().unwrap_or_default();
+    }
 }
 
 /// Checks that no log is from before a restoration of the others.
@@ -249,9 +263,19 @@ struct ShardLog {
     known: Slot,
     /// Why the values end too early, if damage is the cause.
     lost: Option<String>,
+    /// The last slot that a witness remembers as decided (W4).
+    remembered: Slot,
 }
 
 impl ShardLog {
+    /// Says so if the log ends before a decided slot, and damage is not the cause.
+    fn behind(&self, decided: Slot) -> Option<String> {
+        (self.lost.is_none() && self.last() < decided).then(|| {
+            let (shard, lacking) = (self.shard, slots(self.last().next(), decided));
+            format!("{shard}: a copy lacks {lacking}, which other servers remember; its directories are from the past (W4)")
+        })
+    }
+
     fn last(&self) -> Slot {
         Slot(self.base.applied().0 + self.values.len() as u64)
     }

@@ -4,7 +4,7 @@
 //! transaction whose vote another one has lost.
 
 use super::cluster::Cluster;
-use super::{ShardLog, Sorted, Source, check_origins, sort};
+use super::{ShardLog, Sorted, Source, check_origins, note_marks, sort};
 use crate::commands::exit::CommandError;
 use crate::protocol::audit::Listing;
 use crate::protocol::bank::{Bank, Committed, Effects};
@@ -20,7 +20,7 @@ pub(in crate::commands) struct Remains {
     /// Whether a majority of the disks vouches for every slot, and no witness remembers more.
     pub is_whole: bool,
     /// The last slot that a disk knows as decided. Later ones are votes.
-    known: Slot,
+    pub known: Slot,
     /// The last slot that any server remembers as decided (W4).
     pub remembered: Slot,
 }
@@ -100,8 +100,9 @@ pub(in crate::commands) fn read<D: Disk, F: Fn() -> D>(
         facts.push((dirs.iter().map(|(own, _)| own.server).collect(), !cluster.trusts_any, cluster.known()));
     }
     check_origins(&logs)?;
+    note_marks(&mut logs, &memories);
     let remains = logs.into_iter().zip(facts).map(|(log, (servers, has_majority, known))| {
-        let remembered = memories.iter().map(|memory| memory.shard(log.shard).decided).fold(known, Slot::max);
+        let remembered = log.remembered.max(known);
         Remains { is_whole: has_majority && remembered <= log.last(), log, servers, known, remembered }
     });
     Ok((identity, remains.collect(), faults))

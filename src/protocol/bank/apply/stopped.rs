@@ -5,7 +5,7 @@ use crate::ledger::{Account, Stamp};
 use crate::protocol::bank::command::{self, LedgerEntry, Range};
 use crate::protocol::bank::locks::Lock;
 use crate::protocol::bank::{BlockResult, Events, Fingerprint, Ledger, Note, Status};
-use crate::types::{AccountId, ShardId, TxnId, Value};
+use crate::types::{AccountId, Session, ShardId, TxnId, Value};
 
 /// The states of all shards in order, and the events that have been added to their journals.
 pub(crate) struct StoppedShards<'a> {
@@ -53,6 +53,14 @@ impl StoppedShards<'_> {
     pub(crate) fn end_lock(&mut self, shard: ShardId, id: TxnId, commits: bool, stamp: Option<Stamp>) {
         let name = self.banks[shard.index()].locks.get(&id).and_then(Lock::name);
         self.apply(shard, |out| put_outcome(out, id, name, commits, stamp));
+    }
+
+    /// Lets the issuer forget a session without locks. The others follow when the bank begins.
+    pub(crate) fn expire(&mut self, session: Session) {
+        self.banks
+            .iter_mut()
+            .filter(|bank| bank.shard == session.shard())
+            .for_each(|bank| bank.sessions.forget(session));
     }
 
     /// Gives every shard the rules and the accounts that the most advanced one has.

@@ -56,6 +56,7 @@ fn log_of(topology: Topology, shard: u16, values: &[Value]) -> ShardLog {
         values: values.to_vec(),
         known: Slot::ZERO,
         lost: None,
+        remembered: Slot::ZERO,
     }
 }
 
