@@ -162,6 +162,7 @@ fn a_cluster_of_older_copies_is_shut_out() {
     for (server, old) in (1..).zip(old) {
         all.kill(server);
         copy(&old, &all.place(server));
+        std::fs::remove_dir_all(old).expect("a directory");
     }
     let [dir, to] =
         [all.dir.path().into(), all.dir.path().join("new")].map(|path: PathBuf| path.display().to_string());
