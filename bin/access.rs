@@ -1,12 +1,27 @@
 //! The arguments of `bank cert` and `bank user`.
 
 use clap::{Args, Subcommand};
-use shardpaxosbank::internal::commands::access::{self, Choice, NewUser};
+use shardpaxosbank::internal::commands::access::{self, Choice, NewUser, Reach};
 use shardpaxosbank::internal::commands::exit::CommandError;
 use shardpaxosbank::internal::security::names::Names;
 use shardpaxosbank::internal::security::users::{Accounts, UserRole};
 
 use crate::Config;
+
+/// Whether a change goes to the servers.
+#[derive(Args)]
+pub struct Offline {
+    /// Change only users.toml, and ask no server. The change takes effect when a server reads the
+    /// file, or with `bank user sync`.
+    #[arg(long)]
+    offline: bool,
+}
+
+impl Offline {
+    fn reach(&self) -> Reach {
+        if self.offline { Reach::FileOnly } else { Reach::Servers }
+    }
+}
 
 /// Without a command, the certificates are listed.
 #[derive(Args)]
@@ -20,7 +35,7 @@ pub struct Cert {
 
 #[derive(Subcommand)]
 enum CertCommand {
-    /// List the certificates, and when each expires.
+    /// List the certificates, when each expires, and those that are revoked.
     List {
         #[command(flatten)]
         config: Config,
@@ -43,6 +58,15 @@ enum CertCommand {
         #[arg(long = "host", value_name = "HOST")]
         hosts: Vec<String>,
     },
+    /// Revoke one certificate for good, and end its connections. Its user keeps its rights.
+    Revoke {
+        #[command(flatten)]
+        config: Config,
+        /// The file of the certificate, or its serial number as `bank cert` shows it.
+        certificate: String,
+        #[command(flatten)]
+        offline: Offline,
+    },
 }
 
 impl Cert {
@@ -53,6 +77,9 @@ impl Cert {
             Some(CertCommand::Create { config }) => access::create_certificates(&config.path),
             Some(CertCommand::Renew { config, names, hosts }) => {
                 access::renew_certificates(&config.path, &names, &hosts)
+            }
+            Some(CertCommand::Revoke { config, certificate, offline }) => {
+                access::revoke_certificate(&config.path, &certificate, offline.reach())
             }
         }
     }
@@ -90,12 +117,22 @@ pub enum User {
         /// pages.
         #[arg(long)]
         password: bool,
+        #[command(flatten)]
+        offline: Offline,
     },
     /// Remove a user. Its connections end within seconds.
     Remove {
         #[command(flatten)]
         config: Config,
         name: String,
+        #[command(flatten)]
+        offline: Offline,
+    },
+    /// Give the bank the changes in users.toml, bring that file up to date, and check that every
+    /// server has all changes.
+    Sync {
+        #[command(flatten)]
+        config: Config,
     },
     /// List the users, and what each may do.
     List {
@@ -107,12 +144,15 @@ pub enum User {
 impl User {
     pub fn run(self) -> Result<String, CommandError> {
         match self {
-            User::Add { config, name, role, accounts, names, treasury, no_treasury, password } => {
+            User::Add { config, name, role, accounts, names, treasury, no_treasury, password, offline } => {
                 let treasury = (treasury || no_treasury).then_some(treasury);
                 let new = NewUser { name, role, accounts, names, treasury, has_password: password };
-                access::add_user(&config.path, new)
+                access::add_user(&config.path, new, offline.reach())
             }
-            User::Remove { config, name } => access::remove_user(&config.path, &name),
+            User::Remove { config, name, offline } => {
+                access::remove_user(&config.path, &name, offline.reach())
+            }
+            User::Sync { config } => access::sync_users(&config.path),
             User::List { config } => access::list_users(&config.path),
         }
     }

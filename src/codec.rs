@@ -42,13 +42,17 @@ pub mod kind {
     /// The report that answers a command.
     pub(crate) const REPORT: u8 = 7;
     /// The [`Capabilities`](super::Capabilities) of the opener, directly behind its hello. A
-    /// server repeats them with a testimony appended, and a program with its
-    /// [failures](crate::connections::failures). Release 0.2.0 skips both.
+    /// server repeats them with a testimony or a note on users appended, and a program with its
+    /// [failures](crate::connections::failures). Release 0.2.0 skips all three.
     pub const CAPABILITIES: u8 = 8;
     /// An operation for the gateway of a server, as a [`crate::connections::call::Call`].
     pub(crate) const CALL: u8 = 9;
     /// A [`crate::connections::call::CallAnswer`].
     pub(crate) const CALL_ANSWER: u8 = 10;
+    /// A [`crate::connections::users::UsersRequest`].
+    pub(crate) const USERS: u8 = 11;
+    /// A [`crate::connections::users::UsersAnswer`].
+    pub(crate) const USERS_ANSWER: u8 = 12;
 }
 
 /// The party that opens a connection.

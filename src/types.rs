@@ -3,6 +3,9 @@
 //!
 //! The types are plain data: ordered, hashable, and independent of any configuration.
 
+#[doc(hidden)]
+pub mod records;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};

@@ -3,7 +3,7 @@
 #
 #   bank init . --tls --config-only --host s1 --host s2 --host s3 --host s4 --host s5 --host s6 --host s7 --host s8 --host s9
 #   bank cert renew --host localhost --host 127.0.0.1
-#   bank user add shop --role transfer --password
+#   bank user add shop --role transfer --password --offline
 #   sudo chown -R 999 certificates
 #   docker compose up
 #   sudo redis-cli -p 7101 --tls --cacert certificates/ca.crt --user shop --askpass TRANSFER 100 1501 8

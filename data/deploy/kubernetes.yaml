@@ -3,7 +3,7 @@
 #
 #   bank init . --tls --config-only $(for i in 0 1 2 3 4 5 6 7 8; do echo --host bank-$i.bank; done)
 #   bank cert renew --host=bank-clients{,.default,.default.svc,.default.svc.cluster.local} --host=localhost
-#   bank user add shop --role transfer --password
+#   bank user add shop --role transfer --password --offline
 #   kubectl create configmap bank --from-file=cluster.toml
 #   kubectl create secret generic bank-certificates $(ls certificates/{ca.crt,S?.*,users.toml} | sed s/^/--from-file=/)
 #   kubectl apply -f kubernetes.yaml

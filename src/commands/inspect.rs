@@ -275,6 +275,7 @@ fn blocks(value: &[u8]) -> Vec<String> {
         Ok(Command::Forget(position)) => {
             format!("keys before byte {position} of the journal left to the index")
         }
+        Ok(Command::Users(block)) => format!("changes of users: {:?}", block.records()),
         Ok(Command::WallTime(wall)) => format!("wall time {} ms", wall / 1_000_000),
         Ok(Command::Outcome { range: r, stamps: [], .. }) => format!("outcome {}", range(r)),
         Ok(Command::Outcome { range: r, stamps, .. }) => {

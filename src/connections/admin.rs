@@ -4,6 +4,9 @@ use std::fmt;
 use std::io::{self, Read, Write};
 use std::time::{Duration, Instant};
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
 use crate::codec::{self, Capabilities, Opener, kind};
 use crate::config::limits;
 use crate::config::rules::HIGHEST_LEVEL;
@@ -67,15 +70,25 @@ impl AdminConnection {
         server: NodeId,
         patience: Duration,
     ) -> Result<AdminConnection, AskError> {
+        AdminConnection::open_as(context, server, Opener::Admin, patience)
+    }
+
+    /// Like [`AdminConnection::open`], in any role.
+    pub(super) fn open_as(
+        context: &Context,
+        server: NodeId,
+        opener: Opener,
+        patience: Duration,
+    ) -> Result<AdminConnection, AskError> {
         let address = context
-            .address(server, &Opener::Admin)
+            .address(server, &opener)
             .cloned()
             .ok_or_else(|| AskError::Refused(format!("{server} has no address in the configuration")))?;
         let begun = Instant::now();
         let stream = Line::open(&address, server, CONNECT_PATIENCE.min(patience));
         let stream = stream.map_err(|e| failed(server, &address, begun, patience, e))?;
         let mut greeting = Vec::new();
-        let hello = context.hello(server, Opener::Admin);
+        let hello = context.hello(server, opener);
         encode(kind::HELLO, &mut greeting, |out| codec::encode(&hello, out));
         let capabilities = Capabilities::up_to_level(HIGHEST_LEVEL);
         encode(kind::CAPABILITIES, &mut greeting, |out| codec::encode(&capabilities, out));
@@ -85,15 +98,25 @@ impl AdminConnection {
 
     /// Sends a command, and waits for its report. After an error, the connection is of no use.
     pub(crate) fn ask(&mut self, command: &AdminCommand) -> Result<Report, AskError> {
+        self.exchange(kind::ADMIN, command, kind::REPORT).map(Report::unpacked)
+    }
+
+    /// Sends a frame of one kind, and waits for the answer in a frame of another.
+    pub(super) fn exchange<T: DeserializeOwned>(
+        &mut self,
+        kind: u8,
+        message: &impl Serialize,
+        answer_kind: u8,
+    ) -> Result<T, AskError> {
         let mut frames = std::mem::take(&mut self.greeting);
-        encode(kind::ADMIN, &mut frames, |out| codec::encode(command, out));
+        encode(kind, &mut frames, |out| codec::encode(message, out));
         self.stream.write_all(&frames).map_err(|e| self.broken(e))?;
-        let report = self.report()?.unpacked();
+        let report = self.report(answer_kind)?;
         self.begun = Instant::now();
         Ok(report)
     }
 
-    fn report(&mut self) -> Result<Report, AskError> {
+    fn report<T: DeserializeOwned>(&mut self, expected: u8) -> Result<T, AskError> {
         use AskError::{Refused, Unreachable};
         let limit = limits::PEER_FRAME_BYTES;
         let place = format!("{} at {}", self.server, self.address);
@@ -104,7 +127,9 @@ impl AdminConnection {
             }
             let frame = self.reader.next_frame(limit).map_err(|e| garbled(&e))?;
             match frame.map(|f| (f.kind, f.payload)) {
-                Some((kind::REPORT, payload)) => return codec::decode(payload).map_err(|e| garbled(&e)),
+                Some((kind, payload)) if kind == expected => {
+                    return codec::decode(payload).map_err(|e| garbled(&e));
+                }
                 Some((kind::REJECT, payload)) => {
                     return Err(Refused(codec::decode_rejection(payload).map_err(|e| garbled(&e))?));
                 }

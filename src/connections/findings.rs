@@ -47,6 +47,12 @@ named_enum! {
         RestartNeeded => "restart-needed",
         /// A connected server has other time-outs than this one.
         TimeoutsDiffer => "timeouts-differ",
+        /// The bank holds the users, and this server's `users.toml` lacks some of their changes.
+        UsersFileBehind => "users-file-behind",
+        /// The bank holds the users, and does not take a change in this server's `users.toml`.
+        UsersFileIgnored => "users-file-ignored",
+        /// This server has heard from no leader since it started, so it serves no user (U2).
+        UsersUnconfirmed => "users-unconfirmed",
         /// This server's certificate or an authority is near its end.
         CertificateExpires => "certificate-expires",
         /// This server continued from a snapshot of another one, so its log lacks transactions.
@@ -71,6 +77,8 @@ impl Kind {
         match self {
             Kind::CertificateExpires | Kind::ClockDiffers | Kind::RestartNeeded => Severity::Warning,
             Kind::ShortHistory | Kind::JournalUnchecked | Kind::TimeoutsDiffer => Severity::Note,
+            Kind::UsersFileIgnored => Severity::Warning,
+            Kind::UsersFileBehind | Kind::UsersUnconfirmed => Severity::Note,
             _ => Severity::Fault,
         }
     }

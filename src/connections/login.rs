@@ -24,6 +24,8 @@ pub(crate) enum LoginError {
         "its certificate belongs to an earlier user named {0}; `bank cert renew {0}` makes one for the present user"
     )]
     EarlierUser(Arc<str>),
+    #[error("its certificate is revoked; `bank cert renew {0}` makes a new one")]
+    Revoked(Subject),
     #[error("the rights of its user have changed; connect again")]
     Outdated,
     #[error("the connection is closed")]
@@ -74,23 +76,34 @@ impl Login {
         certificate: Option<&Certificate>,
     ) -> Result<Login, LoginError> {
         let Some(security) = security else { return Ok(Login::Open) };
-        match certificate.map(|shown| (&shown.subject, &shown.generation)) {
-            Some((Subject::Server(server), _)) => Ok(Login::Server(*server)),
+        match certificate.map(|shown| (&shown.subject, shown)) {
+            Some((Subject::Server(server), shown)) => {
+                security.users().map_or(Ok(()), |users| check_revoked(shown, &users))?;
+                Ok(Login::Server(*server))
+            }
             _ if !security.is_required() => Ok(Login::Open),
             _ if !is_encrypted => Err(LoginError::Unencrypted),
-            Some((Subject::User(name), generation)) => {
-                let name: Arc<str> = name.as_str().into();
-                let why = match security.users().map_err(Box::new)?.0.get(&*name) {
-                    Some(user) if user.generation == *generation => {
-                        return Ok(Login::User(name, user.clone().into()));
-                    }
-                    Some(_) => LoginError::EarlierUser(name),
-                    None => LoginError::NoUser(name),
-                };
-                security.count_failed_login();
-                Err(why)
+            Some((Subject::User(name), shown)) => {
+                let users = security.users().map_err(Box::new)?;
+                Login::of_user(name, shown, &users).inspect_err(|_| security.count_failed_login())
             }
             None => Ok(Login::Missing),
+        }
+    }
+
+    /// Judges the certificate of the user with this name.
+    ///
+    /// # Errors
+    ///
+    /// The certificate is revoked, or of no present user.
+    pub(crate) fn of_user(name: &str, shown: &Certificate, users: &Users) -> Result<Login, LoginError> {
+        check_revoked(shown, users)?;
+        match users.by_name.get(name) {
+            Some(user) if user.generation == shown.generation => {
+                Ok(Login::User(name.into(), user.clone().into()))
+            }
+            Some(_) => Err(LoginError::EarlierUser(name.into())),
+            None => Err(LoginError::NoUser(name.into())),
         }
     }
 
@@ -147,7 +160,7 @@ impl Login {
     /// Whether the rights of the user have changed since the login.
     pub(crate) fn is_outdated(&self, users: &Users) -> bool {
         match self {
-            Login::User(name, user) => users.0.get(&**name) != Some(&**user),
+            Login::User(name, user) => users.by_name.get(&**name) != Some(&**user),
             _ => false,
         }
     }
@@ -195,12 +208,52 @@ impl Conns {
         }
     }
 
-    /// Returns the connections of users whose rights have changed since they logged in.
-    pub(super) fn outdated_logins(&self) -> Vec<usize> {
-        let users = self.security.as_ref().and_then(|security| security.users().ok());
-        let Some(users) = users else { return Vec::new() };
-        let is_outdated = |conn: &Conn| conn.login.as_ref().is_some_and(|login| login.is_outdated(&users));
-        let conns = self.conns.iter().filter(|(_, conn)| is_outdated(conn));
-        conns.map(|(token, _)| *token).collect()
+    /// Judges the certificate of a connection anew, by the users that are in force now.
+    ///
+    /// # Errors
+    ///
+    /// See [`Login::of`].
+    pub(crate) fn present_login(&self, token: usize) -> Result<Login, LoginError> {
+        let connection = &self.conns.get(&token).ok_or(LoginError::Closed)?.connection;
+        Login::of(self.security.as_deref(), connection.is_encrypted(), connection.peer())
+    }
+
+    pub(crate) fn is_encrypted(&self, token: usize) -> bool {
+        self.conns.get(&token).is_some_and(|conn| conn.connection.is_encrypted())
+    }
+
+    /// Whether a user asks on this connection, and may have been removed unnoticed (U2).
+    pub(crate) fn is_unconfirmed(&mut self, token: usize) -> bool {
+        self.security.as_ref().is_some_and(|security| security.is_unconfirmed())
+            && !matches!(self.login(token), Ok(Login::Server(_)))
+    }
+
+    /// Stops reading the requests of users, or continues to. Those of servers are always read.
+    pub(crate) fn hold_users(&mut self, holds: bool) {
+        if holds {
+            self.held.get_or_insert_default();
+        } else {
+            self.ready.extend(self.held.take().into_iter().flatten());
+        }
+    }
+
+    /// Lets the next flush close the connections whose certificates were revoked since they logged
+    /// in, and those of users whose rights have changed.
+    pub(crate) fn end_outdated_logins(&mut self) {
+        let Some(users) = self.security.as_ref().and_then(|security| security.users().ok()) else { return };
+        let fault = |conn: &Conn| {
+            let login = conn.login.as_ref().filter(|login| **login != Login::Open)?;
+            let revoked = conn.connection.peer().and_then(|shown| check_revoked(shown, &users).err());
+            revoked.or_else(|| login.is_outdated(&users).then_some(LoginError::Outdated))
+        };
+        let faults = self.conns.iter().filter_map(|(token, conn)| Some((*token, fault(conn)?)));
+        self.broken.extend(faults.map(|(token, why)| (token, std::io::Error::other(why))));
+    }
+}
+
+fn check_revoked(shown: &Certificate, users: &Users) -> Result<(), LoginError> {
+    match users.revoked().contains_key(&shown.serial) {
+        true => Err(LoginError::Revoked(shown.subject.clone())),
+        false => Ok(()),
     }
 }

@@ -26,6 +26,7 @@ mod received;
 pub(crate) mod refusals;
 pub(crate) mod rights;
 pub mod status;
+pub(crate) mod users;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
@@ -41,7 +42,7 @@ use crate::codec::{self, Capabilities, kind};
 use crate::config::rules::HIGHEST_LEVEL;
 use crate::config::{Timeouts, limits};
 use crate::connections::connection_limit::ConnectionLimit;
-use crate::connections::login::{Login, LoginError};
+use crate::connections::login::Login;
 use crate::net::{Connection, Limits, Resolver};
 use crate::security::Security;
 use crate::types::{NodeId, Time};
@@ -169,6 +170,8 @@ pub(crate) struct Conns {
     dials: BTreeMap<NodeId, dials::Dial>,
     /// Connections that may have unread data.
     ready: BTreeSet<usize>,
+    /// While users have to wait, their connections that may have unread data.
+    held: Option<BTreeSet<usize>>,
     /// The client that is read first in the next turn.
     first_client: usize,
     /// Connections with data to write.
@@ -202,6 +205,7 @@ impl Conns {
             next_token: first_token,
             dials: BTreeMap::new(),
             ready: BTreeSet::new(),
+            held: None,
             first_client: 0,
             now: Time::default(),
             quiet_at: Time::default(),
@@ -460,6 +464,13 @@ impl Conns {
             }
             return;
         }
+        if let Some(held) = &mut self.held
+            && conn.role.is_client()
+            && !matches!(conn.login, Some(Login::Server(_)))
+        {
+            held.insert(token);
+            return;
+        }
         // Back-pressure: a client that does not read its replies is not read either, until its
         // buffer drains.
         if conn.role.is_client() && conn.connection.is_full() {
@@ -495,9 +506,7 @@ impl Conns {
         for conn in self.conns.values_mut().filter(|conn| now.since(conn.active) >= QUIET) {
             conn.connection.release();
         }
-        for token in self.outdated_logins() {
-            self.broken.push((token, std::io::Error::other(LoginError::Outdated)));
-        }
+        self.end_outdated_logins();
         self.report_limit();
     }
 

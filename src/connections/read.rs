@@ -7,6 +7,7 @@ use thiserror::Error;
 
 use crate::codec::{self, DecodeError, kind};
 use crate::config::limits;
+use crate::connections::users::NOTE_TAG;
 use crate::connections::{Audience, Conn, Item, Received, Role, Share, UNKNOWN_PIPELINE, refusals};
 use crate::net::frame::FrameError;
 use crate::net::{Frame, Limits, ReadStatus};
@@ -220,12 +221,14 @@ fn next_message(conn: &mut Conn) -> Result<Option<Received>, ReadError> {
                 Ok((None, rest)) if let Ok((failures, _)) = codec::decode_prefix(rest) => {
                     Received::Failures(failures)
                 }
+                _ if let [NOTE_TAG, note @ ..] = rest => Received::UsersNote(codec::decode_prefix(note)?.0),
                 _ => Received::Capabilities(capabilities),
             }
         }
         (Role::Peer(_), kind::PEER) => Received::Peer(codec::decode(payload)?),
         (Role::Client | Role::Caller, kind::REQUEST) => Received::Request(codec::decode(payload)?),
         (Role::Client | Role::Caller, kind::CALL) => Received::Call(codec::decode(payload)?),
+        (Role::Client | Role::Caller, kind::USERS) => Received::Users(codec::decode(payload)?),
         (Role::Admin, kind::ADMIN) => Received::Admin(codec::decode(payload)?),
         (Role::Dialled(_), kind::RESPONSE) => Received::Response(codec::decode(payload)?),
         (Role::Dialled(_), kind::CALL_ANSWER) => Received::CallAnswer(codec::decode(payload)?),

@@ -4,6 +4,7 @@ use crate::codec::{Capabilities, Hello};
 use crate::connections::admin_command::AdminCommand;
 use crate::connections::call::{Call, CallAnswer};
 use crate::connections::failures::Failures;
+use crate::connections::users::{UsersNote, UsersRequest};
 use crate::protocol::paxos::Message;
 use crate::protocol::shard::witness::Testimony;
 use crate::protocol::txn::message::{Request, Response};
@@ -44,6 +45,8 @@ pub(crate) enum Received {
     Testimony(Box<Testimony>, Option<u64>),
     /// A program reports the transactions that its own coordinator could not commit.
     Failures(Box<Failures>),
+    UsersNote(UsersNote),
+    Users(UsersRequest),
     Peer(Message),
     Request(Request),
     Response(Response),

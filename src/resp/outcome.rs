@@ -118,6 +118,13 @@ pub(crate) fn no_permission(why: &str) -> Reply {
     Reply::Error(format!("NOPERM {why}; nothing was done"))
 }
 
+/// The server cannot tell yet whether the user was removed while it was away.
+pub(crate) fn unconfirmed_users() -> Reply {
+    let text = "BUSY this server has heard from no leader since it started, so it cannot check its users; nothing \
+                was done, ask again later or ask another server";
+    Reply::Error(text.into())
+}
+
 /// The server asks nobody for a password.
 pub(crate) fn no_users() -> Reply {
     Reply::Error("ERR there are no users and passwords here; leave AUTH out".into())

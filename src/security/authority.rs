@@ -83,7 +83,7 @@ impl Authority {
     ///
     /// A host is no valid name, or a file cannot be written.
     pub fn issue(&self, dir: &Path, wanted: &Certificate) -> Result<(), SecurityError> {
-        let Certificate { subject, hosts, generation, expires } = wanted;
+        let Certificate { subject, hosts, generation, expires, .. } = wanted;
         let mut names: Vec<String> = hosts.clone();
         if let Subject::Server(server) = subject {
             let own = dns_name(*server);

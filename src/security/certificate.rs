@@ -20,6 +20,9 @@ pub(crate) const AUTHORITY: &str = "ca.crt";
 /// What precedes the generation of a user in the organizational unit of its certificate.
 pub(super) const GENERATION: &str = "generation ";
 
+/// The authority issues serial numbers of 20 bytes.
+const SERIAL_DIGITS: usize = 40;
+
 /// Whom a certificate names.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Subject {
@@ -99,6 +102,9 @@ pub struct Certificate {
     pub generation: Option<String>,
     /// When it expires, in seconds since 1970.
     pub expires: i64,
+    /// In the form of [`parse_serial`]. The authority derives it from the key, so it is empty in
+    /// a certificate that has yet to be issued.
+    pub serial: String,
 }
 
 /// Parses a certificate that the bank's authority has signed.
@@ -121,7 +127,18 @@ pub fn parse(der: &[u8]) -> Result<Certificate, SecurityError> {
     let hosts = names.iter().flat_map(|names| &names.value.general_names).filter_map(host).collect();
     let unit = parsed.subject().iter_organizational_unit().next().and_then(|unit| unit.as_str().ok());
     let generation = unit.and_then(|unit| unit.strip_prefix(GENERATION)).map(String::from);
-    Ok(Certificate { subject, hosts, generation, expires: parsed.validity().not_after.timestamp() })
+    let (expires, serial) =
+        (parsed.validity().not_after.timestamp(), format!("{:0SERIAL_DIGITS$x}", parsed.serial));
+    Ok(Certificate { subject, hosts, generation, expires, serial })
+}
+
+/// Reads a serial number as `bank cert` or OpenSSL shows it, and returns it in the first form.
+/// OpenSSL leaves out leading zeros.
+pub(crate) fn parse_serial(text: &str) -> Option<String> {
+    let digits = text.replace(':', "").to_ascii_lowercase();
+    let fits = [SERIAL_DIGITS - 4, SERIAL_DIGITS - 2, SERIAL_DIGITS].contains(&digits.len());
+    (fits && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        .then(|| format!("{digits:0>SERIAL_DIGITS$}"))
 }
 
 /// Reads the first certificate in a file.

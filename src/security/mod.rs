@@ -6,20 +6,23 @@
 //! * `S1.crt` and `S1.key`: a server's certificate. It names the server, and its hosts in the
 //!   configuration, so that other programs can verify it as well.
 //! * `alice.crt` and `alice.key`: a user's certificate.
-//! * `users.toml`: what each user may do, and hashes of passwords.
+//! * `users.toml`: what each user may do, hashes of passwords, and the [`history`] of changes.
 //!
 //! All of them are read again when they change. [`authority`] issues certificates, [`users`] has
 //! the roles, and [`session`] encrypts the bytes of one connection.
 //!
-//! Deliberately absent: lists of revoked certificates. A user who is removed from `users.toml` has
-//! no rights, whatever certificate it shows, and a new user of the same name has another
-//! [generation](users::User::generation).
+//! Once the bank holds its users, a server puts those in force instead of the file's.
+//!
+//! Deliberately absent: revocation lists of X.509. Servers know the serial numbers of revoked
+//! certificates together with the users. A removed user has no rights, whatever certificate it
+//! shows, and a new user of the same name has another [generation](users::User::generation).
 
 pub mod authority;
 pub mod certificate;
 mod credentials;
 mod error;
 mod files;
+mod history;
 pub mod names;
 pub(crate) mod reloaded;
 pub(crate) mod session;
@@ -30,8 +33,9 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, ServerConnection};
 
@@ -83,6 +87,9 @@ pub struct Security {
     me: Subject,
     credentials: Reloaded<Credentials>,
     users: Reloaded<Users>,
+    /// The users that the bank holds, which replace those of the file.
+    users_of_bank: Mutex<Option<Arc<Users>>>,
+    is_unconfirmed: AtomicBool,
     failed_logins: AtomicU64,
 }
 
@@ -107,7 +114,16 @@ impl Security {
         let [certificate, key] = certificate::files(&dir, &me);
         let credentials = Reloaded::new(vec![dir.join(certificate::AUTHORITY), certificate, key]);
         let users = Reloaded::new(vec![dir.join(users::FILE)]);
-        Security { is_required, dir, me, credentials, users, failed_logins: AtomicU64::new(0) }
+        Security {
+            is_required,
+            dir,
+            me,
+            credentials,
+            users,
+            users_of_bank: Mutex::new(None),
+            is_unconfirmed: AtomicBool::new(false),
+            failed_logins: AtomicU64::new(0),
+        }
     }
 
     /// The same bank from the view of another of its servers or users.
@@ -133,9 +149,36 @@ impl Security {
     ///
     /// # Errors
     ///
-    /// The file cannot be read or is invalid, or others can read it.
+    /// See [`Security::users_of_file`].
     pub(crate) fn users(&self) -> Result<Arc<Users>, SecurityError> {
+        let held = self.users_of_bank.lock().clone();
+        held.map_or_else(|| self.users_of_file(), Ok)
+    }
+
+    /// # Errors
+    ///
+    /// The file cannot be read or is invalid, or others can read it.
+    pub(crate) fn users_of_file(&self) -> Result<Arc<Users>, SecurityError> {
         self.users.get(|_| Users::load(&self.dir))
+    }
+
+    /// Puts the users that the bank holds in force.
+    pub(crate) fn follow_the_bank(&self, users: Arc<Users>) {
+        *self.users_of_bank.lock() = Some(users);
+    }
+
+    /// Whether the users in force may lack removals, so that none of them is served (U2).
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.is_unconfirmed.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_unconfirmed(&self, is_unconfirmed: bool) {
+        self.is_unconfirmed.store(is_unconfirmed, Ordering::Relaxed);
+    }
+
+    /// The serial number of the certificate that this program shows.
+    pub(crate) fn own_serial(&self) -> Option<String> {
+        self.credentials().ok().map(|credentials| credentials.own.serial.clone())
     }
 
     /// Checks that the secrets of this program can be used.
@@ -149,7 +192,7 @@ impl Security {
 
     /// Looks at the files of a server, unless it did so within the last second.
     pub(crate) fn condition(&self) -> Condition {
-        let (credentials, users) = (self.credentials(), self.users());
+        let (credentials, users) = (self.credentials(), self.users_of_file());
         let (certificates, rights) = (self.credentials.refusal(), self.users.refusal());
         let in_force = credentials.as_ref().ok();
         let [no_credentials, no_users] =

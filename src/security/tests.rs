@@ -25,7 +25,13 @@ fn a_minute_ago() -> i64 {
 }
 
 fn issue(dir: &TempDir, subject: Subject, expires: i64) {
-    let wanted = Certificate { subject, hosts: vec!["127.0.0.1".into()], generation: None, expires };
+    let wanted = Certificate {
+        subject,
+        hosts: vec!["127.0.0.1".into()],
+        generation: None,
+        expires,
+        serial: String::new(),
+    };
     Authority::open(dir.path()).expect("an authority").issue(dir.path(), &wanted).expect("a certificate");
 }
 
@@ -160,11 +166,11 @@ fn a_wrong_certificate_is_refused_with_its_cause() {
 fn changed_secrets_are_read_again() {
     let dir = secrets(usual_expiry());
     let user = User::new(UserRole::Read);
-    let mut users = Users([("alice".to_string(), user)].into());
+    let mut users = Users { by_name: [("alice".to_string(), user)].into(), ..Users::default() };
     users.store(dir.path()).expect("users");
     let security = of(&dir, Subject::Server(S1));
     assert_eq!(*security.users().expect("users"), users);
-    users.0.clear();
+    users.by_name.clear();
     users.store(dir.path()).expect("users");
     let began = Instant::now();
     while *security.users().expect("users") != users {

@@ -14,6 +14,7 @@ use super::CREATE;
 use super::certificate::{read_secret, require};
 use super::error::{SecurityError, invalid};
 use super::files::{SECRET, write};
+use super::history::{self, History};
 use super::names::Names;
 use crate::ledger::Account;
 use crate::types::{AccountId, named_enum};
@@ -232,10 +233,18 @@ impl User {
     }
 }
 
-/// All users, by name.
-#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Users(pub BTreeMap<String, User>);
+/// All users, and the history of their changes.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct Users {
+    pub by_name: BTreeMap<String, User>,
+    pub(super) history: History,
+}
+
+impl From<BTreeMap<String, User>> for Users {
+    fn from(by_name: BTreeMap<String, User>) -> Users {
+        Users { by_name, history: History::default() }
+    }
+}
 
 impl Users {
     /// Reads the users of the bank whose secrets are in `dir`.
@@ -252,18 +261,25 @@ impl Users {
         let older: toml::Table = text.parse().unwrap_or_default();
         let lines = text.split_inclusive('\n');
         let text: String = lines.map(|line| line.trim_start().strip_prefix(NEWER).unwrap_or(line)).collect();
-        let users: Users = toml::from_str(&text).map_err(|e| {
+        let by_name: BTreeMap<String, User> = toml::from_str(&text).map_err(|e| {
             let line =
                 e.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
             SecurityError::Syntax { path: path.clone(), line, message: e.message().replace('\n', " ") }
         })?;
-        for (name, user) in &users.0 {
+        for (name, user) in &by_name {
             let hides_names = older.get(name).is_some_and(|seen| seen.get("names").is_none());
             let checked = match hides_names && user.depends_on_names() {
                 true => Err(UserError::HiddenNames),
                 false => check_name(name).and_then(|()| user.check()),
             };
             checked.map_err(|e| invalid(&path, format!("[{name}]: {e}")))?;
+        }
+        let mut users = Users::from(by_name);
+        for (line, text) in (1..).zip(text.lines()) {
+            if text.strip_prefix(history::LINE).is_some_and(|text| users.history.read_line(text).is_none()) {
+                let message = "this line of the history is damaged; take it from another copy".into();
+                return Err(SecurityError::Syntax { path, line, message });
+            }
         }
         Ok(users)
     }
@@ -275,11 +291,11 @@ impl Users {
     /// The file cannot be written.
     pub fn store(&self, dir: &Path) -> Result<(), SecurityError> {
         let mut text = format!(
-            "# The users of this bank; see `bank user --help`. Every server reads this file, and notices changes.\n\
+            "# The users of this bank; see `bank user --help`. Once the bank holds them, it ignores edits by hand.\n\
              # Keep the lines that begin with {:?}. They are in force, and only release 0.2.0 skips them.\n",
             NEWER.trim()
         );
-        for (name, user) in &self.0 {
+        for (name, user) in &self.by_name {
             text.push('\n');
             let fields = toml::to_string(user).expect("a table of texts");
             for line in format!("[{name}]\n{fields}").lines() {
@@ -288,6 +304,12 @@ impl Users {
                     || line.starts_with("accounts ") && user.role == UserRole::Read;
                 text += &format!("{}{line}\n", if is_newer { NEWER } else { "" });
             }
+        }
+        let lines: String = self.history.lines().map(|line| format!("{}{line}\n", history::LINE)).collect();
+        if !lines.is_empty() {
+            text += &format!(
+                "\n# The history of changes, by which the bank tells new ones from old ones. Keep it.\n{lines}"
+            );
         }
         write(&dir.join(FILE), &text, SECRET)
     }
@@ -357,7 +379,7 @@ mod tests {
         let (accounts, generation) = ("2-4".parse().ok(), Some(User::new_generation()));
         let shop = User { accounts, generation, treasury: true, ..User::new(UserRole::Transfer) };
         let paused = User { role: UserRole::Read, ..shop.clone() };
-        let users = Users([("shop".into(), shop), ("7".into(), paused)].into());
+        let users = Users::from(BTreeMap::from([("shop".into(), shop), ("7".into(), paused)]));
         users.store(dir.path()).expect("a file");
         assert_eq!(Users::load(dir.path()).ok(), Some(users));
         let text = std::fs::read_to_string(dir.path().join(FILE)).expect("the file");
@@ -374,7 +396,7 @@ mod tests {
         let wide = User { accounts: Some(Accounts::all()), ..both.clone() };
         let viewer = User { role: UserRole::Read, ..both.clone() };
         let users = [("app", app), ("both", both), ("viewer", viewer), ("wide", wide)];
-        let users = Users(users.map(|(name, user)| (name.into(), user)).into());
+        let users = Users::from(BTreeMap::from(users.map(|(name, user)| (name.into(), user))));
         users.store(dir.path()).expect("a file");
         assert_eq!(Users::load(dir.path()).ok(), Some(users));
         let file = dir.path().join(FILE);

@@ -11,7 +11,7 @@ use shardpaxosbank::ledger::{Cause, Kind};
 
 use crate::log::Log;
 
-/// Every name that [`kind`] returns.
+/// Every name that [`kind`] returns for the logs of the simulator, which has no users.
 pub const KINDS: [&str; 41] = [
     "open",
     "open for ids",
@@ -102,6 +102,7 @@ pub fn kind(block: &Command<'_>) -> &'static str {
         Command::WallTime(_) => "wall time",
         Command::Raise(_) => "raise",
         Command::Forget(_) => "forget",
+        Command::Users(_) => "users",
     }
 }
 

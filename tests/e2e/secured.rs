@@ -2,6 +2,7 @@
 
 mod rights;
 mod secrets;
+mod users;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -149,7 +149,7 @@ impl World {
         let is_new = |value: &Value| {
             command::blocks(&value.0).flatten().any(|block| match block {
                 Command::Ledger(_) | Command::Outcome { stamps: [_, ..], .. } => true,
-                Command::WallTime(_) | Command::Raise(_) | Command::Forget(_) => true,
+                Command::WallTime(_) | Command::Raise(_) | Command::Forget(_) | Command::Users(_) => true,
                 Command::Transaction { transaction, .. } => {
                     transaction.key.is_some_and(|key| key.intent == Intent::Cancel)
                 }

@@ -47,6 +47,7 @@ fn block(command: Command<'_>) -> String {
         }
         Command::Raise(time) => format!("raise the time to {time}"),
         Command::Forget(position) => format!("forget the keys before {position}"),
+        Command::Users(block) => format!("users: {:?}", block.records()),
         Command::WallTime(wall) => format!("wall time {wall}"),
         Command::Outcome { range, commits, stamps, .. } => {
             let word = |i| match (command::bit(commits, i), stamps.get(i)) {

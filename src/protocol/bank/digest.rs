@@ -46,6 +46,7 @@ pub(crate) const LASTING_KEY: u64 = 24;
 /// An undecided YES to a transaction of named accounts.
 pub(crate) const LEDGER_LOCK: u64 = 25;
 pub(crate) const NOTE: u64 = 26;
+pub(crate) const USER: u64 = 27;
 
 #[inline]
 pub(crate) fn share(tag: u64, key: u64, value: u64) -> u64 {

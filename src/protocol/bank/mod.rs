@@ -41,6 +41,7 @@ pub(crate) mod statement;
 mod status;
 mod table;
 pub(crate) mod transaction;
+mod users;
 
 pub use apply::{Bank, Committed, Effects};
 pub(crate) use apply::{NewerRules, StoppedShards, begin_anew, begin_mended, validate};
@@ -56,3 +57,4 @@ pub use notes::Note;
 pub use session::named_window;
 pub use sessions::Sessions;
 pub use status::{BlockResult, Status};
+pub(crate) use users::UserRecords;

@@ -25,6 +25,8 @@ use crate::protocol::bank::reservations::Reservation;
 use crate::protocol::bank::session::SessionState;
 use crate::protocol::bank::session_table::session_share;
 use crate::protocol::bank::table::Entry;
+use crate::protocol::bank::users::records_share;
+use crate::types::records::Records;
 use crate::types::{NodeId, Rejoined, Session, ShardId, TxnId};
 
 /// A collection that is too large to digest, encode or free in one step. An image takes a
@@ -99,6 +101,7 @@ pub enum Part {
     /// Follows its session, its key and its reservation.
     LedgerLock(TxnId, Arc<LedgerLock>),
     Notes(Session, Arc<SessionNotes>),
+    Users(Arc<Records>),
 }
 
 /// The number of [`Part::Rules`] in its encoding, which its level follows.
@@ -165,6 +168,7 @@ impl Part {
             Part::NamedReservations(all) => all.iter().map(Entry::share).collect::<Shares>().sum(),
             Part::LedgerLock(id, record) => record.share(*id),
             Part::Notes(session, notes) => notes_share(*session, notes),
+            Part::Users(records) => records_share(records),
         }
     }
 }

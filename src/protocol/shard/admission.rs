@@ -80,6 +80,7 @@ impl Shard {
                     return malformed("only leaders advance the time of a shard");
                 }
                 Command::Grow { .. } => return malformed("only leaders add accounts"),
+                Command::Users(_) => return malformed("only leaders store users"),
                 Command::MoreSessions => return malformed("only leaders let a shard issue more sessions"),
                 Command::Expire { expired: Some(_), .. } if self.bank.rules().level == 0 => {
                     return malformed(format!("{} has rules of level 0", self.shard));

@@ -1,5 +1,6 @@
 //! The inputs and outputs of a server's core.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::{Rules, Timeouts};
@@ -9,6 +10,7 @@ use crate::protocol::shard::witness::Testimony;
 use crate::protocol::shard::{Divergence, Notice, ReadPiece};
 use crate::protocol::txn;
 use crate::protocol::txn::message::{Request, Response};
+use crate::types::records::Records;
 use crate::types::{AccountId, Ballot, ClientId, NodeId, Reason, Slot, SnapshotInfo, TxnId, Value};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -61,6 +63,8 @@ pub enum Input {
     Grow {
         total: u64,
     },
+    /// The server knows these records of users, which its shard may lack (U1).
+    Users(Arc<Records>),
     /// How many bytes of records are certain to fit into the log, or `None` while the disk has
     /// space. This comes before each turn and after each group of records.
     FreeSpace(Option<u64>),

@@ -35,6 +35,7 @@ mod snapshot_transfer;
 mod space;
 #[cfg(test)]
 mod tests;
+mod users;
 mod wall;
 pub mod witness;
 
@@ -329,6 +330,7 @@ impl Shard {
                 self.log_present_time(now);
             }
             Input::Grow { total } => self.propose_growth(total),
+            Input::Users(records) => self.propose_users(&records),
             Input::Resume => {
                 self.comparison.resume();
                 self.replica.resume(now, &mut out.paxos);

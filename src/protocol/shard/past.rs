@@ -150,7 +150,7 @@ impl Shard {
     }
 
     /// Whether this server leads although its log ends before a slot that is known as decided.
-    fn leads_behind(&self) -> bool {
+    pub(super) fn leads_behind(&self) -> bool {
         self.replica.is_leader() && self.witness().is_some_and(|w| self.replica.position() < w.mark().decided)
     }
 

@@ -63,7 +63,7 @@ impl Gateway {
         let client = self.clients.entry(from.token).or_default();
         let remote = client.remote?;
         let user = credentials.user.clone();
-        let hash = users.0.get(&user).and_then(|user| user.password.clone());
+        let hash = users.by_name.get(&user).and_then(|user| user.password.clone());
         client.logging_in = Some(LoggingIn { number: from.number, user, hash: hash.clone(), hello });
         match self.passwords.check(from.token, remote.ip(), credentials, hash) {
             Ok(()) => None,
@@ -82,7 +82,7 @@ impl Gateway {
             let Some(LoggingIn { number, user, hash, hello }) = client.logging_in.take() else { continue };
             let users = self.security.as_ref().and_then(|security| security.users().ok());
             // The password may have changed meanwhile.
-            let found = users.as_ref().and_then(|users| users.0.get(&user));
+            let found = users.as_ref().and_then(|users| users.by_name.get(&user));
             let found = found.filter(|user| verdict == Verdict::Right && user.password == hash);
             if let (None, Some(security)) = (found, &self.security) {
                 security.count_failed_login();
@@ -111,7 +111,9 @@ impl Gateway {
     /// The reply to an operation that the client may not submit.
     pub(super) fn forbid(&mut self, token: usize, op: &Op) -> Option<Reply> {
         let client = self.clients.get(&token)?;
-        let denied = client.login.check(op).err()?;
+        let Err(denied) = client.login.check(op) else {
+            return self.security.as_ref()?.is_unconfirmed().then(outcome::unconfirmed_users);
+        };
         let remote = client.remote.map_or(String::new(), |remote| format!(" at {remote}"));
         let who = format!("{}{remote}", client.login.name());
         refusals::LOGINS.log(format_args!("refused {who}: {denied}"));
@@ -141,6 +143,7 @@ impl Gateway {
                 Ok(()) if matches!(op, Op::Confirm { .. } | Op::Settle) => {
                     CallResult::Done(Outcome::Settled, None)
                 }
+                Ok(()) if conns.is_unconfirmed(token) => CallResult::Busy,
                 Ok(()) if self.is_dismissed || !self.has_room(token, &op) => CallResult::Busy,
                 Ok(()) => {
                     shorten_wait(&mut op);

@@ -47,13 +47,13 @@ fn path_of(request: &Request) -> &str {
 /// The login of a user whose password fits `hash`, unless the password has changed meanwhile.
 pub(super) fn login_of(security: Option<&Arc<Security>>, name: &str, hash: Option<&str>) -> Option<Login> {
     let users = security?.users().ok()?;
-    let user = users.0.get(name).filter(|user| user.password.as_deref() == hash)?;
+    let user = users.by_name.get(name).filter(|user| user.password.as_deref() == hash)?;
     Some(Login::User(name.into(), user.clone().into()))
 }
 
 /// The hash that the password of a user has to fit at present.
 pub(super) fn hash_of(security: Option<&Arc<Security>>, user: &str) -> Option<String> {
-    security?.users().ok()?.0.get(user)?.password.clone()
+    security?.users().ok()?.by_name.get(user)?.password.clone()
 }
 
 /// The answer to a request without a login, or with a wrong one. Browsers then ask for a password.

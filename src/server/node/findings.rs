@@ -108,6 +108,7 @@ impl<D: SharedDisk> Node<D> {
         findings.extend(self.storage_findings());
         findings.extend(self.config_news.iter().flat_map(|news| news.findings.iter().cloned()));
         findings.extend(self.other_timeouts.finding(self.shard.timeouts()));
+        findings.extend(self.users.iter().flat_map(|users| users.findings(now)));
         if let Some(security) = self.conns.context.security() {
             let date = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
             findings.extend(security_findings(security.condition(), date as i64));

@@ -6,7 +6,7 @@
 //!
 //! [`admin`] carries out the commands of operators, [`ports`] sends what the core has to say,
 //! [`findings`] and [`clocks`] look for what is wrong, [`settings`] follows changes of addresses
-//! and time-outs, and [`leaving`] stops the server in good order.
+//! and time-outs, [`users`] those of users, and [`leaving`] stops the server in good order.
 
 mod admin;
 mod audits;
@@ -19,6 +19,7 @@ mod leaving;
 mod ports;
 mod settings;
 mod statements;
+mod users;
 
 use std::io;
 use std::sync::Arc;
@@ -37,12 +38,14 @@ use crate::connections::coordinator_io::Refusals;
 use crate::connections::news::ConfigNews;
 use crate::connections::refusals;
 use crate::connections::status::Status;
+use crate::connections::users::{UsersAnswer, UsersNote, UsersRequest};
 use crate::connections::{Audience, Conns, Context, Item, Received, Role};
 use crate::journal::Journal;
 use crate::protocol::drive;
 use crate::protocol::shard::witness::Testimony;
 use crate::protocol::shard::{Input, Shard};
 use crate::protocol::txn;
+use crate::protocol::txn::message::{Refusal, Request, Response};
 use crate::server::gateway::Gateway;
 use crate::server::handshake::{Handshake, Rejection};
 use crate::server::listeners::Listeners;
@@ -61,6 +64,7 @@ use leaving::Leaving;
 use ports::NodePorts;
 use settings::OtherTimeouts;
 use statements::{Asked, Statements};
+use users::UserKeeper;
 
 const LISTENER: Token = Token(0);
 const WAKER: Token = Token(1);
@@ -147,6 +151,7 @@ struct Node<D: SharedDisk> {
     /// Servers of other clusters to which a request could not be sent. The core learns of them in
     /// the next turn.
     unreached: Vec<NodeId>,
+    users: Option<UserKeeper>,
     tap: Option<ServerTap>,
 }
 
@@ -194,10 +199,12 @@ impl<D: SharedDisk> Node<D> {
         let probes = Probes::of(me, &conns.context, || conns.sibling(FIRST_PROBE))?;
         conns.limit_connections(settings.connections as usize);
         conns.capabilities = Capabilities::up_to_level(settings.highest_level);
+        let opener = Opener::Peer { server: me, incarnation, process: rand::random() };
         let node = Node {
             me,
+            users: UserKeeper::start(now, opener, &shard, &mut conns),
             peers: topology.roster().peers_of(me).collect(),
-            opener: Opener::Peer { server: me, incarnation, process: rand::random() },
+            opener,
             gateway: Gateway::new(gateway_conns, gateway_waker, settings, now),
             clocks: Clocks::new(&conns.context.timeouts),
             other_timeouts: OtherTimeouts::default(),
@@ -264,6 +271,9 @@ impl<D: SharedDisk> Node<D> {
             if self.failed {
                 inputs.clear();
             } else {
+                inputs.extend(
+                    self.users.as_mut().and_then(|users| users.tend(now, &self.shard, &mut self.conns)),
+                );
                 for token in self.gateway.turn(now, &mut self.conns, &self.shard) {
                     self.conns.drain(token, "the client asked for that", &mut received);
                 }
@@ -296,7 +306,10 @@ impl<D: SharedDisk> Node<D> {
         let shard = (!self.failed).then(|| self.shard.next_deadline());
         let redial = if self.failed { None } else { self.conns.redial_due(&self.peers) };
         let gateway = if self.failed { None } else { self.gateway.next_deadline() };
-        let deadline = [shard, redial, gateway, self.listeners.next_deadline()].into_iter().flatten().min();
+        let users =
+            self.users.as_ref().filter(|_| !self.failed).and_then(|users| users.next_deadline(&self.shard));
+        let deadline =
+            [shard, redial, gateway, users, self.listeners.next_deadline()].into_iter().flatten().min();
         // The waker or a socket ends the wait for anything else.
         let idle = Duration::from_millis(if self.leaving.is_some() { 10 } else { 1_000 });
         deadline.map_or(idle, |d| until(now, d)).min(idle)
@@ -400,6 +413,8 @@ impl<D: SharedDisk> Node<D> {
             Received::Failures(failures) if role == Role::Client => {
                 return self.gateway.failures.add(&failures);
             }
+            Received::UsersNote(note) => return self.take_users_note(now, token, note),
+            Received::Users(request) => return self.answer_about_users(now, token, request),
             Received::Admin(command) => return self.command_over_the_wire(now, command, token, inputs),
             Received::Closed => return self.closed(token, role, inputs),
             Received::Established(server) if self.peers.contains(&server) => return,
@@ -418,6 +433,7 @@ impl<D: SharedDisk> Node<D> {
                 self.handshake.heard_from(from, now);
                 if let Some(decided) = message.decided() {
                     self.publisher.note_decided(decided);
+                    self.users.iter_mut().for_each(|users| users.note_decided(decided));
                 }
                 inputs.push(Input::Peer { from, message });
             }
@@ -425,11 +441,7 @@ impl<D: SharedDisk> Node<D> {
                 let why = "only operators write to the logs of shards; this user has another role";
                 return self.turn_away(token, why);
             }
-            Received::Request(request) => {
-                let client = ClientId(token as u64);
-                self.asked.note(client, &request);
-                inputs.push(Input::Request { client, request });
-            }
+            Received::Request(request) => self.take_request(token, request, inputs),
             Received::Response(response) => {
                 let Role::Dialled(from) = role else { return };
                 inputs.push(Input::Remote(txn::Input::Response { from, response }));
@@ -446,6 +458,30 @@ impl<D: SharedDisk> Node<D> {
             Received::CallAnswer(_) | Received::Failures(_) => return,
         }
         self.publisher.turn().messages_in += 1;
+    }
+
+    fn take_request(&mut self, token: usize, request: Request, inputs: &mut Vec<Input>) {
+        // U2: a probe only asks who leads, and may start the election that this server waits for.
+        if self.conns.is_unconfirmed(token) && !matches!(request, Request::Probe { .. }) {
+            let refusal = Response::Refused { request: request.number(), why: Refusal::NoQuorum };
+            self.conns.send(token, kind::RESPONSE, &refusal);
+            return;
+        }
+        let client = ClientId(token as u64);
+        self.asked.note(client, &request);
+        inputs.push(Input::Request { client, request });
+    }
+
+    fn take_users_note(&mut self, now: Time, token: usize, note: UsersNote) {
+        if let Some(users) = &mut self.users {
+            users.hear(now, token, note, &self.shard, &mut self.conns);
+        }
+    }
+
+    fn answer_about_users(&mut self, now: Time, token: usize, request: UsersRequest) {
+        let answer =
+            self.users.as_mut().map(|users| users.answer(now, token, request, &self.shard, &mut self.conns));
+        self.conns.send(token, kind::USERS_ANSWER, &answer.unwrap_or(UsersAnswer::OnlyFile));
     }
 
     fn take_testimony(

@@ -50,7 +50,7 @@ fn certificates_near_their_end_are_warnings() {
     let end = SystemTime::now() + Duration::from_secs(10 * 86_400);
     let expires = end.duration_since(UNIX_EPOCH).expect("a date").as_secs() as i64;
     let subject = Subject::Server(NodeId(2));
-    let short = Certificate { subject, hosts: Vec::new(), generation: None, expires };
+    let short = Certificate { subject, hosts: Vec::new(), generation: None, expires, serial: String::new() };
     Authority::open(&dir).and_then(|authority| authority.issue(&dir, &short)).expect("a certificate");
     bank.status_says(0, "Warning at S2: its certificate expires within 10 days");
     Recording::of(&bank).fires("BankCertificateExpires", r#"server="S2""#);

@@ -45,7 +45,7 @@ fn hears(all: &Processes, user: &str, part: &str) {
 }
 
 /// Keeps a user's certificate and key under another name.
-fn copy_certificate(all: &Processes, user: &str, to: &str) {
+pub(super) fn copy_certificate(all: &Processes, user: &str, to: &str) {
     for kind in ["crt", "key"] {
         let [from, to] = [user, to].map(|name| secret(all, &format!("{name}.{kind}")));
         fs::copy(from, to).expect("a copy");
@@ -70,13 +70,15 @@ fn a_refused_file_of_users_is_reported_and_comes_into_force_after_chmod() {
 
 #[test]
 fn a_name_that_is_used_again_revives_no_certificate() {
-    let all = start(&[("shop", "transfer", "", None)]);
+    let all = start(&[("shop", "transfer", "", None), ("admin", "operator", "", None)]);
     // The first operator has no generation, like the users of release 0.2.0.
-    for name in ["shop", "operator"] {
+    for (name, by) in [("shop", "operator"), ("operator", "admin")] {
         hears(&all, name, "+OK");
         copy_certificate(&all, name, "stolen");
         command(&all, &format!("user remove {name}")).with_code(0);
-        add_user(&all, name, "transfer", "", None).with_code(0);
+        let mut add = bank(&["user", "add", name, "--role", "operator", "--config", &all.path]);
+        add.env("BANK_USER", by);
+        Running::start(add).finish().with_code(0);
         hears(&all, "stolen", &format!("-ERR its certificate belongs to an earlier user named {name}"));
         hears(&all, name, "+OK");
     }
@@ -123,7 +125,7 @@ fn simultaneous_changes_of_users_all_take_effect() {
     for running in changes.iter().map(begin).collect::<Vec<_>>() {
         running.finish().with_code(0);
     }
-    let users = Users::load(&secret(&all, "")).expect("users").0;
+    let users = Users::load(&secret(&all, "")).expect("users").by_name;
     assert!(users.len() == 17 && !users.contains_key("gone"), "{:?}", users.keys());
 }
 

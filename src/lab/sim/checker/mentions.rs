@@ -121,7 +121,7 @@ impl Checker {
                 (Range::one(id), transaction.participants().collect(), None)
             }
             Command::Ledger(block) => (block.range, block.participants().collect(), None),
-            Command::WallTime(_) | Command::Raise(_) | Command::Forget(_) => return,
+            Command::WallTime(_) | Command::Raise(_) | Command::Forget(_) | Command::Users(_) => return,
             Command::Fence { range, .. } => (range, Vec::new(), None),
             Command::Outcome { range, commits, .. } => (range, Vec::new(), Some(commits)),
         };

@@ -43,7 +43,7 @@ use crate::protocol::bank::notes::Notes;
 use crate::protocol::bank::reservations::Reservations;
 use crate::protocol::bank::session_table::ActiveSession;
 use crate::protocol::bank::sessions::Sessions;
-use crate::protocol::bank::{BlockResult, Fingerprint, Ledger, Status};
+use crate::protocol::bank::{BlockResult, Fingerprint, Ledger, Status, UserRecords};
 use crate::types::{NodeId, Reason, Rejoined, ShardId, Slot, Transfer, TxnId, Value};
 
 pub(crate) use effects::NewerRules;
@@ -71,6 +71,7 @@ pub struct Bank {
     reservations: Reservations,
     ledger: Ledger,
     notes: Notes,
+    users: UserRecords,
     /// The replaced disks of this cluster's servers (W3).
     members: BTreeMap<NodeId, Rejoined>,
     /// A hash chain over all earlier states and committed transactions: see [`Bank::digest`].
@@ -262,7 +263,9 @@ impl Bank {
                 self.balances.grow(total, 0);
                 Status::Done
             }
-            Command::WallTime(_) | Command::Raise(_) | Command::Forget(_) if level < LEDGER => {
+            Command::WallTime(_) | Command::Raise(_) | Command::Forget(_) | Command::Users(_)
+                if level < LEDGER =>
+            {
                 Status::Invalid
             }
             Command::Raise(time) => {
@@ -275,6 +278,10 @@ impl Bank {
             }
             Command::WallTime(wall) => {
                 self.ledger.end_overdue(wall, &mut effects.events);
+                Status::Done
+            }
+            Command::Users(block) => {
+                self.users.merge(&block.records());
                 Status::Done
             }
             _ => unreachable!("other blocks have transactions"),

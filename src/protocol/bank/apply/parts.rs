@@ -18,7 +18,7 @@ use crate::protocol::bank::notes::Notes;
 use crate::protocol::bank::part::{Part, StateTable};
 use crate::protocol::bank::reservations::Reservations;
 use crate::protocol::bank::sessions::Sessions;
-use crate::protocol::bank::{ImageError, Ledger};
+use crate::protocol::bank::{ImageError, Ledger, UserRecords};
 use crate::types::{ShardId, Slot, SnapshotInfo, TxnId};
 
 impl Bank {
@@ -37,11 +37,11 @@ impl Bank {
     }
 
     /// The tables in the order of an image.
-    pub(in crate::protocol::bank) fn tables(&self) -> [&dyn StateTable; 9] {
+    pub(in crate::protocol::bank) fn tables(&self) -> [&dyn StateTable; 10] {
         let ([expired, known], [accounts, keys, reservations]) =
             (self.sessions.tables(), self.ledger.tables());
-        let numbered = self.reservations.table();
-        [expired, numbered, known, accounts, keys, reservations, &self.locks, &self.keys.table, &self.notes]
+        let (numbered, locks, users) = (self.reservations.table(), &self.locks, &self.users);
+        [expired, numbered, known, accounts, keys, reservations, locks, &self.keys.table, &self.notes, users]
     }
 
     /// The few parts that precede the tables. A part that has its first value is left out, so that
@@ -80,6 +80,7 @@ impl Bank {
             reservations: Reservations::default(),
             ledger: Ledger::new(topology.placement(), shard),
             notes: Notes::default(),
+            users: UserRecords::default(),
             members: BTreeMap::new(),
             trail: 0,
             applied: Slot::ZERO,
@@ -104,6 +105,7 @@ impl Bank {
             Part::Trail(trail) => self.trail = trail,
             Part::Rules(rules) => self.rules = rules,
             Part::Member(server, member) => _ = self.members.insert(server, member),
+            Part::Users(records) => _ = self.users.merge(&records),
             Part::Lock(id, record) => self.restore_lock(id, self.plain_lock(record))?,
             Part::GeneralLock(id, record) => self.restore_lock(id, self.general_lock(record))?,
             Part::LedgerLock(id, record) => {

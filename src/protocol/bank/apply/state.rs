@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Bank;
 use crate::config::rules::HIGHEST_LEVEL;
 use crate::config::{Limits, Topology};
-use crate::protocol::bank::{AccountRef, LockTable, Sessions};
+use crate::protocol::bank::{AccountRef, LockTable, Sessions, UserRecords};
 use crate::types::{AccountId, NodeId, Rejoined, ShardId, Slot};
 
 impl Bank {
@@ -72,6 +72,11 @@ impl Bank {
     /// Every undecided YES, by transaction.
     pub fn locks(&self) -> &LockTable {
         &self.locks
+    }
+
+    /// The users of the bank, as far as this shard has stored them (U1).
+    pub(crate) fn users(&self) -> &UserRecords {
+        &self.users
     }
 
     /// The servers that were readmitted with another disk, and the disk that counts (W3).

@@ -5,6 +5,7 @@ use crate::ledger::{Account, Stamp};
 use crate::protocol::bank::command::{self, LedgerEntry, Range};
 use crate::protocol::bank::locks::Lock;
 use crate::protocol::bank::{BlockResult, Events, Fingerprint, Ledger, Note, Status};
+use crate::types::records::Records;
 use crate::types::{AccountId, Session, ShardId, TxnId, Value};
 
 /// The states of all shards in order, and the events that have been added to their journals.
@@ -63,17 +64,23 @@ impl StoppedShards<'_> {
             .for_each(|bank| bank.sessions.forget(session));
     }
 
-    /// Gives every shard the rules and the accounts that the most advanced one has.
+    /// Gives every shard the rules and the accounts that the most advanced one has, and every
+    /// change of the users that any shard has (U1).
     pub(crate) fn align(&mut self) {
         let rules =
             self.banks.iter().map(Bank::rules).max_by_key(|rules| rules.level).expect("a bank has a shard");
         let accounts = self.banks.iter().map(Bank::total_accounts).max().unwrap_or_default();
+        let mut users = Records::default();
+        self.banks.iter().for_each(|bank| _ = users.merge(bank.users.records()));
         for shard in self.banks[0].topology.roster().shards() {
             if self.banks[shard.index()].rules.level < rules.level {
                 self.apply(shard, |out| command::put_level(out, rules, env!("CARGO_PKG_VERSION")));
             }
             if self.banks[shard.index()].total_accounts() < accounts {
                 self.apply(shard, |out| command::put_grow(out, accounts));
+            }
+            if **self.banks[shard.index()].users.records() != users {
+                self.apply(shard, |out| command::put_users(out, &users));
             }
         }
     }

@@ -230,6 +230,12 @@ pub(crate) fn put_grow(out: &mut Vec<u8>, total: u64) {
     put(out, GROW, NOBODY, Range { first: total, ..NOTHING }, &[]);
 }
 
+pub fn put_users(out: &mut Vec<u8>, records: &Records) {
+    let mut body = Vec::new();
+    codec::encode(records, &mut body);
+    put(out, USERS, NOBODY, NOTHING, &body);
+}
+
 pub fn put_more_sessions(out: &mut Vec<u8>) {
     put(out, MORE_SESSIONS, NOBODY, NOTHING, &[]);
 }

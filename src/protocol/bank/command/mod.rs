@@ -16,6 +16,7 @@ mod tests;
 use zerocopy::little_endian::{I64, U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use crate::codec;
 use crate::config::limits::{SESSION_WINDOW, VALUE_BYTES};
 use crate::config::rules::{HIGHEST_LEVEL, Locks, Rules};
 use crate::ledger::Stamp;
@@ -24,6 +25,7 @@ use crate::protocol::bank::expired::Span;
 use crate::protocol::bank::keys::{ONLY_KNOWN, ShardTime};
 use crate::protocol::bank::reservations::{Deadline, Intent};
 use crate::protocol::bank::status::Bytes;
+use crate::types::records::Records;
 use crate::types::{
     AccountId, Ballot, Incarnation, MAX_KEY_BYTES, NodeId, Rejoined, Session, ShardId, Transfer, TxnId, Value,
 };
@@ -249,6 +251,18 @@ pub enum Command<'a> {
     /// Leaves the keys of the events before this position of the journal to the index (J3). Only
     /// leaders propose this.
     Forget(u64),
+    /// Stores changes of the bank's users (U1). Only leaders propose this.
+    Users(UsersBlock<'a>),
+}
+
+/// Encoded records, which are known to be well formed.
+#[derive(Clone, Copy)]
+pub struct UsersBlock<'a>(&'a [u8]);
+
+impl UsersBlock<'_> {
+    pub fn records(self) -> Records {
+        codec::decode(self.0).expect("the block was checked")
+    }
 }
 
 impl<'a> Command<'a> {
@@ -328,6 +342,7 @@ const STAMPED_OUTCOME: u8 = 17;
 const WALL_TIME: u8 = 18;
 const RAISE: u8 = 19;
 const FORGET: u8 = 20;
+const USERS: u8 = 21;
 
 /// The servers that a value readmits, in order.
 pub(crate) fn rejoined(value: &Value) -> Vec<(NodeId, Rejoined)> {
@@ -471,7 +486,7 @@ fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, BlockError> {
         }
         TRANSACTION => header.transaction(header.range(Transfer::MAX_PER_TRANSACTION)?, body),
         MARK | CLOSE | TOUCH | EXPIRE => header.session_command(header.session()?, body),
-        OPEN | REJOIN | LEVEL | MORE_SESSIONS | CLOCK | GROW | WALL_TIME | RAISE | FORGET => {
+        OPEN | REJOIN | LEVEL | MORE_SESSIONS | CLOCK | GROW | WALL_TIME | RAISE | FORGET | USERS => {
             header.shard_command(body)
         }
         kind => return Err(BlockError::UnknownKind(kind)),
@@ -517,6 +532,9 @@ impl Header {
             (GROW, 0, total, 0, [0, 0], []) => Command::Grow { total },
             (RAISE, 0, time @ ..=Stamp::MAX_NANOS, 0, [0, 0], []) => Command::Raise(time),
             (FORGET, 0, position, 0, [0, 0], []) => Command::Forget(position),
+            (USERS, 0, 0, 0, [0, 0], records) if codec::decode::<Records>(records).is_ok() => {
+                Command::Users(UsersBlock(records))
+            }
             (WALL_TIME, 0, 0, 0, [0, 0], wall) if wall.len() == size_of::<u64>() => {
                 Command::WallTime(ledger::take_wall_time(wall)?.0)
             }

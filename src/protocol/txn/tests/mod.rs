@@ -178,6 +178,7 @@ fn kinds(sent: &[(NodeId, Request)], to: NodeId) -> Vec<&'static str> {
         Command::WallTime(_) => "wall time",
         Command::Raise(_) => "raise",
         Command::Forget(_) => "forget",
+        Command::Users(_) => "users",
     };
     command::blocks(&blocks.0).map(kind).collect()
 }

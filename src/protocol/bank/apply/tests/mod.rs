@@ -7,6 +7,7 @@ mod reservations;
 mod shared;
 mod spans;
 mod transactions;
+mod users;
 
 use proptest::prelude::*;
 

@@ -1,5 +1,9 @@
 //! `bank cert` and `bank user`: certificates, and what users may do.
 
+mod change;
+mod servers;
+
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufRead, IsTerminal};
 use std::os::fd::AsFd;
@@ -10,9 +14,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use crate::client::config_file::{self, ClusterConfig};
+use crate::commands::configuration::advise_start;
 use crate::commands::exit::{CommandError, ResultExt};
 use crate::commands::report::layout::{Entry, Grid, Tone, count};
 use crate::connections::Context;
+use crate::connections::login::Login;
 use crate::print;
 use crate::security::authority::{self, Authority};
 use crate::security::certificate::{self, AUTHORITY, Certificate, Subject};
@@ -22,6 +28,9 @@ use crate::security::users::{
 };
 use crate::security::{self, Lock, OPERATOR};
 use crate::types::NodeId;
+
+pub use change::Reach;
+use change::{Change, REVOCATIONS_BYTES, USERS_BYTES};
 
 /// Certificates that expire sooner are pointed out.
 const SOON_SECONDS: i64 = 30 * 24 * 3600;
@@ -57,8 +66,9 @@ impl Bank {
     }
 
     /// Whether a certificate is here with which this user can log in.
-    fn has_certificate(&self, name: &str, user: &User) -> bool {
-        self.certificate(&Subject::User(name.into())).is_some_and(|found| found.generation == user.generation)
+    fn has_certificate(&self, name: &str, users: &Users) -> bool {
+        let found = self.certificate(&Subject::User(name.into()));
+        found.is_some_and(|found| Login::of_user(name, &found, users).is_ok())
     }
 
     /// Issues a certificate. That of a server names its hosts in the configuration, and `further`
@@ -76,11 +86,19 @@ impl Bank {
                 let further = kept.map_or(further.to_vec(), |present| present.hosts);
                 ([hosts(&self.config.context, *server), further].concat(), None)
             }
-            Subject::User(name) => (Vec::new(), users.0.get(name).and_then(|user| user.generation.clone())),
+            Subject::User(name) => {
+                (Vec::new(), users.by_name.get(name).and_then(|user| user.generation.clone()))
+            }
         };
         hosts.sort();
         hosts.dedup();
-        let wanted = Certificate { subject, hosts, generation, expires: authority::usual_expiry() };
+        let wanted = Certificate {
+            subject,
+            hosts,
+            generation,
+            expires: authority::usual_expiry(),
+            serial: String::new(),
+        };
         authority.issue(&self.dir, &wanted).map_err(CommandError::usage)
     }
 
@@ -119,7 +137,7 @@ pub fn create_certificates(path: &Path) -> Result<String, CommandError> {
     if !bank.dir.join(users::FILE).exists() {
         let generation = bank.certificate(&first).and_then(|found| found.generation);
         let operator = User { generation, ..User::new(UserRole::Operator) };
-        let users = Users([(OPERATOR.to_string(), operator)].into());
+        let users = Users::from(BTreeMap::from([(OPERATOR.to_string(), operator)]));
         users.store(&bank.dir).map_err(CommandError::usage)?;
     }
     let (users, mut created) = (bank.users()?, 0);
@@ -150,16 +168,18 @@ pub fn renew_certificates(path: &Path, names: &[String], hosts: &[String]) -> Re
     hosts.iter().try_for_each(|host| authority::check_host(host)).or_usage("--host")?;
     let bank = Bank::open(path)?;
     let _lock = bank.lock()?;
-    let (authority, users) = (bank.authority()?, bank.users()?);
-    let held = certificates(&bank.dir)?.into_iter().filter_map(|(subject, _)| subject);
+    let (authority, file) = (bank.authority()?, bank.users()?);
+    // Another machine may have replaced a user since this file was written.
+    let users = if file.live_in_the_bank() { bank.present_users()? } else { file };
+    let held = certificates(&bank.dir)?.into_iter().filter_map(|(subject, ..)| subject);
     let is_wanted = |subject: &Subject| match subject {
         Subject::Server(_) => true,
-        Subject::User(name) => hosts.is_empty() && users.0.contains_key(name),
+        Subject::User(name) => hosts.is_empty() && users.by_name.contains_key(name),
     };
     let mut chosen: Vec<Subject> = held.filter(is_wanted).collect();
     if !names.is_empty() {
         // A user who has only a password can get a certificate as well.
-        chosen.extend(users.0.keys().cloned().map(Subject::User));
+        chosen.extend(users.by_name.keys().cloned().map(Subject::User));
         let find = |name: &String| {
             let found = chosen.iter().find(|subject| subject.to_string().eq_ignore_ascii_case(name));
             let unknown = || format!("{name}: has no certificate in {}", bank.dir.display());
@@ -173,9 +193,9 @@ pub fn renew_certificates(path: &Path, names: &[String], hosts: &[String]) -> Re
     Ok(format!("Renewed {}; running servers notice it", count(chosen.len() as u64, "certificate")))
 }
 
-/// All certificates in a directory, each with the seconds until it expires. Authorities have no
-/// subject.
-fn certificates(dir: &Path) -> Result<Vec<(Option<Subject>, i64)>, CommandError> {
+/// All certificates in a directory, each with the seconds until it expires and its serial number.
+/// Authorities have no subject.
+fn certificates(dir: &Path) -> Result<Vec<(Option<Subject>, i64, String)>, CommandError> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as i64;
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).or_usage(dir.display())? {
@@ -187,22 +207,67 @@ fn certificates(dir: &Path) -> Result<Vec<(Option<Subject>, i64)>, CommandError>
         let is_authority = path.file_name().is_some_and(|name| name == AUTHORITY);
         for der in chain.iter().take(if is_authority { chain.len() } else { 1 }) {
             let parsed = certificate::parse(der).or_usage(path.display())?;
-            found.push(((!is_authority).then_some(parsed.subject), parsed.expires - now));
+            found.push(((!is_authority).then_some(parsed.subject), parsed.expires - now, parsed.serial));
         }
     }
     found.sort();
     Ok(found)
 }
 
-/// Lists the certificates, and when each expires.
+/// Revokes the certificate in a file, or the one with a serial number.
+///
+/// # Errors
+///
+/// `which` is neither, the bank needs the certificate, or some server lacks the change.
+pub fn revoke_certificate(path: &Path, which: &str, reach: Reach) -> Result<String, CommandError> {
+    let bank = Bank::open(path)?;
+    let here = certificates(&bank.dir)?;
+    let (serial, subject) = match certificate::parse_serial(which) {
+        Some(serial) => (serial, None),
+        None if Path::new(which).is_file() => {
+            let found = certificate::read(Path::new(which)).map_err(CommandError::usage)?;
+            (found.serial, Some(found.subject))
+        }
+        None => {
+            let what =
+                "is neither a certificate's file nor a serial number of 40 digits, as `bank cert` shows";
+            return Err(CommandError::usage(format!("{which:?} {what}")));
+        }
+    };
+    let listed = here.into_iter().find(|(_, _, listed)| *listed == serial).map(|(subject, ..)| subject);
+    if listed == Some(None) || matches!(&subject, Some(Subject::User(name)) if check_name(name).is_err()) {
+        let why =
+            "is the certificate of no server or user; docs/security.md says how to replace an authority";
+        return Err(CommandError::usage(format!("{which} {why}")));
+    }
+    let mut change = Change::begin(&bank, reach)?;
+    let present = if let Some(Some(Subject::Server(server))) = listed { Some(server) } else { None };
+    if let Some(server) = change.server_with(&serial).or(present) {
+        return Err(CommandError::usage(format!(
+            "{server} still uses this certificate; run `bank cert renew {server}`, give it the new files, and \
+             then revoke {serial}"
+        )));
+    }
+    let holder = subject.or(listed.flatten()).map(|subject| subject.to_string());
+    change.users.revoke(&serial, holder.as_deref().unwrap_or("?"));
+    change.check(REVOCATIONS_BYTES)?;
+    change.store()?;
+    let whose = holder.map_or(String::new(), |holder| format!(" of {holder}"));
+    change.spread(&format!("Revoked the certificate {serial}{whose}"))
+}
+
+/// Lists the certificates, when each expires, and those that are revoked.
 ///
 /// # Errors
 ///
 /// The configuration or a certificate cannot be read.
 pub fn list_certificates(path: &Path) -> Result<String, CommandError> {
     let bank = Bank::open(path)?;
-    let mut grid = Grid::new(["certificate", "of", "expires", "left"]).right([3]);
-    for (subject, left) in certificates(&bank.dir)? {
+    let mut grid = Grid::new(["certificate", "of", "expires", "left", "serial number"]).right([3]);
+    let here = certificates(&bank.dir)?;
+    // The machine of a user has no file of users, and may not ask for them.
+    let mut revoked = bank.present_users().map(|users| users.revoked().clone()).unwrap_or_default();
+    for (subject, left, serial) in here {
         let (name, kind) = match &subject {
             None => ("ca".to_string(), "the authority"),
             Some(subject @ Subject::Server(_)) => (subject.to_string(), "a server"),
@@ -212,13 +277,16 @@ pub fn list_certificates(path: &Path) -> Result<String, CommandError> {
         let date = humantime::format_rfc3339_seconds(expires).to_string();
         let date = date.split('T').next().unwrap_or_default();
         let (date, tone) = match left {
+            _ if revoked.remove(&serial).is_some() => ("is revoked", Tone::Bad),
             ..=0 => ("has expired", Tone::Bad),
             left if left < SOON_SECONDS => (date, Tone::Unsure),
             _ => (date, Tone::Plain),
         };
         let left = count(left.max(0) as u64 / 86_400, "day");
-        let row: [Entry; 4] = [name.into(), kind.into(), Entry::new(date, tone), left.into()];
-        grid.add(row);
+        grid.add([name.into(), kind.into(), Entry::new(date, tone), left.into(), serial.into()]);
+    }
+    for (serial, holder) in revoked {
+        grid.add([holder.into(), "—".into(), Entry::new("is revoked", Tone::Bad), "—".into(), serial.into()]);
     }
     Ok(grid.to_string())
 }
@@ -270,8 +338,9 @@ pub struct NewUser {
 ///
 /// # Errors
 ///
-/// The name is invalid, or the files of the bank's secrets cannot be read or written.
-pub fn add_user(path: &Path, new: NewUser) -> Result<String, CommandError> {
+/// The name is invalid, the files of the bank's secrets cannot be read or written, or some server
+/// lacks the change.
+pub fn add_user(path: &Path, new: NewUser, reach: Reach) -> Result<String, CommandError> {
     let (name, role) = (new.name.clone(), new.role);
     check_name(&name).map_err(CommandError::usage)?;
     let bank = Bank::open(path)?;
@@ -280,29 +349,29 @@ pub fn add_user(path: &Path, new: NewUser) -> Result<String, CommandError> {
         true => Some(hash_password(&ask_password(&name)?)),
         false => None,
     };
-    let _lock = bank.lock()?;
-    let mut users = bank.users()?;
-    let before = users.0.get(&name).cloned();
+    let mut change = Change::begin(&bank, reach)?;
+    let before = change.users.by_name.get(&name).cloned();
     let generation = before.as_ref().map_or(Some(User::new_generation()), |user| user.generation.clone());
     let user = User {
         password: password.or_else(|| before.as_ref()?.password.clone()),
         generation,
         ..choose_rights(new, before.as_ref())?
     };
-    users.0.insert(name.clone(), user.clone());
+    change.users.set(&name, user.clone());
+    change.check(USERS_BYTES)?;
     let subject = Subject::User(name.clone());
     let [file, _] = certificate::files(&bank.dir, &subject);
     let mut how = String::new();
-    if user.password.is_none() && !bank.has_certificate(&name, &user) {
-        bank.issue(&bank.authority()?, subject, &users, &[])?;
+    if user.password.is_none() && !bank.has_certificate(&name, &change.users) {
+        bank.issue(&bank.authority()?, subject, &change.users, &[])?;
         how = format!("; its certificate is {}", file.display());
     } else if before.is_none() {
         // That of an earlier user, who was removed elsewhere or by hand.
         bank.remove_certificate(&name);
     }
-    users.store(&bank.dir).map_err(CommandError::usage)?;
+    change.store()?;
     let done = if before.is_none() { "Added" } else { "Changed" };
-    Ok(format!("{done} the user {name} with the role {role}{}{how}", describe_rights(&user)))
+    change.spread(&format!("{done} the user {name} with the role {role}{}{how}", describe_rights(&user)))
 }
 
 /// The rights of a user beyond its role, to follow the name of the role in a sentence.
@@ -386,17 +455,41 @@ fn bind(user: &mut User, accounts: Option<Choice<Accounts>>, names: Option<Choic
 ///
 /// # Errors
 ///
-/// There is no such user, or the files cannot be read or written.
-pub fn remove_user(path: &Path, name: &str) -> Result<String, CommandError> {
+/// There is no such user, the files cannot be read or written, or some server lacks the change.
+pub fn remove_user(path: &Path, name: &str, reach: Reach) -> Result<String, CommandError> {
     let bank = Bank::open(path)?;
-    let _lock = bank.lock()?;
-    let mut users = bank.users()?;
-    if users.0.remove(name).is_none() {
+    let mut change = Change::begin(&bank, reach)?;
+    if change.users.remove(name).is_none() {
         return Err(CommandError::usage(format!("there is no user {name:?}; `bank user list` shows all")));
     }
-    users.store(&bank.dir).map_err(CommandError::usage)?;
+    change.check(USERS_BYTES)?;
+    change.store()?;
     bank.remove_certificate(name);
-    Ok(format!("Removed the user {name}"))
+    change.spread(&format!("Removed the user {name}"))
+}
+
+/// Gives the changes in the file to the bank, and those of the bank to the file and all servers.
+///
+/// # Errors
+///
+/// The files cannot be read or written, or some server lacks a change.
+pub fn sync_users(path: &Path) -> Result<String, CommandError> {
+    let bank = Bank::open(path)?;
+    let mut change = Change::begin(&bank, Reach::Servers)?;
+    if !change.reaches_servers() {
+        let context = &bank.config.context;
+        return Err(CommandError::failure(match (change.refusal(), context.security()) {
+            (Some(why), _) => why.into(),
+            (None, Some(security)) if security.is_required() => {
+                security.check().map_or_else(|e| e.to_string(), |()| advise_start(context, path))
+            }
+            (None, _) => "only a bank with tls = \"required\" holds its users".into(),
+        }));
+    }
+    change.check(USERS_BYTES)?;
+    change.store()?;
+    let users = count(change.users.by_name.len() as u64, "user");
+    change.spread(&format!("Wrote {users} to {}", bank.dir.join(users::FILE).display()))
 }
 
 /// Lists the users and their rights.
@@ -406,9 +499,9 @@ pub fn remove_user(path: &Path, name: &str) -> Result<String, CommandError> {
 /// The files cannot be read.
 pub fn list_users(path: &Path) -> Result<String, CommandError> {
     let bank = Bank::open(path)?;
-    let users = bank.users()?;
+    let users = bank.present_users()?;
     let mut grid = Grid::new(["user", "role", "may debit", "logs in with", "names", "treasury"]);
-    for (name, user) in &users.0 {
+    for (name, user) in &users.by_name {
         let accounts = match (&user.accounts, user.role) {
             (_, UserRole::Read) => "—".to_string(),
             (None, _) if user.has_numbers() => "all accounts".into(),
@@ -420,7 +513,7 @@ pub fn list_users(path: &Path) -> Result<String, CommandError> {
             None => if user.has_names() { "all" } else { "none" }.into(),
         };
         let treasury = if user.has_treasury() { "yes" } else { "no" };
-        let login = match (user.password.is_some(), bank.has_certificate(name, user)) {
+        let login = match (user.password.is_some(), bank.has_certificate(name, &users)) {
             (true, true) => "certificate or password",
             (true, false) => "password",
             (false, _) => "certificate",

@@ -1,0 +1,95 @@
+//! Keeps users out of a server that has just started, until it knows who was removed while it was
+//! away (U2). Its disk and its file may both be old, so it asks the leaders.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::types::{ShardId, Time};
+
+/// How long the server waits for further leaders after the first one. A cluster that is down must
+/// not keep the others from serving.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// How long the requests of users wait for the first leader, before they are refused.
+const HOLD: Duration = Duration::from_secs(5);
+
+/// What becomes of the requests of users.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Entry {
+    Served,
+    Held,
+    Refused,
+}
+
+pub(super) struct Gate {
+    started: Time,
+    /// The shards whose leaders have not told what they know.
+    awaited: BTreeSet<ShardId>,
+    first_leader: Option<Time>,
+    /// The server started with a state whose rules know no users, so its file is in force unless
+    /// its cluster turns out to have moved on.
+    had_older_rules: bool,
+}
+
+impl Gate {
+    pub(super) fn new(now: Time, awaited: BTreeSet<ShardId>, had_older_rules: bool) -> Gate {
+        Gate { started: now, awaited, first_leader: None, had_older_rules }
+    }
+
+    /// Notes that the server knows all users that the leader of this shard knows.
+    pub(super) fn heard_leader(&mut self, now: Time, shard: ShardId) {
+        self.awaited.remove(&shard);
+        self.first_leader.get_or_insert(now);
+    }
+
+    /// Notes that the server has caught up with its cluster, whose rules know no users. A new bank
+    /// is about to get newer ones, so a server with a new disk waits a little.
+    pub(super) fn caught_up_with_older_rules(&mut self, now: Time) {
+        self.first_leader.get_or_insert(now);
+        if self.had_older_rules {
+            self.awaited.clear();
+        }
+    }
+
+    pub(super) fn entry(&self, now: Time) -> Entry {
+        match self.first_leader {
+            Some(first) if self.awaited.is_empty() || now.since(first) >= PATIENCE => Entry::Served,
+            Some(_) => Entry::Held,
+            None if now.since(self.started) < HOLD => Entry::Held,
+            None if self.had_older_rules => Entry::Served,
+            None => Entry::Refused,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(seconds: u64) -> Time {
+        Time(seconds * 1_000_000)
+    }
+
+    fn gate(had_older_rules: bool) -> Gate {
+        Gate::new(at(0), [ShardId(1), ShardId(2)].into(), had_older_rules)
+    }
+
+    #[test]
+    fn users_wait_for_every_leader_and_are_never_served_without_one() {
+        let mut gate = gate(false);
+        assert_eq!([4, 5, 900].map(|now| gate.entry(at(now))), [Entry::Held, Entry::Refused, Entry::Refused]);
+        gate.heard_leader(at(900), ShardId(2));
+        assert_eq!([901, 902].map(|now| gate.entry(at(now))), [Entry::Held, Entry::Served], "U2");
+        gate.heard_leader(at(901), ShardId(1));
+        assert_eq!(gate.entry(at(901)), Entry::Served);
+    }
+
+    #[test]
+    fn under_older_rules_the_file_is_enough() {
+        let (mut upgraded, mut empty) = (gate(true), gate(false));
+        assert_eq!([4, 5].map(|now| upgraded.entry(at(now))), [Entry::Held, Entry::Served]);
+        upgraded.caught_up_with_older_rules(at(1));
+        empty.caught_up_with_older_rules(at(1));
+        assert_eq!(upgraded.entry(at(1)), Entry::Served);
+        assert_eq!([1, 3].map(|now| empty.entry(at(now))), [Entry::Held, Entry::Served]);
+    }
+}
