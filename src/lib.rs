@@ -94,6 +94,9 @@
 //! * **R2** A shard gets its side of every transaction of named accounts that another shard has.
 //! * **R3** A transaction of numbered accounts is completed if all payers have paid, and otherwise
 //!   undone. An account of the operator's choice takes any difference.
+//! * **U1** Copies of the users merge in any order, and none revives a removed user or a revoked
+//!   certificate.
+//! * **U2** A server that starts serves no user until it knows the users that a leader knows.
 
 #![warn(unreachable_pub)]
 

@@ -153,7 +153,9 @@ impl Users {
     /// Reverses [`Users::to_records`]. A user that only a later release understands has no rights.
     pub(crate) fn from_records(records: &Records) -> Users {
         let mut users = Users::default();
-        for (key, Record { version, value }) in records.iter() {
+        let is_dated = |(added, at): Version| added <= MAX_TIME && (at <= MAX_TIME || at == REMOVED);
+        for (key, Record { version, value }) in records.iter().filter(|(_, record)| is_dated(record.version))
+        {
             if let Some(name) = key.strip_prefix(USER).filter(|name| check_name(name).is_ok()) {
                 users.history.versions.extend((*version != (0, 0)).then(|| (name.into(), *version)));
                 let user = serde_json::from_slice(value).ok().filter(|user: &User| user.check().is_ok());

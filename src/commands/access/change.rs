@@ -59,7 +59,7 @@ impl Bank {
             let file = self.users()?;
             if file.live_in_the_bank() && !servers.are_up() {
                 let why = servers.refusal().unwrap_or("no server answers");
-                print::note(format_args!("This comes from {FILE}, which may lack later changes: {why}"));
+                print::note(format_args!("{FILE} stands in for the bank, and may lack later changes: {why}"));
             }
             return Ok(file);
         }

@@ -170,7 +170,7 @@ pub fn renew_certificates(path: &Path, names: &[String], hosts: &[String]) -> Re
     let _lock = bank.lock()?;
     let (authority, file) = (bank.authority()?, bank.users()?);
     // Another machine may have replaced a user since this file was written.
-    let users = if file.live_in_the_bank() { bank.present_users()? } else { file };
+    let users = if file.live_in_the_bank() || !names.is_empty() { bank.present_users()? } else { file };
     let held = certificates(&bank.dir)?.into_iter().filter_map(|(subject, ..)| subject);
     let is_wanted = |subject: &Subject| match subject {
         Subject::Server(_) => true,
@@ -235,7 +235,8 @@ pub fn revoke_certificate(path: &Path, which: &str, reach: Reach) -> Result<Stri
         }
     };
     let listed = here.into_iter().find(|(_, _, listed)| *listed == serial).map(|(subject, ..)| subject);
-    if listed == Some(None) || matches!(&subject, Some(Subject::User(name)) if check_name(name).is_err()) {
+    let is_foreign = matches!(&subject, Some(Subject::User(name)) if check_name(name).is_err());
+    if listed == Some(None) || is_foreign || certificate::parse_serial(&serial).is_none() {
         let why =
             "is the certificate of no server or user; docs/security.md says how to replace an authority";
         return Err(CommandError::usage(format!("{which} {why}")));
@@ -266,7 +267,7 @@ pub fn list_certificates(path: &Path) -> Result<String, CommandError> {
     let mut grid = Grid::new(["certificate", "of", "expires", "left", "serial number"]).right([3]);
     let here = certificates(&bank.dir)?;
     // The machine of a user has no file of users, and may not ask for them.
-    let mut revoked = bank.present_users().map(|users| users.revoked().clone()).unwrap_or_default();
+    let revoked = bank.present_users().map(|users| users.revoked().clone()).unwrap_or_default();
     for (subject, left, serial) in here {
         let (name, kind) = match &subject {
             None => ("ca".to_string(), "the authority"),
@@ -277,7 +278,7 @@ pub fn list_certificates(path: &Path) -> Result<String, CommandError> {
         let date = humantime::format_rfc3339_seconds(expires).to_string();
         let date = date.split('T').next().unwrap_or_default();
         let (date, tone) = match left {
-            _ if revoked.remove(&serial).is_some() => ("is revoked", Tone::Bad),
+            _ if revoked.contains_key(&serial) => ("is revoked", Tone::Bad),
             ..=0 => ("has expired", Tone::Bad),
             left if left < SOON_SECONDS => (date, Tone::Unsure),
             _ => (date, Tone::Plain),
@@ -285,10 +286,8 @@ pub fn list_certificates(path: &Path) -> Result<String, CommandError> {
         let left = count(left.max(0) as u64 / 86_400, "day");
         grid.add([name.into(), kind.into(), Entry::new(date, tone), left.into(), serial.into()]);
     }
-    for (serial, holder) in revoked {
-        grid.add([holder.into(), "—".into(), Entry::new("is revoked", Tone::Bad), "—".into(), serial.into()]);
-    }
-    Ok(grid.to_string())
+    let lines = revoked.iter().map(|(serial, holder)| format!("\nRevoked: {serial} of {holder}"));
+    Ok(grid.to_string() + &lines.collect::<String>())
 }
 
 // ---- users ----

@@ -162,7 +162,10 @@ fn a_revoked_certificate_ends_and_its_user_stays() {
     assert!(has_ended(open) && !has_ended(other));
     assert!(all.pay(3, "kept").contains("its certificate is revoked"));
     let listed = all.on_laptop("cert list").finish().with_code(0).out;
-    assert!(listed.lines().any(|line| line.contains(&stolen) && line.contains("is revoked")), "{listed}");
+    assert!(
+        listed.contains("is revoked") && listed.contains(&format!("Revoked: {stolen} of shop")),
+        "{listed}"
+    );
 
     let refusal = |which: &str| command(&all.0, &format!("cert revoke {which}")).with_code(2).err;
     assert!(refusal(&of_server.to_uppercase()).contains("S2 still uses this certificate"));
