@@ -92,6 +92,13 @@ impl<D: SharedDisk> Node<D> {
             let why = format!("{}: this command needs a user with the role operator", self.me);
             return self.report(reply, Report::Failed(why));
         }
+        // U2: the operator may have been removed. A disconnected server hears no leader, though.
+        if let Some(why) = self.users.as_ref().and_then(|users| users.refusal(now))
+            && !(command.is_question() || command == AdminCommand::Recover)
+            && self.conns.is_unconfirmed(token)
+        {
+            return self.report(reply, Report::Failed(format!("{}: {why}", self.me)));
+        }
         // An activity lists the transfers that are in doubt.
         if matches!(command, AdminCommand::Balances(_) | AdminCommand::Activity { .. })
             && let Err(denied) = self.conns.login(token).unwrap_or(&Login::Missing).check_numbered()

@@ -110,9 +110,13 @@ impl UserKeeper {
         self.leader_decided = self.leader_decided.max(decided);
     }
 
+    /// Why no user is served, if the server has waited for a leader in vain.
+    pub(super) fn refusal(&self, now: Time) -> Option<&'static str> {
+        self.gate.as_ref().filter(|gate| gate.entry(now) == Entry::Refused).map(|_| UNCONFIRMED)
+    }
+
     pub(super) fn findings(&self, now: Time) -> impl Iterator<Item = Finding> {
-        let refuses = self.gate.as_ref().is_some_and(|gate| gate.entry(now) == Entry::Refused);
-        let unconfirmed = refuses.then(|| Finding::new(Kind::UsersUnconfirmed, UNCONFIRMED).unready());
+        let unconfirmed = self.refusal(now).map(|why| Finding::new(Kind::UsersUnconfirmed, why).unready());
         unconfirmed.into_iter().chain(self.about_the_file.clone())
     }
 
