@@ -17,6 +17,20 @@ pub(super) fn malformed<T>(what: impl Display) -> Result<T, Refusal> {
     Err(Refusal::Malformed(what.to_string()))
 }
 
+/// What a block does, if clients may not send it.
+fn act_of_leaders(block: &Command<'_>) -> Option<&'static str> {
+    Some(match block {
+        Command::Rejoin { .. } => "readmit servers",
+        Command::Level { .. } => "change the rules of a shard",
+        Command::Forget(_) => "let a shard forget keys",
+        Command::Clock { .. } | Command::WallTime(_) | Command::Raise(_) => "advance the time of a shard",
+        Command::Grow { .. } => "add accounts",
+        Command::Users(_) => "store users",
+        Command::MoreSessions => "let a shard issue more sessions",
+        _ => return None,
+    })
+}
+
 impl Shard {
     /// How many more sessions clients may open, apart from those in open slots. The remaining ones
     /// are reserved for coordinators, because no client is served without one.
@@ -73,15 +87,9 @@ impl Shard {
                 Command::Outcome { stamps: [_, ..], .. } if self.bank.rules().level < LEDGER => {
                     return malformed(format!("{} has rules without stamps", self.shard));
                 }
-                Command::Rejoin { .. } => return malformed("only leaders readmit servers"),
-                Command::Level { .. } => return malformed("only leaders change the rules of a shard"),
-                Command::Forget(_) => return malformed("only leaders let a shard forget keys"),
-                Command::Clock { .. } | Command::WallTime(_) | Command::Raise(_) => {
-                    return malformed("only leaders advance the time of a shard");
+                _ if let Some(act) = act_of_leaders(&block) => {
+                    return malformed(format!("only leaders {act}"));
                 }
-                Command::Grow { .. } => return malformed("only leaders add accounts"),
-                Command::Users(_) => return malformed("only leaders store users"),
-                Command::MoreSessions => return malformed("only leaders let a shard issue more sessions"),
                 Command::Expire { expired: Some(_), .. } if self.bank.rules().level == 0 => {
                     return malformed(format!("{} has rules of level 0", self.shard));
                 }

@@ -322,6 +322,7 @@ impl Shard {
                 self.replica.set_free_space(now, self.space_beside_journal(bytes), &mut out.paxos);
             }
             Input::Snapshot(info) => self.on_snapshot(now, info, out),
+            Input::Users(records) => self.propose_users(&records),
             Input::SnapshotLost => self.on_snapshot_lost(now),
             Input::PieceRead { read, bytes } => self.send_piece(read, bytes, out),
             Input::Leave => {
@@ -330,7 +331,6 @@ impl Shard {
                 self.log_present_time(now);
             }
             Input::Grow { total } => self.propose_growth(total),
-            Input::Users(records) => self.propose_users(&records),
             Input::Resume => {
                 self.comparison.resume();
                 self.replica.resume(now, &mut out.paxos);
