@@ -68,7 +68,7 @@ impl UsersConnection {
     pub(crate) fn open(context: &Context, server: NodeId, patience: Duration) -> Result<Self, AskError> {
         let mut connection = AdminConnection::open_as(context, server, Opener::Client, patience)?;
         let CallAnswer { result, .. } = connection.exchange(kind::CALL, &Call::PING, kind::CALL_ANSWER)?;
-        let is_of_older_release = !matches!(result, CallResult::Version(USERS_VERSION..));
+        let is_of_older_release = !matches!(result, CallResult::Version(USERS_VERSION.., _));
         Ok(UsersConnection { connection, is_of_older_release })
     }
 
