@@ -15,6 +15,9 @@ use crate::types::records::Records;
 /// How long a server may take to answer, and its cluster to store a change. One that has just
 /// started lets users wait for some seconds.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a server may report that its cluster has no majority. One that has stalled does so for
+/// a moment.
+const WITHOUT_MAJORITY: Duration = Duration::from_secs(3);
 /// The time between two looks at a cluster that stores a change.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -116,13 +119,19 @@ impl Servers {
 /// Gives the records to one server, and waits until its shard has stored them.
 fn store(mut connection: UsersConnection, records: &Records) -> Result<(), Lack> {
     let (begun, mut news) = (Instant::now(), records.clone());
+    let mut with_majority = begun;
     loop {
         match connection.ask(&UsersRequest::Write(std::mem::take(&mut news)))? {
             UsersAnswer::Stored => return Ok(()),
-            UsersAnswer::InForce { has_majority: true } if begun.elapsed() < PATIENCE => {
+            UsersAnswer::InForce { has_majority } => {
+                if has_majority {
+                    with_majority = Instant::now();
+                }
+                if begun.elapsed() > PATIENCE || with_majority.elapsed() > WITHOUT_MAJORITY {
+                    return Err(Lack::Unstored);
+                }
                 let _ = crossbeam::channel::after(PAUSE).recv();
             }
-            UsersAnswer::InForce { .. } => return Err(Lack::Unstored),
             _ => return Err(Lack::OnlyFile),
         }
     }

@@ -180,7 +180,7 @@ fn a_revoked_certificate_ends_and_its_user_stays() {
     let said = all.on_laptop("user sync").finish().with_code(1).err;
     assert!(said.contains("needs a user with the role operator"), "{said}");
 
-    let accounts = ["1"; 50_000].join(",");
+    let accounts = ["1000000000000000000"; 5_000].join(",");
     add_user(&all.0, "wide", "transfer", &accounts, None).with_code(0);
     assert!(add_user(&all.0, "wider", "transfer", &accounts, None).with_code(2).err.contains("has room for"));
     assert!(!all.file("certificates", "wider.crt").exists());
