@@ -1,6 +1,7 @@
 //! `backup.json`, which names and guards the other files of a backup.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -95,8 +96,10 @@ fn crc(part: &impl Serialize) -> u32 {
 
 /// Checks that a directory is meant as a copy.
 pub(in crate::commands) fn find_manifest(dir: &Path) -> Result<(), CommandError> {
-    let found = Layers::of(dir, "").open(MANIFEST).map(drop).map_err(|e| e.kind());
-    found.or_usage(cannot_be("read", &dir.join(MANIFEST)))
+    let path = dir.join(MANIFEST);
+    // The second attempt gives the system's own words for the failure.
+    let found = Layers::of(dir, "").open(MANIFEST).map(drop).or_else(|_| File::open(&path).map(drop));
+    found.or_usage(cannot_be("read", &path))
 }
 
 impl Manifest {

@@ -74,6 +74,12 @@ fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<Vec<Status>, Co
         let advice = advise_start(&config.context, path);
         return Err(CommandError::usage(format!("{advice}, or name their directories instead of --config")));
     }
+    if said.values().all(Result::is_err)
+        && let Some(refusal) =
+            said.values().find_map(|said| said.as_ref().err().filter(|e| matches!(e, AskError::Refused(_))))
+    {
+        return Err(CommandError::usage(refusal));
+    }
     let (mut usable, mut absent) = (Vec::new(), Vec::new());
     for (server, said) in said {
         match said {

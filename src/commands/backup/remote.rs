@@ -198,7 +198,10 @@ impl Disk for RemoteDisk {
     type File = RemoteFile;
 
     fn open(&self, name: &str) -> io::Result<RemoteFile> {
-        self.files()?.get(name).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
+        self.files()?
+            .get(name)
+            .cloned()
+            .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no such file"))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
