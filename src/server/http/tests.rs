@@ -43,6 +43,7 @@ fn leader() -> Status {
     (status.digest, status.level) = (0xbeef, 1);
     (status.queued, status.queued_bytes, status.in_flight, status.in_doubt) = (5, 640, 2, 9);
     (status.log_bytes, status.keys, status.accounts) = (8 << 20, 12, 5000);
+    status.last_backup = 1_700_000_000;
     let clocks = ClockDifferences { within_cluster: Some(s(0.25)), between_clusters: None };
     let journal = JournalStatus { length: 900, unwritten: 34, unindexed: 35, lacking: 36 };
     status.ledger = Some(LedgerStatus { accounts: 31, keys: 32, reservations: 33, clocks, journal });
@@ -155,6 +156,7 @@ const NUMBERS: &[(&str, f64)] = &[
     ("wal_size_bytes", 8388608.0),
     ("disk_full", 0.0),
     ("repairing", 0.0),
+    ("backup_timestamp_seconds", 1.7e9),
     ("damage_found_total", 1.0),
     ("values_rewritten_total", 0.0),
     ("snapshots_installed_total", 0.0),
