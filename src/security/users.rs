@@ -290,6 +290,11 @@ impl Users {
     ///
     /// The file cannot be written.
     pub fn store(&self, dir: &Path) -> Result<(), SecurityError> {
+        write(&dir.join(FILE), &self.to_text(), SECRET)
+    }
+
+    /// The content of the file.
+    pub(crate) fn to_text(&self) -> String {
         let mut text = format!(
             "# The users of this bank; see `bank user --help`. Once the bank holds them, it ignores edits by hand.\n\
              # Keep the lines that begin with {:?}. They are in force, and only release 0.2.0 skips them.\n",
@@ -311,7 +316,7 @@ impl Users {
                 "\n# The history of changes, by which the bank tells new ones from old ones. Keep it.\n{lines}"
             );
         }
-        write(&dir.join(FILE), &text, SECRET)
+        text
     }
 }
 

@@ -50,8 +50,9 @@ use crate::ledger::Stamp;
 use crate::print;
 use crate::protocol::bank::{Anchor, Bank, ImageError, Incoming};
 use crate::protocol::shard::Piece;
-use crate::security::users;
+use crate::security::users::{self, Users};
 use crate::storage::{Disk, DiskFile, FileDisk, Overlay, read_identity};
+use crate::types::records::Records;
 use crate::types::{ShardId, Slot, SnapshotInfo};
 
 /// `bank backup`: copies a bank to a new directory. `dirs` are the servers' directories, or contain
@@ -165,7 +166,8 @@ fn write_files(
             journal_hash: hex(&hash),
         });
     }
-    for (name, text) in [(configuration::DEFAULT, &settings.configuration), (users::FILE, &settings.users)] {
+    let users = users_in(banks).or_else(|| settings.users.clone());
+    for (name, text) in [(configuration::DEFAULT, &settings.configuration), (users::FILE, &users)] {
         let Some(text) = text else { continue };
         create(&to.join(name), |mut file| file.write_all(text.as_bytes()))?;
         files.insert(name.into(), crc32c::crc32c(text.as_bytes()));
@@ -180,6 +182,13 @@ fn write_files(
     let manifest = Manifest::new(content, Details { made_at, up_to, files, histories });
     create(&to.join(MANIFEST), |mut file| writeln!(file, "{}", serde_json::to_string_pretty(&manifest)?))?;
     Ok(describe(&manifest, banks))
+}
+
+/// The text of `users.toml`, if the bank holds its users. Any file may be out of date then (U1).
+fn users_in(banks: &[Bank]) -> Option<String> {
+    let mut records = Records::default();
+    banks.iter().for_each(|bank| _ = records.merge(bank.users().records()));
+    Some(Users::from_records(&records)).filter(Users::live_in_the_bank).map(|users| users.to_text())
 }
 
 /// The lines that describe a copy.

@@ -57,8 +57,9 @@ pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, Com
     check_complete(&backup, salvage && fetch.histories.is_none(), "start all servers")?;
     let journal = |shard, head, events: Vec<Piece>| fetch.journal(shard, head, &events);
     let text = write_files(&fetch.place.partial, &mut backup, made_at, &settings, journal)?;
-    if settings.users.is_none() && to.join(users::FILE).exists() {
-        create(&fetch.place.partial.join(users::FILE), |_| Ok(()))?;
+    let new_users = fetch.place.partial.join(users::FILE);
+    if to.join(users::FILE).exists() && !new_users.exists() {
+        create(&new_users, |_| Ok(()))?;
     }
     fetch.place.commit()?;
     if backup.left_out.is_empty() {

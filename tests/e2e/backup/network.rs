@@ -121,7 +121,11 @@ fn a_secured_bank_comes_back_with_its_users_but_its_backup_has_no_key() {
     let port = base_port(1).to_string();
     run(&["init", &old, "--tls", "--clusters", "1", "--servers", "1", "--base-port", &port]).with_code(0);
     run(&["up", &old]).with_code(0);
+    // The server's file stays as it is, like one on another host.
+    let users = format!("{old}/certificates/users.toml");
+    let first_users = fs::read(&users).expect("a file");
     run(&["user", "add", "--config", &old, "shop", "--role", "transfer"]).with_code(0);
+    fs::write(&users, first_users).expect("a file");
     let as_shop = |arguments: &[&str]| {
         let mut command = bank(arguments);
         command.env("BANK_USER", "shop");
@@ -137,6 +141,8 @@ fn a_secured_bank_comes_back_with_its_users_but_its_backup_has_no_key() {
         let content = fs::read(file.path()).expect("a file");
         assert!(!String::from_utf8_lossy(&content).contains("PRIVATE KEY"), "{file:?}");
     }
+
+    assert!(fs::read_to_string(format!("{copy}/users.toml")).expect("the users").contains("[shop]"));
 
     let said = restore(Path::new(&copy), Path::new(&again)).with_code(0).out;
     assert!(said.contains("has a new authority") && said.contains(&format!("bank up {again}\n")), "{said}");
