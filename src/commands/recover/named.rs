@@ -19,8 +19,8 @@ fn homes<'a>(placement: &'a Placement, entry: &LedgerEntry<'a>) -> impl Iterator
 }
 
 /// What all attempts of a request have in common. Locks and events share no id.
-fn identify(entry: &LedgerEntry<'_>) -> (u128, Vec<u8>) {
-    (entry.contents, [entry.account, b"\0", entry.key].concat())
+fn identify(entry: &LedgerEntry<'_>) -> Vec<u8> {
+    [&entry.contents.to_le_bytes(), entry.account, b"\0", entry.key].concat()
 }
 
 fn decode(side: &Value) -> LedgerEntry<'_> {
@@ -33,7 +33,7 @@ pub(super) struct Evidence {
     /// The time up to which each shard is settled.
     settled: Vec<u64>,
     /// The locks of each request, with their votes.
-    locks: BTreeMap<(u128, Vec<u8>), Vec<(ShardId, Stamp, TxnId)>>,
+    locks: BTreeMap<Vec<u8>, Vec<(ShardId, Stamp, TxnId)>>,
     /// The sides in the journals. Those that show no other shard anything new have no entry.
     sides: BTreeMap<Stamp, BTreeMap<ShardId, Option<Value>>>,
 }
