@@ -253,7 +253,8 @@ impl<D: Disk + Clone> Keeper<D> {
     /// Tells the event loop what has changed. A server that is ending listens no more.
     fn report(&mut self, done: io::Result<()>) {
         let mut news = Vec::new();
-        for (to, message) in self.fetcher.outbox.drain(..) {
+        // A disk that has failed vouches for nothing.
+        for (to, message) in self.fetcher.outbox.drain(..).filter(|_| done.is_ok()) {
             let mut bytes = Vec::new();
             codec::encode(&message, &mut bytes);
             match to == self.me {

@@ -20,6 +20,8 @@ pub(super) const LINE: &str = "#:: ";
 const REMOVED: u64 = u64::MAX;
 /// No clock shows this time, and adding to it does not overflow.
 const MAX_TIME: u64 = 1 << 62;
+/// How far the clock of a command may be ahead of that of a server: a day.
+const MAX_LEAD: u64 = 86_400_000_000;
 
 /// The keys of records, or how they begin.
 const SINCE: &str = "since";
@@ -169,13 +171,30 @@ impl Users {
         users
     }
 
+    /// Whether a command with a sound clock can have written these records. A date in the far
+    /// future would beat all later changes.
+    pub(crate) fn are_plausible(records: &Records) -> bool {
+        let latest = History::default().next_time() + MAX_LEAD;
+        records.iter().all(|(key, Record { version: (added, at), .. })| match key.as_str() {
+            SINCE => (MAX_TIME - latest..=MAX_TIME).contains(added),
+            _ => {
+                (key.starts_with(USER) || key.starts_with(REVOKED))
+                    && *added <= latest
+                    && (*at <= latest || *at == REMOVED)
+            }
+        })
+    }
+
     /// What the bank takes from this file: revocations, removals, and the changes that commands
     /// have made since it took the users over. Anything older may be a user who was removed before.
     pub(crate) fn news_for(&self, bank: &Users) -> Records {
         let since = bank.history.since.unwrap_or(REMOVED);
         let news = self.names().into_iter().filter_map(|name| {
             let record = self.record_of(name)?;
-            let is_news = record.version.1 > since && record.version > bank.history.version(name);
+            // A user whom the bank has never had may be one who was removed before it began.
+            let (added, changed) = record.version;
+            let date = if changed == REMOVED || bank.record_of(name).is_some() { changed } else { added };
+            let is_news = date > since && record.version > bank.history.version(name);
             is_news.then(|| (format!("{USER}{name}"), record))
         });
         let revocations: Records = self.revocations().collect();
@@ -247,6 +266,25 @@ mod tests {
         later_than(&bank, &mut file);
         file.set("shop", User::new(UserRole::Operator));
         assert_eq!(after_reading(&bank, &file), bank, "U1");
+    }
+
+    #[test]
+    fn a_change_in_an_old_file_revives_no_user_who_left_before_the_bank_took_over() {
+        let (mut file, mut bank) = file_and_bank();
+        bank.by_name.remove("shop");
+        later_than(&bank, &mut file);
+        file.set("shop", User::new(UserRole::Transfer));
+        assert_eq!(after_reading(&bank, &file), bank, "U1");
+    }
+
+    #[test]
+    fn a_date_in_the_far_future_is_not_plausible() {
+        let (_, mut bank) = file_and_bank();
+        bank.remove("shop").expect("a user");
+        bank.revoke(SERIAL, "operator");
+        assert!(Users::are_plausible(&bank.to_records()));
+        bank.history.versions.insert("operator".into(), (0, MAX_TIME));
+        assert!(!Users::are_plausible(&bank.to_records()));
     }
 
     #[test]

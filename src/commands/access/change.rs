@@ -3,6 +3,7 @@
 use super::Bank;
 use super::servers::Servers;
 use crate::commands::exit::CommandError;
+use crate::commands::report::layout::count;
 use crate::connections::Context;
 use crate::connections::login::Login;
 use crate::print;
@@ -78,7 +79,17 @@ impl<'a> Change<'a> {
             Err(e) if file.as_ref().is_ok_and(Users::live_in_the_bank) => {
                 return Err(CommandError::usage(format!("{e}; --offline changes only {FILE}")));
             }
-            asked => asked.ok().flatten(),
+            Err(e) => {
+                print::note(format_args!("Only {FILE} gets the change, because {e}"));
+                None
+            }
+            Ok(None) if file.as_ref().is_ok_and(Users::live_in_the_bank) => {
+                print::note(format_args!(
+                    "Only {FILE} gets the change; `bank user sync` gives it to the servers"
+                ));
+                None
+            }
+            Ok(servers) => servers,
         };
         let mut records = servers.as_ref().map(|servers| servers.records.clone()).unwrap_or_default();
         let held = Users::from_records(&records);
@@ -102,11 +113,23 @@ impl<'a> Change<'a> {
             let takes_over = fits && servers.as_ref().is_some_and(Servers::can_take_over);
             if takes_over {
                 users.hand_over();
+                let (count, file) = (count(users.by_name.len() as u64, "user"), bank.dir.join(FILE));
+                print::note(format_args!(
+                    "The bank takes over the {count} of {}, in place of those in the servers' files",
+                    file.display()
+                ));
             }
             (users, takes_over)
         };
         let context = bank.config.context.clone();
         Ok(Change { bank, context, servers, is_for_servers, before: users.clone(), users, _lock })
+    }
+
+    /// Whether the servers still have a user.
+    pub(super) fn is_in_force(&self, name: &str) -> bool {
+        self.servers
+            .as_ref()
+            .is_some_and(|servers| Users::from_records(&servers.records).by_name.contains_key(name))
     }
 
     /// The running server that shows the certificate with this serial number.

@@ -250,6 +250,9 @@ pub fn revoke_certificate(path: &Path, which: &str, reach: Reach) -> Result<Stri
         )));
     }
     let holder = subject.or(listed.flatten()).map(|subject| subject.to_string());
+    if holder.is_none() {
+        crate::print::note("No certificate here has this serial number, so check that it is whole and right");
+    }
     change.users.revoke(&serial, holder.as_deref().unwrap_or("?"));
     change.check(REVOCATIONS_BYTES)?;
     change.store()?;
@@ -458,7 +461,8 @@ fn bind(user: &mut User, accounts: Option<Choice<Accounts>>, names: Option<Choic
 pub fn remove_user(path: &Path, name: &str, reach: Reach) -> Result<String, CommandError> {
     let bank = Bank::open(path)?;
     let mut change = Change::begin(&bank, reach)?;
-    if change.users.remove(name).is_none() {
+    // An earlier attempt may have reached only the file.
+    if change.users.remove(name).is_none() && !change.is_in_force(name) {
         return Err(CommandError::usage(format!("there is no user {name:?}; `bank user list` shows all")));
     }
     change.check(USERS_BYTES)?;

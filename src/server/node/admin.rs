@@ -78,6 +78,15 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
+    /// Carries out the commands that have waited for the server to learn who was removed (U2).
+    pub(super) fn resume_commands(&mut self, now: Time, inputs: &mut Vec<Input>) {
+        for (token, command) in self.users.as_mut().map(|users| users.release(now)).unwrap_or_default() {
+            if self.conns.present_login(token).is_ok_and(|login| login.is_operator()) {
+                self.command_over_the_wire(now, command, token, inputs);
+            }
+        }
+    }
+
     /// Carries out a command if the user who gives it may do that. Notes who gave it.
     pub(super) fn command_over_the_wire(
         &mut self,
@@ -93,12 +102,18 @@ impl<D: SharedDisk> Node<D> {
             return self.report(reply, Report::Failed(why));
         }
         // U2: the operator may have been removed. A disconnected server hears no leader, though.
-        if let Some(why) = self.users.as_ref().and_then(|users| users.refusal(now))
-            && !(command.is_question() || command == AdminCommand::Recover)
-            && self.conns.is_unconfirmed(token)
-        {
-            return self.report(reply, Report::Failed(format!("{}: {why}", self.me)));
-        }
+        let is_doubted =
+            !(command.is_question() || command == AdminCommand::Recover) && self.conns.is_unconfirmed(token);
+        let command = match self.users.as_mut().filter(|_| is_doubted) {
+            None => command,
+            Some(users) if let Some(why) = users.refusal(now) => {
+                return self.report(reply, Report::Failed(format!("{}: {why}", self.me)));
+            }
+            Some(users) => match users.hold(now, token, command) {
+                Some(command) => command,
+                None => return,
+            },
+        };
         // An activity lists the transfers that are in doubt.
         if matches!(command, AdminCommand::Balances(_) | AdminCommand::Activity { .. })
             && let Err(denied) = self.conns.login(token).unwrap_or(&Login::Missing).check_numbered()

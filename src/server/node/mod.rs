@@ -265,6 +265,7 @@ impl<D: SharedDisk> Node<D> {
             for item in std::mem::take(&mut received) {
                 self.take(now, item, &mut inputs);
             }
+            self.resume_commands(now, &mut inputs);
             if !self.take_commands(now, &mut inputs) {
                 return Ok(());
             }

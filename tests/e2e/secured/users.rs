@@ -101,6 +101,12 @@ fn changes_reach_a_cluster_that_was_down_and_no_file_undoes_them() {
     assert!(command(&all.0, "user sync").with_code(0).out.contains("All 3 servers have the change"));
     all.status_says("users-file-behind");
 
+    // A removal that has reached only the file can be repeated.
+    add_user(&all.0, "temp", "read", "", None).with_code(0);
+    let offline = command(&all.0, "user remove temp --offline").with_code(0).err;
+    assert!(offline.contains("Only users.toml gets the change"), "{offline}");
+    assert!(command(&all.0, "user remove temp").with_code(0).out.contains("All 3 servers have the change"));
+
     // Two operators on different machines lose no change.
     let other = all.on_laptop("user add app --role read");
     add_user(&all.0, "till", "transfer", "", Some("secret")).with_code(0);

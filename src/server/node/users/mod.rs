@@ -15,6 +15,7 @@ use crate::codec::{Opener, kind};
 use crate::config::limits::WITNESS_REACH;
 use crate::config::rules::LEDGER;
 use crate::connections::Conns;
+use crate::connections::admin_command::AdminCommand;
 use crate::connections::findings::{Finding, Kind};
 use crate::connections::login::Login;
 use crate::connections::refusals;
@@ -57,6 +58,7 @@ pub(super) struct UserKeeper {
     about_the_file: Option<Finding>,
     /// `None` once users are served.
     gate: Option<Gate>,
+    held_commands: BTreeMap<usize, AdminCommand>,
     /// The highest slot that a leader has reported as decided.
     leader_decided: Slot,
     /// The neighbours that get a note soon, and whether it includes the records.
@@ -81,6 +83,7 @@ impl UserKeeper {
             me,
             as_peer,
             gate: security.is_required().then(|| Gate::new(now, awaited, had_older_rules)),
+            held_commands: BTreeMap::new(),
             security,
             neighbours,
             known: UserRecords::default(),
@@ -102,7 +105,7 @@ impl UserKeeper {
 
     /// When [`UserKeeper::tend`] has work that no event announces.
     pub(super) fn next_deadline(&self, shard: &Shard) -> Option<Time> {
-        let is_unstored = shard.leads_up_to_date() && !self.is_stored(shard);
+        let is_unstored = leads(shard) && !self.is_stored(shard);
         (self.gate.is_some() || !self.owed.is_empty() || is_unstored).then_some(self.tend_at)
     }
 
@@ -113,6 +116,25 @@ impl UserKeeper {
     /// Why no user is served, if the server has waited for a leader in vain.
     pub(super) fn refusal(&self, now: Time) -> Option<&'static str> {
         self.gate.as_ref().filter(|gate| gate.entry(now) == Entry::Refused).map(|_| UNCONFIRMED)
+    }
+
+    /// Keeps the command of an operator while requests are held, and otherwise returns it.
+    pub(super) fn hold(&mut self, now: Time, token: usize, command: AdminCommand) -> Option<AdminCommand> {
+        if !self.holds(now) {
+            return Some(command);
+        }
+        // An operator waits for each answer, so one command for each connection is enough.
+        self.held_commands.insert(token, command);
+        None
+    }
+
+    /// The kept commands with their connections, once requests are no longer held.
+    pub(super) fn release(&mut self, now: Time) -> BTreeMap<usize, AdminCommand> {
+        if self.holds(now) { BTreeMap::new() } else { std::mem::take(&mut self.held_commands) }
+    }
+
+    fn holds(&self, now: Time) -> bool {
+        self.gate.as_ref().is_some_and(|gate| gate.entry(now) != Entry::Refused)
     }
 
     pub(super) fn findings(&self, now: Time) -> impl Iterator<Item = Finding> {
@@ -129,10 +151,8 @@ impl UserKeeper {
         self.merge_state(shard, conns);
         self.merge_file(conns);
         self.follow_gate(now, shard, conns);
-        if has_rules(shard) {
-            self.send_notes(now, shard, conns);
-        }
-        let proposes = self.propose_at <= now && shard.leads_up_to_date() && !self.is_stored(shard);
+        self.send_notes(now, shard, conns);
+        let proposes = self.propose_at <= now && leads(shard) && !self.is_stored(shard);
         proposes.then(|| {
             self.propose_at = now + REPEAT_EVERY;
             Input::Users(self.known.records().clone())
@@ -171,7 +191,9 @@ impl UserKeeper {
         let mut merged = Records::clone(self.known.records());
         merged.merge(records);
         let users = Users::from_records(&merged);
-        if !records.newer_than(&merged).is_empty() {
+        if !Users::are_plausible(records) {
+            Err("a change is dated more than a day ahead of this server's clock")
+        } else if !records.newer_than(&merged).is_empty() {
             Err("the bank has no room for more users and revocations")
         } else if !users.live_in_the_bank() || !users.has_operator() {
             Err("no operator would be left")
@@ -206,7 +228,7 @@ impl UserKeeper {
     fn follow_gate(&mut self, now: Time, shard: &Shard, conns: &mut Conns) {
         let Some(gate) = &mut self.gate else { return };
         let has_caught_up = (Slot(1)..=shard.bank().applied()).contains(&self.leader_decided);
-        if has_rules(shard) && shard.leads_up_to_date() {
+        if leads(shard) {
             gate.heard_leader(now, shard.shard());
         } else if !has_rules(shard) && (has_caught_up || shard.leads_up_to_date()) {
             gate.caught_up_with_older_rules(now);
@@ -222,10 +244,10 @@ impl UserKeeper {
     // ---- neighbours ----
 
     fn send_notes(&mut self, now: Time, shard: &Shard, conns: &mut Conns) {
-        let (digest, leads, asks) = (self.known.digest(), shard.leads_up_to_date(), self.gate.is_some());
-        if std::mem::replace(&mut self.announced, (digest, leads)) != (digest, leads)
-            || self.announce_at <= now
-        {
+        let (digest, leads, asks) = (self.known.digest(), leads(shard), self.gate.is_some());
+        let has_changed = std::mem::replace(&mut self.announced, (digest, leads)) != (digest, leads);
+        // Under older rules a server only answers, because its neighbours may run release 0.2.0.
+        if has_rules(shard) && (has_changed || self.announce_at <= now) {
             self.announce_at = now + if asks { REPEAT_EVERY } else { COMPARE_EVERY };
             self.neighbours.iter().for_each(|server| _ = self.owed.entry(*server).or_default());
         }
@@ -251,7 +273,7 @@ impl UserKeeper {
     ) {
         let UsersNote { from, digest, leads, asks, records } = note;
         let is_proved = conns.login(token).is_ok_and(|login| *login == Login::Server(from));
-        if !is_proved || !self.neighbours.contains(&from) || !has_rules(shard) {
+        if !is_proved || !self.neighbours.contains(&from) {
             return;
         }
         records.iter().for_each(|records| self.merge(records, conns));
@@ -316,6 +338,11 @@ impl UserKeeper {
 /// Whether the shard has rules by which it stores users.
 fn has_rules(shard: &Shard) -> bool {
     shard.bank().rules().level >= LEDGER
+}
+
+/// Whether this server leads such a shard, and knows all users that it has stored.
+fn leads(shard: &Shard) -> bool {
+    has_rules(shard) && shard.leads_up_to_date()
 }
 
 /// Says how the file differs from the users in force, if it does.
