@@ -353,6 +353,7 @@ fn bank_up_names_a_server_that_is_cut_off() {
 fn every_alert_has_a_test_and_every_kind_of_finding_is_documented() {
     let tests = [
         include_str!("health.rs"),
+        include_str!("health/backups.rs"),
         include_str!("health/clocks.rs"),
         include_str!("health/journal.rs"),
         include_str!("health/requests.rs"),
