@@ -61,7 +61,7 @@ impl FollowedConfig {
         moved(context, &self.present().context)
     }
 
-    /// What the file means to the server `me`, which runs with `started`.
+    /// The meaning of the file for the server `me`, which runs with `started`.
     fn news(&self, me: NodeId, started: &ClusterConfig) -> ConfigNews {
         let present = self.present();
         let mut addresses = moved(&started.context, &present.context);

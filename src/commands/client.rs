@@ -81,9 +81,13 @@ fn execute(path: &Path, request: &ClientRequest) -> Result<Exit, CommandError> {
 
 /// Whether no server of the first cluster accepts a connection, as before the bank is started.
 pub(super) fn is_down(context: &Context) -> bool {
+    !context.roster().servers_of(ShardId(1)).any(|server| listens(context, server))
+}
+
+/// Whether anything accepts connections at the address of a server. This needs no login.
+pub(super) fn listens(context: &Context, server: NodeId) -> bool {
     let connect = |found| TcpStream::connect_timeout(&found, CONNECT_PATIENCE).map(drop);
-    let answers = |server| context.addresses[&server].client.first(connect).is_ok();
-    !context.roster().servers_of(ShardId(1)).any(answers)
+    context.addresses[&server].client.first(connect).is_ok()
 }
 
 /// Executes an operation and lets `judge` interpret its outcome. If no server runs, the error says

@@ -1,4 +1,4 @@
-//! What a running server learns from its configuration file.
+//! The changes that a running server finds in its configuration file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

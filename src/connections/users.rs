@@ -17,7 +17,7 @@ pub(crate) const NOTE_TAG: u8 = 2;
 /// The first version of the wire format with [`UsersRequest`].
 const USERS_VERSION: u32 = 13;
 
-/// What a server tells its neighbours about the users that it knows.
+/// A server's report to its neighbours about the users that it knows.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct UsersNote {
     pub from: NodeId,
@@ -30,7 +30,7 @@ pub(crate) struct UsersNote {
     pub records: Option<Arc<Records>>,
 }
 
-/// What an operator wants from a server.
+/// An operator's request about the users.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum UsersRequest {
     Read,

@@ -185,8 +185,9 @@ impl Users {
         })
     }
 
-    /// What the bank takes from this file: revocations, removals, and the changes that commands
-    /// have made since it took the users over. Anything older may be a user who was removed before.
+    /// The records that the bank takes from this file: revocations, removals, and the changes that
+    /// commands have made since it took the users over. Anything older may be a user who was
+    /// removed before.
     pub(crate) fn news_for(&self, bank: &Users) -> Records {
         let since = bank.history.since.unwrap_or(REMOVED);
         let news = self.names().into_iter().filter_map(|name| {

@@ -6,9 +6,9 @@ use std::path::Path;
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, Amount, EntryKind, Limit, Request, Selection};
 
-use crate::common::{LIMIT, Running, bank, run};
+use crate::common::{LIMIT, Running, bank, run, temp};
 use crate::local::Stops;
-use crate::process::{Processes, name_in};
+use crate::process::{Processes, base_port, name_in};
 
 fn text(path: &Path) -> String {
     path.display().to_string()
@@ -67,4 +67,17 @@ fn a_survivor_that_lags_gets_what_the_other_shard_knows() {
         "{stream:?}"
     );
     assert!(run(&["audit", &to]).with_code(0).out.contains("the books add up"));
+}
+
+#[test]
+fn a_surviving_host_needs_no_certificate_of_an_operator() {
+    let dir = temp();
+    let [old, new] = ["old", "new"].map(|name| text(&dir.path().join(name)));
+    run(&["init", &old, "--tls", "--clusters", "1", "--base-port", &base_port(3).to_string()]).with_code(0);
+    for name in ["operator.crt", "operator.key", "ca.key"] {
+        fs::remove_file(Path::new(&old).join("certificates").join(name)).expect("a file");
+    }
+    // The command gets as far as the directories, which no server has used.
+    let said = run(&["recover", "--config", &old, &old, "--to", &new]).with_code(1).err;
+    assert!(said.contains("D1: none of these directories has a state"), "{said}");
 }

@@ -21,7 +21,7 @@ const CERTIFICATES: &str = "certificates";
 /// The `--base-port` of a bank whose configuration is unknown.
 const BASE_PORT: u16 = 7000;
 
-/// Whatever is known of the earlier bank's configuration.
+/// The known parts of the earlier bank's configuration.
 #[derive(Clone, Default)]
 pub(in crate::commands) struct OldSettings {
     /// The text of `cluster.toml`.
@@ -78,8 +78,13 @@ impl OldSettings {
             self.write_certificates(&dir.join(CERTIFICATES), &path)?;
             said += &self.describe_certificates(&to.join(CERTIFICATES), &bank);
         }
+        if is_secured {
+            said += "Users who were removed lately may be back. Once the bank runs, `bank user sync` on the machine that \
+                     removed them settles that.\n";
+        }
         Ok(format!(
-            "{said}Stop the servers of the old bank, or give the new ones other addresses. Then type:\n  \
+            "{said}Stop the servers of the old bank, or give the new ones other addresses. On several hosts, start \
+             each server with its new directory,\nthis configuration and its own certificate. On one machine, type:\n  \
              bank up {bank}\n  bank audit {bank}"
         ))
     }
@@ -121,7 +126,9 @@ impl OldSettings {
     fn describe_certificates(&self, dir: &Path, bank: &str) -> String {
         let dir = dir.display();
         match &self.certificates {
-            Some(old) => format!("{dir} is a copy of {}, so all logins stay valid.\n", old.display()),
+            Some(old) => {
+                format!("{dir} is a copy of {}, so existing certificates stay valid.\n", old.display())
+            }
             None => format!(
                 "{dir} has a new authority, and certificates for the servers and the user {OPERATOR}.\nAll \
                  clients need its {AUTHORITY}. Passwords stay valid. Once the bank runs, other users get new ones with\n  \

@@ -16,18 +16,17 @@ use std::collections::BTreeSet;
 use std::io::{self, BufRead};
 use std::path::PathBuf;
 
+use crate::client::config_file;
 use crate::commands::backup::copy::Source;
 use crate::commands::backup::copy::remains::{self, Remains};
 use crate::commands::backup::journal::Verified;
 use crate::commands::backup::restore::{NewBank, seconds_now};
 use crate::commands::backup::settings::OldSettings;
 use crate::commands::backup::{currencies, find_journal, sources, target};
-use crate::commands::configuration;
+use crate::commands::client::listens;
 use crate::commands::exit::{CommandError, Exit, ResultExt, deliver};
 use crate::commands::inspect::servers;
 use crate::commands::report::layout::joined;
-use crate::commands::status::ask_all;
-use crate::connections::admin::AskError;
 use crate::print;
 use crate::protocol::bank::{self, Bank, Event, Status, StoppedShards};
 use crate::protocol::shard::Piece;
@@ -62,16 +61,16 @@ struct Recovered {
 ///
 /// A server still runs, the directories do not suffice, or the operator does not confirm.
 pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
-    let config = configuration::load(&args.config)?;
+    // The surviving host has no certificate of an operator.
+    let config = config_file::load(&args.config).map_err(CommandError::usage)?;
     let dirs = args.dirs.iter().map(|dir| servers(dir)).collect::<Result<Vec<_>, _>>()?.concat();
     target::check(&args.to).map_err(CommandError::usage)?;
-    let answers = ask_all(&config.context).into_iter();
     let running: Vec<_> =
-        answers.filter(|(_, said)| !matches!(said, Err(AskError::Unreachable(_)))).collect();
+        config.context.roster().servers().filter(|server| listens(&config.context, *server)).collect();
     if !running.is_empty() {
         return Err(CommandError::usage(format!(
             "still running: {}; stop all servers of the bank, because the recovered bank would lack whatever they do now",
-            joined(running.iter().map(|(server, _)| server))
+            joined(running)
         )));
     }
     // A disk that has failed may be mounted read-only, and then has no lock.

@@ -18,7 +18,7 @@ fn homes<'a>(placement: &'a Placement, entry: &LedgerEntry<'a>) -> impl Iterator
     names.filter(|name| !is_world(name)).map(|name| placement.home_of_bucket(|| bucket_of(name)))
 }
 
-/// What all attempts of a request have in common. Locks and events share no id.
+/// Identifies a request across its attempts. Locks and events share no id.
 fn identify(entry: &LedgerEntry<'_>) -> Vec<u8> {
     [&entry.contents.to_le_bytes(), entry.account, b"\0", entry.key].concat()
 }

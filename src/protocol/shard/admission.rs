@@ -17,7 +17,7 @@ pub(super) fn malformed<T>(what: impl Display) -> Result<T, Refusal> {
     Err(Refusal::Malformed(what.to_string()))
 }
 
-/// What a block does, if clients may not send it.
+/// Describes the effect of a block, if clients may not send it.
 fn act_of_leaders(block: &Command<'_>) -> Option<&'static str> {
     Some(match block {
         Command::Rejoin { .. } => "readmit servers",

@@ -1,6 +1,6 @@
 //! How a server gets along with others whose time-outs differ, as they do during a rolling restart.
 //!
-//! A server always waits by its own time-outs. Whatever others wait for, it does often and soon
+//! A server always waits by its own time-outs. It serves the others often and soon
 //! enough for the most impatient of them: heartbeats, reports, testimonies, and the end of a drain.
 //! Sessions are the reverse case. A gateway shows that a session is in use as often as its own
 //! time-out requires, so the leader keeps sessions for the longest time-out.

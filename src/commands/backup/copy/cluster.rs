@@ -180,7 +180,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
         self.disks.iter().map(|disk| disk.promise.known()).max().unwrap_or_default()
     }
 
-    /// What the servers remember as witnesses (W4).
+    /// The memories of the servers as witnesses (W4).
     pub(super) fn memories(&self) -> impl Iterator<Item = Memory> + '_ {
         self.disks.iter().map(|disk| Memory::decode(None, disk.wal.memory().1))
     }

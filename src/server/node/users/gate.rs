@@ -12,7 +12,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// How long the requests of users wait for the first leader, before they are refused.
 const HOLD: Duration = Duration::from_secs(5);
 
-/// What becomes of the requests of users.
+/// The treatment of the requests of users.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Entry {
     Served,

@@ -49,7 +49,8 @@ pub(super) struct UserKeeper {
     security: Arc<Security>,
     neighbours: Vec<NodeId>,
     known: UserRecords,
-    /// What `known` says. It is in force once it [lives in the bank](Users::live_in_the_bank).
+    /// The users in `known`. They are in force once they [live in the
+    /// bank](Users::live_in_the_bank).
     users: Arc<Users>,
     /// The digest of the state's records when they were last merged.
     merged_state: u64,
