@@ -83,9 +83,10 @@ fn an_audit_passes_under_load_and_fails_for_one_changed_amount() {
     assert!(refused.contains(FIRST_FILE) && refused.contains("use another copy"), "{refused}");
 
     // The server sets the file aside sooner or later, and the audit fails before and after that.
+    // One that overlaps the repair may list the files before it, and read them after it.
     forge(&all.place(2).join(FIRST_FILE));
-    assert!(audit(&[]).with_code(1).out.contains("D1, S2"));
-    let aside = all.place(2).join(format!("{FIRST_FILE}.rejected"));
+    let (ran, aside) = (audit(&[]), all.place(2).join(format!("{FIRST_FILE}.rejected")));
+    assert!(ran.code == Some(1) && ran.out.contains("D1, S2") || aside.exists(), "{ran:?}");
     eventually("the forged file is replaced", || {
         (aside.exists() && all.place(2).join(FIRST_FILE).exists()).then_some(())
     });
