@@ -47,7 +47,7 @@ pub(super) struct Servers {
     others: BTreeMap<NodeId, Lack>,
     /// All that they know, merged.
     pub records: Records,
-    /// Who uses the certificate with a serial number.
+    /// The running servers, by the serial numbers of their certificates.
     pub serials: BTreeMap<String, NodeId>,
 }
 

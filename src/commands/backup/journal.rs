@@ -26,7 +26,7 @@ pub(in crate::commands) fn journal_dir(backup: &Path, shard: ShardId) -> PathBuf
     backup.join(journal_name(shard))
 }
 
-/// The same directory for reading.
+/// Opens the directory of a shard's journal in a backup for reading.
 pub(in crate::commands) fn journal_disk(backup: &Path, shard: ShardId) -> Layers {
     Layers::of(backup, &journal_name(shard))
 }

@@ -15,7 +15,7 @@ use crate::types::NodeId;
 const PAGE_PATIENCE: Duration = Duration::from_secs(2);
 const PAGE_BYTES: u64 = 4096;
 
-/// What a server says about itself.
+/// A server's own report of its readiness.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Readiness {
     /// It does not answer, or names a reason.

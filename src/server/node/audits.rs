@@ -66,7 +66,7 @@ impl Audits {
         self.pass(reply, Question::Audit(question, state), disk);
     }
 
-    /// The same for a question of a backup.
+    /// Passes the question of a backup to the thread.
     pub(super) fn ask_for_backup(
         &mut self,
         reply: ReplyTo,
