@@ -13,7 +13,7 @@ use crate::journal::{AuditAnswer, AuditQuestion};
 use crate::protocol::audit::Listing;
 use crate::protocol::bank::money::Money;
 use crate::protocol::shard::Shard;
-use crate::types::{AccountId, Slot, TxnId};
+use crate::types::{AccountId, NodeId, Slot, TxnId};
 
 /// Each command is answered with one [`Report`]. Reports come in the order of the commands, except
 /// for [`AdminCommand::AwaitApplied`], [`AdminCommand::Log`], [`AdminCommand::Audit`] and
@@ -56,6 +56,10 @@ pub enum AdminCommand {
     /// A question of `bank backup`. Servers of an [older release](Status::is_of_older_release) do
     /// not know this command.
     Backup(BackupQuestion),
+    /// These peers of the server are down, and all others are up. The server does at once what it
+    /// would do after its time-outs. Servers of an [older release](Status::is_of_older_release) do
+    /// not know this command.
+    Absent(Vec<NodeId>),
 }
 
 impl AdminCommand {

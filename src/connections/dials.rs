@@ -156,6 +156,13 @@ impl Conns {
         }
     }
 
+    /// Lets the next attempt to dial `server` begin at once, because it is said to be up.
+    pub(crate) fn end_redial_pause(&mut self, now: Time, server: NodeId) {
+        if let Some(dial) = self.dials.get_mut(&server) {
+            (dial.retry_at, dial.failures) = (dial.retry_at.min(now), 0);
+        }
+    }
+
     /// Dials these addresses from now on. A connection that works stays open, so a server remains
     /// in its cluster until it has really moved, and also if its new address is a mistake.
     pub(crate) fn move_to(&mut self, addresses: &BTreeMap<NodeId, Endpoints>, received: &mut Vec<Item>) {

@@ -321,11 +321,7 @@ impl Conns {
     pub(crate) fn greet(&mut self, token: usize, role: Role) {
         if let Role::Peer(server) = role {
             self.dials.entry(server).or_default().unheard = None;
-            let older: Vec<usize> =
-                self.conns.iter().filter(|(_, conn)| conn.role == role).map(|(older, _)| *older).collect();
-            for older in older {
-                self.close(older, "a newer one took its place", &mut Vec::new());
-            }
+            self.close_peer(server, "a newer one took its place", &mut Vec::new());
         }
         let Some(conn) = self.conns.get_mut(&token) else { return };
         conn.role = role;
@@ -540,6 +536,14 @@ impl Conns {
     pub(crate) fn close(&mut self, token: usize, why: &str, received: &mut Vec<Item>) {
         let Some(mut conn) = self.forget(token, why, received) else { return };
         let _ = conn.connection.flush();
+    }
+
+    /// Closes the connection on which a peer sends, with all that was not read yet.
+    pub(crate) fn close_peer(&mut self, peer: NodeId, why: &str, received: &mut Vec<Item>) {
+        let of_peer = self.conns.iter().filter(|(_, conn)| conn.role == Role::Peer(peer));
+        for token in of_peer.map(|(token, _)| *token).collect::<Vec<_>>() {
+            self.close(token, why, received);
+        }
     }
 
     /// Removes a connection and reports it as closed.

@@ -463,7 +463,7 @@ function explain(tx, item) {
       : ["One NO is enough: no shard may move money that another one cannot give or take. A shard that said YES will release what it has locked.", "T2"];
     case "GivesUp": return [`No server of a shard that this ${row.kind === "balance" ? "read" : noun(row)} needs can reach a majority, so the coordinator does not wait for it. It keeps asking in the background, and uses the shard again once it has a leader.`, "T8"];
     case "Probe": return ["The coordinator knows no leader of this shard, so it asks every server that it can reach. It repeats the question; the diagram shows the last time.", "T8"];
-    case "NoQuorum": return [`${from} has not heard from ${majority} servers for an election time-out, so it can neither lead nor name a leader.`, "T8"];
+    case "NoQuorum": return [`${from} does not reach ${majority} servers, so it can neither lead nor name a leader.`, "T8"];
     case "ReadWaits": return [`The ${tx.blockers.length ? `read waits, because ${blockedText(tx)}` : "account is locked, so the read waits"}. That transfer may be committed already, so the balance might be an old one.`, "T6"];
     case "CatchUp": return [`${to} lacks slots that a majority has chosen. It stores and applies them in order, and so comes to the same balances.`, "P4"];
     case "Reply": return tx.isCross && row.outcome === "committed" && !tx.isRepeated

@@ -41,6 +41,8 @@ pub enum Command {
     Op(Op),
     /// The servers to ask first.
     Hints(Vec<NodeId>),
+    /// These servers are down, and all others are up.
+    Absent(Vec<NodeId>),
 }
 
 /// Reports of the coordinator thread.
@@ -228,6 +230,13 @@ impl CoordinatorLoop {
                     for server in servers {
                         self.io.coordinator.step(now, Input::Hint(server), out);
                     }
+                }
+                Ok(Command::Absent(absent)) => {
+                    let servers = self.io.conns.context.roster().servers();
+                    for server in servers.filter(|server| !absent.contains(server)) {
+                        self.io.conns.end_redial_pause(now, server);
+                    }
+                    self.io.coordinator.step(now, Input::Absent(absent), out);
                 }
                 Err(TryRecvError::Empty) => return true,
                 Err(TryRecvError::Disconnected) => return false,

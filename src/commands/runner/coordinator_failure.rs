@@ -38,7 +38,7 @@ impl Runner {
         let death = Instant::now();
         self.coordinator += 1;
         self.client = start_client(self.servers.fleet.as_ref(), self.coordinator)?;
-        self.client.send(Ask::Hints(self.servers.first_choices(run.set)));
+        self.choose_first(run.set);
         // It has to learn which clusters lack a majority, or their transfers would end as unknown.
         self.barrier(true)?;
         let meeting = run.file.rows_meeting_locks(run.rest());

@@ -3,6 +3,7 @@
 //! comes from the servers, through the coordinator. [`Servers`] has the state and figures of the
 //! servers.
 
+mod absence;
 mod coordinator_failure;
 mod failover;
 mod requests;
@@ -102,6 +103,8 @@ pub struct Runner {
     client: CoordinatorThread,
     /// The number of the present coordinator, from 1.
     coordinator: u32,
+    /// The servers that the coordinator asks first in the present set.
+    first_choices: Vec<NodeId>,
     options: Options,
     interrupt: Receiver<()>,
     next_tag: u64,
@@ -130,6 +133,7 @@ impl Runner {
             factory,
             client,
             coordinator: 1,
+            first_choices: Vec::new(),
             options,
             interrupt: interrupt.unwrap_or_else(never),
             next_tag: 0,
@@ -199,7 +203,7 @@ impl Runner {
         let earlier_failovers = self.whole.failovers.len();
         let stopwatch = Stopwatch::start(&self.servers.changes(&set.live), &mut self.servers)?;
         self.fresh |= self.servers.bring_up(&set.live)?;
-        self.client.send(Ask::Hints(self.servers.first_choices(set)));
+        self.choose_first(set);
         self.catch_up()?;
         self.whole.failovers.extend(stopwatch.stop(&mut self.servers)?);
         let before = self.servers.count_before_set();
@@ -231,6 +235,12 @@ impl Runner {
             modified: self.servers.balances(file.all_transfer_accounts(set))?,
             performance,
         })
+    }
+
+    /// Tells the coordinator which servers to ask first.
+    fn choose_first(&mut self, set: &Set) {
+        self.first_choices = self.servers.first_choices(set);
+        self.client.send(Ask::Hints(self.first_choices.clone()));
     }
 
     /// Proposes accounts to move to other shards, by the transfers of a set.
@@ -400,6 +410,7 @@ impl Runner {
     /// decided slots.
     fn barrier(&mut self, anew: bool) -> Result<(), CommandError> {
         if anew {
+            self.announce_absent()?;
             self.op(Op::Confirm { anew: true })?;
         }
         self.op(Op::Settle)?;

@@ -27,6 +27,8 @@ pub(super) struct Election {
     /// Since when this server has asked the others for a leader, if it knows none. Silence from
     /// servers that nobody asked says nothing.
     search_since: Option<Time>,
+    /// An operator has reported that the present search is in vain, because a majority is down.
+    is_hopeless: bool,
     /// The number of the last pre-vote.
     attempt: u64,
     /// The highest ballot that this server has heard of. Its next campaign uses a higher one.
@@ -43,6 +45,7 @@ impl Election {
             deadline: now,
             yields_until: None,
             search_since: None,
+            is_hopeless: false,
             attempt: 0,
             highest: promised,
             random,
@@ -81,11 +84,22 @@ impl Election {
     pub(crate) fn hear_leader(&mut self, now: Time, leader: NodeId) {
         self.leader = Some(leader);
         self.leader_heard = now;
-        self.search_since = None;
+        self.end_search();
     }
 
     pub(crate) fn forget_leader(&mut self) {
         self.leader = None;
+    }
+
+    /// Waits no longer for a leader, or for a server that was about to lead.
+    pub(crate) fn miss_leader(&mut self) {
+        (self.leader, self.yields_until) = (None, None);
+    }
+
+    /// Counts the search for a leader as long enough. The server still asks the others, at once.
+    pub(crate) fn miss_majority(&mut self, now: Time) {
+        self.miss_leader();
+        (self.is_hopeless, self.deadline) = (true, now);
     }
 
     /// The number of the last pre-vote.
@@ -98,9 +112,13 @@ impl Election {
         self.search_since.get_or_insert(now);
     }
 
-    /// Whether this server has searched for a leader for at least this long.
+    pub(crate) fn end_search(&mut self) {
+        (self.search_since, self.is_hopeless) = (None, false);
+    }
+
+    /// Whether this server has searched for a leader for at least this long, or need not.
     pub(crate) fn has_searched(&self, now: Time, timeout: Duration) -> bool {
-        self.search_since.is_some_and(|since| now.since(since) >= timeout)
+        self.is_hopeless || self.search_since.is_some_and(|since| now.since(since) >= timeout)
     }
 
     /// Lets another server campaign until this time.
@@ -148,9 +166,8 @@ impl Replica {
     /// silence of others counts from now.
     pub(crate) fn resume(&mut self, now: Time, out: &mut Output) {
         self.step_down(now, "the server was disconnected", out);
-        self.election.leader = None;
-        self.election.yields_until = None;
-        self.election.search_since = None;
+        self.election.miss_leader();
+        self.election.end_search();
         self.reset_deadline(now);
     }
 
@@ -412,7 +429,7 @@ impl Replica {
             race_due: true,
         });
         self.election.leader = Some(self.me);
-        self.election.search_since = None;
+        self.election.end_search();
         out.events.push(Event::Leading { ballot, decided: self.decided, phase1_end });
         self.settle_forgotten_votes(phase1_end, out);
         self.begin_round(out);

@@ -31,6 +31,7 @@
 //! Deliberately absent: the meaning of values, clients, disks, clocks and random numbers. The
 //! driver supplies the last two.
 
+mod absence;
 mod commit;
 pub(crate) mod disk_space;
 mod election;

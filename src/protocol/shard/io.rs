@@ -59,6 +59,8 @@ pub enum Input {
     Leave,
     /// The server was disconnected, with its timers stopped, and is back.
     Resume,
+    /// An operator reports that these peers are down, and that all others are up.
+    Absent(Vec<NodeId>),
     /// An operator wants the bank to have this many accounts.
     Grow {
         total: u64,

@@ -335,6 +335,7 @@ impl Shard {
                 self.comparison.resume();
                 self.replica.resume(now, &mut out.paxos);
             }
+            Input::Absent(peers) => self.replica.note_absent(now, &peers, &mut out.paxos),
             Input::TurnEnd => self.end_turn(now, out),
         }
     }

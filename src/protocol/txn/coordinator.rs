@@ -162,6 +162,7 @@ impl Coordinator {
             Input::Connected(server) => self.links.of_server(server).connected(server, true),
             Input::Disconnected(server) => self.on_disconnected(now, server, out),
             Input::Hint(server) => self.links.of_server(server).servers.hint = server,
+            Input::Absent(all) => self.links.iter_mut().for_each(|link| link.servers.note_absent(&all)),
             Input::Claim(session) => self.touch_anew(now, session, out),
             Input::Recover { id, name, participants, home } => {
                 self.recover(now, id, name, participants, home);

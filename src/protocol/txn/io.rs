@@ -170,6 +170,8 @@ pub enum Input {
     Disconnected(NodeId),
     /// The server to ask first in its shard. If the shard has no leader, this server campaigns.
     Hint(NodeId),
+    /// These servers of the bank are said to be down, and no others. That only shortens searches.
+    Absent(Vec<NodeId>),
     /// Report a session that was just opened as used. Where room is needed, unused sessions expire
     /// first, and a program may take long before it uses its own.
     Claim(Session),

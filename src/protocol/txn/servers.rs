@@ -3,7 +3,7 @@
 //! While no leader is known, the coordinator probes all servers. A leader answers after a majority
 //! has confirmed it. The search ends as *no quorum* when it has shown that no server can lead (T8).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -41,6 +41,8 @@ pub(crate) struct Servers {
     /// The server to ask first. If there is no leader, this server campaigns.
     pub hint: NodeId,
     servers: BTreeMap<NodeId, Server>,
+    /// The servers that are said to be down.
+    absent: BTreeSet<NodeId>,
     pub search_since: Time,
     probe_due: Time,
     /// The first request of the present search. Answers to older requests do not tell who leads
@@ -55,6 +57,7 @@ impl Servers {
             reach: Reach::Searching,
             hint: *servers.keys().next().expect("a cluster has servers"),
             servers,
+            absent: BTreeSet::new(),
             search_since: now,
             probe_due: now,
             first_current_probe: 0,
@@ -95,6 +98,11 @@ impl Servers {
                 self.probe_due = Time::default();
             }
         }
+    }
+
+    /// Notes which servers of the bank are said to be down.
+    pub(crate) fn note_absent(&mut self, all: &[NodeId]) {
+        self.absent = all.iter().copied().filter(|server| self.contains(*server)).collect();
     }
 
     /// Handles the report of a server that a majority confirmed as leader after `request` arrived.
@@ -150,11 +158,31 @@ impl Servers {
     /// Whether a server without a leader should campaign when this probe reaches it. The preferred
     /// server campaigns at once, the others only if that did not help.
     pub(crate) fn may_campaign(&self, now: Time, server: NodeId, timeouts: &Timeouts) -> bool {
-        server == self.hint || now.since(self.search_since) >= timeouts.election()
+        Some(server) == self.preferred() || now.since(self.search_since) >= timeouts.election()
+    }
+
+    /// The server to ask first. If that is down, this is the last of the others, whose ballot would
+    /// win if they all campaigned together.
+    fn preferred(&self) -> Option<NodeId> {
+        let mut choices = std::iter::once(&self.hint).chain(self.servers.keys().rev());
+        choices.find(|server| !self.absent.contains(server)).copied()
+    }
+
+    /// Whether a majority is said to be down, and the search bears that out: none of these servers
+    /// is connected, and all others have answered that they do not lead.
+    fn is_majority_absent(&self) -> bool {
+        let agrees = |(id, s): (&NodeId, &Server)| match self.absent.contains(id) {
+            true => !s.connected,
+            false => s.answered.is_some(),
+        };
+        self.servers.len() - self.absent.len() <= self.servers.len() / 2 && self.servers.iter().all(agrees)
     }
 
     /// Whether the search has shown that the shard cannot have a leader (T8).
     pub(crate) fn lacks_quorum(&self, now: Time, timeouts: &Timeouts) -> bool {
+        if self.reach == Reach::Searching && self.is_majority_absent() {
+            return true;
+        }
         let waited = now.since(self.search_since);
         // Followers need this long to miss their leader and to ask each other.
         if self.reach != Reach::Searching || waited < timeouts.election() * 2 {

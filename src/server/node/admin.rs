@@ -21,7 +21,7 @@ use crate::protocol::shard::Input;
 use crate::server::node::{Control, Node};
 use crate::storage::SharedDisk;
 use crate::trace::What;
-use crate::types::{Slot, Time, Transfer, TxnId};
+use crate::types::{NodeId, Slot, Time, Transfer, TxnId};
 
 /// Transactions in one report, at most. So many fit into one frame and into a server's memory. One
 /// with a key counts for more.
@@ -106,6 +106,11 @@ impl<D: SharedDisk> Node<D> {
             !(command.is_question() || command == AdminCommand::Recover) && self.conns.is_unconfirmed(token);
         let command = match self.users.as_mut().filter(|_| is_doubted) {
             None => command,
+            // Waiting would defeat the purpose of this command.
+            Some(_) if matches!(command, AdminCommand::Absent(_)) => {
+                let why = format!("{}: it does not know yet who its operators are", self.me);
+                return self.report(reply, Report::Failed(why));
+            }
             Some(users) if let Some(why) = users.refusal(now) => {
                 return self.report(reply, Report::Failed(format!("{}: {why}", self.me)));
             }
@@ -130,7 +135,8 @@ impl<D: SharedDisk> Node<D> {
                 | AdminCommand::Backup(
                     BackupQuestion::Freeze | BackupQuestion::Users | BackupQuestion::Done { .. }
                 )
-        ) {
+        ) || matches!(&command, AdminCommand::Absent(peers) if !peers.is_empty())
+        {
             log::info!("{}: {who} sends {command:?}", self.me);
         }
         self.command(now, command, reply, inputs);
@@ -166,6 +172,7 @@ impl<D: SharedDisk> Node<D> {
                 }
                 Report::Done
             }
+            AdminCommand::Absent(peers) => self.note_absent(now, peers, inputs),
             AdminCommand::Balances(accounts) => withheld(&self.shard).unwrap_or_else(|| {
                 Report::Balances(accounts.into_iter().map(|a| self.shard.bank().balance(a)).collect())
             }),
@@ -203,6 +210,21 @@ impl<D: SharedDisk> Node<D> {
             }),
         };
         self.report(reply, report);
+    }
+
+    /// Drops what absent peers have sent before they went, which would make them seem alive, and
+    /// dials the others without a pause.
+    fn note_absent(&mut self, now: Time, absent: Vec<NodeId>, inputs: &mut Vec<Input>) -> Report {
+        let mut closed = Vec::new();
+        for peer in &self.peers {
+            match absent.contains(peer) {
+                true => self.conns.close_peer(*peer, "an operator reports that it is down", &mut closed),
+                false => self.conns.end_redial_pause(now, *peer),
+            }
+        }
+        closed.into_iter().for_each(|item| self.take(now, item, inputs));
+        inputs.push(Input::Absent(absent));
+        Report::Done
     }
 
     /// Some transfers that are in doubt, unless this server's state is disputed (P4).

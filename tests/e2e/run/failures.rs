@@ -57,7 +57,31 @@ fn dying_coordinators_leave_the_outcomes_of_the_model() {
     assert_as_model("dies.csv", &ran.sets(), &model_of(&parsed, &topology, false), &topology);
 }
 
-/// Followers wait for an election time-out after the last heartbeat, so no failover is much faster.
+/// The time-outs last an hour, so the run ends only if nobody waits for one. Leaders fail in a row
+/// and between sets, and a leader and a follower each lose their majority and get it back.
+#[test]
+fn nobody_waits_for_a_server_that_the_runner_has_disconnected() {
+    let hour = 3_600_000;
+    let timeouts =
+        Timeouts { election_timeout_ms: hour, unreachable_timeout_ms: hour, ..Timeouts::default() };
+    let text = "1,(1, 2, 1); F(S1); (1, 2, 1); F(S2); (1, 2, 1); R(S1); (1, 2, 1),[S1, S2, S3, S4, S5, S6, S7, S8, S9]\n\
+                2,(1001, 1, 1); (2001); R(S7); (2001),[S1, S2, S3, S5, S6, S9]\n";
+    let (mut runner, sets) = run_with(timeouts, text);
+    let rows = sets.iter().flat_map(|set| &set.results).map(|row| row.outcome);
+    let outcomes: Vec<RowOutcome> = rows.filter(|outcome| *outcome != RowOutcome::Done).collect();
+    let (done, refused) = (RowOutcome::Committed, RowOutcome::Aborted(Reason::NoQuorum));
+    assert_eq!(outcomes, [done, done, refused, done, done, refused, RowOutcome::Balance(10)]);
+
+    // Each new leader has won an election, in a higher ballot than the one before.
+    let (failovers, views) = (runner.whole_run().failovers.clone(), runner.servers.views());
+    assert_eq!(failovers.iter().map(|failover| failover.shard.0).collect::<Vec<_>>(), [1, 1, 2, 3]);
+    for (shard, elections) in [(1, 3), (2, 2), (3, 2)] {
+        let won = views.iter().filter(|view| view.shard == ShardId(shard));
+        let ballots: Vec<_> = won.map(|view| view.ballot).collect();
+        assert!(ballots.len() == elections && ballots.is_sorted_by(|a, b| a < b), "{views:?}");
+    }
+}
+
 #[test]
 fn each_failover_is_timed() {
     let timeouts = Timeouts::default();
@@ -66,7 +90,7 @@ fn each_failover_is_timed() {
     let (mut runner, sets) = run_with(timeouts, text);
     let [lost] = sets[0].performance.failovers[..] else { panic!("{:?}", sets[0].performance.failovers) };
     assert!(lost.shard == ShardId(2) && lost.from.is_some_and(|from| from != lost.to), "{lost:?}");
-    assert!(lost.took >= timeouts.heartbeat(), "{lost:?}");
+    assert!(!lost.took.is_zero(), "{lost:?}");
     let [back] = sets[1].performance.failovers[..] else { panic!("{:?}", sets[1].performance.failovers) };
     assert!(
         (back.shard, back.from) == (ShardId(1), None) && [2, 3].map(NodeId).contains(&back.to),

@@ -1,5 +1,6 @@
 //! Schedules that once broke the replica, message by message.
 
+mod absence;
 mod alone;
 mod founding;
 mod leadership_transfer;

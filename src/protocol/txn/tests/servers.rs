@@ -124,6 +124,33 @@ fn a_search_ends_when_no_server_has_anything_to_hope_for() {
 }
 
 #[test]
+fn another_server_campaigns_at_once_if_the_preferred_one_is_said_to_be_down() {
+    let timeouts = Timeouts::default();
+    let mut link = three();
+    let mut campaign = |absent: &[NodeId]| {
+        link.servers.note_absent(absent);
+        [S1, S2, S3].map(|s| link.servers.may_campaign(START, s, &timeouts))
+    };
+    assert_eq!(campaign(&[S1]), [false, false, true]);
+    assert_eq!(campaign(&[S3]), [true, false, false]);
+}
+
+#[test]
+fn a_search_ends_at_once_if_it_bears_out_that_a_majority_is_down() {
+    let lacks = |absent: &[NodeId], unconnected: &[NodeId], refusing: &[NodeId]| {
+        let mut link = three();
+        link.servers.note_absent(absent);
+        unconnected.iter().for_each(|server| link.connected(*server, false));
+        refusing.iter().for_each(|server| link.servers.probe_refused(START, *server, &Refusal::NoQuorum));
+        link.servers.lacks_quorum(START, &Timeouts::default())
+    };
+    assert!(lacks(&[S2, S3], &[S2, S3], &[S1]));
+    assert!(!lacks(&[S2, S3], &[S2, S3], &[]), "S1 may be a leader that awaits its confirmation");
+    assert!(!lacks(&[S2, S3], &[S3], &[S1, S2]), "S2 is up after all");
+    assert!(!lacks(&[S3, NodeId(4)], &[S3], &[S1, S2]), "two of three are a majority");
+}
+
+#[test]
 fn a_link_wakes_for_whatever_comes_first() {
     let mut link = three();
     assert!(leads(&mut link, 10, S1, 1));
