@@ -10,6 +10,7 @@ MUTANT_ARGS ?=
 PERF_DIR     := target/perf
 PERF_BANK    ?= --clusters 3 --accounts 1000000
 PERF_ARGS    ?= --cross 0.1
+PERF_NAMED   ?= --clusters 1
 PERF_SECONDS ?= 10
 
 SEEDS   ?= 0..10000
@@ -52,10 +53,10 @@ help:
 	@echo 'make mutation         run cargo-mutants on sample k of n     SHARD=k/n   SIM_SEEDS=$(SIM_SEEDS)'
 	@echo 'make mutation-report  summarize the finished samples by module'
 	@echo 'make bench            measure throughput, latencies, start times and 50 million transfers; writes a page with plots     REPORT=$(REPORT)'
-	@echo 'make bench-peers      run the same transfers on PostgreSQL, etcd and the bank     PEERS_ARGS="--seconds 5 --json FILE"'
+	@echo 'make bench-peers      run the same transfers on PostgreSQL, etcd, TigerBeetle and the bank     TIGERBEETLE=FILE  PEERS_ARGS="--only SYSTEMS --pairs 5 --json FILE"'
 	@echo 'make deploy           check the files in data/deploy: systemd unit, Dockerfile, Compose and Kubernetes'
 	@echo 'make pictures         make the pictures of the README from a running bank; needs chromium'
-	@echo 'make perf             profile each server under load, and draw flamegraphs     PERF_BANK="$(PERF_BANK)"  PERF_ARGS="$(PERF_ARGS)"  PERF_SECONDS=$(PERF_SECONDS)'
+	@echo 'make perf             profile each server under plain batches and named transfers, and draw flamegraphs     PERF_BANK="$(PERF_BANK)"  PERF_ARGS="$(PERF_ARGS)"  PERF_NAMED="$(PERF_NAMED)"  PERF_SECONDS=$(PERF_SECONDS)'
 	@echo 'make clean-perf       remove the profiles'
 
 # Servers of a configuration are processes, which cannot be traced.
@@ -101,7 +102,7 @@ bench:
 	$(CARGO) bench --bench restart
 	$(CARGO) bench --bench endurance
 
-# The script reports missing programs and how to install them. -B avoids bytecode files among the sources.
+# The script leaves out missing programs, and says how to install them. -B avoids bytecode files among the sources.
 bench-peers:
 	@CARGO='$(CARGO)' python3 -B benches/peers $(PEERS_ARGS)
 
@@ -140,7 +141,8 @@ mutation-report:
 	@.ci/mutation-report $(MUTATION_DIR)
 
 perf:
-	@CARGO='$(CARGO)' benches/perf.sh $(PERF_DIR) $(PERF_BANK) --seconds $(PERF_SECONDS) $(PERF_ARGS)
+	@CARGO='$(CARGO)' benches/perf.sh $(PERF_DIR) $(PERF_BANK) --seconds $(PERF_SECONDS) $(PERF_ARGS) \
+		$(if $(PERF_NAMED),-- --seconds $(PERF_SECONDS) $(PERF_NAMED))
 
 clean-perf:
 	rm -rf $(PERF_DIR)

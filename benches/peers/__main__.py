@@ -1,66 +1,84 @@
-"""Compares this project's bank with PostgreSQL and etcd: the same transfers on the same machine and disk.
+"""Compares this project's bank with PostgreSQL, etcd and TigerBeetle: the same transfers on the same machine and disk.
 
-    python3 benches/peers [--seconds N] [--warm-up N] [--clients 1,16,64] [--dir DIR] [--json FILE]
+The variable TIGERBEETLE names TigerBeetle's executable, and BANK an executable of the bank to use instead of a new
+build. A system that is missing is left out, and the output says so.
 
-Exit status: 0 if all were measured, 1 if a system failed or its balances do not add up, 2 if something is missing or
-cannot be used, 130 after Ctrl-C.
+Exit status: 0 if all available systems were measured, 1 if a system failed or its balances do not add up, 2 if nothing
+can be measured, 130 after Ctrl-C.
 """
 
 import argparse
-import contextlib
-import dataclasses
 import json
 import os
-import shutil
 import signal
 import sys
 import tempfile
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
 
 import bank
 import etcd
 import postgres
-from common import ACCOUNTS, Broken, Unable, output_of
+import tigerbeetle
+from common import BATCH, IN_FLIGHT, Broken, Row, Unable, output_of
+from report import Results
 
-BATCH = 8190
-IN_FLIGHT = 4
-
-NOTES = f"""\
-All systems: three servers on this machine's loopback and one disk, with fsync. Every transfer is on the disks of two of
-the three before its client is told. It moves one unit between two of {ACCOUNTS:,} accounts, drawn uniformly, and is
-refused if the sender has no money. Each client has one transfer under way, and all clients share one thread. At the end,
-the balances add up on every server.
-
-Differences:
-  PostgreSQL  evaluates SQL: each transaction is a prepared call of a function with two updates. Only one server accepts
-              writes, and if it dies, an operator has to choose another. A client whose connection breaks has to find
-              out by itself whether its transfer took effect.
-  etcd        speaks gRPC. This benchmark uses its JSON gateway, which adds to the servers' work, and a client in Python,
-              whose processor time is in the last column. All clients share their knowledge of balances, so a transfer is
-              one transaction and hardly ever needs a read. Old values stay until they are compacted. Blind writes are
-              two writes without any condition: they are no bank, but show the least that etcd needs.
-  bank        knows transfers and balances, but no SQL and no keys. A transfer has an id and takes effect once, however
-              often it is sent. In the rows with {IN_FLIGHT} batches of {BATCH:,} transfers, latencies are those of a
-              batch, and the ratios show the benefit of batches, because the peers' clients request single transfers."""
+SYSTEMS = {
+    "postgresql": "PostgreSQL with balances alone",
+    "etcd": "etcd with balances alone",
+    "bank": "the bank with numbered accounts: single transfers and batches",
+    "postgresql-history": "PostgreSQL with keys and a history: single transfers and batches",
+    "named": "the bank with named accounts: single transfers",
+    "named-batches": "the same in batches, through the library (*)",
+    "tigerbeetle": "TigerBeetle with ids that are ordered by time (*)",
+    "resp": "the bank with named accounts, pipelined through RESP (*)",
+    "tigerbeetle-random": "TigerBeetle with random ids (*)",
+}
 
 
-def arguments():
-    parser = argparse.ArgumentParser(prog="benches/peers", description=__doc__.splitlines()[0])
-    parser.add_argument("--seconds", type=positive, default=5, help="duration of each measurement (default: 5)")
-    parser.add_argument("--warm-up", type=positive, default=2, help="seconds before each measurement (default: 2)")
-    parser.add_argument("--clients", type=numbers, default=[1, 16, 64], help="numbers of clients (default: 1,16,64)")
-    parser.add_argument("--dir", default=f"{bank.ROOT}/target/peers", help="directory for temporary logs and data")
-    parser.add_argument("--json", metavar="FILE", help="also write the results to this file")
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="benches/peers",
+        description=__doc__,
+        epilog="systems:\n" + "\n".join(f"  {name:22}{words}" for name, words in SYSTEMS.items()),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    add = parser.add_argument
+    add("--only", type=systems, default=list(SYSTEMS), metavar="SYSTEMS", help="these systems, separated by commas")
+    add("--seconds", type=positive, default=5, help="duration of each measurement without (*) (default: 5)")
+    add("--warm-up", type=positive, default=2, help="seconds before each of these measurements (default: 2)")
+    add("--clients", type=numbers, default=[1, 16, 64], help="numbers of clients (default: 1,16,64)")
+    add("--transfers", type=positive, default=2_000_000, help="transfers in each run with (*) (default: 2000000)")
+    add("--pairs", type=positive, default=1, help="rounds in which the systems with (*) alternate (default: 1)")
+    add(
+        "--tigerbeetle-clients",
+        type=positive,
+        default=IN_FLIGHT,
+        metavar="N",
+        help="each has one batch under way (default: %(default)s)",
+    )
+    add("--dir", default=f"{bank.ROOT}/target/peers", help="directory for temporary logs and data")
+    add("--json", metavar="FILE", help="also write the results to this file")
     return parser.parse_args()
 
 
-def positive(text):
+def systems(text: str) -> list[str]:
+    names = text.split(",")
+    for name in names:
+        if name not in SYSTEMS:
+            raise argparse.ArgumentTypeError(f"{name!r} is not one of {', '.join(SYSTEMS)}")
+    return [name for name in SYSTEMS if name in names]
+
+
+def positive(text: str) -> int:
     number = int(text)
     if number < 1:
         raise argparse.ArgumentTypeError("must be a whole number above 0")
     return number
 
 
-def numbers(text):
+def numbers(text: str) -> list[int]:
     found = [positive(part) for part in text.split(",")]
     # PostgreSQL has a hundred connections and reserves some of them.
     if max(found) > 90:
@@ -68,19 +86,7 @@ def numbers(text):
     return found
 
 
-def check_programs():
-    missing = {"postgresql": postgres.directory_of_programs(), "etcd-server": shutil.which("etcd")}
-    packages = [package for package, found in missing.items() if not found]
-    if packages:
-        raise Unable(
-            f"missing: {' and '.join(p.removesuffix('-server') for p in packages)}. On Debian or Ubuntu:\n"
-            f"    apt-get install --no-install-recommends {' '.join(packages)}\n"
-            "(services that they start by themselves are left alone, and may be stopped). Elsewhere, on PATH:\n"
-            "PostgreSQL's server and pgbench (often called postgresql-server and postgresql-contrib), and etcd"
-        )
-
-
-def check_disk(place):
+def check_disk(place: str) -> str:
     """The type of the file system."""
     kind = output_of(["df", "--output=fstype", place]).split()[-1]
     if kind in ("tmpfs", "ramfs"):
@@ -88,119 +94,116 @@ def check_disk(place):
     return kind
 
 
-def tell(text):
+def tell(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
 
 
-def measure_all(args, place, executable):
+class Comparison:
     """Measures one system after the other."""
-    rows, versions = [], {}
 
-    def measured(row):
-        rows.append(row)
+    def __init__(self, args: argparse.Namespace, place: str) -> None:
+        self.args, self.place = args, place
+        self.results = Results(check_disk(place), args.seconds, args.transfers)
+        self.bank = bank.Bank(bank.executable(), place)
+
+    def available(self) -> list[str]:
+        """The chosen systems that can run here. The others are recorded with the reason."""
+        checks: dict[str, Callable[[], object]] = {
+            "postgresql": partial(postgres.check, self.place),
+            "postgresql-history": partial(postgres.check, self.place),
+            "etcd": etcd.check,
+            "tigerbeetle": tigerbeetle.version,
+            "tigerbeetle-random": tigerbeetle.version,
+        }
+        flags = {"bank": "--processes", "named": "--named", "named-batches": "--named", "resp": "--resp"}
+        checks |= {name: partial(self.bank.check, flag) for name, flag in flags.items()}
+        for name in self.args.only:
+            try:
+                checks[name]()
+            except Unable as e:
+                self.results.left_out[name] = str(e)
+                tell(f"{name} is left out: {e}")
+        return [name for name in self.args.only if name not in self.results.left_out]
+
+    def run(self) -> Results:
+        chosen = self.available()
+        if not chosen:
+            raise Unable("none of the chosen systems can run here; see above")
+        once: dict[str, Callable[[], None]] = {
+            "postgresql": partial(self.postgresql, history=False),
+            "etcd": self.etcd,
+            "bank": self.numbered,
+            "postgresql-history": partial(self.postgresql, history=True),
+            "named": partial(self.singles, named=True),
+        }
+        alternating: dict[str, Callable[[], None]] = {
+            "named-batches": partial(self.named_batches, resp=False),
+            "tigerbeetle": partial(self.tigerbeetle, random_ids=False),
+            "resp": partial(self.named_batches, resp=True),
+            "tigerbeetle-random": partial(self.tigerbeetle, random_ids=True),
+        }
+        for steps in [once, *[alternating] * self.args.pairs]:
+            for name, step in steps.items():
+                if name in chosen:
+                    step()
+        return self.results
+
+    def add(self, row: Row) -> None:
+        self.results.add(row)
         tell(f"{row.system}, {row.clients} clients: {row.transfers_per_second:,.0f} transfers/s")
 
-    def measure_peer(name, servers):
-        versions[name] = servers.version
-        for clients in args.clients:
-            measured(servers.measure(clients, args.seconds, args.warm_up))
-        servers.check()
+    def postgresql(self, history: bool) -> None:
+        with ExitStack() as stack:
+            servers = postgres.Postgres(self.place, stack, history)
+            self.results.versions["PostgreSQL"] = servers.version
+            for clients in self.args.clients:
+                self.add(servers.measure(clients, self.args.seconds, self.args.warm_up))
+            if history:
+                self.add(servers.measure(IN_FLIGHT, self.args.seconds, self.args.warm_up, BATCH))
+            servers.check()
 
-    with contextlib.ExitStack() as stack:
-        measure_peer("PostgreSQL", postgres.Postgres(place, stack))
-    with contextlib.ExitStack() as stack:
-        servers = etcd.Etcd(place, stack)
-        measure_peer("etcd", servers)
-        for clients in args.clients:
-            measured(servers.measure(clients, args.seconds, args.warm_up, blind=True))
-    for clients in args.clients:
-        measured(bank.measure(executable, place, clients, args.seconds, args.warm_up))
-    measured(bank.measure(executable, place, 1, args.seconds, args.warm_up, BATCH, IN_FLIGHT))
-    return rows, versions
+    def etcd(self) -> None:
+        with ExitStack() as stack:
+            servers = etcd.Etcd(self.place, stack)
+            self.results.versions["etcd"] = servers.version
+            for clients in self.args.clients:
+                self.add(servers.measure(clients, self.args.seconds, self.args.warm_up))
+            servers.check()
+            for clients in self.args.clients:
+                self.add(servers.measure(clients, self.args.seconds, self.args.warm_up, blind=True))
 
+    def singles(self, named: bool) -> None:
+        for clients in self.args.clients:
+            self.add(self.bank.singles(clients, self.args.seconds, self.args.warm_up, named))
 
-def ratios(rows):
-    """The ratio of the bank's throughput to that of each peer, for each row of the bank."""
-    ours = [row for row in rows if row.system.startswith("bank")]
-    most = max(row.clients for row in rows)
-    found = []
-    for row in ours:
-        # The bank with batches has no direct counterpart, so its throughput is compared with that
-        # of the peers' highest number of clients.
-        clients = row.clients if row.system == "bank" else most
-        peers = [peer for peer in rows if peer not in ours and peer.clients == clients]
-        times = {peer.system: row.transfers_per_second / peer.transfers_per_second for peer in peers}
-        found.append({"system": row.system, "clients": row.clients, "times": times})
-    return found
+    def numbered(self) -> None:
+        self.singles(named=False)
+        self.add(self.bank.plain_batches(self.args.seconds, self.args.warm_up))
 
+    def named_batches(self, resp: bool) -> None:
+        self.add(self.bank.named_batches(self.args.transfers, resp))
 
-def table(header, rows):
-    """Formats a table with numbers aligned to the right."""
-    widths = [max(len(line[column]) for line in [header, *rows]) for column in range(len(header))]
-    lines = [header, ["-" * width for width in widths], *rows]
-    return "\n".join(
-        "  ".join([line[0].ljust(widths[0]), *(cell.rjust(width) for cell, width in zip(line[1:], widths[1:]))])
-        for line in lines
-    )
+    def tigerbeetle(self, random_ids: bool) -> None:
+        self.results.versions["TigerBeetle"] = tigerbeetle.version()
+        self.add(tigerbeetle.measure(self.place, self.args.tigerbeetle_clients, self.args.transfers, random_ids))
 
 
-def report(rows, versions, kind):
-    header = ["", "clients", "transfers/s", "p50 µs", "p99 µs", "processor µs: servers", "clients"]
-    cells = [
-        [
-            row.system,
-            str(row.clients),
-            f"{row.transfers_per_second:,.0f}",
-            f"{row.p50_us:,.0f}",
-            f"{row.p99_us:,.0f}",
-            f"{row.servers_us:,.1f}",
-            f"{row.client_us:,.1f}",
-        ]
-        for row in rows
-    ]
-    found = ratios(rows)
-    peers = list(found[0]["times"])
-    times = [[r["system"], str(r["clients"]), *(f"{r['times'][peer]:,.1f}" for peer in peers)] for r in found]
-    words = ", ".join(f"{name} {version}" for name, version in versions.items())
-    return "\n\n".join(
-        [
-            f"{words}; {os.cpu_count()} cores, {kind}; processor time is of each transfer, of all servers together",
-            table(header, cells),
-            table(["rate, in times that of", "clients", *peers], times),
-            NOTES,
-        ]
-    )
-
-
-def run():
+def run() -> None:
     args = arguments()
-    check_programs()
     base = os.path.abspath(args.dir)
     os.makedirs(base, exist_ok=True)
-    executable = bank.build()
     with tempfile.TemporaryDirectory(prefix="run-", dir=base) as place:
         # PostgreSQL's user needs access.
         os.chmod(place, 0o755)
-        kind = check_disk(place)
-        postgres.check(place)
-        rows, versions = measure_all(args, place, executable)
-    print(report(rows, versions, kind))
+        results = Comparison(args, place).run()
+    print(results.text())
     if args.json:
-        figures = {
-            "versions": versions,
-            "cores": os.cpu_count(),
-            "accounts": ACCOUNTS,
-            "file_system": kind,
-            "seconds": args.seconds,
-            "rows": [dataclasses.asdict(row) for row in rows],
-            "ratios": ratios(rows),
-        }
         with open(args.json, "w", encoding="utf-8") as file:
-            json.dump(figures, file, indent=1)
+            json.dump(results.json(), file, indent=1)
             file.write("\n")
 
 
-def main():
+def main() -> int:
     # These signals must not leave the servers behind, so they end the program in the ordinary way.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda number, _: sys.exit(128 + number))

@@ -2,15 +2,23 @@
 
 import json
 import os
+import shutil
 import subprocess
 
-from common import ACCOUNTS, BALANCE, Child, Row, Unable, settle
+from common import ACCOUNTS, BALANCE, BATCH, IN_FLIGHT, Child, Row, Unable, output_of, settle
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 
-def build():
-    """The executable."""
+def executable() -> str:
+    """The executable that the variable BANK names, or else a new build."""
+    named = os.environ.get("BANK")
+    if named and not shutil.which(named):
+        raise Unable(f"BANK names {named}, which is not an executable; without BANK, the bank is built")
+    return named or build()
+
+
+def build() -> str:
     cargo = os.environ.get("CARGO", "cargo").split()
     build_it = [*cargo, "build", "--release", "--bin", "bank", "--message-format", "json-render-diagnostics"]
     try:
@@ -21,32 +29,45 @@ def build():
     if done.returncode != 0:
         raise Unable("the bank does not build; see above")
     messages = [json.loads(line) for line in done.stdout.splitlines() if line.startswith("{")]
-    return next(m["executable"] for m in messages if m.get("executable"))
+    return str(next(m["executable"] for m in messages if m.get("executable")))
 
 
-def measure(executable, place, clients, seconds, warm_up, batch=1, in_flight=1):
-    settle()
-    command = [executable, "bench", "--processes", "--json", "--data-dir", place]
-    for flag, value in {
-        "accounts": ACCOUNTS,
-        "balance": BALANCE,
-        "clients": clients,
-        "batch": batch,
-        "in-flight": in_flight,
-        "seconds": seconds,
-        "warm-up": warm_up,
-    }.items():
-        command += [f"--{flag}", str(value)]
-    bench = Child("bank bench", command, f"{place}/bank.log")
-    try:
-        bench.wait()
-    finally:
-        bench.stop()
-    with open(bench.log, encoding="utf-8") as log:
-        figures = json.loads(next(line for line in log if line.startswith("{")))
-    processor = {name: ns / 1000 for name, ns in figures["cpu_ns_per_transfer_by"].items()}
-    client_us = processor.pop("clients")
-    latency = figures["latency_us"]["batch"]
-    system = "bank" if batch == 1 else f"bank, batches of {batch:,}"
-    rate = figures["throughput_tps"]
-    return Row(system, clients, rate, latency["p50"], latency["p99"], sum(processor.values()), client_us)
+class Bank:
+    """Starts three new servers for each measurement."""
+
+    def __init__(self, executable: str, place: str) -> None:
+        self.executable, self.place = executable, place
+
+    def check(self, flag: str) -> None:
+        """Raises `Unable` if the executable is too old for a load."""
+        if flag not in output_of([self.executable, "bench", "--help"], problem=Unable).split():
+            raise Unable(f"`{self.executable} bench` has no flag {flag}; name a newer executable in BANK")
+
+    def singles(self, clients: int, seconds: int, warm_up: int, named: bool) -> Row:
+        flags = [f"--seconds={seconds}", f"--warm-up={warm_up}", *(["--named"] if named else [])]
+        return self.measure("bank, named" if named else "bank", clients, 1, flags)
+
+    def plain_batches(self, seconds: int, warm_up: int) -> Row:
+        return self.measure(f"bank, batches of {BATCH:,}", 1, BATCH, [f"--seconds={seconds}", f"--warm-up={warm_up}"])
+
+    def named_batches(self, transfers: int, resp: bool) -> Row:
+        """Measures from the first transfer on, as TigerBeetle's benchmark does."""
+        flags = ["--named", f"--transfers={transfers}", "--warm-up=0", *(["--resp"] if resp else [])]
+        return self.measure("bank, named, RESP" if resp else "bank, named, batches", 1, BATCH, flags)
+
+    def measure(self, system: str, clients: int, batch: int, flags: list[str]) -> Row:
+        settle()
+        command = [self.executable, "bench", "--processes", "--json", "--data-dir", self.place, *flags]
+        command += [f"--accounts={ACCOUNTS}", f"--balance={BALANCE}", f"--clients={clients}", f"--batch={batch}"]
+        command += [f"--in-flight={IN_FLIGHT if batch > 1 else 1}"]
+        bench = Child("bank bench", command, f"{self.place}/bank.log")
+        try:
+            bench.wait()
+        finally:
+            bench.stop()
+        figures = json.loads(next(line for line in bench.output().splitlines() if line.startswith("{")))
+        processor = {name: ns / 1000 for name, ns in figures["cpu_ns_per_transfer_by"].items()}
+        client_us = processor.pop("clients")
+        rate, latency = figures["throughput_tps"], figures["latency_us"]["batch"]
+        p50, p99 = latency["p50"], latency["p99"]
+        return Row(system, clients, rate, p50, p99, sum(processor.values()), client_us, batch, "--named" in flags)

@@ -1,14 +1,22 @@
-"""Helpers for all three systems: errors, child processes, waiting for conditions, and results."""
+"""Helpers for all systems: errors, child processes, waiting for conditions, and results."""
+
+from __future__ import annotations
 
 import os
+import resource
 import signal
 import socket
 import subprocess
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Any
 
 ACCOUNTS = 10_000
 BALANCE = 1_000_000
+# The transfers in a full batch, and the batches under way.
+BATCH = 8190
+IN_FLIGHT = 4
 HOST = "127.0.0.1"
 PATIENCE = 60.0
 TICKS = os.sysconf("SC_CLK_TCK")
@@ -34,30 +42,43 @@ class Row:
     # Processor time per transfer: of all servers together, and of all clients.
     servers_us: float
     client_us: float
+    # The transfers in one request. Latencies are those of a request.
+    batch: int = 1
+    # Whether transfers have unique keys, and stay in a history with an index by account.
+    history: bool = False
 
 
-def quantile(ordered, share):
+def quantile(ordered: list[float], share: float) -> float:
     return ordered[min(len(ordered) - 1, int(share * len(ordered)))]
 
 
-def row(system, clients, latencies_us, seconds, servers_us, client_us):
-    """`latencies_us` are those of all transfers committed in `seconds`. The other times are totals."""
+def row(
+    system: str,
+    clients: int,
+    latencies_us: list[float],
+    seconds: float,
+    servers_us: float,
+    client_us: float,
+    batch: int = 1,
+    history: bool = False,
+) -> Row:
+    """`latencies_us` are those of all requests committed in `seconds`. The other times are totals."""
     if not latencies_us:
         raise Broken(f"{system}: no transfer was committed by {clients} clients in {seconds:.1f} s")
     latencies_us.sort()
-    count = len(latencies_us)
+    count = len(latencies_us) * batch
     p50, p99 = quantile(latencies_us, 0.5), quantile(latencies_us, 0.99)
-    return Row(system, clients, count / seconds, p50, p99, servers_us / count, client_us / count)
+    return Row(system, clients, count / seconds, p50, p99, servers_us / count, client_us / count, batch, history)
 
 
-def settle():
+def settle() -> None:
     """Finishes earlier writes and deletions, so that they do not slow down the next measurement."""
     os.sync()
     # A disk may still be releasing blocks, and offers nothing to wait for but time.
     time.sleep(3)
 
 
-def free_ports(count):
+def free_ports(count: int) -> list[int]:
     sockets = [socket.create_server((HOST, 0)) for _ in range(count)]
     ports = [s.getsockname()[1] for s in sockets]
     for s in sockets:
@@ -68,7 +89,7 @@ def free_ports(count):
 class Child:
     """A process with its own log, which is stopped at the end."""
 
-    def __init__(self, name, command, log, user=None):
+    def __init__(self, name: str, command: list[str], log: str, user: str | None = None) -> None:
         self.name, self.log = name, log
         with open(log, "wb") as out:
             # In a session of its own, so that Ctrl-C reaches only this program, which then stops
@@ -77,7 +98,7 @@ class Child:
                 command, stdin=subprocess.DEVNULL, stdout=out, stderr=out, start_new_session=True, **as_user(user)
             )
 
-    def wait_until(self, what, condition):
+    def wait_until(self, what: str, condition: Callable[[], bool]) -> None:
         """Waits until `condition` holds. It may raise errors while the server is starting."""
         limit = time.monotonic() + PATIENCE
         while not condition():
@@ -87,17 +108,27 @@ class Child:
                 raise Broken(f"{self.name}: no sign of {what} in {PATIENCE:.0f} s; its log:\n{self.last_words()}")
             time.sleep(0.02)
 
-    def wait(self):
+    def ends_within(self, seconds: float) -> bool:
+        try:
+            self.process.wait(seconds)
+        except subprocess.TimeoutExpired:
+            return False
+        return True
+
+    def wait(self) -> None:
         """Waits for the end of the process, which must be successful."""
         status = self.process.wait()
         if status != 0:
             raise Broken(f"{self.name} ended with {status}:\n{self.last_words()}")
 
-    def last_words(self):
+    def output(self) -> str:
         with open(self.log, encoding="utf-8", errors="replace") as log:
-            return "".join(log.readlines()[-8:])
+            return log.read()
 
-    def processor_us(self):
+    def last_words(self) -> str:
+        return "".join(self.output().splitlines(keepends=True)[-8:])
+
+    def processor_us(self) -> float:
         """The processor time of this process and its children, including those that have ended."""
         pid = self.process.pid
         total = 0
@@ -116,21 +147,25 @@ class Child:
                 total += sum(map(int, own))
         return total * 1_000_000 / TICKS
 
-    def stop(self):
+    def stop(self) -> None:
         # SIGINT is PostgreSQL's fast shutdown, and makes `bank bench` stop its servers first.
         self.process.send_signal(signal.SIGINT)
-        try:
-            self.process.wait(15)
-        except subprocess.TimeoutExpired:
+        if not self.ends_within(15):
             self.process.kill()
             self.process.wait()
 
 
-def as_user(user):
+def own_children_us() -> float:
+    """The processor time of this program's children that have ended."""
+    used = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return (used.ru_utime + used.ru_stime) * 1_000_000
+
+
+def as_user(user: str | None) -> dict[str, Any]:
     return {"user": user, "group": user, "extra_groups": []} if user else {}
 
 
-def output_of(command, user=None, problem=Broken):
+def output_of(command: list[str], user: str | None = None, problem: type[Exception] = Broken) -> str:
     """Runs a command that must succeed, and returns its output."""
     done = subprocess.run(
         command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False, **as_user(user)
@@ -138,4 +173,4 @@ def output_of(command, user=None, problem=Broken):
     if done.returncode != 0:
         words = (done.stderr or done.stdout).strip()
         raise problem(f"`{' '.join(map(str, command))}` ended with {done.returncode}:\n{words}")
-    return done.stdout
+    return str(done.stdout)

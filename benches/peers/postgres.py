@@ -1,13 +1,29 @@
 """PostgreSQL: a primary and two standbys, one of which has each commit on its disk before the client is told."""
 
+from __future__ import annotations
+
 import glob
 import os
 import pwd
-import resource
 import shutil
 import subprocess
+from contextlib import ExitStack
+from functools import partial
 
-from common import ACCOUNTS, BALANCE, HOST, Broken, Child, Unable, free_ports, output_of, row, settle
+from common import (
+    ACCOUNTS,
+    BALANCE,
+    HOST,
+    Broken,
+    Child,
+    Row,
+    Unable,
+    free_ports,
+    output_of,
+    own_children_us,
+    row,
+    settle,
+)
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 PROGRAMS = ["initdb", "postgres", "pg_basebackup", "psql", "pgbench"]
@@ -19,21 +35,27 @@ SETTINGS = {
     "listen_addresses": HOST,
     "unix_socket_directories": "",
 }
+# The indexes of a growing history stay in memory, and no checkpoint falls into a measurement.
+HISTORY_SETTINGS = {"shared_buffers": "1GB", "max_wal_size": "8GB", "work_mem": "64MB", "jit": "off"}
 STANDBYS = ["s1", "s2"]
 
 
-def directory_of_programs():
+def directory_of_programs() -> str:
     """Finds the server programs, which Debian installs by version, outside of PATH."""
     versions = sorted(glob.glob("/usr/lib/postgresql/*/bin"), key=lambda p: float(p.split("/")[-2]), reverse=True)
     on_path = shutil.which("initdb")
     for place in versions + ([os.path.dirname(os.path.realpath(on_path))] if on_path else []):
         if all(os.access(f"{place}/{program}", os.X_OK) for program in PROGRAMS):
             return place
-    return None
+    raise Unable(
+        "PostgreSQL's server and pgbench are not on PATH; on Debian or Ubuntu: "
+        "apt-get install --no-install-recommends postgresql"
+    )
 
 
-def check(place):
+def check(place: str) -> None:
     """Raises `Unable` if the servers could not work in `place`."""
+    directory_of_programs()
     if USER is None:
         return
     try:
@@ -48,12 +70,14 @@ def check(place):
 
 
 class Postgres:
-    """Three servers with a bank."""
+    """Three servers with a bank, which keeps either balances alone, or keys and a history too."""
 
-    def __init__(self, place, stack):
+    def __init__(self, place: str, stack: ExitStack, history: bool) -> None:
+        self.history = history
+        self.committed = 0
         self.bin = directory_of_programs()
         self.version = output_of([f"{self.bin}/postgres", "--version"]).split()[2]
-        self.place = f"{place}/postgres"
+        self.place = f"{place}/postgres-history" if history else f"{place}/postgres"
         os.mkdir(self.place)
         if USER:
             shutil.chown(self.place, USER, USER)
@@ -72,20 +96,21 @@ class Postgres:
         in_quorum = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND sync_state = 'quorum'"
         self.servers[0].wait_until("two synchronous standbys", lambda: self.ask(in_quorum) == "2")
         schema = ["psql", "-q", "-v", "ON_ERROR_STOP=1", "-v", f"accounts={ACCOUNTS}", "-v", f"balance={BALANCE}"]
-        self.run(schema + ["-f", f"{HERE}/schema.sql", "postgres"] + self.address(self.ports[0]), user=None)
+        file = "history.sql" if history else "schema.sql"
+        self.run(schema + ["-f", f"{HERE}/{file}", "postgres"] + self.address(self.ports[0]), user=None)
 
-    def address(self, port):
+    def address(self, port: int) -> list[str]:
         return ["-h", HOST, "-p", str(port), "-U", "postgres"]
 
-    def run(self, command, user=USER):
+    def run(self, command: list[str], user: str | None = USER) -> str:
         return output_of([f"{self.bin}/{command[0]}", *command[1:]], user=user)
 
-    def ask(self, statement, port=None):
+    def ask(self, statement: str, port: int | None = None) -> str:
         return self.run(["psql", "-XAtqc", statement, "postgres"] + self.address(port or self.ports[0])).strip()
 
-    def start(self, name, port, stack):
+    def start(self, name: str, port: int, stack: ExitStack) -> Child:
         command = [f"{self.bin}/postgres", "-D", f"{self.place}/{name}", "-p", str(port), "-c", f"cluster_name={name}"]
-        for key, value in SETTINGS.items():
+        for key, value in (SETTINGS | HISTORY_SETTINGS if self.history else SETTINGS).items():
             command += ["-c", f"{key}={value}"]
         server = Child(f"PostgreSQL's {name}", command, f"{self.place}/{name}.log", USER)
         stack.callback(server.stop)
@@ -93,25 +118,29 @@ class Postgres:
         server.wait_until("its being ready", lambda: subprocess.run(ready, check=False).returncode == 0)
         return server
 
-    def measure(self, clients, seconds, warm_up):
-        self.bench(clients, warm_up, "warm-up")
+    def measure(self, clients: int, seconds: int, warm_up: int, batch: int = 1) -> Row:
+        self.bench(clients, warm_up, batch, "warm-up")
         self.ask("CHECKPOINT")
         settle()
         client_before, servers_before = own_children_us(), self.processor_us()
-        latencies, span = self.bench(clients, seconds, "measured")
+        latencies, span = self.bench(clients, seconds, batch, "measured")
         client, servers = own_children_us() - client_before, self.processor_us() - servers_before
-        return row("PostgreSQL", clients, latencies, span, servers, client)
+        system = "PostgreSQL" + (", history" if self.history else "") + (", batches" if batch > 1 else "")
+        return row(system, clients, latencies, span, servers, client, batch, self.history)
 
-    def processor_us(self):
+    def processor_us(self) -> float:
         return sum(server.processor_us() for server in self.servers)
 
-    def bench(self, clients, seconds, name):
-        """Returns the latency of each transfer in microseconds, and the duration of the run in seconds."""
+    def bench(self, clients: int, seconds: int, batch: int, name: str) -> tuple[list[float], float]:
+        """Returns the latency of each request in microseconds, and the duration of the run in seconds."""
         log = f"{os.path.dirname(self.place)}/pgbench-{name}-{clients}"
         command = ["pgbench", "-n", "-M", "prepared", "-c", str(clients), "-j", "1", "-T", str(seconds)]
-        command += ["-D", f"accounts={ACCOUNTS}", "-f", f"{HERE}/transfer.pgbench", "--log", f"--log-prefix={log}"]
+        script = "batch" if batch > 1 else "history" if self.history else "transfer"
+        command += ["-D", f"accounts={ACCOUNTS}", "-D", f"batch={batch}", "-f", f"{HERE}/{script}.pgbench"]
+        command += ["--log", f"--log-prefix={log}"]
         self.run(command + self.address(self.ports[0]) + ["postgres"], user=None)
-        latencies, ends = [], []
+        latencies: list[float] = []
+        ends = []
         for path in glob.glob(f"{log}.*"):
             with open(path, encoding="ascii") as lines:
                 for line in lines:
@@ -119,10 +148,11 @@ class Postgres:
                     latencies.append(int(fields[2]))
                     ends.append(int(fields[4]) * 1_000_000 + int(fields[5]))
             os.unlink(path)
+        self.committed += len(latencies) * batch
         # The run begins with the first transfer, not with connecting.
         return latencies, (max(ends) - min(ends) + latencies[0]) / 1_000_000 if ends else seconds
 
-    def check(self):
+    def check(self) -> None:
         """Checks the total, and that the standbys have the same balances."""
         end = self.ask("SELECT pg_current_wal_flush_lsn()")
         state = "SELECT sum(balance), md5(string_agg(id || ':' || balance, ',' ORDER BY id)) FROM account"
@@ -130,12 +160,26 @@ class Postgres:
         if not expected.startswith(f"{ACCOUNTS * BALANCE}|"):
             raise Broken(f"PostgreSQL: balances add up to {expected.split('|')[0]}, not {ACCOUNTS * BALANCE}")
         for server, port in zip(self.servers[1:], self.ports[1:]):
-            applied = f"SELECT pg_last_wal_replay_lsn() >= '{end}'"
-            server.wait_until("what was committed last", lambda port=port: self.ask(applied, port) == "t")
+            server.wait_until("what was committed last", partial(self.has_applied, port, end))
             if self.ask(state, port) != expected:
                 raise Broken(f"{server.name} has different balances than the primary")
+        if self.history:
+            self.check_history()
 
+    def has_applied(self, port: int, position: str) -> bool:
+        return self.ask(f"SELECT pg_last_wal_replay_lsn() >= '{position}'", port) == "t"
 
-def own_children_us():
-    used = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return (used.ru_utime + used.ru_stime) * 1_000_000
+    def check_history(self) -> None:
+        """Checks that every transfer left its key and two entries, and that the entries lead to the balances."""
+        counts = self.ask("SELECT (SELECT count(*) FROM transfer), (SELECT count(*) FROM entry)").split("|")
+        if counts != [str(self.committed), str(2 * self.committed)]:
+            raise Broken(f"PostgreSQL: {self.committed} transfers left {counts[0]} keys and {counts[1]} entries")
+        wrong = self.ask(
+            f"""SELECT count(*) FROM account
+            LEFT JOIN (SELECT account AS id, sum(amount) AS change FROM entry GROUP BY account) AS net USING (id)
+            LEFT JOIN entry AS last ON (last.account, last.number) = (id, entries)
+            WHERE account.balance <> {BALANCE} + coalesce(change, 0)
+                OR account.balance <> coalesce(last.balance, {BALANCE})"""
+        )
+        if wrong != "0":
+            raise Broken(f"PostgreSQL: the entries of {wrong} accounts do not lead to their balances")
