@@ -49,14 +49,14 @@ def arguments() -> argparse.Namespace:
     add("--seconds", type=positive, default=5, help="duration of each measurement without (*) (default: 5)")
     add("--warm-up", type=positive, default=2, help="seconds before each of these measurements (default: 2)")
     add("--clients", type=numbers, default=[1, 16, 64], help="numbers of clients (default: 1,16,64)")
-    add("--transfers", type=positive, default=2_000_000, help="transfers in each run with (*) (default: 2000000)")
+    add("--transfers", type=positive, default=1_000_000, help="transfers in each run with (*) (default: 1000000)")
     add("--pairs", type=positive, default=1, help="rounds in which the systems with (*) alternate (default: 1)")
     add(
         "--tigerbeetle-clients",
-        type=positive,
-        default=IN_FLIGHT,
-        metavar="N",
-        help="each has one batch under way (default: %(default)s)",
+        type=numbers,
+        default=[1, IN_FLIGHT],
+        metavar="CLIENTS",
+        help=f"numbers of TigerBeetle's clients; ratios are against the fastest (default: 1,{IN_FLIGHT})",
     )
     add("--dir", default=f"{bank.ROOT}/target/peers", help="directory for temporary logs and data")
     add("--json", metavar="FILE", help="also write the results to this file")
@@ -185,7 +185,8 @@ class Comparison:
 
     def tigerbeetle(self, random_ids: bool) -> None:
         self.results.versions["TigerBeetle"] = tigerbeetle.version()
-        self.add(tigerbeetle.measure(self.place, self.args.tigerbeetle_clients, self.args.transfers, random_ids))
+        for clients in self.args.tigerbeetle_clients:
+            self.add(tigerbeetle.measure(self.place, clients, self.args.transfers, random_ids))
 
 
 def run() -> None:

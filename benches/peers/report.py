@@ -106,7 +106,8 @@ class Results:
         parts += self.section("Balances alone", history=False) + self.section("With keys and a history", history=True)
         lengths = f"""The bank's named batches and TigerBeetle make {self.transfers:,} transfers in each run, on new
             servers and without a warm-up, in batches of up to {BATCH:,}. All other runs last {self.seconds} s. Figures
-            of several runs are medians, and the ratio of alternating runs is the median of the pairs' ratios."""
+            of several runs are medians, and the ratio of alternating runs is the median of the pairs' ratios.
+            A ratio of batches is against the peer's fastest number of clients."""
         shown = {name: note for name, note in DIFFERENCES.items() if any(s.startswith(name) for s, _ in self.runs)}
         parts += [wrap(COMMON), wrap(lengths), listing("Differences:", shown)]
         if self.left_out:
@@ -136,9 +137,14 @@ class Results:
 
 
 def counterparts(ours: Row, peers: list[Row]) -> list[Row]:
-    singles, batches = [p for p in peers if p.batch == 1], [p for p in peers if p.batch > 1]
+    singles = [peer for peer in peers if peer.batch == 1]
     if ours.batch == 1:
         return [peer for peer in singles if peer.clients == ours.clients]
+    # A peer that sends batches is represented by its fastest number of clients.
+    batches = [
+        max((peer for peer in peers if peer.system == system), key=lambda peer: peer.transfers_per_second)
+        for system in dict.fromkeys(peer.system for peer in peers if peer.batch > 1)
+    ]
     # Where no peer sends batches, the peers' highest number of clients comes closest.
     return batches or [peer for peer in singles if peer.clients == max(p.clients for p in singles)]
 
