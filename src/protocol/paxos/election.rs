@@ -215,7 +215,9 @@ impl Replica {
             asked.insert(self.election.attempt(), now);
         }
         // A repeated pre-vote changes nothing anywhere, so it need not wait for a whole time-out.
-        let pause = self.timeouts.heartbeat() * 2;
+        // One that is known to be in vain does, or it would race with the server that clients ask
+        // first when the majority returns.
+        let pause = if self.election.is_hopeless { timeout } else { self.timeouts.heartbeat() * 2 };
         self.election.wait(now, pause);
         out.events.push(Event::PreVoteBegun);
         let ask =

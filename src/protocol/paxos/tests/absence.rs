@@ -61,6 +61,7 @@ fn a_server_without_a_majority_says_so_and_campaigns_when_that_is_back() {
     assert_eq!((s2.standing(NOW), s2.next_deadline()), (Standing::NoQuorum, NOW));
     let sent = step(&mut s2, NOW, |r, out| r.timer(NOW, 1, out));
     assert!(matches!(sent[..], [(S1, Message::PreVote(_)), (S3, Message::PreVote(_))]), "{sent:?}");
+    assert!(s2.next_deadline() >= NOW + Timeouts::default().election(), "it is in no hurry to ask again");
     tell(&mut s2, NOW, &[S1]);
     assert_eq!(s2.standing(NOW), Standing::Searching);
     assert!(campaigns(&mut s2));
