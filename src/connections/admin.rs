@@ -1,5 +1,6 @@
 //! Sends admin commands to servers that run as processes, over blocking connections.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Read, Write};
 use std::time::{Duration, Instant};
@@ -21,6 +22,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// server is up.
 const STATUS_PATIENCE: Duration = Duration::from_secs(5);
 const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
+/// A connection is used again only for so long after its last report. If a host has vanished
+/// meanwhile, a new connection finds that out much sooner.
+const REUSE: Duration = Duration::from_secs(1);
 
 /// Why a command failed. A command to an unreachable server may still have been carried out.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -46,6 +50,38 @@ pub fn ask(context: &Context, server: NodeId, command: &AdminCommand) -> Result<
 
 fn patience(command: &AdminCommand) -> Duration {
     if matches!(command, AdminCommand::Status) { STATUS_PATIENCE } else { PATIENCE }
+}
+
+/// The connections of a program that sends many commands in quick succession. In a secured bank,
+/// opening one takes far longer than a command.
+#[derive(Default)]
+pub(crate) struct AdminConnections(BTreeMap<NodeId, AdminConnection>);
+
+impl AdminConnections {
+    /// Like [`ask`], for commands that are safe to repeat.
+    pub(crate) fn ask(
+        &mut self,
+        context: &Context,
+        server: NodeId,
+        command: &AdminCommand,
+    ) -> Result<Report, AskError> {
+        self.0.retain(|_, connection| connection.begun.elapsed() < REUSE);
+        let patience = patience(command);
+        if let Some(mut kept) = self.0.remove(&server) {
+            (kept.patience, kept.begun) = (patience, Instant::now());
+            match kept.ask(command) {
+                Ok(report) => {
+                    self.0.insert(server, kept);
+                    return Ok(report);
+                }
+                Err(e) if kept.begun.elapsed() >= patience => return Err(e),
+                // The server may have restarted.
+                Err(_) => {}
+            }
+        }
+        let mut connection = AdminConnection::open(context, server, patience)?;
+        connection.ask(command).inspect(|_| _ = self.0.insert(server, connection))
+    }
 }
 
 /// A connection that carries commands to one server, one after the other.
@@ -179,6 +215,35 @@ mod tests {
     use super::*;
     use crate::config::{Timeouts, Topology};
     use crate::net::Address;
+
+    /// The server closes its first connection after one report, and answers twice on the second.
+    #[test]
+    fn a_connection_is_kept_and_replaced_when_it_has_ended() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = Address::from(listener.local_addr().expect("an address"));
+        let addresses = [(NodeId(1), address.into())].into();
+        let (topology, timeouts) = (Topology::default(), Timeouts::default());
+        let context = Context { cluster_id: 1, topology, timeouts, addresses };
+        let server = std::thread::spawn(move || {
+            [&[1][..], &[2, 3]].map(|numbers| {
+                let (mut stream, mut frames) = (listener.accept().expect("a connection").0, Vec::new());
+                for number in numbers {
+                    encode(kind::REPORT, &mut frames, |out| codec::encode(&Report::Accounts(*number), out));
+                }
+                stream.write_all(&frames).expect("room for the reports");
+                stream.shutdown(std::net::Shutdown::Write).expect("an open connection");
+                stream
+            })
+        });
+        let mut connections = AdminConnections::default();
+        for expected in 1..=3 {
+            let report = connections.ask(&context, NodeId(1), &AdminCommand::Accounts { at_least: 0 });
+            assert!(matches!(report, Ok(Report::Accounts(number)) if number == expected), "{report:?}");
+            // However slow the machine is, the connection counts as just used.
+            connections.0.values_mut().for_each(|connection| connection.begun += PATIENCE);
+        }
+        server.join().expect("the server has answered");
+    }
 
     /// Status requests have a short time-out of their own, so that a stopped process is reported
     /// soon.

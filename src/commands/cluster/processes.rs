@@ -6,7 +6,7 @@ use crate::commands::cluster::{Changed, Fleet};
 use crate::commands::exit::CommandError;
 use crate::commands::report::{Change, ServerState};
 use crate::connections::Context;
-use crate::connections::admin::{self, AskError};
+use crate::connections::admin::{AdminConnections, AskError};
 use crate::connections::admin_command::{AdminCommand, Report};
 use crate::types::{NodeId, Slot};
 
@@ -17,12 +17,13 @@ use crate::types::{NodeId, Slot};
 pub(crate) struct Processes {
     context: Context,
     states: BTreeMap<NodeId, ServerState>,
+    connections: AdminConnections,
 }
 
 impl Processes {
     fn new(context: &Context) -> Processes {
         let states = context.roster().servers().map(|server| (server, ServerState::Crashed)).collect();
-        Processes { context: context.clone(), states }
+        Processes { context: context.clone(), states, connections: AdminConnections::default() }
     }
 
     /// Contacts all servers, so that each is known to be up or down, and recovers those that an
@@ -73,7 +74,7 @@ impl Fleet for Processes {
     }
 
     fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<Report, CommandError> {
-        admin::ask(&self.context, server, &command).map_err(|e| {
+        self.connections.ask(&self.context, server, &command).map_err(|e| {
             let away = matches!(e, AskError::Unreachable(_));
             self.states.insert(server, if away { ServerState::Crashed } else { ServerState::Live });
             CommandError::failure(e)
