@@ -9,7 +9,6 @@
 use std::time::{Duration, Instant};
 
 use shardpaxosbank::config::{Locks, Rules, Topology, limits};
-use shardpaxosbank::internal::commands::allocator;
 use shardpaxosbank::internal::protocol::bank::command::{self, Keyed, Range};
 use shardpaxosbank::internal::protocol::bank::reservations::Intent;
 use shardpaxosbank::internal::protocol::bank::{Bank, Effects, Image, Incoming, Verifier, named_window};
@@ -138,8 +137,11 @@ fn write_and_read(mut image: Image) -> (Duration, Duration, Bank) {
     (written.max(end), read.max(finish), bank)
 }
 
+/// That of the servers.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() {
-    allocator::merge_at_once();
     let window = named_window(limits::SESSION_WINDOW);
     for before in [
         Use { sessions: limits::SESSIONS as u64, ids: window - RUNS },

@@ -20,7 +20,6 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use shardpaxosbank::config::{Keep, Locks, Topology};
-use shardpaxosbank::internal::commands::allocator;
 use shardpaxosbank::internal::commands::client::{self, ClientRequest};
 use shardpaxosbank::internal::commands::configuration;
 use shardpaxosbank::internal::commands::exit::{CommandError, Exit};
@@ -517,8 +516,11 @@ fn definitions() -> clap::Command {
     Cli::command().mut_subcommand("client", manual::with_named_accounts)
 }
 
+/// It is faster than the system's allocator, and uses huge pages, which make cache misses cheaper.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
-    allocator::merge_at_once();
     print::obey_dumb_terminals();
     let mut words: Vec<_> = std::env::args_os().collect();
     let typed = match logs::choose_format(&words).and_then(|()| arguments::take_request(&mut words)) {

@@ -72,6 +72,10 @@ pub struct Bench {
     /// be used with --config.
     #[arg(long, conflicts_with_all = ["config", "reads", "mix"])]
     named: bool,
+    /// Send the transfers of --named as Redis clients do. Each batch under way has a connection to
+    /// the next server in turn, with a pipeline of up to 4096 requests.
+    #[arg(long, requires = "named", conflicts_with = "tls")]
+    resp: bool,
     /// Operations per second, submitted regardless of answers. Latency counts from the time at
     /// which each was due.
     #[arg(long, value_parser = positive)]
@@ -174,6 +178,7 @@ impl Bench {
                 Kind::Smallbank => Mix::SmallBank { cross: self.cross },
             },
             named: self.named,
+            resp: self.resp,
             skew: self.skew,
             seed: self.seed,
             floor: self.floor.then_some(span),

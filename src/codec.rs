@@ -53,6 +53,10 @@ pub mod kind {
     pub(crate) const USERS: u8 = 11;
     /// A [`crate::connections::users::UsersAnswer`].
     pub(crate) const USERS_ANSWER: u8 = 12;
+    /// [Calls](crate::connections::call::named) for transactions of named accounts.
+    pub(crate) const NAMED_CALLS: u8 = 13;
+    /// The answers to such calls that have taken effect.
+    pub(crate) const STAMPS: u8 = 14;
 }
 
 /// The party that opens a connection.

@@ -108,6 +108,7 @@ pub mod types;
 mod codec;
 mod commands;
 mod connections;
+mod hash;
 mod journal;
 mod metrics;
 mod print;

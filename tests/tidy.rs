@@ -23,19 +23,20 @@ use source::{Named, Source, code_of, paths, tokens, without_tests};
 const MAY_USE: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("print", &[]),
+    ("hash", &[]),
     ("config", &["types"]),
-    ("ledger", &["types", "config"]),
+    ("ledger", &["types", "hash", "config"]),
     ("codec", &["types", "config"]),
     ("metrics", &["types"]),
     ("security", &["types", "ledger", "config"]),
-    ("net", &["types", "config", "codec", "security"]),
+    ("net", &["types", "hash", "config", "codec", "security"]),
     ("resp", &["types", "ledger"]),
     ("testset", &["types", "ledger", "config"]),
-    ("storage", &["types", "config", "codec"]),
+    ("storage", &["types", "hash", "config", "codec"]),
     ("protocol", &[]),
     ("protocol::paxos", &["types", "config"]),
-    ("protocol::bank", &["types", "ledger", "config", "codec"]),
-    ("protocol::txn", &["types", "ledger", "config", "codec", "protocol::bank"]),
+    ("protocol::bank", &["types", "hash", "ledger", "config", "codec"]),
+    ("protocol::txn", &["types", "hash", "ledger", "config", "codec", "protocol::bank"]),
     (
         "protocol::shard",
         &["types", "ledger", "config", "codec", "protocol::paxos", "protocol::bank", "protocol::txn"],
@@ -54,12 +55,12 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "protocol::shard",
         ],
     ),
-    ("journal", &["types", "ledger", "config", "codec", "storage", "protocol"]),
+    ("journal", &["types", "hash", "ledger", "config", "codec", "storage", "protocol"]),
     ("trace", &["types", "ledger", "config", "storage", "protocol"]),
     (
         "connections",
         &[
-            "types", "ledger", "config", "codec", "metrics", "security", "net", "resp", "storage",
+            "types", "hash", "ledger", "config", "codec", "metrics", "security", "net", "resp", "storage",
             "protocol", "journal",
         ],
     ),
@@ -71,6 +72,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "server",
         &[
             "types",
+            "hash",
             "ledger",
             "config",
             "codec",
@@ -89,6 +91,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "commands",
         &[
             "types",
+            "hash",
             "ledger",
             "print",
             "config",
@@ -113,6 +116,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "lab::sim",
         &[
             "types",
+            "hash",
             "ledger",
             "config",
             "codec",
@@ -179,8 +183,8 @@ const NOT_IN_PURE: &[&str] = &[
     "Instant",
     "SystemTime",
 ];
-/// The only pure file with a hash table. Nothing depends on the order of its entries.
-const WITHOUT_ORDER: &str = "src/protocol/bank/locked.rs";
+/// The only pure files with hash tables. Nothing depends on the order of their entries.
+const WITHOUT_ORDER: [&str; 2] = ["src/protocol/bank/locked.rs", "src/protocol/bank/ledger/claims.rs"];
 /// The simulator has one thread and its own time.
 const NOT_IN_SIM: &[&str] = &["mio", "std::thread", "std::net", "Instant", "SystemTime"];
 /// The executable parses arguments; what it starts lives in the library, where it can be tested.
@@ -244,7 +248,8 @@ fn check_purity(source: &Source) -> Vec<String> {
     let part = part_of(&source.module());
     if PURE.contains(&part) {
         let banned = NOT_IN_PURE.iter().copied();
-        let banned = banned.filter(|word| *word != "HashMap" || !source.is_in(WITHOUT_ORDER));
+        let may_hash = WITHOUT_ORDER.iter().any(|file| source.is_in(file));
+        let banned = banned.filter(|word| !(may_hash && word.starts_with("Hash")));
         complaints.extend(bans(source, &banned.collect::<Vec<_>>()));
     }
     if part == "lab::sim" {

@@ -1,9 +1,11 @@
 //! Transactions and reads of named accounts.
 
+use std::collections::BTreeMap;
+
 use crate::client::keyed::UNSUPPORTED;
 use crate::client::relay::Reply;
 use crate::client::{Bank, Error};
-use crate::ledger::{Account, AccountInfo, Cause, Decline, Invalid, Request, Stamp};
+use crate::ledger::{Account, AccountInfo, Cause, Decline, Request, Stamp};
 use crate::protocol::txn::{Op, Outcome};
 use crate::types::Reason;
 
@@ -30,17 +32,22 @@ impl Bank {
     /// Like [`Bank::execute`], for many independent transactions at once, which is much faster.
     /// Each has its own result, and they may take effect in any order. All share one time-out.
     pub fn execute_all(&self, requests: impl IntoIterator<Item = Request>) -> Vec<Result<Stamp, Error>> {
-        let mut ops = Vec::new();
-        let checked: Vec<Result<(), Invalid>> = requests
-            .into_iter()
-            .map(|request| request.check().map(|()| ops.push(Op::ledger(with_made_up_key(request)))))
-            .collect();
-        let mut results = self.carry_out_all(&ops, self.deadline(), judge, unknown).into_iter();
-        let result = |checked: Result<(), Invalid>| {
-            checked?;
-            results.next().expect("each valid request has a result")
-        };
-        checked.into_iter().map(result).collect()
+        let requests = requests.into_iter();
+        let (mut ops, mut mistakes) = (Vec::with_capacity(requests.size_hint().0), BTreeMap::new());
+        for (number, request) in requests.enumerate() {
+            match request.check() {
+                Ok(()) => ops.push(Op::ledger(with_made_up_key(request))),
+                Err(mistake) => _ = mistakes.insert(number, mistake),
+            }
+        }
+        let results = self.carry_out_all(&ops, self.deadline(), judge, unknown);
+        if mistakes.is_empty() {
+            return results;
+        }
+        let (count, mut results) = (ops.len() + mistakes.len(), results.into_iter());
+        let result =
+            |number| mistakes.remove(&number).map(|mistake| Err(mistake.into())).or_else(|| results.next());
+        (0..count).filter_map(result).collect()
     }
 
     /// The balance, limit and state of a named account. The read is linearizable, except that the
@@ -64,6 +71,7 @@ impl Bank {
 }
 
 /// Gives a random key to a request that has none and would be safe to repeat with one.
+#[inline]
 pub(crate) fn with_made_up_key(request: Request) -> Request {
     if request.lacks_key() { request.key(&format!("{:032x}", rand::random::<u128>())) } else { request }
 }

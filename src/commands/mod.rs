@@ -19,7 +19,6 @@
 //! `bank client` and the prompts read requests with [`typed`], and word outcomes with `answer`.
 
 pub mod access;
-pub mod allocator;
 mod answer;
 pub mod audit;
 pub mod backup;

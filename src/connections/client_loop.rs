@@ -23,6 +23,8 @@ pub(crate) struct Poller {
     clock: Clock,
     /// Connections that broke at the end of the last turn. They cause no event.
     broken: Vec<Item>,
+    /// The number of messages that the last turn received, which predicts that of the next one.
+    last_received: usize,
 }
 
 impl Poller {
@@ -31,7 +33,10 @@ impl Poller {
         let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
         let conns = Conns::new(context, poll.registry().try_clone()?, waker.clone(), FIRST_CONN);
         let events = Events::with_capacity(256);
-        Ok((Poller { poll, events, waker, clock: Clock::start(), broken: Vec::new() }, conns))
+        Ok((
+            Poller { poll, events, waker, clock: Clock::start(), broken: Vec::new(), last_received: 0 },
+            conns,
+        ))
     }
 
     pub(crate) fn now(&self) -> Time {
@@ -52,7 +57,9 @@ impl Poller {
         let now = self.now();
         self.events.iter().filter(|event| event.token() != WAKER).for_each(|event| conns.wake(event));
         conns.dial_resolved(now);
+        received.reserve(self.last_received);
         conns.receive(now, &mut received);
+        self.last_received = received.len();
         Some((now, received))
     }
 

@@ -26,9 +26,10 @@ mod received;
 pub(crate) mod refusals;
 pub(crate) mod rights;
 pub mod status;
+pub(crate) mod tagged;
 pub(crate) mod users;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,6 +44,7 @@ use crate::config::rules::HIGHEST_LEVEL;
 use crate::config::{Timeouts, limits};
 use crate::connections::connection_limit::ConnectionLimit;
 use crate::connections::login::Login;
+use crate::hash::DenseMap;
 use crate::net::{Connection, Limits, Resolver};
 use crate::security::Security;
 use crate::types::{NodeId, Time};
@@ -165,7 +167,7 @@ pub(crate) struct Conns {
     security: Option<Arc<Security>>,
     registry: Registry,
     resolver: Resolver,
-    conns: HashMap<usize, Conn>,
+    conns: DenseMap<usize, Conn>,
     next_token: usize,
     dials: BTreeMap<NodeId, dials::Dial>,
     /// Connections that may have unread data.
@@ -201,7 +203,7 @@ impl Conns {
             capabilities: Capabilities::up_to_level(HIGHEST_LEVEL),
             registry,
             resolver: Resolver::new(waker),
-            conns: HashMap::new(),
+            conns: DenseMap::default(),
             next_token: first_token,
             dials: BTreeMap::new(),
             ready: BTreeSet::new(),
@@ -339,8 +341,14 @@ impl Conns {
     /// Queues a message. Returns `false`, and queues nothing, if the connection is closed or its
     /// buffer is full.
     pub(crate) fn send<T: Serialize>(&mut self, token: usize, kind: u8, message: &T) -> bool {
+        self.send_with(token, kind, |out| codec::encode(message, out))
+    }
+
+    /// Like [`Conns::send`], with the payload that `write` appends. It is not called if there is no
+    /// room.
+    pub(crate) fn send_with(&mut self, token: usize, kind: u8, write: impl FnOnce(&mut Vec<u8>)) -> bool {
         let Some(conn) = self.conns.get_mut(&token) else { return false };
-        let queued = conn.connection.queue(kind, |out| codec::encode(message, out));
+        let queued = conn.connection.queue(kind, write);
         if queued {
             self.dirty.insert(token);
             if let (Role::Dialled(server), kind::PEER) = (conn.role, kind) {
@@ -440,7 +448,8 @@ impl Conns {
             let Some(token) = waiting.next() else { break };
             let before = (received.len(), self.bytes_in(token));
             self.receive_from(token, share, received);
-            requests = requests.saturating_sub(received.len() - before.0);
+            requests = requests
+                .saturating_sub(received[before.0..].iter().map(|item| item.received.requests()).sum());
             bytes = bytes.saturating_sub(self.bytes_in(token).saturating_sub(before.1));
             self.first_client = token + 1;
         }

@@ -7,6 +7,7 @@ use thiserror::Error;
 
 use crate::codec::{self, DecodeError, kind};
 use crate::config::limits;
+use crate::connections::call::named;
 use crate::connections::users::NOTE_TAG;
 use crate::connections::{Audience, Conn, Item, Received, Role, Share, UNKNOWN_PIPELINE, refusals};
 use crate::net::frame::FrameError;
@@ -24,6 +25,8 @@ pub(super) enum ReadError {
     Decode(#[from] DecodeError),
     #[error("a frame of kind {0} has no place here")]
     Misplaced(u8),
+    #[error("a frame of kind {0} is malformed")]
+    Malformed(u8),
     #[error("closed by the other end")]
     Closed,
     #[error("closed in the middle of a frame, after {0} bytes")]
@@ -150,8 +153,8 @@ fn take(
         if let Received::Hello(hello) = &message {
             conn.timeouts = Some(hello.timeouts);
         }
+        *left = left.saturating_sub(message.requests());
         received.push(Item { token, role: conn.role, received: message });
-        *left -= 1;
         // A stranger sends only its hello. The handshake sets new limits before the rest, including
         // the end of the stream, is read.
         if conn.role == Role::Stranger {
@@ -229,6 +232,12 @@ fn next_message(conn: &mut Conn) -> Result<Option<Received>, ReadError> {
         (Role::Client | Role::Caller, kind::REQUEST) => Received::Request(codec::decode(payload)?),
         (Role::Client | Role::Caller, kind::CALL) => Received::Call(codec::decode(payload)?),
         (Role::Client | Role::Caller, kind::USERS) => Received::Users(codec::decode(payload)?),
+        (Role::Client | Role::Caller, kind::NAMED_CALLS) => {
+            Received::NamedCalls(named::decode_calls(payload).ok_or(ReadError::Malformed(kind))?)
+        }
+        (Role::Dialled(_), kind::STAMPS) => {
+            Received::Stamps(named::decode_stamps(payload).ok_or(ReadError::Malformed(kind))?)
+        }
         (Role::Admin, kind::ADMIN) => Received::Admin(codec::decode(payload)?),
         (Role::Dialled(_), kind::RESPONSE) => Received::Response(codec::decode(payload)?),
         (Role::Dialled(_), kind::CALL_ANSWER) => Received::CallAnswer(codec::decode(payload)?),

@@ -2,6 +2,7 @@
 
 use crate::codec::{Capabilities, Hello};
 use crate::connections::admin_command::AdminCommand;
+use crate::connections::call::named::{NamedCall, Stamped};
 use crate::connections::call::{Call, CallAnswer};
 use crate::connections::failures::Failures;
 use crate::connections::users::{UsersNote, UsersRequest};
@@ -52,12 +53,21 @@ pub(crate) enum Received {
     Response(Response),
     Call(Call),
     CallAnswer(CallAnswer),
+    NamedCalls(Vec<NamedCall>),
+    Stamps(Vec<Stamped>),
     Admin(AdminCommand),
     Reject(String),
     Resp(resp::Request),
     /// A connection that this end dialled is established.
     Established(NodeId),
     Closed,
+}
+
+impl Received {
+    /// How much of a turn's budget of requests this takes.
+    pub(super) fn requests(&self) -> usize {
+        if let Received::NamedCalls(calls) = self { calls.len().max(1) } else { 1 }
+    }
 }
 
 /// A message and its connection. The item includes the role because the connection may be closed by

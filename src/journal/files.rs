@@ -15,6 +15,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::codec;
+use crate::hash::crc32c;
 use crate::protocol::bank::{Anchor, Event};
 use crate::protocol::shard::{Notice, Piece};
 use crate::storage::{Disk, DiskFile, final_error, is_full};

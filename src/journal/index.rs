@@ -5,6 +5,7 @@
 //! journal alone, so a run that is missing or damaged is built again, with all later ones. Until
 //! then it covers nothing, because a wrong "not found" would pay twice (J3).
 
+use std::hint::select_unpredictable;
 use std::io;
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ use crate::storage::{Disk, DiskFile};
 pub(super) const LATE_NANOS: u64 = 100_000_000;
 /// One event in each stretch of so many bytes is listed by its time.
 const STRETCH_BYTES: u64 = 8 * 1024;
+/// [`Merge::step`] holds a tournament among exactly so many.
 const MERGED_RUNS: usize = 8;
 /// A merge takes so many records at a time, and lets the keeper write in between.
 const STEP_RECORDS: usize = 128 * 1024;
@@ -26,10 +28,10 @@ const STEP_RECORDS: usize = 128 * 1024;
 pub(super) fn list_event(position: u64, event: &Event<'_>, records: &mut Vec<Record>) {
     let mut list = |topic| records.push(Record::new(topic, position));
     event.details.key.map(Topic::Key).into_iter().for_each(&mut list);
-    for line in event.lines() {
-        list(Topic::Account(line.position));
+    for account in event.positions() {
+        list(Topic::Account(account));
         if event.details.terms.is_some() {
-            list(Topic::Terms(line.position));
+            list(Topic::Terms(account));
         }
     }
     if event.shard_time - event.stamp.nanos() > LATE_NANOS {
@@ -77,7 +79,9 @@ impl<F: DiskFile> Merge<F> {
                 .try_for_each(|(head, input)| input.next().map(|next| *head = next))?;
         }
         while records.len() < STEP_RECORDS {
-            let least = (1..MERGED_RUNS).fold(0, |least, n| if heads[n] < heads[least] { n } else { least });
+            let lower =
+                |one: usize, other: usize| select_unpredictable(heads[other] < heads[one], other, one);
+            let least = lower(lower(lower(0, 1), lower(2, 3)), lower(lower(4, 5), lower(6, 7)));
             if heads[least] == Record::END {
                 break;
             }
@@ -194,7 +198,7 @@ impl<D: Disk> Index<D> {
             let Some(bytes) = files.check(span)? else { return Ok(true) };
             assert!(self.list_file(span, &bytes), "J1: the events that the state vouches for can be decoded");
         }
-        self.records.sort_unstable();
+        run::sort(&mut self.records);
         let keys = self.records.partition_point(|record| record.key().is_some()) as u64;
         let summary = Summary { start, end: span.end, tier: 0, records: self.records.len() as u64, keys };
         let built = Writer::create(&self.disk, summary).and_then(|mut writer| {

@@ -16,6 +16,7 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
 use super::files;
 use crate::codec;
+use crate::hash::crc32c;
 use crate::protocol::bank::{Anchor, prefetch};
 use crate::storage::{Disk, DiskFile};
 
@@ -79,6 +80,39 @@ impl Record {
     pub(super) fn key(self) -> Option<u64> {
         (self.0 >> Record::KIND_SHIFT == 0).then_some((self.0 >> Record::POSITION_BITS) as u64)
     }
+}
+
+/// Sorts the records of a file, which come in the order of their positions.
+///
+/// They are first dealt into piles by their topics. A pile then has a few keys, or the records of a
+/// few accounts, which are in order already if there is only one.
+pub(super) fn sort(records: &mut Vec<Record>) {
+    let bits = (records.len() / 4).max(2).ilog2();
+    let account = |record: &Record| {
+        let subject = (record.0 >> Record::POSITION_BITS).checked_sub(1 << u64::BITS)?;
+        u32::try_from(subject).ok()
+    };
+    let last = records.iter().filter_map(account).max().unwrap_or(0);
+    let shift = (u32::BITS - last.leading_zeros()).saturating_sub(bits);
+    let pile = |record: &Record| match (record.key(), account(record)) {
+        (Some(hash), _) => (hash >> (u64::BITS - bits)) as usize,
+        (_, Some(account)) => (1 << bits) + (account >> shift) as usize,
+        _ => 2 << bits,
+    };
+    let mut ends = vec![0_u32; (2 << bits) + 1];
+    records.iter().for_each(|record| ends[pile(record)] += 1);
+    ends.iter_mut().fold(0, |start, count| start + std::mem::replace(count, start));
+    let mut sorted = vec![Record(0); records.len()];
+    for record in records.iter() {
+        let end = &mut ends[pile(record)];
+        sorted[*end as usize] = *record;
+        *end += 1;
+    }
+    ends.into_iter().fold(0, |start, end| {
+        sorted[start..end as usize].sort_unstable();
+        end as usize
+    });
+    *records = sorted;
 }
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable)]
@@ -298,5 +332,27 @@ impl<F: DiskFile> Writer<F> {
         }
         files::publish(disk, &mut run.file, &run.summary.file_name())?;
         Ok(run)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn records_of_all_topics_are_sorted(topics in prop::collection::vec((0..5_usize, any::<u64>(), 0..64_u32), 0..300)) {
+            let topic = |(kind, number, shift): (usize, u64, u32)| {
+                let (number, account) = (number >> shift, (number >> shift.max(32)) as u32);
+                [Topic::Key(number), Topic::Account(account), Topic::Terms(account), Topic::Late, Topic::Time(number)][kind]
+            };
+            let mut records: Vec<Record> = topics.into_iter().zip(0..).map(|(one, at)| Record::new(topic(one), at)).collect();
+            let mut expected = records.clone();
+            expected.sort_unstable();
+            sort(&mut records);
+            prop_assert_eq!(records, expected);
+        }
     }
 }

@@ -6,7 +6,7 @@
 use super::run::{PageCache, Probe, Record, Topic};
 use super::view::{Doubt, Source, View};
 use crate::protocol::bank::command::{self, Command, LedgerEntry};
-use crate::protocol::bank::{Finding, index_hash};
+use crate::protocol::bank::{Finding, index_hashes};
 use crate::protocol::shard::{KeySearch, Shard};
 use crate::storage::Disk;
 use crate::types::Value;
@@ -43,18 +43,17 @@ impl<D: Disk> Searcher<'_, D> {
         let ledger = |block| if let Ok(Command::Ledger(block)) = block { Some(block) } else { None };
         let mut entries =
             command::blocks(&blocks.0).filter_map(ledger).flat_map(|block| block.entries()).skip(search.done);
-        let mut batch: Vec<(LedgerEntry<'_>, Probe)> = Vec::with_capacity(BATCH);
+        let (mut batch, mut probes) = (Vec::with_capacity(BATCH), Vec::with_capacity(BATCH));
         loop {
             batch.clear();
-            batch.extend(
-                entries
-                    .by_ref()
-                    .take(BATCH)
-                    .map(|entry| (entry, Probe::new(index_hash(entry.account, entry.key)))),
-            );
+            probes.clear();
+            batch.extend(entries.by_ref().take(BATCH));
             let runs = &self.view.runs;
-            batch.iter().for_each(|(_, key)| runs.iter().for_each(|run| run.prefetch(key)));
-            for (entry, key) in &batch {
+            index_hashes(&batch, |hash| {
+                let key = probes.push_mut(Probe::new(hash));
+                runs.iter().for_each(|run| run.prefetch(key));
+            });
+            for (entry, key) in batch.iter().zip(&probes) {
                 if !entry.key.is_empty() && runs.iter().any(|run| run.may_have(key)) {
                     let Some(left) = self.reads_left.checked_sub(1) else { return false };
                     self.reads_left = left;

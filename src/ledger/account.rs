@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::config::Placement;
+use crate::hash::crc32c;
 use crate::ledger::invalid::shown;
 use crate::ledger::{Invalid, Limit, Stamp};
 use crate::types::{ShardId, named_enum};
@@ -48,7 +49,7 @@ impl Account {
 
     /// The shard that holds the account. `world` has a part in every shard, and so has no home.
     pub fn home(&self, placement: &Placement) -> Option<ShardId> {
-        (!self.is_world()).then(|| placement.home_of_bucket(|| bucket_of(self.as_bytes())))
+        home_of_name(placement, self.as_bytes())
     }
 
     pub(crate) fn as_bytes(&self) -> &[u8] {
@@ -56,8 +57,18 @@ impl Account {
     }
 
     /// Parses a name that may not be UTF-8.
+    #[inline(always)]
     pub(crate) fn from_bytes(name: &[u8]) -> Result<Account, Invalid> {
-        Account::check(name).map(|name| Account(name.into()))
+        match str::from_utf8(name) {
+            Ok(text) if is_usual(name) => Ok(Account(text.into())),
+            _ => Account::check(name).map(|name| Account(name.into())),
+        }
+    }
+
+    /// Whether an account can have this name.
+    #[inline]
+    pub(crate) fn is_name(name: &[u8]) -> bool {
+        is_usual(name) || Account::check(name).is_ok()
     }
 
     /// Returns the name as text if an account can have it.
@@ -65,9 +76,7 @@ impl Account {
         if name.len() > Account::MAX_BYTES {
             return Err(Invalid::NameLength { bytes: name.len() });
         }
-        let is_plain = name.iter().fold(true, |is_plain, byte| is_plain & (b' '..=b'~').contains(byte));
-        let is_printable =
-            |text: &&str| (is_plain || !text.chars().any(char::is_control)) && !text.starts_with('/');
+        let is_printable = |text: &&str| !text.chars().any(char::is_control) && !text.starts_with('/');
         let text =
             str::from_utf8(name).ok().filter(is_printable).ok_or_else(|| Invalid::Name(shown(name)))?;
         match currency_of(name) {
@@ -80,6 +89,28 @@ impl Account {
     }
 }
 
+/// Whether this is a valid name in ASCII. Nearly all names are, and this test is much faster than
+/// [`Account::check`].
+#[inline]
+fn is_usual(name: &[u8]) -> bool {
+    let is_printable = |bytes: &[u8]| bytes.iter().fold(true, |all, byte| all & (b' '..=b'~').contains(byte));
+    let currency = currency_of(name);
+    // Whole words are checked at once, and the last one may overlap the others.
+    let are_printable = name.last_chunk::<8>().map_or_else(
+        || is_printable(name),
+        |last| is_printable(last) && name.as_chunks::<8>().0.iter().all(|word| is_printable(word)),
+    );
+    (currency.len() + 1..=Account::MAX_BYTES).contains(&name.len())
+        && name[0] != b'/'
+        && is_currency(currency)
+        && are_printable
+}
+
+/// The shard of the account with this name, or `None` for `world`, which has a part in each.
+pub(crate) fn home_of_name(placement: &Placement, name: &[u8]) -> Option<ShardId> {
+    (!is_world(name)).then(|| placement.home_of_bucket(|| bucket_of(name)))
+}
+
 /// Small letters are no currency, because a slip would found a second euro.
 fn is_currency(text: &[u8]) -> bool {
     text.len() <= Account::MAX_CURRENCY_BYTES
@@ -88,6 +119,7 @@ fn is_currency(text: &[u8]) -> bool {
 }
 
 /// The part of a name behind its last slash.
+#[inline]
 pub(crate) fn currency_of(name: &[u8]) -> &[u8] {
     name.rsplit(|byte| *byte == b'/').next().unwrap_or_default()
 }
@@ -97,6 +129,7 @@ fn holder_of(name: &[u8]) -> &[u8] {
     &name[..name.len().saturating_sub(currency_of(name).len() + 1)]
 }
 
+#[inline]
 pub(crate) fn is_world(name: &[u8]) -> bool {
     name.starts_with(WORLD.as_bytes()) && holder_of(name).len() == WORLD.len()
 }
@@ -238,6 +271,14 @@ mod tests {
             assert!(matches!(why(name), Invalid::Name(_)), "{name:?}");
         }
         assert_eq!(why(format!("x{longest}").as_bytes()), Invalid::NameLength { bytes: 129 });
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn the_short_test_takes_exactly_the_valid_names_in_ascii(name in "[a/ ~]{0,20}[\t\x7f\u{e9}]?[a/]{0,9}[A1a]{0,4}") {
+            let is_valid = name.is_ascii() && Account::check(name.as_bytes()).is_ok();
+            proptest::prop_assert_eq!(is_usual(name.as_bytes()), is_valid);
+        }
     }
 
     #[test]

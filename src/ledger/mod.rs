@@ -34,7 +34,7 @@ mod request;
 mod stamp;
 
 pub use account::{Account, AccountInfo, Direction, State};
-pub(crate) use account::{bucket_of, currency_of, is_world};
+pub(crate) use account::{bucket_of, currency_of, home_of_name, is_world};
 pub use amount::{Amount, Limit};
 pub use decline::{Cause, Decline, Mention};
 pub use entry::{Entry, EntryKind};

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use smol_str::SmolStr;
 
-use crate::ledger::{Account, Amount, Date, Direction, Invalid, Limit, Mention};
+use crate::ledger::{Account, Amount, Date, Direction, Invalid, Limit, Mention, currency_of};
 use crate::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 
 /// A movement of money between two named accounts of one currency.
@@ -19,12 +19,13 @@ pub struct NamedTransfer {
 }
 
 impl NamedTransfer {
+    #[inline]
     pub fn new(from: &Account, to: &Account, amount: Amount) -> NamedTransfer {
         NamedTransfer { from: from.clone(), to: to.clone(), amount }
     }
 
     /// The first account other than `world`.
-    fn owner(&self) -> &Account {
+    pub(crate) fn owner(&self) -> &Account {
         if self.from.is_world() { &self.to } else { &self.from }
     }
 
@@ -33,8 +34,8 @@ impl NamedTransfer {
         match *amount {
             Amount(0) => Err(Invalid::ZeroAmount),
             _ if *amount > Amount::MAX => Err(Invalid::Amount(amount.to_string())),
-            _ if from == to => Err(Invalid::SameAccount(from.clone())),
-            _ if from.currency() != to.currency() => {
+            _ if from.as_bytes() == to.as_bytes() => Err(Invalid::SameAccount(from.clone())),
+            _ if currency_of(from.as_bytes()) != currency_of(to.as_bytes()) => {
                 Err(Invalid::Currencies { from: from.clone(), to: to.clone() })
             }
             _ => Ok(()),
@@ -129,14 +130,16 @@ impl Request {
     /// The size of all names in the transfers of one request, which has to fit into a slot.
     pub const MAX_NAMES_BYTES: usize = 200_000;
 
+    #[inline]
     pub(crate) fn new(kind: Kind, account: &Account) -> Request {
         let (transfers, memo) = Default::default();
         Request { kind, account: account.clone(), transfers, key: None, memo, date: None, is_forced: false }
     }
 
+    #[inline]
     pub(crate) fn single(kind: Kind, transfer: NamedTransfer) -> Request {
-        let request = Request::new(kind, transfer.owner());
-        Request { transfers: [transfer].into(), ..request }
+        let (account, memo) = (transfer.owner().clone(), SmolStr::default());
+        Request { kind, account, transfers: [transfer].into(), key: None, memo, date: None, is_forced: false }
     }
 
     /// Opens an account. Opening it again with the same limit is a repetition.
@@ -144,6 +147,7 @@ impl Request {
         Request::new(Kind::Open(limit), account)
     }
 
+    #[inline]
     pub fn transfer(key: &str, from: &Account, to: &Account, amount: Amount) -> Request {
         Request::single(Kind::Transfer, NamedTransfer::new(from, to, amount)).key(key)
     }
@@ -217,6 +221,7 @@ impl Request {
     }
 
     /// Sets the key. Opening an account takes none.
+    #[inline]
     pub fn key(self, key: &str) -> Request {
         Request { key: Some(key.into()), ..self }
     }
@@ -256,6 +261,7 @@ impl Request {
     }
 
     /// Whether the request has no key, and a made-up one would make it safe to repeat.
+    #[inline]
     pub(crate) fn lacks_key(&self) -> bool {
         self.key.is_none() && !self.kind.refers_to_key() && !matches!(self.kind, Kind::Open(_))
     }

@@ -73,8 +73,10 @@ impl Stamp {
     pub(crate) fn to_text(self) -> String {
         // Redis libraries take the second part for a number, so it must not begin with 0.
         let rest = (NANOS_PER_MILLI + self.nanos % NANOS_PER_MILLI) * 100_000 + u64::from(self.shard.0);
-        [itoa::Buffer::new().format(self.nanos / NANOS_PER_MILLI), "-", itoa::Buffer::new().format(rest)]
-            .concat()
+        let mut text = String::with_capacity(32);
+        text.push_str(itoa::Buffer::new().format(self.nanos / NANOS_PER_MILLI));
+        text.push('-');
+        text + itoa::Buffer::new().format(rest)
     }
 
     /// The shard that issued the stamp.

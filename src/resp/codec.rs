@@ -131,19 +131,28 @@ fn take_bulk<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Stop> {
         return Err(ProtocolError::ArgumentTooLong.into());
     }
     let arg = rest.get(..length).ok_or(Stop::Incomplete)?;
-    let end = &rest[length..rest.len().min(length + CRLF.len())];
-    if !CRLF.starts_with(end) {
-        return Err(ProtocolError::Unterminated.into());
+    match &rest[length..] {
+        [b'\r', b'\n', behind @ ..] => *rest = behind,
+        [] | [b'\r'] => return Err(Stop::Incomplete),
+        _ => return Err(ProtocolError::Unterminated.into()),
     }
-    if end.len() < CRLF.len() {
-        return Err(Stop::Incomplete);
-    }
-    *rest = &rest[length + CRLF.len()..];
     Ok(arg)
 }
 
 /// Reads the number on a line such as `*3` or `$12`. The first byte is the type.
 fn take_length(rest: &mut &[u8], invalid: ProtocolError) -> Result<usize, Stop> {
+    // Nearly every length has one or two digits.
+    let short = match **rest {
+        [_, ones @ b'0'..=b'9', b'\r', b'\n', ..] => Some((ones - b'0', 4)),
+        [_, tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            Some(((tens - b'0') * 10 + (ones - b'0'), 5))
+        }
+        _ => None,
+    };
+    if let Some((length, line)) = short {
+        *rest = &rest[line..];
+        return Ok(length.into());
+    }
     let start = &rest[..rest.len().min(MAX_LENGTH_LINE_BYTES)];
     let Some(newline) = start.iter().position(|byte| *byte == b'\n') else {
         return Err(if start.len() < MAX_LENGTH_LINE_BYTES { Stop::Incomplete } else { invalid.into() });
@@ -260,7 +269,9 @@ impl Reply {
 }
 
 pub(super) fn put_length(kind: u8, length: usize, out: &mut Vec<u8>) {
-    put_line(kind, itoa::Buffer::new().format(length), out);
+    out.push(kind);
+    out.extend_from_slice(itoa::Buffer::new().format(length).as_bytes());
+    out.extend_from_slice(CRLF);
 }
 
 /// Appends a line. An error may quote a client's text, in which a line end would begin another

@@ -3,7 +3,8 @@
 //!
 //! A file system could allocate the space instantly, and the zeros are half of everything that the
 //! disk has to write. But the first write into allocated space changes the file's metadata. The
-//! next sync must write that too, usually through a journal that all servers on the disk share.
+//! next sync must write that too, usually through a journal that all servers on the disk share. So
+//! the log allocates space only while its groups are so large that the zeros would cost more.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,11 +17,13 @@ use crate::config::limits;
 
 /// Number of zeros that one step writes.
 const PIECE: u64 = 128 * 1024;
+/// The usual size of a group from which segments are allocated instead of filled.
+const LARGE_GROUP: u64 = 64 * 1024;
 static ZEROS: [u8; PIECE as usize] = [0; PIECE as usize];
 
-/// A segment that is being filled with zeros under a temporary name. It gets its final name only
-/// when it is complete and durable. A short segment or one without a header is therefore damage,
-/// never the result of a crash.
+/// A segment that is being allocated or filled with zeros under a temporary name. It gets its final
+/// name only when it is complete and durable. A short segment or one without a header is therefore
+/// damage, never the result of a crash.
 #[derive(Debug)]
 pub(super) struct Filling<F> {
     number: u32,
@@ -61,16 +64,23 @@ impl<F: DiskFile> Filling<F> {
 /// The segments after the one that the log ends in.
 #[derive(Debug)]
 pub(super) struct SegmentsAhead<F> {
-    /// The files of the next segments in order. They are filled with zeros and synced.
+    /// The files of the next segments in order. They read as zeros and are synced.
     ready: VecDeque<F>,
     filling: Option<Filling<F>>,
     /// The disk had no space for a segment, and none was created since.
     full: bool,
+    /// The size of the recent groups, as a moving average.
+    group_bytes: u64,
 }
 
 impl<F: DiskFile> SegmentsAhead<F> {
     pub(crate) fn new(ready: VecDeque<F>) -> SegmentsAhead<F> {
-        SegmentsAhead { ready, filling: None, full: false }
+        SegmentsAhead { ready, filling: None, full: false, group_bytes: 0 }
+    }
+
+    /// Notes the size of a group that was written.
+    pub(crate) fn note_group(&mut self, bytes: u64) {
+        self.group_bytes = (15 * self.group_bytes + bytes) / 16;
     }
 
     /// The number of segments that are ready.
@@ -100,6 +110,9 @@ impl<F: DiskFile> SegmentsAhead<F> {
             None => self.filling.insert(Filling::create(disk, number)?),
         };
         assert_eq!(filling.number, number, "segments are made in order");
+        if filling.filled == 0 && self.group_bytes >= LARGE_GROUP && filling.file.allocate(size) {
+            filling.filled = size;
+        }
         if !filling.step(disk, identity, size)? {
             return Ok(false);
         }

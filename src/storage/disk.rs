@@ -71,6 +71,12 @@ pub trait DiskFile {
         self.write_at(buf, offset)
     }
 
+    /// Gives an empty file space for so many bytes, which read as zeros, without writing them.
+    /// Returns whether that has worked. If not, the file may have any part of the space.
+    fn allocate(&mut self, _len: u64) -> bool {
+        false
+    }
+
     /// Starts to write a range to disk, so that a later sync has less to do. Guarantees nothing.
     fn begin_writeback(&self, _offset: u64, _len: u64) {}
 
@@ -295,6 +301,10 @@ impl DiskFile for RealFile {
 
     fn len(&self) -> io::Result<u64> {
         Ok(self.file.metadata().map_err(|e| at(&self.path, e))?.len())
+    }
+
+    fn allocate(&mut self, len: u64) -> bool {
+        rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::empty(), 0, len).is_ok()
     }
 
     fn begin_writeback(&self, offset: u64, len: u64) {

@@ -19,6 +19,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::Identity;
 use crate::config::Topology;
+use crate::hash::crc32c;
 use crate::types::{Ballot, NodeId, Origin, Slot, named_enum};
 
 /// The version of all files that this release writes. Version 8 has the layout of version 7, but

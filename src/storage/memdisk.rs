@@ -435,6 +435,10 @@ impl DiskFile for MemFile {
         self.write_at(buf, offset)
     }
 
+    fn allocate(&mut self, len: u64) -> bool {
+        self.write_at(&vec![0; len as usize], 0).is_ok()
+    }
+
     fn len(&self) -> io::Result<u64> {
         Ok(self.disk.0.lock().inode(self)?.current.len() as u64)
     }

@@ -21,6 +21,7 @@ use super::format::{BLOCK, Position, open_block, seal_block};
 use super::recover::damaged_file;
 use super::wal::{final_error, io_error, sync};
 use super::{Identity, StorageError};
+use crate::hash::crc32c;
 use crate::types::{Ballot, Slot, SnapshotInfo};
 
 /// Maximum number of bytes between two syncs of a snapshot.

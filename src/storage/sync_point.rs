@@ -16,6 +16,7 @@ use super::scan::{Unreadable, read_sectors};
 use super::spare::{self, SPARE};
 use super::wal::{io_error, is_full};
 use super::{Fault, StorageError};
+use crate::hash::crc32c;
 use crate::types::{Ballot, Slot};
 
 pub(super) const SYNC_POINT: &str = "mark";

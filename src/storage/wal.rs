@@ -19,6 +19,7 @@ use super::sync_point::{Jump, SYNC_POINT, SyncPoint, SyncPointFiles};
 use super::witness::WitnessFiles;
 use super::{Identity, StorageError};
 use crate::config::limits;
+use crate::hash::crc32c;
 use crate::types::{Ballot, Record, Slot, Value};
 
 /// The write-ahead log of one server. Reading needs `&self`; the writer owns the log.
@@ -335,6 +336,7 @@ impl<D: Disk> Wal<D> {
             self.next_group.reuse(bytes);
         }
         self.group = group;
+        self.ahead.note_group(stats.bytes);
         self.boundaries.entry(self.end.segment).or_insert(Start {
             group,
             at: self.end,

@@ -14,6 +14,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::disk::{Disk, DiskFile};
 use super::wal::{Wal, is_full, sync};
+use crate::hash::crc32c;
 use crate::types::{Incarnation, Origin};
 
 /// The names of the files.

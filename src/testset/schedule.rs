@@ -9,7 +9,7 @@
 //! caller lets all rows finish before it changes which servers are up.
 
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashMap};
+use std::collections::{BinaryHeap, HashMap, VecDeque};
 
 use smallvec::SmallVec;
 
@@ -23,8 +23,10 @@ pub(crate) struct Scheduler {
     rows: Vec<Row>,
     /// The last row of each account. Only looked up by key, so the map's own order has no effect.
     last: HashMap<AccountId, usize>,
-    /// Rows that wait only for the limit of rows in flight. The lowest runs first.
+    /// Rows that wait only for the limit of rows in flight. The lowest runs first. Those that never
+    /// waited for another row come in order, and need no heap.
     ready: BinaryHeap<Reverse<usize>>,
+    independent: VecDeque<usize>,
     in_flight: usize,
 }
 
@@ -63,7 +65,7 @@ impl Scheduler {
             }
         }
         if awaited == 0 {
-            self.ready.push(Reverse(index));
+            self.independent.push_back(index);
         }
         self.rows.push(Row { state: State::Waiting(awaited), successors: SmallVec::new() });
     }
@@ -73,7 +75,8 @@ impl Scheduler {
         if self.in_flight == self.max_in_flight {
             return None;
         }
-        let Reverse(index) = self.ready.pop()?;
+        let is_lowest = |row: &mut usize| self.ready.peek().is_none_or(|Reverse(other)| *row < *other);
+        let index = self.independent.pop_front_if(is_lowest).or_else(|| Some(self.ready.pop()?.0))?;
         self.in_flight += 1;
         self.rows[index].state = State::InFlight;
         Some(index)

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::recorder::{Event, Packet, Place, What};
 use crate::config::Topology;
-use crate::protocol::bank::command::{self, Command, Range, TransferRecord};
+use crate::protocol::bank::command::{self, Command, Range};
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::bank::{Bank, Effects, Status};
 use crate::protocol::paxos::Message;
@@ -260,7 +260,7 @@ fn is_of_named_accounts(command: &Command<'_>) -> bool {
 fn transfers(command: &Command<'_>, i: usize) -> Vec<Transfer> {
     match command {
         Command::Transfers { records, .. } | Command::Prepare { records, .. } => {
-            records.get(i).map(TransferRecord::get).into_iter().collect()
+            (i < records.len()).then(|| records.get(i)).into_iter().collect()
         }
         Command::Transaction { transaction, .. } => transaction.transfers().collect(),
         other => other.name(i).and_then(|name| name.transfer()).into_iter().collect(),

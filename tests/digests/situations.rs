@@ -12,7 +12,7 @@ use shardpaxosbank::ledger::{Cause, Kind};
 use crate::log::Log;
 
 /// Every name that [`kind`] returns for the logs of the simulator, which has no users.
-pub const KINDS: [&str; 41] = [
+pub const KINDS: [&str; 43] = [
     "open",
     "open for ids",
     "touch",
@@ -54,6 +54,8 @@ pub const KINDS: [&str; 41] = [
     "wall time",
     "raise",
     "forget",
+    "narrow transfers",
+    "narrow prepare",
 ];
 
 pub fn kind(block: &Command<'_>) -> &'static str {
@@ -63,6 +65,8 @@ pub fn kind(block: &Command<'_>) -> &'static str {
         Command::Open { named: true } => "open for ids",
         Command::Touch { .. } => "touch",
         Command::Mark { .. } => "mark",
+        Command::Transfers { records, .. } if records.is_narrow() => "narrow transfers",
+        Command::Prepare { records, .. } if records.is_narrow() => "narrow prepare",
         Command::Transfers { .. } => by_id("transfers", "transfers with ids"),
         Command::Prepare { .. } => by_id("prepare", "prepare with ids"),
         Command::Outcome { stamps: [_, ..], .. } => "outcome with stamps",

@@ -19,9 +19,11 @@ const DEPOSIT: u64 = 0x0123_4567_89ab;
 
 /// Adds a cent to the deposit, and mends the checksum. Returns the offset of the event.
 fn forge(file: &Path) -> usize {
+    // An entry has seven bits of an amount in each byte.
+    let amount: [u8; 5] = std::array::from_fn(|n| (DEPOSIT >> (7 * n)) as u8 | 0x80);
     let find = || {
         let bytes = std::fs::read(file).ok()?;
-        let at = bytes.windows(8).position(|bytes| bytes == DEPOSIT.to_le_bytes())?;
+        let at = bytes.windows(amount.len()).position(|bytes| bytes == amount)?;
         Some((bytes, at))
     };
     let ((mut bytes, at), mut start) = (eventually("the deposit is written", find), HEADER_BYTES);

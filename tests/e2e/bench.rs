@@ -43,11 +43,9 @@ fn a_run_is_summed_up() {
         let at = |share: &str| number(&said, &format!("/latency_us/{of}/{share}"));
         assert!(at("p50") > 0.0 && at("p50") <= at("p99") && at("p99") <= at("max"), "{of} in {said}");
     }
-    // Each transfer takes at least 24 bytes in the logs of three servers, and was sent to two of
+    // Each transfer takes at least three bytes in the logs of three servers, and was sent to two of
     // them.
-    assert!(
-        number(&said, "/wal_bytes_per_transfer") > 72.0 && number(&said, "/net_bytes_per_transfer") > 48.0
-    );
+    assert!(number(&said, "/wal_bytes_per_transfer") > 9.0 && number(&said, "/net_bytes_per_transfer") > 6.0);
     assert_eq!(number(&said, "/settings/clients"), 3.0);
     let course = said.pointer("/course/committed").and_then(Value::as_array).expect("a course");
     assert_eq!(course.iter().filter_map(Value::as_f64).sum::<f64>(), number(&said, "/committed"));
@@ -69,10 +67,9 @@ fn the_text_says_what_ran_and_what_was_checked() {
     }
 }
 
-#[test]
-fn named_accounts_are_measured_and_their_books_checked() {
+fn measure_named(flags: &[&str]) {
     let shape = ["--named", "--clusters", "2", "--accounts", "300", "--batch", "50", "--cross", "0.3"];
-    let said = object(bench(&[&shape[..], &["--balance", "20", "--json"]].concat()));
+    let said = object(bench(&[&shape[..], flags, &["--balance", "20", "--json"]].concat()));
     for path in ["/throughput_tps", "/cpu_ns_per_transfer_by/clients", "/latency_us/cross/count"] {
         assert!(number(&said, path) > 0.0, "{path} in {said}");
     }
@@ -80,6 +77,17 @@ fn named_accounts_are_measured_and_their_books_checked() {
     let answered = number(&said, "/committed") + aborted.sum::<f64>();
     assert!(answered >= 2000.0 && answered == number(&said, "/latency_us/transfer/count"), "{said}");
     assert_eq!(said["settings"]["named"], true);
+    assert_eq!(said["settings"]["resp"], !flags.is_empty());
+}
+
+#[test]
+fn named_accounts_are_measured_and_their_books_checked() {
+    measure_named(&[]);
+}
+
+#[test]
+fn named_accounts_are_measured_through_resp() {
+    measure_named(&["--resp"]);
 }
 
 /// A batch contains more reads than the requested number of operations, and they are answered

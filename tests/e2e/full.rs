@@ -36,7 +36,7 @@ use crate::common::{LIMIT, temp};
 /// Twice the reserve. The servers refuse new work when the first half is used.
 const SEGMENT: u64 = 2 << 20;
 /// More rows than are needed for that.
-const ROWS: u64 = 60_000;
+const ROWS: u64 = 300_000;
 const ACCOUNTS: u64 = 1000;
 
 /// Counts how often a file grew after a record with a value, which means that somebody may have

@@ -175,7 +175,7 @@ fn a_bank_goes_on_from_its_snapshots() {
     let options = SetFileOptions { sets: 1, reads: false, failures: false, ..SetFileOptions::default() };
     let mut before = None;
     for round in 0..3 {
-        let rows = random_set_file(round, &topology, 100_000, &options);
+        let rows = random_set_file(round, &topology, 400_000, &options);
         let file = put(dir.path(), "random", &rows);
         run(&[&["run", &file, "--data-dir", &kept_text][..], &flags, &keep].concat()).with_code(0);
         let file = put(dir.path(), "audit", &(set_text(1, &topology, &[]) + &audit_set(2, &topology)));

@@ -182,7 +182,7 @@ fn the_operating_systems_own_error_is_kept() {
 /// of it, which takes 10 ms.
 #[test]
 fn a_segment_is_ready_in_time_however_much_each_group_takes() {
-    for (group, writes) in [(24 * 1024, 5), (64 * 1024, 5), (240 * 1024, 8)] {
+    for (group, writes) in [(24 * 1024, 5), (64 * 1024, 5), (240 * 1024, 7)] {
         let disk = MemDisk::new();
         let mut wal = Wal::format(disk.clone(), identity(), SEGMENT_BYTES).expect("format");
         let (mut slot, mut most) = (0, 0);
@@ -193,7 +193,8 @@ fn a_segment_is_ready_in_time_however_much_each_group_takes() {
             wal.prepare_ahead().expect("space");
             most = most.max(disk.counts().writes - before.writes);
         }
-        // Two groups with their sync points, then twice as many zeros, and finally a header.
+        // Two groups with their sync points, then twice as many zeros or one allocation, and
+        // finally a header.
         assert_eq!(most, writes, "in groups of {group}");
     }
 }
@@ -239,4 +240,44 @@ fn a_sync_without_space_is_a_failed_sync() {
     let e = wal.secure(SEGMENT, false).expect_err("a failed sync");
     assert_ne!(e.kind(), std::io::ErrorKind::StorageFull);
     assert!(wal.secure(0, true).is_err() && wal.commit().is_err(), "for good");
+}
+
+/// While groups are large, the next segment is allocated instead of filled. It has to read as zeros
+/// all the same, also where the log ends in it.
+#[test]
+fn allocated_segments_keep_their_records_and_end_in_zeros() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let disk = FileDisk::open(dir.path()).expect("an empty directory");
+    let mut wal = Wal::format(disk.clone(), identity(), SEGMENT_BYTES).expect("space");
+    for slot in 1..=34 {
+        commit(&mut wal, &[accept(slot, 1, slot as u8, VALUE_BYTES - 3)]);
+        wal.prepare_ahead().expect("space");
+    }
+    assert!(wal.room() > SEGMENT_BYTES, "zeros would still be on their way");
+    let before = said(&wal);
+    drop(wal);
+    let (wal, recovered) = open(disk);
+    assert!(said(&wal) == before && before.values.len() == 34);
+    assert!(recovered.damaged.is_empty() && recovered.torn.is_none());
+}
+
+#[test]
+fn a_disk_that_fills_up_during_an_allocation_loses_nothing() {
+    let (disk, segment, value) = (MemDisk::new(), 1024 * 1024, 200 * 1024);
+    let mut wal = Wal::format(disk.clone(), identity(), segment).expect("space");
+    disk.set_capacity(Some(7 * segment / 2));
+    let mut slots = 1..;
+    while wal.secure(value + HEADER, false).expect("not an error").is_none_or(|room| room > value + HEADER) {
+        commit(&mut wal, &[accept(slots.next().expect("a slot"), 1, 1, value as usize)]);
+        wal.prepare_ahead().expect("not an error");
+    }
+    assert!(slots.start > 10 && log_files(&disk).len() > 3, "the fourth segment was begun");
+    disk.set_capacity(None);
+    assert_eq!(wal.secure(value, true).expect("space"), None);
+    slots.take(6).for_each(|slot| commit(&mut wal, &[accept(slot, 1, 2, value as usize)]));
+    let before = said(&wal);
+    drop(wal);
+    disk.crash(|_| Kept::Lost);
+    let (wal, recovered) = open(disk);
+    assert!(said(&wal) == before && recovered.damaged.is_empty());
 }

@@ -21,6 +21,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,8 +32,10 @@ use rand::seq::SliceRandom;
 use crate::client::followed::FollowedConfig;
 use crate::codec::{Opener, kind};
 use crate::config::Timeouts;
+use crate::connections::call::named::{self, Stamped};
 use crate::connections::call::{Call, CallAnswer, CallResult};
 use crate::connections::client_loop::{ClientThread, Poller};
+use crate::connections::tagged::Tagged;
 use crate::connections::{Conns, Context, Item, Received, Role};
 use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::{Op, Outcome};
@@ -41,7 +44,7 @@ use crate::types::{NodeId, Reason, Time};
 /// The number of calls in progress that a gateway accepts from its only client.
 pub(super) const MAX_IN_FLIGHT: usize = 8192;
 
-/// The pause after a server had too much to do.
+/// For so long, a server that had too much to do gets a call only in place of an answered one.
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
 
 /// How often each server is tried before operations are given up. The second attempt may do without
@@ -201,7 +204,7 @@ struct Pending {
     op: Op,
     since: Time,
     /// `None` for a [replay](RelayLoop::decided).
-    caller: Option<(usize, ReplyTo)>,
+    caller: Option<(usize, Rc<ReplyTo>)>,
 }
 
 /// The state of the server that the relay uses.
@@ -227,10 +230,14 @@ struct RelayLoop {
     file: Option<FollowedConfig>,
     /// Replays come first.
     unsent: VecDeque<Pending>,
-    sent: BTreeMap<u64, Pending>,
-    next_tag: u64,
-    /// When calls may be sent again.
-    resume_at: Time,
+    sent: Tagged<Pending>,
+    /// How many of those are replays.
+    sent_replays: usize,
+    /// No operation without an answer came before this time.
+    oldest: Time,
+    /// Since the gateway was last busy: until when it gets no more calls than it had accepted then,
+    /// and their number.
+    restraint: (Time, usize),
     /// The latest transactions with ids that were decided, and when. A gateway that fails may not
     /// have told the shards their outcomes. The relay then *replays* them at the next gateway,
     /// which moves no money but frees their locks. Other calls wait for that, because the locks
@@ -243,7 +250,7 @@ struct RelayLoop {
     /// The reason of each server that has rejected this program and not served it since.
     refusals: BTreeMap<NodeId, String>,
     /// The replies of this turn.
-    replies: Vec<(ReplyTo, Vec<Reply>)>,
+    replies: Vec<(Rc<ReplyTo>, Vec<Reply>)>,
 }
 
 impl RelayLoop {
@@ -255,9 +262,10 @@ impl RelayLoop {
             servers,
             gateway: Gateway::default(),
             unsent: VecDeque::new(),
-            sent: BTreeMap::new(),
-            next_tag: PROBE + 1,
-            resume_at: Time::default(),
+            oldest: Time::default(),
+            sent: Tagged::new(),
+            sent_replays: 0,
+            restraint: (Time::default(), 0),
             decided: VecDeque::new(),
             probe: None,
             failures: 0,
@@ -285,11 +293,12 @@ impl RelayLoop {
         self.deliver();
         loop {
             match batches.try_recv() {
-                Ok((ops, to)) => self.unsent.extend(ops.into_iter().map(|(number, op)| Pending {
-                    op,
-                    since: now,
-                    caller: Some((number, to.clone())),
-                })),
+                Ok((ops, to)) => {
+                    let to = Rc::new(to);
+                    let pending =
+                        |(number, op)| Pending { op, since: now, caller: Some((number, to.clone())) };
+                    self.unsent.extend(ops.into_iter().map(pending));
+                }
                 Err(TryRecvError::Empty) => break,
                 Err(TryRecvError::Disconnected) => return None,
             }
@@ -315,12 +324,21 @@ impl RelayLoop {
             }
             _ if server != self.servers[0] => {}
             Received::CallAnswer(answer) => self.on_answer(now, answer),
+            Received::Stamps(stamps) => {
+                for (tag, stamp) in stamps.iter().map(Stamped::get) {
+                    self.on_answer(
+                        now,
+                        CallAnswer { tag, result: CallResult::Done(Outcome::Stamped(stamp), None) },
+                    );
+                }
+            }
             Received::Reject(why) => _ = self.refusals.insert(server, why),
             Received::Closed => self.change_gateway(now),
             _ => {}
         }
     }
 
+    #[inline(always)]
     fn on_answer(&mut self, now: Time, CallAnswer { tag, result }: CallAnswer) {
         // Any answer counts, because the ping may have found no room behind many calls.
         (self.gateway.silent_since, self.gateway.is_pinged) = (now, false);
@@ -335,7 +353,8 @@ impl RelayLoop {
             };
             *self.told.lock() = GatewayTimeouts { timeouts, is_outdated: false };
         }
-        let Some(pending) = self.sent.remove(&tag) else { return };
+        let Some(pending) = self.sent.remove(tag) else { return };
+        self.sent_replays -= usize::from(pending.caller.is_none());
         match result {
             CallResult::Done(outcome, trouble) => {
                 if is_unreached(&outcome) && may_repeat(&pending.op, &outcome) {
@@ -347,7 +366,7 @@ impl RelayLoop {
             CallResult::Denied(why) => self.reply(pending, Outcome::Unknown, None, Some(why)),
             CallResult::Version(..) => self.reply(pending, Outcome::Unknown, None, None),
             CallResult::Busy => {
-                self.resume_at = now + BUSY_PAUSE;
+                self.restraint = (now + BUSY_PAUSE, self.sent.len());
                 self.unsent.push_front(pending);
                 // A server takes a few calls of every client, unless it is stopping.
                 if self.sent.is_empty() {
@@ -369,12 +388,13 @@ impl RelayLoop {
         }
     }
 
+    #[inline(always)]
     fn reply(&mut self, pending: Pending, outcome: Outcome, trouble: Option<Reason>, denied: Option<String>) {
         let Some((number, to)) = pending.caller else { return };
         let refusal = self.refusals.values().next().filter(|_| is_unreached(&outcome)).cloned();
         let reply = Reply { number, outcome, refusal, trouble, denied };
         match self.replies.last_mut() {
-            Some((last, replies)) if last.same_channel(&to) => replies.push(reply),
+            Some((last, replies)) if Rc::ptr_eq(last, &to) => replies.push(reply),
             _ => self.replies.push((to, vec![reply])),
         }
     }
@@ -406,6 +426,9 @@ impl RelayLoop {
             {
                 self.gateway.leave_by = Some(now + self.conns.context.timeouts.unreachable());
             }
+            Received::Stamps(_) => {
+                self.gateway.leave_by = Some(now + self.conns.context.timeouts.unreachable())
+            }
             Received::Closed => *until = now,
             _ => {}
         }
@@ -420,7 +443,7 @@ impl RelayLoop {
     fn must_leave(&self, now: Time) -> bool {
         let Gateway { silent_since, is_pinged, is_ready, leave_by, .. } = self.gateway;
         let is_silent = now.since(silent_since) >= self.conns.context.timeouts.unreachable();
-        let has_transactions = || self.sent.values().any(|pending| pending.op.is_transaction());
+        let has_transactions = || self.sent.iter().any(|pending| pending.op.is_transaction());
         is_silent && (is_pinged || !is_ready) || leave_by.is_some_and(|by| now >= by || !has_transactions())
     }
 
@@ -433,7 +456,8 @@ impl RelayLoop {
             self.conns.move_to(&addresses, &mut Vec::new());
         }
         (self.gateway, self.probe) = (Gateway { silent_since: now, ..Gateway::default() }, None);
-        for pending in std::mem::take(&mut self.sent).into_values() {
+        self.sent_replays = 0;
+        for pending in self.sent.take_all() {
             match pending.caller {
                 None => self.unsent.push_front(pending),
                 Some(_) if pending.op.is_transaction() => self.reply(pending, Outcome::Unknown, None, None),
@@ -457,6 +481,10 @@ impl RelayLoop {
             self.failures = 0;
         }
         let patience = self.conns.context.timeouts.unreachable() * MAX_WAIT;
+        // Thousands may wait, and a busy relay takes thousands of turns in a second.
+        if !is_hopeless && now.since(self.oldest) < patience {
+            return;
+        }
         for pending in std::mem::take(&mut self.unsent) {
             if is_hopeless || now.since(pending.since) >= patience {
                 let outcome = unsent_outcome(&pending.op);
@@ -465,6 +493,9 @@ impl RelayLoop {
                 self.unsent.push_back(pending);
             }
         }
+        // Those that were sent may come back.
+        let all = self.unsent.iter().chain(self.sent.iter());
+        self.oldest = all.map(|pending| pending.since).min().unwrap_or(now);
     }
 
     /// Dials the gateway, pings it, and sends the calls that wait, as far as each is due.
@@ -479,7 +510,7 @@ impl RelayLoop {
             self.conns.send(token, kind::CALL, &Call::PING);
             (gateway.is_pinged, gateway.silent_since) = (true, now);
         }
-        if !gateway.is_ready || gateway.leave_by.is_some() || now < self.resume_at {
+        if !gateway.is_ready || gateway.leave_by.is_some() {
             return;
         }
         if self.gateway.is_old {
@@ -488,16 +519,49 @@ impl RelayLoop {
             self.unsent = known;
             later.into_iter().for_each(|pending| self.reply(pending, Outcome::Unsupported, None, None));
         }
-        let mut is_replaying = self.sent.values().next().is_some_and(|pending| pending.caller.is_none());
-        while self.sent.len() < MAX_IN_FLIGHT
+        while self.sent.len() < self.window(now)
             && let Some(next) = self.unsent.front()
-            && (next.caller.is_none() || !is_replaying)
-            && self.conns.send(token, kind::CALL, &Call { tag: self.next_tag, op: next.op.clone() })
+            && (next.caller.is_none() || self.sent_replays == 0)
         {
-            is_replaying = next.caller.is_none();
-            self.sent.extend(self.unsent.pop_front().map(|pending| (self.next_tag, pending)));
-            self.next_tag += 1;
+            let is_sent = match next.op {
+                Op::Ledger { .. } => self.send_named(now, token),
+                _ => self.send_next(token),
+            };
+            if !is_sent {
+                break;
+            }
         }
+    }
+
+    /// The number of calls that may be in progress.
+    fn window(&self, now: Time) -> usize {
+        let (until, accepted) = self.restraint;
+        if now < until { accepted } else { MAX_IN_FLIGHT }
+    }
+
+    /// Sends the first operation that waits. Returns `false` if the connection has no room.
+    fn send_next(&mut self, token: usize) -> bool {
+        let tag = self.sent.next_tag();
+        let is_sent = |next: &mut Pending| self.conns.send(token, kind::CALL, &Call { tag, op: &next.op });
+        let Some(next) = self.unsent.pop_front_if(is_sent) else { return false };
+        self.sent_replays += usize::from(next.caller.is_none());
+        self.sent.insert(next);
+        true
+    }
+
+    /// Like `send_next`, for a frame full of named transactions. These are never replays.
+    fn send_named(&mut self, now: Time, token: usize) -> bool {
+        let window = self.window(now);
+        self.conns.send_with(token, kind::NAMED_CALLS, |out| {
+            let start = out.len();
+            while self.sent.len() < window
+                && let Some(Pending { op: Op::Ledger { request, .. }, .. }) = self.unsent.front()
+                && named::put_call(out, start, self.sent.next_tag(), request)
+                && let Some(next) = self.unsent.pop_front()
+            {
+                self.sent.insert(next);
+            }
+        })
     }
 }
 

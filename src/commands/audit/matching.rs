@@ -45,7 +45,7 @@ impl Incomplete {
         let transfers = self.transfers.values().map(|(transfer, _)| transfer.clone()).collect();
         let mut entry = Vec::new();
         command::put_entry(&mut entry, &Request { transfers, ..self.common.request.clone() }, "", |_| false);
-        LedgerEntry::decode(&entry).is_some_and(|entry| entry.contents == self.common.hash)
+        LedgerEntry::decode(&entry).is_some_and(|entry| entry.contents() == self.common.hash)
     }
 }
 
@@ -64,7 +64,8 @@ impl Matching {
         let entry = event.entry.filter(|entry| entry.kind.pays())?;
         let mut request = entry.to_request();
         let transfers = std::mem::take(&mut request.transfers);
-        let (common, mut agrees) = (Common { request, user: entry.user.into(), hash: entry.contents }, true);
+        let (common, mut agrees) =
+            (Common { request, user: entry.user.into(), hash: entry.contents() }, true);
         let known = match self.incomplete.entry(spot.stamp) {
             Entry::Occupied(known) => {
                 agrees = known.get().common == common && !known.get().shards.contains(&spot.shard);

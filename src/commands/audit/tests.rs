@@ -23,6 +23,11 @@ const DEPOSIT: u64 = 0x0123_4567_89ab;
 const ACROSS: u64 = 0x0077_6655_4433;
 const INSIDE: u64 = 0x0011_2233_4455;
 
+/// The beginning of a large amount in an entry, which has seven bits to a byte.
+fn lowest_bytes(amount: u64) -> [u8; 5] {
+    std::array::from_fn(|n| (amount >> (7 * n)) as u8 | 0x80)
+}
+
 /// The account with this number in a shard.
 fn account(shard: u16, number: usize) -> Account {
     let all = (0..).map(|n| format!("user{n}/EUR").parse::<Account>().expect("a name"));
@@ -151,7 +156,7 @@ impl Story {
     /// The story with a deposit that is one cent higher.
     fn with_other_deposit(&self) -> Story {
         let mut forged = self.clone();
-        forged.forge(1, "in", &DEPOSIT.to_le_bytes(), &(DEPOSIT + 1).to_le_bytes());
+        forged.forge(1, "in", &lowest_bytes(DEPOSIT), &lowest_bytes(DEPOSIT + 1));
         forged
     }
 
@@ -261,11 +266,7 @@ fn an_amount_that_is_changed_in_every_copy_is_named() {
     );
     sources.shards[0] = vec![story.source("S1", 1, disk)];
     let line = format!("{}the transfers change ", story.place_of_deposit("S1"));
-    assert_finds(
-        sources,
-        &[],
-        &["do not lead to their hash", &line, "do not give the hash of their request"],
-    );
+    assert_finds(sources, &[], &["do not lead to their hash", &line]);
 }
 
 #[test]
@@ -294,7 +295,7 @@ fn the_sides_of_a_transaction_must_agree() {
     let (mut across, mut inside, mut lacking) = (Story::new(), Story::new(), Story::new());
     across.forge(2, "across", b"across", b"beyond");
     assert_finds(across.sources(), &[], &["has another transaction under this stamp"]);
-    inside.forge(3, "apart", &INSIDE.to_le_bytes(), &(INSIDE + 1).to_le_bytes());
+    inside.forge(3, "apart", &lowest_bytes(INSIDE), &lowest_bytes(INSIDE + 1));
     assert_finds(inside.sources(), &[], &["the transfers change ", "do not give the hash of their request"]);
     lacking.events[2].pop();
     assert_finds(lacking.sources(), &[], &["D3, S7: its state gives ", "D3 lacks its side"]);

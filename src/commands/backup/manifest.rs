@@ -10,6 +10,7 @@ use super::place::Layers;
 use super::{read_file, unusable};
 use crate::commands::exit::{CommandError, ResultExt, cannot_be};
 use crate::config::Topology;
+use crate::hash::crc32c;
 use crate::protocol::bank::Anchor;
 use crate::storage::Disk;
 use crate::types::ShardId;

@@ -46,6 +46,7 @@ use crate::commands::configuration;
 use crate::commands::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::commands::inspect::servers;
 use crate::config::{Topology, limits};
+use crate::hash::crc32c;
 use crate::ledger::Stamp;
 use crate::print;
 use crate::protocol::bank::{Anchor, Bank, ImageError, Incoming};

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::report::Item;
 use crate::config::Placement;
-use crate::ledger::{Account, Stamp, bucket_of, is_world};
+use crate::ledger::{Account, Stamp, home_of_name};
 use crate::protocol::bank::command::{self, LedgerEntry};
 use crate::protocol::bank::{Bank, Event, Status, StoppedShards};
 use crate::types::{ShardId, TxnId, Value};
@@ -15,12 +15,12 @@ use crate::types::{ShardId, TxnId, Value};
 /// The shards of the accounts that an entry names. `world` has a part in each of them.
 fn homes<'a>(placement: &'a Placement, entry: &LedgerEntry<'a>) -> impl Iterator<Item = ShardId> + use<'a> {
     let names = [entry.account].into_iter().chain(entry.transfers().flat_map(|one| [one.from, one.to]));
-    names.filter(|name| !is_world(name)).map(|name| placement.home_of_bucket(|| bucket_of(name)))
+    names.filter_map(|name| home_of_name(placement, name))
 }
 
 /// Identifies a request across its attempts. Locks and events share no id.
 fn identify(entry: &LedgerEntry<'_>) -> Vec<u8> {
-    [&entry.contents.to_le_bytes(), entry.account, b"\0", entry.key].concat()
+    [&entry.contents().to_le_bytes(), entry.account, b"\0", entry.key].concat()
 }
 
 fn decode(side: &Value) -> LedgerEntry<'_> {
@@ -106,9 +106,7 @@ impl Evidence {
                     command::put_joined_entry(&mut bytes, &entries, |one| is_own(one.from) || is_own(one.to));
                     Value(bytes.into())
                 };
-                let entry = join(&|name| {
-                    !is_world(name) && self.placement.home_of_bucket(|| bucket_of(name)) == shard
-                });
+                let entry = join(&|name| home_of_name(&self.placement, name) == Some(shard));
                 let text = format!("{stamp} {}", decode(&join(&|_| true)).to_request());
                 lacking.push(Lacking { shard, stamp, lock: locks.get(&shard).copied(), entry, text });
             }

@@ -114,7 +114,9 @@ fn a_foreign_copy_with_other_boundaries_does_not_block_the_true_one() {
 
 #[test]
 fn a_file_that_can_be_read_again_is_whole_again() {
-    let pieces = pieces("a");
+    let mut pieces = pieces("a");
+    // The last piece would fill its file.
+    pieces.pop();
     let (disk, files) = written(&pieces);
     let name = files.active().expect("a file").file_name();
     // A restart meanwhile must not write what it could not read.

@@ -24,7 +24,7 @@ use crate::types::{ClientId, NodeId, Origin, Session, ShardId, Time, Value};
 const ME: NodeId = NodeId(1);
 const TOPOLOGY: Topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
 const BOTH: [ShardId; 2] = [ShardId(1), ShardId(2)];
-const FILE_BYTES: u64 = 512;
+const FILE_BYTES: u64 = 352;
 const TODAY: u64 = 1_800_000_000_000_000_000;
 
 #[derive(Default)]

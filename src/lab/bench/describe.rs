@@ -14,6 +14,9 @@ pub(crate) fn run(args: &BenchArgs, topology: &Topology) -> String {
         Place::Elsewhere(config) => format!("as {} describes them", config.display()),
     };
     let path = match args.named {
+        true if args.resp => {
+            "Each transfer has a random key, and goes between named accounts through a Redis pipeline."
+        }
         true => "Each transfer has a random key, and goes between named accounts through the Rust library.",
         false => "This is the bank's own protocol, without keys; Redis clients take a slower path.",
     };

@@ -8,6 +8,7 @@
 //! transfers across shards, any account of another shard. A coin flip decides which of the two
 //! pays.
 
+use std::hint::select_unpredictable;
 use std::ops::RangeInclusive;
 
 use rand::rngs::SmallRng;
@@ -19,7 +20,7 @@ use crate::protocol::txn::Op;
 use crate::types::{AccountId, Transfer};
 
 /// The largest amount; the smallest is 1.
-const MAX_AMOUNT: i64 = 9;
+const MAX_AMOUNT: u32 = 9;
 
 /// The transactions of SmallBank (Alomari et al., "The Cost of Serializability on Platforms That
 /// Use Snapshot Isolation", ICDE 2008) and their counterparts here. Customer `c` has the savings
@@ -85,20 +86,17 @@ pub(crate) struct Asked {
 }
 
 impl Asked {
-    /// # Panics
-    ///
-    /// If no [`Source`] generates operations of this kind.
-    pub(crate) fn of(op: &Op, topology: &Topology) -> Asked {
-        match *op {
-            Op::Transfer(Transfer { from, to, amount }) => {
-                let within =
-                    topology.placement().first_homes_of(from, to).is_some_and(|(from, to)| from == to);
-                let kind = if within { Kind::Within } else { Kind::Across };
-                Asked { from, to, amount: amount as u32, kind }
-            }
-            Op::Read(account) => Asked { from: account, to: account, amount: 0, kind: Kind::Read },
-            _ => unreachable!("nothing else is drawn"),
-        }
+    fn read(account: u64) -> Asked {
+        Asked { from: AccountId(account), to: AccountId(account), amount: 0, kind: Kind::Read }
+    }
+
+    #[inline]
+    pub(crate) fn transfer(&self) -> Transfer {
+        Transfer { from: self.from, to: self.to, amount: self.amount.into() }
+    }
+
+    pub(crate) fn op(&self) -> Op {
+        if self.kind == Kind::Read { Op::Read(self.from) } else { Op::Transfer(self.transfer()) }
     }
 }
 
@@ -113,8 +111,8 @@ pub(crate) struct Source {
 
 /// The distribution of the first account's rank.
 enum Ranks {
-    /// All ranks up to this one are equally likely.
-    Uniform(u64),
+    /// All shards are equally likely, and all accounts of a shard.
+    Uniform,
     Zipf(Zipf<f64>),
     First,
 }
@@ -124,7 +122,7 @@ impl Source {
     pub(crate) fn new(topology: &Topology, mix: Mix, skew: f64, seed: u64) -> Source {
         let ranks = match Zipf::new(topology.accounts as f64, skew / (1.0 - skew)) {
             Ok(zipf) if skew > 0.0 => Ranks::Zipf(zipf),
-            Ok(_) => Ranks::Uniform(topology.accounts),
+            Ok(_) => Ranks::Uniform,
             Err(_) => Ranks::First,
         };
         let shards =
@@ -132,35 +130,50 @@ impl Source {
         Source { mix, shards, ranks, rng: SmallRng::seed_from_u64(seed) }
     }
 
-    /// Appends the operations of one transaction.
-    pub(crate) fn draw(&mut self, out: &mut Vec<Op>) {
+    /// Appends the operations of whole transactions until there are at least so many.
+    pub(crate) fn fill(&mut self, out: &mut Vec<Asked>, count: usize) {
+        while out.len() < count {
+            self.draw(out);
+        }
+    }
+
+    #[inline(always)]
+    fn draw(&mut self, out: &mut Vec<Asked>) {
         match self.mix {
             Mix::Plain { cross, reads } => {
                 let (shard, first) = self.first();
                 if reads > 0.0 && self.rng.random_bool(reads) {
-                    return out.push(Op::Read(AccountId(first)));
+                    return out.push(Asked::read(first));
                 }
                 let second = self.second(shard, first, cross);
-                let (from, to) = if self.rng.next_u32() & 1 == 0 { (first, second) } else { (second, first) };
-                out.push(self.transfer(from, to));
+                let (from, to) =
+                    select_unpredictable(self.rng.next_u32() & 1 == 0, (first, second), (second, first));
+                out.push(self.transfer(shard, from, to));
             }
             Mix::SmallBank { cross } => self.draw_small_bank(cross, out),
         }
     }
 
-    fn transfer(&mut self, from: u64, to: u64) -> Op {
-        let amount = self.rng.random_range(1..=MAX_AMOUNT);
-        Op::Transfer(Transfer { from: AccountId(from), to: AccountId(to), amount })
+    /// One of the accounts is in the shard with this index.
+    #[inline(always)]
+    fn transfer(&mut self, shard: usize, from: u64, to: u64) -> Asked {
+        let (amount, own) = (1 + self.below(MAX_AMOUNT.into()) as u32, &self.shards[shard]);
+        let kind = if own.contains(&from) & own.contains(&to) { Kind::Within } else { Kind::Across };
+        Asked { from: AccountId(from), to: AccountId(to), amount, kind }
     }
 
     /// Draws an account by its rank, and returns it with the index of its shard.
+    #[inline(always)]
     fn first(&mut self) -> (usize, u64) {
         let shards = self.shards.len() as u64;
         // Shards may differ in size, so a rank may lie beyond the last account. It is drawn again
         // then.
         loop {
             let rank = match &self.ranks {
-                Ranks::Uniform(count) => self.rng.random_range(0..*count),
+                Ranks::Uniform => {
+                    let shard = if shards == 1 { 0 } else { self.below(shards) as usize };
+                    return (shard, self.account_of(shard));
+                }
                 Ranks::Zipf(zipf) => zipf.sample(&mut self.rng) as u64 - 1,
                 Ranks::First => 0,
             };
@@ -172,19 +185,32 @@ impl Source {
         }
     }
 
+    /// A number below this one. The bias is less than one in a billion for any bank.
+    #[inline(always)]
+    fn below(&mut self, limit: u64) -> u64 {
+        ((u128::from(self.rng.next_u64()) * u128::from(limit)) >> u64::BITS) as u64
+    }
+
+    #[inline(always)]
+    fn account_of(&mut self, shard: usize) -> u64 {
+        let (start, end) = (*self.shards[shard].start(), *self.shards[shard].end());
+        start + self.below(end + 1 - start)
+    }
+
+    #[inline(always)]
     fn second(&mut self, shard: usize, first: u64, cross: f64) -> u64 {
         let alone = self.shards[shard].start() == self.shards[shard].end();
         if self.shards.len() > 1 && (alone || cross > 0.0 && self.rng.random_bool(cross)) {
-            let other = (shard + self.rng.random_range(1..self.shards.len())) % self.shards.len();
-            return self.rng.random_range(self.shards[other].clone());
+            let other = self.below(self.shards.len() as u64 - 1) as usize;
+            return self.account_of(other + usize::from(other >= shard));
         }
         // Draws from all accounts of the shard but the first one.
         let (start, end) = (*self.shards[shard].start(), *self.shards[shard].end());
-        let drawn = self.rng.random_range(start..end);
+        let drawn = start + self.below(end - start);
         drawn + u64::from(drawn >= first)
     }
 
-    fn draw_small_bank(&mut self, cross: f64, out: &mut Vec<Op>) {
+    fn draw_small_bank(&mut self, cross: f64, out: &mut Vec<Asked>) {
         let (shard, first) = self.first();
         let mut dice = self.rng.random_range(0..100);
         let kind = SMALL_BANK.iter().find(|(_, share)| {
@@ -197,11 +223,11 @@ impl Source {
         let desk = *self.shards[shard].end();
         match kind {
             SmallBank::Balance => {
-                out.extend([savings, checking].map(|account| Op::Read(AccountId(account))));
+                out.extend([savings, checking].map(Asked::read));
             }
-            SmallBank::DepositChecking => out.push(self.transfer(desk, checking)),
-            SmallBank::TransactSavings => out.push(self.transfer(desk, savings)),
-            SmallBank::WriteCheck => out.push(self.transfer(checking, desk)),
+            SmallBank::DepositChecking => out.push(self.transfer(shard, desk, checking)),
+            SmallBank::TransactSavings => out.push(self.transfer(shard, desk, savings)),
+            SmallBank::WriteCheck => out.push(self.transfer(shard, checking, desk)),
             SmallBank::Amalgamate | SmallBank::SendPayment => {
                 let other = loop {
                     let other = self.second(shard, first, cross);
@@ -212,9 +238,9 @@ impl Source {
                     }
                 };
                 if kind == SmallBank::Amalgamate {
-                    out.push(self.transfer(savings, other));
+                    out.push(self.transfer(shard, savings, other));
                 }
-                out.push(self.transfer(checking, other));
+                out.push(self.transfer(shard, checking, other));
             }
         }
     }
@@ -248,10 +274,12 @@ mod tests {
     fn drawn(mix: Mix, skew: f64, count: usize) -> Vec<Op> {
         let mut source = Source::new(&TOPOLOGY, mix, skew, 7);
         let mut ops = Vec::new();
-        while ops.len() < count {
-            source.draw(&mut ops);
+        source.fill(&mut ops, count);
+        for asked in ops.iter().filter(|asked| asked.kind != Kind::Read) {
+            let (from, to) = TOPOLOGY.placement().homes_of(asked.from, asked.to).expect("two accounts");
+            assert_eq!(asked.kind == Kind::Within, from == to);
         }
-        ops
+        ops.iter().map(Asked::op).collect()
     }
 
     fn transfers(ops: &[Op]) -> Vec<Transfer> {
@@ -266,7 +294,7 @@ mod tests {
         for (cross, reads) in [(0.0, 0.0), (0.3, 0.2), (1.0, 0.0)] {
             let ops = drawn(Mix::Plain { cross, reads }, 0.4, 20_000);
             let transfers = transfers(&ops);
-            assert!(transfers.iter().all(|t| t.from != t.to && (1..=MAX_AMOUNT).contains(&t.amount)));
+            assert!(transfers.iter().all(|t| t.from != t.to && (1..=MAX_AMOUNT.into()).contains(&t.amount)));
             let across = transfers.iter().filter(|t| shard(t.from) != shard(t.to)).count();
             let near = |count: usize, of: usize, share: f64| (count as f64 / of as f64 - share).abs() < 0.02;
             assert!(near(across, transfers.len(), cross), "{across} of {}", transfers.len());

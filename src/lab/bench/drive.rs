@@ -20,14 +20,13 @@ use rustix::time::{
 };
 
 use crate::commands::exit::{CommandError, ResultExt};
-use crate::config::Topology;
 use crate::connections::clock::{Clock, until};
 use crate::connections::coordinator_io::CoordinatorIo;
 use crate::connections::{Conns, Context, Item};
 use crate::lab::bench::draw::{Asked, Kind, Source};
 use crate::lab::bench::floor::wait;
 use crate::metrics::Latencies;
-use crate::protocol::txn::{self, Coordinator, Op, Outcome, Output, Reach};
+use crate::protocol::txn::{self, Answer, Coordinator, Op, Outcome, Output, Reach};
 use crate::types::{Reason, Slot, Time};
 
 const WAKER: Token = Token(0);
@@ -101,6 +100,24 @@ impl Measured {
     /// The operations that were answered during the measurement.
     pub(crate) fn answered(&self) -> u64 {
         self.committed + self.reads + self.unknown + self.unread + self.aborted.values().sum::<u64>()
+    }
+
+    /// Counts operations with one outcome and one latency, at this time of the measurement: so many
+    /// transfers within a shard, transfers across shards, and reads.
+    pub(crate) fn count(&mut self, outcome: &Outcome, at: Duration, latency: Duration, kinds: [u64; 3]) {
+        let ([.., reads], count) = (kinds, kinds.iter().sum::<u64>());
+        match outcome {
+            Outcome::Unknown => self.unknown += count,
+            Outcome::Committed => self.committed += count,
+            Outcome::Balance(_) => self.reads += count,
+            _ if reads > 0 => self.unread += count,
+            Outcome::Aborted(reason) => *self.aborted.entry(*reason).or_default() += count,
+            _ => {}
+        }
+        self.add_to_course(at, if *outcome == Outcome::Committed { count } else { 0 });
+        let all = [&mut self.within, &mut self.across, &mut self.read].into_iter().zip(kinds);
+        all.filter(|(_, count)| *count > 0)
+            .for_each(|(latencies, count)| latencies.record_many(latency, count));
     }
 
     /// Counts commits at this time of the measurement.
@@ -178,31 +195,13 @@ struct Client {
     deadline: Option<Time>,
 }
 
-/// Consecutive equal observations, which are recorded together. The answers to one batch often
-/// arrive at once.
-#[derive(Default)]
-struct Streak {
-    latency: Duration,
-    kind: Kind,
-    count: u64,
-    committed: u64,
-    /// The time of the answers since the measurement began.
-    at: Duration,
-}
-
 struct Driver<'a> {
     load: Load,
-    topology: Topology,
     clock: Clock,
     source: Source,
     clients: Vec<Client>,
     touched: Vec<usize>,
-    drawn: Vec<Op>,
     spare: Vec<Vec<Asked>>,
-    streak: Streak,
-    /// Committed transfers that are not in `changes` yet. Updating `changes` in a separate loop is
-    /// several times as fast.
-    done: Vec<Asked>,
     changes: Vec<i64>,
     measured: Measured,
     unresolved: u64,
@@ -241,15 +240,11 @@ pub(crate) fn drive(
     }
     let mut driver = Driver {
         load,
-        topology: context.topology,
         clock,
         source,
         touched: (0..clients.len()).collect(),
         clients,
-        drawn: Vec::new(),
         spare: Vec::new(),
-        streak: Streak::default(),
-        done: Vec::new(),
         changes: vec![0; context.topology.accounts as usize],
         measured: Measured::default(),
         unresolved: 0,
@@ -277,9 +272,25 @@ impl Client {
         }
     }
 
+    #[inline]
     fn submit(&mut self, now: Time, tag: u64, op: Op) {
         self.outlet.coordinator.step(now, txn::Input::Submit { tag, op }, &mut self.out);
     }
+}
+
+/// Adds committed transfers to the changes of their accounts. A loop that does nothing else lets
+/// their cache misses overlap.
+pub(crate) fn add_changes<'a>(changes: &mut [i64], committed: impl Iterator<Item = &'a Asked>) {
+    for Asked { from, to, amount, .. } in committed {
+        changes[from.0 as usize - 1] -= i64::from(*amount);
+        changes[to.0 as usize - 1] += i64::from(*amount);
+    }
+}
+
+/// Whether two answers can be counted together: both are commits of one batch, as nearly all are.
+fn are_alike(one: &Answer, next: &Answer) -> bool {
+    one.tag >> INDEX_BITS == next.tag >> INDEX_BITS
+        && matches!((&one.outcome, &next.outcome), (Outcome::Committed, Outcome::Committed))
 }
 
 /// The answers to an operation that every client's coordinator executes outside of the load.
@@ -349,7 +360,6 @@ impl Driver<'_> {
         (self.progress)(done.clamp(0.0, 1.0));
         if done >= 1.0 || self.stop.load(Ordering::Relaxed) {
             self.over = Some(now);
-            self.flush_streak();
             self.measured.span = now.since(self.warm);
         }
     }
@@ -421,23 +431,19 @@ impl Driver<'_> {
                     self.ask_for_more(now, n);
                 }
                 let client = &mut self.clients[n];
-                let mut out = std::mem::take(&mut client.out);
-                let answers = client.outlet.end_turn(now, &mut out);
-                client.out = out;
-                if answers.is_empty() && client.out.answers.is_empty() {
-                    break;
-                }
-                for answer in answers {
-                    if answer.tag == LAST {
-                        self.answer_last(n, answer.outcome, question.as_deref_mut());
+                let answers = client.outlet.end_turn(now, &mut client.out);
+                let is_done = answers.is_empty() && client.out.answers.is_empty();
+                for run in answers.chunk_by(are_alike) {
+                    if run[0].tag == LAST {
+                        self.answer_last(n, &run[0].outcome, question.as_deref_mut());
                     } else {
-                        self.answer(now, n, answer.tag, &answer.outcome);
+                        self.answer(now, n, run);
                     }
                 }
-            }
-            for transfer in self.done.drain(..) {
-                self.changes[transfer.from.0 as usize - 1] -= i64::from(transfer.amount);
-                self.changes[transfer.to.0 as usize - 1] += i64::from(transfer.amount);
+                self.clients[n].out.reuse(answers);
+                if is_done {
+                    break;
+                }
             }
             let client = &mut self.clients[n];
             client.outlet.conns.flush(&mut received);
@@ -453,12 +459,12 @@ impl Driver<'_> {
 
     /// Counts an answer to the current question. All shards need a leader, so a client that does
     /// not know one for each asks again.
-    fn answer_last(&mut self, n: usize, outcome: Outcome, question: Option<&mut Question>) {
+    fn answer_last(&mut self, n: usize, outcome: &Outcome, question: Option<&mut Question>) {
         let Some(question) = question else { return };
         if let Outcome::Confirmed(reaches) = outcome {
             let decided =
                 |reach| if let Reach::Leader { decided, .. } = reach { Some(decided) } else { None };
-            let Some(decided) = reaches.into_iter().map(decided).collect() else {
+            let Some(decided) = reaches.iter().copied().map(decided).collect() else {
                 return self.clients[n].submit(self.clock.now(), LAST, Op::Confirm { anew: true });
             };
             question.decided.get_or_insert(decided);
@@ -474,12 +480,13 @@ impl Driver<'_> {
             let mut asked = self.spare.pop().unwrap_or_default();
             let client = &mut self.clients[n];
             let number = client.first + client.batches.len() as u64;
-            while asked.len() < self.load.batch {
-                self.source.draw(&mut self.drawn);
-                for op in self.drawn.drain(..) {
-                    let tag = number << INDEX_BITS | asked.len() as u64;
-                    asked.push(Asked::of(&op, &self.topology));
-                    client.submit(now, tag, op);
+            self.source.fill(&mut asked, self.load.batch);
+            for (tag, asked) in (number << INDEX_BITS..).zip(&asked) {
+                match asked.kind {
+                    Kind::Read => client.submit(now, tag, asked.op()),
+                    _ => {
+                        client.outlet.coordinator.submit_transfer(now, tag, asked.transfer(), &mut client.out)
+                    }
                 }
             }
             client.under_way += 1;
@@ -488,76 +495,53 @@ impl Driver<'_> {
         }
     }
 
-    fn answer(&mut self, now: Time, n: usize, tag: u64, outcome: &Outcome) {
-        let client = &mut self.clients[n];
-        let place = (tag >> INDEX_BITS).checked_sub(client.first).map(|place| place as usize);
+    /// Counts answers that are [alike](are_alike).
+    fn answer(&mut self, now: Time, n: usize, run: &[Answer]) {
+        let (client, outcome) = (&mut self.clients[n], &run[0].outcome);
+        let place = (run[0].tag >> INDEX_BITS).checked_sub(client.first).map(|place| place as usize);
         let Some(batch) = place.and_then(|place| client.batches.get_mut(place)) else { return };
-        let index = (tag & ((1 << INDEX_BITS) - 1)) as usize;
-        let asked = batch.asked[index];
-        let counts = self.over.is_none() && now >= self.warm;
-        let latency = now.since(batch.due);
-        // The second answer to an operation with an unknown outcome resolves it. It does not count
-        // as a result.
-        let late = !batch.unknown.is_empty() && batch.unknown.remove(&index);
-        self.unresolved -= u64::from(late);
-        let kind = asked.kind;
-        if *outcome == Outcome::Committed {
-            self.done.push(asked);
+        let (is_committed, is_unknown) = (*outcome == Outcome::Committed, *outcome == Outcome::Unknown);
+        let (mut count, mut across, mut reads) = (0, 0, 0);
+        let indices = run.iter().map(|answer| (answer.tag & ((1 << INDEX_BITS) - 1)) as usize);
+        if is_committed {
+            add_changes(&mut self.changes, indices.clone().map(|index| &batch.asked[index]));
         }
-        if *outcome == Outcome::Unknown {
-            batch.unknown.insert(index);
-            self.unresolved += 1;
-        }
-        if late {
-            return self.forget_done(n);
-        }
-        if kind != Kind::Read {
-            self.measured.transfers_in_all += 1;
-            self.measured.committed_in_all += u64::from(*outcome == Outcome::Committed);
-        }
-        let measured = &mut self.measured;
-        match (outcome, kind) {
-            _ if !counts => {}
-            (Outcome::Unknown, _) => measured.unknown += 1,
-            (Outcome::Committed, _) => measured.committed += 1,
-            (Outcome::Balance(_), _) => measured.reads += 1,
-            (_, Kind::Read) => measured.unread += 1,
-            (Outcome::Aborted(reason), _) => *measured.aborted.entry(*reason).or_default() += 1,
-            _ => {}
-        }
-        batch.left -= 1;
-        batch.counted += u64::from(counts);
-        let whole = batch.left == 0;
-        // Only finished batches count towards the end of the run. Reads are answered before
-        // transfers, so a short run would measure nothing else otherwise.
-        self.answered += if whole { batch.counted } else { 0 };
-        if counts {
-            if (self.streak.latency, self.streak.kind) != (latency, kind) {
-                self.flush_streak();
-                (self.streak.latency, self.streak.kind) = (latency, kind);
-                self.streak.at = now.since(self.warm);
+        for index in indices {
+            let kind = batch.asked[index].kind;
+            // The second answer to an operation with an unknown outcome resolves it. It does not
+            // count as a result.
+            if !batch.unknown.is_empty() && batch.unknown.remove(&index) {
+                self.unresolved -= 1;
+            } else {
+                count += 1;
+                across += u64::from(kind == Kind::Across);
+                reads += u64::from(kind == Kind::Read);
             }
-            self.streak.count += 1;
-            self.streak.committed += u64::from(*outcome == Outcome::Committed);
-            if whole {
-                self.measured.batch.record(latency);
+            if is_unknown {
+                batch.unknown.insert(index);
+                self.unresolved += 1;
             }
         }
-        if whole {
-            self.clients[n].under_way -= 1;
-            self.forget_done(n);
+        let (measured, counts) = (&mut self.measured, self.over.is_none() && now >= self.warm);
+        measured.transfers_in_all += count - reads;
+        measured.committed_in_all += if is_committed { count } else { 0 };
+        batch.left -= count as usize;
+        let is_whole = count > 0 && batch.left == 0;
+        if counts && count > 0 {
+            let latency = now.since(batch.due);
+            measured.count(outcome, now.since(self.warm), latency, [count - across - reads, across, reads]);
+            batch.counted += count;
+            if is_whole {
+                measured.batch.record(latency);
+            }
         }
-    }
-
-    fn flush_streak(&mut self) {
-        let Streak { latency, kind, count, committed, at } = std::mem::take(&mut self.streak);
-        self.measured.add_to_course(at, committed);
-        let latencies = match kind {
-            Kind::Within => &mut self.measured.within,
-            Kind::Across => &mut self.measured.across,
-            Kind::Read => &mut self.measured.read,
-        };
-        latencies.record_many(latency, count);
+        if is_whole {
+            // Only finished batches count towards the end of the run. Reads are answered before
+            // transfers, so a short run would measure nothing else otherwise.
+            self.answered += batch.counted;
+            client.under_way -= 1;
+        }
+        self.forget_done(n);
     }
 
     fn forget_done(&mut self, n: usize) {

@@ -9,6 +9,7 @@
 //! Deliberately absent: any knowledge of how a server works. The benchmark measures what any client
 //! could see. Only the kernel and the servers' own counters add to that.
 
+mod callers;
 mod check;
 mod describe;
 mod draw;
@@ -83,6 +84,8 @@ pub struct BenchArgs {
     pub mix: Mix,
     /// Whether the transfers have keys, and go between named accounts.
     pub named: bool,
+    /// Whether these transfers go through Redis' protocol instead of the library.
+    pub resp: bool,
     /// From 0 to 1, see [`draw`].
     pub skew: f64,
     pub seed: u64,
@@ -276,7 +279,7 @@ fn measure(args: &BenchArgs, mut bank: Bank, stop: &AtomicBool) -> Result<Figure
     let clients = || {
         let progress = |share: f64| bar.set_position((share * 1000.0) as u64);
         if let Some(twins) = &twins {
-            return twins.drive(args.load, source, stop, &progress);
+            return twins.drive(args.load, args.resp, source, stop, &progress);
         }
         let finished = drive::drive(context, args.load, source, stop, &progress)?;
         // The kernel keeps the thread's statistics only while the thread exists.
@@ -358,6 +361,7 @@ fn settings(args: &BenchArgs, topology: &Topology) -> Value {
         "rate": rate,
         "mix": mix,
         "named": args.named,
+        "resp": args.resp,
         "cross": cross,
         "reads": reads,
         "skew": args.skew,

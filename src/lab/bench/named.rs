@@ -1,5 +1,5 @@
 //! The load of `--named`: transfers with random keys between named accounts, sent as a program
-//! sends them, through [`Bank::execute_all`].
+//! sends them: through [`Bank::execute_all`], or as a Redis client.
 //!
 //! Each numbered account has a named twin in the same shard, so both loads draw the same transfers.
 //! A call blocks, so each batch under way has a thread.
@@ -11,16 +11,17 @@ use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use crate::client::{Bank, ClusterConfig, Error};
+use crate::client::{Bank, ClusterConfig};
 use crate::commands::exit::{CommandError, ResultExt};
 use crate::config::{Settings, Topology};
 use crate::connections::Context;
+use crate::lab::bench::callers::{Caller, Payment};
 use crate::lab::bench::draw::{Asked, Kind, Source};
-use crate::lab::bench::drive::{End, Finished, Load, MAX_SLEEP, Measured};
+use crate::lab::bench::drive::{End, Finished, Load, MAX_SLEEP, Measured, add_changes};
 use crate::lab::bench::figures::CLIENTS;
 use crate::lab::bench::usage;
-use crate::ledger::{Account, Amount, Cause, Limit, Query, Request, Stamp};
-use crate::types::Reason;
+use crate::ledger::{Account, Amount, Limit, Query, Request};
+use crate::protocol::txn::Outcome;
 
 /// The most batches that all clients together may have under way.
 pub(crate) const MAX_THREADS: usize = 1024;
@@ -59,35 +60,51 @@ impl Twins {
         Bank::connect_to(&self.config).or_failure("a client cannot connect")
     }
 
+    /// A caller for each batch under way. Those of a library share its connection, and Redis
+    /// clients go to all servers in turn.
+    fn callers(&self, load: Load, is_resp: bool) -> Result<Vec<Caller>, CommandError> {
+        if is_resp {
+            let servers = self.config.context.addresses.values().cycle();
+            return servers.take(load.clients * load.in_flight).map(Caller::redis).collect();
+        }
+        let banks: Vec<Bank> = (0..load.clients).map(|_| self.connect()).collect::<Result<_, _>>()?;
+        Ok(banks
+            .into_iter()
+            .flat_map(|bank| std::iter::repeat_n(bank, load.in_flight))
+            .map(Caller::Library)
+            .collect())
+    }
+
     /// Drives the bank, and also returns the processor time of the clients in nanoseconds.
     pub(crate) fn drive(
         &self,
         load: Load,
+        is_resp: bool,
         source: Source,
         stop: &AtomicBool,
         progress: &(dyn Fn(f64) + Sync),
     ) -> Result<(Finished, Option<u64>), CommandError> {
-        let banks: Vec<Bank> = (0..load.clients).map(|_| self.connect()).collect::<Result<_, _>>()?;
+        let mut callers = self.callers(load, is_resp)?;
         let (changes, begun) = (vec![0; self.accounts.len()], Instant::now());
         let finished =
             Finished { measured: Measured::default(), changes, unresolved: 0, decided: Vec::new() };
         let tally = Mutex::new(Tally { source, drawn: 0, finished, is_over: false });
         let run = Run { twins: self, load, begun, warm: begun + load.warm_up, tally, stop, progress };
         let ran = std::thread::scope(|scope| {
-            let spawn = |bank| {
+            let spawn = |caller| {
                 let thread = std::thread::Builder::new().name(CLIENTS.into());
                 let run = &run;
-                let spawned = thread.spawn_scoped(scope, move || run.send_batches(bank));
+                let spawned = thread.spawn_scoped(scope, move || run.send_batches(caller));
                 spawned.inspect_err(|_| run.tally.lock().is_over = true)
             };
-            let callers = banks.iter().flat_map(|bank| std::iter::repeat_n(bank, load.in_flight));
-            let threads: Result<Vec<_>, _> = callers.map(spawn).collect();
+            let threads: Result<Vec<_>, _> = callers.iter_mut().map(spawn).collect();
             let threads = threads.or_failure("the clients' threads cannot be started")?;
             let panicked = |_| Err(CommandError::failure("a client's thread panicked"));
             let ended = threads.into_iter().map(|thread| thread.join().unwrap_or_else(panicked));
             ended.collect::<Result<Vec<Option<u64>>, _>>()
         })?;
-        let ran = ran.into_iter().chain([usage::threads()?.get(RELAY).copied()]).sum();
+        let relays = (!is_resp).then_some(usage::threads()?.get(RELAY).copied());
+        let ran = ran.into_iter().chain(relays).sum();
         Ok((run.tally.into_inner().finished, ran))
     }
 
@@ -160,31 +177,28 @@ struct Run<'a> {
 impl Run<'_> {
     /// Sends one batch after another until the run is over, and returns the thread's processor
     /// time.
-    fn send_batches(&self, bank: &Bank) -> Result<Option<u64>, CommandError> {
+    fn send_batches(&self, caller: &mut Caller) -> Result<Option<u64>, CommandError> {
         let mut keys = SmallRng::seed_from_u64(rand::random());
         while let Some((due, batch)) = self.next_batch() {
-            let request = |asked: &Asked| {
+            let payment = |asked: &Asked| {
                 let [from, to] = [asked.from, asked.to].map(|n| &self.twins.accounts[n.0 as usize - 1]);
-                Request::transfer(&format!("{:016x}", keys.next_u64()), from, to, Amount(asked.amount.into()))
+                Payment { key: keys.next_u64(), from: from.clone(), to: to.clone(), amount: asked.amount }
             };
-            let results = bank.execute_all(batch.iter().map(request));
+            let outcomes = caller.pay(&batch.iter().map(payment).collect::<Vec<_>>());
             let mut tally = self.tally.lock();
-            if let Err(e) = self.record(&mut tally, due, &batch, results) {
-                tally.is_over = true;
-                return Err(CommandError::failure(e).about("a transfer has failed"));
-            }
+            let outcomes = outcomes.inspect_err(|_| tally.is_over = true)?;
+            self.record(&mut tally, due, &batch, &outcomes);
         }
         Ok(usage::this_thread())
     }
 
     /// Draws a batch, and waits until it is due.
     fn next_batch(&self) -> Option<(Instant, Vec<Asked>)> {
-        let (mut tally, mut ops) = (self.tally.lock(), Vec::with_capacity(self.load.batch));
-        (0..self.load.batch).for_each(|_| tally.source.draw(&mut ops));
+        let (mut tally, mut batch) = (self.tally.lock(), Vec::with_capacity(self.load.batch));
+        tally.source.fill(&mut batch, self.load.batch);
         let earlier = (tally.drawn * self.load.batch as u64) as f64;
         tally.drawn += 1;
         drop(tally);
-        let batch = ops.iter().map(|op| Asked::of(op, &self.twins.config.context.topology)).collect();
         let due_at = |rate| self.begun + Duration::from_secs_f64(earlier / rate);
         let due = self.load.rate.map_or_else(Instant::now, due_at);
         while !self.is_over() {
@@ -210,47 +224,24 @@ impl Run<'_> {
         tally.is_over
     }
 
-    /// Counts the results of a batch. An error that no load explains ends the run.
-    fn record(
-        &self,
-        tally: &mut Tally,
-        due: Instant,
-        batch: &[Asked],
-        results: Vec<Result<Stamp, Error>>,
-    ) -> Result<(), Error> {
+    /// Counts the outcomes of a batch, which a call returns all at once.
+    fn record(&self, tally: &mut Tally, due: Instant, batch: &[Asked], outcomes: &[Outcome]) {
         let (Finished { measured, changes, unresolved, .. }, now) = (&mut tally.finished, Instant::now());
-        let (mut committed, mut unknown, mut aborted) = (0, 0, Vec::new());
-        for (asked, result) in batch.iter().zip(results) {
-            match result {
-                Ok(_) => {
-                    changes[asked.from.0 as usize - 1] -= i64::from(asked.amount);
-                    changes[asked.to.0 as usize - 1] += i64::from(asked.amount);
-                    committed += 1;
-                }
-                Err(Error::UnknownKey { .. }) => unknown += 1,
-                Err(Error::Aborted { reason, .. }) => aborted.push(reason),
-                Err(Error::Declined { cause: Cause::Insufficient, .. }) => {
-                    aborted.push(Reason::InsufficientBalance);
-                }
-                Err(e) => return Err(e),
+        let (at, mut rest) = (now.checked_duration_since(self.warm).filter(|_| !tally.is_over), batch);
+        for run in
+            outcomes.chunk_by(|one, next| matches!((one, next), (Outcome::Committed, Outcome::Committed)))
+        {
+            let (asked, count) = (rest.split_off(..run.len()).unwrap_or_default(), run.len() as u64);
+            if run[0] == Outcome::Committed {
+                add_changes(changes, asked.iter());
+                measured.committed_in_all += count;
             }
+            *unresolved += u64::from(run[0] == Outcome::Unknown);
+            measured.transfers_in_all += count;
+            let across = asked.iter().filter(|asked| asked.kind == Kind::Across).count() as u64;
+            at.into_iter().for_each(|at| measured.count(&run[0], at, now - due, [count - across, across, 0]));
         }
-        *unresolved += unknown;
-        measured.transfers_in_all += batch.len() as u64;
-        measured.committed_in_all += committed;
-        let Some(at) = now.checked_duration_since(self.warm).filter(|_| !tally.is_over) else {
-            return Ok(());
-        };
-        measured.committed += committed;
-        measured.unknown += unknown;
-        aborted.into_iter().for_each(|reason| *measured.aborted.entry(reason).or_default() += 1);
-        measured.add_to_course(at, committed);
-        // A call returns all its results at once.
-        let (latency, across) = (now - due, batch.iter().filter(|asked| asked.kind == Kind::Across).count());
-        measured.within.record_many(latency, (batch.len() - across) as u64);
-        measured.across.record_many(latency, across as u64);
-        measured.batch.record(latency);
-        Ok(())
+        at.into_iter().for_each(|_| measured.batch.record(now - due));
     }
 }
 

@@ -137,23 +137,22 @@ fn with_other_memo(value: &Value) -> Option<Value> {
         Command::Ledger(block) => block.entries().find_map(|entry| entry.memo.first()),
         _ => None,
     })?;
-    let mut wrong = value.0.to_vec();
-    wrong[std::ptr::from_ref(memo).addr() - value.0.as_ptr().addr()] ^= 1;
-    Some(Value::from_slice(&wrong))
+    Some(with_other_byte(value, memo))
 }
 
 fn with_other_amount(value: &Value) -> Option<Value> {
-    let record = command::blocks(&value.0).flatten().find_map(|block| match block {
-        Command::Transfers { records, .. } | Command::Prepare { records, .. } => records.first(),
+    let amount = command::blocks(&value.0).flatten().find_map(|block| match block {
+        Command::Transfers { records, .. } | Command::Prepare { records, .. } => Some(records.first_amount()),
         _ => None,
-    });
-    let transfer = record?.get();
-    let bytes = [transfer.from.0.to_le_bytes(), transfer.to.0.to_le_bytes(), transfer.amount.to_le_bytes()];
-    let bytes = bytes.concat();
-    let at = value.0.windows(bytes.len()).position(|window| window == bytes)?;
+    })?;
+    Some(with_other_byte(value, amount))
+}
+
+/// Flips the lowest bit of one byte of this value.
+fn with_other_byte(value: &Value, byte: &u8) -> Value {
     let mut wrong = value.0.to_vec();
-    wrong[at + 16] ^= 1;
-    Some(Value::from_slice(&wrong))
+    wrong[std::ptr::from_ref(byte).addr() - value.0.as_ptr().addr()] ^= 1;
+    Value::from_slice(&wrong)
 }
 
 /// The size of the header with which a file of a journal begins.
@@ -279,6 +278,10 @@ impl DiskFile for SimFile {
     fn append_at(&mut self, buf: &[u8], offset: u64) -> io::Result<()> {
         burn(&self.fuse)?;
         self.inner.append_at(buf, offset)
+    }
+
+    fn allocate(&mut self, len: u64) -> bool {
+        self.inner.allocate(len)
     }
 
     fn len(&self) -> io::Result<u64> {

@@ -6,6 +6,7 @@
 
 use std::ops::Range;
 
+use crate::hash::crc32c;
 use crate::journal::Files;
 use crate::lab::sim::chaos::Run;
 use crate::lab::sim::coverage::Seen;

@@ -21,8 +21,8 @@ fn first(range: Range) -> TxnId {
 }
 
 fn block(command: Command<'_>) -> String {
-    let list = |range, records: &[command::TransferRecord]| {
-        let all: Vec<String> = records.iter().map(|r| r.get().to_string()).collect();
+    let list = |range, records: command::TransferRecords<'_>| {
+        let all: Vec<String> = records.iter().map(|transfer| transfer.to_string()).collect();
         format!("{} {}", first(range), all.join(" "))
     };
     match command {

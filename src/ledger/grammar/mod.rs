@@ -227,7 +227,7 @@ impl<'a> Words<'a> {
             return self.past().map(|read| Command::Read(Box::new(read)));
         }
         let first = self.next("an account")?;
-        let request = match self.verb {
+        let mut request = match self.verb {
             verb if verb.is_read() => return self.read(first),
             Verb::Transact | Verb::Cancel if looks_numbered(first) => return self.numbered(first),
             Verb::Transfer | Verb::Hold | Verb::Post => {
@@ -250,7 +250,8 @@ impl<'a> Words<'a> {
             }
         };
         let options = self.options()?;
-        self.complete(request, &options).map(|request| Command::Write(Arc::new(request)))
+        self.complete(&mut request, &options)?;
+        Ok(Command::Write(Arc::new(request)))
     }
 
     fn read(&self, account: &[u8]) -> Result<Command, Invalid> {
@@ -276,7 +277,8 @@ impl<'a> Words<'a> {
     }
 
     /// Adds the options to the fixed part of a request.
-    fn complete(&self, mut request: Request, options: &Options<'_>) -> Result<Request, Invalid> {
+    #[inline(always)]
+    fn complete(&self, request: &mut Request, options: &Options<'_>) -> Result<(), Invalid> {
         for transfer in &options.transfers {
             request.transfers.push(named_transfer(*transfer)?);
         }
@@ -295,7 +297,7 @@ impl<'a> Words<'a> {
         request.memo = options.memo.map(|memo| utf8(memo, "MEMO")).transpose()?.unwrap_or_default();
         request.date = options.date.map(|date| text(date).parse()).transpose()?;
         request.is_forced = options.is_forced;
-        Ok(request)
+        Ok(())
     }
 
     fn numbered(&mut self, account: &[u8]) -> Result<Command, Invalid> {
@@ -413,6 +415,7 @@ pub(crate) fn check_numbered(account: AccountId, transfers: &[Transfer], posts: 
     }
 }
 
+#[inline(always)]
 fn named_transfer([from, to, amount]: [&[u8]; 3]) -> Result<NamedTransfer, Invalid> {
     let named = |word: &[u8], other: &[u8]| match !word.is_empty() && looks_numbered(word) {
         false => Account::from_bytes(word),
@@ -445,9 +448,10 @@ fn number(word: &[u8]) -> Result<AccountId, Invalid> {
 }
 
 fn text(word: &[u8]) -> std::borrow::Cow<'_, str> {
-    String::from_utf8_lossy(word)
+    str::from_utf8(word).map_or_else(|_| String::from_utf8_lossy(word), Into::into)
 }
 
+#[inline(always)]
 fn utf8(word: &[u8], what: &str) -> Result<SmolStr, Invalid> {
     let wrong = |_| syntax(&format!("a {what} is text in UTF-8, and '{}' is not; convert it", shown(word)));
     str::from_utf8(word).map(SmolStr::new).map_err(wrong)

@@ -115,7 +115,7 @@ impl Accounts {
     }
 
     /// Sets the available balance, and returns the one before.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn set_balance(&mut self, index: usize, balance: u64) -> u64 {
         assert!(balance < LOCKED, "B2: all money together fits");
         let account = self.get_mut(index);
@@ -131,7 +131,7 @@ impl Accounts {
         account.0 = if locked { account.0 | LOCKED } else { account.0 & !LOCKED };
     }
 
-    #[inline]
+    #[inline(always)]
     fn get_mut(&mut self, index: usize) -> &mut Account {
         let chunk = index / CHUNK;
         if *self.cloned.get_mut() || self.shared[chunk / 64] & (1 << (chunk % 64)) != 0 {

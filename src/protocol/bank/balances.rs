@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::ImageError;
 use super::accounts::{Account, Accounts};
-use super::digest::{BALANCE, Shares, digest_balances, share_of, stem};
+use super::digest::{BALANCE, Shares, digest_balances, share_of, stem, vectorised};
 use super::part::Part;
 use crate::config::Topology;
 use crate::types::{AccountId, ShardId};
@@ -28,6 +28,22 @@ pub(super) struct Balances {
     total: u64,
     accounts: Accounts,
     shares: Shares,
+    /// The changes that are not in `shares` yet: the number by which the digest knows the account,
+    /// its balance before, and its balance afterwards. There are none between two slots.
+    changes: Vec<[u64; 3]>,
+}
+
+/// The shares of so many changes are computed together, which is several times as fast.
+const CHANGES: usize = 128;
+
+/// The amount by which these changes move the sum of the shares.
+fn share_of_changes(changes: &[[u64; 3]]) -> u64 {
+    vectorised(|| {
+        changes.iter().fold(0, |sum: u64, &[key, before, after]| {
+            let stem = stem(BALANCE, key);
+            sum.wrapping_add(share_of(stem, after).wrapping_sub(share_of(stem, before)))
+        })
+    })
 }
 
 impl Balances {
@@ -35,8 +51,8 @@ impl Balances {
     pub(super) fn empty(topology: Topology, shard: ShardId) -> Balances {
         let (first_account, last) = topology.placement().first_accounts(shard).into_inner();
         let (first_count, total) = ((last + 1 - first_account) as usize, topology.accounts);
-        let (accounts, shares) = Default::default();
-        Balances { topology, shard, first_account, first_count, total, accounts, shares }
+        let (accounts, shares, changes) = Default::default();
+        Balances { topology, shard, first_account, first_count, total, accounts, shares, changes }
     }
 
     pub(super) fn accounts(&self) -> &Accounts {
@@ -61,6 +77,18 @@ impl Balances {
         }
     }
 
+    /// Requests an account for the cache, if it is in this shard.
+    #[inline(always)]
+    pub(super) fn prefetch(&self, account: AccountId) {
+        let index = account.0.wrapping_sub(self.first_account) as usize;
+        if account.0 <= self.topology.accounts {
+            // Which side of a transfer across shards is here cannot be predicted.
+            self.accounts.prefetch(index.min(self.first_count - 1));
+        } else if let Some(index) = self.later_index(account) {
+            self.accounts.prefetch(index);
+        }
+    }
+
     #[cold]
     fn later_index(&self, account: AccountId) -> Option<usize> {
         let (home, place) = self.topology.placement().later_place(account)?;
@@ -76,9 +104,18 @@ impl Balances {
     /// Sets the available balance of an account.
     #[inline(always)]
     pub(super) fn set(&mut self, index: usize, balance: u64) {
-        let stem = stem(BALANCE, self.digest_key(index));
-        self.shares.remove(share_of(stem, self.accounts.set_balance(index, balance)));
-        self.shares.add(share_of(stem, balance));
+        let before = self.accounts.set_balance(index, balance);
+        self.changes.push([self.digest_key(index), before, balance]);
+        if self.changes.len() == CHANGES {
+            self.flush();
+        }
+    }
+
+    /// Ends a series of changes. Until then, equal balances may compare as different.
+    #[inline(never)]
+    pub(super) fn flush(&mut self) {
+        self.shares.add(share_of_changes(&self.changes));
+        self.changes.clear();
     }
 
     /// Adds to the available balance of an account.
@@ -122,7 +159,7 @@ impl Balances {
 
     /// The sum of the shares of all balances.
     pub(super) fn share(&self) -> u64 {
-        self.shares.sum()
+        self.shares.sum().wrapping_add(share_of_changes(&self.changes))
     }
 
     /// The part that says that the bank has grown.

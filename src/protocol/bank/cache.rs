@@ -14,3 +14,11 @@ pub(crate) fn prefetch<T>(address: *const T) {
         std::arch::asm!("prfm pldl1keep, [{}]", in(reg) address, options(nostack, readonly, preserves_flags));
     }
 }
+
+/// Requests the beginning of a value, or all of it if it is small.
+#[inline]
+pub(crate) fn prefetch_all<T: ?Sized>(value: &T) {
+    let (start, last) =
+        (std::ptr::from_ref(value).cast::<u8>(), size_of_val(value).clamp(1, 4 * CACHE_LINE) - 1);
+    (0..last).step_by(CACHE_LINE).chain([last]).for_each(|offset| prefetch(start.wrapping_add(offset)));
+}

@@ -9,6 +9,8 @@
 //! The balances and each table keep the sum of their own shares. The shares of the few other
 //! elements are computed whenever the digest is needed.
 
+use std::ops::Range;
+
 use crate::protocol::bank::Fingerprint;
 use crate::protocol::bank::session::Register;
 use crate::types::{Incarnation, NodeId, Rejoined, Session, TxnId};
@@ -88,6 +90,28 @@ pub(crate) fn fold(a: u64, b: u64) -> u64 {
     product as u64 ^ (product >> 64) as u64
 }
 
+/// Runs a loop over many shares with vector instructions that multiply 64 bits, if the processor
+/// has them.
+#[inline(always)]
+pub(crate) fn vectorised(sum: impl FnOnce() -> u64) -> u64 {
+    #[cfg(target_arch = "x86_64")]
+    if std::arch::is_x86_feature_detected!("avx512dq") {
+        #[target_feature(enable = "avx512dq")]
+        fn with_avx512(sum: impl FnOnce() -> u64) -> u64 {
+            sum()
+        }
+        // SAFETY: the processor has these instructions.
+        return unsafe { with_avx512(sum) };
+    }
+    sum()
+}
+
+/// The sum of the shares of consecutive values under one stem.
+#[inline]
+pub(crate) fn run_share(stem: u64, values: Range<u64>) -> u64 {
+    vectorised(|| values.fold(0, |sum, value| sum.wrapping_add(share_of(stem, value))))
+}
+
 /// The shares of consecutive accounts, beginning with `first`.
 pub(crate) fn digest_balances(first: u64, balances: impl Iterator<Item = u64>) -> u64 {
     let shares = (first..).zip(balances).map(|(account, balance)| share(BALANCE, account, balance));
@@ -103,11 +127,6 @@ pub(crate) fn member_share(server: NodeId, member: &Rejoined) -> u64 {
     let Rejoined { incarnation: Incarnation(i), ballot } = member;
     let whose = share(MEMBER, u64::from(server.0), (i >> 64) as u64);
     share(whose, *i as u64, share(MEMBER, ballot.round, u64::from(ballot.server)))
-}
-
-#[inline]
-pub(crate) fn register_share(id: TxnId, register: Register) -> u64 {
-    share_of(register_stem(id.session, register), id.seq)
 }
 
 pub(crate) fn register_stem(session: Session, register: Register) -> u64 {

@@ -19,6 +19,7 @@
 //! the log that no longer exists, so the history repeats it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use crate::protocol::bank::apply::Committed;
 use crate::protocol::bank::command::{self, BlockError, Command, bit};
@@ -54,6 +55,17 @@ impl BlockCommits {
     #[inline]
     pub(crate) fn add_local(&mut self, i: usize) {
         self.bits[i / 8] |= 1 << (i % 8);
+    }
+
+    /// Notes that these consecutive transfers, all inside the shard, took effect.
+    #[inline]
+    pub(crate) fn add_locals(&mut self, all: Range<usize>) {
+        let whole = all.start.next_multiple_of(8).min(all.end)..(all.end / 8 * 8).max(all.start);
+        if whole.start >= whole.end {
+            return all.for_each(|i| self.add_local(i));
+        }
+        self.bits[whole.start / 8..whole.end / 8].fill(!0);
+        (all.start..whole.start).chain(whole.end..all.end).for_each(|i| self.add_local(i));
     }
 
     /// Transaction `i`, which belongs to this transfer across shards, took effect here. Calls come
@@ -153,8 +165,8 @@ pub fn decode(first: Slot, values: &[Value], bytes: &[u8]) -> Result<Vec<Committ
             match block? {
                 Command::Transfers { range, records, .. } => {
                     let bits = rest.take((range.count as usize).div_ceil(8))?;
-                    let set = range.seqs().zip(records).enumerate().filter(|(i, _)| bit(bits, *i));
-                    set.for_each(|(_, (seq, record))| add(range.id(seq), record.get()));
+                    let set = range.seqs().zip(records.iter()).enumerate().filter(|(i, _)| bit(bits, *i));
+                    set.for_each(|(_, (seq, transfer))| add(range.id(seq), transfer));
                 }
                 Command::Transaction { id, transaction, .. } if transaction.is_local() => {
                     let committed = bit(rest.take(1)?, 0);

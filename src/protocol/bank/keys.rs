@@ -8,9 +8,10 @@
 //! The table keeps hashes instead of the keys.
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
+use smallvec::SmallVec;
 use zerocopy::IntoBytes;
 
+use crate::hash::sha256;
 use crate::protocol::bank::command::TransferRecord;
 use crate::protocol::bank::digest::{CLOCK, KEY, halves, share_of, stem};
 use crate::protocol::bank::part::Part;
@@ -94,21 +95,16 @@ impl KeyAnswer {
     }
 }
 
-/// A cryptographic hash, because a client that finds two keys or two transactions with one hash
-/// could make the bank take one of them for the other.
-pub(super) fn truncate_hash(hash: Sha256) -> u128 {
-    let bytes: [u8; 32] = hash.finalize().into();
-    u128::from_le_bytes(*bytes.first_chunk().expect("a hash has 32 bytes"))
-}
-
+/// The hashes of keys and contents are cryptographic ones, because a client that finds two keys or
+/// two transactions with one hash could make the bank take one of them for the other.
 pub(crate) fn hash_key(account: AccountId, key: &[u8]) -> u128 {
-    truncate_hash(Sha256::new_with_prefix(account.0.to_le_bytes()).chain_update(key))
+    sha256::truncate(sha256::of(&[&account.0.to_le_bytes(), key]))
 }
 
 pub(crate) fn hash_contents(transfers: &[Transfer]) -> u128 {
-    let mut hash = Sha256::new();
-    transfers.iter().for_each(|transfer| hash.update(TransferRecord::from(*transfer).as_bytes()));
-    truncate_hash(hash)
+    let records: SmallVec<[TransferRecord; 2]> =
+        transfers.iter().map(|transfer| (*transfer).into()).collect();
+    sha256::truncate(sha256::of(&[records.as_bytes()]))
 }
 
 /// All keys of one shard.

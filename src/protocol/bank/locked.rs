@@ -10,32 +10,14 @@
 //!
 //! All of this follows from the locks, so it is neither part of a digest nor of an image.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::hash::{BuildHasherDefault, Hash, Hasher};
+use std::hash::{Hash, Hasher};
 use std::sync::OnceLock;
 
+use crate::hash::DenseMap;
 use crate::protocol::bank::locks::Leg;
 
-/// Account numbers are dense, so spreading them by one multiplication is enough.
-#[derive(Default)]
-pub(crate) struct Spread(u64);
-
-impl Hasher for Spread {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, _: &[u8]) {
-        unreachable!("the keys are integers");
-    }
-
-    fn write_usize(&mut self, index: usize) {
-        self.0 = (index as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32);
-    }
-}
-
-type Table<T> = HashMap<usize, T, BuildHasherDefault<Spread>>;
+type Table<T> = DenseMap<usize, T>;
 
 /// The effect of all undecided transactions on one account.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]

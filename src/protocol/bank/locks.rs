@@ -6,6 +6,7 @@
 //! comparisons and hashes work.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::slice;
 use std::sync::Arc;
 
@@ -231,9 +232,17 @@ pub struct LockTable {
     active: Option<Active>,
     plain_len: usize,
     /// All other locks, and the bytes that they take in an image.
-    general: BTreeMap<TxnId, Lock>,
+    general: BTreeMap<TxnId, General>,
     general_bytes: u64,
     shares: Shares,
+}
+
+/// Such a lock, with its share of the digest and its size in an image.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct General {
+    lock: Lock,
+    share: u64,
+    bytes: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -257,7 +266,9 @@ impl LockTable {
     }
 
     pub fn get(&self, id: &TxnId) -> Option<&Lock> {
-        self.plain_of(id.session).and_then(|locks| locks.get(id.seq, &mut 0)).or_else(|| self.general.get(id))
+        self.plain_of(id.session)
+            .and_then(|locks| locks.get(id.seq, &mut 0))
+            .or_else(|| Some(&self.general.get(id)?.lock))
     }
 
     /// All locks: first those of plain transfers, then general ones. Between two slots, each
@@ -266,7 +277,7 @@ impl LockTable {
         let sessions = self.sessions.iter().map(|(session, locks)| (*session, &**locks));
         let sessions = sessions.chain(self.active.iter().map(|active| (active.session, &active.locks)));
         let plain = sessions.flat_map(|(session, locks)| locks.iter(session));
-        plain.chain(self.general.iter().map(|(id, lock)| (*id, lock)))
+        plain.chain(self.general.iter().map(|(id, general)| (*id, &general.lock)))
     }
 
     /// The legs of all locks.
@@ -299,9 +310,10 @@ impl LockTable {
 
     fn insert_general(&mut self, id: TxnId, lock: Lock) {
         let part = lock.part(id);
-        self.shares.add(part.share());
-        self.general_bytes += part.bytes();
-        self.general.insert(id, lock);
+        let (share, bytes) = (part.share(), part.bytes());
+        self.shares.add(share);
+        self.general_bytes += bytes;
+        self.general.insert(id, General { lock, share, bytes });
     }
 
     #[inline(always)]
@@ -315,11 +327,15 @@ impl LockTable {
     }
 
     fn remove_general(&mut self, id: TxnId) -> Option<Lock> {
-        let lock = self.general.remove(&id)?;
-        let part = lock.part(id);
-        self.shares.remove(part.share());
-        self.general_bytes -= part.bytes();
+        let General { lock, share, bytes } = self.general.remove(&id)?;
+        self.shares.remove(share);
+        self.general_bytes -= bytes;
         Some(lock)
+    }
+
+    /// The locks of named accounts among these transactions.
+    pub(super) fn of_ledger(&self, ids: Range<TxnId>) -> impl Iterator<Item = &LedgerLock> + Clone {
+        self.general.range(ids).filter_map(|(_, general)| general.lock.ledger())
     }
 
     /// The lock of a plain transfer. This is fast for consecutive ids.
@@ -376,7 +392,7 @@ impl StateTable for LockTable {
 
     fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
         let Some((session, locks)) = self.sessions.pop_first() else {
-            return self.general.pop_first().map(|(id, lock)| write(lock.part(id)));
+            return self.general.pop_first().map(|(id, general)| write(general.lock.part(id)));
         };
         locks.iter(session).for_each(|(id, lock)| write(lock.part(id)));
         Some(())

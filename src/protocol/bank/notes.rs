@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ledger::{Cause, Decline, Mention, Stamp};
 use crate::protocol::bank::ImageError;
-use crate::protocol::bank::digest::{NOTE, Shares, share_of, stem};
+use crate::protocol::bank::digest::{NOTE, Shares, fold, share_of, stem};
 use crate::protocol::bank::part::{Part, StateTable};
 use crate::types::{Session, ShardId, TxnId};
 
@@ -58,9 +58,10 @@ impl Note {
 /// The notes of one session, in order of sequence numbers.
 pub(crate) type SessionNotes = VecDeque<(u64, Note)>;
 
+#[inline]
 fn note_share(session: Session, (seq, note): (u64, Note)) -> u64 {
     let (nanos, number, code) = note.into();
-    [seq, nanos, u64::from(number) << 8 | u64::from(code)].into_iter().fold(stem(NOTE, session.0), share_of)
+    share_of(stem(NOTE, session.0), fold(fold(seq, nanos), u64::from(number) << 8 | u64::from(code)))
 }
 
 pub(super) fn notes_share(session: Session, notes: &SessionNotes) -> u64 {
@@ -87,19 +88,34 @@ impl Notes {
     }
 
     /// Sets the note of a transaction, in place of any earlier one.
-    pub(super) fn set(&mut self, TxnId { session, seq }: TxnId, note: Note) {
+    pub(super) fn set(&mut self, id: TxnId, note: Note) {
+        self.set_all(id.session, [(id.seq, note)].into_iter());
+    }
+
+    /// Like [`Notes::set`], for several transactions of a session.
+    #[inline]
+    pub(super) fn set_all(&mut self, session: Session, new: impl Iterator<Item = (u64, Note)>) {
+        let mut new = new.peekable();
+        if new.peek().is_none() {
+            return;
+        }
         let notes = Arc::make_mut(self.sessions.entry(session).or_default());
-        self.shares.add(note_share(session, (seq, note)));
-        // Most sequence numbers are used in ascending order.
-        let found = match notes.back().is_none_or(|(last, _)| *last < seq) {
-            true => Err(notes.len()),
-            false => notes.binary_search_by_key(&seq, |(seq, _)| *seq),
-        };
-        match found {
-            Ok(at) => self.shares.remove(note_share(session, std::mem::replace(&mut notes[at], (seq, note)))),
-            Err(at) => {
-                notes.insert(at, (seq, note));
+        for (seq, note) in new {
+            self.shares.add(note_share(session, (seq, note)));
+            // Most sequence numbers are used in ascending order.
+            if notes.back().is_none_or(|(last, _)| *last < seq) {
+                notes.push_back((seq, note));
                 self.len += 1;
+                continue;
+            }
+            match notes.binary_search_by_key(&seq, |(seq, _)| *seq) {
+                Ok(at) => {
+                    self.shares.remove(note_share(session, std::mem::replace(&mut notes[at], (seq, note))))
+                }
+                Err(at) => {
+                    notes.insert(at, (seq, note));
+                    self.len += 1;
+                }
             }
         }
     }
@@ -126,7 +142,7 @@ impl Notes {
         if !notes.iter().is_sorted_by(|one, next| one.0 < next.0) {
             return Err(ImageError::Impossible("its stamps are out of order"));
         }
-        notes.iter().for_each(|(seq, note)| self.set(TxnId { session: *session, seq: *seq }, *note));
+        self.set_all(*session, notes.iter().copied());
         Ok(())
     }
 }

@@ -94,11 +94,11 @@ pub enum Part {
     /// The position of a named account, and the accounts from there on. They precede everything
     /// that refers to them.
     NamedAccounts(u32, Arc<Vec<Row>>),
-    /// The keys of named accounts in one bucket, or as many of them as fit into a part.
+    /// Consecutive uses of keys of named accounts, oldest first.
     LastingKeys(Vec<KeyUse>),
-    /// Their reservations, in the same way.
+    /// Their reservations in one bucket, or as many of them as fit into a part.
     NamedReservations(Vec<NamedReservation>),
-    /// Follows its session, its key and its reservation.
+    /// Follows its session and its reservation.
     LedgerLock(TxnId, Arc<LedgerLock>),
     Notes(Session, Arc<SessionNotes>),
     Users(Arc<Records>),
@@ -164,7 +164,7 @@ impl Part {
                 bytes_share(share_of(share(LEDGER_HEAD, *time, head.position), *forgotten), &head.hash)
             }
             Part::NamedAccounts(first, rows) => rows_share(*first, rows),
-            Part::LastingKeys(keys) => keys.iter().map(Entry::share).collect::<Shares>().sum(),
+            Part::LastingKeys(keys) => keys.iter().map(KeyUse::share).collect::<Shares>().sum(),
             Part::NamedReservations(all) => all.iter().map(Entry::share).collect::<Shares>().sum(),
             Part::LedgerLock(id, record) => record.share(*id),
             Part::Notes(session, notes) => notes_share(*session, notes),

@@ -6,6 +6,7 @@
 //! inside the shard, it is the recorded outcome.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -220,6 +221,21 @@ impl SessionState {
         before
     }
 
+    /// Whether transfers or prepares may set the registers of all these sequence numbers, and no
+    /// later one of the window is set.
+    #[inline]
+    pub(crate) fn is_unused(&self, seqs: &Range<u64>) -> bool {
+        !self.closed && seqs.start >= self.mark + self.ring.len() as u64 && self.in_window(seqs.end - 1)
+    }
+
+    /// Sets [unused](SessionState::is_unused) registers.
+    #[inline]
+    pub(crate) fn append(&mut self, seqs: &Range<u64>, register: Register) {
+        assert!(self.is_unused(seqs), "T1: a register is written once");
+        self.ring.resize((seqs.start - self.mark) as usize, 0);
+        self.ring.resize((seqs.end - self.mark) as usize, register.code());
+    }
+
     pub(crate) fn set_window(&mut self, window: u64) {
         self.window = window;
         self.refill();
@@ -237,23 +253,29 @@ impl SessionState {
         self.ring.len() + name * self.names.len() + overflow * self.overflow.len()
     }
 
-    /// Moves the mark up to `mark`, but never past an undecided YES (T7). Passes every register
-    /// that is forgotten to `forget`.
-    pub fn advance(&mut self, mark: u64, mut forget: impl FnMut(u64, Register, Option<Fingerprint>)) {
+    /// Moves the mark up to `mark`, but never past an undecided YES (T7). Passes the registers
+    /// that are forgotten to `forget`, in runs of equal ones. A register with a name is a run of
+    /// its own.
+    pub fn advance(&mut self, mark: u64, mut forget: impl FnMut(Range<u64>, Register, Option<Fingerprint>)) {
         while self.mark < mark && !self.ring.is_empty() {
             // A slice is much faster to walk than the ring. The next round gets what wraps around.
             let (codes, _) = self.ring.as_slices();
             let codes = &codes[..(mark - self.mark).min(codes.len() as u64) as usize];
-            let undecided = codes.iter().position(|code| *code == Register::Yes.code());
-            let passed = undecided.unwrap_or(codes.len());
-            for (seq, code) in (self.mark..).zip(&codes[..passed]) {
-                let name = if self.names.is_empty() { None } else { self.names.remove(seq) };
-                forget(seq, Register::from_code(*code), name);
+            let mut passed = 0;
+            while let Some(&code) = codes.get(passed).filter(|code| **code != Register::Yes.code()) {
+                let seq = self.mark + passed as u64;
+                let (count, name) = match self.names.is_empty() {
+                    true => (equal_codes(&codes[passed..]), None),
+                    false => (1, self.names.remove(seq)),
+                };
+                forget(seq..seq + count as u64, Register::from_code(code), name);
+                passed += count;
             }
+            let is_undecided = passed < codes.len();
             self.ring.drain(..passed);
             self.mark += passed as u64;
             self.refill();
-            if undecided.is_some() {
+            if is_undecided {
                 return;
             }
         }
@@ -268,7 +290,7 @@ impl SessionState {
                 }
                 Some((seq, register)) if seq < mark => {
                     self.overflow.pop_first();
-                    forget(seq, register, self.names.remove(seq));
+                    forget(seq..seq + 1, register, self.names.remove(seq));
                     self.mark = seq + 1;
                 }
                 _ => self.mark = mark,
@@ -296,6 +318,12 @@ impl SessionState {
             self.ring[index] = code;
         }
     }
+}
+
+/// The number of codes at the front that equal the first one. Whole words are compared at once.
+fn equal_codes(codes: &[u8]) -> usize {
+    let whole = 8 * codes.as_chunks().0.iter().take_while(|word| **word == [codes[0]; 8]).count();
+    whole + codes[whole..].iter().take_while(|code| **code == codes[0]).count()
 }
 
 /// The serialized form of a session. It lacks the window, which each server configures.
@@ -419,9 +447,9 @@ mod tests {
                     }
                     None => {
                         let mut forgotten = Vec::new();
-                        state.advance(seq, |seq, register, _| {
+                        state.advance(seq, |seqs, register, _| {
                             if register != Register::Empty {
-                                forgotten.push((seq, register));
+                                forgotten.extend(seqs.map(|seq| (seq, register)));
                             }
                         });
                         prop_assert_eq!(forgotten, model.advance(seq));

@@ -5,12 +5,11 @@
 //! each chunk. One for each session would be a cache miss each, and clients would notice the pause.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::Fingerprint;
-use super::digest::{
-    CLOSED, MARK, NAMING, Shares, name_share, register_share, register_stem, share, share_of,
-};
+use super::digest::{CLOSED, MARK, NAMING, Shares, name_share, register_stem, run_share, share, share_of};
 use super::part::{Part, StateTable};
 use super::session::{Register, SessionState};
 use crate::types::{Session, ShardId, TxnId};
@@ -143,11 +142,11 @@ impl SessionTable {
     pub(crate) fn advance(&mut self, session: Session, mark: u64) {
         self.edit(session, |ActiveSession { state, stems, change, .. }| {
             let before = state.mark();
-            state.advance(mark, |seq, register, name| {
+            state.advance(mark, |seqs, register, name| {
                 if register != Register::Empty {
-                    let id = TxnId { session, seq };
-                    change.remove(stems.register_share(id, register));
-                    change.remove(name.map_or(0, |name| name_share(id, name)));
+                    change
+                        .remove(name.map_or(0, |name| name_share(TxnId { session, seq: seqs.start }, name)));
+                    change.remove(run_share(stems.of(session, register), seqs));
                 }
             });
             change.remove(share(MARK, session.0, before));
@@ -258,6 +257,15 @@ impl ActiveSession {
         }
         self.change.add(self.stems.register_share(id, register));
     }
+
+    /// Sets [unused](SessionState::is_unused) registers, if there are any.
+    #[inline]
+    pub(crate) fn record_all(&mut self, seqs: Range<u64>, register: Register) {
+        if !seqs.is_empty() {
+            self.state.append(&seqs, register);
+            self.change.add(run_share(self.stems.of(self.id, register), seqs));
+        }
+    }
 }
 
 /// The registers that nearly all transactions have.
@@ -272,11 +280,16 @@ impl Stems {
     }
 
     #[inline]
-    fn register_share(&self, id: TxnId, register: Register) -> u64 {
+    fn of(&self, session: Session, register: Register) -> u64 {
         match FREQUENT.iter().position(|frequent| *frequent == register) {
-            Some(i) => share_of(self.0[i], id.seq),
-            None => register_share(id, register),
+            Some(i) => self.0[i],
+            None => register_stem(session, register),
         }
+    }
+
+    #[inline]
+    fn register_share(&self, id: TxnId, register: Register) -> u64 {
+        share_of(self.of(id.session, register), id.seq)
     }
 }
 

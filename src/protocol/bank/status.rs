@@ -4,8 +4,8 @@
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
+use crate::protocol::bank::Note;
 use crate::protocol::bank::keys::KeyAnswer;
-use crate::protocol::bank::{Note, command};
 use crate::types::{Reason, Session};
 
 /// The state of one transaction at one shard.
@@ -120,12 +120,15 @@ impl BlockResult {
 
     /// Packs statuses. `common` is the one that most of them have.
     pub(crate) fn pack(common: Status, statuses: &[Status]) -> BlockResult {
-        BlockResult::Statuses {
-            count: statuses.len() as u32,
-            common: common.code(),
-            bits: command::bits(statuses.iter().map(|s| *s == common)),
-            rest: statuses.iter().filter(|s| **s != common).map(|s| s.code()).collect(),
+        let (mut bits, mut rest) = (Bytes::from_elem(!0, statuses.len().div_ceil(8)), Bytes::new());
+        if let Some(last) = bits.last_mut() {
+            *last >>= statuses.len().next_multiple_of(8) - statuses.len();
         }
+        for (i, status) in statuses.iter().enumerate().filter(|(_, status)| **status != common) {
+            bits[i / 8] ^= 1 << (i % 8);
+            rest.push(status.code());
+        }
+        BlockResult::Statuses { count: statuses.len() as u32, common: common.code(), bits, rest }
     }
 
     /// The number of transactions that the block executed or voted on.
@@ -170,9 +173,12 @@ impl BlockResult {
         }
         let common = Status::from_code(*common)?;
         let mut rest = rest.iter();
-        let statuses = (0..count)
-            .map(|i| if command::bit(bits, i) { Some(common) } else { Status::from_code(*rest.next()?) })
-            .collect::<Option<Vec<_>>>()?;
+        let mut statuses = vec![common; count];
+        for (eight, byte) in statuses.chunks_mut(8).zip(bits).filter(|(_, byte)| **byte != !0) {
+            for (_, status) in eight.iter_mut().enumerate().filter(|(i, _)| byte & (1 << i) == 0) {
+                *status = Status::from_code(*rest.next()?)?;
+            }
+        }
         rest.next().is_none().then_some(statuses)
     }
 }

@@ -2,7 +2,7 @@
 //! would after its time-outs.
 //!
 //! Safety does not depend on the news being true. Each step here is one that a time-out may cause
-//! at any moment. False news costs an election at most, and the next message of a peer corrects it.
+//! at any moment. False news may cost an election, and the requests that are refused meanwhile.
 
 use crate::protocol::paxos::output::Output;
 use crate::protocol::paxos::replica::{Replica, Role};
@@ -25,8 +25,7 @@ impl Replica {
             Role::Leader(_) => _ = self.begin_round(out),
             // Its pre-vote was lost or refused before the change. The next client starts a new one.
             Role::PreCandidate { .. } => self.resume(now, out),
-            Role::Follower => self.election.end_search(),
-            Role::Candidate { .. } => {}
+            Role::Follower | Role::Candidate { .. } => self.election.end_search(),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 use crate::config::limits::VALUE_BYTES;
 use crate::config::rules::{EXTENDED, LEDGER};
-use crate::protocol::bank::command::{self, Command, Transaction};
+use crate::protocol::bank::command::{self, Command, Transaction, TransferRecords};
 use crate::protocol::bank::validate;
 use crate::protocol::shard::Shard;
 use crate::protocol::shard::idle::kept_for_coordinators;
@@ -95,22 +95,35 @@ impl Shard {
                 }
                 _ => continue,
             };
-            let own = self.topology.placement().first_accounts(self.shard);
-            for record in records {
-                let transfer = record.get();
-                // The usual case needs none of the divisions that find the shard of an account.
-                if !is_prepare && own.contains(&transfer.from.0) && own.contains(&transfer.to.0) {
-                    continue;
-                }
-                // An invalid transfer aborts in every shard with the same reason, so it may be
-                // here.
-                let Ok((from, to)) = validate(&self.topology, &transfer) else { continue };
-                if (from != self.shard && to != self.shard) || (from != to) != is_prepare {
-                    return malformed(format!("{transfer} came to {} as the wrong kind", self.shard));
-                }
-            }
+            self.check_transfers(records, is_prepare)?;
         }
         Ok(size)
+    }
+
+    /// Checks that this shard can take these transfers, as local ones or as prepares.
+    fn check_transfers(&self, records: TransferRecords<'_>, is_prepare: bool) -> Result<(), Refusal> {
+        // A server of an older release could not decode this block.
+        if records.is_narrow() && self.bank.rules().level < LEDGER {
+            return malformed(format!("{} has rules without narrow blocks", self.shard));
+        }
+        let own = self.topology.placement().first_accounts(self.shard);
+        for transfer in records.iter() {
+            // The usual case needs none of the divisions that find the shard of an account.
+            let [from, to] = [transfer.from.0, transfer.to.0];
+            let is_usual = match is_prepare {
+                false => own.contains(&from) & own.contains(&to),
+                true => (own.contains(&from) ^ own.contains(&to)) & (from.max(to) <= self.topology.accounts),
+            };
+            if is_usual {
+                continue;
+            }
+            // An invalid transfer aborts in every shard with the same reason, so it may be here.
+            let Ok((from, to)) = validate(&self.topology, &transfer) else { continue };
+            if (from != self.shard && to != self.shard) || (from != to) != is_prepare {
+                return malformed(format!("{transfer} came to {} as the wrong kind", self.shard));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that this shard has the level of a transaction, and is one of its participants.

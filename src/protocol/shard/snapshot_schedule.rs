@@ -3,9 +3,11 @@
 //! All servers take snapshots after the same slots: at the first agreed slot (P4) after a certain
 //! number of bytes of decided values. Most of them therefore have the same snapshots, and a
 //! transfer that one server began can continue at any other. That number depends on the
-//! configuration and on the size of the last snapshot: see [`LOG_BYTES_PER_SNAPSHOT_BYTE`].
+//! configuration and on the size of the last snapshot: see [`LOG_BYTES_PER_SNAPSHOT_BYTE`]. Narrow
+//! records count at their full width, because a restart takes as long for them.
 
 use crate::config::Limits;
+use crate::protocol::bank::command;
 use crate::protocol::bank::{Bank, Image};
 use crate::protocol::paxos::disk_space::record_bytes;
 use crate::types::{Slot, Value};
@@ -54,7 +56,8 @@ impl SnapshotSchedule {
         if self.every == u64::MAX {
             return;
         }
-        self.bytes += record_bytes(value);
+        // A restart takes its time for each transfer, however few bytes that has.
+        self.bytes += record_bytes(value) + command::saved_bytes(&value.0) as u64;
         if self.bytes >= self.due && bank.applied().0.is_multiple_of(self.digest_slots) {
             let image = bank.image(self.piece_bytes);
             self.begin(image.info().bytes);

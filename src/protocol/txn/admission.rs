@@ -139,6 +139,11 @@ impl Admission {
         if let Some((Wait::Pause(end), _)) = self.parked.first_key_value() { Some(*end) } else { None }
     }
 
+    /// Whether an operation is looked at in every turn.
+    pub(crate) fn has_queue(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
     /// Whether an operation waits that neither a task nor a pause stands for.
     pub(crate) fn has_waiting(&self) -> bool {
         !self.queue.is_empty() || !self.batches.is_empty()
@@ -181,7 +186,7 @@ impl Coordinator {
         }
         let mut unsent = self.begin_wait(now, tag, work);
         // Usually a transaction has all that it needs, and overtakes none if it skips the queue.
-        let may_skip = unsent.work.txn().is_some() && self.admission.queue.is_empty();
+        let may_skip = unsent.work.txn().is_some() && !self.admission.has_queue();
         if may_skip && self.prepare(now, &mut unsent, out).is_ok() {
             return self.go_on(now, unsent, out);
         }

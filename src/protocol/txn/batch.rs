@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use crate::hash::DenseMap;
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::group::Group;
 use crate::protocol::txn::io::Output;
 use crate::protocol::txn::transaction::{Contents, Participants, Txn};
-use crate::types::{Reason, Session, ShardId, Time, Transfer};
+use crate::types::{Incidental, Reason, Session, ShardId, Time, Transfer};
 
 /// Transactions and their tags, in the order of their submission.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -22,6 +23,7 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T> Queue<T> {
+    #[inline]
     fn push(&mut self, tag: u64, item: T) {
         self.tags.push(tag);
         self.items.push(item);
@@ -58,11 +60,41 @@ impl Batch for Queue<Txn> {
 /// The transactions that need only a sequence number, by their participants.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(super) struct Batches {
-    /// By the [`Participants::Pair`], which is faster to compare.
-    plain: BTreeMap<[ShardId; 2], Queue<Transfer>>,
-    /// Each shard gets these in the order in which they became ready, so grouping reorders nothing.
-    /// A transaction that still waits for its shard's time may be overtaken all the same.
+    /// In the order of their [`Participants::Pair`], which is faster to compare.
+    plain: Vec<([ShardId; 2], Queue<Transfer>)>,
+    /// Each shard gets these batches in order. A transaction of numbered accounts follows all
+    /// earlier ones of its shards, and one of named accounts all earlier ones of its accounts. A
+    /// transaction that still waits for its shard's time may be overtaken all the same.
     others: Vec<(Participants, Queue<Txn>)>,
+    named: Incidental<NamedBatches>,
+}
+
+/// The places of the batches of named accounts among all others, which follow from those. Random
+/// accounts of several shards would get a batch for each transaction if none could overtake
+/// another.
+#[derive(Clone, Default, Debug)]
+struct NamedBatches {
+    /// In ascending order.
+    by_participants: BTreeMap<Participants, Vec<usize>>,
+    /// The last batch with an account of each bucket.
+    by_bucket: DenseMap<u32, usize>,
+}
+
+impl NamedBatches {
+    /// The first batch that a transaction may join.
+    fn find(&self, participants: &Participants, buckets: &[u16]) -> Option<usize> {
+        let earlier = buckets.iter().filter_map(|bucket| self.by_bucket.get(&u32::from(*bucket)));
+        let (first, places) = (earlier.copied().max().unwrap_or(0), self.by_participants.get(participants)?);
+        places.get(places.partition_point(|place| *place < first)).copied()
+    }
+
+    fn note_batch(&mut self, participants: &Participants, place: usize) {
+        self.by_participants.entry(participants.clone()).or_default().push(place);
+    }
+
+    fn note_accounts(&mut self, buckets: &[u16], place: usize) {
+        buckets.iter().for_each(|bucket| _ = self.by_bucket.insert((*bucket).into(), place));
+    }
 }
 
 impl Batches {
@@ -70,29 +102,68 @@ impl Batches {
         self.plain.is_empty() && self.others.is_empty()
     }
 
+    #[inline(always)]
     pub(crate) fn push(&mut self, tag: u64, txn: Txn) {
-        let participants = txn.participants().clone();
+        let participants = txn.participants();
         if let Some(transfer) = txn.as_plain() {
             return self.push_plain(tag, transfer, (participants[0], participants[participants.len() - 1]));
         }
-        let shares_a_shard = |others: &[ShardId]| others.iter().any(|shard| participants.contains(shard));
-        let is_alike = |first: &Txn| first.request().is_some() == txn.request().is_some();
-        match self.others.iter_mut().rfind(|(others, _)| shares_a_shard(others)) {
-            Some((others, queue)) if *others == participants && is_alike(&queue.items[0]) => {
-                queue.push(tag, txn)
+        let (named, end) = (&mut self.named.0, self.others.len());
+        let place = match txn.ledger_body() {
+            Some(body) => {
+                let place = named.find(participants, &body.buckets).unwrap_or_else(|| {
+                    named.note_batch(participants, end);
+                    end
+                });
+                named.note_accounts(&body.buckets, place);
+                place
             }
-            _ => self.others.push((participants, Queue { tags: vec![tag], items: vec![txn] })),
+            None => {
+                let is_earlier = |(others, queue): &(Participants, Queue<Txn>)| {
+                    queue.items[0].request().is_none()
+                        && others.iter().any(|shard| participants.contains(shard))
+                };
+                let last = self.others.iter().rposition(is_earlier);
+                last.filter(|last| self.others[*last].0 == *participants).unwrap_or(end)
+            }
+        };
+        if place == end {
+            self.others.push((participants.clone(), Queue::default()));
+        }
+        self.others[place].1.push(tag, txn);
+    }
+
+    /// The number of transactions in `others`.
+    fn count_others(&self) -> usize {
+        self.others.iter().map(|(_, queue)| queue.tags.len()).sum()
+    }
+
+    /// Finds the batches of named accounts again, after transactions have left.
+    fn list_named(&mut self) {
+        let named = &mut self.named.0;
+        named.by_participants.clear();
+        named.by_bucket.clear();
+        for (place, (participants, queue)) in self.others.iter().enumerate() {
+            if queue.items[0].request().is_some() {
+                named.note_batch(participants, place);
+                queue
+                    .items
+                    .iter()
+                    .filter_map(Txn::ledger_body)
+                    .for_each(|body| named.note_accounts(&body.buckets, place));
+            }
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push_plain(&mut self, tag: u64, transfer: Transfer, (from, to): (ShardId, ShardId)) {
         let pair = [from.min(to), from.max(to)];
-        // A look-up is cheaper than an entry.
-        match self.plain.get_mut(&pair) {
-            Some(queue) => queue.push(tag, transfer),
-            None => self.plain.entry(pair).or_default().push(tag, transfer),
+        let number = |[low, high]: [ShardId; 2]| u32::from(low.0) << 16 | u32::from(high.0);
+        let place = self.plain.partition_point(|(other, _)| number(*other) < number(pair));
+        if self.plain.get(place).is_none_or(|(other, _)| *other != pair) {
+            self.plain.insert(place, (pair, Queue::default()));
         }
+        self.plain[place].1.push(tag, transfer);
     }
 }
 
@@ -108,11 +179,15 @@ impl Coordinator {
                 self.number_batch(session, participants, batch);
             }
         };
+        let waiting = batches.count_others();
         batches.others.retain_mut(|(participants, queue)| {
             form(participants, queue);
             !queue.tags.is_empty()
         });
-        batches.plain.retain(|pair, queue| {
+        if batches.count_others() != waiting {
+            batches.list_named();
+        }
+        batches.plain.retain_mut(|(pair, queue)| {
             form(&Participants::Pair(*pair), queue);
             !queue.tags.is_empty()
         });
@@ -180,5 +255,48 @@ impl Coordinator {
             first + self.limits.session_window <= next_seq
                 && self.groups.get(&group_id).is_some_and(|g| self.lacks_participant(g))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::SmallRng;
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+    use crate::config::Topology;
+    use crate::ledger::{Account, Amount, Request};
+
+    /// A pipeline that fills an account and then pays from it relies on that order.
+    #[test]
+    fn named_transactions_keep_the_order_of_each_account_in_few_batches() {
+        let (topology, mut rng, mut batches) =
+            (Topology::default(), SmallRng::seed_from_u64(1), Batches::default());
+        for tag in 0..2000 {
+            let [from, to] =
+                [0..1000, 1000..2000].map(|numbers| format!("{}/EUR", rng.random_range(numbers)));
+            let [from, to] = [from, to].map(|name| name.parse::<Account>().expect("a name"));
+            batches.push(
+                tag,
+                Txn::ledger(&topology, Request::transfer("k", &from, &to, Amount(1)).into(), "".into()),
+            );
+            if tag == 1000 {
+                batches.others.remove(0);
+                batches.list_named();
+            }
+        }
+        let mut last = BTreeMap::new();
+        for (participants, queue) in &batches.others {
+            for (tag, txn) in queue.tags.iter().zip(&queue.items) {
+                assert_eq!(txn.participants(), participants);
+                let transfer = &txn.request().expect("a request").transfers()[0];
+                assert!(
+                    [&transfer.from, &transfer.to]
+                        .iter()
+                        .all(|account| last.insert(*account, tag) < Some(tag))
+                );
+            }
+        }
+        assert!(batches.others.len() < 100, "{}", batches.others.len());
     }
 }

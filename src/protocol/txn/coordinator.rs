@@ -1,10 +1,15 @@
 //! The coordinator's state, and its single entry point.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use crate::config::{Limits, Timeouts, Topology};
+use smol_str::SmolStr;
+
+use crate::config::rules::LEDGER;
+use crate::config::{Limits, Placement, Timeouts, Topology};
+use crate::ledger::Request;
+use crate::protocol::bank::check_form;
 use crate::protocol::bank::command::Range;
-use crate::protocol::bank::validate;
 use crate::protocol::txn::accounts::KnownAccounts;
 use crate::protocol::txn::admission::{Admission, Work};
 use crate::protocol::txn::group::Group;
@@ -19,13 +24,14 @@ use crate::protocol::txn::retire::Retirements;
 use crate::protocol::txn::sessions::SessionPool;
 use crate::protocol::txn::transaction::{Participants, Txn};
 use crate::protocol::txn::waiters::Waiters;
-use crate::types::{AccountId, NodeId, Reason, Session, ShardId, Time, TxnId};
+use crate::types::{AccountId, NodeId, Reason, Session, ShardId, Time, Transfer, TxnId};
 
 /// Drives transactions across shards. [`crate::protocol::txn`] describes the path of a transfer
 /// through it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Coordinator {
     pub(super) topology: Topology,
+    placement: Placement,
     pub(super) timeouts: Timeouts,
     pub(super) limits: Limits,
     pub(super) sessions: SessionPool,
@@ -57,6 +63,7 @@ impl Coordinator {
     pub fn new(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
         Coordinator {
             topology,
+            placement: topology.placement(),
             timeouts,
             limits: Limits::default(),
             sessions: SessionPool::new(),
@@ -157,6 +164,9 @@ impl Coordinator {
         self.dormant &=
             matches!(input, Input::TurnEnd | Input::Connected(_) | Input::Disconnected(_) | Input::Hint(_));
         match input {
+            Input::Submit { tag, op: Op::Transfer(transfer) } => {
+                self.submit_transfer(now, tag, transfer, out)
+            }
             Input::Submit { tag, op } => self.submit(now, tag, op, out),
             Input::Response { from, response } => self.on_response(now, from, response, out),
             Input::Connected(server) => self.links.of_server(server).connected(server, true),
@@ -179,17 +189,48 @@ impl Coordinator {
         self.repetitions.answered(&mut out.answers);
     }
 
+    /// Does the [step](Coordinator::step) for an [`Op::Transfer`], without building the input. The
+    /// usual transfer is between accounts with which the bank began, and needs nothing but a
+    /// sequence number.
+    #[inline(always)]
+    pub(crate) fn submit_transfer(&mut self, now: Time, tag: u64, transfer: Transfer, out: &mut Output) {
+        self.dormant = false;
+        match self
+            .placement
+            .first_homes_of(transfer.from, transfer.to)
+            .filter(|_| check_form(&transfer).is_ok())
+        {
+            Some((from, to)) => {
+                if self.lazy {
+                    self.look_for(now, &[from, to]);
+                }
+                self.admission.batches.push_plain(tag, transfer, (from, to));
+            }
+            None => self.submit(now, tag, Op::Transfer(transfer), out),
+        }
+    }
+
+    /// Like [`Coordinator::submit_transfer`], for an [`Op::Ledger`]. Usually all shards are known
+    /// to have named accounts, and no earlier operation waits for anything but a sequence number.
+    pub(crate) fn submit_request(
+        &mut self,
+        now: Time,
+        tag: u64,
+        request: Arc<Request>,
+        user: SmolStr,
+        out: &mut Output,
+    ) {
+        self.dormant = false;
+        let txn = Txn::ledger(&self.topology, request, user);
+        if self.admission.has_queue() || !self.links.iter().all(|link| link.level.reaches(LEDGER)) {
+            return self.accept(now, tag, Work::Txn(txn), out);
+        }
+        self.look_for(now, txn.participants());
+        self.admission.batches.push(tag, txn);
+    }
+
     /// Accepts an operation, or answers it at once if no shard is needed.
     fn submit(&mut self, now: Time, tag: u64, op: Op, out: &mut Output) {
-        // The usual case needs nothing but a sequence number: a plain transfer between accounts
-        // with which the bank began.
-        if let Op::Transfer(transfer) = op
-            && transfer.from.max(transfer.to).0 <= self.topology.accounts
-            && let Ok((from, to)) = validate(&self.topology, &transfer)
-        {
-            self.look_for(now, &[from, to]);
-            return self.admission.batches.push_plain(tag, transfer, (from, to));
-        }
         let topology = &self.topology;
         let read = |account: AccountId, question| {
             let shard = topology.placement().home_of(account).ok_or(Reason::UnknownAccount)?;
@@ -205,7 +246,7 @@ impl Coordinator {
             Op::KeyedBy { account, key, transfers, intent } => {
                 Txn::keyed(topology, Some(account), key, transfers, intent).map(Work::Txn)
             }
-            Op::Ledger { request, user } => Ok(Work::Txn(Txn::ledger(topology, request, user))),
+            Op::Ledger { request, user } => return self.submit_request(now, tag, request, user, out),
             Op::Account(account) => {
                 let home = account.home(&topology.placement());
                 let shards = self.links.shards().filter(|shard| home.is_none_or(|home| home == *shard));

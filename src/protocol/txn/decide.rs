@@ -22,9 +22,7 @@ impl Coordinator {
 
     /// All votes are known: answers the client, then sends the outcome to the participants (T3).
     fn decide(&mut self, now: Time, group_id: u64, out: &mut Output) {
-        let group = &self.groups[&group_id];
-        let verdict = |i| group.verdict(i).expect("T2: all votes give a decision");
-        let verdicts: Vec<Verdict> = (0..group.range.count as usize).map(verdict).collect();
+        let verdicts = self.groups[&group_id].verdicts();
         let commits = verdicts.iter().all(|verdict| *verdict == Verdict::Commit);
         if !commits {
             self.repeat_failed(now, group_id, out);
@@ -33,14 +31,14 @@ impl Coordinator {
         if commits && group.contents.request(0).is_none() {
             group.tell_committed(out);
         } else {
-            let outcomes: Vec<Outcome> =
-                verdicts.iter().enumerate().map(|(i, v)| group.outcome(i, *v)).collect();
-            for (i, outcome) in outcomes.into_iter().enumerate() {
-                match outcome {
-                    Outcome::Stamped(stamp) if self.await_settled(now, group_id, i, stamp, out) => {}
-                    outcome => self.tell(group_id, i, outcome, out),
+            let mut restrictions = Vec::new();
+            for (i, verdict) in verdicts.iter().enumerate() {
+                match group.outcome(i, *verdict) {
+                    Outcome::Stamped(stamp) if group.is_restriction(i) => restrictions.push((i, stamp)),
+                    outcome => group.tell(i, outcome, out),
                 }
             }
+            restrictions.into_iter().for_each(|(i, stamp)| self.await_settled(now, group_id, i, stamp, out));
         }
         let group = &self.groups[&group_id];
         let (session, named) = (group.range.session, group.name.is_some());

@@ -2,14 +2,13 @@
 //! them in one request, and each transaction has its own verdict. They share retries and fences: if
 //! one of them is unknown, the others usually are, too.
 
-use std::collections::BTreeMap;
-
 use crate::config::Topology;
 use crate::ledger::{Decline, Stamp};
 use crate::protocol::bank::command::{self, Range};
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::bank::{Fingerprint, Note, Status};
 use crate::protocol::txn::io::{Answer, Outcome, Output};
+use crate::protocol::txn::link::ShardLink;
 use crate::protocol::txn::transaction::{Contents, Txn};
 use crate::types::{Reason, ShardId, Time};
 
@@ -47,8 +46,8 @@ pub(super) struct Group {
     pub told: Vec<Told>,
     /// The votes, by participant.
     pub votes: Vec<Option<Vec<Status>>>,
-    /// The notes that came with them, if the transactions are of named accounts.
-    pub notes: BTreeMap<usize, Vec<Option<Note>>>,
+    /// The notes that came with them, in the same order, if the transactions are of named accounts.
+    pub notes: Vec<Vec<Option<Note>>>,
     /// Which transactions commit. Set once the votes determine that.
     pub commits: Option<Vec<bool>>,
     /// Whether each participant has applied the outcome.
@@ -72,7 +71,7 @@ impl Group {
             name: None,
             tags,
             votes: vec![None; parts],
-            notes: BTreeMap::new(),
+            notes: Vec::new(),
             commits: None,
             confirmed: vec![false; parts],
             participants,
@@ -94,11 +93,29 @@ impl Group {
     pub(crate) fn set_votes(&mut self, part: usize, votes: Vec<Status>, notes: Vec<Option<Note>>) {
         self.votes[part] = Some(votes);
         // A group of numbered accounts gets notes only if another client has used its ids.
-        if notes.is_empty() || self.home.is_none() && self.contents.request(0).is_none() {
-            self.notes.remove(&part)
-        } else {
-            self.notes.insert(part, notes)
-        };
+        if self.home.is_some() || self.contents.request(0).is_some() {
+            self.notes.resize(self.votes.len(), Vec::new());
+            self.notes[part] = notes;
+        }
+    }
+
+    /// The vote of every participant on a transaction that commits, unless it is repeated.
+    fn yes(&self) -> Status {
+        if self.participants.len() > 1 { Status::Yes } else { Status::Committed }
+    }
+
+    /// The decisions on all transactions, once all votes are known.
+    pub(crate) fn verdicts(&self) -> Vec<Verdict> {
+        let (yes, count) = (self.yes(), self.range.count as usize);
+        // The most frequent case.
+        if self
+            .votes
+            .iter()
+            .all(|votes| votes.as_ref().is_some_and(|votes| votes.iter().all(|vote| *vote == yes)))
+        {
+            return vec![Verdict::Commit; count];
+        }
+        (0..count).map(|i| self.verdict(i).expect("T2: all votes give a decision")).collect()
     }
 
     /// The decision that the present votes determine for transaction `i`: an abort as soon as one
@@ -106,9 +123,7 @@ impl Group {
     pub(crate) fn verdict(&self, i: usize) -> Option<Verdict> {
         let votes = || self.votes.iter().flatten().map(|statuses| statuses[i]);
         let across = self.participants.len() > 1;
-        let yes = if across { Status::Yes } else { Status::Committed };
-        // The most frequent case.
-        if self.all_voted() && votes().all(|vote| vote == yes) {
+        if self.all_voted() && votes().all(|vote| vote == self.yes()) {
             return Some(Verdict::Commit);
         }
         let no = |vote| match vote {
@@ -209,13 +224,14 @@ impl Group {
     /// Like [`Group::tell`], for numbered accounts and a group in which everything has committed.
     /// It is much faster.
     pub(crate) fn tell_committed(&mut self, out: &mut Output) {
-        let waiting = self.tags.iter().zip(&self.told).filter(|(_, told)| **told != Told::Final);
-        let first_sent = self.first_sent;
-        out.answers.extend(waiting.map(|(tag, _)| Answer {
-            tag: *tag,
-            outcome: Outcome::Committed,
-            first_sent,
-        }));
+        let answer =
+            |tag: &u64| Answer { tag: *tag, outcome: Outcome::Committed, first_sent: self.first_sent };
+        if self.told.contains(&Told::Final) {
+            let waiting = self.tags.iter().zip(&self.told).filter(|(_, told)| **told != Told::Final);
+            out.answers.extend(waiting.map(|(tag, _)| answer(tag)));
+        } else {
+            out.answers.extend(self.tags.iter().map(answer));
+        }
         self.told.fill(Told::Final);
     }
 
@@ -268,8 +284,8 @@ impl Group {
 
     /// Appends the blocks that ask a participant to execute the transactions, or to vote on them.
     /// Returns their number.
-    pub(crate) fn put_execute(&self, topology: &Topology, shard: ShardId, out: &mut Vec<u8>) -> usize {
-        self.contents.put(topology, self.range, &self.participants, shard, out)
+    pub(crate) fn put_execute(&self, topology: &Topology, link: &ShardLink, out: &mut Vec<u8>) -> usize {
+        self.contents.put(topology, self.range, &self.participants, link, out)
     }
 
     pub(crate) fn put_fence(&self, out: &mut Vec<u8>) {
@@ -282,7 +298,7 @@ impl Group {
     pub(crate) fn put_outcome(&self, out: &mut Vec<u8>) {
         let commits =
             self.commits.as_ref().expect("T2: an outcome is sent after the votes have determined it");
-        if !self.notes.is_empty() {
+        if self.notes.iter().any(|notes| !notes.is_empty()) {
             let stamp = |(i, commits): (usize, &bool)| commits.then(|| self.stamp(i).unwrap_or(Stamp::ZERO));
             let stamps: Vec<Option<Stamp>> = commits.iter().enumerate().map(stamp).collect();
             return command::put_stamped_outcome(out, self.range, &stamps);

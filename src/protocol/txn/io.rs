@@ -359,6 +359,14 @@ pub struct Output {
 }
 
 impl Output {
+    /// Lets later answers use the memory of earlier ones, which a busy turn has by the megabyte.
+    pub(crate) fn reuse(&mut self, mut answers: Vec<Answer>) {
+        if self.answers.capacity() == 0 {
+            answers.clear();
+            self.answers = answers;
+        }
+    }
+
     /// Answers an operation of which nothing was sent.
     pub(super) fn answer(&mut self, tag: u64, outcome: Outcome) {
         self.answers.push(Answer { tag, outcome, first_sent: None });

@@ -9,14 +9,15 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 use smol_str::SmolStr;
 
-use crate::config::Placement;
-use crate::ledger::{Account, AccountInfo, Decline, Kind, NamedTransfer, Request, Stamp};
+use crate::config::{Placement, Topology};
+use crate::ledger::{Account, AccountInfo, Decline, Kind, NamedTransfer, Request, Stamp, bucket_of};
 use crate::protocol::bank::{Note, Status, command};
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::group::{Group, Told};
 use crate::protocol::txn::io::{Outcome, Output};
 use crate::protocol::txn::link::{Question, TaskKind};
 use crate::protocol::txn::message;
+use crate::protocol::txn::transaction::Participants;
 use crate::types::{Reason, ShardId, Time};
 
 /// A valid request of named accounts, and the user who made it.
@@ -27,6 +28,10 @@ pub(super) struct LedgerBody {
     /// An upper bound for the size of its block. Later steps need it often, when the request has
     /// left the cache.
     pub block_bytes: usize,
+    /// Whether it freezes an account or changes its limit.
+    is_restriction: bool,
+    /// The buckets of the accounts that it concerns. A bank with one shard needs none.
+    pub buckets: SmallVec<[u16; 8]>,
 }
 
 /// The shards of the accounts of a transfer. `world` has its part beside the other account.
@@ -39,26 +44,43 @@ pub(super) fn owner_home(placement: &Placement, request: &Request) -> ShardId {
     request.account().home(placement).expect("callers check a request, and `world` owns none")
 }
 
+/// The accounts whose shards take part in a request.
+fn concerned(request: &Request) -> impl Iterator<Item = &Account> {
+    let paying = if request.kind().pays() { request.transfers() } else { &[] };
+    let accounts = paying.iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
+    accounts.filter(|account| !account.is_world()).chain(paying.is_empty().then_some(request.account()))
+}
+
 /// The shards that take part in a request, in ascending order.
-pub(super) fn participants(placement: &Placement, request: &Request) -> SmallVec<[ShardId; 4]> {
-    if !request.kind().pays() {
-        return [owner_home(placement, request)].into_iter().collect();
-    }
-    let mut shards: SmallVec<_> = request.transfers().iter().flat_map(|t| homes(placement, t)).collect();
-    shards.sort_unstable();
-    shards.dedup();
-    shards
+pub(super) fn participants(placement: &Placement, request: &Request) -> Participants {
+    Participants::among(concerned(request).filter_map(|account| account.home(placement)))
 }
 
 impl LedgerBody {
-    pub(super) fn new(request: Arc<Request>, user: SmolStr, participants: usize) -> LedgerBody {
-        LedgerBody { block_bytes: command::ledger_bytes(participants, &request), request, user }
+    /// Also returns the shards that take part.
+    #[inline(always)]
+    pub(super) fn new(
+        topology: &Topology,
+        request: Arc<Request>,
+        user: SmolStr,
+    ) -> (LedgerBody, Participants) {
+        let (mut buckets, mut participants) = (SmallVec::new(), Participants::of(&[ShardId(1)]));
+        if topology.clusters > 1 {
+            let placement = topology.placement();
+            concerned(&request).for_each(|account| buckets.push(bucket_of(account.as_bytes())));
+            participants =
+                Participants::among(buckets.iter().map(|bucket| placement.home_of_bucket(|| *bucket)));
+        }
+        let block_bytes = command::ledger_bytes(participants.len(), &request, &user);
+        let is_restriction = matches!(request.kind(), Kind::Freeze(_) | Kind::Limit(_));
+        (LedgerBody { request, user, block_bytes, is_restriction, buckets }, participants)
     }
 
     /// Appends the entry for one participant. `None` stands for the only one.
-    pub(super) fn put(&self, placement: &Placement, shard: Option<ShardId>, out: &mut Vec<u8>) {
-        let is_own =
-            |t: &NamedTransfer| shard.is_none_or(|shard| homes(placement, t).any(|home| home == shard));
+    pub(super) fn put(&self, topology: &Topology, shard: Option<ShardId>, out: &mut Vec<u8>) {
+        let is_own = |t: &NamedTransfer| {
+            shard.is_none_or(|shard| homes(&topology.placement(), t).any(|home| home == shard))
+        };
         command::put_entry(out, &self.request, &self.user, is_own);
     }
 }
@@ -66,8 +88,8 @@ impl LedgerBody {
 impl Group {
     /// The notes of those votes on transaction `i` that `is_wanted` selects.
     fn notes_of(&self, i: usize, is_wanted: impl Fn(Status) -> bool) -> impl Iterator<Item = Note> {
-        self.notes.iter().filter_map(move |(part, notes)| {
-            self.votes[*part].as_ref().filter(|votes| is_wanted(votes[i])).and_then(|_| notes[i])
+        self.notes.iter().zip(&self.votes).filter_map(move |(notes, votes)| {
+            votes.as_ref().filter(|votes| is_wanted(votes[i])).and_then(|_| *notes.get(i)?)
         })
     }
 
@@ -81,6 +103,12 @@ impl Group {
     /// The stamp of the earlier request that transaction `i` repeats.
     pub(super) fn first_stamp(&self, i: usize) -> Option<Stamp> {
         self.notes_of(i, |vote| matches!(vote, Status::Keyed(_))).find_map(Note::stamp)
+    }
+
+    /// Whether the answer to transaction `i` has to wait until no earlier YES on its account is
+    /// undecided (L6).
+    pub(super) fn is_restriction(&self, i: usize) -> bool {
+        self.contents.ledger(i).is_some_and(|body| body.is_restriction)
     }
 
     /// The first cause for which a shard has declined transaction `i`.
@@ -159,8 +187,7 @@ impl Coordinator {
         self.answer_read(tag, outcome, out);
     }
 
-    /// Lets the answer to a freeze or a new limit wait until no earlier YES on the account is
-    /// undecided (L6). Returns `false` if transaction `i` of the group is neither.
+    /// Lets the answer to a [restriction](Group::is_restriction) wait.
     pub(super) fn await_settled(
         &mut self,
         now: Time,
@@ -168,15 +195,13 @@ impl Coordinator {
         i: usize,
         stamp: Stamp,
         out: &mut Output,
-    ) -> bool {
+    ) {
         let group = self.groups.get_mut(&group_id).expect("T3: a group is told before it finishes");
-        let is_change = |request: &&Request| matches!(request.kind(), Kind::Freeze(_) | Kind::Limit(_));
-        let Some(change) = group.contents.request(i).filter(is_change) else { return false };
+        let change = group.contents.request(i).expect("only named accounts have restrictions");
         let (account, shard, tag) = (change.account().clone(), group.participants[0], group.tags[i]);
         if std::mem::replace(&mut group.told[i], Told::Final) != Told::Final {
             self.first_sent.extend(group.first_sent.map(|sent| (tag, sent)));
             self.read_account(now, tag, (account, Some(stamp)), &[shard], out);
         }
-        true
     }
 }

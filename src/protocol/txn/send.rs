@@ -87,7 +87,7 @@ impl Coordinator {
             TaskKind::Close { session } => command::put_close(out, session),
             TaskKind::Expire { session } => self.retirements.get(session).put_expire(session, out),
             TaskKind::Execute { group } => {
-                return self.groups[&group].put_execute(&self.topology, self.links[index].shard, out);
+                return self.groups[&group].put_execute(&self.topology, &self.links[index], out);
             }
             TaskKind::Read { .. } => unreachable!("reads are not blocks"),
         }

@@ -6,6 +6,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
 use smol_str::SmolStr;
 
 use crate::config::Topology;
@@ -18,6 +19,7 @@ use crate::protocol::bank::{Fingerprint, transaction, validate};
 use crate::protocol::txn::io::Outcome;
 use crate::protocol::txn::keyed::Key;
 use crate::protocol::txn::ledger::{self, LedgerBody};
+use crate::protocol::txn::link::ShardLink;
 use crate::types::{AccountId, KeyText, Reason, ShardId, Transfer, Transfers, TxnId};
 
 /// The shards that take part in a transaction, in ascending order.
@@ -39,6 +41,19 @@ impl Participants {
             [first, second] => Participants::Pair([first, second]),
             _ => Participants::More(shards.into()),
         }
+    }
+
+    /// The shards come in any order, and any number of times.
+    #[inline]
+    pub(crate) fn among(shards: impl Iterator<Item = ShardId>) -> Participants {
+        let mut all = SmallVec::<[ShardId; 4]>::new();
+        shards.for_each(|shard| all.push(shard));
+        if let [one, other] = all[..] {
+            return Participants::pair((one, other));
+        }
+        all.sort_unstable();
+        all.dedup();
+        Participants::of(&all)
     }
 }
 
@@ -138,7 +153,7 @@ enum Identity {
     /// The client chose the id (`named.rs`).
     Id(TxnId),
     /// The client chose a key, and each attempt gets an id of its own (`keyed.rs`).
-    Key(Key),
+    Key(Box<Key>),
     /// The client chose the key of a named account, which this shard remembers for ever.
     LastingKey(ShardId),
 }
@@ -183,23 +198,28 @@ impl Txn {
         let body = Body::new(transfers, intent);
         let participants = body.route(topology)?;
         let key = Key::new(topology, owner, key, body.transfers());
-        Ok(Txn { body, identity: Identity::Key(key), participants })
+        Ok(Txn { body, identity: Identity::Key(Box::new(key)), participants })
     }
 
     /// A transaction of named accounts.
+    #[inline(always)]
     pub(crate) fn ledger(topology: &Topology, request: Arc<Request>, user: SmolStr) -> Txn {
-        let participants = Participants::of(&ledger::participants(&topology.placement(), &request));
+        let (body, participants) = LedgerBody::new(topology, request, user);
         let identity = match participants[..] {
-            _ if request.key.is_none() => Identity::Anonymous,
+            _ if body.request.key.is_none() => Identity::Anonymous,
             [only] => Identity::LastingKey(only),
-            _ => Identity::LastingKey(ledger::owner_home(&topology.placement(), &request)),
+            _ => Identity::LastingKey(ledger::owner_home(&topology.placement(), &body.request)),
         };
-        Txn { body: Body::Ledger(LedgerBody::new(request, user, participants.len())), identity, participants }
+        Txn { body: Body::Ledger(body), identity, participants }
     }
 
-    /// The request, if the transaction is one of named accounts.
+    /// The body, if the transaction is one of named accounts.
+    pub(crate) fn ledger_body(&self) -> Option<&LedgerBody> {
+        if let Body::Ledger(body) = &self.body { Some(body) } else { None }
+    }
+
     pub(crate) fn request(&self) -> Option<&Request> {
-        if let Body::Ledger(body) = &self.body { Some(&body.request) } else { None }
+        self.ledger_body().map(|body| &*body.request)
     }
 
     /// The shard that remembers the key, if there is one of either kind.
@@ -278,16 +298,17 @@ impl Txn {
     /// Appends the block that asks a participant to execute the transaction, or to vote on it. One
     /// of named accounts appends its entry of a shared block.
     fn put(&self, topology: &Topology, id: TxnId, shard: ShardId, out: &mut Vec<u8>) {
-        let (shards, name) = (&self.participants[..], self.name());
+        let shards = &self.participants[..];
+        if let Body::Ledger(body) = &self.body {
+            return body.put(topology, (shards.len() > 1).then_some(shard), out);
+        }
+        let name = self.name();
         let key = self.key().filter(|key| key.home() == shard).map(Key::encoded);
         match (&self.body, name, shards) {
             (Body::Transfer(one), Some(_), &[a, b]) => {
                 command::named::put_prepare(out, Range::one(id), [a, b], &[*one]);
             }
             (Body::Transfer(one), Some(_), _) => command::named::put_transfers(out, Range::one(id), &[*one]),
-            (Body::Ledger(body), ..) => {
-                body.put(&topology.placement(), (shards.len() > 1).then_some(shard), out)
-            }
             (Body::Transfers(all) | Body::Post(all), ..) => {
                 let is_own = |account| topology.placement().home_of(account) == Some(shard);
                 let own: Vec<_> = all.iter().copied().filter(|t| is_own(t.from) || is_own(t.to)).collect();
@@ -340,8 +361,12 @@ impl Contents {
         if let Contents::Txns(txns) = self { txns[i].key_home() } else { None }
     }
 
+    pub(crate) fn ledger(&self, i: usize) -> Option<&LedgerBody> {
+        if let Contents::Txns(txns) = self { txns[i].ledger_body() } else { None }
+    }
+
     pub(crate) fn request(&self, i: usize) -> Option<&Request> {
-        if let Contents::Txns(txns) = self { txns[i].request() } else { None }
+        self.ledger(i).map(|body| &*body.request)
     }
 
     /// An upper bound for the size of all blocks that [`Contents::put`] appends.
@@ -352,17 +377,21 @@ impl Contents {
         }
     }
 
-    /// Appends the blocks that ask `shard` to execute the transactions, or to vote on them. Returns
-    /// the number of blocks.
+    /// Appends the blocks that ask the shard of `link` to execute the transactions, or to vote on
+    /// them. Returns the number of blocks.
     pub(crate) fn put(
         &self,
         topology: &Topology,
         range: Range,
         participants: &[ShardId],
-        shard: ShardId,
+        link: &ShardLink,
         out: &mut Vec<u8>,
     ) -> usize {
+        let shard = link.shard;
         match (self, participants) {
+            (Contents::Plain(transfers), _) if link.level.reaches(LEDGER) => {
+                command::put_narrow(out, range, participants, transfers)
+            }
             (Contents::Plain(transfers), &[a, b]) => command::put_prepare(out, range, [a, b], transfers),
             (Contents::Plain(transfers), _) => command::put_transfers(out, range, transfers),
             (Contents::Txns(txns), _) => {

@@ -12,17 +12,16 @@ use std::sync::Arc;
 use mio::Waker;
 use mio::event::Event;
 
-use crate::config::Scope;
 use crate::config::{Settings, Topology};
 use crate::connections::clock::uptime;
 use crate::connections::coordinator_io::{CoordinatorIo, Refusals};
 use crate::connections::failures::Failures;
 use crate::connections::login::Visitor;
+use crate::connections::tagged::Tagged;
 use crate::connections::{Conns, Endpoints, Item, Role};
 use crate::ledger::grammar;
-use crate::metrics::{Durations, Served};
+use crate::metrics::Served;
 use crate::protocol::bank::reservations::{Intent, Ttl};
-use crate::protocol::bank::validate;
 use crate::protocol::shard::Shard;
 use crate::protocol::txn::{Coordinator, Input, Op, Output};
 use crate::resp::transaction::Step;
@@ -32,18 +31,20 @@ use crate::server::passwords::Passwords;
 use crate::types::{KeyText, NodeId, Time, Transfer};
 
 mod access;
+mod calls;
 mod client;
 mod info;
 mod programs;
 mod reads;
 mod replies;
-mod tagged;
+mod timing;
 
+use calls::Stamps;
 use client::RespClient;
 use info::Load;
 use programs::Programs;
 use reads::Questions;
-use tagged::Tagged;
+use timing::Timing;
 
 /// The maximum number of transfers and reads in progress, over all connections. Above it, a
 /// connection is not read until some of its own requests are answered.
@@ -101,6 +102,9 @@ struct Pending {
     op: Op,
     form: Form,
     since: Time,
+    /// These follow from the operation, which has left the cache by the time of its answer.
+    timing: Option<Timing>,
+    names_bytes: usize,
 }
 
 /// The form of the reply to a committed transaction, or to a read of a named account.
@@ -127,6 +131,7 @@ pub(crate) struct Gateway {
     /// Connections whose read of the past may be ready for its next question.
     reading: Vec<usize>,
     programs: Programs,
+    stamps: Stamps,
     out: Output,
     /// Connections with replies to send, or to close.
     ready: Vec<usize>,
@@ -157,6 +162,7 @@ impl Gateway {
             passwords: Passwords::new(waker),
             is_dismissed: false,
             programs: Programs::default(),
+            stamps: Stamps::default(),
             io: CoordinatorIo { conns, coordinator: Coordinator::hosted(topology, settings.timeouts, now) },
             settings,
             clients: BTreeMap::new(),
@@ -191,42 +197,6 @@ impl Gateway {
     /// The error replies to RESP requests so far.
     pub(crate) fn error_replies(&self) -> ErrorCounts {
         self.errors
-    }
-
-    /// The statistics for requests of this kind, if there are any.
-    fn durations(&mut self, op: &Op) -> Option<&mut Durations> {
-        match op {
-            Op::Transfer(transfer) | Op::Named { transfer, .. } => {
-                match Scope::of(transfer, &self.topology)? {
-                    Scope::IntraShard => Some(&mut self.served.within),
-                    Scope::CrossShard => Some(&mut self.served.across),
-                }
-            }
-            Op::Transaction { transfers, .. }
-            | Op::Keyed { transfers, .. }
-            | Op::KeyedBy { transfers, .. } => {
-                let (home, mut is_within) =
-                    (self.topology.placement().home_of(transfers.first()?.from)?, true);
-                for transfer in transfers.iter() {
-                    is_within &= validate(&self.topology, transfer).ok()? == (home, home);
-                }
-                Some(if is_within { &mut self.served.within } else { &mut self.served.across })
-            }
-            Op::Ledger { request, .. } => {
-                let placement = self.topology.placement();
-                let accounts = request.transfers().iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
-                let mut homes = accounts.filter_map(|account| account.home(&placement));
-                let first = homes.next().filter(|_| request.kind().pays())?;
-                let is_within = homes.all(|home| home == first);
-                Some(if is_within { &mut self.served.within } else { &mut self.served.across })
-            }
-            // The time of a wait says nothing about the bank.
-            Op::Query(_) if reads::waits(op) => None,
-            Op::Read(_) | Op::ReadFull(_) | Op::Statement(..) | Op::Account(_) | Op::Query(_) => {
-                Some(&mut self.served.reads)
-            }
-            Op::Open | Op::Lookup(_) | Op::Confirm { .. } | Op::Settle => None,
-        }
     }
 
     /// Handles an event for one of the gateway's own connections.
@@ -334,6 +304,7 @@ impl Gateway {
     }
 
     /// Returns the reply to a request, or `None` if it follows later.
+    #[inline(always)]
     fn follow(
         &mut self,
         now: Time,
@@ -344,6 +315,10 @@ impl Gateway {
         let client = self.clients.entry(from.token).or_default();
         match (client.transaction.step(&request), request) {
             (Step::Answer(reply), _) | (Step::Single, Err(reply)) => Some(reply),
+            // The most frequent request is spared the moves of the general path.
+            (Step::Single, Ok(Command::Ledger(grammar::Command::Write(request)))) => {
+                self.submit(now, from, Op::ledger(request), Form::One)
+            }
             (Step::Single, Ok(command)) => self.carry_out(now, from, command, shard),
             (Step::Transaction { id: None, key: None, .. }, _) if self.settings.require_id => {
                 Some(resp::outcome::id_required())
@@ -453,12 +428,20 @@ impl Gateway {
     }
 
     /// Lets the coordinator execute an operation that was accepted.
+    #[inline(always)]
     fn begin(&mut self, now: Time, from: Requester, op: Op, form: Form) {
         self.statements += usize::from(matches!(op, Op::Statement(..)));
-        self.names_bytes += names_bytes(&op);
+        let (timing, names_bytes) = (Timing::of(&self.topology, &op), names_bytes(&op));
+        self.names_bytes += names_bytes;
         self.questions.count_of(&op).into_iter().for_each(|count| *count += 1);
-        let tag = self.pending.insert(Pending { from, op: op.clone(), form, since: now });
-        self.io.coordinator.step(now, Input::Submit { tag, op }, &mut self.out);
+        let (tag, coordinator) = (self.pending.next_tag(), &mut self.io.coordinator);
+        match &op {
+            Op::Ledger { request, user } => {
+                coordinator.submit_request(now, tag, request.clone(), user.clone(), &mut self.out)
+            }
+            op => coordinator.step(now, Input::Submit { tag, op: op.clone() }, &mut self.out),
+        }
+        self.pending.insert(Pending { from, op, form, since: now, timing, names_bytes });
     }
 
     fn answer(&mut self, token: usize, number: u64, reply: Reply) {
@@ -486,22 +469,25 @@ impl Gateway {
             }
         }
         loop {
-            let answers = self.io.end_turn(now, &mut self.out);
+            let mut answers = self.io.end_turn(now, &mut self.out);
             if answers.is_empty() && self.out.answers.is_empty() {
+                self.out.reuse(answers);
                 break;
             }
-            for answer in answers {
+            for answer in answers.drain(..) {
                 // A second answer tells how an unknown transfer ended. The client has its reply
                 // already.
-                let Some(Pending { from, op, form, since }) = self.pending.remove(answer.tag) else {
+                let Some(Pending { from, op, form, since, timing, names_bytes }) =
+                    self.pending.remove(answer.tag)
+                else {
                     continue;
                 };
-                if let Some(durations) = self.durations(&op) {
-                    durations.record(now.since(since));
+                if let Some(timing) = timing {
+                    timing.durations(&mut self.served).record(now.since(since));
                 }
                 self.failures.count(&op, &answer.outcome);
                 self.statements -= usize::from(matches!(op, Op::Statement(..)));
-                self.names_bytes -= names_bytes(&op);
+                self.names_bytes -= names_bytes;
                 self.questions.count_of(&op).into_iter().for_each(|count| *count -= 1);
                 let RequestId { token, number } = match from {
                     Requester::Resp(from) => from,
@@ -520,7 +506,9 @@ impl Gateway {
                 let reply = replies::to_outcome(&self.io.coordinator, now, &op, form, answer.outcome);
                 self.answer(token, number, reply);
             }
+            self.out.reuse(answers);
         }
+        self.stamps.send(conns);
         self.io.conns.flush(&mut received);
         for item in received {
             self.io.take(now, item, &mut self.out);

@@ -1,7 +1,6 @@
 //! Counts the operations that programs have in progress, so that none of them keeps the others out.
 
-use std::collections::HashMap;
-
+use crate::hash::DenseMap;
 use crate::protocol::txn::Op;
 use crate::server::gateway::reads::waits;
 use crate::server::gateway::{GRANTED, STATEMENTS, allowance};
@@ -20,7 +19,7 @@ fn is_long(op: &Op) -> bool {
 #[derive(Default)]
 pub(super) struct Programs {
     /// By connection, if it has any. Those of closed connections count only in `all`.
-    open: HashMap<usize, Count>,
+    open: DenseMap<usize, Count>,
     /// Without those that wait for entries of the journal. Their programs ask another server.
     all: usize,
 }

@@ -262,7 +262,7 @@ impl<D: SharedDisk> Node<D> {
             self.listeners.accept(self.me, now, &mut self.conns, &mut received);
             self.conns.receive(now, &mut received);
             self.conns.tend(now);
-            for item in std::mem::take(&mut received) {
+            for item in received.drain(..) {
                 self.take(now, item, &mut inputs);
             }
             self.resume_commands(now, &mut inputs);
@@ -454,9 +454,10 @@ impl<D: SharedDisk> Node<D> {
                 let visitor = self.conns.visitor(token);
                 self.gateway.request(now, visitor, request, &self.shard);
             }
-            Received::Call(_) if self.failed => return,
+            Received::Call(_) | Received::NamedCalls(_) if self.failed => return,
             Received::Call(call) => self.gateway.call(now, &mut self.conns, token, call),
-            Received::CallAnswer(_) | Received::Failures(_) => return,
+            Received::NamedCalls(calls) => self.gateway.call_named(now, &mut self.conns, token, calls),
+            Received::CallAnswer(_) | Received::Stamps(_) | Received::Failures(_) => return,
         }
         self.publisher.turn().messages_in += 1;
     }

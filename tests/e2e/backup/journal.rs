@@ -82,7 +82,7 @@ fn the_first_line_and_the_first_key_outlive_three_disks_and_a_restore() {
     };
     // Snapshots come at every 64th slot.
     let small = (0..64).map(|n| Request::transfer(&format!("small {n}"), &payer, &payee, Amount(1)));
-    let stamps = (0..42).map(payroll).chain(small).map(|request| bank.execute(request).expect("money"));
+    let stamps = (0..44).map(payroll).chain(small).map(|request| bank.execute(request).expect("money"));
     let last = stamps.max().expect("some");
     drop(bank);
     replace_disks(&mut all);

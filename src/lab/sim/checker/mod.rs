@@ -426,7 +426,7 @@ impl Checker {
                 Ok(
                     Command::Transfers { range, records, named: false }
                     | Command::Prepare { range, records, named: false, .. },
-                ) => (range, records.iter().map(|record| record.get().into()).collect()),
+                ) => (range, records.iter().map(Into::into).collect()),
                 Ok(Command::Transaction { id, transaction, name: None }) => {
                     let one = transaction.transfers().next().expect("a transaction has transfers");
                     if let Some(key) = &transaction.key {

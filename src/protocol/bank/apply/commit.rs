@@ -15,7 +15,7 @@ use crate::protocol::bank::locks::{GeneralRecord, Leg, Lock, PlainRecord};
 use crate::protocol::bank::session::Register;
 use crate::protocol::bank::session_table::ActiveSession;
 use crate::protocol::bank::{Note, Status};
-use crate::types::{Reason, Transfer};
+use crate::types::{Reason, Transfer, TxnId};
 
 impl Bank {
     /// Executes a plain transfer between two accounts of this shard.
@@ -39,8 +39,8 @@ impl Bank {
     /// Plans, checks and applies the two legs of a plain transfer in one step, which is what makes
     /// batches fast. This shard knows its own accounts only, and leaders refuse transfers that were
     /// sent to the wrong shard.
-    #[inline]
-    fn execute(&mut self, transfer: &Transfer) -> Result<(), Reason> {
+    #[inline(always)]
+    pub(super) fn execute(&mut self, transfer: &Transfer) -> Result<(), Reason> {
         check_form(transfer)?;
         let from = self.balances.index(transfer.from).ok_or(Reason::UnknownAccount)?;
         let to = self.balances.index(transfer.to).ok_or(Reason::UnknownAccount)?;
@@ -71,14 +71,23 @@ impl Bank {
             return self
                 .repeat_vote(txn, status, |lock| !lock.is_general() && lock.transfers() == [transfer]);
         }
-        match self.plan_prepare(&transfer, partner).and_then(|leg| self.check(&[leg]).map(|()| leg)) {
-            Ok(leg) => {
-                let record =
-                    PlainRecord { transfer, participants: partner.participants, named: txn.name.is_some() };
-                self.vote_yes(session, txn, Lock::plain(record, leg), effects)
-            }
+        match self.plan_lock(transfer, partner, txn.name.is_some()) {
+            Ok(lock) => self.vote_yes(session, txn, lock, effects),
             Err(reason) => self.abort(session, txn, reason, effects),
         }
+    }
+
+    /// The lock of a plain transfer across shards, if its account allows it.
+    #[inline(always)]
+    pub(super) fn plan_lock(
+        &self,
+        transfer: Transfer,
+        partner: &Partner,
+        named: bool,
+    ) -> Result<Lock, Reason> {
+        let leg = self.plan_prepare(&transfer, partner)?;
+        self.check(&[leg])?;
+        Ok(Lock::plain(PlainRecord { transfer, participants: partner.participants, named }, leg))
     }
 
     /// Executes any other transaction, or votes on it if other shards take part, too. `key` is the
@@ -160,16 +169,21 @@ impl Bank {
         lock: Lock,
         effects: &mut Effects,
     ) -> Status {
+        self.take_lock(txn.id, lock);
+        session.record(txn.id, txn.name, Register::Yes);
+        Range::extend(&mut effects.prepared, txn.id);
+        Status::Yes
+    }
+
+    #[inline(always)]
+    pub(super) fn take_lock(&mut self, id: TxnId, lock: Lock) {
         for &leg in lock.legs() {
             self.mark_locked(leg);
             if self.is_made_at_vote(leg) {
                 self.balances.change(leg.index, leg.change);
             }
         }
-        self.locks.insert(txn.id, lock);
-        session.record(txn.id, txn.name, Register::Yes);
-        Range::extend(&mut effects.prepared, txn.id);
-        Status::Yes
+        self.locks.insert(id, lock);
     }
 
     #[inline(always)]

@@ -3,13 +3,15 @@
 
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use super::commit::{answer_by_key, existing_answer};
 use super::{Bank, Effects, TxnRef};
 use crate::config::rules::LEDGER;
 use crate::ledger::{Cause, Stamp};
 use crate::protocol::bank::command::{LedgerBlock, LedgerEntry, Range};
 use crate::protocol::bank::keys::KeyAnswer;
-use crate::protocol::bank::ledger::{Hashes, Ledger, Refusal};
+use crate::protocol::bank::ledger::{Known, Ledger, Refusal};
 use crate::protocol::bank::locks::Lock;
 use crate::protocol::bank::session::Register;
 use crate::protocol::bank::session_table::ActiveSession;
@@ -30,15 +32,22 @@ impl Bank {
         }
         self.ledger.end_overdue(block.wall, &mut effects.events);
         let (mut entries, mut seqs) = (block.entries(), block.range.seqs());
+        let (mut next, mut known) =
+            (SmallVec::<[_; Ledger::LOOK_AHEAD]>::new(), [Known::default(); Ledger::LOOK_AHEAD]);
         while !seqs.is_empty() {
-            for (hashes, seq) in self.ledger.look_ahead(entries.clone()).into_iter().zip(&mut seqs) {
-                let entry = entries.next().expect("P4: the leader has counted the entries");
+            next.clear();
+            entries.by_ref().take(Ledger::LOOK_AHEAD).for_each(|entry| next.push(entry));
+            assert!(!next.is_empty(), "P4: the leader has counted the entries");
+            self.ledger.look_ahead(&next, &mut known);
+            for ((entry, known), seq) in next.iter().zip(&known).zip(&mut seqs) {
                 let txn = TxnRef { index: statuses.len(), id: block.range.id(seq), name: None };
-                let (status, note) = self.execute_entry(session, txn, block, &entry, hashes, effects);
+                let (status, note) = self.execute_entry(session, txn, block, entry, known, effects);
                 statuses.push(status);
                 effects.notes.push(note);
             }
         }
+        let notes = block.range.seqs().zip(&effects.notes).filter_map(|(seq, note)| Some((seq, (*note)?)));
+        self.notes.set_all(block.range.session, notes);
     }
 
     /// Executes a transaction, or votes on it if other shards take part, too.
@@ -48,16 +57,16 @@ impl Bank {
         txn: TxnRef,
         block: &LedgerBlock<'_>,
         entry: &LedgerEntry<'_>,
-        hashes: Hashes,
+        known: &Known<'_>,
         effects: &mut Effects,
     ) -> (Status, Option<Note>) {
         if let Some(status) = existing_answer(session, txn, true) {
             let is_same = |lock: &Lock| lock.ledger().is_some_and(|lock| lock.entry() == *entry);
             return (self.repeat_vote(txn, status, is_same), self.notes.get(txn.id));
         }
-        self.ledger.end_if_overdue(block.wall, hashes, &mut effects.events);
+        self.ledger.end_if_overdue(block.wall, known, &mut effects.events);
         let finding = &block.findings[txn.index];
-        let (status, note) = match self.ledger.plan(block, entry, (hashes, finding), self.rules.excludes()) {
+        let (status, note) = match self.ledger.plan(block, entry, (known, finding), self.rules.excludes()) {
             Ok(plan) if block.is_local() => {
                 session.record(txn.id, None, Register::Committed);
                 effects.commits += u64::from(entry.kind.pays());
@@ -88,7 +97,6 @@ impl Bank {
                 (Status::Declined, Note::Decline(decline))
             }
         };
-        self.notes.set(txn.id, note);
         (status, Some(note))
     }
 
@@ -113,7 +121,7 @@ impl Bank {
             Some(stamp) => {
                 self.notes.set(txn.id, Note::Stamp(stamp));
                 effects.commits += 1;
-                effects.transactions.push((txn.id, record.participants.clone()));
+                effects.transactions.push((txn.id, record.participants.to_vec()));
             }
             None => effects.aborted.push(None),
         }

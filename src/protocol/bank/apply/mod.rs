@@ -9,10 +9,11 @@
 //!    take part. The outcome then settles the lock.
 //!
 //! The other files of this folder serve these steps: [`keys`] uses keys and reservations up,
-//! `ledger` takes the steps for named accounts, `prefetch` hides cache misses, `parts` lists the
-//! state for digests and snapshots, and `restored` turns a copy into a new bank with the help of
-//! `stopped`.
+//! `ledger` takes the steps for named accounts, `batches` takes the first one for a whole block,
+//! `prefetch` hides cache misses, `parts` lists the state for digests and snapshots, and `restored`
+//! turns a copy into a new bank with the help of `stopped`.
 
+mod batches;
 mod commit;
 mod effects;
 mod keys;
@@ -31,6 +32,7 @@ use std::collections::BTreeMap;
 
 use crate::config::rules::LEDGER;
 use crate::config::{Rules, Topology};
+use crate::hash::crc32c;
 use crate::ledger::Stamp;
 use crate::protocol::bank::apply::rules::GROWTH;
 use crate::protocol::bank::balances::Balances;
@@ -41,11 +43,13 @@ use crate::protocol::bank::locked::LockedAccounts;
 use crate::protocol::bank::locks::LockTable;
 use crate::protocol::bank::notes::Notes;
 use crate::protocol::bank::reservations::Reservations;
+use crate::protocol::bank::session::Register;
 use crate::protocol::bank::session_table::ActiveSession;
 use crate::protocol::bank::sessions::Sessions;
 use crate::protocol::bank::{BlockResult, Fingerprint, Ledger, Status, UserRecords};
 use crate::types::{NodeId, Reason, Rejoined, ShardId, Slot, Transfer, TxnId, Value};
 
+use batches::Batch;
 pub(crate) use effects::NewerRules;
 pub use effects::{Committed, Effects};
 use prefetch::KeyHashes;
@@ -98,6 +102,7 @@ struct TxnRef {
 /// of both accounts. Coordinators and shards apply the same checks, so all of them reach the same
 /// answer. Whether an account exists that the bank may have got later, only its shard can tell
 /// (B5).
+#[inline]
 pub(crate) fn validate(topology: &Topology, transfer: &Transfer) -> Result<(ShardId, ShardId), Reason> {
     check_form(transfer)?;
     topology.placement().homes_of(transfer.from, transfer.to).ok_or(Reason::UnknownAccount)
@@ -105,7 +110,7 @@ pub(crate) fn validate(topology: &Topology, transfer: &Transfer) -> Result<(Shar
 
 /// The checks that need no topology.
 #[inline]
-fn check_form(transfer: &Transfer) -> Result<(), Reason> {
+pub(crate) fn check_form(transfer: &Transfer) -> Result<(), Reason> {
     if transfer.amount <= 0 {
         return Err(Reason::InvalidAmount);
     }
@@ -149,6 +154,7 @@ impl Bank {
         if let Some(session) = active {
             self.return_session(session);
         }
+        self.balances.flush();
         self.trail = share(TRAIL, self.digest(), crc32c::crc32c(&effects.history).into());
         self.applied = slot;
     }
@@ -198,17 +204,27 @@ impl Bank {
     ) {
         let txn = |(index, seq)| TxnRef { index, id: range.id(seq), name: command.name(index) };
         let txns = range.seqs().enumerate().map(txn);
+        let is_unused = session.state().is_unused(&range.seqs());
         match *command {
-            Command::Transfers { records, .. } => statuses.extend(txns.map(|txn| {
-                self.prefetch_transfers(records, txn.index);
-                self.transfer(session, txn, records[txn.index].get(), effects)
-            })),
+            Command::Transfers { records, named: false, .. } if is_unused => {
+                let batch = Batch { range, records, session, statuses, effects };
+                self.run_batch(batch, Register::Committed, |bank, _, transfer| bank.execute(&transfer));
+            }
+            Command::Prepare { participants, records, named: false, .. } if is_unused => {
+                let (batch, partner) =
+                    (Batch { range, records, session, statuses, effects }, self.partner(participants));
+                self.run_batch(batch, Register::Yes, |bank, id, transfer| {
+                    bank.plan_lock(transfer, &partner, false).map(|lock| bank.take_lock(id, lock))
+                });
+            }
+            Command::Transfers { records, .. } => {
+                statuses.extend(txns.map(|txn| self.transfer(session, txn, records.get(txn.index), effects)))
+            }
             Command::Prepare { participants, records, .. } => {
                 let partner = self.partner(participants);
-                statuses.extend(txns.map(|txn| {
-                    self.prefetch_transfers(records, txn.index);
-                    self.prepare(session, txn, &partner, records[txn.index].get(), effects)
-                }));
+                statuses.extend(
+                    txns.map(|txn| self.prepare(session, txn, &partner, records.get(txn.index), effects)),
+                );
             }
             Command::Transaction { ref transaction, .. } => {
                 statuses.extend(txns.map(|txn| self.transact(session, txn, transaction, key, effects)));
@@ -222,7 +238,7 @@ impl Bank {
                 }
             }
             Command::Outcome { commits, stamps, .. } => statuses.extend(txns.map(|txn| {
-                self.prefetch_locks(range, txn.index);
+                self.prefetch_locks(range, txn.index, !stamps.is_empty());
                 let stamp = stamps.get(txn.index).map_or(Stamp::ZERO, |stamp| stamp.get());
                 self.outcome(session, txn, command::bit(commits, txn.index), stamp, effects)
             })),

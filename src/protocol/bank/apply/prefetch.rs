@@ -5,8 +5,9 @@
 //! [`BATCH`] transactions, [`DISTANCE`] transactions ahead.
 
 use super::Bank;
-use crate::protocol::bank::command::{self, Range, TransferRecord};
+use crate::protocol::bank::command::{self, Range, TransferRecords};
 use crate::protocol::bank::keys::hash_key;
+use crate::types::Transfer;
 
 const DISTANCE: usize = 32;
 const BATCH: usize = 16;
@@ -22,29 +23,50 @@ fn batch(index: usize, count: usize) -> std::ops::Range<usize> {
     first.min(count)..(index + DISTANCE + BATCH).min(count)
 }
 
-impl Bank {
-    /// Prefetches accounts of later transfers of a block, before transfer `index` is carried out.
-    #[inline]
-    pub(super) fn prefetch_transfers(&self, records: &[TransferRecord], index: usize) {
-        let later = batch(index, records.len());
+/// Decodes the transfers of a block ahead of their turn, and prefetches their accounts.
+pub(super) struct TransfersAhead<'a> {
+    records: TransferRecords<'a>,
+    /// By their index modulo the length.
+    next: [Transfer; 2 * DISTANCE],
+}
+
+impl<'a> TransfersAhead<'a> {
+    #[inline(always)]
+    pub(super) fn new(records: TransferRecords<'a>) -> TransfersAhead<'a> {
+        TransfersAhead { records, next: [records.get(0); 2 * DISTANCE] }
+    }
+
+    /// Returns a transfer. The indices count up from 0.
+    #[inline(always)]
+    pub(super) fn take(&mut self, bank: &Bank, index: usize) -> Transfer {
+        let later = batch(index, self.records.len());
         if !later.is_empty() {
-            self.prefetch_records(&records[later]);
+            self.load(bank, later);
+        }
+        self.next[index % self.next.len()]
+    }
+
+    /// Finding an account is a cache miss of its own. Those overlap only in a short loop.
+    #[inline(never)]
+    fn load(&mut self, bank: &Bank, later: std::ops::Range<usize>) {
+        later.clone().for_each(|index| self.next[index % (2 * DISTANCE)] = self.records.get(index));
+        for transfer in later.map(|index| &self.next[index % (2 * DISTANCE)]) {
+            bank.balances.prefetch(transfer.from);
+            bank.balances.prefetch(transfer.to);
         }
     }
+}
 
-    /// A function of its own, so that the check above is small enough to be inlined.
-    #[inline(never)]
-    fn prefetch_records(&self, records: &[TransferRecord]) {
-        let accounts = records.iter().flat_map(TransferRecord::accounts);
-        accounts
-            .filter_map(|account| self.balances.index(account))
-            .for_each(|index| self.balances.accounts().prefetch(index));
-    }
-
+impl Bank {
     /// Prefetches the locked accounts of later transactions of a block of outcomes.
     #[inline]
-    pub(super) fn prefetch_locks(&mut self, range: Range, index: usize) {
-        for later in batch(index, range.count as usize) {
+    pub(super) fn prefetch_locks(&mut self, range: Range, index: usize, has_stamps: bool) {
+        let later = batch(index, range.count as usize);
+        if has_stamps && !later.is_empty() {
+            let [start, end] = [later.start, later.end].map(|index| range.id(range.first + index as u64));
+            return self.ledger.prefetch_locks(self.locks.of_ledger(start..end));
+        }
+        for later in later {
             if let Some(lock) = self.locks.peek(range.id(range.first + later as u64)) {
                 lock.legs().iter().for_each(|leg| self.balances.accounts().prefetch(leg.index));
             }

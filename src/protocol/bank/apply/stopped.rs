@@ -96,6 +96,7 @@ impl StoppedShards<'_> {
         let before = i128::from(bank.balances.get(index).available());
         let after = (before + change).clamp(0, i64::MAX.into());
         bank.balances.set(index, after as u64);
+        bank.balances.flush();
         after - before
     }
 

@@ -5,20 +5,22 @@ use zerocopy::little_endian::{U16, U32, U64, U128};
 
 use super::*;
 
-/// The kind of a block, and whether clients chose the ids of its transactions.
+/// The kind of a block, whether clients chose the ids of its transactions, and the form of its
+/// records.
 #[derive(Clone, Copy)]
 struct Kind {
     code: u8,
     named: bool,
+    widths: Widths,
 }
 
 impl Kind {
     fn plain(code: u8) -> Kind {
-        Kind { code, named: false }
+        Kind { code, named: false, widths: Widths::FULL }
     }
 
     fn named(code: u8) -> Kind {
-        Kind { code, named: true }
+        Kind { code, named: true, widths: Widths::FULL }
     }
 }
 
@@ -51,7 +53,7 @@ fn put_header(out: &mut Vec<u8>, kind: Kind, participants: [ShardId; 2], range: 
         kind: kind.code,
         named: u8::from(kind.named),
         participants: participants.map(|p| U16::new(p.0)),
-        zero2: U16::ZERO,
+        widths: U16::new(kind.widths.code()),
         count: U32::new(range.count),
         session: U64::new(range.session.0),
         first: U64::new(range.first),
@@ -111,7 +113,7 @@ pub fn put_transaction(
         intent: key.intent.encode().map(U64::new),
     });
     let text = key.map_or(&[][..], |key| key.text);
-    let kind = Kind { code: TRANSACTION, named: name.is_some() };
+    let kind = Kind { named: name.is_some(), ..Kind::plain(TRANSACTION) };
     let range = Range { session: id.session, first: id.seq, count: transfers.len() as u32 };
     let key = key_record.as_ref().map_or(&[][..], KeyRecord::as_bytes);
     let records = (name.iter().len() + transfers.len()) * size_of::<TransferRecord>();
@@ -127,6 +129,16 @@ pub fn put_transaction(
 /// `participants` are in ascending order.
 pub fn put_prepare(out: &mut Vec<u8>, range: Range, participants: [ShardId; 2], transfers: &[Transfer]) {
     put_block(out, Kind::plain(PREPARE), participants, range, &[], transfers);
+}
+
+/// Appends a narrow block: a prepare if there are two `participants`, and otherwise transfers. Its
+/// shard must have rules of level 5.
+pub fn put_narrow(out: &mut Vec<u8>, range: Range, participants: &[ShardId], transfers: &[Transfer]) {
+    assert_eq!(transfers.len(), range.count as usize);
+    let (code, participants) = participants.try_into().map_or((TRANSFERS, NOBODY), |both| (PREPARE, both));
+    let widths = Widths::of(transfers);
+    put_header(out, Kind { widths, ..Kind::plain(code) }, participants, range, widths.bytes(transfers.len()));
+    widths.put(out, transfers);
 }
 
 /// `commits` has one bit for each sequence number of the range.

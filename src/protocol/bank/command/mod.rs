@@ -9,7 +9,9 @@
 //! their shape.
 
 mod encode;
+mod entry;
 mod ledger;
+mod records;
 #[cfg(test)]
 mod tests;
 
@@ -31,11 +33,12 @@ use crate::types::{
 };
 
 pub use encode::*;
-pub(crate) use ledger::put_joined_entry;
-pub use ledger::{
-    EntryTransfer, LedgerBlock, LedgerEntry, StampRecord, put_entry, put_ledger, set_findings, set_wall_time,
-};
-pub(crate) use ledger::{MAX_SINGLE_ENTRY_BYTES, ledger_bytes};
+pub use entry::{EntryTransfer, LedgerEntry, put_entry};
+pub(crate) use entry::{MAX_SINGLE_ENTRY_BYTES, entry_bytes, put_joined_entry};
+pub(crate) use ledger::ledger_bytes;
+pub use ledger::{LedgerBlock, StampRecord, put_ledger, set_findings, set_wall_time};
+pub use records::TransferRecords;
+use records::Widths;
 
 /// The header of every block. `bytes` includes the header, so a reader can step from block to
 /// block.
@@ -49,7 +52,8 @@ struct Header {
     named: u8,
     /// The participants of the transactions, or 0 for kinds without participants.
     participants: [U16; 2],
-    zero2: U16,
+    /// The [`Widths`] of transfers and prepares, and 0 in all other blocks.
+    widths: U16,
     count: U32,
     session: U64,
     first: U64,
@@ -91,10 +95,6 @@ impl From<Fingerprint> for TransferRecord {
 }
 
 impl TransferRecord {
-    pub fn accounts(&self) -> [AccountId; 2] {
-        [AccountId(self.from.get()), AccountId(self.to.get())]
-    }
-
     pub fn get(&self) -> Transfer {
         Transfer { from: AccountId(self.from.get()), to: AccountId(self.to.get()), amount: self.amount.get() }
     }
@@ -125,10 +125,19 @@ impl Range {
     }
 
     /// Extends the last range by a transaction that follows it, or adds a new range.
+    #[inline]
     pub fn extend(ranges: &mut Vec<Range>, id: TxnId) {
+        Range::one(id).add_to(ranges);
+    }
+
+    /// Like [`Range::extend`], for all transactions of this range.
+    #[inline]
+    pub(crate) fn add_to(self, ranges: &mut Vec<Range>) {
         match ranges.last_mut() {
-            Some(last) if last.session == id.session && last.seqs().end == id.seq => last.count += 1,
-            _ => ranges.push(Range::one(id)),
+            Some(last) if last.session == self.session && last.seqs().end == self.first => {
+                last.count += self.count
+            }
+            _ => ranges.push(self),
         }
     }
 }
@@ -206,9 +215,9 @@ pub enum Command<'a> {
     Mark { session: Session, mark: u64 },
     /// Executes transfers inside this shard. If transactions are `named`, here and below, a client
     /// chose their ids, and the transfer is part of their identity.
-    Transfers { range: Range, records: &'a [TransferRecord], named: bool },
+    Transfers { range: Range, records: TransferRecords<'a>, named: bool },
     /// Asks for this shard's votes on transfers across two shards (T1).
-    Prepare { range: Range, participants: [ShardId; 2], records: &'a [TransferRecord], named: bool },
+    Prepare { range: Range, participants: [ShardId; 2], records: TransferRecords<'a>, named: bool },
     /// Executes several transfers as one transaction, or asks for this shard's vote on it if others
     /// take part, too (T1). `name` stands for the whole transaction if a client chose its id.
     Transaction { id: TxnId, transaction: Transaction<'a>, name: Option<Fingerprint> },
@@ -288,7 +297,9 @@ impl<'a> Command<'a> {
     pub fn name(&self, i: usize) -> Option<Fingerprint> {
         let names: &[TransferRecord] = match self {
             Command::Transfers { records, named: true, .. }
-            | Command::Prepare { records, named: true, .. } => records,
+            | Command::Prepare { records, named: true, .. } => {
+                return (i < records.len()).then(|| records.get(i).into());
+            }
             Command::Outcome { names, .. } | Command::Fence { names, .. } => names,
             Command::Transaction { name, .. } => return *name,
             _ => &[],
@@ -432,6 +443,13 @@ pub fn encoded_blocks(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
+/// The bytes that the narrow blocks of a checked value save.
+pub(crate) fn saved_bytes(value: &[u8]) -> usize {
+    let headers = encoded_blocks(value).filter_map(|block| Some(Header::ref_from_prefix(block).ok()?.0));
+    let narrow = headers.filter(|header| header.widths.get() != 0);
+    narrow.map(|header| transfers_bytes(header.count.get() as usize) - header.bytes.get() as usize).sum()
+}
+
 /// The size of a value.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Size {
@@ -479,8 +497,9 @@ fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, BlockError> {
     *rest = &rest[bytes..];
 
     let can_be_named = matches!(header.kind, OPEN | TRANSFERS | PREPARE | OUTCOME | FENCE | TRANSACTION);
+    let can_be_narrow = matches!(header.kind, TRANSFERS | PREPARE);
     let command = match header.kind {
-        _ if header.named > u8::from(can_be_named) || header.zero2.get() != 0 => None,
+        _ if header.named > u8::from(can_be_named) || header.widths.get() != 0 && !can_be_narrow => None,
         TRANSFERS | PREPARE | OUTCOME | FENCE | LEDGER | STAMPED_OUTCOME => {
             header.batch(header.range(MAX_COUNT)?, body)
         }
@@ -587,10 +606,11 @@ impl Header {
     fn batch<'a>(&self, range: Range, body: &'a [u8]) -> Option<Command<'a>> {
         let (named, participants) = (self.named == 1, self.participants.map(|p| ShardId(p.get())));
         let names = |bytes| records(bytes, if named { range.count } else { 0 });
+        let transfers = || TransferRecords::decode(body, Widths::from_code(self.widths.get())?, range.count);
         Some(match self.kind {
-            TRANSFERS => Command::Transfers { range, records: records(body, range.count)?, named },
+            TRANSFERS => Command::Transfers { range, records: transfers()?, named },
             PREPARE if participants[0].0 > 0 && participants[0] < participants[1] => {
-                Command::Prepare { range, participants, records: records(body, range.count)?, named }
+                Command::Prepare { range, participants, records: transfers()?, named }
             }
             OUTCOME => {
                 let (commits, rest) = body.split_at_checked((range.count as usize).div_ceil(8))?;

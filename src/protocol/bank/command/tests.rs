@@ -52,7 +52,7 @@ fn blocks_survive_the_way_to_bytes_and_back() {
     assert_eq!(check(&value).map(|size| size.blocks), Ok(10));
     assert_eq!(check(&[]), Ok(Size::default()), "the no-op");
     let all: Vec<Command> = blocks(&value).map(|b| b.expect("what was put")).collect();
-    let got = |records: &[TransferRecord]| records.iter().map(TransferRecord::get).collect::<Vec<_>>();
+    let got = |records: &TransferRecords<'_>| records.iter().collect::<Vec<_>>();
     let [Command::Open { named: false }, Command::Mark { session: SESSION, mark: 9 }, rest @ ..] = &all[..]
     else {
         panic!("an open and a mark")

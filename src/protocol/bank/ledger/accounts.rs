@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::by_name::{ByName, hash_name};
 use crate::ledger::{Account, Limit, State};
 use crate::protocol::bank::ImageError;
-use crate::protocol::bank::cache::prefetch;
+use crate::protocol::bank::cache::prefetch_all;
 use crate::protocol::bank::digest::{
     NAMED_ACCOUNT, NAMED_BALANCE, Shares, bytes_share, halves, share_of, stem,
 };
@@ -82,22 +82,28 @@ impl Accounts {
         self.find_hashed(name, hash_name(name))
     }
 
+    fn find_hashed(&self, name: &[u8], hash: u64) -> Option<u32> {
+        self.index.candidates(hash).find(|position| self.is_at(name, *position))
+    }
+
     /// Compares the whole name. With the hash alone, two names that share one would share their
     /// money, across currencies (L2).
-    pub(super) fn find_hashed(&self, name: &[u8], hash: u64) -> Option<u32> {
-        self.index.candidates(hash).find(|position| self.get(*position).name.as_bytes() == name)
+    #[inline]
+    pub(super) fn is_at(&self, name: &[u8], position: u32) -> bool {
+        self.get(position).name.as_bytes() == name
     }
 
-    /// Requests the memory that finding these accounts will need.
-    pub(super) fn prefetch(&self, hashes: &[u64]) {
-        hashes.iter().for_each(|hash| self.index.prefetch(*hash));
-        let found = hashes.iter().filter_map(|hash| self.index.candidates(*hash).next());
-        for row in found.map(|position| std::ptr::from_ref(self.get(position))) {
-            prefetch(row);
-            prefetch(row.wrapping_add(1).wrapping_byte_sub(1));
-        }
+    pub(super) fn index(&self) -> &ByName {
+        &self.index
     }
 
+    /// The likely position of the name with this hash. Requests its row for the cache.
+    #[inline]
+    pub(super) fn guess(&self, hash: u64) -> Option<u32> {
+        self.index.candidates(hash).next().inspect(|position| prefetch_all(self.get(*position)))
+    }
+
+    #[inline]
     pub(super) fn get(&self, position: u32) -> &Row {
         &self.rows.chunks[position as usize / CHUNK][position as usize % CHUNK]
     }

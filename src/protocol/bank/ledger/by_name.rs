@@ -32,6 +32,9 @@ fn likely_rank(bucket: &[(u32, u32)], half: u32) -> usize {
 
 /// The number of entries in a bucket that are below this half.
 fn rank(bucket: &[(u32, u32)], half: u32) -> usize {
+    if bucket.len() <= NEAR / 4 {
+        return bucket.iter().filter(|(other, _)| *other < half).count();
+    }
     let likely = likely_rank(bucket, half);
     let (start, end) = (likely.saturating_sub(NEAR), bucket.len().min(likely + NEAR));
     let is_near =
@@ -52,6 +55,12 @@ impl ByName {
             .iter()
             .take_while(move |(other, _)| *other == half)
             .map(|(_, position)| *position)
+    }
+
+    /// Requests the memory that [`ByName::prefetch`] will need.
+    #[inline]
+    pub(super) fn prefetch_bucket(&self, hash: u64) {
+        prefetch(self.0.as_ptr().wrapping_add(hash as usize % BUCKETS));
     }
 
     /// Requests the memory in which [`ByName::candidates`] will most likely find its answer.

@@ -3,9 +3,13 @@
 //! All of this follows from the locks and the reservations, so it is neither part of a digest nor
 //! of an image.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::hash::{Hash, Hasher};
 
 use super::Leg;
+use crate::hash::DenseMap;
+use crate::protocol::bank::cache::prefetch;
 
 /// The locks and reservations of one account.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
@@ -20,66 +24,102 @@ pub(super) struct Claim {
     pub releases: i128,
 }
 
-#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+/// The claim on an account, and the nanoseconds of the votes of its locks in ascending order.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+struct Claimed {
+    claim: Claim,
+    votes: VecDeque<u64>,
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Claims {
     /// By position, for the accounts that have any.
-    accounts: BTreeMap<u32, Claim>,
-    /// The nanoseconds of the vote of each lock, and the same for each of its accounts.
+    accounts: DenseMap<u32, Claimed>,
+    /// The nanoseconds of the vote of each lock.
     votes: BTreeSet<u64>,
-    votes_by_account: BTreeSet<(u32, u64)>,
+    /// The hashes of the keys that locks have taken. An abort frees a key.
+    pub keys: HashSet<u128>,
     /// While a recovery adds lost transactions: the earliest vote that any of them can have had.
     pub lost_vote: Option<u64>,
 }
 
+/// Banks with the same locks and reservations have the same claims.
+impl Hash for Claims {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.lost_vote.hash(state);
+    }
+}
+
 impl Claims {
+    #[inline]
     pub(super) fn of(&self, position: u32) -> Claim {
-        self.accounts.get(&position).copied().unwrap_or_default()
+        self.accounts.get(&position).map(|claimed| claimed.claim).unwrap_or_default()
     }
 
+    #[inline]
     pub(super) fn first_vote(&self) -> Option<u64> {
         self.votes.first().copied().into_iter().chain(self.lost_vote).min()
     }
 
+    #[inline]
     pub(super) fn first_vote_on(&self, position: u32) -> Option<u64> {
-        let first = self.votes_by_account.range((position, 0)..=(position, u64::MAX)).next();
-        first.map(|(_, vote)| *vote).into_iter().chain(self.lost_vote).min()
+        let first = self.accounts.get(&position).and_then(|claimed| claimed.votes.front());
+        first.copied().into_iter().chain(self.lost_vote).min()
+    }
+
+    /// Brings the claim on an account into the cache.
+    #[inline]
+    pub(super) fn prefetch(&self, position: u32) {
+        self.accounts
+            .get(&position)
+            .into_iter()
+            .for_each(|claimed| prefetch(claimed.votes.as_slices().0.as_ptr()));
     }
 
     /// Adds to the reserved money of an account, or takes from it.
     pub(super) fn reserve(&mut self, position: u32, amount: i128) {
-        self.edit(position, |claim| claim.reserved += amount);
+        self.edit(position, |claimed| claimed.claim.reserved += amount);
     }
 
     pub(super) fn lock(&mut self, vote: u64, legs: &[Leg]) {
         self.votes.insert(vote);
         for leg in legs {
-            self.votes_by_account.insert((leg.position, vote));
-            self.count(leg, 1);
+            self.edit(leg.position, |Claimed { claim, votes }| {
+                votes.insert(votes.partition_point(|other| *other < vote), vote);
+                claim.count(leg, 1);
+            });
         }
     }
 
     pub(super) fn unlock(&mut self, vote: u64, legs: &[Leg]) {
         self.votes.remove(&vote);
         for leg in legs {
-            self.votes_by_account.remove(&(leg.position, vote));
-            self.count(leg, -1);
+            self.edit(leg.position, |Claimed { claim, votes }| {
+                votes.remove(votes.partition_point(|other| *other < vote));
+                claim.count(leg, -1);
+            });
         }
     }
 
+    #[inline]
+    fn edit(&mut self, position: u32, change: impl FnOnce(&mut Claimed)) {
+        let mut entry = match self.accounts.entry(position) {
+            Entry::Occupied(entry) => entry,
+            Entry::Vacant(place) => place.insert_entry(Claimed::default()),
+        };
+        change(entry.get_mut());
+        if entry.get().claim == Claim::default() {
+            entry.remove();
+        }
+    }
+}
+
+impl Claim {
+    #[inline]
     fn count(&mut self, leg: &Leg, sign: i32) {
-        self.edit(leg.position, |claim| {
-            claim.locks = claim.locks.checked_add_signed(sign).expect("T5: a lock ends once");
-            claim.debits += i128::from(sign) * leg.unreserved_debit();
-            claim.credits += i128::from(sign) * leg.change.max(0);
-            claim.releases += i128::from(sign) * (i128::from(leg.reserved) + leg.change.min(0)).max(0);
-        });
-    }
-
-    fn edit(&mut self, position: u32, change: impl FnOnce(&mut Claim)) {
-        let claim = self.accounts.entry(position).or_default();
-        change(claim);
-        if *claim == Claim::default() {
-            self.accounts.remove(&position);
-        }
+        self.locks = self.locks.checked_add_signed(sign).expect("T5: a lock ends once");
+        self.debits += i128::from(sign) * leg.unreserved_debit();
+        self.credits += i128::from(sign) * leg.change.max(0);
+        self.releases += i128::from(sign) * (i128::from(leg.reserved) + leg.change.min(0)).max(0);
     }
 }

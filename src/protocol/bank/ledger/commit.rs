@@ -1,15 +1,17 @@
 //! Carries plans out: at once, or by a lock that an outcome settles. Ends reservations.
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use super::accounts::Row;
 use super::events::{Details, Events, Facts, Line};
 use super::keys::{KeyUse, Purpose, end_of, ends_reservation, short_hash};
-use super::plan::{Hashes, OwnKey, Plan};
-use super::{Ledger, Leg, NamedReservation};
+use super::plan::{OwnKey, Plan};
+use super::{Known, Ledger, Leg, NamedReservation};
+use crate::hash::crc32c;
 use crate::ledger::{Account, Kind, Limit, Stamp, State};
 use crate::protocol::bank::command::{LedgerBlock, LedgerEntry};
-use crate::protocol::bank::digest::{LEDGER_LOCK, bytes_share, halves, share, share_of};
+use crate::protocol::bank::digest::{LEDGER_LOCK, fold, share, share_of};
 use crate::types::{ShardId, TxnId, Value};
 
 /// The most reservations that end in one block, apart from those whose keys it names.
@@ -22,10 +24,12 @@ const NANOS_PER_SECOND: u64 = 1_000_000_000;
 pub struct LedgerLock {
     /// The transaction's stamp is the highest one of its votes (L3).
     pub vote: Stamp,
-    pub participants: Vec<ShardId>,
-    pub legs: Vec<Leg>,
-    key: Option<OwnKey>,
-    entry: Value,
+    #[serde(deserialize_with = "crate::types::decode_small")]
+    pub participants: SmallVec<[ShardId; 4]>,
+    #[serde(deserialize_with = "crate::types::decode_small")]
+    pub legs: SmallVec<[Leg; 2]>,
+    pub(super) key: Option<OwnKey>,
+    pub(super) entry: Value,
 }
 
 impl LedgerLock {
@@ -34,18 +38,16 @@ impl LedgerLock {
     }
 
     pub(in crate::protocol::bank) fn share(&self, id: TxnId) -> u64 {
-        let vote = [self.vote.nanos(), self.vote.shard().0.into(), self.legs.len() as u64];
-        let shards = self.participants.iter().map(|shard| shard.0.into());
-        let key = self.key.into_iter().flat_map(|key| halves(key.hash).into_iter().chain([key.owner.into()]));
-        let legs = self.legs.iter().flat_map(|leg| {
-            halves(leg.change as u128).into_iter().chain([
-                leg.reserved,
-                leg.position.into(),
-                leg.mention.0.into(),
-            ])
-        });
-        let fields = vote.into_iter().chain(shards).chain(key).chain(legs);
-        bytes_share(fields.fold(share(LEDGER_LOCK, id.session.0, id.seq), share_of), &self.entry.0)
+        let both = |number: u128| fold(number as u64, (number >> u64::BITS) as u64);
+        let vote = fold(self.vote.nanos(), u64::from(self.vote.shard().0) << 32 | self.legs.len() as u64);
+        let key = self.key.map_or(0, |key| fold(fold(both(key.hash), both(key.contents)), key.owner.into()));
+        let shards = self.participants.iter().fold(key, |all, shard| fold(all, shard.0.into()));
+        let leg = |all: u64, leg: &Leg| {
+            let account = u64::from(leg.position) << 16 | u64::from(leg.mention.0);
+            share_of(all, fold(both(leg.change as u128), fold(leg.reserved, account)))
+        };
+        let facts = self.legs.iter().fold(fold(vote, shards), leg);
+        share_of(share(LEDGER_LOCK, id.session.0, id.seq), fold(facts, crc32c::crc32c(&self.entry.0).into()))
     }
 }
 
@@ -61,7 +63,7 @@ impl Ledger {
         let (stamp, mut until) = (self.next_stamp(wall), None);
         match (entry.kind, key, legs.first().map(|leg| leg.position)) {
             (Kind::Open(limit), ..) => legs.push(Leg::on(self.open(entry.account, limit, stamp))),
-            (Kind::Hold { seconds }, Some(OwnKey { hash, owner }), Some(payer)) => {
+            (Kind::Hold { seconds }, Some(OwnKey { hash, owner, .. }), Some(payer)) => {
                 // Another shard with a wrong clock may have raised the time of this one (L4).
                 let until = *until.insert(wall + seconds * NANOS_PER_SECOND);
                 let entry = Value::from_slice(entry.bytes);
@@ -105,13 +107,13 @@ impl Ledger {
         for leg in legs.iter().filter(|leg| leg.change != 0) {
             self.accounts.add_to_balance(leg.position, leg.change);
         }
-        if let Some(OwnKey { mut hash, owner }) = key {
+        if let Some(OwnKey { mut hash, contents, .. }) = key {
             if ends_reservation(entry.kind) {
                 self.release(hash);
                 hash = end_of(hash);
             }
             let purpose = Purpose::of(entry.kind);
-            self.keys.insert(KeyUse::new(hash, owner, entry.contents, purpose, stamp, self.head.position));
+            self.keys.push(KeyUse::new(hash, contents, purpose, stamp, self.head.position));
         }
         let details = Details { key: key.map(|key| short_hash(key.hash)), ..details };
         self.emit(stamp, details, entry.bytes, legs, events);
@@ -125,26 +127,17 @@ impl Ledger {
         Plan { key, legs }: Plan,
     ) -> LedgerLock {
         let (vote, participants) = (self.stamp_at(block.wall), block.participants().collect());
-        LedgerLock { vote, participants, legs: legs.into_vec(), key, entry: Value::from_slice(entry.bytes) }
+        LedgerLock { vote, participants, legs, key, entry: Value::from_slice(entry.bytes) }
     }
 
     /// Claims the money and the key of a lock from [`Ledger::lock_for`].
     pub(in crate::protocol::bank) fn lock(&mut self, lock: &LedgerLock) {
         self.raise_time(lock.vote.nanos());
         self.claims.lock(lock.vote.nanos(), &lock.legs);
-        let Some(OwnKey { hash, owner }) = lock.key else { return };
-        match lock.entry() {
-            LedgerEntry { kind: Kind::Post, .. } => self.reservations.set_posting(hash, true),
-            entry => {
-                _ = self.keys.insert(KeyUse::new(
-                    hash,
-                    owner,
-                    entry.contents,
-                    Purpose::Undecided,
-                    lock.vote,
-                    u64::MAX,
-                ))
-            }
+        let Some(OwnKey { hash, .. }) = lock.key else { return };
+        match lock.entry().kind {
+            Kind::Post => self.reservations.set_posting(hash, true),
+            _ => _ = self.claims.keys.insert(hash),
         }
     }
 
@@ -153,13 +146,13 @@ impl Ledger {
         let Some(entry) = LedgerEntry::decode(&lock.entry.0).filter(LedgerEntry::is_valid) else {
             return false;
         };
-        let is_taken = |key: OwnKey| match entry.kind {
+        let take_key = |key: OwnKey| match entry.kind {
             Kind::Post => self.reservations.get(key.hash).is_some_and(|reservation| reservation.is_posting),
-            _ => self.keys.get(key.hash).is_some_and(|known| known.purpose == Purpose::Undecided),
+            _ => self.keys.get(key.hash).is_none() && self.claims.keys.insert(key.hash),
         };
         let is_possible = (1..=self.time).contains(&lock.vote.nanos())
-            && lock.key.is_none_or(is_taken)
-            && lock.legs.iter().all(|leg| leg.position < self.accounts.len());
+            && lock.legs.iter().all(|leg| leg.position < self.accounts.len())
+            && lock.key.is_none_or(take_key);
         if is_possible {
             self.claims.lock(lock.vote.nanos(), &lock.legs);
         }
@@ -175,6 +168,9 @@ impl Ledger {
     ) {
         self.claims.unlock(lock.vote.nanos(), &lock.legs);
         let entry = lock.entry();
+        if let Some(key) = lock.key {
+            self.claims.keys.remove(&key.hash);
+        }
         match (stamp, lock.key) {
             (Some(stamp), key) => {
                 // Otherwise this money could be spent, by the stamps, before it came (L3).
@@ -182,8 +178,7 @@ impl Ledger {
                 self.take_effect((stamp, Details::default()), &entry, key, &lock.legs, events);
             }
             (None, Some(key)) if entry.kind == Kind::Post => self.reservations.set_posting(key.hash, false),
-            (None, Some(key)) => _ = self.keys.remove(key.hash),
-            (None, None) => {}
+            (None, _) => {}
         }
     }
 
@@ -213,13 +208,13 @@ impl Ledger {
     pub(in crate::protocol::bank) fn end_if_overdue(
         &mut self,
         wall: u64,
-        hashes: Hashes,
+        known: &Known<'_>,
         events: &mut Events,
     ) {
         if self.reservations.first_end().is_some_and(|(until, _)| until <= wall)
-            && self.reservations.get(hashes.key).is_some_and(|held| held.until <= wall && !held.is_posting)
+            && self.reservations.get(known.key).is_some_and(|held| held.until <= wall && !held.is_posting)
         {
-            self.expire(wall, hashes.key, events);
+            self.expire(wall, known.key, events);
         }
     }
 
@@ -227,7 +222,7 @@ impl Ledger {
         // Each end has a stamp of its own, and none is dated back to its deadline (L3).
         let (reservation, stamp) = (self.release(key), self.next_stamp(wall));
         let NamedReservation { owner, entry, .. } = reservation;
-        self.keys.insert(KeyUse::new(end_of(key), owner, 0, Purpose::Released, stamp, self.head.position));
+        self.keys.push(KeyUse::new(end_of(key), 0, Purpose::Released, stamp, self.head.position));
         let details = Details { is_expiry: true, key: Some(short_hash(key)), ..Details::default() };
         self.emit(stamp, details, &entry.0, &[Leg::on(owner)], events);
     }

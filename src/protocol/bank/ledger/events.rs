@@ -15,10 +15,11 @@
 //! Times are stored as distances. The second length lets readers walk backwards.
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
+use crate::hash::{crc32c, sha256};
 use crate::ledger::{Account, Amount, Entry, EntryKind, Kind, Limit, Mention, NamedTransfer, Stamp, State};
 use crate::protocol::bank::command::{EntryTransfer, LedgerEntry};
+use crate::protocol::bank::varint::{self, Writer, take, take_signed};
 use crate::types::ShardId;
 
 /// A place between two events of a journal, with the hash of everything before it.
@@ -34,7 +35,7 @@ impl Anchor {
     /// The place behind the event that follows this one.
     #[must_use]
     pub fn after(&self, event: &[u8]) -> Anchor {
-        let hash = Sha256::new_with_prefix(self.hash).chain_update(event).finalize().into();
+        let hash = sha256::of(&[&self.hash, event]);
         Anchor { position: self.position + event.len() as u64, hash }
     }
 
@@ -96,6 +97,10 @@ pub struct Line {
 }
 
 const LENGTH: usize = size_of::<u32>();
+/// The most bytes before the entry: the length, the flags, four times and hashes, and five numbers.
+const MAX_FACTS_BYTES: usize = LENGTH + 1 + 4 * size_of::<u64>() + 5 * varint::MAX_BYTES;
+/// The mention and the position take eight bytes at most.
+const MAX_LINE_BYTES: usize = 8 + 2 * varint::MAX_WIDE_BYTES + varint::MAX_BYTES;
 const EXPIRY: u8 = 1;
 const KEY: u8 = 2;
 const UNTIL: u8 = 4;
@@ -123,24 +128,25 @@ impl<'a> Event<'a> {
     }
 
     /// Decodes the event with which these bytes begin, if it is intact.
+    #[inline]
     pub fn decode(bytes: &'a [u8]) -> Option<Event<'a>> {
         let bytes = Event::frame(bytes)?;
         let rest = &mut &bytes[LENGTH..bytes.len() - Event::TRAILER_BYTES];
-        let [flags] = take(rest)?;
-        let stamp = Stamp::new(u64::from_le_bytes(take(rest)?), ShardId(take_small(rest)?));
-        let shard_time = stamp.nanos().checked_add(take_small(rest)?)?;
-        let shard_settled = shard_time.checked_sub(take_small(rest)?)?;
+        let [flags] = take_bytes(rest)?;
+        let stamp = Stamp::new(u64::from_le_bytes(take_bytes(rest)?), ShardId(take(rest)?));
+        let shard_time = stamp.nanos().checked_add(take(rest)?)?;
+        let shard_settled = shard_time.checked_sub(take(rest)?)?;
         let mut details = Details { is_expiry: flags & EXPIRY != 0, ..Details::default() };
         for (flag, field) in
             [(KEY, &mut details.key), (UNTIL, &mut details.until), (BACKUP, &mut details.backup)]
         {
             if flags & flag != 0 {
-                *field = Some(u64::from_le_bytes(take(rest)?));
+                *field = Some(u64::from_le_bytes(take_bytes(rest)?));
             }
         }
         if flags & TERMS != 0 {
-            let limit = Limit::from_code(take_small(rest)?)?;
-            details.terms = Some((limit, *State::ALL.get(take_small::<usize>(rest)?)?));
+            let limit = Limit::from_code(take(rest)?)?;
+            details.terms = Some((limit, *State::ALL.get(take::<usize>(rest)?)?));
         }
         let entry = if details.backup.is_none() { Some(LedgerEntry::decode(rest)?) } else { None };
         let lines = &rest[entry.map_or(0, |entry| entry.bytes.len())..];
@@ -157,9 +163,19 @@ impl<'a> Event<'a> {
         let (mut rest, time) = (self.lines, self.shard_time);
         std::iter::from_fn(move || {
             let rest = &mut rest;
-            let (mention, position) = (Mention(take_small(rest)?), take_small(rest)?);
+            let (mention, position) = (Mention(take(rest)?), take(rest)?);
             let (change, balance) = (take_signed(rest)?, take_signed(rest)?);
-            Some(Line { mention, position, change, balance, settled: time.checked_sub(take_small(rest)?)? })
+            Some(Line { mention, position, change, balance, settled: time.checked_sub(take(rest)?)? })
+        })
+    }
+
+    /// The position of each line's account, which is all that an index needs.
+    #[inline]
+    pub(crate) fn positions(&self) -> impl Iterator<Item = u32> + use<'a> {
+        let mut rest = self.lines;
+        std::iter::from_fn(move || {
+            varint::skip(&mut rest, 1)?;
+            take(&mut rest).filter(|_| varint::skip(&mut rest, 3).is_some())
         })
     }
 
@@ -244,33 +260,39 @@ impl Events {
     }
 
     /// Appends an event, and returns its bytes.
-    pub(super) fn push(&mut self, facts: Facts, entry: &[u8], lines: impl Iterator<Item = Line>) -> &[u8] {
+    pub(super) fn push(
+        &mut self,
+        facts: Facts,
+        entry: &[u8],
+        lines: impl ExactSizeIterator<Item = Line>,
+    ) -> &[u8] {
         let Facts { stamp, shard_time, shard_settled, details } = facts;
         let Details { is_expiry, key, until, terms, backup } = details;
         let (start, out) = (self.0.len(), &mut self.0);
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         let fields = [(key, KEY), (until, UNTIL), (backup, BACKUP)];
         let flags = fields.iter().map(|(field, bit)| flag(field.is_some(), *bit)).sum::<u8>();
-        out.extend_from_slice(&[0; LENGTH]);
-        out.push(flags | flag(is_expiry, EXPIRY) | flag(terms.is_some(), TERMS));
-        out.extend_from_slice(&stamp.nanos().to_le_bytes());
-        for number in [stamp.shard().0.into(), shard_time - stamp.nanos(), shard_time - shard_settled] {
-            put_number(out, number.into());
-        }
-        fields
-            .into_iter()
-            .filter_map(|(field, _)| field)
-            .for_each(|n| out.extend_from_slice(&n.to_le_bytes()));
-        if let Some((limit, state)) = terms {
-            [limit.code().into(), state as u128].into_iter().for_each(|number| put_number(out, number));
-        }
-        out.extend_from_slice(entry);
-        for Line { mention, position, change, balance, settled } in lines {
-            let distance = (shard_time - settled).into();
-            for number in [mention.0.into(), position.into(), zigzag(change), zigzag(balance), distance] {
-                put_number(out, number);
+        Writer::append(out, MAX_FACTS_BYTES + entry.len() + lines.len() * MAX_LINE_BYTES, |out| {
+            out.bytes(&[0; LENGTH]);
+            out.bytes(&[flags | flag(is_expiry, EXPIRY) | flag(terms.is_some(), TERMS)]);
+            out.bytes(&stamp.nanos().to_le_bytes());
+            out.number(stamp.shard().0);
+            out.number(shard_time - stamp.nanos());
+            out.number(shard_time - shard_settled);
+            fields.iter().filter_map(|(field, _)| *field).for_each(|n| out.bytes(&n.to_le_bytes()));
+            if let Some((limit, state)) = terms {
+                out.number(limit.code());
+                out.number(state as u8);
             }
-        }
+            out.bytes(entry);
+            for Line { mention, position, change, balance, settled } in lines {
+                out.number(mention.0);
+                out.number(position);
+                out.signed(change);
+                out.signed(balance);
+                out.number(shard_time - settled);
+            }
+        });
         let length = ((out.len() - start + Event::TRAILER_BYTES) as u32).to_le_bytes();
         out[start..][..LENGTH].copy_from_slice(&length);
         out.extend_from_slice(&length);
@@ -284,39 +306,6 @@ impl Events {
     }
 }
 
-/// Gives small numbers of either sign a short encoding.
-fn zigzag(number: i128) -> u128 {
-    ((number << 1) ^ (number >> 127)) as u128
-}
-
-fn put_number(out: &mut Vec<u8>, mut number: u128) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
-fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+fn take_bytes<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     rest.split_off(..N)?.try_into().ok()
-}
-
-fn take_number(rest: &mut &[u8]) -> Option<u128> {
-    let mut number = 0;
-    for shift in (0..u128::BITS).step_by(7) {
-        let byte = *rest.split_off_first()?;
-        number |= u128::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
-}
-
-fn take_small<T: TryFrom<u128>>(rest: &mut &[u8]) -> Option<T> {
-    take_number(rest)?.try_into().ok()
-}
-
-fn take_signed(rest: &mut &[u8]) -> Option<i128> {
-    take_number(rest).map(|number| (number >> 1) as i128 ^ -((number & 1) as i128))
 }

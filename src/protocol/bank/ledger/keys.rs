@@ -8,22 +8,31 @@
 //! journal, and writes its [`Finding`] into the block (J3).
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
-
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::Event;
+use crate::hash::sha256;
 use crate::ledger::{Kind, Stamp};
 use crate::protocol::bank::command::{LedgerEntry, StampRecord};
-use crate::protocol::bank::digest::{LASTING_KEY, halves, share_of, stem};
-use crate::protocol::bank::keys::truncate_hash;
-use crate::protocol::bank::part::Part;
-use crate::protocol::bank::table::{Entry, Stored};
+use crate::protocol::bank::digest::{LASTING_KEY, fold, halves, share};
 use crate::types::ShardId;
+
+/// The message whose hash stands for a key. No name of an account has a zero.
+#[inline]
+fn key_message<'a>(account: &'a [u8], key: &'a [u8]) -> [&'a [u8]; 3] {
+    [account, &[0], key]
+}
 
 /// The hash of a key, with the name of its account.
 pub(super) fn hash_key(account: &[u8], key: &[u8]) -> u128 {
-    truncate_hash(Sha256::new_with_prefix([account.len() as u8]).chain_update(account).chain_update(key))
+    sha256::truncate(sha256::of(&key_message(account, key)))
+}
+
+/// Passes the [hash](hash_key) of each entry's key to `take`, with the entry's number.
+#[inline]
+pub(super) fn hash_keys(entries: &[LedgerEntry<'_>], mut take: impl FnMut(usize, u128)) {
+    let messages = entries.iter().map(|entry| key_message(entry.account, entry.key));
+    sha256::of_each(messages, |n, hash| take(n, sha256::truncate(hash)));
 }
 
 /// The part of a key's hash that an event records, and by which an index finds the event.
@@ -34,6 +43,24 @@ pub(super) fn short_hash(key: u128) -> u64 {
 /// The [`Details::key`](super::Details::key) of the events under a key of this account.
 pub fn index_hash(account: &[u8], key: &[u8]) -> u64 {
     short_hash(hash_key(account, key))
+}
+
+/// Like [`index_hash`], for the key of each entry, and faster.
+pub(crate) fn index_hashes(entries: &[LedgerEntry<'_>], mut take: impl FnMut(u64)) {
+    hash_keys(entries, |_, key| take(short_hash(key)));
+}
+
+/// The number by which a shard recognises the repetition of a request under its key (L5). `other`
+/// is the position of the account that does not own the request, if that is in this shard.
+///
+/// The key implies its owner, so a single transfer inside the shard fits into the number as it is.
+/// Other requests need a hash. That includes a reservation, whose receiver may be opened later.
+#[inline]
+pub(super) fn contents_of(entry: &LedgerEntry<'_>, other: Option<u32>) -> u128 {
+    let other = other.filter(|_| entry.kind == Kind::Transfer && !entry.is_list());
+    let Some((other, only)) = other.zip(entry.transfers().next()) else { return entry.contents() | 1 };
+    let flags = u32::from(entry.is_forced) << 2 | u32::from(only.from == entry.account) << 1;
+    u128::from(only.amount) << 64 | u128::from(other) << 32 | u128::from(flags)
 }
 
 /// Whether such a request ends the reservation under its key.
@@ -49,9 +76,8 @@ pub(super) fn end_of(key: u128) -> u128 {
 /// The purpose for which a key was used.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(super) enum Purpose {
-    /// A transaction in doubt has taken the key, and an abort frees it.
-    Undecided,
-    Reserved,
+    /// A [`Finding`] keeps 0 for an unused key.
+    Reserved = 1,
     /// A reservation was voided, or its time was over.
     Released,
     Cancelled,
@@ -59,7 +85,7 @@ pub(super) enum Purpose {
 }
 
 impl Purpose {
-    const FINAL: [Purpose; 4] = [Purpose::Reserved, Purpose::Released, Purpose::Cancelled, Purpose::Other];
+    const ALL: [Purpose; 4] = [Purpose::Reserved, Purpose::Released, Purpose::Cancelled, Purpose::Other];
 
     pub(super) fn of(kind: Kind) -> Purpose {
         match kind {
@@ -109,7 +135,7 @@ impl Finding {
         let is_expiry = event.details.is_expiry;
         let is_end = is_expiry || ends_reservation(used.kind);
         let purpose = if is_expiry { Purpose::Released } else { Purpose::of(used.kind) };
-        let is_same = !is_expiry && used.contents == request.contents;
+        let is_same = !is_expiry && used.contents() == request.contents();
         let code =
             purpose as u8 | (u8::from(is_same) * Finding::IS_SAME) | (u8::from(is_end) * Finding::IS_END);
         (!is_end || ends_reservation(request.kind)).then(|| Finding { code, stamp: event.stamp.into() })
@@ -121,8 +147,7 @@ impl Finding {
 
     /// The first use of the key, and the end of its reservation.
     pub(super) fn uses(&self) -> (Option<Earlier>, Option<Earlier>) {
-        let purpose =
-            Purpose::FINAL.into_iter().find(|purpose| *purpose as u8 == self.code % Finding::IS_SAME);
+        let purpose = Purpose::ALL.into_iter().find(|purpose| *purpose as u8 == self.code % Finding::IS_SAME);
         let (is_same, stamp) = (self.code & Finding::IS_SAME != 0, self.stamp.get());
         let found = purpose.map(|purpose| Earlier { purpose, is_same, stamp });
         match self.code & Finding::IS_END {
@@ -136,58 +161,31 @@ impl Finding {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct KeyUse {
     pub(super) key: u128,
-    /// The hash of the request.
-    pub(super) contents: u128,
-    /// The position of its event in the journal. An undecided one is behind all others.
+    /// See [`contents_of`].
+    contents: u128,
+    /// The position of its event in the journal.
     pub(super) event: u64,
     /// The stamp, in two fields that need no padding.
     nanos: u64,
     shard: ShardId,
-    /// The position of the account to which the key belongs.
-    owner: u32,
-    pub(super) purpose: Purpose,
+    purpose: Purpose,
 }
 
 impl KeyUse {
-    pub(super) fn new(
-        key: u128,
-        owner: u32,
-        contents: u128,
-        purpose: Purpose,
-        stamp: Stamp,
-        event: u64,
-    ) -> KeyUse {
-        KeyUse { key, contents, event, nanos: stamp.nanos(), shard: stamp.shard(), owner, purpose }
+    pub(super) fn new(key: u128, contents: u128, purpose: Purpose, stamp: Stamp, event: u64) -> KeyUse {
+        KeyUse { key, contents, event, nanos: stamp.nanos(), shard: stamp.shard(), purpose }
     }
 
-    /// This use, for a request with that hash.
+    /// This use, for a request with these contents.
     pub(super) fn earlier(&self, contents: u128) -> Earlier {
         let stamp = Stamp::new(self.nanos, self.shard);
         Earlier { purpose: self.purpose, is_same: self.contents == contents, stamp }
     }
-}
 
-impl Entry for KeyUse {
-    /// The state has about a hundred thousand keys. With few buckets, a search stays in the cache.
-    const BUCKETS: usize = 1 << 10;
-
-    fn key(&self) -> u128 {
-        self.key
-    }
-
-    fn share(&self) -> u64 {
+    #[inline]
+    pub(in crate::protocol::bank) fn share(&self) -> u64 {
         let ([key, rest], [a, b]) = (halves(self.key), halves(self.contents));
-        let small = u64::from(self.owner) << 32 | u64::from(self.shard.0) << 8 | self.purpose as u64;
-        [rest, a, b, self.event, self.nanos, small].into_iter().fold(stem(LASTING_KEY, key), share_of)
-    }
-}
-
-impl Stored for KeyUse {
-    fn sample() -> KeyUse {
-        KeyUse::new(0, 0, 0, Purpose::Other, Stamp::ZERO, 0)
-    }
-
-    fn part(entries: Vec<KeyUse>) -> Part {
-        Part::LastingKeys(entries)
+        let small = u64::from(self.shard.0) << 8 | self.purpose as u64;
+        share(LASTING_KEY, fold(fold(key, rest), fold(a, b)), fold(fold(self.event, self.nanos), small))
     }
 }

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 
 use super::events::{Details, Events};
-use super::keys::{KeyUse, Purpose, end_of, hash_key};
+use super::keys::{KeyUse, Purpose, contents_of, end_of, hash_key};
 use super::plan::{OwnKey, Plan};
 use super::{Ledger, Leg, NamedReservation};
-use crate::ledger::{Account, Kind, Limit, Mention, Request, Stamp, bucket_of, is_world};
+use crate::ledger::{Account, Kind, Limit, Mention, Request, Stamp, home_of_name};
 use crate::protocol::bank::command::{self, LedgerEntry};
 use crate::types::Value;
 
@@ -19,7 +19,7 @@ impl Ledger {
     }
 
     fn is_home(&self, name: &[u8]) -> bool {
-        !is_world(name) && self.placement.home_of_bucket(|| bucket_of(name)) == self.shard
+        home_of_name(&self.placement, name) == Some(self.shard)
     }
 
     /// Opens the accounts of an entry whose opening was lost, with the limit 0, and returns them.
@@ -57,9 +57,12 @@ impl Ledger {
     ) -> bool {
         let position = |name| self.accounts.find(name).filter(|_| self.is_home(name));
         let owner = position(entry.account).filter(|_| !entry.key.is_empty());
-        let key = owner.map(|owner| OwnKey { hash: hash_key(entry.account, entry.key), owner });
+        // A single transfer that another shard has kept has its other account there.
+        let (hash, contents) = (hash_key(entry.account, entry.key), contents_of(entry, None));
+        let key = owner.map(|owner| OwnKey { hash, contents, owner });
         let used = key.map(|key| if entry.kind == Kind::Post { end_of(key.hash) } else { key.hash });
-        if stamp.nanos() <= self.all_settled() || used.is_some_and(|hash| self.keys.get(hash).is_some()) {
+        let is_taken = |hash| self.keys.get(hash).is_some() || self.claims.keys.contains(&hash);
+        if stamp.nanos() <= self.all_settled() || used.is_some_and(is_taken) {
             return false;
         }
         let mut legs: BTreeMap<u32, Leg> = BTreeMap::new();
@@ -74,7 +77,7 @@ impl Ledger {
         }
         let mut legs: Vec<Leg> = legs.into_values().collect();
         legs.sort_unstable_by_key(|leg| leg.mention);
-        if let Some(OwnKey { hash, owner }) =
+        if let Some(OwnKey { hash, owner, .. }) =
             key.filter(|key| entry.kind == Kind::Post && self.reservations.get(key.hash).is_none())
         {
             // The `HOLD` was lost as well.
@@ -87,7 +90,7 @@ impl Ledger {
                 is_posting: false,
                 entry,
             });
-            self.keys.insert(KeyUse::new(hash, owner, 0, Purpose::Reserved, stamp, self.head.position));
+            self.keys.push(KeyUse::new(hash, 0, Purpose::Reserved, stamp, self.head.position));
         }
         self.raise_time(stamp.nanos());
         self.take_effect((stamp, Details::default()), entry, key, &legs, events);

@@ -22,8 +22,10 @@ mod claims;
 mod commit;
 mod events;
 mod keys;
+mod look_ahead;
 mod lost;
 mod plan;
+mod recent_keys;
 mod reservations;
 #[cfg(test)]
 mod tests;
@@ -35,18 +37,20 @@ pub use accounts::{Row, Rows};
 pub(super) use commit::LedgerLock;
 pub use events::{Anchor, Details, Event, Events, Line};
 pub(super) use keys::KeyUse;
+pub(crate) use keys::index_hashes;
 pub use keys::{Finding, index_hash};
-pub(super) use plan::{Hashes, Leg, Refusal};
+pub(super) use look_ahead::Known;
+pub(super) use plan::{Leg, Refusal};
 pub(super) use reservations::NamedReservation;
 
 use crate::config::Placement;
 use crate::ledger::{Account, AccountInfo, Stamp};
 use crate::protocol::bank::ImageError;
 use crate::protocol::bank::part::{Part, StateTable};
-use crate::protocol::bank::table::Table;
 use crate::types::ShardId;
 use accounts::Accounts;
 use claims::Claims;
+use recent_keys::RecentKeys;
 use reservations::Reservations;
 
 /// The named accounts of one shard. See the module documentation.
@@ -61,7 +65,7 @@ pub struct Ledger {
     /// The position in the journal before which the uses of keys are only in the index (J3).
     forgotten: u64,
     accounts: Accounts,
-    keys: Table<KeyUse>,
+    keys: RecentKeys,
     reservations: Reservations,
     /// Follows from the locks and the reservations.
     claims: Claims,
@@ -91,7 +95,7 @@ impl Ledger {
     /// Leaves the keys of the events before this position to the index (J3).
     pub(super) fn forget_keys(&mut self, position: u64) {
         self.forgotten = self.forgotten.max(position.min(self.head.position));
-        self.keys.sweep(0, 1, |used| used.event < self.forgotten);
+        self.keys.forget(self.forgotten);
     }
 
     /// All accounts and parts of `world` by position. A clone shares their memory.
@@ -106,7 +110,7 @@ impl Ledger {
 
     /// The number of recent keys in the state. One with a reservation that has ended counts twice.
     pub fn remembered_keys(&self) -> usize {
-        self.keys.len()
+        self.keys.len() + self.claims.keys.len()
     }
 
     pub fn open_reservations(&self) -> usize {
@@ -184,7 +188,7 @@ impl Ledger {
 
     /// The tables in the order of an image. All of them precede the locks.
     pub(super) fn tables(&self) -> [&dyn StateTable; 3] {
-        [self.accounts.rows(), &self.keys, self.reservations.table()]
+        [self.accounts.rows(), self.keys.table(), self.reservations.table()]
     }
 
     pub(super) fn head_part(&self) -> Option<Part> {
@@ -202,7 +206,7 @@ impl Ledger {
                 (self.time, self.head, self.forgotten) = (*time, *head, *forgotten)
             }
             Part::NamedAccounts(first, rows) => self.accounts.restore(*first, rows)?,
-            Part::LastingKeys(keys) => keys.iter().for_each(|key| _ = self.keys.insert(*key)),
+            Part::LastingKeys(keys) => self.keys.restore(keys)?,
             Part::NamedReservations(all) => {
                 for reservation in all {
                     if !reservation.is_possible(self.accounts.len()) {

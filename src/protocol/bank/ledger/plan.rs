@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::Ledger;
-use super::by_name::hash_name;
-use super::keys::{Earlier, Finding, Purpose, end_of, ends_reservation, hash_key};
+use super::keys::{Earlier, Finding, Purpose, contents_of, end_of, ends_reservation};
+use super::look_ahead::Known;
 use crate::ledger::{Cause, Decline, Direction, Kind, Limit, Mention, Stamp, State, bucket_of, is_world};
 use crate::protocol::bank::command::{EntryTransfer, LedgerBlock, LedgerEntry};
 
@@ -59,6 +59,8 @@ impl Leg {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct OwnKey {
     pub hash: u128,
+    /// The [contents](contents_of) of the request.
+    pub contents: u128,
     /// The position of its account.
     pub owner: u32,
 }
@@ -71,70 +73,33 @@ pub(crate) struct Plan {
     pub(super) legs: SmallVec<[Leg; 2]>,
 }
 
-/// The hashes that nearly every entry needs, computed ahead of its turn.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Hashes {
-    owner: u64,
-    /// The other account of the first transfer.
-    other: u64,
-    pub(super) key: u128,
-}
-
 /// An entry that is being planned.
 struct Planning<'a> {
     ledger: &'a Ledger,
     block: &'a LedgerBlock<'a>,
     entry: &'a LedgerEntry<'a>,
-    hashes: Hashes,
+    known: &'a Known<'a>,
     finding: &'a Finding,
     /// Whether an undecided transaction keeps all others away from its accounts.
     excludes: bool,
 }
 
-/// The account of the first transfer that does not own the entry.
-fn other_account<'a>(entry: &LedgerEntry<'a>) -> Option<&'a [u8]> {
-    entry.transfers().next().map(|first| if first.from == entry.account { first.to } else { first.from })
-}
-
 impl Ledger {
-    /// The number of entries whose cache misses [`Ledger::look_ahead`] overlaps.
-    pub(in crate::protocol::bank) const LOOK_AHEAD: usize = 16;
-
-    /// Computes the hashes of the next entries, and requests their accounts and keys for the cache.
-    pub(in crate::protocol::bank) fn look_ahead<'a>(
-        &self,
-        entries: impl Iterator<Item = LedgerEntry<'a>>,
-    ) -> [Hashes; Ledger::LOOK_AHEAD] {
-        let (mut all, mut count) = ([Hashes::default(); Ledger::LOOK_AHEAD], 0);
-        for (hashes, entry) in all.iter_mut().zip(entries) {
-            let owner = hash_name(entry.account);
-            let key = if entry.key.is_empty() { 0 } else { hash_key(entry.account, entry.key) };
-            *hashes = Hashes { owner, other: other_account(&entry).map_or(0, hash_name), key };
-            count += 1;
-        }
-        if count > 1 {
-            self.keys.prefetch(&all.map(|hashes| hashes.key)[..count]);
-            self.accounts
-                .prefetch(&all.map(|hashes| [hashes.owner, hashes.other]).as_flattened()[..2 * count]);
-        }
-        all
-    }
-
     /// Returns the effect of an entry, if it may take place.
     pub(in crate::protocol::bank) fn plan(
         &self,
         block: &LedgerBlock<'_>,
         entry: &LedgerEntry<'_>,
-        (hashes, finding): (Hashes, &Finding),
+        (known, finding): (&Known<'_>, &Finding),
         excludes: bool,
     ) -> Result<Plan, Refusal> {
-        let planning = Planning { ledger: self, block, entry, hashes, finding, excludes };
+        let planning = Planning { ledger: self, block, entry, known, finding, excludes };
         if let Kind::Open(limit) = entry.kind {
             return planning.open(limit).map(|()| Plan { key: None, legs: SmallVec::new() });
         }
         let owner = planning.position(entry.account, entry.account, Mention::OWNER)?;
-        let key = owner.filter(|_| !entry.key.is_empty()).map(|owner| OwnKey { hash: hashes.key, owner });
-        let spent = key.map(|key| planning.check_key(key.hash)).transpose()?.flatten();
+        let key = owner.filter(|_| !entry.key.is_empty()).map(|owner| planning.key(owner));
+        let spent = key.map(|key| planning.check_key(key)).transpose()?.flatten();
         let legs = match (entry.kind, owner) {
             (Kind::Transfer | Kind::Post, _) => planning.pay(spent)?,
             (_, None) => return Err(Cause::UnknownAccount.into()),
@@ -151,19 +116,33 @@ impl Ledger {
 impl Planning<'_> {
     /// The position of an account, or `None` if it is in another participant. `world` has its part
     /// beside the `other` account of the transfer.
+    #[inline]
     fn position(&self, name: &[u8], other: &[u8], mention: Mention) -> Result<Option<u32>, Decline> {
+        // Only `world` is also in shards that are not its home.
+        let known = self.known.accounts.iter().find(|(known, _)| std::ptr::eq(*known, name));
+        match known.and_then(|(_, position)| *position).filter(|_| !is_world(name)) {
+            None => self.search(name, other, mention),
+            position => Ok(position),
+        }
+    }
+
+    /// Like [`Planning::position`], for an account that was not found ahead.
+    fn search(&self, name: &[u8], other: &[u8], mention: Mention) -> Result<Option<u32>, Decline> {
         let Ledger { placement, shard, accounts, .. } = self.ledger;
         let unknown = Decline { cause: Cause::UnknownAccount, mention };
         let home = placement.home_of_bucket(|| bucket_of(if is_world(name) { other } else { name }));
         if home != *shard {
             return if self.block.includes(home) { Ok(None) } else { Err(unknown) };
         }
-        let hash = match name {
-            _ if name == self.entry.account => self.hashes.owner,
-            _ if Some(name) == other_account(self.entry) => self.hashes.other,
-            _ => hash_name(name),
-        };
-        accounts.find_hashed(name, hash).map(Some).ok_or(unknown)
+        accounts.find(name).map(Some).ok_or(unknown)
+    }
+
+    /// The key of the entry, whose owner is at this position.
+    #[inline]
+    fn key(&self, owner: u32) -> OwnKey {
+        let (other, _) = self.known.accounts[1];
+        let other = self.position(other, self.entry.account, Mention::OWNER).ok().flatten();
+        OwnKey { hash: self.known.key, contents: contents_of(self.entry, other), owner }
     }
 
     fn open(&self, limit: Limit) -> Result<(), Refusal> {
@@ -182,13 +161,17 @@ impl Planning<'_> {
 
     /// Checks that the request may use its key (L5). Returns the leg of the reservation that the
     /// request ends, if it is one that does.
-    fn check_key(&self, key: u128) -> Result<Option<Leg>, Refusal> {
+    fn check_key(&self, OwnKey { hash: key, contents, .. }: OwnKey) -> Result<Option<Leg>, Refusal> {
         let Planning { ledger, block, entry, finding, .. } = self;
-        // The state comes first, because it has the undecided uses. It may lack a use that has
-        // moved to the index after the leader's search (J3).
+        // The client of an undecided transaction may know its outcome already (T3).
+        if ledger.claims.keys.contains(&key) {
+            return Err(Refusal::Pending);
+        }
+        // The state has the latest uses. It may lack one that has moved to the index after the
+        // leader's search (J3).
         let is_certain = block.searched >= ledger.forgotten && !finding.is_uncertain();
         let earlier = |key, found: Option<Earlier>| match ledger.keys.get(key) {
-            Some(recent) => Ok(Some(recent.earlier(entry.contents))),
+            Some(recent) => Ok(Some(recent.earlier(contents))),
             None if is_certain => Ok(found),
             None => Err(Refusal::Pending),
         };
@@ -218,8 +201,6 @@ impl Planning<'_> {
     /// The answer to a request that finds an earlier use of its key.
     fn compare(&self, earlier: Earlier) -> Refusal {
         match (earlier.purpose, self.entry.kind) {
-            // Its client may know the outcome already (T3).
-            (Purpose::Undecided, _) => Refusal::Pending,
             (Purpose::Released, Kind::Void) => Refusal::Repeated(earlier.stamp),
             (Purpose::Released, _) => Cause::NotReserved.into(),
             _ if earlier.is_same => Refusal::Repeated(earlier.stamp),
@@ -230,31 +211,26 @@ impl Planning<'_> {
 
     /// The legs of all transfers. `spent` is the leg of the reservation that the first one spends.
     fn pay(&self, spent: Option<Leg>) -> Result<SmallVec<[Leg; 2]>, Refusal> {
-        let (mut legs, mut first): (SmallVec<[Leg; 2]>, Option<Decline>) =
-            (spent.into_iter().collect(), None);
+        let (mut legs, mut first) = (SmallVec::<[Leg; 2]>::new(), None::<Decline>);
+        spent.into_iter().for_each(|leg| legs.push(leg));
         for transfer in self.entry.transfers() {
             // Each transfer counts for itself, or a frozen account could serve as a corridor (L6).
             for direction in [Direction::Out, Direction::In] {
                 match self.leg(&transfer, direction) {
-                    Ok(leg) => legs.extend(leg),
+                    Ok(leg) => leg.into_iter().for_each(|leg| legs.push(leg)),
                     Err(decline) => first = Some(first.map_or(decline, |first| first.min(decline))),
                 }
             }
         }
         first.map_or(Ok(()), Err)?;
-        legs.sort_unstable_by_key(|leg| (leg.position, leg.mention));
-        legs.dedup_by(|next, sum| {
-            let is_same = next.position == sum.position;
-            if is_same {
-                (sum.change, sum.reserved) = (sum.change + next.change, sum.reserved + next.reserved);
-            }
-            is_same
-        });
-        legs.sort_unstable_by_key(|leg| leg.mention);
+        if spent.is_some() || self.entry.is_list() {
+            net(&mut legs);
+        }
         self.check(&legs).map(|()| legs)
     }
 
     /// One side of a transfer, if that is in this shard.
+    #[inline(always)]
     fn leg(&self, transfer: &EntryTransfer<'_>, direction: Direction) -> Result<Option<Leg>, Decline> {
         let EntryTransfer { place, from, to, amount } = *transfer;
         let (sender, receiver) = ((from, Mention::sender(place)), (to, Mention::receiver(place)));
@@ -317,6 +293,19 @@ impl Planning<'_> {
         first.map_or(Ok(()), Err)?;
         if is_contended { Err(Refusal::Contended) } else { Ok(()) }
     }
+}
+
+/// Leaves one leg for each account, in the order of their first mentions.
+fn net(legs: &mut SmallVec<[Leg; 2]>) {
+    legs.sort_unstable_by_key(|leg| (leg.position, leg.mention));
+    legs.dedup_by(|next, sum| {
+        let is_same = next.position == sum.position;
+        if is_same {
+            (sum.change, sum.reserved) = (sum.change + next.change, sum.reserved + next.reserved);
+        }
+        is_same
+    });
+    legs.sort_unstable_by_key(|leg| leg.mention);
 }
 
 /// Why an account with this much available cannot give a debit, or one with this balance cannot

@@ -133,7 +133,9 @@ fn a_candidate_hears_of_the_clocks_at_once() {
 fn a_leader_proposes_no_block_that_its_level_lacks() {
     let (mut shard, now) = leader_at_level_0();
     let outcome = submit(2, |out| command::put_stamped_outcome(out, one(2), &[None]));
-    for input in [open(), outcome, submit(3, command::put_wall_time)] {
+    let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
+    let narrow = submit(4, |out| command::put_narrow(out, one(4), &BOTH[..1], &[transfer]));
+    for input in [open(), outcome, narrow, submit(3, command::put_wall_time)] {
         let replies = turn(&mut shard, now, input).replies;
         assert!(
             matches!(replies[..], [(_, Response::Refused { why: Refusal::Malformed(_), .. })]),

@@ -1,5 +1,6 @@
 //! Properties of the state machine that need no log around it.
 
+mod batches;
 mod growth;
 mod keys;
 mod named;
@@ -16,7 +17,7 @@ use crate::config::limits::SESSION_WINDOW;
 use crate::config::{Limits, Locks};
 use crate::protocol::bank::accounts::Account;
 use crate::protocol::bank::digest::{
-    BALANCE, CLOSED, EXPIRED, FLOOR, ISSUED, MARK, MORE_SESSIONS, RULES, Shares, register_share,
+    BALANCE, CLOSED, EXPIRED, FLOOR, ISSUED, MARK, MORE_SESSIONS, RULES, Shares, register_stem, share_of,
 };
 use crate::protocol::bank::part::StateTable;
 use crate::protocol::bank::session::Register;
@@ -362,7 +363,7 @@ fn digest_anew(bank: &Bank) -> u64 {
         for seq in state.mark()..state.mark() + 64 {
             let register = state.get(seq);
             if register != Register::Empty {
-                shares.push(register_share(TxnId { session, seq }, register));
+                shares.push(share_of(register_stem(session, register), seq));
             }
         }
     }

@@ -16,6 +16,49 @@ fn a_repetition_gets_the_first_stamp_whatever_has_happened_since() {
 }
 
 #[test]
+fn a_transfer_that_differs_in_anything_is_no_repetition() {
+    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9", "OPEN b/EUR", "OPEN c/EUR"]);
+    let paid = d1.done("TRANSFER a/EUR b/EUR 1 KEY k");
+    for line in ["c/EUR 1", "b/EUR 2", "b/EUR 1 FORCE", "B/EUR 1", "nobody/EUR 1", "world/EUR 1"] {
+        assert_eq!(d1.send(&format!("TRANSFER a/EUR {line} KEY k")), No(Cause::KeyReused), "{line}");
+    }
+    assert_eq!(d1.send("HOLD a/EUR b/EUR 1 KEY k TTL 9"), No(Cause::KeyReused));
+    assert_eq!(d1.send("TRANSACT a/EUR KEY k TRANSFER a/EUR b/EUR 1"), Repeated(paid));
+    d1.done("DEPOSIT a/EUR 1 KEY l");
+    assert_eq!(d1.send("WITHDRAW a/EUR 1 KEY l"), No(Cause::KeyReused));
+}
+
+#[test]
+fn a_reservation_is_recognised_after_its_receiver_was_opened() {
+    let (mut d1, hold) = (Shard::after(&["OPEN a/EUR LIMIT 9"]), "HOLD a/EUR b/EUR 1 KEY k TTL 9");
+    let held = d1.done(hold);
+    d1.done("OPEN b/EUR");
+    assert_eq!(d1.send(hold), Repeated(held));
+}
+
+/// Accounts and keys are looked up ahead, before the earlier entries of the block take effect.
+#[test]
+fn an_entry_sees_the_accounts_and_keys_of_its_own_block() {
+    let (mut d1, pay) = (Shard::after(&[]), "TRANSFER a/EUR b/EUR 1 KEY k");
+    let (lines, range) =
+        (["OPEN a/EUR LIMIT 9", "OPEN b/EUR", pay, pay], Range { first: 1, count: 4, ..d1.range });
+    let entries = |out: &mut Vec<u8>| {
+        lines.iter().for_each(|line| command::put_entry(out, &request(line), "", |_| true))
+    };
+    let result = d1.apply(|out| command::put_ledger(out, range, &[D1], entries));
+    let expected = [Status::Committed, Status::Committed, Status::Committed, Status::Keyed(KeyAnswer::Done)];
+    assert_eq!(result.unpack(), Some(expected.into()));
+    d1.range.first = 4;
+    assert_eq!(
+        (
+            Repeated(result.notes().flatten().last().and_then(Note::stamp).expect("a stamp")),
+            d1.money("b/EUR").0
+        ),
+        (d1.send(pay), 1)
+    );
+}
+
+#[test]
 fn a_key_belongs_to_the_account_that_the_request_names() {
     let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9", "OPEN b/EUR LIMIT 9"]);
     d1.done("TRANSACT b/EUR KEY refund TRANSFER b/EUR world/EUR 5 TRANSFER a/EUR b/EUR 1");

@@ -235,6 +235,6 @@ fn the_largest_request_fits_into_a_slot() {
     let entry = |out: &mut Vec<u8>| command::put_entry(out, &request, &"u".repeat(64), |_| true);
     command::put_ledger(&mut bytes, Range { first: 1, ..Shard::after(&[]).range }, &[D1], entry);
     assert!(command::check(&bytes).is_ok());
-    assert_eq!(bytes.len(), command::ledger_bytes(1, &request));
-    assert!(command::ledger_bytes(1000, &request) < crate::config::limits::VALUE_BYTES);
+    assert!(bytes.len() <= command::ledger_bytes(1, &request, &"u".repeat(64)));
+    assert!(command::ledger_bytes(1000, &request, &"u".repeat(64)) < crate::config::limits::VALUE_BYTES);
 }
