@@ -30,6 +30,9 @@ const THREADS: u64 = 3;
 const MEMORY: u64 = 320 << 10;
 const MEMORY_FOR_EACH: u64 = 1400;
 
+/// The most servers in a process that uses huge pages.
+const SERVERS_WITH_HUGE_PAGES: usize = 16;
+
 /// With more servers than this on a core, heartbeats at the default interval would take most of its
 /// time.
 const SERVERS_ON_A_CORE: usize = 100;
@@ -136,6 +139,15 @@ pub(crate) fn check_memory(topology: &Topology) -> Result<(), CommandError> {
     }
 }
 
+/// Turns huge pages off for a process with many servers. The allocator gives each thread pages of
+/// its own, so huge ones would nearly triple the memory of idle servers.
+pub(crate) fn spare_memory(topology: &Topology) {
+    if topology.roster().server_count() > SERVERS_WITH_HUGE_PAGES {
+        // A kernel without huge pages may refuse.
+        _ = rustix::thread::disable_transparent_huge_pages(true);
+    }
+}
+
 fn needed_memory(topology: &Topology) -> u64 {
     let servers = topology.roster().server_count() as u64;
     servers * (MEMORY + servers * MEMORY_FOR_EACH)
@@ -198,6 +210,12 @@ mod tests {
         assert_eq!(fitting(4096, 4178, 82), 4096);
         assert_eq!(fitting(4096, 1024, 82), 942);
         assert_eq!(fitting(4096, 50, 82), CONNECTIONS_LEAST, "some have to come in");
+    }
+
+    #[test]
+    fn many_servers_get_no_huge_pages() {
+        spare_memory(&Topology { clusters: 6, ..Topology::default() });
+        assert_eq!(rustix::thread::transparent_huge_pages_are_disabled(), Ok(true));
     }
 
     #[test]

@@ -19,7 +19,9 @@ use mio::net::TcpListener;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use crate::commands::capacity::{affordable, check_descriptors, check_memory, check_threads, witness_reach};
+use crate::commands::capacity::{
+    affordable, check_descriptors, check_memory, check_threads, spare_memory, witness_reach,
+};
 use crate::commands::cores;
 use crate::commands::exit::{CommandError, ResultExt, cannot_be};
 use crate::commands::report::{Change, ServerState};
@@ -260,6 +262,7 @@ impl Cluster {
         check_descriptors(&topology)?;
         check_threads(&topology)?;
         check_memory(&topology)?;
+        spare_memory(&topology);
         let connections = affordable(settings.connections, topology.roster().server_count(), &topology);
         let settings = Settings { connections, ..settings };
         let Found { cluster_id, logs, excluded } = open_logs(topology, data.path())?;
