@@ -4,6 +4,9 @@
 //! million transfers. `bank backup` copies it, and again after 1 % more transfers. Meanwhile, each
 //! event loop is asked for an answer every millisecond. The longest wait bounds its longest pause.
 
+#[path = "common/allocator.rs"]
+mod allocator;
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;

@@ -5,6 +5,9 @@
 //! bank after `EARLY` transfers, which is a tenth by default. The files are read through the page
 //! cache.
 
+#[path = "common/allocator.rs"]
+mod allocator;
+
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 

@@ -4,6 +4,9 @@
 //! The cluster has one server, with a real log in the temporary directory. Requests arrive without
 //! a network.
 
+#[path = "common/allocator.rs"]
+mod allocator;
+
 use std::time::Instant;
 
 use shardpaxosbank::config::{Keep, Limits, Topology};

@@ -7,6 +7,9 @@
 //! The paying clients are spread over all servers, and the reader asks all of them in turn. For
 //! comparison, it also reads an account that nobody uses.
 
+#[path = "common/allocator.rs"]
+mod allocator;
+
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -3,6 +3,9 @@
 //!
 //! Each step works on slots of 8,190 transfers, the maximum, between accounts drawn from 10,000.
 
+#[path = "common/allocator.rs"]
+mod allocator;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -3,6 +3,9 @@
 //! The three servers of one cluster run in this process, and the clients speak RESP. Each ratio is
 //! the median of nine alternating pairs. The whole run needs 6 GiB of memory.
 
+#[path = "common/allocator.rs"]
+mod allocator;
+
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::ops::Range;

@@ -2,6 +2,9 @@
 //!
 //! Each number is the median of several runs, on the disk of the temporary directory.
 
+#[path = "common/allocator.rs"]
+mod allocator;
+
 use std::time::{Duration, Instant};
 
 use shardpaxosbank::config::{Limits, Topology};
