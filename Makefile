@@ -55,7 +55,7 @@ help:
 	@echo 'make bench            measure throughput, latencies, start times and 50 million transfers; writes a page with plots     REPORT=$(REPORT)'
 	@echo 'make bench-peers      run the same transfers on PostgreSQL, etcd, TigerBeetle and the bank     TIGERBEETLE=FILE  PEERS_ARGS="--only SYSTEMS --pairs 5 --json FILE"'
 	@echo 'make deploy           check the files in data/deploy: systemd unit, Dockerfile, Compose and Kubernetes'
-	@echo 'make pictures         make the pictures of the README from a running bank; needs chromium'
+	@echo 'make pictures         make the pictures of the README from a running bank, and the plots of the figures; needs chromium'
 	@echo 'make perf             profile each server under plain batches and named transfers, and draw flamegraphs     PERF_BANK="$(PERF_BANK)"  PERF_ARGS="$(PERF_ARGS)"  PERF_NAMED="$(PERF_NAMED)"  PERF_SECONDS=$(PERF_SECONDS)'
 	@echo 'make clean-perf       remove the profiles'
 

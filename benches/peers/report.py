@@ -31,14 +31,14 @@ DIFFERENCES = {
         a disk per replica. The client is `tigerbeetle benchmark`. Ids are ordered by time, as TigerBeetle recommends,
         or random like the bank's keys. Accounts keep their history, because the bank's statements show balances too.
         It does more than the bank: its benchmark fills a code and three fields of user data with random values, each of
-        which is indexed, and its ids are on disk, so their number is not limited by memory. It also does less: accounts
-        have numbers, and the benchmark sets no limit against overdrafts. Latencies are in whole milliseconds.""",
+        which is indexed. It also does less: accounts have numbers, and the benchmark sets no limit against overdrafts.
+        Latencies are in whole milliseconds.""",
     "bank": """knows transfers and balances, but no SQL. It refuses an overdraft. Between numbered accounts, a transfer
         takes effect once however often it is sent, but has no key and leaves no lasting history. These rows are
         compared only with peers that keep no history either.""",
-    "bank, named": """gives each transfer a random key, which it remembers for ever in memory. Other threads write the
-        journal and the index by account from the log, so they may be behind when a run ends. Each batch under way has a
-        client thread. With RESP, the same transfers are pipelined commands of the Redis protocol.""",
+    "bank, named": """gives each transfer a random key, which it remembers for ever. Other threads write the journal
+        and the indexes by account and by key from the log, so they may be behind when a run ends. Each batch under way
+        has a client thread. With RESP, the same transfers are pipelined commands of the Redis protocol.""",
 }
 
 

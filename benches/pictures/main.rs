@@ -1,7 +1,9 @@
-//! Makes the pictures of the README from a running bank, and writes them to `docs/pictures`.
+//! Makes the pictures of the README from a running bank, and the plots of `docs/performance.md`
+//! from its tables, and writes them to `docs/pictures`.
 //!
 //! Run it with `make pictures`, which needs chromium. Arguments such as `console` select pictures.
 
+mod bars;
 #[path = "../../tests/e2e/browser.rs"]
 mod browser;
 mod drawing;
@@ -44,6 +46,12 @@ fn main() {
     write("bank.svg", bank);
     write("trace.png", trace);
     write("console.png", console);
+    write("peers.svg", || plot("batches with keys and a history"));
+    write("shares.svg", || plot("load, and its yardstick"));
+}
+
+fn plot(table: &str) -> Vec<u8> {
+    bars::draw(&std::fs::read_to_string("docs/performance.md").expect("a checkout"), table).into_bytes()
 }
 
 /// Draws the clusters after one transfer across two of them.
