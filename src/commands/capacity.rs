@@ -27,7 +27,7 @@ const THREADS: u64 = 3;
 
 /// Memory of a server and its threads at its start, and the amount added for each server of the
 /// bank, for its address and connection state.
-const MEMORY: u64 = 320 << 10;
+const MEMORY: u64 = 3 << 20;
 const MEMORY_FOR_EACH: u64 = 1400;
 
 /// The most servers in a process that uses huge pages.
@@ -222,7 +222,8 @@ mod tests {
     fn many_servers_need_much() {
         let bank = |clusters| Topology { clusters, ..Topology::default() };
         assert!(needed_descriptors(&bank(3)) < 256 && needed_descriptors(&bank(30)) > 1024);
-        assert!(needed_memory(&bank(3)) < 3 << 20 && needed_memory(&bank(1000)) > 12 << 30);
+        // A run of one row on 300 servers takes 950 MiB.
+        assert!(needed_memory(&bank(3)) < 32 << 20 && needed_memory(&bank(100)) > 950 << 20);
         let said = check_threads_against(&bank(100), 899).expect_err("too few threads");
         assert!(said.message.starts_with("300 servers need 900 threads"), "{said}");
         assert_eq!(check_threads_against(&bank(100), 900), Ok(()));
