@@ -24,6 +24,10 @@
 //!   were known as decided *before its campaign*. Without that condition: of five servers, S2 hears
 //!   that y of ballot 6 was decided for slot 5, forgets the value, and only then promises ballot 5
 //!   to S1, to whom the others report x of ballot 2.
+//! * A server that lost the entry that names its disk promises nothing (W3), but tells candidates
+//!   which slots it knows as decided. Without that: only S3 knows that entry as decided, and S2
+//!   has lost its vote for the next slot. No leader is elected without S3, and S3 waits for a
+//!   leader to decide the entry again.
 //! * A server accepts no proposal for a slot that it knows as decided and whose value it lost,
 //!   unless the leader knows the slot as decided, too. Otherwise the decision may stem from a later
 //!   ballot than the leader's, and the server votes for an outdated value.
@@ -39,7 +43,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::protocol::paxos::message::{Fetch, ForgottenVotes, Message, Promise};
+use crate::protocol::paxos::message::{Fetch, ForgottenVotes, Learner, Message, Prepare, Promise};
 use crate::protocol::paxos::output::{Event, Output, Purpose, ReadLog};
 use crate::protocol::paxos::replica::{Replica, Role};
 use crate::types::{Ballot, Loss, NodeId, Record, Slot, Time, Value, Vote};
@@ -367,6 +371,16 @@ impl Replica {
     pub(super) fn ask_peers(&self, out: &mut Output) {
         let from = self.decided.next();
         out.now.extend(self.peers().into_iter().map(|peer| (peer, Message::Fetch(Fetch { from }))));
+    }
+
+    /// Answers a candidate as a server that does not vote and has lost decided values. The entry
+    /// that names its disk may be among them. If nobody else knows them as decided, only this
+    /// report lets a candidate [learn](Replica::learn_chosen) them and hand them out.
+    pub(super) fn report_decided(&self, candidate: NodeId, m: Prepare, out: &mut Output) {
+        let (decided, incarnation) = (self.known(), self.membership.mine());
+        if decided > self.decided.max(m.decided) {
+            out.now.push((candidate, Message::Learner(Learner { ballot: m.ballot, decided, incarnation })));
+        }
     }
 
     /// Reports where damage prevented a campaign from succeeding.

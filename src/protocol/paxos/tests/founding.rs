@@ -245,3 +245,51 @@ fn a_founder_votes_after_damage_to_a_later_vote() {
         assert_eq!(provisional(3).with_loss(Some(loss)).votes(), votes);
     }
 }
+
+/// Only S1 knew the founding entry as decided, and its disk has lost the value. S1 cannot vote
+/// without it, so it tells each candidate that knows less. The same holds for a lost `Rejoin`.
+#[test]
+fn a_server_that_lost_the_entry_that_names_it_says_what_is_decided() {
+    for origin in [Origin::Provisional, Origin::Replacement] {
+        let gaps = vec![(Slot(1), Slot(1))];
+        let loss = Loss { known: Slot(1), votes: [].into(), hidden: Slot::ZERO, gaps };
+        let membership = Membership::new(S1, disk(1), origin, NAMES);
+        let mut s1 = provisional(3).with_membership(membership, []).with_loss(Some(loss));
+        let mut answer = |ballot, decided| {
+            let prepare = Message::Prepare(Prepare { ballot, decided });
+            step(&mut s1, NOW, |r, out| r.message(NOW, S2, prepare, out))
+        };
+        let ballot = Ballot::new(3, S2);
+        let report = Learner { ballot, decided: Slot(1), incarnation: disk(1) };
+        assert_eq!(answer(ballot, Slot::ZERO), [(S2, Message::Learner(report))]);
+        assert_eq!(answer(Ballot::new(4, S2), Slot(1)), []);
+    }
+}
+
+/// S1 and S2 have the founding entry, but only S3, which lost it, knows that it is decided. S2 lost
+/// its vote for slot 2, so nobody leads until S3 votes again. S1 learns the entry in the campaign
+/// after S3's report, and hands it out.
+#[test]
+fn a_candidate_learns_the_entry_that_a_missing_voter_needs() {
+    let (first, founding) = (Ballot::new(4, S2), Value::from_slice(&[4, 1, 1, 2, 2, 3, 3]));
+    let mut s1 = provisional(3);
+    let accept =
+        Accept { ballot: first, decided: Slot::ZERO, first: Slot(1), values: vec![founding.clone()] };
+    step(&mut s1, NOW, |r, out| r.message(NOW, S2, Message::Accept(accept), out));
+    for decided in [Slot::ZERO, Slot(1)] {
+        let ballot = ask(&mut s1, &[(S2, true)]);
+        let now = s1.next_deadline();
+        let report = Learner { ballot, decided: Slot(1), incarnation: disk(3) };
+        step(&mut s1, now, |r, out| r.message(now, S3, Message::Learner(report), out));
+        let votes =
+            [(Slot(1), Vote::Cast(first, founding.clone())), (Slot(2), Vote::Lost(Some(first)))].into();
+        let loss = Some(Loss { known: Slot::ZERO, votes, hidden: Slot::ZERO, gaps: Vec::new() });
+        let promise =
+            Promise { ballot, decided: Slot::ZERO, votes: vec![], loss, incarnation: disk(2), voter: true };
+        step(&mut s1, now, |r, out| r.message(now, S2, Message::Promise(promise), out));
+        assert_eq!((s1.decided(), s1.is_leader()), (decided, false));
+    }
+    let now = s1.next_deadline();
+    let sent = step(&mut s1, now, |r, out| r.message(now, S3, Message::Fetch(Fetch { from: Slot(1) }), out));
+    assert_eq!(sent, [(S3, Message::Entries(Entries { first: Slot(1), entries: vec![(first, founding)] }))]);
+}
