@@ -423,15 +423,19 @@ impl Run {
     /// Waits until no operation is open, and returns how long that took. Meanwhile, the last old
     /// frames are repeated.
     fn rest(&mut self) -> u64 {
-        let healed = self.world.now;
+        let failures =
+            |world: &World| world.coverage.count(Seen::WriteFailed) + world.coverage.count(Seen::SyncFailed);
+        let (healed, failed_before) = (self.world.now, failures(&self.world));
         loop {
             self.calm(200_000);
             if self.chance(10 * self.plan.swarm.redeliver.min(50)) {
                 self.world.redeliver();
                 continue;
             }
-            // Pieces have a few bytes here, and each one takes a round trip.
-            let limit_us = REST_LIMIT_US + self.world.max_pieces * 2 * self.plan.steady_us;
+            // Pieces have a few bytes here, and each one takes a round trip. A failure that was armed
+            // before the healing may stop their receiver, which then needs all of them again.
+            let transfers = 1 + failures(&self.world) - failed_before;
+            let limit_us = REST_LIMIT_US + transfers * self.world.max_pieces * 2 * self.plan.steady_us;
             let Some(work) = self.world.unfinished_work() else {
                 self.steady_network(FAST_US);
                 return self.world.now.0 - healed.0;
