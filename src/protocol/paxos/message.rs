@@ -213,9 +213,9 @@ pub struct HeartbeatReply {
     pub incarnation: Incarnation,
 }
 
-/// "I vote again when I have a decided `Rejoin` for this disk. Every slot up to `decided` is
-/// decided" (W3). In the answer to a heartbeat, the sender has the values of these slots. In the
-/// answer to a prepare, it has lost some of them (W2).
+/// "I do not vote until my log names this disk. Every slot up to `decided` is decided" (W3). In the
+/// answer to a heartbeat, the sender has the values of these slots. In the answer to a prepare, it
+/// may have lost some of them (W2).
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Learner {
     pub ballot: Ballot,

@@ -24,10 +24,10 @@
 //!   were known as decided *before its campaign*. Without that condition: of five servers, S2 hears
 //!   that y of ballot 6 was decided for slot 5, forgets the value, and only then promises ballot 5
 //!   to S1, to whom the others report x of ballot 2.
-//! * A server that lost the entry that names its disk promises nothing (W3), but tells candidates
-//!   which slots it knows as decided. Without that: only S3 knows that entry as decided, and S2
-//!   has lost its vote for the next slot. No leader is elected without S3, and S3 waits for a
-//!   leader to decide the entry again.
+//! * A server that does not vote (W3) tells candidates which slots it knows as decided, and asks
+//!   them for those that it lacks. Without that: S3 has lost the entry that names its disk, which
+//!   only S3 knows as decided. S2 has lost its vote for the next slot, which S1 never received. No
+//!   leader is elected without S3, and S3 waits for a leader to decide the entry again.
 //! * A server accepts no proposal for a slot that it knows as decided and whose value it lost,
 //!   unless the leader knows the slot as decided, too. Otherwise the decision may stem from a later
 //!   ballot than the leader's, and the server votes for an outdated value.
@@ -356,10 +356,8 @@ impl Replica {
     /// up to there.
     pub(super) fn ask_all(&mut self, out: &mut Output) {
         let from = self.decided.next();
-        let Role::Candidate { promises, fetching } = &mut self.role else { return };
-        if promises.values().any(|promise| promise.known() > self.decided)
-            && !std::mem::replace(fetching, true)
-        {
+        let Role::Candidate { fetching, .. } = &mut self.role else { return };
+        if self.reported_decided > self.decided && !std::mem::replace(fetching, true) {
             // This includes servers that promised nothing: one that waits to be readmitted may be
             // the only one with the value (W3).
             out.now.extend(self.peers().into_iter().map(|peer| (peer, Message::Fetch(Fetch { from }))));
@@ -373,13 +371,24 @@ impl Replica {
         out.now.extend(self.peers().into_iter().map(|peer| (peer, Message::Fetch(Fetch { from }))));
     }
 
-    /// Answers a candidate as a server that does not vote and has lost decided values. The entry
-    /// that names its disk may be among them. If nobody else knows them as decided, only this
-    /// report lets a candidate [learn](Replica::learn_chosen) them and hand them out.
-    pub(super) fn report_decided(&self, candidate: NodeId, m: Prepare, out: &mut Output) {
+    /// Compares decided slots with a candidate, as a server that does not vote (W3). If damage keeps
+    /// every campaign from succeeding, no leader ever brings the two together.
+    pub(super) fn compare_decided(&self, candidate: NodeId, m: &Prepare, out: &mut Output) {
         let (decided, incarnation) = (self.known(), self.membership.mine());
-        if decided > self.decided.max(m.decided) {
+        if decided > m.decided {
             out.now.push((candidate, Message::Learner(Learner { ballot: m.ballot, decided, incarnation })));
+        }
+        // Each campaign postpones this server's time-out, so `ask_peers` may never be called.
+        if m.decided > self.decided {
+            out.now.push((candidate, Message::Fetch(Fetch { from: self.decided.next() })));
+        }
+    }
+
+    /// Notes what a server that does not vote knows as decided. The next campaign fetches these
+    /// slots, or [learns](Replica::learn_chosen) them from phase 1.
+    pub(super) fn note_decided(&mut self, m: &Learner) {
+        if matches!(self.role, Role::Candidate { .. }) && m.ballot == self.promised {
+            self.reported_decided = self.reported_decided.max(m.decided);
         }
     }
 

@@ -86,7 +86,7 @@ pub struct Replica {
     pub(super) repair: Option<Repair>,
     /// Whether a full disk has kept this server from recording that its doubts are settled (W2).
     pub(super) owes_vouch: bool,
-    /// The highest slot that learners and servers with damaged disks reported as decided.
+    /// The highest slot that learners or servers with damaged disks reported as decided.
     pub(super) reported_decided: Slot,
     /// The highest slot that was known to be decided before this server's last campaign began (W2).
     pub(super) decided_before_campaign: Slot,
@@ -273,7 +273,7 @@ impl Replica {
             Message::Resign { .. } => self.on_resign(now, from, out),
             Message::Outdated(m) => self.on_outdated(now, m, out),
             Message::Learner(m) => {
-                self.reported_decided = self.reported_decided.max(m.decided);
+                self.note_decided(&m);
                 self.on_learner(now, from, &m, out);
             }
             Message::Digests(_) | Message::WallTime(_) | Message::Indexed(_) | Message::Journal(_) => {}
@@ -432,8 +432,11 @@ impl Replica {
     fn on_prepare(&mut self, m: Prepare, out: &mut Output) {
         let voter = self.votes();
         let to = m.ballot.leader().expect("the ballot check named the candidate");
+        if !voter {
+            self.compare_decided(to, &m, out);
+        }
         if !voter && !self.may_found() {
-            return self.report_decided(to, m, out);
+            return;
         }
         let (loss, incarnation) = (self.loss(), self.membership.mine());
         let votes = match loss {

@@ -247,9 +247,10 @@ fn a_founder_votes_after_damage_to_a_later_vote() {
 }
 
 /// Only S1 knew the founding entry as decided, and its disk has lost the value. S1 cannot vote
-/// without it, so it tells each candidate that knows less. The same holds for a lost `Rejoin`.
+/// without it, so it tells each candidate that knows less, and asks one that has the entry. The same
+/// holds for a lost `Rejoin`.
 #[test]
-fn a_server_that_lost_the_entry_that_names_it_says_what_is_decided() {
+fn a_server_that_lost_the_entry_that_names_it_gets_it_from_a_candidate() {
     for origin in [Origin::Provisional, Origin::Replacement] {
         let gaps = vec![(Slot(1), Slot(1))];
         let loss = Loss { known: Slot(1), votes: [].into(), hidden: Slot::ZERO, gaps };
@@ -262,7 +263,12 @@ fn a_server_that_lost_the_entry_that_names_it_says_what_is_decided() {
         let ballot = Ballot::new(3, S2);
         let report = Learner { ballot, decided: Slot(1), incarnation: disk(1) };
         assert_eq!(answer(ballot, Slot::ZERO), [(S2, Message::Learner(report))]);
-        assert_eq!(answer(Ballot::new(4, S2), Slot(1)), []);
+        assert_eq!(answer(Ballot::new(4, S2), Slot(1)), [(S2, Message::Fetch(Fetch { from: Slot(1) }))]);
+        let entries = vec![(ballot, Value::from_slice(&[1, 1, 1, 2, 2, 3, 3]))];
+        let entries = Message::Entries(Entries { first: Slot(1), entries });
+        assert!(!s1.votes());
+        step(&mut s1, NOW, |r, out| r.message(NOW, S2, entries, out));
+        assert!(s1.votes());
     }
 }
 

@@ -67,6 +67,19 @@ fn a_learner_answers_nothing_that_counts() {
     assert_eq!(s1.standing(now), Standing::NoQuorum);
 }
 
+/// A learner may be the only server with an intact value of a decided slot (W2), and damage may
+/// keep a candidate that has the learner's `Rejoin` from ever leading.
+#[test]
+fn a_learner_compares_its_decided_slots_with_a_candidate() {
+    let ballot = Ballot::new(5, S2);
+    let report = Message::Learner(Learner { ballot, decided: Slot(3), incarnation: NEW });
+    for (decided, answer) in [(Slot(2), report), (Slot(4), Message::Fetch(Fetch { from: Slot(4) }))] {
+        let mut s1 = replica(false, &[S1, S2, S3]);
+        let (now, prepare) = (s1.next_deadline(), Message::Prepare(Prepare { ballot, decided }));
+        assert_eq!(step(&mut s1, now, |r, out| r.message(now, S2, prepare, out)), [(S2, answer)]);
+    }
+}
+
 /// The old disk may have promised any ballot up to the one that readmits the server. With a lower
 /// promise, two values could be chosen.
 #[test]
