@@ -323,6 +323,10 @@ impl Replica {
         }
         // W3: promises of replaced or provisional disks may not count.
         let counting = self.counted_promises(out);
+        if counting.len() < majority || !counting.contains_key(&me) {
+            // A decided value may replace the vote that keeps a promise from counting.
+            self.ask_all(out);
+        }
         if counting.len() < majority {
             return self.found_bank(now, out);
         }

@@ -384,8 +384,9 @@ impl Replica {
         }
     }
 
-    /// Notes what a server that does not vote knows as decided. The next campaign fetches these
-    /// slots, or [learns](Replica::learn_chosen) them from phase 1.
+    /// Notes what a server that does not vote knows as decided. A candidate that cannot lead asks
+    /// for these slots, and from its next campaign on may [learn](Replica::learn_chosen) them from
+    /// phase 1.
     pub(super) fn note_decided(&mut self, m: &Learner) {
         if matches!(self.role, Role::Candidate { .. }) && m.ballot == self.promised {
             self.reported_decided = self.reported_decided.max(m.decided);

@@ -432,7 +432,7 @@ impl Replica {
     fn on_prepare(&mut self, m: Prepare, out: &mut Output) {
         let voter = self.votes();
         let to = m.ballot.leader().expect("the ballot check named the candidate");
-        if !voter {
+        if !voter && to != self.me {
             self.compare_decided(to, &m, out);
         }
         if !voter && !self.may_found() {

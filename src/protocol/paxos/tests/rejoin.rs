@@ -78,6 +78,10 @@ fn a_learner_compares_its_decided_slots_with_a_candidate() {
         let (now, prepare) = (s1.next_deadline(), Message::Prepare(Prepare { ballot, decided }));
         assert_eq!(step(&mut s1, now, |r, out| r.message(now, S2, prepare, out)), [(S2, answer)]);
     }
+    // A candidate may become a learner before its own prepare is durable.
+    let mut s1 = replica(false, &[S1, S2, S3]);
+    let (now, own) = (s1.next_deadline(), Prepare { ballot: Ballot::new(5, S1), decided: Slot(2) });
+    assert_eq!(step(&mut s1, now, |r, out| r.message(now, S1, Message::Prepare(own), out)), []);
 }
 
 /// The old disk may have promised any ballot up to the one that readmits the server. With a lower

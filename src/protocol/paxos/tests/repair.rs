@@ -301,19 +301,20 @@ fn a_candidate_asks_also_those_who_promised_nothing() {
     assert!(!s1.is_leader());
 }
 
-/// S3 waits to be readmitted, and alone knows slot 4 as decided. S2 has lost its vote for it. The
-/// candidate believes S3's report only as an answer to its own prepare.
+/// S3 waits to be readmitted, and alone knows slot 4 as decided. S2 has lost its vote for it, or its
+/// promise does not count. The candidate believes S3's report only as an answer to its own prepare.
 #[test]
 fn a_candidate_asks_for_what_only_a_learner_knows_as_decided() {
     let fetch = |peer| (peer, Message::Fetch(Fetch { from: Slot(4) }));
     let own = Ballot::new(1, S1);
-    for (ballot, expected) in [(own, vec![fetch(S2), fetch(S3)]), (Ballot::ZERO, vec![])] {
-        let (mut s1, now) = candidate();
-        let report = Learner { ballot, decided: Slot(4), incarnation: Incarnation(9) };
-        step(&mut s1, now, |r, out| r.message(now, S3, Message::Learner(report), out));
-        let promise = Promise { ballot: own, ..promise(3, &[(4, Vote::Lost(None))], 0) };
-        let sent = step(&mut s1, now, |r, out| r.message(now, S2, Message::Promise(promise), out));
-        assert_eq!(sent, expected);
+    for of_s2 in [promise(3, &[(4, Vote::Lost(None))], 0), Promise { voter: false, ..sound(&[]) }] {
+        for (ballot, expected) in [(own, vec![fetch(S2), fetch(S3)]), (Ballot::ZERO, vec![])] {
+            let (mut s1, now) = candidate();
+            let report = Learner { ballot, decided: Slot(4), incarnation: Incarnation(9) };
+            step(&mut s1, now, |r, out| r.message(now, S3, Message::Learner(report), out));
+            let promise = Message::Promise(Promise { ballot: own, ..of_s2.clone() });
+            assert_eq!(step(&mut s1, now, |r, out| r.message(now, S2, promise, out)), expected);
+        }
     }
 }
 
