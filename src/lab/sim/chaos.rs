@@ -432,8 +432,8 @@ impl Run {
                 self.world.redeliver();
                 continue;
             }
-            // Pieces have a few bytes here, and each one takes a round trip. A failure that was armed
-            // before the healing may stop their receiver, which then needs all of them again.
+            // Pieces have a few bytes here, and each one takes a round trip. A failure that was
+            // armed before the healing may stop their receiver, which then needs them all again.
             let transfers = 1 + failures(&self.world) - failed_before;
             let limit_us = REST_LIMIT_US + transfers * self.world.max_pieces * 2 * self.plan.steady_us;
             let Some(work) = self.world.unfinished_work() else {

@@ -371,8 +371,8 @@ impl Replica {
         out.now.extend(self.peers().into_iter().map(|peer| (peer, Message::Fetch(Fetch { from }))));
     }
 
-    /// Compares decided slots with a candidate, as a server that does not vote (W3). If damage keeps
-    /// every campaign from succeeding, no leader ever brings the two together.
+    /// Compares decided slots with a candidate, as a server that does not vote (W3). If damage
+    /// keeps every campaign from succeeding, no leader ever brings the two together.
     pub(super) fn compare_decided(&self, candidate: NodeId, m: &Prepare, out: &mut Output) {
         let (decided, incarnation) = (self.known(), self.membership.mine());
         if decided > m.decided {

@@ -247,8 +247,8 @@ fn a_founder_votes_after_damage_to_a_later_vote() {
 }
 
 /// Only S1 knew the founding entry as decided, and its disk has lost the value. S1 cannot vote
-/// without it, so it tells each candidate that knows less, and asks one that has the entry. The origin
-/// of its disk makes no difference.
+/// without it, so it tells each candidate that knows less, and asks one that has the entry. The
+/// origin of its disk makes no difference.
 #[test]
 fn a_server_that_lost_the_entry_that_names_it_gets_it_from_a_candidate() {
     for origin in [Origin::Provisional, Origin::Replacement] {

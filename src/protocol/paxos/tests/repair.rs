@@ -301,8 +301,8 @@ fn a_candidate_asks_also_those_who_promised_nothing() {
     assert!(!s1.is_leader());
 }
 
-/// S3 waits to be readmitted, and alone knows slot 4 as decided. S2 has lost its vote for it, or its
-/// promise does not count. The candidate believes S3's report only as an answer to its own prepare.
+/// S3 waits to be readmitted, and alone knows slot 4 as decided. S2 has lost its vote for it, or
+/// its promise does not count. S3's report counts only as an answer to the candidate's own prepare.
 #[test]
 fn a_candidate_asks_for_what_only_a_learner_knows_as_decided() {
     let fetch = |peer| (peer, Message::Fetch(Fetch { from: Slot(4) }));
