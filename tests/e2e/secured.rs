@@ -77,11 +77,15 @@ struct Encrypted(BufReader<Line>);
 
 impl Encrypted {
     fn of(all: &Processes, user: &str) -> Encrypted {
+        Encrypted::open(all, user).expect("a connection")
+    }
+
+    fn open(all: &Processes, user: &str) -> std::io::Result<Encrypted> {
         let server = NodeId(1);
         let address = &config_of(all, user).context.addresses[&server].client;
-        let line = Line::open(address, server, LIMIT).expect("a connection");
+        let line = Line::open(address, server, LIMIT)?;
         line.set_read_timeout(LIMIT).expect("a socket");
-        Encrypted(BufReader::new(line))
+        Ok(Encrypted(BufReader::new(line)))
     }
 
     fn ask(&mut self, requests: &str) -> Vec<String> {

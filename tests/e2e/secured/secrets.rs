@@ -37,7 +37,8 @@ fn set_mode(path: &Path, mode: u32) {
 /// Waits until S1 gives a user with a certificate this reply to a transfer, or refuses it so.
 fn hears(all: &Processes, user: &str, part: &str) {
     eventually(part, || {
-        let (Encrypted(mut line), mut reply) = (Encrypted::of(all, user), String::new());
+        // S1 may show its previous certificate for another second, which the user may not trust.
+        let (Encrypted(mut line), mut reply) = (Encrypted::open(all, user).ok()?, String::new());
         let sent = line.get_mut().write_all(b"TRANSFER 1 2 1 KEY k\r\n");
         let heard = sent.and_then(|()| line.read_line(&mut reply));
         heard.map_or_else(|e| e.to_string(), |_| reply).contains(part).then_some(())
