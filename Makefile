@@ -20,7 +20,6 @@ CUTS    ?= 1000
 REPORT  ?= target/bench
 
 PEERS_ARGS  ?=
-SEARCH_ARGS ?=
 
 MUTATION_DIR := target/mutants-out
 SHARD        ?=
@@ -81,7 +80,7 @@ long-loads:
 	$(call threads,2) $(CARGO) test --test e2e -- $(LONG_E2E)
 
 long-searches:
-	$(CARGO) test --no-fail-fast $(addprefix --test ,$(LONG_TESTS)) -- $(SEARCH_ARGS)
+	$(CARGO) test --no-fail-fast $(addprefix --test ,$(LONG_TESTS))
 
 # The tests use small bounds. This target uses the full ones, for one configuration at a time with two threads each.
 model:
