@@ -27,7 +27,7 @@ SIM_SEEDS    ?= 150
 
 # The test programs. The long ones wait for nothing, and keep all processors busy for minutes.
 ALL_TESTS  := $(patsubst tests/%.rs,%,$(wildcard tests/*.rs)) $(patsubst tests/%/main.rs,%,$(wildcard tests/*/main.rs))
-LONG_TESTS := cluster model sim
+LONG_TESTS := model
 # The tests with real servers that need a long load or a long wait.
 LONG_E2E   := backup::a_copy_of_a_bank_under_load bench::a_report catch_up:: inspect::a_bank_goes_on kills:: \
               leaving::a_rolling_restart past::a_cluster_on_empty_volumes statement::a_statement_leads_back

@@ -7,9 +7,9 @@
 //!
 //! Exit status: 0 if everything held, 101 with the seed of the input if not.
 
-#[path = "../tests/digests/damage.rs"]
+#[path = "../tests/core/digests/damage.rs"]
 mod damage;
-#[path = "../tests/digests/log.rs"]
+#[path = "../tests/core/digests/log.rs"]
 #[expect(dead_code, reason = "the fuzzer records no logs")]
 mod log;
 

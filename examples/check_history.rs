@@ -1,7 +1,7 @@
 //! Generates a correct history and checks it, to measure the checker: `cargo run --release
 //! --example check_history -- OPERATIONS ACCOUNTS CONCURRENT [SEED]`.
 
-#[path = "../tests/history/generate.rs"]
+#[path = "../tests/core/history/generate.rs"]
 mod generate;
 
 use std::process::ExitCode;

@@ -29,8 +29,8 @@
 //! Each layer imports only from those below it: commands use servers and clients, these use
 //! connections, and all use the protocol, which knows none of them. The protocol is pure: it names
 //! no clock, socket, file, thread, random number, logger or hash map, so the server, the simulator
-//! and the model checker run the same functions, and every run can be repeated. `tests/tidy.rs` has
-//! one table of what each part may use, reads the sources and enforces it.
+//! and the model checker run the same functions, and every run can be repeated. `tests/core/tidy`
+//! has one table of what each part may use, reads the sources and enforces it.
 //!
 //! # Invariants
 //!

@@ -2,8 +2,8 @@
 //!
 //! `println!` and its relatives panic if a stream cannot be written, for example on a full disk or
 //! after its reader has closed a pipe. The program therefore prints only through this module, which
-//! `tests/tidy.rs` enforces. The logger and the progress bars write to standard error directly, and
-//! ignore errors.
+//! `tests/core/tidy` enforces. The logger and the progress bars write to standard error directly,
+//! and ignore errors.
 //!
 //! Much of what is printed quotes users: keys, names, files. A terminal obeys some characters
 //! instead of showing them, so they are escaped here, whoever quotes them.

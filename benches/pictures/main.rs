@@ -4,7 +4,7 @@
 //! Run it with `make pictures`, which needs chromium. Arguments such as `console` select pictures.
 
 mod bars;
-#[path = "../../tests/e2e/browser.rs"]
+#[path = "../../tests/support/browser.rs"]
 mod browser;
 mod drawing;
 mod palette;

@@ -8,7 +8,7 @@
 
 mod faults;
 mod journal;
-#[path = "../../tests/e2e/load/mod.rs"]
+#[path = "../../tests/support/load/mod.rs"]
 mod load;
 mod net;
 mod overload;

@@ -10,8 +10,8 @@ use shardpaxosbank::client::Bank;
 use shardpaxosbank::internal::protocol::bank::Event;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request};
 
-use crate::common::{LIMIT, eventually, put, run};
 use crate::process::{Processes, name_in};
+use crate::support::{LIMIT, eventually, put, run};
 
 const FIRST_FILE: &str = "journal-0000000000000000";
 const HEADER_BYTES: usize = 128;

@@ -16,10 +16,10 @@ use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
 use shardpaxosbank::ledger::Account;
 
-use crate::common::{
+use crate::process::{Guest, Processes, name_in};
+use crate::support::{
     LIMIT, Ran, Running, audit, audit_set, bank, data, eventually, load, model_of, put, run, temp,
 };
-use crate::process::{Guest, Processes, name_in};
 
 fn text(path: &Path) -> String {
     path.display().to_string()

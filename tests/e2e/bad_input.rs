@@ -3,8 +3,8 @@
 
 use std::net::TcpListener;
 
-use crate::common::{Ran, Running, bank, put, run, temp};
 use crate::process::config_text;
+use crate::support::{Ran, Running, bank, put, run, temp};
 
 const LIVE: &str = "\"[S1, S2, S3, S4, S5, S6, S7, S8, S9]\"";
 

@@ -3,8 +3,8 @@
 
 use serde_json::Value;
 
-use crate::common::{Ran, run, temp};
 use crate::resp::tool;
+use crate::support::{Ran, run, temp};
 
 fn bench(arguments: &[&str]) -> Ran {
     // The number of transfers ensures a measurement on slow machines as well.

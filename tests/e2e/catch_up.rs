@@ -10,8 +10,8 @@ use serde_json::Value;
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
 
-use crate::common::{Running, bank, eventually, numbered, put, run};
 use crate::process::Processes;
+use crate::support::{Running, bank, eventually, numbered, put, run};
 
 /// Runs transfers until `stop` is set, and counts the committed ones. The others lack money or meet
 /// a cluster without a leader, which happens if the whole machine stalls for an election timeout.

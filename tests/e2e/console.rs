@@ -9,10 +9,10 @@ use shardpaxosbank::internal::connections::admin_command::AdminCommand;
 use shardpaxosbank::ledger::{Amount, Request};
 use shardpaxosbank::types::{NodeId, Transfer};
 
-use crate::browser::Browser;
-use crate::common::{Running, bank, run, temp};
 use crate::local::{Local, Stops, base_port};
 use crate::process::Guest;
+use crate::support::browser::Browser;
+use crate::support::{Running, bank, run, temp};
 
 /// Types into the search field, and waits until the answer begins like this.
 fn search(browser: &mut Browser, text: &str, beginning: &str) -> String {
@@ -58,7 +58,7 @@ fn the_console_counts_as_the_prompt_does() {
     writeln!(keys, "console").expect("it reads");
     let address = |line: String| line.split(' ').find(|word| word.starts_with("http://")).map(String::from);
     let mut browser = Browser::open(&said.find_map(address).expect("an address"));
-    let tour = std::fs::read_to_string(crate::common::data("demo.csv")).expect("the tour");
+    let tour = std::fs::read_to_string(crate::support::data("demo.csv")).expect("the tour");
     let (mut committed, mut aborted) = (0, 0);
     for _ in tour.lines().filter(|line| line.starts_with(|first: char| first.is_ascii_digit())) {
         writeln!(keys, "next").expect("it reads");

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use shardpaxosbank::config::Topology;
 
-use crate::common::{
+use crate::support::{
     Ran, Running, assert_as_model, audit, audit_set, bank, data, model_of, put, run, set_text, temp,
 };
 use shardpaxosbank::testset::{SetFile, parse};

@@ -5,9 +5,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
-use crate::common::{LIMIT, eventually, peak_memory_kb, put, set_text};
 use crate::process::Processes;
 use crate::resp::talk;
+use crate::support::{LIMIT, eventually, peak_memory_kb, put, set_text};
 
 fn connect(address: &str) -> TcpStream {
     let stream = TcpStream::connect(address).expect("a server");

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::common::{eventually, temp};
 use crate::process::Processes;
+use crate::support::{eventually, temp};
 
 /// `cargo test` builds the examples beside the executable.
 pub fn example(name: &str) -> Command {

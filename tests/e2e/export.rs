@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Selection, Stamp};
 
-use crate::common::{LIMIT, Ran, Running, bank, put, run};
 use crate::process::{Processes, name_in};
 use crate::requests::three_running_shards;
+use crate::support::{LIMIT, Ran, Running, bank, put, run};
 
 const NAMES: [&str; 3] = ["=1+1/EUR", "@a,\"b\";-c/EUR", " 'Zoë\u{202e}/EUR"];
 /// Each is a key and a memo.

@@ -9,8 +9,8 @@ use std::path::Path;
 
 use shardpaxosbank::internal::storage::WITNESS;
 
-use crate::common::{eventually, put, set_text, traced, whole_trace};
 use crate::process::Processes;
+use crate::support::{eventually, put, set_text, traced, whole_trace};
 
 /// All calls by which a server could tell others something, or write.
 const CALLS: &str = "trace=write,writev,sendto,sendmsg,pwrite64,pwritev,fsync,fdatasync";

@@ -3,9 +3,9 @@
 
 use shardpaxosbank::internal::connections::status::Role;
 
-use crate::common::{eventually, put, run, set_text, temp};
 use crate::local::base_port;
 use crate::process::{Guest, Processes};
+use crate::support::{eventually, put, run, set_text, temp};
 
 /// S3 is down while S1 and S2 move money. Then S2 loses its volume, and S1 is down. If the disk
 /// that S2 formats at its start counted as a voter, it would form a majority with S3 that knows

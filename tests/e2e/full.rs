@@ -31,7 +31,7 @@ use shardpaxosbank::internal::storage::{
 use shardpaxosbank::types::{AccountId, NodeId, Origin, Reason, Transfer};
 use tempfile::TempDir;
 
-use crate::common::{LIMIT, temp};
+use crate::support::{LIMIT, temp};
 
 /// Twice the reserve. The servers refuse new work when the first half is used.
 const SEGMENT: u64 = 2 << 20;

@@ -3,9 +3,9 @@
 use shardpaxosbank::client::{AccountId, Bank, Error, Reason, Transfer};
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 
-use crate::common::{LIMIT, put, run, typed};
 use crate::process::{Guest, Processes};
 use crate::stored::reach_level;
+use crate::support::{LIMIT, put, run, typed};
 
 /// Two clusters with ten accounts each: their first later accounts.
 const FIRST: [AccountId; 2] = [AccountId(21), AccountId(20 + 1024 + 1)];

@@ -24,9 +24,9 @@ use shardpaxosbank::internal::connections::findings::{Kind, Severity};
 use shardpaxosbank::internal::net::encode;
 use shardpaxosbank::types::NodeId;
 
-use crate::common::{LIMIT, Running, bank, data, eventually, put, run};
 use crate::local::Local;
 use crate::process::{Guest, Processes, config_text, free_ports};
+use crate::support::{LIMIT, Running, bank, data, eventually, put, run};
 use prometheus::Recording;
 
 /// A bank whose servers have separate addresses for peers, clients and pages.

@@ -15,10 +15,10 @@ use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::NodeId;
 use tempfile::TempDir;
 
-use crate::common::{
+use crate::process::{Guest, config_text, free_ports};
+use crate::support::{
     LIMIT, Running, audit, audit_set, bank, eventually, peak_memory_kb, put, run, set_text, temp,
 };
-use crate::process::{Guest, config_text, free_ports};
 
 fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();

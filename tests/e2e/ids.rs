@@ -1,8 +1,8 @@
 //! Transfers with an id take effect once or not at all, whichever servers are asked for them, and
 //! however often.
 
-use crate::common::{bank, eventually, put, run};
 use crate::process::{Guest, Processes};
+use crate::support::{bank, eventually, put, run};
 
 #[test]
 fn a_transfer_with_an_id_takes_effect_once_at_whatever_servers() {

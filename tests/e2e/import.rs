@@ -5,8 +5,8 @@ use std::fs::read_to_string;
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Direction, Request};
 
-use crate::common::{data, put, run, temp};
 use crate::process::Processes;
+use crate::support::{data, put, run, temp};
 
 fn sample(name: &str) -> String {
     data("import").join(name).display().to_string()

@@ -8,8 +8,8 @@ use shardpaxosbank::client::{AccountId, Bank, Transfer};
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
 
-use crate::common::{LIMIT, audit, audit_set, data, eventually, put, run, set_text, temp, typed};
 use crate::process::{Guest, Processes, name_in};
+use crate::support::{LIMIT, audit, audit_set, data, eventually, put, run, set_text, temp, typed};
 
 /// The committed transactions that `bank log` lists, and the ranges of slots that it reports as
 /// missing.

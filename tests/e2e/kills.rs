@@ -1,5 +1,5 @@
 //! Kills any server at any moment, again and again, and damages the disks of some, under the shared
-//! [`load`](crate::load). Its verdict also gets the logs of all servers.
+//! [`load`](crate::support::load). Its verdict also gets the logs of all servers.
 //!
 //! `make kills KILLS=500` takes about ten minutes. Without `TORTURE_KILLS`, there are only a few
 //! kills.
@@ -13,12 +13,12 @@ use shardpaxosbank::internal::connections::status::Role;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::{AccountId, NodeId, Transfer};
 
-use crate::common::{LIMIT, Ran, eventually, numbered, run};
-use crate::harm::{Harm, Tally};
 use crate::inspect::transfer;
-use crate::load::state::{Logs, State, has_journal};
-use crate::load::{Load, pause, verdict};
 use crate::process::{Guest, Processes};
+use crate::support::harm::{Harm, Tally};
+use crate::support::load::state::{Logs, State, has_journal};
+use crate::support::load::{Load, pause, verdict};
+use crate::support::{LIMIT, Ran, eventually, numbered, run};
 
 /// The requests per second once every server has a snapshot.
 const RATE: u32 = 2000;

@@ -11,7 +11,7 @@ use shardpaxosbank::testset::parse;
 use shardpaxosbank::types::NodeId;
 use tempfile::TempDir;
 
-use crate::common::{Ran, agreed_balances, eventually, put, run, set_text, temp};
+use crate::support::{Ran, agreed_balances, eventually, put, run, set_text, temp};
 
 const SMALL: Topology = Topology { clusters: 2, servers_per_cluster: 3, accounts: 20, initial_balance: 100 };
 const S4: NodeId = NodeId(4);

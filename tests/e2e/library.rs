@@ -11,9 +11,9 @@ use shardpaxosbank::ledger::{
 };
 use shardpaxosbank::types::NodeId;
 
-use crate::common::{LIMIT, eventually, put, run, temp};
 use crate::process::{Processes, config_text, free_ports};
 use crate::requests::three_running_shards;
+use crate::support::{LIMIT, eventually, put, run, temp};
 
 type Outcome = Result<Receipt, Error>;
 

@@ -7,9 +7,9 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::common::{LIMIT, Ran, Running, bank, data, eventually, put, run, temp};
 use crate::process::Processes;
 pub use crate::process::base_port;
+use crate::support::{LIMIT, Ran, Running, bank, data, eventually, put, run, temp};
 
 /// Requests a page from a server, and returns it with its headers.
 fn get(port: u16, path: &str) -> String {

@@ -6,8 +6,8 @@ use std::process::Command;
 use serde_json::Value;
 use shardpaxosbank::internal::commands::logs;
 
-use crate::common::{Ran, Running, bank};
 use crate::local::Local;
+use crate::support::{Ran, Running, bank};
 
 const VARIABLE: &str = "BANK_LOG_FORMAT";
 /// Text that would end a string, forge a record or control a terminal if it were not escaped.

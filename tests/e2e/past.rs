@@ -9,8 +9,8 @@ use shardpaxosbank::internal::protocol::shard::witness::Memory;
 use shardpaxosbank::internal::storage::{Expected, FileDisk, Overlay, WITNESS, Wal};
 use shardpaxosbank::types::{NodeId, ShardId};
 
-use crate::common::{eventually, run};
 use crate::process::{Guest, Processes};
+use crate::support::{eventually, run};
 
 /// Accounts 1 to 10 belong to S1, S2 and S3, and accounts 11 to 20 to the other cluster.
 fn start() -> Processes {

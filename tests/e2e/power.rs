@@ -1,6 +1,6 @@
 //! The power fails while real servers run, with threads, sockets and clocks, and with disks that
 //! lose unsynced data. It affects several servers or all of them, at any point of their threads'
-//! work, under the shared [`load`](crate::load).
+//! work, under the shared [`load`](crate::support::load).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,10 +22,10 @@ use shardpaxosbank::internal::storage::{Expected, Identity, Kept, MemDisk, Reten
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::{NodeId, Origin};
 
-use crate::common::LIMIT;
-use crate::load::state::State;
-use crate::load::{Load, verdict};
 use crate::process::free_ports;
+use crate::support::LIMIT;
+use crate::support::load::state::State;
+use crate::support::load::{Load, verdict};
 
 const TOPOLOGY: Topology =
     Topology { clusters: 2, servers_per_cluster: 3, accounts: 2000, initial_balance: 100 };

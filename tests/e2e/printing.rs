@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Write, pipe};
 use std::process::{Command, Stdio};
 
-use crate::common::{bank, data, eventually, put, run, temp};
 use crate::local::{Stops, base_port};
+use crate::support::{bank, data, eventually, put, run, temp};
 
 /// What a command is worth if its output is lost.
 #[derive(Clone, Copy, PartialEq)]

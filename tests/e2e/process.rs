@@ -17,7 +17,7 @@ use shardpaxosbank::ledger::{Account, Stamp};
 use shardpaxosbank::types::{NodeId, ShardId};
 use tempfile::TempDir;
 
-use crate::common::{
+use crate::support::{
     LIMIT, Ran, Running, assert_as_model, audit, audit_set, bank, data, eventually, load, model_of, put, run,
     set_text, temp,
 };
@@ -303,13 +303,13 @@ fn a_leader_is_killed_under_load_and_comes_back() {
         all.listens(leader);
     }
     let ran = driver.finish().with_code(0);
-    let told: Vec<serde_json::Value> = lines.iter().map(|l| crate::common::set_object(l)).collect();
+    let told: Vec<serde_json::Value> = lines.iter().map(|l| crate::support::set_object(l)).collect();
     assert!(ran.out.lines().count() > 0, "the load ended before the last server was back");
     let sets = [told, ran.sets()].concat();
     let parsed = load(Path::new(&file), &topology);
     let expected = model_of(&parsed, &topology, false);
     for (i, set) in sets.iter().enumerate() {
-        let short = crate::common::as_expected(set, &topology);
+        let short = crate::support::as_expected(set, &topology);
         assert_eq!(short["results"], expected[i]["results"], "set {}", i + 1);
     }
     all.audit();

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, Amount, Request, Stamp};
 
-use crate::common::{LIMIT, Running, eventually, run};
 use crate::process::{Guest, Processes, name_in};
 use crate::requests::three_running_shards;
+use crate::support::{LIMIT, Running, eventually, run};
 use crate::typed_requests::script;
 
 /// Reads a reply. Arrays and maps become arrays, and all other replies but null become strings.

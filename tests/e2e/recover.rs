@@ -6,9 +6,9 @@ use std::path::Path;
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, Amount, EntryKind, Limit, Request, Selection};
 
-use crate::common::{LIMIT, Running, bank, run, temp};
 use crate::local::Stops;
 use crate::process::{Processes, base_port, name_in};
+use crate::support::{LIMIT, Running, bank, run, temp};
 
 fn text(path: &Path) -> String {
     path.display().to_string()

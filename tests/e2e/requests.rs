@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime};
 
 use shardpaxosbank::ledger::Stamp;
 
-use crate::common::eventually;
 use crate::process::{Guest, Processes, config_text, free_ports};
 use crate::resp::talk;
+use crate::support::eventually;
 
 /// Prepares three shards of one server each.
 pub fn three_shards(edit: impl Fn(String) -> String) -> Processes {

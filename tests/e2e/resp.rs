@@ -5,8 +5,8 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::process::Command;
 
-use crate::common::LIMIT;
 use crate::process::{Guest, Processes};
+use crate::support::LIMIT;
 
 /// Sends bytes, and returns everything that the server sends before it closes the connection.
 pub fn talk(address: &str, bytes: &[u8]) -> String {
@@ -199,7 +199,7 @@ fn transfers_without_an_id_are_refused_where_ids_are_required() {
     }
     assert_eq!(guest.ask("BALANCE 2"), ":105");
     // The bank's own clients always choose ids.
-    let own = crate::common::run(&["client", "--config", &all.path, "transfer", "1", "2", "5"]);
+    let own = crate::support::run(&["client", "--config", &all.path, "transfer", "1", "2", "5"]);
     assert_eq!(own.with_code(0).out, "committed\n");
 }
 

@@ -19,7 +19,7 @@ use shardpaxosbank::testset::model::{Model, Outcome};
 use shardpaxosbank::testset::{Set, SetFile, parse};
 use shardpaxosbank::types::{AccountId, NodeId, ShardId};
 
-use crate::common::eventually;
+use crate::support::eventually;
 
 const TOPOLOGY: Topology =
     Topology { clusters: 3, servers_per_cluster: 3, accounts: 60, initial_balance: 50 };

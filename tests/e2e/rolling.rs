@@ -3,8 +3,8 @@
 use std::fs;
 use std::net::TcpListener;
 
-use crate::common::{Running, bank, eventually, run};
 use crate::local::Local;
+use crate::support::{Running, bank, eventually, run};
 
 fn pids(bank: &Local) -> [i32; 3] {
     ["S1", "S2", "S3"].map(|server| bank.process_id(server))

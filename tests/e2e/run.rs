@@ -9,7 +9,7 @@ use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
 use shardpaxosbank::testset::parse;
 
-use crate::common::{
+use crate::support::{
     Running, agreed_balances, assert_as_model, audit, audit_set, bank, data, load, model_of, put, run, temp,
     typed,
 };

@@ -20,10 +20,10 @@ use shardpaxosbank::internal::relay::Relay;
 use shardpaxosbank::internal::security::certificate::Subject;
 use shardpaxosbank::types::NodeId;
 
-use crate::browser::Browser;
-use crate::common::{LIMIT, Ran, bank, eventually, put, run};
 use crate::process::{Guest, Processes, config_text, free_ports};
 use crate::resp::tool;
+use crate::support::browser::Browser;
+use crate::support::{LIMIT, Ran, bank, eventually, put, run};
 
 /// The text of a configuration with `tls`, and an address for the pages of each server.
 fn secured(clusters: u16, ports: &[u16], tls: &str) -> String {
@@ -58,7 +58,7 @@ fn add_user(all: &Processes, name: &str, role: &str, accounts: &str, password: O
     let mut command = bank(&arguments);
     let input = put(all.dir.path(), "password", password);
     command.stdin(std::fs::File::open(input).expect("the password"));
-    crate::common::Running::start(command).finish()
+    crate::support::Running::start(command).finish()
 }
 
 /// The configuration from the view of a user.
@@ -156,7 +156,7 @@ fn a_coordinator_needs_the_rights_of_an_operator() {
     // A set file and the prompt need one as well.
     let mut command = bank(&["client", "--config", &all.path]);
     command.env("BANK_USER", "shop");
-    let said = crate::common::Running::start(command).finish().with_code(2).err;
+    let said = crate::support::Running::start(command).finish().with_code(2).err;
     assert!(said.contains("needs a user with the role operator"), "{said}");
 }
 

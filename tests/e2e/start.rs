@@ -7,9 +7,9 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::common::{Running, bank, data, eventually, put, run, temp};
 use crate::local::{Stops, base_port};
 use crate::process::{config_text, free_ports};
+use crate::support::{Running, bank, data, eventually, put, run, temp};
 
 /// A directory with the configuration of a bank, and the arguments that start S1.
 fn first_server(edit: impl Fn(&str, u16) -> String) -> (TempDir, Vec<String>) {

@@ -2,8 +2,8 @@
 
 use shardpaxosbank::client::{AccountId, Bank, Movement, Transfer};
 
-use crate::common::{LIMIT, eventually, run};
 use crate::process::{Guest, Processes};
+use crate::support::{LIMIT, eventually, run};
 
 const PAYER: AccountId = AccountId(1);
 

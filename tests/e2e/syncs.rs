@@ -6,7 +6,7 @@
 
 use shardpaxosbank::config::Topology;
 
-use crate::common::{Running, bank, eventually, put, run, set_text, temp, traced, whole_trace};
+use crate::support::{Running, bank, eventually, put, run, set_text, temp, traced, whole_trace};
 
 const CALLS: &str = "trace=write,fsync,fdatasync,sync_file_range,msync,sync,syncfs";
 

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::types::AccountId;
 
-use crate::common::{Ran, data, put, run, temp};
 use crate::resp::tool;
+use crate::support::{Ran, data, put, run, temp};
 
 /// Opens a copy of a page in a browser and runs a script there, which returns a value. `width` is
 /// that of a frame, because a window has a minimum.

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use crate::common::{Running, bank, put};
 use crate::process::{Processes, free_ports};
 use crate::resp::talk;
+use crate::support::{Running, bank, put};
 
 fn commits(all: &Processes, server: usize) {
     // The leader may be among the servers that were just killed.

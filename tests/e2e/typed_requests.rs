@@ -8,8 +8,8 @@ use std::path::Path;
 
 use shardpaxosbank::ledger::Stamp;
 
-use crate::common::{Ran, Running, bank, eventually, put, run, temp};
 use crate::process::{Guest, Processes};
+use crate::support::{Ran, Running, bank, eventually, put, run, temp};
 
 /// Runs `bank client BANK` with these words, in which `_` stands for a space.
 fn client(dir: &Path, line: &str) -> Ran {

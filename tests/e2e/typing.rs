@@ -14,10 +14,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use anstream::adapter::strip_str;
 use rustix::termios::{Winsize, tcsetwinsize};
 
-use crate::browser::Browser;
-use crate::common::{LIMIT, bank, put, run, temp, typed};
 use crate::local::Local;
 use crate::process::{Guest, Processes};
+use crate::support::browser::Browser;
+use crate::support::{LIMIT, bank, put, run, temp, typed};
 
 /// Opens a terminal, and returns the user's end and the program's end. Unlike those of `openpty`,
 /// they do not leak into the servers that other tests start, which would keep the terminal open.
@@ -305,7 +305,7 @@ fn lines_can_be_cleared_and_come_back() {
 fn leaving_the_prompt_warns_of_disconnected_servers() {
     let bank = Local::started();
     let mut screen =
-        Screen::start(crate::common::bank(&["client", "--config", &bank.config]), bank.dir.path());
+        Screen::start(crate::support::bank(&["client", "--config", &bank.config]), bank.dir.path());
     let greeting = screen.wait_for("bank> ");
     assert!(greeting.contains("transfer 1 2 5000") && !greeting.contains("next"), "{greeting}");
     let said = screen.ask("performance");
@@ -330,7 +330,7 @@ fn leaving_the_prompt_warns_of_disconnected_servers() {
 #[test]
 fn a_watched_bank_shows_changes() {
     let bank = Local::started();
-    let watch = || crate::common::bank(&["status", "--watch", "--config", &bank.config]);
+    let watch = || crate::support::bank(&["status", "--watch", "--config", &bank.config]);
     let mut screen = Screen::start(watch(), bank.dir.path());
     screen.wait_for("The cluster works, and all of its servers are up");
     screen.wait_for("The cluster works, and all of its servers are up");

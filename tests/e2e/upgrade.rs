@@ -7,9 +7,9 @@ use shardpaxosbank::client::{AccountId, Bank, Error, Transfer};
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::lab::workload::SplitMix64;
 
-use crate::common::{LIMIT, eventually};
 use crate::process::{Guest, Processes, name_in};
 use crate::stored::reach_level;
+use crate::support::{LIMIT, eventually};
 
 /// Transfers money at random until `over`. Returns by how much each account changed, according to
 /// what the client was told.

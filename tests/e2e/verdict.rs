@@ -1,5 +1,5 @@
-//! The verdict of the shared [`load`](crate::load) accepts a correct run, and finds each fault in a
-//! doctored one.
+//! The verdict of the shared [`load`](crate::support::load) accepts a correct run, and finds each
+//! fault in a doctored one.
 
 mod named;
 
@@ -7,9 +7,9 @@ use shardpaxosbank::config::Topology;
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::types::{AccountId, NodeId, Reason, ShardId, Slot, Transfer};
 
-use crate::load::record::{Answer, Entry, Identity, Record, Request};
-use crate::load::state::{Funds, Logs, Replica, State};
-use crate::load::verdict::judge;
+use crate::support::load::record::{Answer, Entry, Identity, Record, Request};
+use crate::support::load::state::{Funds, Logs, Replica, State};
+use crate::support::load::verdict::judge;
 
 /// Accounts 1 and 2 are in the first shard, and 3 and 4 in the second.
 const TOPOLOGY: Topology =

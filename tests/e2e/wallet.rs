@@ -11,11 +11,11 @@ use std::thread;
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Stamp};
 
-use crate::common::{LIMIT, Running, bank, put, run};
 use crate::docs::blocks;
 use crate::examples::example;
 use crate::process::Processes;
 use crate::requests::{three_running_shards, three_shards};
+use crate::support::{LIMIT, Running, bank, put, run};
 
 const PASSWORD: &str = "open-sesame";
 const BALANCES: &str = "alice/EUR -10000\nalice/USD 5400\nshop/EUR 12500\nfees/EUR 50\nfx/EUR 5000\n\

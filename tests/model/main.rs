@@ -34,8 +34,8 @@
 //!   ballots, one transfer.
 //! * Competing pre-votes. One server, chosen freely, grants a pre-vote at once, within the action
 //!   that begins a campaign. Pre-votes and timeouts concern liveness.
-//! * Damage of the disk, torn writes, and the bytes of the log. `tests/wal` and the simulator cover
-//!   them.
+//! * Damage of the disk, torn writes, and the bytes of the log. `tests/core/wal` and the simulator
+//!   cover them.
 //! * Earlier levels of rules, exclusive locks, and changes of the rules. The simulator covers them.
 //! * The agreement of a cluster on the wall time (L4), freezing, and reservations of named
 //!   accounts. The simulator and the golden scripts cover them.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde_json::Value;
 
 use super::*;
-use crate::common::set_text;
+use crate::support::set_text;
 
 const TOPOLOGY: Topology =
     Topology { clusters: 2, servers_per_cluster: 3, accounts: 4, initial_balance: 1000 };

@@ -10,8 +10,8 @@ use shardpaxosbank::internal::storage::FileDisk;
 use shardpaxosbank::ledger::{Account, Amount, EntryKind, Limit, NamedTransfer, Request, Selection};
 
 use super::{backup, fetch, text};
-use crate::common::{LIMIT, eventually, numbered, run};
 use crate::process::Processes;
+use crate::support::{LIMIT, eventually, numbered, run};
 
 const FIRST_FILE: &str = "journal-0000000000000000";
 const SERVERS: [usize; 3] = [1, 2, 3];

@@ -7,8 +7,8 @@ use shardpaxosbank::internal::storage::FileDisk;
 use shardpaxosbank::ledger::Stamp;
 
 use super::*;
-use crate::common::traced;
 use crate::local::{Stops, base_port};
+use crate::support::traced;
 
 fn verify(copy: &Path) -> Ran {
     run(&["backup", "verify", &text(copy)])

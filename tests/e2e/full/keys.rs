@@ -1,7 +1,7 @@
 //! A shard that remembers as many keys as it may.
 
-use crate::common::eventually;
 use crate::process::{Guest, Processes};
+use crate::support::eventually;
 
 /// All requests are under way before any server can know that the shard is full.
 #[test]

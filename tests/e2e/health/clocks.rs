@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use shardpaxosbank::ledger::Stamp;
 
 use super::{Recording, Watched};
-use crate::common::run;
 use crate::process::{Guest, name_in};
+use crate::support::run;
 
 const HOUR: u64 = 3600;
 

@@ -10,8 +10,8 @@ use shardpaxosbank::ledger::{Account, Amount, Limit, NamedTransfer, Request, Sel
 
 use super::storage::tamper;
 use super::{Recording, Watched};
-use crate::common::{LIMIT, eventually, numbered};
 use crate::process::Guest;
+use crate::support::{LIMIT, eventually, numbered};
 
 const FIRST_FILE: &str = "journal-0000000000000000";
 const SERVERS: [usize; 3] = [1, 2, 3];

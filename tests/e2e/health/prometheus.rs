@@ -8,7 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde_json::{Value, json};
 
 use super::Watched;
-use crate::common::{data, put, temp};
+use crate::support::{data, put, temp};
 
 /// The value of each series in one minute.
 type Samples = BTreeMap<String, f64>;

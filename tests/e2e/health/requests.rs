@@ -1,8 +1,8 @@
 //! Requests that fail or hang although their server is ready.
 
 use super::{Recording, Watched};
-use crate::common::eventually;
 use crate::process::Guest;
+use crate::support::eventually;
 
 #[test]
 fn a_full_key_table_is_a_fault() {

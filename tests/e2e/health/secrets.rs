@@ -11,8 +11,8 @@ use shardpaxosbank::internal::security::certificate::{Certificate, Subject};
 use shardpaxosbank::types::NodeId;
 
 use super::{ABOUT_THE_BANK, PAGES, Recording, Watched};
-use crate::common::run;
 use crate::resp::tool;
+use crate::support::run;
 
 /// Starts a bank with certificates, whose pages need no login. Returns their directory, too.
 fn secured() -> (Watched, PathBuf) {

@@ -50,7 +50,7 @@ fn time_outs_change_by_a_rolling_restart_while_money_crosses_shards() {
                     Ok(_) => _ = committed.fetch_add(1, SeqCst),
                     Err(e) => assert!(matches!(e, Error::Aborted { .. }), "{e}"),
                 }
-                crate::load::pause(std::time::Duration::from_millis(10));
+                crate::support::load::pause(std::time::Duration::from_millis(10));
             }
         });
         for server in [1, 4, 2, 5, 3, 6] {

@@ -5,8 +5,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::{Recording, Watched};
-use crate::common::{eventually, numbered, traced};
 use crate::process::Guest;
+use crate::support::{eventually, numbered, traced};
 
 const S3: &str = r#"server="S3""#;
 const FIRST_SEGMENT: &str = "wal-00000001.seg";

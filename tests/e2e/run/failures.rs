@@ -7,7 +7,7 @@ use shardpaxosbank::internal::commands::runner::{Factory, Options, Runner};
 use shardpaxosbank::testset::parse;
 use shardpaxosbank::types::{AccountId, NodeId, Reason, ShardId};
 
-use crate::common::{assert_as_model, model_of, put, run, temp};
+use crate::support::{assert_as_model, model_of, put, run, temp};
 
 /// Runs all sets of a text on the usual bank.
 fn run_with(timeouts: Timeouts, text: &str) -> (Runner, Vec<SetReport>) {

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::common::{Running, bank, data, put, run, temp, typed};
+use crate::support::{Running, bank, data, put, run, temp, typed};
 
 /// The page that the output names last.
 fn page(text: &str) -> &Path {

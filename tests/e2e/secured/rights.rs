@@ -16,9 +16,9 @@ use shardpaxosbank::types::NodeId;
 
 use super::secrets::{command, stopped};
 use super::{Encrypted, add_user, config_of, connect, launch, with_pages};
-use crate::common::{LIMIT, eventually};
 use crate::process::Processes;
 use crate::resp::tool;
+use crate::support::{LIMIT, eventually};
 use crate::typed_requests::script;
 
 /// Adds four users with the role transfer, and starts the servers.

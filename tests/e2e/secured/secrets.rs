@@ -10,10 +10,10 @@ use shardpaxosbank::internal::security::certificate;
 use shardpaxosbank::internal::security::users::Users;
 
 use super::{Encrypted, add_user, secured, start};
-use crate::common::{Ran, Running, bank, data, eventually, run, temp};
 use crate::local::{Stops, base_port};
 use crate::process::{Processes, free_ports};
 use crate::resp::tool;
+use crate::support::{Ran, Running, bank, data, eventually, run, temp};
 
 /// A secured bank whose servers do not run.
 pub(super) fn stopped() -> Processes {

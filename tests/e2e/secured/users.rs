@@ -12,8 +12,8 @@ use shardpaxosbank::types::NodeId;
 
 use super::secrets::{command, copy_certificate};
 use super::{Encrypted, add_user, config_of, secured};
-use crate::common::{LIMIT, Ran, Running, bank, eventually, run};
 use crate::process::{Processes, free_ports};
+use crate::support::{LIMIT, Ran, Running, bank, eventually, run};
 
 /// A bank on several machines. `certificates` is the directory of the first operator.
 struct Machines(Processes);

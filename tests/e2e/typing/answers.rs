@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use shardpaxosbank::client::{AccountId, Bank};
 
 use super::Screen;
-use crate::common::{LIMIT, bank, eventually, put, temp};
 use crate::process::Processes;
+use crate::support::{LIMIT, bank, eventually, put, temp};
 
 /// A leader fails, and a transfer aborts. Four transfers commit in C1, one of them also in C2.
 const SETS: &str = "1,\"(1, 2, 3)\",\"[S1, S2, S3, S4, S5, S6, S7, S8, S9]\",\"[S1, S4, S7]\"\n\

@@ -6,11 +6,11 @@ use shardpaxosbank::ledger::{Account, Amount, EntryKind, Limit, Request, Stamp};
 use shardpaxosbank::types::{Reason, ShardId};
 
 use super::{Run, SPENT, assert_found, key};
-use crate::load::named::SHORT_TTL;
-use crate::load::named::past::Effect;
-use crate::load::named::readers::{Sight, Streamed};
-use crate::load::record::{self, Answer, Identity};
-use crate::load::state::NamedFunds;
+use crate::support::load::named::SHORT_TTL;
+use crate::support::load::named::past::Effect;
+use crate::support::load::named::readers::{Sight, Streamed};
+use crate::support::load::record::{self, Answer, Identity};
+use crate::support::load::state::NamedFunds;
 
 const POOR: Answer = Answer::Refused(Reason::InsufficientBalance);
 const LONG_TTL: Duration = Duration::from_secs(3600);

@@ -1,6 +1,6 @@
 //! Runs many seeds on several threads, with a progress bar and a progress file from which an
-//! interrupted range resumes, and merges their coverage. `bank sim`, `make soak` and `tests/sim.rs`
-//! use it.
+//! interrupted range resumes, and merges their coverage. `bank sim`, `make soak` and
+//! `tests/core/sim.rs` use it.
 
 use std::fmt::Write as _;
 use std::fs;

@@ -1,0 +1,111 @@
+//! The log of one server, and the logs of many side by side.
+
+use std::collections::BTreeMap;
+
+use shardpaxosbank::config::Topology;
+use shardpaxosbank::internal::commands::exit::CommandError;
+use shardpaxosbank::internal::commands::report::logs::{self, ClusterLog, Replica};
+use shardpaxosbank::internal::commands::report::tables::Rows;
+use shardpaxosbank::internal::commands::report::{Log, LogLine, Scope, ServerState};
+use shardpaxosbank::types::{NodeId, Session, ShardId, Slot, TxnId};
+
+use super::{assert_fits, assert_text, plain, transfer};
+
+/// A transfer in a slot. It has the number of the slot as its id.
+fn line(slot: u64, from: u64, to: u64) -> LogLine {
+    let (id, transfer) = (TxnId { session: Session::new(ShardId(1), 2), seq: slot }, transfer(from, to, 8));
+    let scope = Scope::of(&transfer, &Topology::default()).expect("accounts of the bank");
+    LogLine { slot: Slot(slot), id, transfer, scope }
+}
+
+fn log(lines: &[LogLine], gaps: &[(u64, u64)]) -> Log {
+    let gaps = gaps.iter().map(|(from, to)| (Slot(*from), Slot(*to))).collect();
+    Log { lines: lines.to_vec(), gaps, keys: BTreeMap::new() }
+}
+
+fn live(server: u16, log: Log) -> Replica {
+    Replica { server: NodeId(server), state: ServerState::Live, log: Ok(log) }
+}
+
+#[test]
+fn one_log_has_ids_and_counts_a_transaction_once() {
+    assert_text(
+        &logs::one(NodeId(1), &log(&[line(12, 100, 501), line(12, 100, 502)], &[(1, 8)])),
+        "
+S1: 1 committed transaction in log order
+slots 1 to 8 are not in its log any more
+┌──────┬─────────┬───────────────┬─────────────┐
+│ slot ┆ id      ┆ transaction   ┆ scope       │
+╞══════╪═════════╪═══════════════╪═════════════╡
+│   12 ┆ D1-2:12 ┆ (100, 501, 8) ┆ intra-shard │
+│   12 ┆ D1-2:12 ┆ (100, 502, 8) ┆ intra-shard │
+└──────┴─────────┴───────────────┴─────────────┘
+",
+    );
+    assert_eq!(logs::one(NodeId(1), &log(&[], &[])), "S1: 0 committed transactions in log order");
+}
+
+#[test]
+fn clusters_stand_side_by_side_with_the_share_of_each_server() {
+    let first = [line(3, 1, 2), line(5, 1, 1001), line(7, 2, 3), line(7, 2, 4)];
+    let failed = Replica { state: ServerState::Failed, ..live(2, log(&first[..2], &[])) };
+    let one = [live(1, log(&first[1..], &[(1, 4)])), failed, live(3, log(&first, &[]))];
+    let silent = |server, state| Replica {
+        server: NodeId(server),
+        state,
+        log: Err(CommandError::failure(format!("S{server}: why"))),
+    };
+    let other = [
+        live(4, log(&[line(2, 1, 1001)], &[])),
+        silent(5, ServerState::Crashed),
+        silent(6, ServerState::Live),
+    ];
+    assert_text(
+        &logs::many(
+            &[ClusterLog::new(ShardId(1), &one), ClusterLog::new(ShardId(2), &other)],
+            Rows::Abridged,
+        ),
+        "
+Cluster C1 (shard D1) │ Cluster C2 (shard D2)
+slot transfer         │ slot transfer
+   3 (1, 2, 8)        │    2 (1, 1001, 8) ↔
+   5 (1, 1001, 8) ↔   │
+   7 (2, 3, 8)        │
+ and (2, 4, 8)        │
+                      │
+S1 has the last 2     │ S4 has all 1
+S2* has the first 2   │ S5 has crashed
+S3 has all 3          │ S6 cannot tell
+A transfer is (from, to, amount). ↔ marks one across shards: both logs have it.
+Slots 1 to 4 are not in the log of S1 any more.
+* failed: what the server last had
+S6: why
+",
+    );
+}
+
+/// A cluster's log is shown once, which must not hide a server with another one.
+#[test]
+fn a_server_with_another_log_is_named() {
+    let usual = [line(3, 1, 2), line(5, 1, 3), line(7, 1, 4)];
+    for other in [vec![usual[0], line(5, 1, 9), usual[2]], vec![usual[0], usual[2]]] {
+        let cluster = ClusterLog::new(ShardId(1), &[live(1, log(&usual, &[])), live(2, log(&other, &[]))]);
+        let text = plain(&logs::many(&[cluster], Rows::All));
+        assert!(text.contains("S1 has all 3\nS2 differs at slot 5\n"), "{text}");
+    }
+}
+
+#[test]
+fn long_logs_show_both_ends_and_many_clusters_continue_below() {
+    let lines: Vec<LogLine> = (1..=20_000).map(|slot| line(slot, 1000, 2000)).collect();
+    let clusters: Vec<_> =
+        (1..=7).map(|n| ClusterLog::new(ShardId(n), &[live(n, log(&lines, &[]))])).collect();
+    let text = plain(&logs::many(&clusters, Rows::Abridged));
+    assert_fits(&text, 3 * 46 + 2);
+    for part in ["… 19960 more", "20000 (1000, 2000, 8) ↔", "\nCluster C4", "S7 has all 20000", "`log --all`"]
+    {
+        assert!(text.contains(part), "{part} is missing:\n{text}");
+    }
+    let whole = logs::many(&clusters[..1], Rows::All);
+    assert!(whole.contains("10000 (1000, 2000, 8)") && !whole.contains("--all"));
+}

@@ -1,0 +1,118 @@
+//! The habits of files for other banks: several rows in a cell, further columns, no sets, and
+//! another shape.
+
+use shardpaxosbank::config::Topology;
+use shardpaxosbank::testset::{Command, SetFile, model, shape};
+use shardpaxosbank::types::{AccountId, NodeId};
+
+use super::{commands, parse_text, refusal, servers, transfer};
+
+fn only_warning(file: &SetFile) -> String {
+    assert_eq!(file.warnings.len(), 1, "{:?}", file.warnings);
+    file.warnings[0].to_string()
+}
+
+#[test]
+fn semicolons_separate_rows() {
+    let expected =
+        [transfer(11, 12, 6), Command::Fail(NodeId(1)), transfer(13, 14, 50), Command::Recover(NodeId(1))];
+    for line in [
+        "4,\"(11, 12, 6);LF;(13, 14, 50);R(S1)\",\"[S1, S2, S3]\"",
+        "4,\"(11; 12; 6) ; lf ;\n(13; 14; 50)；R (S1);\",\"[S1, S2, S3]\"",
+        "4,(11, 12, 6);LF; (13, 14, 50);R(S1),[S1, S2, S3]",
+        "4;\"(11, 12, 6);F(S1);(13, 14, 50);R(S1)\";[S1, S2, S3]",
+        "4\t(11, 12, 6);LF;(13, 14, 50);R(S1)\t[S1, S2, S3]",
+    ] {
+        let file = parse_text(line).unwrap_or_else(|e| panic!("{line}: {e}"));
+        assert_eq!(
+            (commands(&file.sets[0]), &file.sets[0].live),
+            (expected.to_vec(), &servers(&[1, 2, 3])),
+            "{line}"
+        );
+        assert!(
+            file.transactions.is_empty() && only_warning(&file).starts_with("1: semicolons separate 4 rows"),
+            "{line}"
+        );
+    }
+    assert!(refusal("1,(1),[S1]\n,\"(2);(3);(4, 5)\"").starts_with("2: malformed transaction \"(4, 5)\""));
+}
+
+/// Keys, partners and failures of leaders belong to their own rows, although these share a line.
+#[test]
+fn each_row_of_a_cell_keeps_what_is_its_own() {
+    let text = "1,\"(1, 2, 3) (4, 5, 99); (6, 7, 1) KEY 'a;(b)'; (6, 7, 1); KEY c;d; LF\",\"[S1, S2, S3]\"\n\
+                ,\"(6, 7, 1)\"\n# two\n2,(7),\"[S1, S2]\",reshard\n";
+    let file = parse_text(text).expect("a file");
+    let keys: Vec<&str> = file.keyed.values().map(|keyed| &*keyed.key).collect();
+    assert_eq!((keys, file.transactions.len(), file.leader_failures.len()), (vec!["a;(b)", "c;d"], 1, 1));
+    let outcomes = model::run(&Topology::default(), &file, false);
+    assert_eq!(outcomes[1].rows, [model::Outcome::Balance(13)]);
+    assert_eq!((file.comment(&file.sets[1]), Vec::from_iter(file.notes.keys().copied())), ("two", vec![4]));
+}
+
+#[test]
+fn columns_of_others_are_passed_over() {
+    for (header, rest, contacts) in [
+        ("Live Servers,Comment", "[S1, S2],S3, S4 are down, (1, 2) stay", &[][..]),
+        ("Why,Live Servers", "S3,[S1, S2]", &[]),
+        ("Live Servers,Byzantine Servers", "[S1, S2],[S1, S2]", &[]),
+        ("Contact Servers,Expected,Alive", "[S2],[7, 13],[S1, S2]", &[2]),
+        ("Knoten,Erste,Bemerkung", "[S1, S2],[S2],geht", &[2]),
+    ] {
+        let file = parse_text(&format!("Set,Transaction,{header}\n1,(1),{rest}\n")).expect(header);
+        assert_eq!(
+            (&file.sets[0].live, &file.sets[0].contacts),
+            (&servers(&[1, 2]), &servers(contacts)),
+            "{header}"
+        );
+        assert!(only_warning(&file).starts_with("2: the column "), "{header}");
+    }
+    let file = parse_text("Set,Transaction,Remark\n1,(1),all are up\n,(2),reshard").expect("no lists");
+    assert_eq!((file.sets[0].live.len(), file.notes.len()), (9, 1));
+    let file = parse_text("Set,Transfer (from, to),Live,Contact\n1,(1),[S1, S2],[S2]").expect("no quotes");
+    assert_eq!((&file.sets[0].live, file.warnings.len()), (&servers(&[1, 2]), 0));
+    // What the header does not name, and what may be meant as a list, is not dropped.
+    assert!(refusal("Set,Transaction,Live\n1,(1),[S1],why").starts_with("2: unexpected field \"why\""));
+    assert!(refusal("Satz,Auftrag,Knoten\n1,(1),\"S1, S2\"").starts_with("2: malformed list of live"));
+}
+
+#[test]
+fn a_bare_list_is_one_set() {
+    let expected = [Command::Fail(NodeId(1)), transfer(21, 22, 5), Command::Balance(AccountId(22))];
+    for text in [
+        "// rent\nLF\n(21, 22, 5)\n\n// (23, 24, 5)\n(22)\n",
+        "Transactions\r\nF(S1)\r\n\"(21, 22, 5)\"\r\n-22",
+    ] {
+        let file = parse_text(text).expect(text);
+        assert_eq!((file.sets.len(), commands(&file.sets[0])), (1, expected.to_vec()), "{text}");
+        assert_eq!((file.sets[0].number, file.sets[0].live.len()), (1, 9));
+        assert!(file.warnings[0].message.starts_with("the rows have no set numbers"), "{text}");
+    }
+    assert_eq!(commands(&parse_text("LF;(21, 22, 5);(22)").expect("one line").sets[0]), expected);
+    assert_eq!(parse_text("(1)\t[S2]\n(2)").expect("a list").sets[0].live, servers(&[2]));
+    assert!(refusal("(1)\n2,(2),[S1]").starts_with("2: malformed transaction \"2\""));
+}
+
+#[test]
+fn only_clear_evidence_changes_the_shape() {
+    let guessed = |text: &str| {
+        let guess = shape::guess(text.as_bytes(), &Topology::default());
+        guess.map(|shape::Guess { topology: t, .. }| (t.clusters, t.servers_per_cluster, t.accounts))
+    };
+    let list = |count: u16| (1..=count).map(|n| format!("n{n}")).collect::<Vec<_>>().join(", ");
+    for (text, expected) in [
+        ("1,(D, E, 2),[n1, n3, n4]\n,(e)".to_string(), Some((1, 5, 3000))),
+        ("1,(D, E, 2),[n1, n3, n4]\n,R(n6)".into(), None),
+        ("1,(4, 5, 2),[n1, n2, n3, n4, n5]".into(), None),
+        ("(1, 6001, 2)\n(3001, 3002, 1)\n(5)".into(), Some((3, 3, 9000))),
+        ("(1, 6001, 2)\n(5)".into(), None),
+        ("(1, 3001, 2)".into(), None),
+        ("(1, 9001, 2)".into(), None),
+        (format!("1,(1),[{}]\n,F(n12)", list(11)), Some((4, 3, 3000))),
+        (format!("1,(8000),[{}]", list(12)), Some((4, 3, 9000))),
+        (format!("1,(1),[{}]", list(15)), None),
+        (format!("1,(1),[{}, n12]", list(9)), None),
+    ] {
+        assert_eq!(guessed(&text), expected, "{text}");
+    }
+}

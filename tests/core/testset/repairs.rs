@@ -1,0 +1,236 @@
+//! Damage that spreadsheets, editors and people do to set files: one example of each kind, with the
+//! expected result.
+
+use shardpaxosbank::config::Topology;
+use shardpaxosbank::testset::{Command, Note, SetFile, parse};
+use shardpaxosbank::types::{AccountId, NodeId, ShardId};
+
+use super::{commands, parse_text, refusal, servers, transfer};
+
+const LIVE: &str = "\"[S1, S2, S3]\"";
+
+fn read(account: u64) -> Command {
+    Command::Balance(AccountId(account))
+}
+
+/// The numbers and commands of the sets.
+fn sets(file: &SetFile) -> Vec<(u64, Vec<Command>)> {
+    file.sets.iter().map(|set| (set.number, commands(set))).collect()
+}
+
+fn warnings(file: &SetFile) -> Vec<String> {
+    file.warnings.iter().map(ToString::to_string).collect()
+}
+
+/// Checks that `text` is read as these sets, with one warning for each of these beginnings.
+fn assert_read(text: &str, expected: &[(u64, Vec<Command>)], warned: &[&str]) -> SetFile {
+    let file = parse_text(text).unwrap_or_else(|e| panic!("{e}\n{text}"));
+    assert_eq!(sets(&file), expected, "{text}");
+    let said = warnings(&file);
+    let all =
+        said.len() == warned.len() && said.iter().zip(warned).all(|(said, start)| said.starts_with(start));
+    assert!(all, "{said:#?}, expected {warned:?}\n{text}");
+    file
+}
+
+fn assert_refused(text: &str, start: &str, accepted: &str) {
+    let error = refusal(text);
+    let (what, remedy) = error.split_once("; accepted: ").unwrap_or_else(|| panic!("no remedy: {error}"));
+    assert!(what.starts_with(start) && remedy.contains(accepted), "{error}\n{text}");
+}
+
+#[test]
+fn a_read_that_a_spreadsheet_negated_is_read_and_told_once() {
+    let text = format!("1,\"(1, 2, 3)\",{LIVE}\n,-100,\n,(7),\n,-3000,\n,-9999,\n");
+    let expected = [(1, vec![transfer(1, 2, 3), read(100), read(7), read(3000), read(9999)])];
+    assert_read(&text, &expected, &["2: a spreadsheet made -100 of (100)"]);
+    assert_read("1,-7,[]\n", &[(1, vec![read(7)])], &["1: a spreadsheet made -7 of (7)"]);
+}
+
+/// Spreadsheets turn `(100,501,800)` and `(1,2,345)` into numbers, which removes the commas along
+/// with the parentheses.
+#[test]
+fn a_transfer_that_a_spreadsheet_made_a_number_is_never_read_as_an_account() {
+    for number in ["-100501800", "-12345", "-10000", "\"-100,501,800\"", "-1.00502E+08", "-100.5"] {
+        assert_refused(&format!("1,(1),{LIVE}\n,{number},\n"), "2: ", "formatted as text");
+    }
+}
+
+#[test]
+fn a_number_with_separators_may_be_meant_as_one() {
+    for text in ["1,\"(1,234,567)\",[S1]", "1;(1,234,567);[S1]"] {
+        assert_read(text, &[(1, vec![transfer(1, 234, 567)])], &["1: (1,234,567) is read as a transfer"]);
+    }
+    for text in ["1,\"(1, 234, 567)\",[S1]", "1,\"(1,234,56)\",[S1]", "1,\"(A,234,567)\",[S1]"] {
+        assert_eq!(warnings(&parse_text(text).unwrap()), Vec::<String>::new(), "{text}");
+    }
+}
+
+#[test]
+fn a_broken_formula_is_no_comment() {
+    let text = format!("1,(1),{LIVE}\n#DIV/0!,\"(501, 100, 3)\",{LIVE}\n,(2),\n");
+    assert_refused(&text, "2: malformed set number \"#DIV/0!\", the error of a formula", "0 to");
+    assert_refused(&format!("#N/A,(1),{LIVE}\n"), "1: malformed set number", "0 to");
+    assert_refused(
+        &format!("1,#NAME?,{LIVE}\n"),
+        "1: malformed transaction \"#NAME?\", the error of a",
+        "(account)",
+    );
+}
+
+#[test]
+fn a_comment_may_not_hide_the_start_of_a_set() {
+    let first = format!("1,(1),{LIVE}\n");
+    for comment in
+        [format!("#2,(2),{LIVE}"), format!("# 2,\"(1, 2, 3)\",{LIVE}\n# why"), format!("\"#2\",LF,{LIVE}")]
+    {
+        assert_refused(
+            &format!("{first}{comment}\n,(3),\n"),
+            "2: this comment holds the start of set 2",
+            "a number",
+        );
+    }
+    // Commented out are the whole set, one of several numbered rows, a row without a number, and a
+    // line that only looks like a row.
+    for (rest, more) in [
+        (format!("#2,(2),{LIVE}\n#,(3),\n3,(4),{LIVE}\n"), vec![(3, vec![read(4)])]),
+        (format!("#2,(2),{LIVE}\n#,(3),\n"), vec![]),
+    ] {
+        assert_read(&(first.clone() + &rest), &[vec![(1, vec![read(1)])], more].concat(), &[]);
+    }
+    for comment in ["#1,(2),[S1]", "#,(2),", "# 2, or so", "# (2), 5"] {
+        assert_read(&format!("{first}{comment}\n,(3),\n"), &[(1, vec![read(1), read(3)])], &[]);
+    }
+}
+
+#[test]
+fn comments_that_a_spreadsheet_quoted_stay_comments() {
+    let text = format!("1,(1),{LIVE}\n\"# now a read, from C1\",,\n,(2),\n");
+    assert_read(&text, &[(1, vec![read(1), read(2)])], &[]);
+}
+
+#[test]
+fn titles_are_passed_over_but_never_data() {
+    let header = "Set Number,Transactions (from, to, amount),Live Nodes";
+    let rows = format!("1,(1),{LIVE}\n");
+    let expected = [(1, vec![read(1)])];
+    assert_read(&format!("{header}\n{rows}"), &expected, &[]);
+    assert_read(&format!("Lab 3,,\n{header}\n{rows}"), &expected, &["1: \"Lab 3\" stands above the header"]);
+    let file =
+        assert_read(&format!(",Lab 3,\n\nBy me,,\n{header}\n-,-,-\n{rows}"), &expected, &["1: \"Lab 3\""]);
+    assert_eq!(file.warnings[0].more, 2);
+    for (row, what) in [
+        ("1.0,\"100, 501, 8\",[S1]", "1: malformed transaction \"100, 501, 8\""),
+        ("x,\"100, 501, 8\",", "1: malformed set number \"x\""),
+        ("Set 1,,[S1]", "1: malformed set number \"Set 1\""),
+        ("One,F (S1),", "1: malformed set number \"One\""),
+        ("| 1 | (1, 2, 3) | [S1] |", "1: malformed set number \"| 1 | (1\""),
+    ] {
+        assert_refused(&format!("{row}\n{rows}"), what, "");
+    }
+    assert_refused(&format!("{rows}{header}\n{rows}"), "2: malformed set number \"Set Number\"", "0 to");
+}
+
+#[test]
+fn rows_need_neither_quotes_nor_lists() {
+    let expected = [(1, vec![transfer(581, 2349, 9), transfer(1, 2, 3)])];
+    let file =
+        assert_read("1,(581,2349,9)\n1,(1,2,3)\n", &expected, &["1: no set has a list of live servers"]);
+    assert_eq!(file.sets[0].live.len(), 9);
+    let file = assert_read("1,(581,2349,9),[S1, n_2],[S1]\n,(1,2,3)\n", &expected, &[]);
+    assert_eq!((file.sets[0].live.clone(), file.sets[0].contacts.clone()), (servers(&[1, 2]), servers(&[1])));
+}
+
+/// The output of a spreadsheet that expects semicolons: rows with quotes are quoted as a whole, and
+/// others are not.
+#[test]
+fn rows_that_were_taken_for_one_cell_are_read() {
+    let text = "Set Number,Transactions,Live Nodes\n\"1,\"\"(1, 2, 3)\"\",\"\"[S1, S2]\"\"\"\n,(7),\n\"2,\"\"(3, 4, 5)\"\",\"\"[S1]\"\"\"\n";
+    let expected = [(1, vec![transfer(1, 2, 3), read(7)]), (2, vec![transfer(3, 4, 5)])];
+    assert_read(text, &expected, &[]);
+}
+
+#[test]
+fn a_list_without_a_set_number_is_told() {
+    let text = format!("1,(1),{LIVE}\n,(2),{LIVE}\n,(3),\n");
+    assert_read(
+        &text,
+        &[(1, vec![read(1), read(2), read(3)])],
+        &["2: the row has a list of live servers but no"],
+    );
+}
+
+#[test]
+fn levels_notes_and_other_spellings_of_course_files() {
+    let text = format!(
+        "Set Number,Transactions,Live Nodes,,,\n1,\"(2002, 1001, 1, linearizable)\",{LIVE},,,view\n,\"(1001, ryw)\",,,,\n\
+         ,\"(7, Quorum)\",,Reshard\n,\"(44,)\",\n,\"(a, J, 3)\",\n,'(c),\n"
+    );
+    let rows = vec![transfer(2002, 1001, 1), read(1001), read(7), read(44), transfer(1, 10, 3), read(3)];
+    let file = assert_read(&text, &[(1, rows)], &["2: the note \"view\" is passed over"]);
+    assert_eq!((file.warnings[0].more, file.notes), (0, [(2, [Note::Reshard].into())].into()));
+    let file = parse_text(&format!("1,(1),{LIVE},,Performance,ｌｏｇ\n,(2),,DB\n")).expect("three notes");
+    assert_eq!(Vec::from_iter(file.notes(&file.sets[0])), [Note::Db, Note::Log, Note::Performance]);
+    assert_refused(&format!("1,(1),{LIVE},,,print\n"), "1: unexpected field \"print\"", "reshard and view");
+    for bad in ["(1, 2, eventual)", "(eventual)", "(1, strong)", "(K)", "(1, 2,)", "(1,,)", "(AB)"] {
+        assert_refused(&format!("1,\"{bad}\",{LIVE}\n"), "1: malformed", "");
+    }
+}
+
+#[test]
+fn set_numbers_may_have_lost_their_form_but_not_their_value() {
+    let text = format!("1.0,(1),{LIVE}\n1.0,(2),{LIVE}\n２,(3),{LIVE}\n");
+    let expected = [(1, vec![read(1), read(2)]), (2, vec![read(3)])];
+    assert_read(&text, &expected, &["1: the set number \"1.0\" is read as 1 (and one more row)"]);
+    for number in ["1.5", "1.", "1E+03", "NaN", "Set 1"] {
+        assert_refused(&format!("{number},(1),{LIVE}\n"), "1: malformed set number", "0 to");
+    }
+}
+
+#[test]
+fn what_is_no_text_is_named() {
+    for (bytes, what) in [
+        (&b"PK\x03\x04\x14\x00"[..], "Excel workbook"),
+        (b"\xD0\xCF\x11\xE0\xA1\xB1", "Excel workbook"),
+        (b"<!DOCTYPE html>\n<html>", "web page"),
+        (b"{\\rtf1\\ansi", "rich text"),
+    ] {
+        let error = parse("f.csv", bytes, &Topology::default()).unwrap_err();
+        assert!(error.line == 1 && error.message.contains(what), "{error}");
+        assert!(error.message.contains("; accepted: "), "{error}");
+    }
+}
+
+#[test]
+fn a_row_has_a_limit() {
+    let row = format!("1,(1),{LIVE}\n");
+    let commas = ",".repeat(3 << 20);
+    for long in
+        [&*commas, &"x".repeat(3 << 20), &format!("\"{}", "x\n".repeat(3 << 20)), &format!("#{commas}")]
+    {
+        assert_refused(
+            &format!("{row}{long}\n{row}"),
+            "2: a row does not end within 1048576 bytes",
+            "shorter rows",
+        );
+    }
+    assert_read(&format!("{row}{}\n,(2),\n", ",".repeat(1 << 19)), &[(1, vec![read(1), read(2)])], &[]);
+}
+
+#[test]
+fn a_leader_is_of_the_cluster_that_was_last_at_work() {
+    let text = "1,LF,\"[S1, S2, S3, S4, S5, S6, S7, S8]\",[S5]\n,\"(1001, 1, 1)\",\n,lf,\n,(2500),\n,LF,\n,LF,\n\
+                2,LF,[S2]\n3,F(S1),\"[S1, S2, S3]\"\n,LF,\n";
+    let file = parse_text(text).unwrap();
+    let fail = |server| Command::Fail(NodeId(server));
+    // The contact server is expected to lead, or else the server with the lowest number. Without a
+    // majority there is no leader, and the row changes nothing.
+    let expected = [
+        (1, vec![fail(5), transfer(1001, 1, 1), fail(4), read(2500), fail(7), fail(7)]),
+        (2, vec![fail(1)]),
+        (3, vec![fail(1), fail(2)]),
+    ];
+    assert_eq!(sets(&file), expected);
+    let clusters = [(1, 2), (3, 2), (5, 3), (6, 3), (7, 1), (9, 1)];
+    assert_eq!(file.leader_failures, clusters.map(|(line, shard)| (line, ShardId(shard))).into());
+}

@@ -1,0 +1,162 @@
+//! The manual, `README.md` and the pages under `docs/`: its links lead somewhere, its Rust
+//! programs are compiled, and its names agree with the code.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use super::{SOURCES, assert_clean, files, relative, root};
+
+/// Every page by its path, such as `docs/tour.md`.
+fn pages() -> BTreeMap<String, String> {
+    let all = ["README.md", "docs"].iter().flat_map(|place| files(&root().join(place)));
+    let pages = all.filter(|path| path.extension().is_some_and(|e| e == "md"));
+    pages.map(|path| (relative(&path), fs::read_to_string(&path).expect("UTF-8"))).collect()
+}
+
+/// The text between code blocks, and the blocks: each with its info string and its lines.
+fn split(text: &str) -> (String, Vec<(&str, String)>) {
+    let (mut prose, mut blocks, mut is_code) = (String::new(), Vec::new(), false);
+    for line in text.lines() {
+        match line.strip_prefix("```") {
+            Some(info) => {
+                is_code = !is_code;
+                if is_code {
+                    blocks.push((info, String::new()));
+                }
+            }
+            None => {
+                let to = if is_code { &mut blocks.last_mut().expect("a block").1 } else { &mut prose };
+                to.push_str(line);
+                to.push('\n');
+            }
+        }
+    }
+    (prose, blocks)
+}
+
+/// The anchor that GitHub gives a heading.
+fn anchor(heading: &str) -> String {
+    let kept = heading.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
+    kept.collect::<String>().to_lowercase().replace(' ', "-")
+}
+
+fn anchors(text: &str) -> Vec<String> {
+    let (prose, _) = split(text);
+    let headings = prose.lines().filter(|line| line.starts_with('#'));
+    headings.map(|line| anchor(line.trim_start_matches('#').trim())).collect()
+}
+
+/// Complains about every link from `page` to a file or heading that does not exist.
+fn check_links(page: &str, pages: &BTreeMap<String, String>, exists: impl Fn(&str) -> bool) -> Vec<String> {
+    let (prose, _) = split(&pages[page]);
+    let folder = page.rsplit_once('/').map_or("", |(folder, _)| folder);
+    let mut complaints = Vec::new();
+    for target in prose.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
+        if target.contains("://") {
+            continue;
+        }
+        let (file, heading) = target.split_once('#').unwrap_or((target, ""));
+        let path = match (file, file.strip_prefix("../")) {
+            ("", _) => page.to_string(),
+            (_, Some(above)) => above.to_string(),
+            _ => format!("{folder}/{file}").trim_start_matches('/').to_string(),
+        };
+        let leads = match pages.get(&path) {
+            Some(text) => heading.is_empty() || anchors(text).iter().any(|anchor| anchor == heading),
+            None => heading.is_empty() && exists(&path),
+        };
+        if !leads {
+            complaints.push(format!("{page}: the link to {target} leads nowhere"));
+        }
+    }
+    complaints
+}
+
+#[test]
+fn links_lead_somewhere() {
+    let pages = pages();
+    let exists = |path: &str| root().join(path).exists();
+    assert_clean(pages.keys().flat_map(|page| check_links(page, &pages, exists)).collect());
+    let unlisted = pages.keys().filter(|page| page.contains('/') && !pages["README.md"].contains(*page));
+    assert_clean(unlisted.map(|page| format!("README.md does not list {page}")).collect());
+}
+
+/// `tests/e2e/docs.rs` runs the commands.
+#[test]
+fn every_alert_links_to_a_runbook_with_commands() {
+    let rules = fs::read_to_string(root().join("data/deploy/alerts.yaml")).expect("the alerts");
+    let rules: BTreeMap<&str, &str> =
+        rules.split("- alert: ").filter_map(|rule| rule.split_once('\n')).skip(1).collect();
+    let page = &pages()["docs/runbooks.md"];
+    let runbooks: BTreeMap<&str, &str> =
+        page.split("\n### ").skip(1).filter_map(|section| section.split_once('\n')).collect();
+    assert!(rules.contains_key("BankDown"), "{rules:?}");
+    assert_eq!(rules.keys().collect::<Vec<_>>(), runbooks.keys().collect::<Vec<_>>());
+    for (alert, rule) in rules {
+        let link = format!(" runbook: docs/runbooks.md#{}\n", anchor(alert));
+        assert!(rule.contains(&link), "{alert} lacks the annotation{link}");
+        let runs = |(info, _): &(&str, String)| info.starts_with("sh") && !info.contains("no-run");
+        assert!(split(runbooks[alert]).1.iter().any(runs), "the runbook of {alert} has no commands that run");
+    }
+}
+
+/// Programs of the manual also stand in the documentation of the library, where `cargo test`
+/// compiles them.
+#[test]
+fn rust_programs_are_compiled() {
+    let is_compiled = |program: &str| {
+        let lines: Vec<String> = program.lines().map(|line| format!("//! {line}").trim().into()).collect();
+        SOURCES.iter().any(|source| source.text.contains(&lines.join("\n")))
+    };
+    let pages = pages();
+    let blocks = pages.iter().flat_map(|(page, text)| split(text).1.into_iter().map(move |b| (page, b)));
+    let programs = blocks.filter(|(_, (info, code))| *info == "rust" && code.contains("fn main"));
+    let complaints = programs.filter(|(_, (_, code))| !is_compiled(code));
+    assert_clean(complaints.map(|(page, _)| format!("{page}: no source contains its program")).collect());
+}
+
+/// This also covers the text and the examples that `tests/e2e/docs.rs` does not run.
+#[test]
+fn the_command_is_bank() {
+    let stale = pages().into_iter().filter(|(_, text)| text.contains("target/release/bank"));
+    assert_clean(stale.map(|(page, _)| format!("{page}: after installing, the command is `bank`")).collect());
+}
+
+#[test]
+fn every_arrow_of_a_trace_is_matched_with_the_textbook() {
+    let script = fs::read_to_string(root().join("src/trace/diagram.js")).expect("the script");
+    let (_, table) = script.split_once("const ARROWS = {\n").expect("the names of the arrows");
+    let rows = table.lines().take_while(|line| *line != "};");
+    let names: Vec<&str> =
+        rows.filter_map(|row| Some(row.split_once(": [")?.0.trim_matches([' ', '"']))).collect();
+    assert!(names.contains(&"Accept"), "{names:?}");
+    let page = &pages()["docs/textbook.md"];
+    let missing = names.into_iter().filter(|name| !page.contains(&format!("`{name}`")));
+    assert_clean(missing.map(|name| format!("docs/textbook.md lacks the arrow {name}")).collect());
+}
+
+/// Threads whose names are computed are checked on a running server, in `tests/e2e/docs.rs`.
+#[test]
+fn threads_with_a_fixed_name_are_listed() {
+    let product = SOURCES.iter().filter(|source| source.path.starts_with("src/"));
+    let calls = product.flat_map(|source| source.text.split(".name(\"").skip(1));
+    let names: Vec<&str> = calls.filter_map(|call| call.split('"').next()).collect();
+    assert!(names.contains(&"signals"), "{names:?}");
+    let page = &pages()["docs/architecture.md"];
+    let missing = names.into_iter().filter(|name| !page.contains(&format!("| `{name}` |")));
+    assert_clean(missing.map(|name| format!("docs/architecture.md lacks the thread {name}")).collect());
+}
+
+#[test]
+fn broken_links_are_found() {
+    let page = |name: &str, text: &str| (name.to_string(), text.to_string());
+    let pages = BTreeMap::from([
+        page("README.md", "# A `b` c!\n[x](docs/d.md#e-f) [x](#a-b-c) [x](https://x.y/z) [x](LICENSE)"),
+        page(
+            "docs/d.md",
+            "## E f\n```\n# No heading\n[x](none)\n```\n[x](../README.md) [x](d.md#no-heading) [x](e.md)",
+        ),
+    ]);
+    let complaints = |name| check_links(name, &pages, |path| path == "LICENSE").len();
+    assert_eq!((complaints("README.md"), complaints("docs/d.md")), (0, 2));
+}

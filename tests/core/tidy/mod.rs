@@ -1,0 +1,603 @@
+//! The project's rules for its sources. `docs/architecture.md` gives the reasons.
+//!
+//! Each check is a function from a source file to a list of complaints, with tests at the end that
+//! show it complaining. Code under `#[cfg(test)]` may use all of the standard library.
+
+mod configuration;
+mod manual;
+mod size;
+mod source;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::LazyLock;
+
+use source::{Named, Source, code_of, paths, tokens, without_tests};
+
+/// The import rule: the parts of this crate that each part may use besides itself. A part is a
+/// folder or file below `src/`, or a module in `protocol/` and `lab/`.
+const MAY_USE: &[(&str, &[&str])] = &[
+    ("types", &[]),
+    ("print", &[]),
+    ("hash", &[]),
+    ("config", &["types"]),
+    ("ledger", &["types", "hash", "config"]),
+    ("codec", &["types", "config"]),
+    ("metrics", &["types"]),
+    ("security", &["types", "ledger", "config"]),
+    ("net", &["types", "hash", "config", "codec", "security"]),
+    ("resp", &["types", "ledger"]),
+    ("testset", &["types", "ledger", "config"]),
+    ("storage", &["types", "hash", "config", "codec"]),
+    ("protocol", &[]),
+    ("protocol::paxos", &["types", "config"]),
+    ("protocol::bank", &["types", "hash", "ledger", "config", "codec"]),
+    ("protocol::txn", &["types", "hash", "ledger", "config", "codec", "protocol::bank"]),
+    (
+        "protocol::shard",
+        &["types", "ledger", "config", "codec", "protocol::paxos", "protocol::bank", "protocol::txn"],
+    ),
+    ("protocol::audit", &["types", "protocol::bank", "protocol::shard", "storage"]),
+    ("protocol::statement", &["types", "protocol::bank", "protocol::shard", "storage"]),
+    (
+        "protocol::drive",
+        &[
+            "types",
+            "config",
+            "storage",
+            "protocol::paxos",
+            "protocol::bank",
+            "protocol::txn",
+            "protocol::shard",
+        ],
+    ),
+    ("journal", &["types", "hash", "ledger", "config", "codec", "storage", "protocol"]),
+    ("trace", &["types", "ledger", "config", "storage", "protocol"]),
+    (
+        "connections",
+        &[
+            "types", "hash", "ledger", "config", "codec", "metrics", "security", "net", "resp", "storage",
+            "protocol", "journal",
+        ],
+    ),
+    (
+        "client",
+        &["types", "ledger", "config", "codec", "security", "net", "testset", "protocol", "connections"],
+    ),
+    (
+        "server",
+        &[
+            "types",
+            "hash",
+            "ledger",
+            "config",
+            "codec",
+            "metrics",
+            "security",
+            "net",
+            "resp",
+            "storage",
+            "protocol",
+            "journal",
+            "connections",
+            "trace",
+        ],
+    ),
+    (
+        "commands",
+        &[
+            "types",
+            "hash",
+            "ledger",
+            "print",
+            "config",
+            "codec",
+            "metrics",
+            "security",
+            "net",
+            "testset",
+            "storage",
+            "protocol",
+            "journal",
+            "trace",
+            "connections",
+            "client",
+            "server",
+        ],
+    ),
+    ("lab", &[]),
+    ("lab::workload", &["types", "config", "testset"]),
+    ("lab::history", &["types", "ledger", "config"]),
+    (
+        "lab::sim",
+        &[
+            "types",
+            "hash",
+            "ledger",
+            "config",
+            "codec",
+            "metrics",
+            "net",
+            "testset",
+            "storage",
+            "protocol",
+            "journal",
+            "trace",
+            "lab::workload",
+            "lab::history",
+        ],
+    ),
+    // It runs many simulations, and has a clock and threads.
+    ("lab::sim::soak", &["print", "trace", "commands::exit", "commands::report", "lab::sim"]),
+    // It measures the bank from outside.
+    (
+        "lab::bench",
+        &[
+            "types",
+            "ledger",
+            "print",
+            "config",
+            "metrics",
+            "storage",
+            "protocol",
+            "journal",
+            "trace",
+            "connections",
+            "client",
+            "commands",
+            "lab::workload",
+        ],
+    ),
+];
+
+/// The parts that know the world only through their inputs, so that three drivers can run them and
+/// every run can be repeated.
+const PURE: &[&str] = &[
+    "types",
+    "config",
+    "codec",
+    "ledger",
+    "resp",
+    "protocol::paxos",
+    "protocol::bank",
+    "protocol::txn",
+    "protocol::shard",
+    "lab::history",
+];
+const NOT_IN_PURE: &[&str] = &[
+    "std::fs",
+    "std::net",
+    "std::time",
+    "std::thread",
+    "mio",
+    "crossbeam",
+    "parking_lot",
+    "log",
+    "rand",
+    "HashMap",
+    "HashSet",
+    "Instant",
+    "SystemTime",
+];
+/// The only pure files with hash tables. Nothing depends on the order of their entries.
+const WITHOUT_ORDER: [&str; 2] = ["src/protocol/bank/locked.rs", "src/protocol/bank/ledger/claims.rs"];
+/// The simulator has one thread and its own time.
+const NOT_IN_SIM: &[&str] = &["mio", "std::thread", "std::net", "Instant", "SystemTime"];
+/// The executable parses arguments; what it starts lives in the library, where it can be tested.
+const NOT_IN_BIN: &[&str] = &["mio", "crossbeam", "std::fs", "std::thread", "TcpStream", "TcpListener"];
+
+const TOP_LEVEL: &[&str] = &[
+    "Cargo.lock",
+    "Cargo.toml",
+    "LICENSE-APACHE",
+    "LICENSE-MIT",
+    "Makefile",
+    "README.md",
+    "benches",
+    "bin",
+    "data",
+    "docs",
+    "examples",
+    "src",
+    "tests",
+];
+
+// ---- Checks -------------------------------------------------------------------------------------
+
+/// Complains where the shipped code names one of `banned`: the beginning of a path, or a type
+/// anywhere in it.
+fn bans(source: &Source, banned: &[&str]) -> Vec<String> {
+    let named = paths(&source.shipped);
+    // A module of one's own may share its name with a crate, as paxos/log.rs does.
+    let is_local = |path: &[String]| matches!(path[0].as_str(), "crate" | "self" | "super");
+    let local: BTreeSet<&String> = named
+        .iter()
+        .filter(|n| n.in_use && is_local(&n.path))
+        .filter_map(|n| n.path.last())
+        .chain(named.windows(2).filter(|w| w[0].path == ["mod"]).map(|w| &w[1].path[0]))
+        .collect();
+    let mut complaints = Vec::new();
+    for Named { line, path, in_use } in &named {
+        let is_crate = (*in_use || path.len() > 1) && !local.contains(&path[0]) && !is_local(path);
+        let hit = banned.iter().find(|ban| {
+            if ban.starts_with(char::is_uppercase) {
+                return path.iter().any(|part| part == **ban);
+            }
+            let ban: Vec<&str> = ban.split("::").collect();
+            let mut path: Vec<&str> = path.iter().map(String::as_str).collect();
+            if matches!(path[0], "core" | "alloc") {
+                path[0] = "std";
+            }
+            let is_glob = path == ["std", "*"] && ban[0] == "std";
+            // A length of time is a number; only reading a clock is not repeatable.
+            is_crate && (is_glob || path.starts_with(&ban)) && !path.starts_with(&["std", "time", "Duration"])
+        });
+        if hit.is_some() {
+            complaints.push(format!("{}:{line}: may not name {}", source.path, path.join("::")));
+        }
+    }
+    complaints
+}
+
+fn check_purity(source: &Source) -> Vec<String> {
+    let mut complaints = Vec::new();
+    let part = part_of(&source.module());
+    if PURE.contains(&part) {
+        let banned = NOT_IN_PURE.iter().copied();
+        let may_hash = WITHOUT_ORDER.iter().any(|file| source.is_in(file));
+        let banned = banned.filter(|word| !(may_hash && word.starts_with("Hash")));
+        complaints.extend(bans(source, &banned.collect::<Vec<_>>()));
+    }
+    if part == "lab::sim" {
+        complaints.extend(bans(source, NOT_IN_SIM));
+    }
+    if source.is_in("bin/") {
+        complaints.extend(bans(source, NOT_IN_BIN));
+    }
+    if part != "codec" {
+        complaints.extend(bans(source, &["bincode"]));
+    }
+    complaints
+}
+
+/// The part of the crate that a path without `crate` leads to; empty if there is none.
+fn part_of<P: AsRef<str>>(path: &[P]) -> &'static str {
+    let is_inside = |part: &str| {
+        let mut names = path.iter().map(AsRef::as_ref);
+        part.split("::").all(|name| names.next() == Some(name))
+    };
+    let parts = MAY_USE.iter().map(|(part, _)| *part).filter(|part| is_inside(part));
+    parts.max_by_key(|part| part.len()).unwrap_or("")
+}
+
+fn check_imports(source: &Source) -> Vec<String> {
+    let module = source.module();
+    if module.is_empty() {
+        return Vec::new();
+    }
+    let own = part_of(&module);
+    let Some((_, allowed)) = MAY_USE.iter().find(|(part, _)| *part == own) else {
+        return vec![format!("{}: it has no row in MAY_USE of tests/core/tidy", source.path)];
+    };
+    let may_use = |target: &[String]| {
+        own == part_of(target) || allowed.iter().any(|part| part.split("::").zip(target).all(|(a, b)| a == b))
+    };
+    let mut complaints = Vec::new();
+    for Named { line, path, .. } in paths(&source.shipped) {
+        let supers = path.iter().take_while(|part| *part == "super").count();
+        let around: &[&str] = match path[0].as_str() {
+            // The word alone is the visibility `pub(crate)`.
+            "crate" if path.len() > 1 => &[],
+            "super" => &module[..module.len().saturating_sub(supers)],
+            _ => continue,
+        };
+        let below = path.iter().skip(supers.max(1)).cloned();
+        let target: Vec<String> = around.iter().map(|name| name.to_string()).chain(below).collect();
+        // What `super` leads to in a module inside a file may have no row.
+        let is_part = path[0] == "crate" || !part_of(&target).is_empty();
+        if is_part && !may_use(&target) {
+            let (target, allowed) = (target.join("::"), allowed.join(", "));
+            complaints
+                .push(format!("{}:{line}: {own} may not use {target}; it may use [{allowed}]", source.path));
+        }
+    }
+    complaints
+}
+
+fn check_docs(source: &Source) -> Vec<String> {
+    if source.text.starts_with("//!") {
+        return Vec::new();
+    }
+    vec![format!("{}:1: begins without //! docs that say what it is for", source.path)]
+}
+
+/// What may not stand anywhere, or not in shipped code.
+fn check_habits(source: &Source) -> Vec<String> {
+    let mut complaints = Vec::new();
+    let mut complain = |line, what| complaints.push(format!("{}:{line}: {what}", source.path));
+    for (line, text) in source.shipped.lines().enumerate() {
+        if text.contains(".unwrap()") {
+            complain(line + 1, "unwrap(); handle the error, or expect() with the reason why there is none");
+        }
+    }
+    for (line, text) in source.code.lines().enumerate() {
+        if text.replace(' ', "").contains("#[ignore") {
+            complain(line + 1, "an ignored test; fix it or remove it");
+        }
+    }
+    for Named { line, path, .. } in paths(&source.code) {
+        if path.windows(2).any(|pair| pair == ["thread", "sleep"]) {
+            complain(line, "thread::sleep; wait for a condition, with a limit");
+        }
+    }
+    complaints
+}
+
+/// The macros of the standard library panic when they cannot print, those of `src/print.rs` do not.
+fn check_printing(source: &Source) -> Vec<String> {
+    if source.path == "src/print.rs" || !(source.is_in("src/") || source.is_in("bin/")) {
+        return Vec::new();
+    }
+    let tokens = tokens(&source.shipped);
+    let macros = tokens.windows(2).filter(|pair| {
+        pair[1].1 == "!" && ["print", "println", "eprint", "eprintln", "dbg"].contains(&pair[0].1.as_str())
+    });
+    let named = paths(&source.shipped);
+    let streams = named.iter().filter(|n| {
+        n.path.windows(2).any(|pair| pair[0] == "io" && matches!(pair[1].as_str(), "stdout" | "stderr"))
+    });
+    let lines = macros.map(|pair| pair[0].0).chain(streams.map(|named| named.line));
+    lines.map(|line| format!("{}:{line}: prints by itself; use crate::print", source.path)).collect()
+}
+
+/// Complains about paths that exist on one developer's machine only. The check reads this file too,
+/// so it must not contain them in one piece.
+fn check_places(path: &str, text: &str) -> Vec<String> {
+    let places = [concat!("/ho", "me/"), concat!("/ro", "ot/"), concat!("/wo", "rk/")];
+    let lines = text.lines().enumerate();
+    let hits = lines.filter_map(|(line, text)| Some((line, places.iter().find(|p| text.contains(**p))?)));
+    hits.map(|(line, place)| format!("{path}:{}: a path under {place}", line + 1)).collect()
+}
+
+/// The layout shows the architecture, so the top level stays short. `tracked` has all files of the
+/// repository.
+fn check_top_level(tracked: &[String]) -> Vec<String> {
+    let top: BTreeSet<&str> = tracked.iter().filter_map(|path| path.split('/').next()).collect();
+    let unknown = top.into_iter().filter(|name| !name.starts_with('.') && !TOP_LEVEL.contains(name));
+    unknown.map(|name| format!("{name}: does not belong to the top level of the repository")).collect()
+}
+
+// ---- This repository ----------------------------------------------------------------------------
+
+fn root() -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+}
+
+/// All files below `place`, sorted. What does not exist has none, nor has what npm installs.
+fn files(place: &Path) -> Vec<PathBuf> {
+    if place.is_file() {
+        return vec![place.into()];
+    }
+    let entries = fs::read_dir(place).ok().filter(|_| !place.ends_with("node_modules"));
+    let Some(entries) = entries else { return Vec::new() };
+    let mut found: Vec<PathBuf> =
+        entries.flat_map(|entry| files(&entry.expect("a readable folder").path())).collect();
+    found.sort();
+    found
+}
+
+fn relative(path: &Path) -> String {
+    let path = path.strip_prefix(root()).expect("below the repository");
+    path.to_string_lossy().replace('\\', "/")
+}
+
+/// All Rust sources, read once for all tests.
+static SOURCES: LazyLock<Vec<Source>> = LazyLock::new(|| {
+    let places = ["src", "bin", "tests", "benches", "examples"];
+    let all = places.iter().flat_map(|place| files(&root().join(place)));
+    all.filter(|path| path.extension().is_some_and(|e| e == "rs"))
+        .map(|path| Source::new(&relative(&path), &fs::read_to_string(&path).expect("UTF-8")))
+        .collect()
+});
+
+fn assert_clean(complaints: Vec<String>) {
+    assert!(complaints.is_empty(), "\n{}\n", complaints.join("\n"));
+}
+
+fn assert_sources_pass(check: fn(&Source) -> Vec<String>) {
+    assert!(SOURCES.iter().any(|s| s.path == "src/types.rs"), "the sources were not found");
+    assert_clean(SOURCES.iter().flat_map(check).collect());
+}
+
+#[test]
+fn the_protocol_is_pure_and_every_crate_stays_in_its_layer() {
+    assert_sources_pass(check_purity);
+}
+
+#[test]
+fn imports_run_downhill() {
+    assert_sources_pass(check_imports);
+}
+
+#[test]
+fn every_source_says_what_it_is_for() {
+    assert_sources_pass(check_docs);
+}
+
+#[test]
+fn no_unwrap_no_sleep_no_ignored_test() {
+    assert_sources_pass(check_habits);
+}
+
+#[test]
+fn everything_prints_through_one_module() {
+    assert_sources_pass(check_printing);
+}
+
+#[test]
+fn nothing_refers_to_one_machine() {
+    let places = [&[".ci"], TOP_LEVEL].concat();
+    let all = places.iter().flat_map(|place| files(&root().join(place)));
+    assert_clean(
+        all.filter_map(|path| Some(check_places(&relative(&path), &fs::read_to_string(&path).ok()?)))
+            .flatten()
+            .collect(),
+    );
+}
+
+/// Two pages of the manual name files and functions, which may move or get other names.
+#[test]
+fn the_manual_names_what_there_is() {
+    let page = |name: &str| fs::read_to_string(root().join("docs").join(name)).expect("a page");
+    let tour = page("tour.md") + &page("architecture.md").replace("```", "");
+    let code: String = SOURCES.iter().map(|source| source.shipped.as_str()).collect();
+    let names: Vec<&str> = tour.split('`').skip(1).step_by(2).collect();
+    let is_there = |name: &&str| match name.rsplit_once("::") {
+        Some((_, function)) => code.contains(&format!("fn {function}(")),
+        None => {
+            !name.ends_with(".rs") || root().join("src").join(name).exists() || root().join(name).exists()
+        }
+    };
+    assert!(names.iter().filter(|name| name.contains("::")).count() > 20);
+    assert_clean(names.into_iter().filter(|name| !is_there(name)).map(String::from).collect());
+}
+
+#[test]
+fn the_top_level_is_short() {
+    // Untracked files do not matter. Without git, nothing can have been added.
+    let Ok(git) = Command::new("git").arg("ls-files").current_dir(root()).output() else { return };
+    let tracked: Vec<String> = String::from_utf8_lossy(&git.stdout).lines().map(String::from).collect();
+    assert_clean(check_top_level(&tracked));
+}
+
+// ---- The checks themselves ----------------------------------------------------------------------
+
+fn complaints(check: fn(&Source) -> Vec<String>, path: &str, text: &str) -> usize {
+    check(&Source::new(path, text)).len()
+}
+
+#[test]
+fn code_is_told_from_comments_and_literals() {
+    let text = "a /* b /* c */ d */ e // f\n\"g \\\" h\" 'i' '\\'' &'j str r#\"k\" l\"# br\"m\" var\"n\"";
+    let words: Vec<String> = tokens(&code_of(text)).into_iter().map(|(_, t)| t).collect();
+    assert_eq!(words, ["a", "e", "&", "'", "j", "str", "var"]);
+    let tested = "fn a() {}\n#[cfg(test)]\nmod t {\n fn b() {}\n}\n#[cfg(test)]\nmod u;\nfn c() {}";
+    let shipped = without_tests(tested);
+    assert!(shipped.contains("a()") && shipped.contains("c()") && !shipped.contains('b'), "{shipped}");
+    assert_eq!(shipped.lines().count(), tested.lines().count());
+}
+
+#[test]
+fn use_trees_are_expanded() {
+    let code =
+        "use std::{fs::{self, File}, io as i, time::*}; x.log(); log::info!(a); fn f() -> impl A + use<> {}";
+    let named: Vec<String> = paths(code).into_iter().map(|n| n.path.join("::")).collect();
+    let expected = ["std::fs", "std::fs::File", "std::io", "std::time::*", "x", "log::info", "a", "fn", "f"];
+    assert_eq!(named[..9], expected);
+}
+
+#[test]
+fn impure_code_is_rejected() {
+    for bad in [
+        "use std::fs::File;",
+        "use std::{collections::BTreeMap, thread};",
+        "fn f() { std::net::TcpStream::connect(a); }",
+        "use std::time::Instant;",
+        "use std::time::*;",
+        "use std::time;",
+        "fn f() -> core::time::Something {}",
+        "use mio::Poll;",
+        "fn f() { log::info!(\"x\"); }",
+        "use rand::Rng as R;",
+        "use crossbeam::channel;",
+        "use parking_lot::Mutex;",
+        "use std::collections::{HashMap as M};",
+        "struct S(std::collections::HashSet<u8>);",
+        "use bincode::serde;",
+    ] {
+        assert_eq!(complaints(check_purity, "src/protocol/paxos/replica.rs", bad), 1, "{bad}");
+    }
+    for good in [
+        "use std::time::Duration; use std::collections::BTreeMap;",
+        "/// Never a HashMap, and no mio::Poll.\nfn f() { log.append(1); self.log.append(2); }",
+        "mod log; use self::log::Log; fn f() { log::Log::new() }",
+        "use super::log; fn f() { log::Log::new() }",
+        "const S: &str = \"std::fs::File\";",
+        "#[cfg(test)]\nmod tests { use std::collections::HashMap; use rand::Rng; }",
+    ] {
+        assert_eq!(complaints(check_purity, "src/protocol/paxos/replica.rs", good), 0, "{good}");
+    }
+    assert_eq!(complaints(check_purity, "src/storage/wal.rs", "use std::fs::File;"), 0);
+    assert_eq!(complaints(check_purity, "src/storage/wal.rs", "use bincode::config;"), 1);
+    assert_eq!(complaints(check_purity, "src/codec.rs", "use bincode::config;"), 0);
+    assert_eq!(
+        complaints(check_purity, "src/lab/sim/world.rs", "use std::thread; use std::time::Instant;"),
+        2
+    );
+    assert_eq!(complaints(check_purity, "bin/bank.rs", "use std::net::{SocketAddr, TcpStream};"), 1);
+}
+
+#[test]
+fn imports_uphill_are_rejected() {
+    let bad = [
+        ("src/types.rs", "use crate::config::Topology;"),
+        ("src/types.rs", "use super::config::Topology;"),
+        ("src/protocol/paxos/log.rs", "use crate::{types::Slot, protocol::bank::Bank};"),
+        ("src/protocol/paxos/log.rs", "fn f() { super::super::bank::g() }"),
+        ("src/net/mod.rs", "fn f() { crate::server::stop() }"),
+        ("src/protocol/shard/mod.rs", "use crate::protocol::drive;"),
+        ("src/novel/mod.rs", ""),
+    ];
+    for (path, text) in bad {
+        assert_eq!(complaints(check_imports, path, text), 1, "{path}: {text}");
+    }
+    for (path, text) in [
+        (
+            "src/protocol/paxos/log.rs",
+            "use crate::types::Slot; use super::message; use crate::protocol::paxos::log;",
+        ),
+        ("src/protocol/shard/mod.rs", "use crate::protocol::{bank::Bank, paxos::{Replica}};"),
+        ("src/types.rs", "#[cfg(test)] mod tests { use super::*; use crate::config::Topology; }"),
+        ("src/lib.rs", "pub mod server; pub use crate::server::Node;"),
+        ("tests/net.rs", "use crate::anything;"),
+    ] {
+        assert_eq!(complaints(check_imports, path, text), 0, "{path}: {text}");
+    }
+}
+
+#[test]
+fn printing_that_may_panic_is_rejected() {
+    for bad in [
+        "fn f() { println!(\"x\") }",
+        "fn f() { std::eprint !(\"x\") }",
+        "fn f() { dbg!(x); }",
+        "use std::io::{self, stdout};",
+        "fn f() { io::stderr().write_all(b\"x\"); }",
+    ] {
+        assert_eq!(complaints(check_printing, "src/protocol/shard/mod.rs", bad), 1, "{bad}");
+        assert_eq!(complaints(check_printing, "src/print.rs", bad), 0, "{bad}");
+        assert_eq!(complaints(check_printing, "examples/transfer.rs", bad), 0, "{bad}");
+    }
+    let good = "use crate::print; fn f() { print::line(1); command.stdout(Stdio::null()); } // println!";
+    assert_eq!(complaints(check_printing, "bin/bank.rs", good), 0);
+}
+
+#[test]
+fn bad_habits_are_rejected() {
+    let tested = "#[cfg(test)]\nmod tests { fn f() { x.unwrap() } }";
+    assert_eq!(complaints(check_habits, "src/a.rs", "fn f() { x.unwrap() }"), 1);
+    assert_eq!(complaints(check_habits, "src/a.rs", &format!("fn f() {{ x.expect(\"why\") }}\n{tested}")), 0);
+    assert_eq!(complaints(check_habits, "tests/a.rs", "fn f() { x.unwrap() }"), 0);
+    assert_eq!(complaints(check_habits, "tests/a.rs", "#[test]\n#[ignore = \"slow\"]\nfn f() {}"), 1);
+    assert_eq!(complaints(check_habits, "tests/a.rs", "fn f() { std::thread::sleep(d) }"), 1);
+    assert_eq!(complaints(check_habits, "src/a.rs", "use std::{thread::{spawn, sleep}};"), 1);
+    assert_eq!(complaints(check_habits, "src/a.rs", "// thread::sleep\nfn f() { std::thread::park() }"), 0);
+    assert_eq!(complaints(check_docs, "src/a.rs", "// What it is for.\nfn f() {}"), 1);
+    assert_eq!(complaints(check_docs, "src/a.rs", "//! What it is for.\n"), 0);
+    assert_eq!(check_places("README.md", concat!("a\ncd /ho", "me/me/bank\n")).len(), 1);
+    assert_eq!(check_places("README.md", "cd homework/tmp\n").len(), 0);
+    let tracked = ["src/lib.rs", ".ci/run", "notes.txt", "Makefile"].map(String::from);
+    assert_eq!(check_top_level(&tracked).len(), 1);
+}
