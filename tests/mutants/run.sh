@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Plants each bug of this folder in a copy of the sources and runs something that should detect it;
-# see tests/core/planted_bugs.rs.
+# see docs/testing.md.
 #
 #   run.sh [--with sim|tests|model|compiler] [--seeds A..B] [--jobs N] [--from NAME] [--limit
 #   SECONDS] [NAME...]
@@ -8,13 +8,13 @@
 #   sim       the simulator on these seeds; each failure must also explain itself
 #   tests     the unit tests, the golden scripts and the tests of the log
 #   model     the model checker within its usual bounds, where a rule must break
-#   compiler  only checks that each patch fits and builds, which takes seconds
+#   compiler  only checks that each bug fits and builds, which takes seconds
 #
-# NAME is a patch's name or number. Without one, the first three run the bugs that they must detect:
+# NAME is a file's name without `.bug`. Without one, the first three run the bugs that they must detect:
 # tests those with `Tests: yes`, model those with `Model: yes`, and sim all others. Without `--with`,
 # the three run one after the other, or sim alone if there is a NAME.
 #
-# Exit status: 0 if all bugs were detected, 1 if some survived, 2 if a patch does not fit or build.
+# Exit status: 0 if all bugs were detected, 1 if some survived, 2 if a bug does not fit or build.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -43,9 +43,9 @@ fi
 : "${with:=sim}"
 
 case $with in
-    sim) build=(build --bin bank) ;;
-    tests) build=(test --lib --test golden --test wal) ;;
-    model) build=(test --test model) ;;
+    sim) build=(build --profile long --bin bank) ;;
+    tests) build=(test --profile long --features full) ;;
+    model) build=(test --profile long --features full --test model) ;;
     compiler) build=(check --lib) ;;
     *) echo "$0: --with $with: must be sim, tests, model or compiler" >&2 && exit 2 ;;
 esac
@@ -59,24 +59,19 @@ fail() {
     exit 2
 }
 
-# Finds the patch for a name or a number.
-find_patch() {
-    local found
-    for found in tests/mutants/*.patch; do
-        local name=${found##*/} number
-        name=${name%.patch}
-        number=${name%%-*}
-        case $1 in "$name" | "${name#*-}" | "$number" | "${number#0}") echo "$found" && return ;; esac
-    done
-    fail "no planted bug is called $1"
+find_bug() {
+    [ -f "tests/mutants/$1.bug" ] || fail "no planted bug is called $1"
+    echo "tests/mutants/$1.bug"
 }
 
-# Debug information takes most of the build time, and nobody debugs these executables.
-export CARGO_PROFILE_DEV_DEBUG=0
+export CARGO_INCREMENTAL=1
 
 build() {
     local only=()
-    case $with in tests | model) only=(--no-run) ;; esac
+    case $with in
+        tests) only=(--lib --test core --no-run) ;;
+        model) only=(--no-run) ;;
+    esac
     (cd "$tree" && CARGO_TARGET_DIR=$scratch/build cargo "${build[@]}" "${only[@]}" --quiet) >"$log" 2>&1
 }
 
@@ -85,7 +80,7 @@ build() {
 look() {
     verdict='' seed='' said=''
     case $with in
-        compiler) if [ "$patch" = healthy ]; then verdict=SURVIVED; else said=builds; fi ;;
+        compiler) if [ "$bug" = healthy ]; then verdict=SURVIVED; else said=builds; fi ;;
         sim) look_with_sim ;;
         *) look_with_tests ;;
     esac
@@ -93,7 +88,7 @@ look() {
 
 look_with_sim() {
     local status=0
-    timeout "$limit" "$scratch/build/debug/bank" sim --seeds "$seeds" --jobs "$jobs" >"$log" 2>&1 || status=$?
+    timeout "$limit" "$scratch/build/long/bank" sim --seeds "$seeds" --jobs "$jobs" >"$log" 2>&1 || status=$?
     case $status in
         0) verdict=SURVIVED && return ;;
         124) seed=? said='hangs: not at rest' && return ;;
@@ -117,7 +112,8 @@ tells() {
 look_with_tests() {
     local status=0 failed
     if [ "$with" = model ]; then look_with_model && return; fi
-    try "$limit" --no-fail-fast || status=$?
+    try "$limit" --lib || status=$?
+    [ $status != 0 ] || try "$limit" --test core -- golden:: wal:: || status=$?
     case $status in
         0) verdict=SURVIVED && return ;;
         124) said='caught: hangs' && return ;;
@@ -144,7 +140,7 @@ look_with_model() {
             successful=("$configuration" "${successful[@]}")
             said="caught: $broken in $configuration" && return
         fi
-        [ "$patch" != healthy ] || { said=$configuration && return; }
+        [ "$bug" != healthy ] || { said=$configuration && return; }
         other=', no rule broke'
     done
     verdict=SURVIVED$other
@@ -161,34 +157,35 @@ try() {
 # New modification times, so that the results of an interrupted run do not count as up to date.
 rm -rf "$tree"
 mkdir -p "$tree"
-cp -R Cargo.toml Cargo.lock src bin benches data "$tree"
-[ "$with" = sim ] || cp -R tests "$tree"
+cp -R .cargo Cargo.toml Cargo.lock src bin benches data docs tests "$tree"
+cp -R src "$tree/healthy"
+rustc --edition 2024 -O -o "$scratch/plant" tests/mutants/plant.rs
 
-patches=()
+bugs=()
 if [ ${#names[@]} -gt 0 ]; then
     for name in "${names[@]}"; do
-        patch=$(find_patch "$name")
-        patches+=("$patch")
+        bug=$(find_bug "$name")
+        bugs+=("$bug")
     done
 else
-    [ -z "$from" ] || from=$(find_patch "$from")
-    for patch in tests/mutants/*.patch; do
+    [ -z "$from" ] || from=$(find_bug "$from")
+    for bug in tests/mutants/*.bug; do
         tool=sim
-        ! grep -q -x 'Tests: yes' "$patch" || tool=tests
-        ! grep -q -x 'Model: yes' "$patch" || tool=model
+        ! grep -q -x 'Tests: yes' "$bug" || tool=tests
+        ! grep -q -x 'Model: yes' "$bug" || tool=model
         [ "$with" = compiler ] || [ "$with" = $tool ] || continue
-        [[ $patch < $from ]] || patches+=("$patch")
+        [[ $bug < $from ]] || bugs+=("$bug")
     done
 fi
 
 row='%-40s %-9s %6s  %-20s %5s\n'
 printf "$row" bug rules seed named s
 survivors=()
-for patch in healthy "${patches[@]}"; do
-    begun=$SECONDS rules='' name=${patch##*/} name=${name%.patch}
-    if [ "$patch" != healthy ]; then
-        rules=$(sed -n 's/^Rules: //p' "$patch")
-        patch --quiet --batch --strip=1 --fuzz=0 --directory="$tree" <"$patch" >"$log" 2>&1 \
+for bug in healthy "${bugs[@]}"; do
+    begun=$SECONDS rules='' name=${bug##*/} name=${name%.bug}
+    if [ "$bug" != healthy ]; then
+        rules=$(sed -n 's/^Rules: //p' "$bug")
+        changed=$({ cd "$tree" && "$scratch/plant"; } <"$bug" 2>"$log") \
             || { cat "$log" >&2 && fail "$name no longer fits the sources"; }
     fi
     if build; then
@@ -198,8 +195,8 @@ for patch in healthy "${patches[@]}"; do
     else
         cat "$log" >&2 && fail "$name does not build"
     fi
-    if [ "$patch" != healthy ]; then
-        patch --quiet --batch --reverse --strip=1 --directory="$tree" <"$patch" >/dev/null
+    if [ "$bug" != healthy ]; then
+        for file in $changed; do cp "$tree/healthy/${file#src/}" "$tree/$file"; done
         [ -z "$verdict" ] || survivors+=("$name")
     elif [ -z "$verdict" ]; then
         # A test that fails without a planted bug detects nothing.
