@@ -4,6 +4,9 @@ TESTSET ?= data/demo.csv
 ARGS    ?=
 CARGO   ?= cargo
 
+# A name with spaces or parentheses needs quotes, unless the user has given it some.
+SET_FILE = $(if $(filter '% "% ~%,$(firstword $(TESTSET)))$(findstring \,$(TESTSET)),$(TESTSET),$(if $(TESTSET),"$(TESTSET)"))
+
 MUTANT      ?=
 MUTANT_ARGS ?=
 
@@ -25,20 +28,21 @@ MUTATION_DIR := target/mutants-out
 SHARD        ?=
 SIM_SEEDS    ?= 150
 
-# The test programs. The long ones wait for nothing, and keep all processors busy for minutes.
-ALL_TESTS  := $(patsubst tests/%.rs,%,$(wildcard tests/*.rs)) $(patsubst tests/%/main.rs,%,$(wildcard tests/*/main.rs))
-LONG_TESTS := model
-# The tests with real servers that need a long load or a long wait.
-LONG_E2E   := backup::a_copy_of_a_bank_under_load bench::a_report catch_up:: inspect::a_bank_goes_on kills:: \
-              leaving::a_rolling_restart past::a_cluster_on_empty_volumes statement::a_statement_leads_back
+# Huge pages make the compiler, which uses jemalloc, about 7 % faster.
+export MALLOC_CONF ?= thp:always,metadata_thp:always
 
-.PHONY: help run test test-long long-loads long-searches check sim soak kills power model torture overload fuzz mutants mutation mutation-report bench bench-peers deploy pictures perf clean-perf
+# The optimised build with all tests. Those whose names begin with interop_ need other programs.
+FULL := --profile long --features full
+TARGET_DIR := $(abspath $(or $(CARGO_TARGET_DIR),target))
+
+.PHONY: help run test test-interop test-long long-loads long-searches check sim soak kills power model torture overload fuzz mutants mutation mutation-report bench bench-peers deploy pictures perf clean-perf
 .DEFAULT_GOAL := help
 
 help:
-	@echo 'make run              run a set file on nine servers     TESTSET=$(TESTSET)  ARGS="--json"'
-	@echo 'make test             run all tests but the long ones'
-	@echo 'make test-long        run the long tests: the simulator, the model checker, clusters in virtual time, and servers under long loads'
+	@echo 'make run              run a set file on nine servers     TESTSET=$(TESTSET)  ARGS="--json"  FAST=1'
+	@echo 'make test             test every part; needs only Rust, make and a C compiler'
+	@echo 'make test-interop     test with other programs: Redis clients, a browser, promtool, strace and perf; installs what it can'
+	@echo 'make test-long        test an optimised build: the simulator, the model checker, exhaustive damage, and servers under long loads'
 	@echo 'make check            check the formatting, and run clippy with warnings as errors'
 	@echo 'make sim              run the simulator with a range of seeds     SEEDS=$(SEEDS)'
 	@echo 'make soak             run the simulator with new seeds, from the end of the last soak on     MINUTES=$(MINUTES)'
@@ -48,58 +52,64 @@ help:
 	@echo 'make overload         send these servers far more requests than they can handle, and measure throughput and memory'
 	@echo 'make fuzz             feed broken input to the decoders that face strangers     MINUTES=$(MINUTES)'
 	@echo 'make model            check every schedule within fixed bounds; takes about a quarter of an hour on two cores'
-	@echo 'make mutants          check that the simulator detects each planted bug     MUTANT=   MUTANT_ARGS="--with sim|tests|model --seeds 0..1000 --from 12"'
+	@echo 'make mutants          check that the simulator detects each planted bug     MUTANT=   MUTANT_ARGS="--with sim|tests|model --seeds 0..1000 --from NAME"'
 	@echo 'make mutation         run cargo-mutants on sample k of n     SHARD=k/n   SIM_SEEDS=$(SIM_SEEDS)'
 	@echo 'make mutation-report  summarize the finished samples by module'
 	@echo 'make bench            measure throughput, latencies, start times and 50 million transfers; writes a page with plots     REPORT=$(REPORT)'
 	@echo 'make bench-peers      run the same transfers on PostgreSQL, etcd, TigerBeetle and the bank     TIGERBEETLE=FILE  PEERS_ARGS="--only SYSTEMS --pairs 5 --json FILE"'
 	@echo 'make deploy           check the files in data/deploy: systemd unit, Dockerfile, Compose and Kubernetes'
 	@echo 'make pictures         make the pictures of the README from a running bank, and the plots of the figures; needs chromium'
-	@echo 'make perf             profile each server under plain batches and named transfers, and draw flamegraphs     PERF_BANK="$(PERF_BANK)"  PERF_ARGS="$(PERF_ARGS)"  PERF_NAMED="$(PERF_NAMED)"  PERF_SECONDS=$(PERF_SECONDS)'
+	@echo 'make perf             list the hottest functions of each server: under load, with a set file, or in a running process     TESTSET=FILE  PID=N  PERF_SECONDS=$(PERF_SECONDS)'
 	@echo 'make clean-perf       remove the profiles'
 
 # Servers of a configuration are processes, which cannot be traced.
 run: TRACE = $(if $(filter --config% --trace%,$(ARGS)),,--trace target/trace)
 run:
-	$(CARGO) run --config .cargo/quick.toml --release --bin bank -- run $(TESTSET) $(TRACE) $(ARGS)
+	$(CARGO) run $(if $(filter-out 0,$(FAST)),--release,--config .cargo/quick.toml --profile quick) --bin bank -- run $(SET_FILE) $(TRACE) $(ARGS)
 
 # Many tests wait for servers and time-outs, so several of them run at once on each processor.
 threads = RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(1) * $$(nproc)))}
 
-# A test that lacks a program names it, and the others run all the same.
-# Only a build of all tests includes the examples, which some of them run.
 test:
-	$(CARGO) test --no-run
-	$(call threads,3) $(CARGO) test --no-fail-fast --lib --bins $(addprefix --test ,$(filter-out $(LONG_TESTS),$(ALL_TESTS))) \
-		-- $(addprefix --skip ,$(LONG_E2E))
-	$(CARGO) test --doc
+	$(call threads,4) $(CARGO) test --no-fail-fast
+
+# A test that lacks a program fails and names it, and the others run all the same. The tests of health write down which alerts
+# must fire. Only a build of all tests includes the examples, which some of them run.
+test-interop: export PATH := $(TARGET_DIR)/tools:$(PATH)
+test-interop:
+	-tests/support/install-programs $(TARGET_DIR)/tools
+	$(CARGO) test $(FULL) --no-run
+	rm -rf $(TARGET_DIR)/tmp/alerts
+	$(call threads,2) $(CARGO) test $(FULL) --no-fail-fast --test core --test e2e -- ::interop_ health::; \
+		tests=$$?; promtool test rules $(TARGET_DIR)/tmp/alerts/*.yaml && exit $$tests
 
 test-long: long-loads long-searches
 
 long-loads:
-	$(call threads,2) $(CARGO) test --test e2e -- $(LONG_E2E)
+	$(CARGO) test $(FULL) --no-run
+	$(call threads,2) $(CARGO) test $(FULL) --test e2e -- --skip ::interop_
 
 long-searches:
-	$(CARGO) test --no-fail-fast $(addprefix --test ,$(LONG_TESTS))
+	$(CARGO) test $(FULL) --no-fail-fast --lib --test core --test model -- --skip ::interop_
 
 # The tests use small bounds. This target uses the full ones, for one configuration at a time with two threads each.
 model:
-	MODEL=full $(CARGO) test --test model -- --nocapture --test-threads=1
+	MODEL=full $(CARGO) test $(FULL) --test model -- --nocapture --test-threads=1
 
 check:
 	$(CARGO) fmt --check
-	$(CARGO) clippy --all-targets -- -D warnings
+	$(CARGO) clippy --all-targets --all-features -- -D warnings
 
 deploy:
 	data/deploy/check.sh
 
 pictures:
-	$(CARGO) bench --bench pictures
+	$(CARGO) bench $(FULL) --bench pictures
 
 bench:
 	$(CARGO) run --release --bin bank -- bench --clusters 3 --accounts 1000000 --cross 0.1 --seconds 3 --floor --report $(REPORT)
-	$(CARGO) bench --bench restart
-	$(CARGO) bench --bench endurance
+	$(CARGO) bench --bench measure -- restart
+	$(CARGO) bench --bench measure -- endurance
 
 # The script leaves out missing programs, and says how to install them. -B avoids bytecode files among the sources.
 bench-peers:
@@ -114,10 +124,10 @@ soak:
 
 # 500 kills take about ten minutes.
 kills:
-	TORTURE_KILLS=$(KILLS) $(CARGO) test --release --test e2e kills:: -- --nocapture
+	TORTURE_KILLS=$(KILLS) $(CARGO) test --release --features full --test e2e kills:: -- --nocapture
 
 power:
-	POWER_CUTS=$(CUTS) $(CARGO) test --release --test e2e power:: -- --nocapture
+	POWER_CUTS=$(CUTS) $(CARGO) test --release --features full --test e2e power:: -- --nocapture
 
 torture:
 	$(CARGO) bench --bench torture -- --minutes $(MINUTES)
@@ -127,9 +137,9 @@ overload:
 
 # The minutes are processor time for each decoder.
 fuzz:
-	$(CARGO) bench --bench fuzz -- --minutes $(MINUTES)
+	$(CARGO) bench --bench torture -- fuzz --minutes $(MINUTES)
 
-# Builds the executable once per planted bug. MUTANT selects a single one by name or number.
+# Builds the executable once per planted bug. MUTANT selects a single one by name.
 mutants:
 	tests/mutants/run.sh $(MUTANT_ARGS) $(MUTANT)
 
@@ -139,9 +149,16 @@ mutation:
 mutation-report:
 	@.ci/mutation-report $(MUTATION_DIR)
 
+perf: PROFILE = CARGO='$(CARGO)' benches/perf.sh $(PERF_DIR)
 perf:
-	@CARGO='$(CARGO)' benches/perf.sh $(PERF_DIR) $(PERF_BANK) --seconds $(PERF_SECONDS) $(PERF_ARGS) \
+ifneq ($(origin PID),undefined)
+	@$(PROFILE) attach '$(strip $(PID))' $(PERF_SECONDS)
+else ifneq ($(origin TESTSET),file)
+	@$(PROFILE) run $(SET_FILE) $(ARGS)
+else
+	@$(PROFILE) bench $(PERF_BANK) --seconds $(PERF_SECONDS) $(PERF_ARGS) \
 		$(if $(PERF_NAMED),-- --seconds $(PERF_SECONDS) $(PERF_NAMED))
+endif
 
 clean-perf:
 	rm -rf $(PERF_DIR)

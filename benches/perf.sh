@@ -1,53 +1,49 @@
 #!/usr/bin/env bash
-# Shows where each server spends its time: drives a bank with `bank bench` under `perf record`,
-# lists the hottest functions of each thread, and draws a flamegraph for each.
+# Shows where each server spends its time: records a bank with perf, and lists the hottest functions of each thread. If inferno
+# is installed, it also draws a flamegraph of each.
 #
-#   perf.sh FOLDER [FLAG OF bank bench...] [-- FLAG OF bank bench --named...]
+#   perf.sh FOLDER bench [FLAG OF bank bench...] [-- FLAG OF bank bench --named...]
+#   perf.sh FOLDER run FILE [FLAG OF bank run...]
+#   perf.sh FOLDER attach PID SECONDS
 #
-# The script profiles the usual build, or the executable that the variable BANK names. Frame pointers
-# would make call graphs cheaper to record, but cost the bank more than 2 % of its throughput. It
-# installs inferno, which draws the flamegraphs, into FOLDER.
+# The first two profile the release build, or the executable that the variable BANK names. Frame pointers would make call graphs
+# cheaper to record, but cost that build more than 2 % of its throughput.
 set -euo pipefail
-dir=$(realpath -m "${1:?usage: perf.sh FOLDER [FLAG OF bank bench...] [-- FLAG OF bank bench --named...]}")
-shift
-bank=target/release/bank
-if [ -n "${BANK:-}" ]; then
-    found=$(command -v "$BANK") || {
-        echo "make perf: BANK names $BANK, which is not an executable; without BANK, the bank is built" >&2
-        exit 1
-    }
-    bank=$(realpath "$found")
-fi
-cd "$(dirname "$0")/.."
+export LC_ALL=C
+usage='usage: perf.sh FOLDER bench|run|attach ...'
+dir=$(realpath -m "${1:?$usage}")
+mode=${2:?$usage}
+shift 2
+page=$dir/index.html
 
-inferno=0.12.3
-read -ra cargo <<<"${CARGO:-cargo}"
-tools=$dir/inferno-$inferno
-
-command -v perf >/dev/null || {
-    echo 'make perf: perf is missing; install the package linux-perf (Debian), linux-tools-generic (Ubuntu) or perf' \
-        '(Fedora, Arch)' >&2
+fail() {
+    echo "make perf: $*" >&2
     exit 1
 }
-# Checks this first, because the build takes minutes.
-perf record -q -e cpu-clock -o /dev/null true 2>/dev/null || {
-    echo 'make perf: perf may not record here; as root, or after sysctl kernel.perf_event_paranoid=1, it may' >&2
-    exit 1
-}
-mkdir -p "$dir"
-[ -n "${BANK:-}" ] || "${cargo[@]}" build --release --bin bank
-if ! [ -x "$tools/bin/inferno-flamegraph" ]; then
-    "${cargo[@]}" install inferno --version "$inferno" --locked --root "$tools" --target-dir "$dir/build-of-tools"
-    rm -rf "$dir/build-of-tools"
-fi
 
-# Lists the hottest functions in the recording $1. Tabs separate the columns, because the names of
-# threads and functions contain spaces.
+has_inferno() { command -v inferno-flamegraph >/dev/null && command -v inferno-collapse-perf >/dev/null; }
+
+# Sets `bank` to the executable.
+build() {
+    if [ -n "${BANK:-}" ]; then
+        bank=$(command -v "$BANK") || fail "BANK names $BANK, which is not an executable; without BANK, the bank is built"
+        return
+    fi
+    local checkout cargo
+    checkout=$(dirname "$0")/..
+    read -ra cargo <<<"${CARGO:-cargo}"
+    "${cargo[@]}" build --manifest-path "$checkout/Cargo.toml" --release --bin bank
+    bank=${CARGO_TARGET_DIR:-$checkout/target}/release/bank
+}
+
+# Lists the hottest functions in the recording $1. Tabs separate the columns, because the names of threads and functions contain
+# spaces.
 hottest() {
     perf report -i "$1" --stdio --no-children --no-inline -g none --sort comm,symbol --percent-limit 0.02 \
         --field-separator $'\t' 2>/dev/null |
         sed -E '/^#/d; /^\s*$/d; s/ *\t */\t/g; s/ +$//' | sort -t $'\t' -k2,2V -s |
-        awk -F '\t' '$2 != last { last = $2; shown = 0; print "" } shown++ < 12 { printf "%7s  %-15s  %s\n", $1, $2, $3 }'
+        awk -F '\t' '$2 != last { last = $2; shown = 0; print "" } shown++ < 12 { printf "%7s  %-15s  %s\n", $1, $2, $3 }
+            END { if (!NR) print "no samples: the process was idle" }'
 }
 
 # Draws the threads of the load $1, and prints their part of the page.
@@ -55,48 +51,82 @@ flamegraphs() {
     local load=$1 thread
     # Leaves out the frames that all Rust threads share before their own work begins. Times are in
     # nanoseconds.
-    perf script -i "$dir/$load/perf.data" --no-inline 2>/dev/null | "$tools/bin/inferno-collapse-perf" -q |
+    perf script -i "$dir/$load/perf.data" --no-inline 2>/dev/null | inferno-collapse-perf -q |
         sed -E 's/^([^;]*);.*;std::sys::backtrace::__rust_begin_short_backtrace;/\1;/' >"$dir/$load/folded"
     # A thread that ran for less than 50 ms has too few samples.
     awk '{ ran[substr($0, 1, index($0, ";") - 1)] += $NF } END { for (name in ran) if (ran[name] >= 5e7) print name }' \
         "$dir/$load/folded" | sort -V | while read -r thread; do
         # inferno writes the spaces in a thread's name as underscores.
         awk -F ';' -v thread="$thread" '$1 == thread' "$dir/$load/folded" |
-            "$tools/bin/inferno-flamegraph" -q --countname ns --title "${thread//_/ }" >"$dir/$load/$thread.svg"
+            inferno-flamegraph -q --countname ns --title "${thread//_/ }" >"$dir/$load/$thread.svg"
         echo "<p><object data=\"$load/$thread.svg\" type=\"image/svg+xml\" width=\"100%\"></object></p>"
     done
 }
 
-# profile LOAD TITLE [FLAG OF bank bench...]
+# profile LOAD TITLE [ARGUMENT OF perf record...]
 profile() {
-    local load=$1 title=$2
+    local load=$1 title=$2 status=0
     shift 2
+    rm -rf "${dir:?}/$load"
     mkdir "$dir/$load"
-    perf record -q -e cpu-clock -F 499 --call-graph dwarf,4096 -o "$dir/$load/perf.data" -- \
-        "$bank" bench "$@" >"$dir/$load/load.out"
-    echo "$title: hottest functions by thread (S1, S2, ... are the servers)"
-    hottest "$dir/$load/perf.data"
-    echo "<h2>$title</h2>" >>"$page"
-    flamegraphs "$load" >>"$page"
-    echo
+    # Without -N, perf would keep a copy of every build in the home directory.
+    perf record -q -N -e cpu-clock -o "$dir/$load/perf.data" "$@" >"$dir/$load/load.out" || status=$?
+    # A set file may end with unknown outcomes (3), and an attached process before the time is up (143).
+    case $mode:$status in *:0 | run:3 | attach:143) ;; *) fail "the recording ended with status $status" ;; esac
     cat "$dir/$load/load.out"
-    echo
+    printf '\n%s\n' "$title: hottest functions by thread (S1, S2, ... are the servers)"
+    hottest "$dir/$load/perf.data"
+    printf '\n%s\n\n' "Call graphs:  perf report -i $dir/$load/perf.data --no-children --no-inline --sort comm,symbol"
+    if has_inferno; then
+        echo "<h2>$title</h2>" >>"$page"
+        flamegraphs "$load" >>"$page"
+    fi
 }
 
-rm -rf "$dir/plain" "$dir/named"
-page=$dir/index.html
-echo '<!DOCTYPE html><meta charset="utf-8"><title>Where the time goes</title><h1>Where the time goes</h1>' >"$page"
-plain=()
-while [ $# -gt 0 ] && [ "$1" != -- ]; do
-    plain+=("$1")
-    shift
-done
-profile plain 'Plain batches' "${plain[@]}"
-[ $# = 0 ] || profile named 'Named accounts' --named "${@:2}"
+# These checks come first, because the build takes minutes.
+command -v perf >/dev/null ||
+    fail 'perf is missing; install the package linux-perf (Debian), linux-tools-generic (Ubuntu) or perf (Fedora, Arch)'
+perf record -q -e cpu-clock -o /dev/null true 2>/dev/null ||
+    fail 'perf may not record here; as root, or after sysctl kernel.perf_event_paranoid=1, it may'
+mkdir -p "$dir"
+rm -f "$page"
+! has_inferno || echo '<!DOCTYPE html><meta charset="utf-8"><title>Where the time goes</title><h1>Where the time goes</h1>' >"$page"
+stacks=dwarf,8192
 
-cat <<END
-Flamegraphs:  $page
-Call graphs:  perf report -i $dir/plain/perf.data --no-children --sort comm,symbol   (or named/perf.data)
-Attach to a running one:  perf record -e cpu-clock -F 499 --call-graph dwarf,4096 -p \$(pgrep -xo bank) -- sleep 10
-                   live:  perf top -e cpu-clock -p \$(pgrep -xo bank) --sort comm,symbol
-END
+case $mode in
+    bench)
+        build
+        plain=()
+        while [ $# -gt 0 ] && [ "$1" != -- ]; do
+            plain+=("$1")
+            shift
+        done
+        profile plain 'Plain batches' -F 499 --call-graph $stacks -- "$bank" bench "${plain[@]}"
+        [ $# = 0 ] || profile named 'Named accounts' -F 499 --call-graph $stacks -- "$bank" bench --named "${@:2}"
+        ;;
+    run)
+        [ -r "${1:-}" ] || fail "${1:-}: cannot be read; TESTSET names a set file"
+        build
+        # Most set files end within a second, so they need more samples.
+        profile run 'The set file' -F 1999 --call-graph $stacks -- "$bank" run --no-interactive "$@"
+        ;;
+    attach)
+        read -ra pids <<<"${1//,/ }"
+        [ ${#pids[@]} -gt 0 ] || fail "PID is empty; \`pgrep -x bank\` lists the processes of banks"
+        for pid in "${pids[@]}"; do
+            [[ $pid =~ ^[0-9]+$ && -d /proc/$pid ]] || fail "there is no process $pid; \`pgrep -x bank\` lists those of banks"
+            program=$(readlink "/proc/$pid/exe") || fail "process $pid belongs to another user; run this as that user or as root"
+        done
+        # The build of `make run` has frame pointers.
+        [[ $program != */quick/bank* ]] || stacks=fp
+        echo "recording for $2 s" >&2
+        profile attached "Process ${pids[*]}" -F 999 --call-graph $stacks -p "$(IFS=, && echo "${pids[*]}")" -- sleep "$2"
+        ;;
+    *) fail "$usage" ;;
+esac
+
+if has_inferno; then
+    echo "Flamegraphs:  $page"
+else
+    echo 'Flamegraphs need inferno:  cargo install --locked inferno'
+fi

@@ -34,6 +34,7 @@ use shardpaxosbank::internal::commands::status::{self, Form};
 use shardpaxosbank::internal::commands::typed::Typed;
 use shardpaxosbank::internal::print;
 use shardpaxosbank::internal::sim::soak::{self, Plan};
+use shardpaxosbank::testset::Commas;
 use shardpaxosbank::types::{AccountId, MAX_KEY_BYTES};
 
 use crate::request::Request;
@@ -284,6 +285,10 @@ struct Run {
     /// Start each set on fresh data directories.
     #[arg(long)]
     reset_each_set: bool,
+    /// Read transfers with commas between them in one cell as separate rows, instead of as one
+    /// transaction.
+    #[arg(long)]
+    split_commas: bool,
     /// Keep the servers' directories here, and continue from them. By default, a temporary
     /// directory is used.
     #[arg(long, conflicts_with = "config")]
@@ -347,6 +352,7 @@ impl Run {
         RunArgs {
             file: self.file,
             load: false,
+            commas: if self.split_commas { Commas::Split } else { Commas::Join },
             topology: Topology {
                 clusters: self.clusters.unwrap_or(usual.clusters),
                 servers_per_cluster: self.servers.unwrap_or(usual.servers_per_cluster),

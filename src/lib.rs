@@ -99,6 +99,8 @@
 //! * **U2** A server that starts serves no user until it knows the users that a leader knows.
 
 #![warn(unreachable_pub)]
+// Without the feature, the long tests are compiled as functions that nobody calls.
+#![cfg_attr(all(test, not(feature = "full")), allow(dead_code))]
 
 pub mod client;
 pub mod config;

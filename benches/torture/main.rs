@@ -7,6 +7,7 @@
 //! prove anything.
 
 mod faults;
+mod fuzz;
 mod journal;
 #[path = "../../tests/support/load/mod.rs"]
 mod load;
@@ -56,6 +57,8 @@ const MEASURE: Duration = Duration::from_secs(5);
 
 #[derive(Parser)]
 struct Args {
+    #[command(subcommand)]
+    other: Option<Other>,
     /// Inject faults for this many minutes.
     #[arg(long, default_value_t = 10.0)]
     minutes: f64,
@@ -66,8 +69,14 @@ struct Args {
     #[arg(long)]
     overload: bool,
     /// Passed by `cargo bench`.
-    #[arg(long, hide = true)]
+    #[arg(long, hide = true, global = true)]
     bench: bool,
+}
+
+#[derive(clap::Subcommand)]
+enum Other {
+    /// Feed broken input to the decoders, without servers.
+    Fuzz(fuzz::Args),
 }
 
 /// A fault from which a shard has to recover.
@@ -90,6 +99,9 @@ impl Blow {
 
 fn main() -> ExitCode {
     let args = Args::parse();
+    if let Some(Other::Fuzz(args)) = &args.other {
+        return fuzz::run(args);
+    }
     if let Err(why) = net::enter() {
         eprintln!("torture skipped: {why}");
         return ExitCode::from(2);

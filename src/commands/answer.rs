@@ -9,6 +9,7 @@ use crate::commands::report::tables;
 use crate::ledger::{Account, Cause, Reading, Unread};
 use crate::protocol::bank::reservations::Intent;
 use crate::protocol::txn::{Op, Outcome};
+use crate::testset::Letters;
 use crate::types::Reason;
 
 pub(super) fn unknown(what: impl Display) -> CommandError {
@@ -43,7 +44,7 @@ pub(super) fn describe(op: &Op, outcome: Outcome, trouble: Option<Reason>) -> Re
         Outcome::Account(info) => Ok(info.balance.to_string()),
         Outcome::Balance(balance) => Ok(balance.to_string()),
         Outcome::FullBalance { balance, reserved } => Ok(format!("{balance}, and {reserved} reserved")),
-        Outcome::Statement(statement) => Ok(tables::statement(&statement)),
+        Outcome::Statement(statement) => Ok(tables::statement(&statement, Letters::default())),
         Outcome::Opened(session) => Ok(session.to_string()),
         Outcome::Found(found) => Ok(found.to_string()),
         Outcome::Declined(decline) if let Op::Ledger { request, .. } = op => {

@@ -22,6 +22,8 @@ pub mod access;
 mod answer;
 pub mod audit;
 pub mod backup;
+pub(crate) mod build;
+mod burst;
 pub(crate) mod capacity;
 pub mod client;
 pub mod cluster;

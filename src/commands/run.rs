@@ -15,12 +15,12 @@ use crate::commands::interactive::interact;
 use crate::commands::report::json::Json;
 use crate::commands::report::{RowOutcome, RowReport, ServerState, SetReport, layout, tables};
 use crate::commands::runner::{Factory, Options, Runner};
-use crate::commands::tour::{self, PageDir};
+use crate::commands::tour::{self, Figures, PageDir};
 use crate::commands::{demo, inspect, signals, tracing};
 use crate::config::{Keep, Locks, Settings, Topology};
 use crate::print;
 use crate::storage::{FileDisk, read_identity};
-use crate::testset::{self, Note, Set, SetFile, parse, shape};
+use crate::testset::{self, Commas, Note, Set, SetFile, parse_with, shape};
 
 /// How many transactions are in progress at the same time by default.
 pub const IN_FLIGHT: u32 = 8192;
@@ -30,6 +30,7 @@ pub const IN_FLIGHT: u32 = 8192;
 pub struct RunArgs {
     /// Run the demo if there is none.
     pub file: Option<PathBuf>,
+    pub commas: Commas,
     pub topology: Topology,
     /// Whether no flag chose the clusters, servers or accounts, so that the data directory or the
     /// file may.
@@ -59,14 +60,14 @@ impl RunArgs {
 
 /// Runs a set file.
 pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
-    let (mut runner, file, _page_dir) = prepare_run(&args, signals::interrupt()?)?;
+    let Prepared { mut runner, file, figures, _page_dir } = prepare_run(&args, signals::interrupt()?)?;
     let has_addresses = args.file.is_none() && args.config.is_none() && (args.interactive || args.load);
     let _load = has_addresses.then(|| demo::open(&mut runner, &file, args.load)).transpose()?;
     if args.interactive {
-        let result = interact(&mut runner, &file);
+        let result = interact(&mut runner, &file, figures);
         return conclude(&runner, result);
     }
-    let result = run_all(&mut runner, &file, args.json);
+    let result = run_all(&mut runner, &file, figures, args.json);
     // After a failure, the page shows the sets before it.
     let written = runner.write_trace().map_err(Ended::Failed).and_then(|page| match page {
         Some(page) if result.is_ok() && !args.json => Ok(print::line(tour::ending(page, false))?),
@@ -84,7 +85,7 @@ pub fn prompt(path: &Path) -> Result<Exit, CommandError> {
     let (config, path) = (configuration::load(path)?, path.to_path_buf());
     let factory: Factory = Box::new(move || reached(Processes::attach(&config.context)?, &path));
     let mut runner = begin(factory, Options { in_flight: 1, ..Options::default() }, signals::interrupt()?)?;
-    let result = interact(&mut runner, &SetFile::default());
+    let result = interact(&mut runner, &SetFile::default(), Figures::OfRun);
     conclude(&runner, result)
 }
 
@@ -113,12 +114,17 @@ pub(super) enum Ended {
     Output(#[from] io::Error),
 }
 
+/// A run whose servers are up.
+struct Prepared {
+    runner: Runner,
+    file: SetFile,
+    figures: Figures,
+    _page_dir: Option<PageDir>,
+}
+
 /// Checks all arguments and the set file before anything is started or changed. The tour is
 /// recorded even without `--trace`, and then has a directory of its own.
-fn prepare_run(
-    args: &RunArgs,
-    interrupt: Receiver<()>,
-) -> Result<(Runner, SetFile, Option<PageDir>), CommandError> {
+fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<Prepared, CommandError> {
     let name = args.file.as_ref().map_or("demo".into(), |path| path.display().to_string());
     let config = args.config.as_deref().map(configuration::load).transpose()?;
     let bytes = args.file.as_deref().map_or(Ok(tour::FILE.into()), testset::read);
@@ -126,7 +132,11 @@ fn prepare_run(
     let is_tour = bytes == tour::FILE.as_bytes();
     let needs_page_dir = is_tour && args.trace.is_none() && config.is_none();
     let (topology, reason) = choose_bank(args, &bytes, config.as_ref().map(|c| c.context.topology))?;
-    let file = if is_tour { tour::parse(&name, &topology) } else { parse(&name, &bytes, &topology) };
+    let file = if is_tour {
+        tour::parse(&name, &topology)
+    } else {
+        parse_with(&name, &bytes, &topology, args.commas)
+    };
     let file = file.map_err(|e| {
         let is_too_small = config.is_none() && e.message.starts_with("unknown server");
         let advice = if is_too_small { "; --clusters and --servers choose another bank" } else { "" };
@@ -134,6 +144,16 @@ fn prepare_run(
     })?;
     file.warnings.iter().for_each(|warning| print::note(format_args!("warning: {name}:{warning}")));
     reason.iter().for_each(|why| announce_bank(&name, &topology, why));
+    if matches!(&reason, Some(Reason::Guessed(guess)) if guess.expects_reset())
+        && file.sets.len() > 1
+        && !args.options.reset_each_set
+    {
+        print::note(format_args!(
+            "warning: {name}: balances carry over from set to set; files for this bank often expect each set to \
+             start afresh, which --reset-each-set does"
+        ));
+    }
+    warn_of_absent_clusters(&name, &file, &topology);
     if args.options.reset_each_set && (args.data_dir.is_some() || args.config.is_some()) {
         let what =
             "goes with servers in temporary directories only, neither with --data-dir nor with --config";
@@ -152,12 +172,15 @@ fn prepare_run(
     }
     args.keep.validate().map_err(|e| CommandError::usage(format!("--{}", e.replacen('_', "-", 1))))?;
     let mut runner = begin(factory(args, config, topology), args.options, interrupt)?;
+    runner.letters = file.letters;
     warn_of_unknown(&name, &file, &mut runner);
     let page_dir = needs_page_dir.then(PageDir::create).transpose()?;
     if let Some(dir) = args.trace.as_deref().or(page_dir.as_ref().map(PageDir::path)) {
         runner.trace(dir, &name, &file)?;
     }
-    Ok((runner, file, page_dir))
+    let is_idle_tour = is_tour && !args.load && args.config.is_none() && topology == Topology::default();
+    let figures = if is_idle_tour { Figures::UnderLoad } else { Figures::OfRun };
+    Ok(Prepared { runner, file, figures, _page_dir: page_dir })
 }
 
 /// Connects to the servers of a configuration, or else starts some in this process.
@@ -176,18 +199,26 @@ fn factory(args: &RunArgs, config: Option<ClusterConfig>, topology: Topology) ->
     })
 }
 
+/// Why a run has another bank than the usual one, although no flag chose it.
+enum Reason {
+    Stored,
+    Guessed(shape::Guess),
+}
+
 /// Returns the bank of the configuration or of the flags. If they leave it open, it is that of the
 /// data directory or the one that the file suggests, which comes with the reason.
 fn choose_bank(
     args: &RunArgs,
     bytes: &[u8],
     configured: Option<Topology>,
-) -> Result<(Topology, Option<String>), CommandError> {
+) -> Result<(Topology, Option<Reason>), CommandError> {
     let given = configured.unwrap_or(args.topology);
     given.validate().map_err(CommandError::usage)?;
     let found = || match args.data_dir.as_deref().filter(|_| !args.fresh).and_then(kept_topology) {
-        Some(kept) => Some((kept, "the data directory holds it".to_string())),
-        None => shape::guess(bytes, &given).map(|guess| (guess.topology, guess.evidence)),
+        Some(kept) => Some((kept, Reason::Stored)),
+        None => {
+            shape::guess(bytes, &given, args.commas).map(|guess| (guess.topology, Reason::Guessed(guess)))
+        }
     };
     let is_open = args.is_shape_open && configured.is_none();
     let Some((found, why)) = is_open.then(found).flatten() else { return Ok((given, None)) };
@@ -196,7 +227,11 @@ fn choose_bank(
     Ok((found, (found != given).then_some(why)))
 }
 
-fn announce_bank(name: &str, topology: &Topology, why: &str) {
+fn announce_bank(name: &str, topology: &Topology, reason: &Reason) {
+    let why = match reason {
+        Reason::Stored => "the data directory holds it",
+        Reason::Guessed(guess) => &guess.evidence,
+    };
     let Topology { clusters, servers_per_cluster: servers, accounts, .. } = topology;
     let flags = format!("--clusters {clusters} --servers {servers} --accounts {accounts}");
     let bank = layout::shape(topology);
@@ -207,6 +242,22 @@ fn announce_bank(name: &str, topology: &Topology, why: &str) {
 fn kept_topology(data: &Path) -> Option<Topology> {
     let topology = |dir: &PathBuf| Some(read_identity(&FileDisk::look(dir)).ok()?.0.topology);
     inspect::servers(data).ok()?.iter().find_map(topology)
+}
+
+/// Names clusters that rows need in vain. The file was probably written for another bank.
+fn warn_of_absent_clusters(name: &str, file: &SetFile, topology: &Topology) {
+    let clusters: Vec<String> = file.clusters_never_live(topology).into_iter().map(layout::cluster).collect();
+    let subject = match &clusters[..] {
+        [] => return,
+        [one] => format!("{one} is never live, although rows need it"),
+        [others @ .., last] => {
+            format!("{} and {last} are never live, although rows need them", others.join(", "))
+        }
+    };
+    print::note(format_args!(
+        "warning: {name}: {subject}; these rows abort with no-quorum. If the file is for another bank, \
+         --accounts and --clusters choose it"
+    ));
 }
 
 /// Names accounts that the bank does not have. It may have more than it began with.
@@ -248,7 +299,7 @@ fn place_of(data: &DataDir) -> String {
     }
 }
 
-fn run_all(runner: &mut Runner, file: &SetFile, as_json: bool) -> Result<(), Ended> {
+fn run_all(runner: &mut Runner, file: &SetFile, figures: Figures, as_json: bool) -> Result<(), Ended> {
     for (done, set) in file.sets.iter().enumerate() {
         if !as_json && done > 0 {
             print::line("")?;
@@ -268,11 +319,11 @@ fn run_all(runner: &mut Runner, file: &SetFile, as_json: bool) -> Result<(), End
         print::line(after_set(&report, !has_db))?;
         let is_last = done + 1 == file.sets.len();
         for note in file.notes(set).filter(|note| !(is_last && *note == Note::Performance)) {
-            print::line(tour::answer(runner, file, note, &report)?)?;
+            print::line(tour::answer(runner, file, note, &report, figures)?)?;
         }
     }
     if !as_json {
-        print::line(tour::figures(runner)?)?;
+        print::line(tour::last_figures(runner, figures)?)?;
     }
     Ok(())
 }
@@ -294,7 +345,8 @@ fn after_set(report: &SetReport, with_balances: bool) -> String {
     let mut changed = report.modified.clone();
     changed.retain(|account, _| accounts.contains(account));
     if with_balances && !changed.is_empty() {
-        let table = tables::balances(&changed, &report.performance.servers, tables::Rows::Abridged);
+        let table =
+            tables::balances(&changed, &report.performance.servers, tables::Rows::Abridged, report.letters);
         parts.push(format!("\n{}\n{table}", layout::Tone::Title.paint("Changed balances:")));
     }
     layout::stack(parts)

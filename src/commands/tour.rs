@@ -10,6 +10,7 @@ use crate::commands::interactive::{logs, performance, total};
 use crate::commands::report::layout::{Tone, stack};
 use crate::commands::report::{SetReport, tables};
 use crate::commands::runner::Runner;
+use crate::commands::{build, burst};
 use crate::config::Topology;
 use crate::print;
 use crate::testset::{self, Note, ParseError, SetFile};
@@ -19,12 +20,20 @@ pub(super) const FILE: &str = include_str!("../../data/demo.csv");
 
 const FIGURES: &str = "Throughput and latency";
 
+/// The transfers whose throughput and latency a run reports.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Figures {
+    OfRun,
+    /// Those of a [`burst`], because the tour's own leave the servers idle.
+    UnderLoad,
+}
+
 /// The commands that bring money into the bank and pay with it, in this order.
 pub(super) const PAYMENT: [(&str, &str); 4] = [
     ("open alice/EUR", "open an account with a name and a currency"),
     ("open bob/EUR", "open a second one"),
     ("deposit alice/EUR 5000", "bring 50.00 euros into the bank"),
-    ("transfer alice/EUR bob/EUR 1250", "pay 12.50; `account bob/EUR` then shows it"),
+    ("transfer alice/EUR bob/EUR 1250", "pay 12.50; `log` then shows it"),
 ];
 
 /// Parses the tour. Flags may choose a bank that has its accounts in one shard, where `CF` is an
@@ -74,20 +83,30 @@ pub(super) fn answer(
     file: &SetFile,
     note: Note,
     report: &SetReport,
+    figures: Figures,
 ) -> Result<String, CommandError> {
     let (title, text) = match note {
         Note::Db => ("The balances on every server", tables::modified(report, tables::Rows::Abridged)),
         Note::Log => ("The committed transactions of every server", logs(runner, file)?),
+        Note::Performance if figures == Figures::UnderLoad => return under_load(runner),
         Note::Performance => (FIGURES, performance(runner)?),
         Note::Reshard => ("The placement of accounts", runner.plan(report).text()),
     };
     Ok(titled(title, note, text))
 }
 
-/// The throughput and latency of all sets so far, and the total of all money.
-pub(super) fn figures(runner: &mut Runner) -> Result<String, CommandError> {
-    let text = stack([performance(runner)?, total(runner)?]);
-    Ok(titled(FIGURES, Note::Performance, text))
+/// The throughput and latency at the end of a run, and the total of all money.
+pub(super) fn last_figures(runner: &mut Runner, figures: Figures) -> Result<String, CommandError> {
+    Ok(match figures {
+        Figures::OfRun => titled(FIGURES, Note::Performance, stack([performance(runner)?, total(runner)?])),
+        Figures::UnderLoad => stack([total(runner)?, under_load(runner)?]),
+    })
+}
+
+fn under_load(runner: &Runner) -> Result<String, CommandError> {
+    let overview = burst::measure(*runner.topology(), runner.interrupt().clone())?;
+    let title = format!("{FIGURES} of a new bank, with {} transfers under way for 1 s:", burst::IN_FLIGHT);
+    Ok(format!("\n{}\n{overview}", Tone::Title.paint(title)))
 }
 
 fn titled(title: &str, note: Note, text: String) -> String {
@@ -127,6 +146,9 @@ pub(super) fn ending(page: &Path, has_prompt: bool) -> String {
     let program = std::env::args_os().next().map(|name| name.to_string_lossy().into_owned());
     if let Some(program) = program.filter(|program| program != "bank") {
         lines.push(format!("Here, `bank` is {}", print::escape_hidden(&program)));
+    }
+    if !build::IS_FAST_BUILD {
+        lines.push("This build is not the fast one. `make run FAST=1` gives better figures.".into());
     }
     lines.join("\n")
 }

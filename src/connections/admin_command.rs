@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::codec::{OLDEST_VERSION, VERSION};
 use crate::connections::activity::{Activity, Tally};
 use crate::connections::backup::{BackupAnswer, BackupQuestion};
 use crate::connections::findings::Finding;
 use crate::connections::status::{LedgerStatus, Status};
-use crate::journal::{AuditAnswer, AuditQuestion};
-use crate::protocol::audit::Listing;
+use crate::journal::{AuditAnswer, AuditQuestion, RecentEvents};
+use crate::protocol::audit::{Listing, PhaseEntry, SlotState};
 use crate::protocol::bank::money::Money;
 use crate::protocol::shard::Shard;
 use crate::types::{AccountId, NodeId, Slot, TxnId};
@@ -60,6 +61,14 @@ pub enum AdminCommand {
     /// would do after its time-outs. Servers of an [older release](Status::is_of_older_release) do
     /// not know this command.
     Absent(Vec<NodeId>),
+    /// Like [`AdminCommand::KeyedLog`], with the journal's last events before a position, and the
+    /// entries of two-phase commits if wanted. This command and the next need [`SLOTS_VERSION`].
+    FullLog {
+        with_phases: bool,
+        journal_end: u64,
+    },
+    /// The server's own entry for one slot of the log.
+    Slot(Slot),
 }
 
 impl AdminCommand {
@@ -67,6 +76,12 @@ impl AdminCommand {
     pub(crate) fn is_question(&self) -> bool {
         use AdminCommand::{Accounts, Activity, Balances, Status};
         matches!(self, Status | Balances(_) | Activity { .. } | Accounts { at_least: 0 })
+    }
+
+    /// Whether the command only reads balances or the log, and so needs no event loop.
+    pub(crate) fn reads_state(&self) -> bool {
+        use AdminCommand::{Balances, FullLog, KeyedLog, Log, Money, Slot};
+        matches!(self, Balances(_) | Money { .. } | Slot(_) | Log | KeyedLog | FullLog { .. })
     }
 }
 
@@ -96,6 +111,20 @@ pub enum Report {
     StatusWithLedger(Box<Status>, Vec<Finding>, Option<LedgerStatus>),
     Audit(AuditAnswer),
     Backup(BackupAnswer),
+    /// How a [`Report::Status`] travels to programs that speak [`SLOTS_VERSION`], with the newest
+    /// wire version of its server.
+    StatusWithVersion(Box<Status>, Vec<Finding>, Option<LedgerStatus>, u32),
+    FullLog(Box<FullLog>),
+    Slot(SlotState),
+}
+
+/// The answer to [`AdminCommand::FullLog`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct FullLog {
+    pub listing: Listing,
+    pub keys: BTreeMap<TxnId, Vec<u8>>,
+    pub phases: Vec<PhaseEntry>,
+    pub events: RecentEvents,
 }
 
 /// The first version of the wire format in which a status comes with its findings.
@@ -104,6 +133,8 @@ pub(crate) const FINDINGS_VERSION: u32 = 12;
 pub(crate) const TALLIES_VERSION: u32 = 13;
 /// The first version in which a status comes with the figures of named accounts.
 pub(crate) const LEDGER_VERSION: u32 = 13;
+/// The first version in which servers show single slots, phases and named payments.
+pub(crate) const SLOTS_VERSION: u32 = 14;
 
 impl Report {
     /// The report as it is sent to a program whose newest wire version is `version`.
@@ -111,7 +142,10 @@ impl Report {
         match self {
             Report::Status(mut status) if version >= LEDGER_VERSION => {
                 let (findings, ledger) = (std::mem::take(&mut status.findings), status.ledger);
-                Report::StatusWithLedger(status, findings, ledger)
+                match version >= SLOTS_VERSION {
+                    true => Report::StatusWithVersion(status, findings, ledger, VERSION),
+                    false => Report::StatusWithLedger(status, findings, ledger),
+                }
             }
             Report::Status(mut status) if version >= FINDINGS_VERSION => {
                 let findings = std::mem::take(&mut status.findings);
@@ -128,18 +162,18 @@ impl Report {
 
     /// Reverses [`Report::packed`].
     pub(crate) fn unpacked(self) -> Report {
+        let whole = |status: Box<Status>, findings, ledger, version| {
+            Report::Status(Box::new(Status { findings, ledger, wire_version: Some(version), ..*status }))
+        };
         match self {
+            Report::StatusWithVersion(status, findings, ledger, version) => {
+                whole(status, findings, ledger, version)
+            }
             Report::StatusWithLedger(status, findings, ledger) => {
-                Report::Status(Box::new(Status { findings, ledger, ..*status }))
+                whole(status, findings, ledger, LEDGER_VERSION)
             }
-            Report::StatusWithFindings(mut status, findings) => {
-                status.findings = findings;
-                Report::Status(status)
-            }
-            Report::Status(mut status) => {
-                status.is_of_older_release = true;
-                Report::Status(status)
-            }
+            Report::StatusWithFindings(status, findings) => whole(status, findings, None, FINDINGS_VERSION),
+            Report::Status(status) => whole(status, Vec::new(), None, OLDEST_VERSION),
             Report::ActivityWithTallies(mut activity, tallies, named_in_doubt) => {
                 activity.samples.iter_mut().zip(tallies).for_each(|(sample, tally)| sample.tally = tally);
                 Report::Activity(Activity { named_in_doubt, ..activity })
@@ -199,11 +233,15 @@ pub(crate) mod tests {
         let ledger = Some(LedgerStatus { accounts: 7, ..LedgerStatus::default() });
         let report = |ledger| Report::Status(Box::new(Status { ledger, ..Status::new(NodeId(1)) }));
         assert_eq!(sent(&report(ledger).packed(codec::OLDEST_VERSION)), sent(&report(None)));
-        for (version, expected) in
-            [(codec::OLDEST_VERSION, None), (FINDINGS_VERSION, None), (codec::VERSION, ledger)]
-        {
+        for (version, expected) in [
+            (codec::OLDEST_VERSION, None),
+            (FINDINGS_VERSION, None),
+            (LEDGER_VERSION, ledger),
+            (codec::VERSION, ledger),
+        ] {
             let received = codec::decode(&sent(&report(ledger).packed(version))).map(Report::unpacked);
-            assert!(matches!(received, Ok(Report::Status(status)) if status.ledger == expected), "{version}");
+            let Ok(Report::Status(status)) = received else { panic!("{received:?}") };
+            assert_eq!((status.ledger, status.wire_version), (expected, Some(version)));
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::codec::OLDEST_VERSION;
 use crate::connections::findings::Finding;
 use crate::metrics::{Latencies, ServerMetrics};
 use crate::protocol::shard::Shard;
@@ -86,10 +87,9 @@ pub struct Status {
     /// It travels beside the status, too. Servers of release 0.2.0 have none.
     #[serde(skip)]
     pub ledger: Option<LedgerStatus>,
-    /// The status came over the wire without findings, so its server speaks only the oldest
-    /// version, and closes the connection at a newer command.
+    /// The newest wire version of the server, if the status came over the wire.
     #[serde(skip)]
-    pub is_of_older_release: bool,
+    pub wire_version: Option<u32>,
 }
 
 /// The named accounts of a server's shard, and the clocks that date their transactions.
@@ -147,6 +147,16 @@ pub struct Won {
 }
 
 impl Status {
+    /// Whether the server knows the commands of a wire version. It closes the connection at others.
+    pub(crate) fn speaks(&self, version: u32) -> bool {
+        self.wire_version.is_none_or(|newest| newest >= version)
+    }
+
+    /// Whether the server speaks only the oldest version, that of release 0.2.0.
+    pub(crate) fn is_of_older_release(&self) -> bool {
+        !self.speaks(OLDEST_VERSION + 1)
+    }
+
     pub fn new(server: NodeId) -> Status {
         Status { server, ..Status::default() }
     }

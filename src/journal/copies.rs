@@ -109,7 +109,7 @@ impl JournalCopy {
     }
 
     /// The bytes that the files have at these positions. Zeros stand for missing ones.
-    fn stored(&mut self, positions: &Range<u64>) -> Vec<u8> {
+    pub(super) fn stored(&mut self, positions: &Range<u64>) -> Vec<u8> {
         let mut bytes = vec![0; (positions.end - positions.start) as usize];
         for file in self.files_near(positions).to_vec() {
             let (first, end) = (file.position.max(positions.start), file.positions().end.min(positions.end));
@@ -129,7 +129,7 @@ impl JournalCopy {
 }
 
 /// Copies the bytes at the position `source_at` over those at `target_at`, as far as they overlap.
-fn overlay(target: &mut [u8], target_at: u64, source: &[u8], source_at: u64) {
+pub(super) fn overlay(target: &mut [u8], target_at: u64, source: &[u8], source_at: u64) {
     let first = target_at.max(source_at);
     let target = target.get_mut((first - target_at) as usize..).unwrap_or_default();
     let source = source.get((first - source_at) as usize..).unwrap_or_default();

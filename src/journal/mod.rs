@@ -34,6 +34,7 @@ mod index;
 mod keeper;
 mod order;
 mod reader;
+mod recent;
 mod run;
 mod search;
 mod stored;
@@ -60,6 +61,7 @@ pub(crate) use disclosure::{Disclosure, Pages};
 pub use files::{Files, Span, held};
 pub use keeper::Keeper;
 pub use reader::Reader;
+pub use recent::RecentEvents;
 pub(crate) use stored::Survey;
 pub use stored::{Inventory, StoredFile};
 

@@ -98,7 +98,10 @@ impl FrameReader {
                 let most = HEADER_BYTES + limit + READ_BYTES;
                 let wanted = (2 * self.bytes.len()).clamp(READ_BYTES, most);
                 if wanted > self.bytes.len() {
-                    self.bytes.resize(wanted, 0);
+                    // Unlike `resize`, this is quick without optimisation, too.
+                    let mut larger = vec![0; wanted];
+                    larger[..self.end].copy_from_slice(&self.bytes);
+                    self.bytes = larger;
                 }
             }
         }

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::ledger::NamedTransfer;
 use crate::protocol::bank::command::{self, Command};
+use crate::protocol::bank::reservations::Intent;
 use crate::protocol::bank::{Committed, ImageError, Verifier, history};
 use crate::protocol::shard::Shard;
 use crate::storage::{Audit, Disk, Entry, Identity, StorageError, Wal, snapshot_pieces};
-use crate::types::{Slot, SnapshotInfo, TxnId, Value};
+use crate::types::{Ballot, Slot, SnapshotInfo, Transfer, TxnId, Value};
 
 /// A part of the list.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -20,6 +22,49 @@ pub struct Listing {
     /// The keys of transactions that begin in these slots. They may be committed in later ones.
     #[serde(skip)]
     pub keys: BTreeMap<TxnId, Vec<u8>>,
+    /// Empty unless a [`Replay`] was asked for them.
+    #[serde(skip)]
+    pub phases: Vec<PhaseEntry>,
+}
+
+/// An entry of a two-phase commit. Coordinators resend requests, so a log may have it twice.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PhaseEntry {
+    pub slot: Slot,
+    pub id: TxnId,
+    pub phase: Phase,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Phase {
+    /// The request for the shard's vote, with the transfers that concern it.
+    Prepare(Vec<Transfer>),
+    PrepareNamed(Vec<NamedTransfer>),
+    Commit,
+    Abort,
+}
+
+/// One slot of the log, as one server has it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SlotState {
+    pub is_decided: bool,
+    pub is_applied: bool,
+    /// `None` if the server has accepted nothing yet, or if a snapshot has replaced the slot.
+    pub entry: Option<(Ballot, Value)>,
+}
+
+impl SlotState {
+    pub(crate) fn read<D: Disk>(slot: Slot, shard: &Shard, wal: &Wal<D>) -> std::io::Result<SlotState> {
+        let entry = match shard.replica().entry(slot) {
+            Some(entry) => Some(entry.clone()),
+            None => wal.read(slot, 0)?.into_iter().next().map(|(_, ballot, value)| (ballot, value)),
+        };
+        Ok(SlotState {
+            is_decided: slot <= shard.replica().decided(),
+            is_applied: slot <= shard.bank().applied(),
+            entry,
+        })
+    }
 }
 
 impl Listing {
@@ -46,6 +91,7 @@ impl Listing {
     pub fn append(&mut self, mut part: Listing) {
         self.committed.append(&mut part.committed);
         self.keys.append(&mut part.keys);
+        self.phases.append(&mut part.phases);
         part.gaps.into_iter().for_each(|(from, to)| self.gap(from, to));
     }
 
@@ -69,6 +115,39 @@ fn keys_in(value: &Value) -> impl Iterator<Item = (TxnId, Vec<u8>)> + '_ {
         Ok(Command::Transaction { id, transaction, .. }) => Some((id, transaction.key?.text.to_vec())),
         _ => None,
     })
+}
+
+/// The prepares of payments in a slot, and all outcomes.
+fn phases_in(slot: Slot, value: &Value, phases: &mut Vec<PhaseEntry>) {
+    let mut add = |id, phase| phases.push(PhaseEntry { slot, id, phase });
+    for block in command::blocks(&value.0).flatten() {
+        match block {
+            Command::Prepare { range, records, .. } => {
+                for (seq, transfer) in range.seqs().zip(records.iter()) {
+                    add(range.id(seq), Phase::Prepare(vec![transfer]));
+                }
+            }
+            Command::Transaction { id, transaction, .. }
+                if !transaction.is_local()
+                    && transaction.key.is_none_or(|key| matches!(key.intent, Intent::Pay | Intent::Post)) =>
+            {
+                add(id, Phase::Prepare(transaction.transfers().collect()));
+            }
+            Command::Ledger(block) if !block.is_local() => {
+                for (seq, entry) in block.range.seqs().zip(block.entries()) {
+                    if let Some(request) = entry.read_request().filter(|_| entry.kind.pays()) {
+                        add(block.range.id(seq), Phase::PrepareNamed(request.transfers().to_vec()));
+                    }
+                }
+            }
+            Command::Outcome { range, commits, .. } => {
+                for (i, seq) in range.seqs().enumerate() {
+                    add(range.id(seq), if command::bit(commits, i) { Phase::Commit } else { Phase::Abort });
+                }
+            }
+            _ => {}
+        }
+    }
 }
 
 fn damaged(from: Slot, what: String) -> StorageError {
@@ -103,11 +182,17 @@ pub(crate) fn check_snapshot<D: Disk>(
 pub struct Replay {
     audit: Audit,
     to: Slot,
+    with_phases: bool,
 }
 
 impl Replay {
     pub fn new<D: Disk>(wal: &Wal<D>, to: Slot) -> Replay {
-        Replay { audit: wal.audit(), to }
+        Replay { audit: wal.audit(), to, with_phases: false }
+    }
+
+    /// Chooses whether the list has the entries of two-phase commits, too.
+    pub(crate) fn with_phases(self, with_phases: bool) -> Replay {
+        Replay { with_phases, ..self }
     }
 
     /// Describes the first damage in the log so far. It may have caused a gap.
@@ -125,12 +210,23 @@ impl Replay {
         let on_disk = if self.audit.covered() < self.to { wal.audit_on(&mut self.audit)? } else { None };
         let last = on_disk.is_none();
         match on_disk {
-            Some(entries) => listing.extend(entries)?,
+            Some(entries) => self.extend(&mut listing, entries)?,
             // The remaining transactions are not in the log yet.
             None => self.unwritten(shard, &mut listing)?,
         }
         listing.committed.retain(|committed| committed.slot <= self.to);
         Ok((listing, last))
+    }
+
+    fn extend(&self, listing: &mut Listing, entries: Vec<Entry>) -> Result<(), StorageError> {
+        for entry in entries.iter().filter(|_| self.with_phases) {
+            if let Entry::History { from, values, .. } = entry {
+                for (slot, value) in (from.0..=self.to.0).map(Slot).zip(values) {
+                    phases_in(slot, value, &mut listing.phases);
+                }
+            }
+        }
+        listing.extend(entries)
     }
 
     fn unwritten(&mut self, shard: &Shard, listing: &mut Listing) -> Result<(), StorageError> {
@@ -145,7 +241,7 @@ impl Replay {
             }
             match self.audit.take_values(run.from, run.to) {
                 Some(values) => {
-                    listing.extend(vec![Entry::History { from: run.from, values, bytes: run.bytes }])?;
+                    self.extend(listing, vec![Entry::History { from: run.from, values, bytes: run.bytes }])?;
                 }
                 // The values went with the log that another server's snapshot replaced.
                 None => listing.gap(run.from, run.to),

@@ -192,7 +192,9 @@ impl<'a, D: Disk> Scan<'a, D> {
             return Ok(());
         }
         self.loaded = number;
-        self.image.resize(self.segment_bytes as usize, 0);
+        if self.image.len() != self.segment_bytes as usize {
+            self.image = vec![0; self.segment_bytes as usize];
+        }
         match check_segment(self.disk, number, self.identity, self.segment_bytes) {
             Ok(()) => {}
             Err(StorageError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {

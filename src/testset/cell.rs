@@ -158,12 +158,13 @@ fn amount(text: &str) -> Result<i64, Mistake> {
         .map_err(|_| malformed("amount", text, format!("an integer from {} to {}", i64::MIN, i64::MAX)))
 }
 
-/// Parses a server of this topology, written as `S3`, `n3`, `n_3`, `N-3` or `S 3`.
+/// Parses a server of this topology, written as `S3`, `n3`, `n_3`, `N-3`, `S 3` or `3`.
 pub(crate) fn server(text: &str, topology: &Topology) -> Result<NodeId, Mistake> {
     let name = &*plain(text);
     let name = name.trim().trim_matches(['\'', '"']);
     let accepted = || format!("S1…S{0} or n1…n{0}", topology.roster().server_count());
-    let digits = server_number(name).ok_or_else(|| malformed("server", name, accepted()))?;
+    let digits = server_number(name).or(is_digits(name).then_some(name));
+    let digits = digits.ok_or_else(|| malformed("server", name, accepted()))?;
     // A number that overflows the type is reported like one that is too large for the topology.
     let server = digits.parse().ok().map(NodeId).filter(|server| topology.roster().has_server(*server));
     server.ok_or_else(|| invalid(format!("unknown server {}", excerpt(name)), accepted()))

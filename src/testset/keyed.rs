@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::cell::{self, excerpt};
 use super::text::{is_visible, plain};
-use super::{Command, Mistake, invalid, transaction, written};
+use super::{Command, Letters, Mistake, invalid, transaction};
 use crate::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 
 /// What a row does under its key.
@@ -162,13 +162,13 @@ fn with_key(
 
 impl Keyed {
     /// The row as it stands in a set file.
-    pub fn written(&self, transfers: &[Transfer]) -> String {
-        let all = written(transfers);
+    pub fn written(&self, transfers: &[Transfer], letters: Letters) -> String {
+        let all = letters.written(transfers);
         match self.action {
             Action::Pay => format!("{all} {self}"),
             Action::Hold { seconds } => format!("HOLD {all} {self} TTL {seconds}"),
             Action::Post => format!("POST {all} {self}"),
-            Action::Void => format!("VOID ({}) {self}", transfers[0].from),
+            Action::Void => format!("VOID ({}) {self}", letters.account(transfers[0].from)),
         }
     }
 }

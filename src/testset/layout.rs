@@ -7,10 +7,11 @@
 use std::borrow::Cow;
 
 use super::cell::{excerpt, is_formula_error, looks_like_data, looks_like_number, set_number, transaction};
+use super::cell_rows::{self, begins_row};
 use super::columns::Columns;
 use super::rows::{Row, Rows, is_comment};
-use super::semicolons::{self, begins_row};
-use super::{Fault, Kind, Warnings, invalid};
+use super::triples::{self, Order};
+use super::{Commas, Fault, Kind, Warnings, invalid};
 use crate::config::Topology;
 
 const SEPARATORS: [char; 3] = [',', ';', '\t'];
@@ -32,7 +33,30 @@ pub(super) struct Layout<'a> {
 struct Form {
     /// Whether the rows begin with their transactions. The file is then one set.
     is_bare: bool,
+    /// The order of three numbers in a row of such a file.
+    order: Order,
     columns: Columns,
+}
+
+impl Form {
+    fn new(mut header: Option<Row<'_>>, first: &Row<'_>, warnings: &mut Warnings) -> Result<Form, Fault> {
+        let is_triple = triples::find(&first.fields).is_some();
+        let is_bare = is_triple || begins_row(&first.fields[0]);
+        if is_bare {
+            warnings.add(Kind::NoNumbers, first.line, || {
+                "the rows have no set numbers: they are set 1, and without a list all servers are live".into()
+            });
+        }
+        let order = match &mut header {
+            // Triples may also follow a failure or a read in the first row.
+            Some(header) if is_triple || is_bare && triples::are_named_by(header) => {
+                Order::from_header(header)?
+            }
+            _ => Order::USUAL,
+        };
+        let names = header.iter().flat_map(|header| &header.fields).map(|name| &**name);
+        Ok(Form { is_bare, order, columns: Columns::new(is_bare.then_some("").into_iter().chain(names)) })
+    }
 }
 
 /// A row of a set.
@@ -83,9 +107,11 @@ impl<'a> Layout<'a> {
                 }
                 continue;
             }
-            let has_data = || row.fields.iter().any(|field| looks_like_data(field));
+            let has_data = || {
+                row.fields.iter().any(|field| looks_like_data(field)) || triples::find(&row.fields).is_some()
+            };
             if self.form.is_some() || looks_like_number(first) || begins_row(first) || has_data() {
-                let (line, fields) = (row.line, self.arrange(row, warnings));
+                let (line, fields) = (row.line, self.arrange(row, warnings)?);
                 return Ok(Some(DataRow { line, fields, commented_out, comment: comment.text }));
             }
             check_lines(&row)?;
@@ -100,21 +126,16 @@ impl<'a> Layout<'a> {
     }
 
     /// Returns the fields of a row in the usual order. The first row decides how.
-    fn arrange(&mut self, mut row: Row<'a>, warnings: &mut Warnings) -> Vec<Cow<'a, str>> {
-        let form = self.form.get_or_insert_with(|| {
-            let is_bare = begins_row(&row.fields[0]);
-            if is_bare {
-                warnings.add(Kind::NoNumbers, row.line, || {
-                    "the rows have no set numbers: they are set 1, and without a list all servers are live".into()
-                });
-            }
-            let names = self.header.iter().flat_map(|header| &header.fields).map(|name| &**name);
-            Form { is_bare, columns: Columns::new(is_bare.then_some("").into_iter().chain(names)) }
-        });
+    fn arrange(&mut self, mut row: Row<'a>, warnings: &mut Warnings) -> Result<Vec<Cow<'a, str>>, Fault> {
+        let form = match &mut self.form {
+            Some(form) => form,
+            none => none.insert(Form::new(self.header.take(), &row, warnings)?),
+        };
         if form.is_bare {
+            form.order.join(&mut row.fields);
             row.fields.insert(0, Cow::Borrowed("1"));
         }
-        form.columns.arrange(row.fields, row.line, warnings)
+        Ok(form.columns.arrange(row.fields, row.line, warnings))
     }
 
     /// Whether a comment is a row of a set that its author disabled.
@@ -162,7 +183,9 @@ impl Comment {
 }
 
 fn are_transactions(cell: &str, topology: &Topology) -> bool {
-    semicolons::split(cell).into_iter().all(|text| transaction(text, topology).is_ok())
+    let are_valid =
+        |commas| cell_rows::split(cell, commas).into_iter().all(|text| transaction(text, topology).is_ok());
+    are_valid(Commas::Join) || are_valid(Commas::Split)
 }
 
 /// Refuses an unclosed quote in a header or comment, because it would swallow the rows behind it.

@@ -5,9 +5,10 @@
 //!
 //! * [`parse`] turns bytes into a [`SetFile`], or into a one-line error with a position. It accepts
 //!   the variants that spreadsheets, editors and other banks produce: `text` handles encodings,
-//!   `rows` fields, `layout` headers and comments, `columns` what a header names, `semicolons`
-//!   cells with several rows, `cell` transactions and servers, `leaders` rows that fail a
-//!   leader, `coordinator` rows whose coordinator dies, and `notes` requests for reports.
+//!   `rows` fields, `layout` headers and comments, `columns` what a header names, `cell_rows`
+//!   cells with several rows, `triples` transfers without parentheses, `cell` transactions and
+//!   servers, `leaders` rows that fail a leader, `coordinator` rows whose coordinator dies, and
+//!   `notes` requests for reports.
 //! * [`shape`] guesses the bank for which a file was written.
 //! * [`model`] runs the file row by row on a map of balances. End-to-end tests compare the real
 //!   servers with it.
@@ -18,12 +19,14 @@
 //! unknown accounts is a valid row; the servers abort it.
 
 pub(crate) mod cell;
+mod cell_rows;
 mod columns;
 mod coordinator;
 pub(crate) mod keyed;
 mod keys;
 mod layout;
 mod leaders;
+mod letters;
 mod locks;
 mod mistake;
 pub mod model;
@@ -31,21 +34,23 @@ mod notes;
 pub mod parse;
 mod rows;
 pub(crate) mod schedule;
-mod semicolons;
 pub mod shape;
 pub(crate) mod text;
 pub(crate) mod transaction;
+mod triples;
 mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub use cell_rows::Commas;
 pub use keyed::{Action, Keyed};
 pub(crate) use leaders::cluster_of;
+pub use letters::Letters;
 pub use mistake::Mistake;
 use mistake::{Fault, invalid, malformed};
 pub use notes::Note;
-pub use parse::{ParseError, parse};
+pub use parse::{ParseError, parse, parse_with};
 pub(crate) use schedule::Scheduler;
 pub use text::read;
 pub use transaction::transfer;
@@ -76,6 +81,7 @@ pub struct SetFile {
     pub comments: BTreeMap<usize, String>,
     /// The reports that the file asks for after each set, by the line of the set's first row.
     pub notes: BTreeMap<usize, BTreeSet<Note>>,
+    pub letters: Letters,
 }
 
 /// Adjacent rows with one set number. They finish before the next set begins.
@@ -139,11 +145,6 @@ pub(crate) fn accounts_of(transfers: &[Transfer]) -> impl Iterator<Item = Accoun
     transfers.iter().flat_map(|transfer| [transfer.from, transfer.to])
 }
 
-/// Transfers as they stand in a set file.
-pub(crate) fn written(transfers: &[Transfer]) -> String {
-    transfers.iter().map(Transfer::to_string).collect::<Vec<_>>().join(" ")
-}
-
 impl SetFile {
     /// All accounts of a row as written.
     pub fn accounts(&self, row: &Row) -> Vec<AccountId> {
@@ -169,6 +170,23 @@ impl SetFile {
         let mut accounts = self.all_transfer_accounts(set);
         accounts.retain(|account| topology.placement().first_home_of(*account).is_some());
         accounts
+    }
+
+    /// The clusters that some rows need, although no set and no row brings any of their servers up.
+    pub fn clusters_never_live(&self, topology: &Topology) -> BTreeSet<ShardId> {
+        let homes =
+            self.all_accounts().into_iter().filter_map(|account| topology.placement().first_home_of(account));
+        let mut needed: BTreeSet<ShardId> = homes.collect();
+        for set in &self.sets {
+            let recovered = set.rows.iter().filter_map(|row| match row.command {
+                Command::Recover(server) => Some(server),
+                _ => None,
+            });
+            for server in set.live.iter().copied().chain(recovered) {
+                needed.remove(&topology.roster().shard_of(server));
+            }
+        }
+        needed
     }
 
     /// Returns the comment above a set, or an empty text.

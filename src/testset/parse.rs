@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 use super::cell::{self, Said, excerpt};
 use super::layout::{DataRow, Layout};
 use super::notes::{VIEW, is_note};
-use super::{Command, Fault, Kind, Mistake, Note, Row, Set, SetFile, Warnings};
-use super::{coordinator, invalid, leaders, semicolons, text};
+use super::{Command, Commas, Fault, Kind, Letters, Mistake, Note, Row, Set, SetFile, Warnings};
+use super::{cell_rows, coordinator, invalid, leaders, text};
 use crate::config::Topology;
 use crate::types::{NodeId, Transfer};
 
@@ -32,6 +32,16 @@ pub struct ParseError {
 /// Parses a whole file. Servers must belong to `topology`, but accounts need not (see
 /// [`SetFile::unknown_accounts`]).
 pub fn parse(file_name: &str, bytes: &[u8], topology: &Topology) -> Result<SetFile, ParseError> {
+    parse_with(file_name, bytes, topology, Commas::default())
+}
+
+/// Like [`parse`], with a choice of what commas between transactions mean.
+pub fn parse_with(
+    file_name: &str,
+    bytes: &[u8],
+    topology: &Topology,
+    commas: Commas,
+) -> Result<SetFile, ParseError> {
     let fail =
         |(line, mistake): Fault| ParseError { file: file_name.into(), line, message: mistake.to_string() };
     let text = text::decode(bytes).map_err(|mistake| fail((1, mistake)))?;
@@ -42,7 +52,7 @@ pub fn parse(file_name: &str, bytes: &[u8], topology: &Topology) -> Result<SetFi
         );
         return Err(fail((before.matches('\n').count() + 1, mistake)));
     }
-    let mut sets = Sets { topology: *topology, ..Sets::default() };
+    let mut sets = Sets { topology: *topology, commas, ..Sets::default() };
     let mut layout = Layout::new(&text, topology);
     while let Some(row) = layout.next_row(&mut sets.warnings).map_err(fail)? {
         sets.check_comments(&row).map_err(fail)?;
@@ -64,6 +74,7 @@ fn lone_carriage_return(text: &str) -> Option<&str> {
 #[derive(Default)]
 struct Sets {
     topology: Topology,
+    commas: Commas,
     file: SetFile,
     /// Indexes of the sets without a list of live servers.
     without_list: BTreeSet<usize>,
@@ -192,8 +203,8 @@ impl Sets {
 
     /// The rows in the cell of a transaction.
     fn rows(&mut self, row: &DataRow<'_>) -> Result<Vec<Row>, Mistake> {
-        let texts = semicolons::split(row.field(1));
-        if texts.len() > 1 {
+        let texts = cell_rows::split(row.field(1), self.commas);
+        if texts.len() > 1 && self.commas == Commas::Join {
             self.warnings.add(Kind::Semicolons, row.line, || {
                 let count = texts.len();
                 format!("semicolons separate {count} rows; transfers with only spaces between them take effect together")
@@ -201,13 +212,35 @@ impl Sets {
         }
         let one = |text| {
             self.last_line = row.line.max(self.last_line + 1);
-            Ok(Row { line: self.last_line, command: self.command(text, row)? })
+            let command = self.command(text, row)?;
+            if command.accounts().next().is_some() {
+                self.file.letters.extend(Letters::in_text(text));
+            }
+            Ok(Row { line: self.last_line, command })
         };
         texts.into_iter().map(one).collect()
     }
 
+    /// Parses one transaction, and points out commas that may be meant to separate rows.
+    fn transaction(&mut self, text: &str, line: usize) -> Result<Said, Mistake> {
+        let said = cell::transaction(text, &self.topology);
+        let parts = cell_rows::split(text, Commas::Split);
+        let count = parts.len();
+        if count == 1 || parts.iter().any(|part| cell::transaction(part, &self.topology).is_err()) {
+            return said;
+        }
+        self.warnings.add(Kind::Commas, line, || {
+            format!(
+                "the transfers in this cell are read as one transaction, and take effect together or not at all; \
+                 --split-commas reads them as {count} rows"
+            )
+});
+        let what = format!("{} has commas between rows", excerpt(text));
+        said.map_err(|_| invalid(what, "semicolons between them, or the flag --split-commas"))
+    }
+
     fn command(&mut self, text: &str, row: &DataRow<'_>) -> Result<Command, Mistake> {
-        Ok(match cell::transaction(text, &self.topology)? {
+        Ok(match self.transaction(text, row.line)? {
             Said::Command(command) => command,
             Said::Transaction(transfers) => self.transfers(transfers),
             Said::Keyed(transfers, keyed) => {

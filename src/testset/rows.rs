@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use super::cell::excerpt;
-use super::semicolons::begins_row;
+use super::cell_rows::begins_row;
 use super::{Fault, Mistake, coordinator, invalid, keyed};
 
 /// Maximum size of a row or of an unfinished quote. A list of 9,000 servers takes a tenth of it.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::cell::{self, Said};
 use super::layout::Layout;
 use super::text::{decode, plain};
-use super::{Command, Warnings, semicolons};
+use super::{Command, Commas, Warnings, cell_rows};
 use crate::config::Topology;
 use crate::types::NodeId;
 
@@ -25,6 +25,13 @@ pub struct Guess {
     pub evidence: String,
 }
 
+impl Guess {
+    /// Whether files for this bank usually expect each set to begin with fresh balances.
+    pub(crate) fn expects_reset(&self) -> bool {
+        self.topology.accounts == MORE_ACCOUNTS
+    }
+}
+
 /// What the rows of a file name.
 #[derive(Default)]
 struct Named {
@@ -39,8 +46,8 @@ struct Named {
 }
 
 /// Returns the bank for a file if it is another one than `usual`.
-pub fn guess(bytes: &[u8], usual: &Topology) -> Option<Guess> {
-    let named = Named::read(&decode(bytes).ok()?, usual);
+pub fn guess(bytes: &[u8], usual: &Topology, commas: Commas) -> Option<Guess> {
+    let named = Named::read(&decode(bytes).ok()?, usual, commas);
     let (mut topology, mut evidence) = (*usual, Vec::new());
     let servers = named.servers.last().map_or(0, |server| server.0);
     // Fifteen servers may as well be three clusters of five.
@@ -66,14 +73,14 @@ pub fn guess(bytes: &[u8], usual: &Topology) -> Option<Guess> {
 
 impl Named {
     /// Passes over whatever is malformed, which the parser reports later.
-    fn read(text: &str, usual: &Topology) -> Named {
+    fn read(text: &str, usual: &Topology, commas: Commas) -> Named {
         let any = Topology { clusters: 1000, servers_per_cluster: 3, ..*usual };
         let (mut named, mut layout) = (Named::default(), Layout::new(text, &any));
         while let Ok(Some(row)) = layout.next_row(&mut Warnings::default()) {
             for list in [row.field(2), row.field(3)] {
                 named.servers.extend(cell::servers(list, "servers", &any).ok().flatten().unwrap_or_default());
             }
-            for text in semicolons::split(row.field(1)) {
+            for text in cell_rows::split(row.field(1), commas) {
                 let commands = match cell::transaction(text, &any) {
                     Ok(Said::Command(command) | Said::Grouped(command)) => vec![command],
                     Ok(Said::Transaction(all) | Said::Keyed(all, _) | Said::CoordinatorFails(all)) => {

@@ -25,6 +25,7 @@ pub(super) enum Kind {
     NoLists,
     NoNumbers,
     Semicolons,
+    Commas,
     Column,
 }
 

@@ -77,7 +77,7 @@ fn format(disk: &MemDisk) -> Wal<MemDisk> {
 /// A leader proposes all its votes again in the turn in which it prepares, which takes more than
 /// the reserve. Unless the server secures space for messages to itself as well, a full disk stops
 /// it at every start.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn votes_without_room_to_be_proposed_again_wait_for_space() {
     let disk = MemDisk::new();
     let mut wal = format(&disk);

@@ -1,6 +1,9 @@
 //! The parts of the library without server processes: the protocol in virtual time, the log, the
 //! parsers and the reports, and the project's rules for its sources.
 
+// Without the feature, the long tests are compiled as functions that nobody calls.
+#![cfg_attr(not(feature = "full"), allow(dead_code))]
+
 mod alone;
 mod cluster;
 mod digests;
@@ -9,6 +12,9 @@ mod history;
 mod net;
 mod planted_bugs;
 mod report;
+#[cfg(feature = "full")]
+#[path = "../support/schema.rs"]
+mod schema;
 mod sim;
 mod testset;
 mod tidy;

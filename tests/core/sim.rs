@@ -38,15 +38,20 @@ fn plan(first: u64, end: u64) -> Plan {
     Plan { first, end, limit: None, jobs: None, keep_going: true, progress: None, bar: false }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn random_worlds_lose_no_money_and_come_to_rest() {
     let first = number("SIM_FROM").unwrap_or(FIRST);
     let totals = soak(&plan(first, first + number("SIM_SEEDS").unwrap_or(SEEDS)));
     good(&totals.expect("no file is involved"));
 }
 
-/// Seeds that failed once because of a bug in the core or the simulator.
 #[test]
+fn a_few_worlds_lose_no_money_and_come_to_rest() {
+    good(&soak(&plan(0, 3)).expect("no file is involved"));
+}
+
+/// Seeds that failed once because of a bug in the core or the simulator.
+#[cfg_attr(feature = "full", test)]
 fn seeds_that_failed_once_stay_clean() {
     let text = include_str!("../../data/seeds.txt");
     let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
@@ -64,7 +69,7 @@ fn seeds_that_failed_once_stay_clean() {
 
 /// Recording changes nothing. For nearly every transfer that a client heard of as committed, the
 /// page shows a YES of each shard, or its execution.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_recorded_run_is_the_same_and_shows_why_transfers_committed() {
     let (mut explained, mut committed) = (0, 0);
     for seed in 0..12 {
@@ -93,7 +98,7 @@ fn a_recorded_run_is_the_same_and_shows_why_transfers_committed() {
 }
 
 /// A seed determines the trace, its hash and the summary.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_seed_decides_everything() {
     for seed in 0..8 {
         let lines = || Rc::new(RefCell::new(VecDeque::new()));
@@ -172,7 +177,7 @@ fn the_command_fails_a_suite_with_a_gap() {
 /// A report contains the plan, the last lines of the world and of each server, the rule, and a
 /// command that reproduces the run. No seed fails, so this test stops one in the middle, like a
 /// violated rule would. `make mutants` checks the reports of real failures.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_violation_tells_what_led_to_it_and_how_to_see_it_again() {
     const SEED: u64 = 3;
     thread_local!(static LINES: Cell<u32> = const { Cell::new(0) });
@@ -222,7 +227,7 @@ fn a_violation_tells_what_led_to_it_and_how_to_see_it_again() {
 
 /// The command line: one seed twice with the same hash, a range that is interrupted and resumed,
 /// and wrong arguments.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn the_command_repeats_seeds_and_resumes_ranges() {
     let bank = |args: &[&str]| {
         let output =
@@ -260,7 +265,7 @@ fn the_command_repeats_seeds_and_resumes_ranges() {
 
 /// `bank sim --log | head` must not end in a panic, which would look like a violation. The run
 /// continues to its verdict.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_log_that_nobody_reads_to_its_end_is_no_violation() {
     let mut bank = Command::new(env!("CARGO_BIN_EXE_bank"))
         .args(["sim", "--seed", "3", "--log"])

@@ -18,7 +18,7 @@ fn transfer(from: u64, to: u64, amount: i64) -> Op {
 /// D2 votes YES, the client gets its answer, and D2 is cut off before it confirms the outcome. The
 /// client's mark at D1 must not pass that transaction, so the session's window is full after 65,536
 /// more. The client then needs another session. Otherwise everything else at D1 would wait for D2.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_partner_without_a_majority_does_not_use_up_the_window() {
     let topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 8, initial_balance: 1 << 40 };
     let mut world = World::new(Options {

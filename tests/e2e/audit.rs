@@ -10,7 +10,7 @@ use shardpaxosbank::client::Bank;
 use shardpaxosbank::internal::protocol::bank::Event;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request};
 
-use crate::process::{Processes, name_in};
+use crate::support::processes::{Processes, name_in};
 use crate::support::{LIMIT, eventually, put, run};
 
 const FIRST_FILE: &str = "journal-0000000000000000";

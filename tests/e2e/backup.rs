@@ -16,7 +16,7 @@ use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
 use shardpaxosbank::ledger::Account;
 
-use crate::process::{Guest, Processes, name_in};
+use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{
     LIMIT, Ran, Running, audit, audit_set, bank, data, eventually, load, model_of, put, run, temp,
 };
@@ -53,7 +53,7 @@ fn serve(dir: &Path, topology: &Topology) -> BTreeMap<u64, u64> {
 
 /// Each copy is a complete bank with all its money, although transfers across shards are under way
 /// all the time.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_copy_of_a_bank_under_load_is_a_whole_bank() {
     let all = Processes::start(|text| text.replace("[servers]", "[keep]\nsnapshot_mib = 1\n[servers]"));
     let topology = all.topology();
@@ -96,7 +96,7 @@ fn a_copy_of_a_bank_under_load_is_a_whole_bank() {
 
 /// A copy contains every transfer that a client was told about, even if all servers were killed
 /// before any disk recorded that it was decided.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_copy_of_a_bank_that_was_killed_holds_what_was_committed() {
     let mut all = Processes::start(|text| {
         text.replace("accounts = 30\ninitial_balance = 100", "accounts = 3000\ninitial_balance = 10")
@@ -130,7 +130,7 @@ fn a_copy_of_a_bank_that_was_killed_holds_what_was_committed() {
 /// A client opens a session after the copy is made, and survives the loss of the bank. If the
 /// restored bank issued the same session number again, two clients would share registers, and a
 /// transfer across shards could take effect in one shard only.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_client_that_outlives_its_bank_shares_no_session_with_others() {
     let mut all = Processes::start(|text| text);
     let connect = |all: &Processes| Bank::connect(&all.path).expect("a bank").with_timeout(LIMIT);
@@ -229,7 +229,7 @@ fn a_restored_bank_has_its_named_accounts_with_their_keys_and_reservations() {
     );
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn what_is_no_whole_copy_is_refused_by_name() {
     let dir = temp();
     let kept = dir.path().join("bank");
@@ -283,7 +283,7 @@ fn what_is_no_whole_copy_is_refused_by_name() {
 
 /// The root of a volume is never empty and cannot be replaced. Others may read it, but nothing that
 /// is written into it.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn copies_and_restored_directories_are_private_and_fit_into_a_volume() {
     fn assert_private(path: &Path) {
         let mode = path.metadata().expect("it is there").permissions().mode() & 0o777;

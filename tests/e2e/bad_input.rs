@@ -3,7 +3,8 @@
 
 use std::net::TcpListener;
 
-use crate::process::config_text;
+use crate::support::ports::free_ports;
+use crate::support::processes::config_text;
 use crate::support::{Ran, Running, bank, put, run, temp};
 
 const LIVE: &str = "\"[S1, S2, S3, S4, S5, S6, S7, S8, S9]\"";
@@ -46,7 +47,7 @@ fn malformed_rows_name_file_and_line() {
         "F(S10)",
         "F(n0)",
         "R(S)",
-        "F(4)",
+        "F(40)",
         "(1, 2, 3) (4, 5)",
     ] {
         assert_bad_file(&format!("{good},\"{bad}\",\n"), &["bad.csv:2"]);
@@ -158,9 +159,9 @@ fn the_configuration_is_found() {
     };
     assert_refused(&in_place(None), &["cluster.toml", "No such file", "`bank init DIR`", "BANK_CONFIG"]);
     assert_refused(&in_place(Some("other.toml")), &["other.toml", "No such file"]);
-    put(dir.path(), "cluster.toml", &config_text(1, &crate::process::free_ports(3)));
+    put(dir.path(), "cluster.toml", &config_text(1, &free_ports(3)));
     assert!(in_place(None).with_code(1).err.contains("start them with `bank up`"));
-    put(dir.path(), "other.toml", &config_text(1, &crate::process::free_ports(3)));
+    put(dir.path(), "other.toml", &config_text(1, &free_ports(3)));
     assert!(in_place(Some("other.toml")).with_code(1).err.contains("`bank up other.toml`"));
 }
 
@@ -227,7 +228,7 @@ fn what_is_missing_is_named_by_every_command() {
 fn a_bank_that_nobody_started_is_named_with_the_command_that_starts_it() {
     let dir = temp();
     let sets = put(dir.path(), "good.csv", "1,(1),[S1]\n");
-    let config = put(dir.path(), "cluster.toml", &config_text(1, &crate::process::free_ports(3)));
+    let config = put(dir.path(), "cluster.toml", &config_text(1, &free_ports(3)));
     let start = format!("start them with `bank up {}`", dir.path().display());
     assert_refused(&run(&["run", &sets, "--config", &config, "--json"]), &["no server answers", &start]);
     assert_refused(&run(&["client", "--config", &config]), &["no server answers", &start]);
@@ -292,7 +293,7 @@ fn a_port_in_use_is_named_before_anything_is_formatted() {
 #[test]
 fn an_unformatted_directory_is_not_made_a_server_by_accident() {
     let dir = temp();
-    let config = put(dir.path(), "cluster.toml", &config_text(1, &crate::process::free_ports(3)));
+    let config = put(dir.path(), "cluster.toml", &config_text(1, &free_ports(3)));
     let kept = dir.path().join("kept").display().to_string();
     let ran = run(&["node", "--config", &config, "--server", "S1", "--data-dir", &kept]);
     assert_refused(&ran, &["--data-dir", "format"]);

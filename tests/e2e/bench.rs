@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::resp::tool;
+use crate::support::programs::tool;
 use crate::support::{Ran, run, temp};
 
 fn bench(arguments: &[&str]) -> Ran {
@@ -85,7 +85,7 @@ fn named_accounts_are_measured_and_their_books_checked() {
     measure_named(&[]);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn named_accounts_are_measured_through_resp() {
     measure_named(&["--resp"]);
 }
@@ -98,7 +98,7 @@ fn a_short_run_measures_whole_batches() {
     assert!(number(&said, "/committed") > 0.0 && number(&said, "/throughput_tps") > 0.0, "{said}");
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_fixed_rate_is_kept_and_processes_are_measured() {
     let shape = ["--processes", "--batch", "10", "--rate", "1000", "--mix", "smallbank", "--json"];
     let said = object(bench(&shape));
@@ -153,8 +153,8 @@ fn the_former_forecast_is_refused_by_name() {
 }
 
 /// A browser shows the page with a script that reports the size of each plot.
-#[test]
-fn a_report_shows_every_plot_in_a_browser() {
+#[cfg_attr(feature = "full", test)]
+fn interop_a_report_shows_every_plot_in_a_browser() {
     let dir = temp();
     let place = dir.path().join("report");
     let shown = place.display().to_string();
@@ -207,4 +207,14 @@ fn a_report_shows_every_plot_in_a_browser() {
         let [width, height] = [width, height].map(|side| side.parse::<u32>().expect("a number"));
         assert!(width > 600 && height > 200 && rest.starts_with("true"), "{plot}: {said:.40}");
     }
+}
+
+#[test]
+fn only_a_build_that_is_not_the_fast_one_says_so() {
+    let ran =
+        run(&["bench", "--servers", "1", "--batch", "10", "--seconds", "0.2", "--warm-up", "0", "--json"])
+            .with_code(0);
+    let is_release = env!("CARGO_BIN_EXE_bank").ends_with("/release/bank");
+    assert_eq!(ran.err.contains("not the fast one"), !is_release, "{ran:?}");
+    assert!(ran.out.replace(' ', "").contains(&format!("\"optimised\":{is_release}")), "{ran:?}");
 }

@@ -10,7 +10,7 @@ use serde_json::Value;
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
 
-use crate::process::Processes;
+use crate::support::processes::Processes;
 use crate::support::{Running, bank, eventually, numbered, put, run};
 
 /// Runs transfers until `stop` is set, and counts the committed ones. The others lack money or meet
@@ -41,7 +41,7 @@ fn slots_with_values(place: &Path, from: u64) -> Vec<u64> {
     values.map(|r| r["slot"].as_u64().expect("a slot")).collect()
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_server_that_was_away_for_long_goes_on_from_a_snapshot() {
     // The state is large enough for several pieces, and servers keep as little log as that allows.
     let mut all = Processes::start_clusters(1, |text| {

@@ -9,9 +9,10 @@ use shardpaxosbank::internal::connections::admin_command::AdminCommand;
 use shardpaxosbank::ledger::{Amount, Request};
 use shardpaxosbank::types::{NodeId, Transfer};
 
-use crate::local::{Local, Stops, base_port};
-use crate::process::Guest;
+use crate::local::{Local, Stops};
 use crate::support::browser::Browser;
+use crate::support::ports::base_port;
+use crate::support::processes::Guest;
 use crate::support::{Running, bank, run, temp};
 
 /// Types into the search field, and waits until the answer begins like this.
@@ -46,8 +47,8 @@ fn is_red(browser: &mut Browser, selector: &str, beginning: &str) -> bool {
 }
 
 /// The tour has transfers across shards, and aborts that reach no log.
-#[test]
-fn the_console_counts_as_the_prompt_does() {
+#[cfg_attr(feature = "full", test)]
+fn interop_the_console_counts_as_the_prompt_does() {
     let (input, mut keys) = std::io::pipe().expect("a pipe");
     let mut command = bank(&["demo", "--interactive"]);
     // The tour leaves its trace in this directory.
@@ -74,8 +75,8 @@ fn the_console_counts_as_the_prompt_does() {
     browser.until("document.querySelector('#aborted').textContent.includes('no quorum')");
 }
 
-#[test]
-fn processes_count_each_transaction_once_and_show_an_outage() {
+#[cfg_attr(feature = "full", test)]
+fn interop_processes_count_each_transaction_once_and_show_an_outage() {
     let dir = temp();
     let place = dir.path().join("bank").display().to_string();
     let path = format!("{place}/cluster.toml");
@@ -152,8 +153,8 @@ fn the_books_are_shown(browser: &mut Browser, bank: &Bank, name: &str) {
     shows(browser, "#found tbody", &format!("{name} → world/EUR 2"));
 }
 
-#[test]
-fn people_see_the_bank_and_find_accounts_and_transactions() {
+#[cfg_attr(feature = "full", test)]
+fn interop_people_see_the_bank_and_find_accounts_and_transactions() {
     let bank = Local::started();
     let config = config_file::load(Path::new(&bank.config)).expect("a sound configuration").context;
     let endpoints = &config.addresses[&NodeId(2)];

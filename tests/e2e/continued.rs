@@ -74,7 +74,7 @@ fn state_carries_over_between_processes() {
 
 /// Set 1 has its own accounts, and its outcomes were printed before the process was killed, so all
 /// of them must persist.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_killed_run_is_continued() {
     let dir = temp();
     let kept = dir.path().join("kept").display().to_string();
@@ -113,7 +113,7 @@ fn a_killed_run_is_continued() {
 }
 
 /// Checks that a used directory is refused under all wrong conditions, and stays unchanged.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_directory_that_does_not_fit_is_refused_and_left_alone() {
     let dir = temp();
     let place = |name: &str| dir.path().join(name);
@@ -177,7 +177,7 @@ fn a_directory_that_does_not_fit_is_refused_and_left_alone() {
     assert_eq!([1, 2, 11, 12].map(|a| held[&a]), [95, 105, 105, 95]);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_directory_in_use_is_refused() {
     let dir = temp();
     let kept = dir.path().join("kept").display().to_string();

@@ -5,8 +5,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
-use crate::process::Processes;
 use crate::resp::talk;
+use crate::support::processes::Processes;
 use crate::support::{LIMIT, eventually, peak_memory_kb, put, set_text};
 
 fn connect(address: &str) -> TcpStream {
@@ -22,7 +22,7 @@ fn answers(address: &str) -> bool {
     stream.write_all(b"PING\r\n").is_ok() && stream.read_exact(&mut said).is_ok() && said == *b"+PONG\r\n"
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_server_with_few_descriptors_bears_a_crowd() {
     let mut all = Processes::start_clusters(1, |text| text);
     all.kill(1);
@@ -55,7 +55,7 @@ fn a_server_with_few_descriptors_bears_a_crowd() {
 /// Many connections send as much as their sockets accept to a leader, and read nothing. Whether
 /// the leader's heartbeats stay in time depends on the machine, so the unit tests of `connections`
 /// count the requests in each turn instead.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn the_bank_serves_others_beside_clients_that_never_read() {
     let all = Processes::start_clusters(1, |text| text);
     let leader = all.leader(1..=3);

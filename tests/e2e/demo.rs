@@ -5,7 +5,8 @@ use std::io::{PipeWriter, Write};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::resp::{talk, tool};
+use crate::local::get;
+use crate::resp::talk;
 use crate::support::{Running, bank, eventually, temp};
 
 /// A demo at its prompt, and the addresses that it has named.
@@ -40,13 +41,15 @@ impl Demo {
 #[test]
 fn the_named_addresses_answer() {
     let demo = Demo::start(&[]);
-    assert!(tool("curl", &["-sf", &demo.console]).contains("<title>"));
+    let port = demo.console.trim_end_matches('/').rsplit(':').next().and_then(|port| port.parse().ok());
+    let page = get(port.expect("a port"), "/");
+    assert!(page.starts_with("HTTP/1.1 200") && page.contains("<title>"), "{page}");
     assert_eq!(talk(&demo.redis, b"TRANSFER 7 2007 3 KEY first\r\n"), "+OK\r\n");
     assert_eq!(talk(&demo.redis, b"BALANCE 2007\r\n"), ":13\r\n");
     demo.quit();
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn the_load_flows_while_the_prompt_waits() {
     let demo = Demo::start(&["--load"]);
     for account in [1000, 2000, 3000] {
@@ -59,7 +62,7 @@ fn the_load_flows_while_the_prompt_waits() {
     demo.quit();
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn the_load_changes_no_outcome_of_the_tour() {
     let outcomes = |flags: &[&str]| {
         let (mut command, dir) = (bank(&[&["demo", "--json"], flags].concat()), temp());

@@ -8,7 +8,8 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::local::{Local, Stops, base_port};
+use crate::local::{Local, Stops};
+use crate::support::ports::base_port;
 use crate::support::{eventually, run, temp};
 
 fn read(page: &str) -> String {
@@ -75,14 +76,14 @@ fn run_page(page: &str) -> String {
     printed
 }
 
-#[test]
-fn the_readme_moves_money() {
+#[cfg_attr(feature = "full", test)]
+fn interop_the_readme_moves_money() {
     let printed = run_page("README.md");
     assert!(printed.contains("\n1250\nOK\n"), "{printed}");
 }
 
-#[test]
-fn the_commands_of_the_manual_run() {
+#[cfg_attr(feature = "full", test)]
+fn interop_the_commands_of_the_manual_run() {
     let docs = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs")).expect("the manual");
     let names = docs.map(|entry| format!("docs/{}", entry.expect("a page").file_name().display()));
     let pages: Vec<String> = names.filter(|page| page.ends_with(".md") && !blocks(page).is_empty()).collect();

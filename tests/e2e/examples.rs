@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::process::Processes;
+use crate::support::processes::Processes;
 use crate::support::{eventually, temp};
 
 /// `cargo test` builds the examples beside the executable.
@@ -19,7 +19,7 @@ fn output(mut command: Command) -> String {
     String::from_utf8(ran.stdout).expect("text")
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn examples_do_what_they_say() {
     let all = Processes::start(|text| text.replace("accounts = 30", "accounts = 600"));
     let mut transfer = example("transfer");

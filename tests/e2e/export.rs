@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Selection, Stamp};
 
-use crate::process::{Processes, name_in};
 use crate::requests::three_running_shards;
+use crate::support::processes::{Processes, name_in};
 use crate::support::{LIMIT, Ran, Running, bank, put, run};
 
 const NAMES: [&str; 3] = ["=1+1/EUR", "@a,\"b\";-c/EUR", " 'Zoë\u{202e}/EUR"];
@@ -102,7 +102,7 @@ fn warehouse(all: &Processes, servers: &[String]) -> (Ran, String) {
         command.arg(&file).env("BANK_URLS", servers.join(","));
         Running::start(command).finish().with_code(0)
     };
-    let [mut example, mut query] = ["/usr/bin/python3"; 2].map(Command::new);
+    let [mut example, mut query] = ["python3"; 2].map(Command::new);
     example.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/warehouse.py"));
     let select = "SELECT stamp, type, ifnull(sum(amount), 0) FROM entries LEFT JOIN transfers USING (stamp) \
                   GROUP BY stamp UNION ALL SELECT 'all', 'transfers', sum(amount) FROM transfers";
@@ -143,8 +143,8 @@ fn restore(all: &mut Processes, copy: &str) {
     all.launch_all(&[1, 2, 3]);
 }
 
-#[test]
-fn consumers_outlive_servers_and_notice_a_restore() {
+#[cfg_attr(feature = "full", test)]
+fn interop_consumers_outlive_servers_and_notice_a_restore() {
     let mut all = three_running_shards();
     let (bank, [a, b]) = (connect(&all), [1, 2].map(|shard| name_in(&all, shard).parse().expect("a name")));
     let pay = |key, amount| bank.execute(Request::transfer(key, &a, &b, Amount(amount))).expect("it pays");

@@ -9,8 +9,9 @@ use std::path::Path;
 
 use shardpaxosbank::internal::storage::WITNESS;
 
-use crate::process::Processes;
-use crate::support::{eventually, put, set_text, traced, whole_trace};
+use crate::support::processes::Processes;
+use crate::support::programs::{traced, whole_trace};
+use crate::support::{eventually, put, set_text};
 
 /// All calls by which a server could tell others something, or write.
 const CALLS: &str = "trace=write,writev,sendto,sendmsg,pwrite64,pwritev,fsync,fdatasync";
@@ -102,12 +103,12 @@ fn calls_fail(call: &str, first: usize, files: &[&str]) {
     panic!("no {call} failed for {missing:?}");
 }
 
-#[test]
-fn a_sync_that_fails_ends_the_server() {
+#[cfg_attr(feature = "full", test)]
+fn interop_a_sync_that_fails_ends_the_server() {
     calls_fail("fdatasync", 15, &["wal-00000001.seg"]);
 }
 
-#[test]
-fn a_write_that_fails_ends_the_server() {
+#[cfg_attr(feature = "full", test)]
+fn interop_a_write_that_fails_ends_the_server() {
     calls_fail("pwrite64", 14, &["mark", "wal-00000000.seg.new", "wal-00000001.seg"]);
 }

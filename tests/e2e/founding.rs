@@ -3,8 +3,8 @@
 
 use shardpaxosbank::internal::connections::status::Role;
 
-use crate::local::base_port;
-use crate::process::{Guest, Processes};
+use crate::support::ports::base_port;
+use crate::support::processes::{Guest, Processes};
 use crate::support::{eventually, put, run, set_text, temp};
 
 /// S3 is down while S1 and S2 move money. Then S2 loses its volume, and S1 is down. If the disk

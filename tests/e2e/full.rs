@@ -282,7 +282,7 @@ impl Drop for Bank {
 
 const FULL: Outcome = Outcome::Aborted(Reason::StorageFull);
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn full_disks_refuse_new_work_and_nothing_else() {
     let mut bank = Bank::start();
     bank.recovers();
@@ -310,7 +310,7 @@ fn full_disks_refuse_new_work_and_nothing_else() {
 
 /// If the leader's disk is full, another server takes over the leadership, and the full one catches
 /// up later.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn one_full_disk_stops_nothing() {
     let mut bank = Bank::start();
     bank.recovers();

@@ -3,8 +3,8 @@
 use shardpaxosbank::client::{AccountId, Bank, Error, Reason, Transfer};
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 
-use crate::process::{Guest, Processes};
 use crate::stored::reach_level;
+use crate::support::processes::{Guest, Processes};
 use crate::support::{LIMIT, put, run, typed};
 
 /// Two clusters with ten accounts each: their first later accounts.
@@ -37,7 +37,7 @@ fn sets_and_the_prompt_know_them(all: &Processes) {
     assert!(said.contains("(1045, 1100, 3)") && said.contains("rent"), "{said}");
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn new_accounts_work_for_everybody_and_stay() {
     let mut all = Processes::start_clusters(2, |text| text);
     // This program connects before the bank grows.

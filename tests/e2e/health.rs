@@ -25,7 +25,8 @@ use shardpaxosbank::internal::net::encode;
 use shardpaxosbank::types::NodeId;
 
 use crate::local::Local;
-use crate::process::{Guest, Processes, config_text, free_ports};
+use crate::support::ports::free_ports;
+use crate::support::processes::{Guest, Processes, config_text};
 use crate::support::{LIMIT, Running, bank, data, eventually, put, run};
 use prometheus::Recording;
 
@@ -154,7 +155,7 @@ fn swapped(a: u16, b: u16) -> [(u16, u16); 2] {
 /// These two alerts judge the machine on which the test runs.
 const ABOUT_THE_BANK: &str = r#"alertname!~"BankDiskSlow|BankDiskNearlyFull""#;
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_healthy_bank_raises_nothing_whatever_strangers_and_clients_get_wrong() {
     let bank = Watched::start(2, "");
     // A server of another bank claims to be S2.
@@ -200,7 +201,7 @@ fn a_healthy_bank_raises_nothing_whatever_strangers_and_clients_get_wrong() {
     of_a_later_release.fires("BankWarning", "");
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_server_with_two_peers_swapped_is_not_ready_until_it_is_mended() {
     let mut bank = Watched::start(1, "");
     bank.restart_with(3, &swapped(bank.port(1, PEER), bank.port(2, PEER)));
@@ -241,7 +242,7 @@ fn a_server_with_two_client_addresses_swapped_is_not_ready() {
     bank.status_says(1, "S2 turned it away: it looks for S1, this is S2");
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_wrong_address_of_a_server_that_is_up_is_a_fault() {
     let mut bank = Watched::start(1, "");
     let nobody = free_ports(1)[0];
@@ -250,7 +251,7 @@ fn a_wrong_address_of_a_server_that_is_up_is_a_fault() {
     bank.record_when(3, "unreachable_servers", 0.0).fires("BankServerUnreachable", r#"server="S3""#);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn clusters_that_refuse_each_other_stay_ready_but_are_not_well() {
     let mut bank = Watched::start(2, "");
     // Each server of C2 has moved to the address of the next one, and C1 was not told.
@@ -275,7 +276,7 @@ fn clusters_that_refuse_each_other_stay_ready_but_are_not_well() {
     bank.is_well();
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn dead_servers_are_reported_down_to_the_last_one() {
     let mut bank = Watched::start(2, "");
     bank.all.kill(6);
@@ -325,7 +326,7 @@ fn a_cluster_that_elects_often_is_reported() {
     recording.fires("BankElectsOften", r#"shard="D1""#);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn bank_up_names_a_server_that_is_cut_off() {
     let local = Local::started();
     admin::ask(&context_of(&local.config), NodeId(2), &AdminCommand::Fail).expect("S2 answers");

@@ -15,7 +15,8 @@ use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::NodeId;
 use tempfile::TempDir;
 
-use crate::process::{Guest, config_text, free_ports};
+use crate::support::ports::free_ports;
+use crate::support::processes::{Guest, config_text};
 use crate::support::{
     LIMIT, Running, audit, audit_set, bank, eventually, peak_memory_kb, put, run, set_text, temp,
 };

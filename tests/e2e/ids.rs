@@ -1,10 +1,10 @@
 //! Transfers with an id take effect once or not at all, whichever servers are asked for them, and
 //! however often.
 
-use crate::process::{Guest, Processes};
+use crate::support::processes::{Guest, Processes};
 use crate::support::{bank, eventually, put, run};
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_transfer_with_an_id_takes_effect_once_at_whatever_servers() {
     let mut all = Processes::start(|text| text);
     let session = Guest::of(&all, 4).ask("SESSION");
@@ -83,7 +83,7 @@ fn open_sessions(guest: &mut Guest) -> (usize, usize) {
 }
 
 /// The leaders of all shards have to learn from each other that they may issue more sessions.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn thousands_of_clients_get_a_session_each() {
     let all = Processes::start(|text| text);
     let mut guest = Guest::of(&all, 1);
@@ -95,7 +95,7 @@ fn thousands_of_clients_get_a_session_each() {
 }
 
 /// A client that opens as many sessions as a bank keeps must not lock out all other clients.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_burst_of_sessions_locks_nobody_out() {
     let all = Processes::start_with_level(3, 0, |text| {
         text.replace("[servers]", "[timeouts]\nsession_idle_timeout_ms = 300000\n[servers]")
@@ -117,7 +117,7 @@ fn a_burst_of_sessions_locks_nobody_out() {
 }
 
 /// Two servers receive the same ids at the same time, some of them for different transfers.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn servers_that_carry_out_the_same_ids_at_once_come_to_the_same_end() {
     let all = Processes::start(|text| text);
     let mut one = Guest::of(&all, 1);
@@ -153,7 +153,7 @@ fn servers_that_carry_out_the_same_ids_at_once_come_to_the_same_end() {
 
 /// Each call of the command line is a client of its own, and must not leave its locks to the next
 /// one.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn one_call_after_the_other_finds_no_lock_of_the_last() {
     let all = Processes::start(|text| text);
     let client = |arguments: &[&str]| run(&[&["client", "--config", &all.path], arguments].concat());
@@ -165,7 +165,7 @@ fn one_call_after_the_other_finds_no_lock_of_the_last() {
 
 /// One server has a different configuration and rejects the client. The others serve it, and their
 /// answers count.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_server_that_turns_a_client_away_is_not_the_bank() {
     let mut all = Processes::start(|text| text);
     let text = std::fs::read_to_string(&all.path).expect("a file");

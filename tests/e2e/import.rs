@@ -5,7 +5,7 @@ use std::fs::read_to_string;
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Direction, Request};
 
-use crate::process::Processes;
+use crate::support::processes::Processes;
 use crate::support::{data, put, run, temp};
 
 fn sample(name: &str) -> String {

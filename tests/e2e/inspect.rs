@@ -8,7 +8,7 @@ use shardpaxosbank::client::{AccountId, Bank, Transfer};
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
 
-use crate::process::{Guest, Processes, name_in};
+use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, audit, audit_set, data, eventually, put, run, set_text, temp, typed};
 
 /// The committed transactions that `bank log` lists, and the ranges of slots that it reports as
@@ -49,7 +49,7 @@ fn the_logs_of_several_servers_are_told_apart() {
     assert!(alone.iter().all(|line| line.get("server").is_none()), "{alone:?}");
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_log_lists_exactly_what_the_clients_were_told() {
     let dir = temp();
     let kept = dir.path().join("bank");
@@ -118,7 +118,7 @@ fn dumped(dir: &Path, arguments: &[&str]) -> Vec<String> {
     ran.out.lines().map(String::from).collect()
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_dump_of_some_slots_shows_those_and_no_others() {
     let dir = temp();
     let kept = dir.path().join("bank");
@@ -164,7 +164,7 @@ fn a_dump_of_some_slots_shows_those_and_no_others() {
 
 /// Snapshots every MiB, and no log that is not needed. All money must be there after each restart,
 /// the disk use must stay bounded, and all servers must list the same remaining transactions.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_bank_goes_on_from_its_snapshots() {
     let topology = Topology { clusters: 1, servers_per_cluster: 3, accounts: 400, initial_balance: 1000 };
     let flags = ["--clusters", "1", "--accounts", "400", "--balance", "1000", "--json"];
@@ -263,7 +263,8 @@ fn a_dump_shows_requests_of_named_accounts_and_the_lists_say_that_they_lack_them
 
     let file = put(all.dir.path(), "none.csv", &set_text(1, &all.topology(), &["(1)".into()]));
     let said = typed(&["run", &file, "--config", &all.path], "log S1\nlog\ntotal\n");
-    assert_eq!(said.matches("This covers only numbered accounts.").count(), 3, "{said}");
+    assert_eq!(said.matches("This covers only numbered accounts.").count(), 1, "{said}");
+    assert!(said.contains("│ payment between named accounts") && said.contains("   — ("), "{said}");
     assert!(said.contains("Total: 2000 units, as when the bank began"), "{said}");
 
     guest.send("INFO server");

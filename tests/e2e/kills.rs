@@ -14,10 +14,10 @@ use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::{AccountId, NodeId, Transfer};
 
 use crate::inspect::transfer;
-use crate::process::{Guest, Processes};
 use crate::support::harm::{Harm, Tally};
 use crate::support::load::state::{Logs, State, has_journal};
 use crate::support::load::{Load, pause, verdict};
+use crate::support::processes::{Guest, Processes};
 use crate::support::{LIMIT, Ran, eventually, numbered, run};
 
 /// The requests per second once every server has a snapshot.
@@ -183,7 +183,7 @@ impl Torture {
     }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn servers_that_are_killed_again_and_again_lose_and_repeat_nothing() -> Result<(), String> {
     let kills: u64 = std::env::var("TORTURE_KILLS").ok().and_then(|n| n.parse().ok()).unwrap_or(8);
     let mut torture = Torture::new(kills);
@@ -217,4 +217,23 @@ fn servers_that_are_killed_again_and_again_lose_and_repeat_nothing() -> Result<(
     let never = torture.tally.never_met();
     assert!(kills < LONG || never.is_empty(), "no server met {never:?}");
     Ok(())
+}
+
+#[test]
+fn acknowledged_transfers_outlive_the_kill_of_a_leader_and_of_all_servers() {
+    let mut all = Processes::start_clusters(1, |text| text);
+    let pay = |all: &Processes, server, key: &str| {
+        let mut guest = Guest::of(all, server);
+        eventually("a commit", || (guest.ask(&format!("TRANSFER 1 2 5 KEY {key}")) == "+OK").then_some(()));
+        guest.ask("BALANCE 2")
+    };
+    assert_eq!(pay(&all, 1, "first"), ":105");
+    let leader = all.leader(1..=3);
+    let survivors = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    all.kill(leader);
+    assert_eq!(pay(&all, survivors[0], "second"), ":110");
+    survivors.into_iter().for_each(|server| all.kill(server));
+    // Only one server of this majority has the second transfer.
+    all.launch_all(&[leader, survivors[1]]);
+    assert_eq!(pay(&all, leader, "first"), ":110");
 }

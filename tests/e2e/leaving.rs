@@ -4,11 +4,11 @@
 use std::io::{BufRead, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::process::{Guest, Processes};
+use crate::support::processes::{Guest, Processes};
 
 /// Every server is stopped and started again, leaders first, while clients use the others. Their
 /// transfers share accounts, so they may meet locks, but nothing else may go wrong.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_rolling_restart_fails_no_request() {
     let mut all = Processes::start(|text| text);
     let over = AtomicBool::new(false);

@@ -83,7 +83,7 @@ fn a_flipped_bit_in_each_of_two_files_is_repaired() {
     assert!(!bank.run(0).err.contains("damaged"), "the first start repaired it");
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_bank_runs_without_a_server_whose_directory_is_damaged() {
     let bank = Kept::new();
     let damage = bank.damage_identity();
@@ -103,7 +103,7 @@ fn a_bank_runs_without_a_server_whose_directory_is_damaged() {
     bank.run(0);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_server_whose_directory_is_damaged_rejoins_with_an_empty_one() {
     let bank = Kept::new();
     bank.damage_identity();

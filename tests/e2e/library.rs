@@ -11,8 +11,9 @@ use shardpaxosbank::ledger::{
 };
 use shardpaxosbank::types::NodeId;
 
-use crate::process::{Processes, config_text, free_ports};
 use crate::requests::three_running_shards;
+use crate::support::ports::free_ports;
+use crate::support::processes::{Processes, config_text};
 use crate::support::{LIMIT, eventually, put, run, temp};
 
 type Outcome = Result<Receipt, Error>;
@@ -38,7 +39,7 @@ fn expected(account: u64, done: impl Iterator<Item = Transfer>) -> u64 {
     (100 + moved) as u64
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn several_transfers_take_effect_together() {
     let all = Processes::start(|text| text);
     let bank = connect(&all);
@@ -62,7 +63,7 @@ fn several_transfers_take_effect_together() {
 }
 
 /// Programs on different servers use one key, and the money moves once.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn keys_need_no_session() {
     let mut all = Processes::start(|text| text);
     let bank = connect(&all);
@@ -95,7 +96,7 @@ fn keys_need_no_session() {
     assert_eq!(balances(&bank)[..2], [0, 186]);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn money_can_be_reserved_first() {
     let all = Processes::start(|text| text);
     let bank = connect(&all);
@@ -123,7 +124,7 @@ fn money_can_be_reserved_first() {
         other => panic!("{other:?}"),
     }
 
-    let mut guest = crate::process::Guest::of(&all, 7);
+    let mut guest = crate::support::processes::Guest::of(&all, 7);
     assert_eq!(guest.ask("HOLD 1 2 5 KEY table-7 TTL 60"), "+OK");
     assert_eq!([guest.ask("BALANCE 1 FULL"), guest.line(), guest.line()], ["*2", ":40", ":5"]);
     run(&["client", "--config", &all.path, "void", "1", "--key", "table-7"]).with_code(0);
@@ -167,7 +168,7 @@ fn transfers_within_and_across_shards() {
     assert_eq!(balances(&bank).iter().sum::<u64>(), 3_000);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn threads_share_a_session_and_none_gets_the_ids_of_another() {
     let all = Processes::start(|text| text);
     let session = connect(&all).session().expect("a session");
@@ -190,7 +191,7 @@ fn threads_share_a_session_and_none_gets_the_ids_of_another() {
 
 /// The batch has more transfers than a session has ids, and must have the same result as its
 /// transfers one after the other.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_batch_ends_as_if_one_came_after_the_other() {
     let all = Processes::start(|text| text);
     let bank = connect(&all);
@@ -230,7 +231,7 @@ fn a_batch_ends_as_if_one_came_after_the_other() {
 
 /// The leaders of two clusters are killed while a batch is under way. Each transfer must take
 /// effect once or not at all, as its client is told.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_batch_outlives_its_leaders() {
     let mut all = Processes::start(|text| text.replace("initial_balance = 100", "initial_balance = 1000000"));
     let bank = connect(&all);
@@ -297,7 +298,7 @@ fn a_batch_outlives_its_leaders() {
 
 /// The program's gateway is killed in the middle of a batch, and the next one hangs. Each transfer
 /// shares an account with the one before it, so it would abort if that one's locks remained.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_batch_outlives_its_gateways() {
     let mut all = Processes::start(|text| text.replace("[servers]", "locks = \"exclusive\"\n[servers]"));
     let bank = connect(&all);
@@ -338,7 +339,7 @@ fn a_batch_outlives_its_gateways() {
     assert_eq!(balances(&bank), (1..=30).map(|account| expected(account, done())).collect::<Vec<_>>());
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_program_leaves_a_server_that_is_cut_off_from_the_others() {
     let mut all = Processes::start_clusters(1, |text| text);
     let context = config_file::load(all.path.as_ref()).expect("a sound configuration").context;
@@ -354,7 +355,7 @@ fn a_program_leaves_a_server_that_is_cut_off_from_the_others() {
     eventually("another server answers", || matches!(open(), txn::Outcome::Opened(_)).then_some(()));
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn without_a_majority_the_error_has_the_id_and_a_repetition_the_answer() {
     let mut all = Processes::start(|text| text);
     let bank = connect(&all);
@@ -429,7 +430,7 @@ fn what_a_configuration_lacks_is_named() {
 
 /// Sessions expire soon here. An idle session is replaced by a new one, and its ids are reported as
 /// too old. The time-out of the servers counts, whatever the program's configuration says.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn an_idle_session_is_followed_by_another_one() {
     let all = Processes::start_clusters(1, |text| {
         text.replace("[servers]", "[timeouts]\nsession_idle_timeout_ms = 10000\n[servers]")

@@ -7,12 +7,12 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::process::Processes;
-pub use crate::process::base_port;
+use crate::support::ports::base_port;
+use crate::support::processes::Processes;
 use crate::support::{LIMIT, Ran, Running, bank, data, eventually, put, run, temp};
 
 /// Requests a page from a server, and returns it with its headers.
-fn get(port: u16, path: &str) -> String {
+pub fn get(port: u16, path: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the pages");
     stream.set_read_timeout(Some(LIMIT)).expect("a socket");
     write!(stream, "GET {path} HTTP/1.1\r\nHost: bank\r\nConnection: close\r\n\r\n").expect("room");
@@ -282,7 +282,7 @@ fn what_cannot_be_made_is_refused_by_name() {
 
 /// Without a request, `bank client` reads requests from its input. It does not change the state of
 /// the servers.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn the_prompt_of_a_client() {
     let all = Processes::start_clusters(2, |text| text);
     let ask = |lines: &str| {

@@ -3,6 +3,12 @@
 //!
 //! Every test waits for conditions, with generous limits, and never for time to pass, because
 //! machines may be slow.
+//!
+//! Tests with a heavy load, and those whose names begin with `interop_` because they need another
+//! program, exist only with the feature `full`; see `docs/testing.md`.
+
+// Without the feature, the long tests are compiled as functions that nobody calls.
+#![cfg_attr(not(feature = "full"), allow(dead_code))]
 
 mod audit;
 mod backup;
@@ -32,6 +38,7 @@ mod library;
 mod local;
 mod logs;
 mod past;
+mod perf;
 mod power;
 mod printing;
 mod process;

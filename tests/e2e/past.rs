@@ -9,7 +9,7 @@ use shardpaxosbank::internal::protocol::shard::witness::Memory;
 use shardpaxosbank::internal::storage::{Expected, FileDisk, Overlay, WITNESS, Wal};
 use shardpaxosbank::types::{NodeId, ShardId};
 
-use crate::process::{Guest, Processes};
+use crate::support::processes::{Guest, Processes};
 use crate::support::{eventually, run};
 
 /// Accounts 1 to 10 belong to S1, S2 and S3, and accounts 11 to 20 to the other cluster.
@@ -122,7 +122,7 @@ fn an_older_copy_of_a_disk_makes_no_majority() {
     eventually("S2 counts", || (balance(&all, 1) == ":39").then_some(()));
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_restored_directory_takes_no_part_in_the_copied_bank() {
     let mut all = start();
     let path = |name: &str| all.dir.path().join(name).display().to_string();
@@ -152,7 +152,7 @@ fn a_restored_directory_takes_no_part_in_the_copied_bank() {
     eventually("the others go on", || (balance(&all, 1) == ":39").then_some(()));
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_cluster_of_older_copies_is_shut_out() {
     let mut all = start();
     let old = [1, 2, 3].map(|server| image(&mut all, server));
@@ -179,7 +179,7 @@ fn a_cluster_of_older_copies_is_shut_out() {
     );
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_cluster_on_empty_volumes_founds_no_second_shard() {
     let mut all = start();
     pay(&all, "1 11 60 KEY late");
@@ -206,7 +206,7 @@ fn a_cluster_on_empty_volumes_founds_no_second_shard() {
 }
 
 /// Copies of all servers from one moment are a correct bank, and so is one without marks.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_whole_bank_may_return_from_copies() {
     let mut all = start();
     witnessed(&all, &[1, 2, 3]);

@@ -22,10 +22,10 @@ use shardpaxosbank::internal::storage::{Expected, Identity, Kept, MemDisk, Reten
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::{NodeId, Origin};
 
-use crate::process::free_ports;
 use crate::support::LIMIT;
 use crate::support::load::state::State;
 use crate::support::load::{Load, verdict};
+use crate::support::ports::free_ports;
 
 const TOPOLOGY: Topology =
     Topology { clusters: 2, servers_per_cluster: 3, accounts: 2000, initial_balance: 100 };
@@ -111,8 +111,7 @@ impl Bank {
         let listeners = vec![(listener, Audience::Anybody)];
         let setup = Setup {
             context,
-            shard,
-            wal,
+            state: node::State::guarded(shard, wal),
             clock,
             poll,
             waker: waker.clone(),
@@ -171,7 +170,7 @@ fn victims(round: u64, rng: &mut SplitMix64) -> Vec<NodeId> {
     }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn what_was_answered_survives_the_loss_of_power() -> Result<(), String> {
     let cuts: u64 = std::env::var("POWER_CUTS").ok().and_then(|n| n.parse().ok()).unwrap_or(CUTS_PER_BANK);
     let (ports, mut rng) = (free_ports(TOPOLOGY.roster().server_count()), SplitMix64::new(cuts));

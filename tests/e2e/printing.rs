@@ -5,7 +5,8 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Write, pipe};
 use std::process::{Command, Stdio};
 
-use crate::local::{Stops, base_port};
+use crate::local::Stops;
+use crate::support::ports::base_port;
 use crate::support::{bank, data, eventually, put, run, temp};
 
 /// What a command is worth if its output is lost.
@@ -59,7 +60,7 @@ fn check(arguments: &[&str], input: &str, code: i32, output: Output) {
     assert_eq!(ended_with, Some(code), "{arguments:?}, a full disk for standard error");
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn commands_without_servers() {
     use Output::{IsRemark, IsResult};
     let dir = temp();
@@ -149,7 +150,7 @@ fn a_server_runs_while_nobody_can_take_what_it_says() {
 }
 
 /// `bank log DIR | head -1`, with more output than a pipe holds.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_reader_that_leaves_in_the_middle_ends_a_long_list() {
     let dir = temp();
     let kept = dir.path().join("kept").display().to_string();

@@ -1,261 +1,15 @@
 //! `bank node`: nine processes that share nothing, driven by `bank run --config`.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::{TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 
-use parking_lot::Mutex;
-use shardpaxosbank::client::config_file::{self, ClusterConfig};
-use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::commands::cluster::Port;
-use shardpaxosbank::internal::connections::admin;
-use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
 use shardpaxosbank::internal::connections::status::Role;
-use shardpaxosbank::internal::connections::status::Status;
-use shardpaxosbank::ledger::{Account, Stamp};
-use shardpaxosbank::types::{NodeId, ShardId};
-use tempfile::TempDir;
 
+use crate::support::processes::Processes;
 use crate::support::{
-    LIMIT, Ran, Running, assert_as_model, audit, audit_set, bank, data, eventually, load, model_of, put, run,
-    set_text, temp,
+    LIMIT, Running, assert_as_model, bank, data, eventually, load, model_of, put, run, set_text, temp,
 };
 
-/// Reserves one of these blocks of ports until this process ends, and returns its first port. The
-/// process listens on that port, which keeps other tests and other test runs from the block. The
-/// ports at `offsets` from it are free.
-///
-/// All blocks lie below 20000. Neither the system nor `bank bench` chooses such a port, so nobody
-/// takes one before its server starts or while it is down.
-fn reserve_block(blocks: &[u16], offsets: &[u16]) -> u16 {
-    static GUARDS: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
-    // The check must not listen, because a child that is being started could inherit its socket.
-    let is_free = |port: u16| Port::reserve(port).is_ok();
-    let (earlier, later) = blocks.split_at(std::process::id() as usize % blocks.len());
-    for first in later.iter().chain(earlier).copied() {
-        let Ok(guard) = TcpListener::bind(("127.0.0.1", first)) else { continue };
-        if offsets.iter().all(|offset| is_free(first + offset)) {
-            GUARDS.lock().push(guard);
-            return first;
-        }
-    }
-    panic!("all {} blocks of ports from {} on are taken", blocks.len(), blocks[0]);
-}
-
-/// Returns ports that nobody else takes while this process runs.
-pub fn free_ports(count: usize) -> Vec<u16> {
-    const BLOCK: usize = 16;
-    assert!(count < BLOCK, "a block has no {count} ports");
-    // Browsers refuse the port 10080.
-    let blocks: Vec<u16> = (10_100..20_000 - BLOCK as u16).step_by(BLOCK).collect();
-    let offsets: Vec<u16> = (1..).take(count).collect();
-    let first = reserve_block(&blocks, &offsets);
-    offsets.iter().map(|offset| first + offset).collect()
-}
-
-/// Returns a `--base-port` for this many servers, whose ports nobody else takes while this process
-/// runs.
-pub fn base_port(servers: u16) -> u16 {
-    const BLOCK: usize = 10;
-    assert!(usize::from(servers) < BLOCK, "a block has no ports for {servers} servers");
-    // A server has three ports, 100 apart. The blocks begin above the ports of the manual.
-    let rows = (7_300..10_000).step_by(300);
-    let blocks: Vec<u16> = rows.flat_map(|row| (row..row + 100).step_by(BLOCK)).collect();
-    let offsets: Vec<u16> = (1..=servers).flat_map(|server| [server, 100 + server, 200 + server]).collect();
-    reserve_block(&blocks, &offsets)
-}
-
-/// A configuration with these ports in clusters of three servers, and with 10 accounts of 100 units
-/// for each cluster.
-pub fn config_text(clusters: u16, ports: &[u16]) -> String {
-    let servers = ports.iter().enumerate().map(|(i, port)| format!("S{} = \"127.0.0.1:{port}\"\n", i + 1));
-    format!(
-        "cluster_id = \"000102030405060708090a0b0c0d0e0f\"\nclusters = {clusters}\nservers_per_cluster = 3\n\
-         accounts = {}\ninitial_balance = 100\nallow_admin = true\n[servers]\n{}",
-        clusters * 10,
-        servers.collect::<String>()
-    )
-}
-
-pub struct Processes {
-    pub dir: TempDir,
-    pub path: String,
-    config: ClusterConfig,
-    pub running: Vec<Option<Running>>,
-}
-
-impl Processes {
-    /// Prepares servers without starting them.
-    fn new(clusters: u16, edit: impl Fn(String) -> String) -> Processes {
-        Processes::of(&edit(config_text(clusters, &free_ports(3 * usize::from(clusters)))))
-    }
-
-    /// Prepares the servers of a configuration without starting them.
-    pub fn of(config: &str) -> Processes {
-        let dir = temp();
-        let path = put(dir.path(), "cluster.toml", config);
-        let config = config_file::load(Path::new(&path)).expect("a sound configuration");
-        let running = config.context.roster().servers().map(|_| None).collect();
-        Processes { dir, path, config, running }
-    }
-
-    /// Starts three clusters of three servers.
-    pub fn start(edit: impl Fn(String) -> String) -> Processes {
-        Processes::start_clusters(3, edit)
-    }
-
-    /// Starts clusters of three servers, and waits until the bank is founded, which takes all of
-    /// them.
-    pub fn start_clusters(clusters: u16, edit: impl Fn(String) -> String) -> Processes {
-        let mut all = Processes::new(clusters, edit);
-        all.launch_all(&(1..=all.running.len()).collect::<Vec<_>>());
-        all.begins();
-        all
-    }
-
-    /// Starts clusters of three servers that support no rules above this level, like those of an
-    /// earlier release.
-    pub fn start_with_level(clusters: u16, highest_level: u32, edit: impl Fn(String) -> String) -> Processes {
-        let mut all = Processes::new(clusters, edit);
-        let servers = 1..=all.running.len();
-        servers.clone().for_each(|server| all.launch_with_level(server, highest_level));
-        servers.for_each(|server| all.listens(server));
-        all.begins();
-        all
-    }
-
-    pub fn launch_with_level(&mut self, server: usize, highest_level: u32) {
-        let mut command = self.command(server, "--format");
-        command.args(["--highest-level", &highest_level.to_string()]);
-        self.launch_as(server, command);
-    }
-
-    /// Waits until every shard answers.
-    pub fn begins(&self) {
-        for shard in self.topology().roster().shards() {
-            let balance = format!("BALANCE {}", self.topology().placement().first_accounts(shard).start());
-            let begun = || Guest::of(self, 1).ask(&balance).starts_with(':').then_some(());
-            eventually("the bank begins", begun);
-        }
-    }
-
-    /// Starts only these servers of a new bank.
-    pub fn start_only(clusters: u16, servers: &[usize]) -> Processes {
-        let mut all = Processes::new(clusters, |text| text);
-        all.launch_all(servers);
-        all
-    }
-
-    pub fn launch_all(&mut self, servers: &[usize]) {
-        servers.iter().for_each(|server| self.launch(*server));
-        servers.iter().for_each(|server| self.listens(*server));
-    }
-
-    pub fn launch(&mut self, server: usize) {
-        self.launch_with(server, "--format");
-    }
-
-    pub fn launch_with(&mut self, server: usize, flag: &str) {
-        let command = self.command(server, flag);
-        self.launch_as(server, command);
-    }
-
-    /// The command that starts a server.
-    pub fn command(&self, server: usize, flag: &str) -> Command {
-        let (data, name) = (self.place(server).display().to_string(), format!("n{server}"));
-        let mut command =
-            bank(&["node", "--config", &self.path, "--server", &name, "--data-dir", &data, flag]);
-        command.env("RUST_LOG", "warn");
-        command
-    }
-
-    pub fn launch_as(&mut self, server: usize, command: Command) {
-        self.running[server - 1] = Some(Running::start(command));
-    }
-
-    pub fn listens(&mut self, server: usize) {
-        let why = self.refusal(server);
-        assert!(why.is_none(), "S{server}: {why:?}");
-    }
-
-    /// Waits until a server listens. Returns the reason if it does not start.
-    pub fn refusal(&mut self, server: usize) -> Option<String> {
-        let line = self.running[server - 1].as_mut().expect("it was launched").line();
-        if line.as_ref().is_some_and(|l| l.contains("listens on")) {
-            return None;
-        }
-        let ran = self.running[server - 1].take().expect("it was launched").finish().with_code(2);
-        Some(ran.err)
-    }
-
-    pub fn place(&self, server: usize) -> PathBuf {
-        self.dir.path().join(format!("S{server}"))
-    }
-
-    pub fn kill(&mut self, server: usize) {
-        self.running[server - 1].take().expect("it runs").kill();
-    }
-
-    /// Stops a server in good order.
-    pub fn stop(&mut self, server: usize) {
-        let running = self.running[server - 1].take().expect("it runs");
-        running.interrupt();
-        running.finish().with_code(0);
-    }
-
-    pub fn status(&self, server: usize) -> Option<Status> {
-        match admin::ask(&self.config.context, NodeId(server as u16), &AdminCommand::Status).ok()? {
-            Report::Status(status) => Some(*status),
-            other => panic!("S{server} answers {other:?}"),
-        }
-    }
-
-    /// The address at which clients reach a server.
-    pub fn client_address(&self, server: usize) -> String {
-        self.config.context.addresses[&NodeId(server as u16)].client.to_string()
-    }
-
-    pub fn leader(&self, servers: std::ops::RangeInclusive<usize>) -> usize {
-        let leads = |s: &usize| self.status(*s).is_some_and(|status| status.role == Role::Leader);
-        eventually("a leader", || servers.clone().find(leads))
-    }
-
-    pub fn topology(&self) -> Topology {
-        self.config.context.topology
-    }
-
-    pub fn run(&self, file: &str) -> Ran {
-        run(&["run", file, "--config", &self.path, "--json"])
-    }
-
-    /// Waits until all servers of each cluster have the same digest.
-    pub fn agree(&self) {
-        for shard in self.topology().roster().shards() {
-            eventually("equal digests", || {
-                let states =
-                    self.topology().roster().servers_of(shard).map(|server| self.status(server.0.into()));
-                let states: Option<Vec<_>> = states.map(|s| s.map(|s| (s.applied, s.digest))).collect();
-                states.filter(|states| states.iter().all(|state| *state == states[0]))
-            });
-        }
-    }
-
-    pub fn audit(&self) {
-        let file = put(self.dir.path(), "audit.csv", &audit_set(1, &self.topology()));
-        let ran = self.run(&file).with_code(0);
-        audit(&ran.sets()[0], &self.topology());
-    }
-}
-
-/// The name of an account in euros that belongs to this shard.
-pub fn name_in(all: &Processes, shard: u16) -> String {
-    let placement = all.topology().placement();
-    let home = |name: &String| name.parse::<Account>().expect("a name").home(&placement);
-    (0..).map(|n| format!("user{n}/EUR")).find(|name| home(name) == Some(ShardId(shard))).expect("a name")
-}
-
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn nine_processes_run_set_files() {
     let all = Processes::start(|text| {
         text.replace("accounts = 30\ninitial_balance = 100", "accounts = 3000\ninitial_balance = 10")
@@ -275,7 +29,7 @@ fn nine_processes_run_set_files() {
 
 /// Kills a leader twice while rows run, and restarts the same server from its disk each time. All
 /// outcomes must agree with the model: nothing is lost, and nothing happens twice.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_leader_is_killed_under_load_and_comes_back() {
     let mut all = Processes::start(|text| text);
     let topology = all.topology();
@@ -318,7 +72,7 @@ fn a_leader_is_killed_under_load_and_comes_back() {
 /// A server that lost its directory returns with a new one. It catches up, does not vote until the
 /// others have readmitted it, and then counts towards the majority, so that the cluster can spare
 /// another server. A further restart does not change that.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_server_that_lost_its_disk_is_let_in_again() {
     let mut all = Processes::start(|text| text);
     let rows: Vec<String> = (1..=30).map(|n| format!("({n}, {}, 1)", n % 30 + 1)).collect();
@@ -357,7 +111,7 @@ fn a_server_that_lost_its_disk_is_let_in_again() {
 
 /// Without a majority, two of three clusters cannot decide anything, and every row reports that
 /// within seconds.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn missing_servers_are_no_quorum_and_no_hang() {
     let mut all = Processes::start(|text| text);
     // C1 is complete, C2 has one server, and C3 has two and continues.
@@ -414,7 +168,7 @@ fn a_configuration_that_does_not_fit_is_refused_by_name() {
 }
 
 /// A run that ends while a server is cut off must not affect the next one.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_server_that_was_left_failed_is_back_in_the_next_run() {
     let all = Processes::start(|text| text);
     let rows = ["(1, 2, 1)", "F(S1)", "F(S5)", "(1, 12, 1)"].map(String::from);
@@ -431,49 +185,4 @@ fn a_server_stops_when_it_is_told_to() {
     running.interrupt();
     let ran = running.finish();
     assert_eq!(ran.code, Some(0), "{ran:?}");
-}
-
-/// A client that speaks RESP on its own connection.
-pub struct Guest(pub BufReader<TcpStream>);
-
-impl Guest {
-    pub fn of(all: &Processes, server: usize) -> Guest {
-        Guest::at(&all.client_address(server))
-    }
-
-    pub fn at(address: &str) -> Guest {
-        let stream = TcpStream::connect(address).expect("a server");
-        stream.set_read_timeout(Some(LIMIT)).expect("a socket");
-        Guest(BufReader::new(stream))
-    }
-
-    pub fn send(&mut self, request: &str) {
-        self.0.get_mut().write_all(format!("{request}\r\n").as_bytes()).expect("room");
-    }
-
-    pub fn line(&mut self) -> String {
-        let mut line = String::new();
-        self.0.read_line(&mut line).expect("a reply");
-        line.trim_end().to_string()
-    }
-
-    /// Sends a request and waits for the reply.
-    pub fn ask(&mut self, request: &str) -> String {
-        self.send(request);
-        self.reply()
-    }
-
-    /// Sends a request of named accounts that has to succeed, and returns its stamp.
-    #[track_caller]
-    pub fn stamp(&mut self, request: &str) -> Stamp {
-        let reply = self.ask(request);
-        reply.parse().unwrap_or_else(|_| panic!("{request}: {reply}"))
-    }
-
-    /// Reads the next reply.
-    pub fn reply(&mut self) -> String {
-        let line = self.line();
-        // A bulk string consists of its length and its content.
-        if line.starts_with('$') { self.line() } else { line }
-    }
 }

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, Amount, Request, Stamp};
 
-use crate::process::{Guest, Processes, name_in};
 use crate::requests::three_running_shards;
+use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, Running, eventually, run};
 use crate::typed_requests::script;
 
@@ -122,7 +122,7 @@ fn redis_clients_read_statements_balances_and_the_journal() {
     assert_eq!((&books[1], pong), (&json!([["EUR", "99", "99"]]), json!("+PONG")));
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_reply_of_many_pages_is_whole_or_refused() {
     let Paid { all, mut guest, a, stamps: [.., payment], .. } = paid();
     let (bank, account) =
@@ -170,8 +170,8 @@ fn a_blocked_read_ends_with_an_entry_its_client_a_shard_or_its_server() {
     assert_eq!(stamps(&ask(&mut guest, &format!("STATEMENT {a} REV COUNT 1"))), [stamp]);
 }
 
-#[test]
-fn the_stream_methods_of_redis_libraries_work() {
+#[cfg_attr(feature = "full", test)]
+fn interop_the_stream_methods_of_redis_libraries_work() {
     let Paid { all, stamps: [.., payment], .. } = paid();
     let place = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/wallet");
     assert!(place.join("node_modules/redis").exists(), "this test needs: npm ci --prefix examples/wallet");
@@ -183,7 +183,7 @@ fn the_stream_methods_of_redis_libraries_work() {
             .env("BANK_URL", format!("redis://{}", all.client_address(1)));
         Running::start(command)
     };
-    let python = start("/usr/bin/python3", &["-c", include_str!("reading/streams.py")]);
+    let python = start("python3", &["-c", include_str!("reading/streams.py")]);
     let node = start("node", &["--input-type=module", "-e", include_str!("reading/streams.js")]);
     let expected = format!("4 {payment} März 30 70\n");
     assert_eq!(node.finish().with_code(0).out, expected.repeat(3));

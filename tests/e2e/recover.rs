@@ -7,7 +7,8 @@ use shardpaxosbank::client::Bank;
 use shardpaxosbank::ledger::{Account, Amount, EntryKind, Limit, Request, Selection};
 
 use crate::local::Stops;
-use crate::process::{Processes, base_port, name_in};
+use crate::support::ports::base_port;
+use crate::support::processes::{Processes, name_in};
 use crate::support::{LIMIT, Running, bank, run, temp};
 
 fn text(path: &Path) -> String {

@@ -7,9 +7,10 @@ use std::time::{Duration, SystemTime};
 
 use shardpaxosbank::ledger::Stamp;
 
-use crate::process::{Guest, Processes, config_text, free_ports};
 use crate::resp::talk;
 use crate::support::eventually;
+use crate::support::ports::free_ports;
+use crate::support::processes::{Guest, Processes, config_text};
 
 /// Prepares three shards of one server each.
 pub fn three_shards(edit: impl Fn(String) -> String) -> Processes {

@@ -5,8 +5,9 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::process::Command;
 
-use crate::process::{Guest, Processes};
 use crate::support::LIMIT;
+use crate::support::processes::{Guest, Processes};
+use crate::support::programs::tool;
 
 /// Sends bytes, and returns everything that the server sends before it closes the connection.
 pub fn talk(address: &str, bytes: &[u8]) -> String {
@@ -19,20 +20,12 @@ pub fn talk(address: &str, bytes: &[u8]) -> String {
     text
 }
 
-/// Runs a tool from Debian's redis-tools or python3-redis.
-pub fn tool(program: &str, arguments: &[&str]) -> String {
-    let ran = Command::new(program).args(arguments).output();
-    let ran = ran.unwrap_or_else(|e| panic!("{program}: {e}; install it (as .ci/run does)"));
-    assert!(ran.status.success(), "{program} {arguments:?}: {ran:?}");
-    String::from_utf8(ran.stdout).expect("text").replace('\r', "\n")
-}
-
 /// Runs a Python program that uses the redis library.
 fn python(script: &str) -> String {
-    let found = Command::new("/usr/bin/python3").args(["-c", "import redis"]).output();
+    let found = Command::new("python3").args(["-c", "import redis"]).output();
     let found = found.is_ok_and(|ran| ran.status.success());
     assert!(found, "Python's redis library is missing, and this test uses it: apt-get install python3-redis");
-    tool("/usr/bin/python3", &["-c", script])
+    tool("python3", &["-c", script])
 }
 
 fn address(all: &Processes, server: usize) -> (String, String) {
@@ -41,7 +34,7 @@ fn address(all: &Processes, server: usize) -> (String, String) {
     (address.clone(), port.to_string())
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn requests_are_answered_in_order_by_any_server() {
     let all = Processes::start(|text| text);
     // The accounts 1 to 10, 11 to 20 and 21 to 30 belong to three clusters and have 100 units each.
@@ -93,7 +86,7 @@ fn requests_are_answered_in_order_by_any_server() {
 #[test]
 fn transfers_between_multi_and_exec_take_effect_together() {
     let all = Processes::start_clusters(3, |text| text);
-    let (s2, port) = address(&all, 2);
+    let (s2, _) = address(&all, 2);
     // go-redis and ioredis use small letters, node-redis and redis-py capital ones.
     let piece = |words: [&str; 2], amount: u64| {
         let [multi, exec] = words.map(|word| format!("*1\r\n${}\r\n{word}\r\n", word.len()));
@@ -121,6 +114,13 @@ fn transfers_between_multi_and_exec_take_effect_together() {
     assert!(guest.ask("BALANCE 1").starts_with("-ERR only TRANSFER"));
     assert!(guest.ask("EXEC").starts_with("-EXECABORT "));
     assert_eq!(balances(&mut guest), [":80", ":110", ":110"]);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_pipelines_of_redis_py_take_effect_together() {
+    let all = Processes::start_clusters(3, |text| text);
+    let (_, port) = address(&all, 2);
+    assert_eq!(Guest::of(&all, 2).ask("TRANSFER 1 2 20"), "+OK");
     let script = format!(
         "import redis\n\
          r = redis.Redis(port={port})\n\
@@ -208,7 +208,7 @@ fn transfers_without_an_id_are_refused_where_ids_are_required() {
 #[test]
 fn a_server_describes_itself_as_redis_does() {
     let all = Processes::start_clusters(1, |text| text);
-    let (s2, port) = address(&all, 2);
+    let (s2, _) = address(&all, 2);
     let info = |sections: &str| talk(&s2, format!("INFO {sections}\r\n").as_bytes());
     let whole = info("");
     for field in [
@@ -238,7 +238,13 @@ fn a_server_describes_itself_as_redis_does() {
     assert_eq!(talk(&s2, b"CONFIG GET nosuch\r\n"), "*0\r\n");
     let said = talk(&s2, b"CONFIG GET save appendonly maxmemory-*\r\n");
     assert_eq!(said.lines().filter(|line| !line.starts_with('$')).count(), 1 + 6, "{said}");
-    // redis-benchmark requests these two values, and complains if it does not like the answers.
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_redis_benchmark_accepts_the_configuration() {
+    let all = Processes::start_clusters(1, |text| text);
+    let (_, port) = address(&all, 2);
+    // redis-benchmark requests two values, and complains if it does not like the answers.
     let bench = tool("redis-benchmark", &["-p", &port, "-n", "10", "-c", "1", "PING"]);
     assert!(!bench.contains("WARN") && bench.contains("\"appendonly\": yes"), "{bench}");
 }
@@ -248,7 +254,7 @@ fn a_server_describes_itself_as_redis_does() {
 #[test]
 fn replies_have_the_forms_that_libraries_rely_on() {
     let all = Processes::start_clusters(1, |text| text);
-    let (s1, port) = address(&all, 1);
+    let (s1, _) = address(&all, 1);
     assert_eq!(talk(&s1, b"TXN D1-999:1\r\n"), "$10\r\nnever seen\r\n");
     let mut followers = 0;
     for server in 1..=3 {
@@ -257,6 +263,12 @@ fn replies_have_the_forms_that_libraries_rely_on() {
         followers += usize::from(said.contains("\npaxos_role:follower\r\n"));
     }
     assert!(followers > 0);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_redis_cli_shows_the_help_of_a_request() {
+    let all = Processes::start_clusters(1, |text| text);
+    let (_, port) = address(&all, 1);
     let help = tool("redis-cli", &["-p", &port, "help", "transfer"]);
     assert!(
         help.contains("from to amount [ID session:seq|KEY key]") && help.contains("Moves money"),
@@ -293,8 +305,8 @@ fn a_request_survives_its_leader_and_lack_of_quorum_is_said() {
     assert_eq!(lines[3], "+OK", "{said}");
 }
 
-#[test]
-fn tools_and_libraries_of_redis_use_the_bank() {
+#[cfg_attr(feature = "full", test)]
+fn interop_tools_and_libraries_of_redis_use_the_bank() {
     let all = Processes::start(|text| text.replace("initial_balance = 100", "initial_balance = 100000"));
     let (_, port) = address(&all, 2);
     let cli = |arguments: &[&str]| tool("redis-cli", &[&["-p", &port], arguments].concat());

@@ -180,7 +180,7 @@ fn assert_balances(model: &Model, runner: &mut Runner) {
     assert_eq!(table.len() as u64, TOPOLOGY.accounts);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_minority_crashes_while_rows_run() {
     let shared = Shared::start();
     let mut runner = shared.runner(4);
@@ -220,7 +220,7 @@ fn a_minority_crashes_while_rows_run() {
 }
 
 /// All servers lose everything but their disks, twice, and the bank keeps its state.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn all_nine_crash_and_restart_from_disk() {
     let shared = Shared::start();
     let mut runner = shared.runner(64);

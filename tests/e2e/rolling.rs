@@ -100,7 +100,7 @@ fn no_server_stops_if_the_configuration_is_wrong_or_a_majority_would_be_lost() {
 }
 
 /// Without `allow_admin`, the pages say who is ready.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn the_restart_ends_at_a_server_that_does_not_come_back() {
     let bank = Local::new();
     edit(&bank, |text| text.replace("allow_admin = true", "allow_admin = false"));
@@ -119,7 +119,7 @@ fn the_restart_ends_at_a_server_that_does_not_come_back() {
 }
 
 /// S2 is paused, so it comes first, and cannot end until the test allows it.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn ctrl_c_leaves_no_server_stopped() {
     let local = Local::started();
     let before = pids(&local);

@@ -2,6 +2,7 @@
 //! one by one.
 
 mod failures;
+mod output;
 mod tour;
 
 use serde_json::json;
@@ -32,8 +33,8 @@ fn as_the_file_beside_it_says(name: &str) {
 
 /// Each file has its own test, so that a failure names the file.
 macro_rules! files {
-    ($($test:ident: $name:literal,)*) => {
-        $(#[test] fn $test() { as_the_file_beside_it_says($name); })*
+    ($(#[$kind:meta] $test:ident: $name:literal,)*) => {
+        $(#[$kind] fn $test() { as_the_file_beside_it_says($name); })*
 
         #[test]
         fn no_file_is_left_out() {
@@ -48,22 +49,36 @@ macro_rules! files {
 }
 
 files! {
+    #[test]
     abort_reasons: "abort-reasons.csv",
+    #[cfg_attr(feature = "full", test)]
     contention: "contention.csv",
+    #[test]
     cross: "cross.csv",
+    #[cfg_attr(feature = "full", test)]
     demo: "demo.csv",
+    #[test]
     failures: "failures.csv",
+    #[test]
+    first: "first.csv",
+    #[cfg_attr(feature = "full", test)]
     intra: "intra.csv",
+    #[test]
     payroll: "payroll.csv",
+    #[test]
     pending: "pending.csv",
+    #[cfg_attr(feature = "full", test)]
     recovery: "recovery.csv",
+    #[cfg_attr(feature = "full", test)]
     shape_contacts: "shape-contacts.csv",
+    #[cfg_attr(feature = "full", test)]
     shape_header: "shape-header.csv",
+    #[cfg_attr(feature = "full", test)]
     shape_tabs: "shape-tabs.tsv",
 }
 
 /// The transfer was not made before, so the second row makes it, and both have this outcome.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_repeated_key_settles_an_unknown_row() {
     let dir = temp();
     let text = "1,\"(100, 1501, 3) KEY rent\",\"[S1, S2, S3, S4]\"\n2,\"(100, 1501, 3) KEY rent\",\"[S1, S2, S3, S4, S5, S6]\"\n";
@@ -102,22 +117,22 @@ const HOT: SetFileOptions = SetFileOptions {
     max_amount: 10,
 };
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn random_with_failures() {
     as_the_model(1, THREE, 60, SetFileOptions::default(), &[]);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn random_on_few_accounts() {
     as_the_model(2, THREE, 600, HOT, &[]);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn random_one_at_a_time() {
     as_the_model(3, THREE, 150, HOT, &["--in-flight", "1"]);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn random_each_set_afresh() {
     as_the_model(4, THREE, 60, HOT, &["--reset-each-set"]);
 }
@@ -134,13 +149,13 @@ fn random_on_one_cluster() {
     as_the_model(6, topology, 60, SetFileOptions::default(), &[]);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn random_on_clusters_of_five() {
     let topology = Topology { clusters: 2, servers_per_cluster: 5, accounts: 101, initial_balance: 100 };
     as_the_model(7, topology, 60, SetFileOptions { max_amount: 60, ..SetFileOptions::default() }, &[]);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn random_on_four_clusters() {
     let topology = Topology { clusters: 4, servers_per_cluster: 3, accounts: 4002, initial_balance: 10 };
     as_the_model(8, topology, 300, HOT, &["--in-flight", "16"]);
@@ -148,7 +163,7 @@ fn random_on_four_clusters() {
 
 /// The current leader fails again and again while there is a majority. Without a majority there is
 /// no leader, and nothing changes.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn leaders_fail_and_their_clusters_go_on() {
     let topology = Topology { clusters: 2, servers_per_cluster: 5, accounts: 20, initial_balance: 10 };
     let text = "Lab 3,,\nSet,Transactions,Live\n1,\"(A, J, 3)\",\n,LF,\n,\"(c, D, 1)\",\n,\"(11, 1, 2)\",\n,LF,\n,LF,\n,(11),\n\
@@ -166,7 +181,7 @@ fn leaders_fail_and_their_clusters_go_on() {
 
 /// Rows run at the same time, so they may meet locks and take effect in any order, but no money is
 /// created or lost.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_race_aborts_but_never_loses_money() {
     let topology = Topology::default();
     let file = data("contention.csv");
@@ -196,7 +211,7 @@ fn a_race_aborts_but_never_loses_money() {
 }
 
 /// With hundreds of concurrent rows on a dozen accounts, some must meet an exclusive lock.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_large_race_meets_locks() {
     let topology = Topology { accounts: 30, initial_balance: 100, ..Topology::default() };
     let options = SetFileOptions { reads: false, invalid: false, sets: 1, ..HOT };
@@ -225,7 +240,7 @@ fn a_lone_transfer_is_not_held_back() {
 }
 
 /// The last column of a set may ask which accounts should move, and the prompt answers the same.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_set_may_ask_which_accounts_to_move() {
     let text =
         "Set,Transactions,Live,,\n1,\"(1, 2001, 3)\",,,\n,\"(2, 2001, 3)\",,,Reshard\n2,\"(1, 2, 1)\",,,\n";
@@ -251,7 +266,7 @@ fn commands_may_come_from_a_pipe() {
     assert!(said.contains("set 1: ") && said.contains("(1, 2, 3)") && !said.contains("set 2: "), "{said}");
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn an_interrupt_stops_cleanly() {
     let dir = temp();
     let sets: String =
@@ -269,7 +284,7 @@ fn an_interrupt_stops_cleanly() {
 }
 
 /// Letters and five servers mean one cluster, which survives the loss of two leaders.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_file_chooses_its_bank_unless_a_flag_or_a_directory_does() {
     let dir = temp();
     let letters =

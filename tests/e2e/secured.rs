@@ -20,9 +20,10 @@ use shardpaxosbank::internal::relay::Relay;
 use shardpaxosbank::internal::security::certificate::Subject;
 use shardpaxosbank::types::NodeId;
 
-use crate::process::{Guest, Processes, config_text, free_ports};
-use crate::resp::tool;
 use crate::support::browser::Browser;
+use crate::support::ports::free_ports;
+use crate::support::processes::{Guest, Processes, config_text};
+use crate::support::programs::tool;
 use crate::support::{LIMIT, Ran, bank, eventually, put, run};
 
 /// The text of a configuration with `tls`, and an address for the pages of each server.
@@ -160,8 +161,8 @@ fn a_coordinator_needs_the_rights_of_an_operator() {
     assert!(said.contains("needs a user with the role operator"), "{said}");
 }
 
-#[test]
-fn redis_clients_log_in_with_a_certificate_or_a_password() {
+#[cfg_attr(feature = "full", test)]
+fn interop_redis_clients_log_in_with_a_certificate_or_a_password() {
     let all = start(&[
         ("shop", "transfer", "", None),
         ("till", "transfer", "5", Some("käse\n")),
@@ -232,8 +233,8 @@ fn with_pages() -> (Processes, u16) {
     (all, ports[3])
 }
 
-#[test]
-fn pages_ask_for_a_login_and_health_checks_do_not() {
+#[cfg_attr(feature = "full", test)]
+fn interop_pages_ask_for_a_login_and_health_checks_do_not() {
     let (mut all, port) = with_pages();
     add_user(&all, "prometheus", "read", "", Some("scrape")).with_code(0);
     add_user(&all, "clerk", "transfer", "1-5", Some("numbers")).with_code(0);
@@ -265,7 +266,7 @@ fn pages_ask_for_a_login_and_health_checks_do_not() {
 }
 
 /// A server of another bank, another server's name, and a missing login are refused by name.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn wrong_certificates_are_refused_with_their_cause() {
     let (all, other) = (start(&[]), start(&[]));
     let foreign = |user: &str| {
@@ -300,7 +301,7 @@ fn wrong_certificates_are_refused_with_their_cause() {
 
 /// An open bank under load becomes a secured one, server by server. No transfer is lost or made
 /// twice.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_running_bank_changes_over_server_by_server() {
     let ports = free_ports(3);
     let mut all = Processes::of(&secured(1, &ports, "off"));

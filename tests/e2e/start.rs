@@ -7,8 +7,10 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::local::{Stops, base_port};
-use crate::process::{config_text, free_ports};
+use crate::local::Stops;
+use crate::support::ports::base_port;
+use crate::support::ports::free_ports;
+use crate::support::processes::config_text;
 use crate::support::{Running, bank, data, eventually, put, run, temp};
 
 /// A directory with the configuration of a bank, and the arguments that start S1.

@@ -2,7 +2,7 @@
 
 use shardpaxosbank::client::{AccountId, Bank, Movement, Transfer};
 
-use crate::process::{Guest, Processes};
+use crate::support::processes::{Guest, Processes};
 use crate::support::{LIMIT, eventually, run};
 
 const PAYER: AccountId = AccountId(1);
@@ -13,7 +13,7 @@ fn line(movement: &Movement) -> (i64, u64, u64, Option<String>) {
     (movement.amount, movement.other.0, movement.balance, key)
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_statement_leads_back_to_the_first_balance() {
     let mut all =
         Processes::start_clusters(2, |text| text.replace("[servers]", "[keep]\nsnapshot_mib = 1\n[servers]"));
@@ -86,7 +86,7 @@ fn a_statement_leads_back_to_the_first_balance() {
 
 /// The server keeps long replies for a client that reads them late, and refuses to promise more
 /// than it can keep.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn long_statements_wait_for_their_reader() {
     const MAX_LINES: usize = 1000;
     let all = Processes::start_clusters(1, |text| text);

@@ -7,7 +7,8 @@ use std::process::Command;
 use serde::Deserialize;
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 
-use crate::process::{Guest, Processes, free_ports, name_in};
+use crate::support::ports::free_ports;
+use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{eventually, run};
 
 /// The samples of one release, and what the bank said when they were made.

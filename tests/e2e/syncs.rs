@@ -6,7 +6,8 @@
 
 use shardpaxosbank::config::Topology;
 
-use crate::support::{Running, bank, eventually, put, run, set_text, temp, traced, whole_trace};
+use crate::support::programs::{traced, whole_trace};
+use crate::support::{Running, bank, eventually, put, run, set_text, temp};
 
 const CALLS: &str = "trace=write,fsync,fdatasync,sync_file_range,msync,sync,syncfs";
 
@@ -30,8 +31,8 @@ fn syncs_by_set(trace: &str, wanted: impl Fn(&str) -> bool) -> Vec<u64> {
     counts
 }
 
-#[test]
-fn reported_syncs_are_real_syncs() {
+#[cfg_attr(feature = "full", test)]
+fn interop_reported_syncs_are_real_syncs() {
     let topology = Topology::default();
     let dir = temp();
     let transfer = |i: usize| {

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::types::AccountId;
 
-use crate::resp::tool;
+use crate::support::programs::tool;
 use crate::support::{Ran, data, put, run, temp};
 
 /// Opens a copy of a page in a browser and runs a script there, which returns a value. `width` is
@@ -49,8 +49,8 @@ fn shown(row: &Value) -> Value {
     json!([row["n"].to_string(), what, outcome, latency])
 }
 
-#[test]
-fn the_page_of_a_traced_run_says_what_the_output_says_and_explains_it() {
+#[cfg_attr(feature = "full", test)]
+fn interop_the_page_of_a_traced_run_says_what_the_output_says_and_explains_it() {
     let dir = temp();
     let place = dir.path().join("trace");
     let file = data("demo.csv").display().to_string();
@@ -167,8 +167,8 @@ fn assert_says(row: &Value, parts: &[&str]) {
     parts.iter().for_each(|part| assert!(text.contains(part), "{part}: {text}"));
 }
 
-#[test]
-fn the_page_opens_on_a_transfer_across_shards_whose_arrows_have_the_names_of_a_lecture() {
+#[cfg_attr(feature = "full", test)]
+fn interop_the_page_opens_on_a_transfer_across_shards_whose_arrows_have_the_names_of_a_lecture() {
     let dir = temp();
     let page = page_of(dir.path(), &["(1, 2, 1)", "(3, 1003, 99)", "(100, 1501, 8)"]);
     let first = in_browser(dir.path(), &page, 1366, &format!("{LOOK} return look();"));
@@ -195,8 +195,8 @@ fn the_page_opens_on_a_transfer_across_shards_whose_arrows_have_the_names_of_a_l
     assert_eq!(in_browser(dir.path(), &page, 1366, linked), json!([["#1.1/2", false], ["#1.3", true]]));
 }
 
-#[test]
-fn an_election_and_an_abort_for_lack_of_a_quorum_have_diagrams() {
+#[cfg_attr(feature = "full", test)]
+fn interop_an_election_and_an_abort_for_lack_of_a_quorum_have_diagrams() {
     let dir = temp();
     let rows = ["(1, 2, 1)", "LF", "(1, 1001, 1)", "F(S5)", "F(S6)", "(2, 1002, 1)", "(1002)"];
     let rows = looks(dir.path(), &page_of(dir.path(), &rows));
@@ -210,8 +210,8 @@ fn an_election_and_an_abort_for_lack_of_a_quorum_have_diagrams() {
     }
 }
 
-#[test]
-fn the_shards_finish_the_transfer_of_a_dead_coordinator_whose_lock_is_in_the_way() {
+#[cfg_attr(feature = "full", test)]
+fn interop_the_shards_finish_the_transfer_of_a_dead_coordinator_whose_lock_is_in_the_way() {
     let dir = temp();
     let rows = looks(dir.path(), &page_of(dir.path(), &["CF (700, 2700, 8)", "(700, 701, 5)"]));
     // The shard that takes over logs its own query after the answer of the other one (T7).
@@ -248,8 +248,8 @@ const KINDS: [(&str, &[&str]); 9] = [
     ("(310, 9000, 1)", &["whether account 9000 exists", "there is no such account"]),
 ];
 
-#[test]
-fn every_kind_of_row_has_texts_that_fit() {
+#[cfg_attr(feature = "full", test)]
+fn interop_every_kind_of_row_has_texts_that_fit() {
     let dir = temp();
     let page = page_of(dir.path(), &KINDS.map(|(row, _)| row));
 

@@ -2,8 +2,9 @@
 
 use std::fs;
 
-use crate::process::{Processes, free_ports};
 use crate::resp::talk;
+use crate::support::ports::free_ports;
+use crate::support::processes::Processes;
 use crate::support::{Running, bank, put};
 
 fn commits(all: &Processes, server: usize) {

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use shardpaxosbank::ledger::Stamp;
 
-use crate::process::{Guest, Processes};
+use crate::support::processes::{Guest, Processes};
 use crate::support::{Ran, Running, bank, eventually, put, run, temp};
 
 /// Runs `bank client BANK` with these words, in which `_` stands for a space.
@@ -43,7 +43,7 @@ fn assert_in_order(text: &str, parts: &[&str]) {
     parts.iter().fold(flat.as_str(), behind);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn the_command_line_has_every_request() {
     let all = Processes::start_clusters(2, |text| text);
     let ask = |line: &str| client(all.dir.path(), line);
@@ -196,7 +196,7 @@ fn help_completions_and_man_pages_know_the_requests() {
     assert_in_order(&says(&["client", "transfer", "-h"]), &["--id", "transfer alice/EUR bob/EUR"]);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn the_payment_in_the_text_of_the_demo_works_at_its_prompt() {
     let text = script(&["demo", "--no-interactive"], "").with_code(0).out;
     let (_, payment) = text.split_once("make a payment:\n").expect(&text);
@@ -223,7 +223,7 @@ fn the_prompt_takes_both_kinds_of_accounts_while_it_is_traced() {
         ran.out.lines().filter_map(|line| line.strip_prefix("committed with the stamp ")).collect();
     assert!(stamps.len() == 6 && stamps[2] == stamps[4], "{ran:?}");
     let answers =
-        ["set 1: 1 committed", "aborted: frozen alice/EUR is frozen", "(1, 2, 4)", " 30 ", "Total: 30000"];
+        ["set 1: 1 committed", "aborted: frozen alice/EUR is frozen", "(A, B, 4)", " 30 ", "Total: 30000"];
     assert_in_order(&ran.out, &answers);
     assert_in_order(&ran.err, &["2 is a numbered account", "leave out parentheses"]);
     let page = read_to_string(trace.join("index.html")).expect("the page");

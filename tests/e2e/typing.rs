@@ -15,8 +15,8 @@ use anstream::adapter::strip_str;
 use rustix::termios::{Winsize, tcsetwinsize};
 
 use crate::local::Local;
-use crate::process::{Guest, Processes};
 use crate::support::browser::Browser;
+use crate::support::processes::{Guest, Processes};
 use crate::support::{LIMIT, bank, put, run, temp, typed};
 
 /// Opens a terminal, and returns the user's end and the program's end. Unlike those of `openpty`,
@@ -161,7 +161,7 @@ fn lines_that_are_typed_ahead_or_pasted_all_run() {
 }
 
 /// The first steps of a new user: a failed server, an aborted transfer, and the reason for it.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn the_demo_leads_to_a_failure_and_its_reason() {
     let dir = temp();
     let mut screen = Screen::start(bank(&["demo"]), dir.path());
@@ -219,8 +219,8 @@ fn enter_runs_the_next_set_and_clear_clears() {
 }
 
 /// The console of a demo shows a crash, even of the server whose thread served the first status.
-#[test]
-fn the_demo_has_a_console() {
+#[cfg_attr(feature = "full", test)]
+fn interop_the_demo_has_a_console() {
     let dir = temp();
     let mut screen = Screen::start(bank(&["demo"]), dir.path());
     screen.wait_for("(next: set 1)> ");
@@ -250,7 +250,7 @@ fn a_signal_ends_a_waiting_prompt() {
     assert_eq!(screen.child.wait().expect("it ends").code(), Some(130));
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn colours_can_be_turned_off() {
     let dir = temp();
     for (name, value) in [("NO_COLOR", "1"), ("TERM", "dumb")] {

@@ -7,8 +7,8 @@ use shardpaxosbank::client::{AccountId, Bank, Error, Transfer};
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::lab::workload::SplitMix64;
 
-use crate::process::{Guest, Processes, name_in};
 use crate::stored::reach_level;
+use crate::support::processes::{Guest, Processes, name_in};
 use crate::support::{LIMIT, eventually};
 
 /// Transfers money at random until `over`. Returns by how much each account changed, according to
@@ -66,7 +66,7 @@ fn upgrade(all: &mut Processes, server: usize) {
     all.listens(server);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_rolling_upgrade_loses_nothing_and_waits_for_every_server() {
     let mut all = Processes::start_with_level(2, 0, |text| text);
     let (over, committed) = (AtomicBool::new(false), AtomicU64::new(0));

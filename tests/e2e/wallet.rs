@@ -13,8 +13,8 @@ use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Stamp};
 
 use crate::docs::blocks;
 use crate::examples::example;
-use crate::process::Processes;
 use crate::requests::{three_running_shards, three_shards};
+use crate::support::processes::Processes;
 use crate::support::{LIMIT, Running, bank, put, run};
 
 const PASSWORD: &str = "open-sesame";
@@ -65,7 +65,7 @@ impl Setting {
     fn run(&self, program: Program) -> String {
         let place = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/wallet");
         let (mut command, argument) = match program {
-            Program::Python => (Command::new("/usr/bin/python3"), place.join("wallet.py")),
+            Program::Python => (Command::new("python3"), place.join("wallet.py")),
             Program::JavaScript => {
                 let is_installed = place.join("node_modules/ioredis").exists();
                 assert!(is_installed, "this test needs Node.js and ioredis: npm ci --prefix examples/wallet");
@@ -134,8 +134,8 @@ fn the_programs_repeat_the_page(setting: &Setting) {
 }
 
 /// Each program does the work on a bank of its own, and its second run changes nothing.
-fn each_program_works_once(setting: fn() -> Setting) {
-    for program in PROGRAMS {
+fn each_program_works_once(programs: &[Program], setting: fn() -> Setting) {
+    for &program in programs {
         let setting = setting();
         let said = setting.run(program);
         assert!(said.ends_with(&format!("order-19 declined\n{BALANCES}")), "{program:?}: {said}");
@@ -144,23 +144,28 @@ fn each_program_works_once(setting: fn() -> Setting) {
 }
 
 #[test]
-fn page_and_programs_agree_on_an_open_bank() {
+fn the_rust_program_works_once() {
+    each_program_works_once(&[Program::Rust], Setting::open);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn interop_page_and_programs_agree_on_an_open_bank() {
     the_programs_repeat_the_page(&Setting::open());
 }
 
-#[test]
-fn page_and_programs_agree_on_a_secured_bank() {
+#[cfg_attr(feature = "full", test)]
+fn interop_page_and_programs_agree_on_a_secured_bank() {
     the_programs_repeat_the_page(&Setting::secured());
 }
 
-#[test]
-fn each_program_works_once_on_an_open_bank() {
-    each_program_works_once(Setting::open);
+#[cfg_attr(feature = "full", test)]
+fn interop_each_program_works_once_on_an_open_bank() {
+    each_program_works_once(&PROGRAMS, Setting::open);
 }
 
-#[test]
-fn each_program_works_once_on_a_secured_bank() {
-    each_program_works_once(Setting::secured);
+#[cfg_attr(feature = "full", test)]
+fn interop_each_program_works_once_on_a_secured_bank() {
+    each_program_works_once(&PROGRAMS, Setting::secured);
 }
 
 /// Passes connections on to a server. `meddle` sees each line from the server, and returns what the
@@ -188,8 +193,8 @@ fn proxy(server: String, mut meddle: impl FnMut(String) -> Option<String> + Send
 }
 
 /// Each request first hears `UNKNOWN`, and then loses its connection.
-#[test]
-fn programs_repeat_requests_whose_replies_get_lost() {
+#[cfg_attr(feature = "full", test)]
+fn interop_programs_repeat_requests_whose_replies_get_lost() {
     for program in [Program::Python, Program::JavaScript] {
         let mut setting = Setting::open();
         let mut stamps = 0;
@@ -209,8 +214,8 @@ fn programs_repeat_requests_whose_replies_get_lost() {
 }
 
 /// An earlier attempt at the last payment takes effect between the refusal and the `CANCEL`.
-#[test]
-fn programs_notice_a_payment_that_overtakes_their_cancel() {
+#[cfg_attr(feature = "full", test)]
+fn interop_programs_notice_a_payment_that_overtakes_their_cancel() {
     for program in [Program::Python, Program::JavaScript] {
         let mut setting = Setting::open();
         let bank = connect(&setting.all);

@@ -1,15 +1,19 @@
-//! Helpers for these tests: run `bank` with a time limit, read its output, and compare it with the
-//! model.
+//! Helpers for tests and benchmarks: run `bank` with a time limit, read its output, and compare it
+//! with the model.
 
 pub mod browser;
 pub mod harm;
 pub mod load;
+pub mod ports;
+pub mod processes;
+pub mod programs;
+#[cfg(feature = "full")]
+pub mod schema;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::LazyLock;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
@@ -45,33 +49,6 @@ pub fn bank(arguments: &[&str]) -> Command {
     command
 }
 
-/// Wraps a command in strace, which writes its output to a file. The tracer runs beside the
-/// process, so that the caller has the traced process as its child and can kill it and wait for it.
-pub fn traced(plain: &Command, trace: &Path, options: &[&str]) -> Command {
-    let found = Command::new("strace").arg("-V").stdout(Stdio::null()).stderr(Stdio::null()).status();
-    assert!(
-        found.is_ok_and(|status| status.success()),
-        "strace cannot be run, and this test looks at system calls with it: install it (as .ci/run does)"
-    );
-    let mut command = Command::new("strace");
-    command.args(["-D", "-f", "-o"]).arg(trace).args(options).arg(plain.get_program()).args(plain.get_args());
-    for (name, value) in plain.get_envs() {
-        match value {
-            Some(value) => command.env(name, value),
-            None => command.env_remove(name),
-        };
-    }
-    command.stdin(Stdio::null());
-    command
-}
-
-/// Returns the trace if it is complete. The tracer may outlive the traced process by a moment.
-pub fn whole_trace(trace: &Path) -> Option<String> {
-    let text = std::fs::read_to_string(trace).ok()?;
-    let ends = |line: &str| line.contains("+++ exited with") || line.contains("+++ killed by");
-    text.lines().last().is_some_and(ends).then_some(text)
-}
-
 /// The result of a finished process.
 #[derive(Debug)]
 pub struct Ran {
@@ -81,7 +58,7 @@ pub struct Ran {
 }
 
 impl Ran {
-    /// The objects printed with `--json`, each checked against the schema. Anything else on
+    /// The objects printed with `--json`. Anything else on
     /// standard output is an error.
     pub fn sets(&self) -> Vec<Value> {
         self.out.lines().map(set_object).collect()
@@ -93,15 +70,11 @@ impl Ran {
     }
 }
 
-/// Parses one line of `--json` and checks it against the schema.
+/// Parses one line of `--json`. The full build checks it against the schema.
 pub fn set_object(line: &str) -> Value {
-    static SCHEMA: LazyLock<jsonschema::Validator> = LazyLock::new(|| {
-        let text = std::fs::read_to_string(data("run-output.schema.json")).expect("the schema");
-        jsonschema::validator_for(&serde_json::from_str(&text).expect("JSON")).expect("a schema")
-    });
     let object: Value = serde_json::from_str(line).unwrap_or_else(|e| panic!("{e}: {line}"));
-    let errors: Vec<String> = SCHEMA.iter_errors(&object).map(|e| e.to_string()).collect();
-    assert_eq!(errors, Vec::<String>::new(), "{line}");
+    #[cfg(feature = "full")]
+    assert_eq!(schema::errors(&object), Vec::<String>::new(), "{line}");
     object
 }
 

@@ -84,7 +84,7 @@ fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<Vec<Status>, Co
     let (mut usable, mut absent) = (Vec::new(), Vec::new());
     for (server, said) in said {
         match said {
-            Ok(status) if !status.is_of_older_release => usable.push(status),
+            Ok(status) if !status.is_of_older_release() => usable.push(status),
             Ok(_) => absent.push((
                 server,
                 format!("{server} runs release 0.2.0, which cannot be copied over the network"),

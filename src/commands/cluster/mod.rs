@@ -1,9 +1,10 @@
 //! Runs all servers of a bank as threads of this process, and defines the interface through which a
 //! runner controls servers.
 //!
-//! The threads share nothing. Each server has its own listener, connections, directory and log, and
-//! the servers find each other by address. This module only keeps a control channel and the
-//! published status of each, and reserves its port.
+//! The servers share nothing. Each has its own listener, connections, directory and log, and
+//! the servers find each other by address. This module keeps a control channel and the published
+//! status of each, and reserves its port. It reads balances and logs through the lock of the
+//! server's state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -36,7 +37,7 @@ use crate::journal::Inventory;
 use crate::net::{Address, listen};
 use crate::protocol::drive::{self, ServerConfig};
 use crate::server::http::{self, Http, Pages};
-use crate::server::node::{self, Control, Setup, poll_and_waker};
+use crate::server::node::{self, Control, Setup, State, StateReader, Unreadable, poll_and_waker};
 use crate::storage::{
     Expected, FileDisk, Identity, Recovered, Retention, SharedDisk, StorageError, Wal, is_formatted,
 };
@@ -219,6 +220,7 @@ struct Server {
 }
 
 struct Running {
+    state: StateReader<FileDisk>,
     control: Sender<Control>,
     waker: Arc<Waker>,
     thread: JoinHandle<Option<io::Result<()>>>,
@@ -229,6 +231,23 @@ impl Running {
     fn tell(&self, message: Control) {
         let _ = self.control.send(message);
         let _ = self.waker.wake();
+    }
+
+    fn ask(&self, command: AdminCommand) -> Result<Report, Unreadable> {
+        if command.reads_state() {
+            match self.state.read(command.clone(), PATIENCE) {
+                // The channel below closes once the server has published why it stopped.
+                Err(Unreadable::Stopped) => {}
+                result => return result,
+            }
+        }
+        let (reply, report) = bounded(1);
+        // A loop that has ended drops the command, and so closes the channel for the report.
+        self.tell(Control::Admin(command, reply));
+        report.recv_timeout(PATIENCE).map_err(|e| match e {
+            RecvTimeoutError::Timeout => Unreadable::TimedOut,
+            RecvTimeoutError::Disconnected => Unreadable::Stopped,
+        })
     }
 
     fn stop(self) {
@@ -311,12 +330,13 @@ impl Cluster {
         let within = server.index() % topology.roster().cluster_size();
         let recorder = self.recorder.clone();
         let turn = self.settings.pinned.then(|| topology.roster().shard_of(server).index() + within);
+        let state = StateReader::new(&setup.state);
         let run = move || node::run_recorded(setup, Some(recorder));
         let thread =
             cores::spawn(&server.to_string(), turn, run).or_usage(format_args!("{server}: no thread"))?;
         let slot = self.server_mut(server);
         slot.state = ServerState::Live;
-        slot.running = Some(Running { control, waker, thread });
+        slot.running = Some(Running { state, control, waker, thread });
         self.recorder.add_one(self.recorder.now(), Place::Server(server), What::Up);
         self.excluded.remove(&server);
         Ok(())
@@ -412,7 +432,8 @@ pub fn prepare<D: SharedDisk>(
     let wal = wal.with_retention(retention).or_usage(server)?;
     let EventLoop { poll, waker, listeners, control, status, admin, reach } = event_loop;
     let shard = drive::watch(shard, rand::random(), &wal, reach);
-    Ok(Setup { context, shard, wal, clock, poll, waker, listeners, settings, control, status, admin })
+    let state = State::guarded(shard, wal);
+    Ok(Setup { context, state, clock, poll, waker, listeners, settings, control, status, admin })
 }
 
 impl Fleet for Cluster {
@@ -431,14 +452,10 @@ impl Fleet for Cluster {
     fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<Report, CommandError> {
         let running = self.servers[&server].running.as_ref();
         let running = running.ok_or_else(|| CommandError::failure(format!("{server} has crashed")))?;
-        let (reply, report) = bounded(1);
-        // A loop that has ended drops the command, and so closes the channel for the report.
-        running.tell(Control::Admin(command, reply));
-        match report.recv_timeout(PATIENCE) {
-            Ok(report) => Ok(report),
-            Err(RecvTimeoutError::Timeout) => Err(CommandError::failure(format!("{server} does not answer"))),
-            Err(RecvTimeoutError::Disconnected) => Err(self.why_stopped(server)),
-        }
+        running.ask(command).map_err(|why| match why {
+            Unreadable::TimedOut => CommandError::failure(format!("{server} does not answer")),
+            Unreadable::Stopped => self.why_stopped(server),
+        })
     }
 
     fn change(&mut self, server: NodeId, change: Change) -> Changed {

@@ -12,7 +12,7 @@ use crate::connections::coordinator_io::CoordinatorIo;
 use crate::connections::failures::Reporter;
 use crate::connections::{Context, Received, Role};
 use crate::metrics::Latencies;
-use crate::protocol::txn::{Coordinator, Input, Op, Outcome, Output};
+use crate::protocol::txn::{Answer, Coordinator, Input, Op, Outcome, Output, Retries};
 use crate::testset::Scheduler;
 use crate::trace::{Packet, Place, Recorder, What, coordinator_sends};
 use crate::types::{AccountId, NodeId, Time};
@@ -51,6 +51,7 @@ pub enum News {
         tag: u64,
         outcome: Outcome,
         latency: Option<Duration>,
+        retries: Retries,
     },
     RowsDone(Box<Segment>),
     Op(Outcome),
@@ -70,8 +71,10 @@ pub struct Segment {
     /// How long rows waited for earlier rows.
     pub held_back: Latencies,
     pub peak_in_flight: usize,
-    /// From the first request to the last reply.
+    /// From the first request to the last reply, without `paused`.
     pub span: Duration,
+    /// The time in which all rows in progress were pausing between two attempts.
+    pub paused: Duration,
     /// Whether the thread has ended with these rows; see [`Command::DieAfter`].
     pub has_died: bool,
 }
@@ -129,6 +132,8 @@ struct Run {
     left: usize,
     first_sent: Option<Time>,
     last_done: Time,
+    /// The time of the last turn, if it left all rows in progress pausing.
+    paused_at: Option<Time>,
     segment: Segment,
 }
 
@@ -171,6 +176,11 @@ impl CoordinatorLoop {
         let deadline = self.io.coordinator.next_deadline();
         let timeout = deadline.map_or(IDLE_TICK, |deadline| until(poller.now(), deadline)).min(IDLE_TICK);
         let Some((now, received)) = poller.receive(&mut self.io.conns, timeout) else { return false };
+        if let Some(run) = &mut self.run
+            && let Some(start) = run.paused_at.take()
+        {
+            run.segment.paused += now.since(start);
+        }
         let mut out = Output::default();
         for item in received {
             if let (Role::Dialled(server), Received::Response(response)) = (item.role, &item.received) {
@@ -191,6 +201,9 @@ impl CoordinatorLoop {
             return false;
         }
         self.turn(now, out);
+        if let Some(run) = &mut self.run {
+            run.paused_at = self.io.coordinator.has_pausing(now, run.scheduler.in_flight()).then_some(now);
+        }
         self.reporter.report(now, &mut self.io.conns);
         poller.flush(&mut self.io.conns);
         true
@@ -199,7 +212,7 @@ impl CoordinatorLoop {
     /// Gives the last answers, and drops the requests that would have followed them.
     fn die(&mut self, now: Time, out: Output) {
         for answer in out.answers {
-            self.answer(now, answer.tag, answer.outcome, answer.first_sent);
+            self.answer(now, answer);
         }
         record(&self.tap, || What::Down);
         self.run.iter_mut().for_each(|run| run.segment.has_died = true);
@@ -215,8 +228,16 @@ impl CoordinatorLoop {
                     let left = rows.len();
                     let segment = Segment::default();
                     let (first_sent, last_done) = (None, now);
-                    self.run =
-                        Some(Run { rows, scheduler, given: now, left, first_sent, last_done, segment });
+                    self.run = Some(Run {
+                        rows,
+                        scheduler,
+                        given: now,
+                        left,
+                        first_sent,
+                        last_done,
+                        paused_at: None,
+                        segment,
+                    });
                 }
                 Ok(Command::DieAfter(tag)) => self.dies_after = Some(tag),
                 Ok(Command::Op(op)) => {
@@ -267,13 +288,13 @@ impl CoordinatorLoop {
                 return;
             }
             for answer in answers {
-                self.answer(now, answer.tag, answer.outcome, answer.first_sent);
+                self.answer(now, answer);
             }
             self.finish_run();
         }
     }
 
-    fn answer(&mut self, now: Time, tag: u64, outcome: Outcome, first_sent: Option<Time>) {
+    fn answer(&mut self, now: Time, Answer { tag, outcome, first_sent, retries }: Answer) {
         if tag >= FIRST_OP {
             return self.tell(News::Op(outcome));
         }
@@ -295,14 +316,15 @@ impl CoordinatorLoop {
             run.last_done = now;
             run.segment.latency.record(latency);
         }
-        self.tell(News::Row { tag, outcome, latency });
+        self.tell(News::Row { tag, outcome, latency, retries });
     }
 
     fn finish_run(&mut self) {
         if self.run.as_ref().is_some_and(|run| run.left == 0)
             && let Some(mut run) = self.run.take()
         {
-            run.segment.span = run.first_sent.map_or(Duration::ZERO, |first| run.last_done.since(first));
+            let span = run.first_sent.map_or(Duration::ZERO, |first| run.last_done.since(first));
+            run.segment.span = span.saturating_sub(run.segment.paused);
             self.tell(News::RowsDone(Box::new(run.segment)));
         }
     }

@@ -19,7 +19,7 @@ use crate::commands::report::prompt::{Language, PromptCommand};
 use crate::commands::report::{RowOutcome, ServerState, SetReport, tables};
 use crate::commands::run::{Ended, at_terminal, comment};
 use crate::commands::runner::Runner;
-use crate::commands::tour;
+use crate::commands::tour::{self, Figures};
 use crate::print;
 use crate::testset::{Command, Keyed, Row, Set, SetFile};
 use crate::types::{AccountId, NodeId, Reason, ShardId, Transfer};
@@ -29,7 +29,7 @@ const DEFAULT_TRACE: &str = "bank-trace";
 const NO_SET_LEFT: &str = "no set is left; `quit` ends, `transfer A B X` runs one more transaction";
 
 /// Offers the prompt until the user leaves it.
-pub(super) fn interact(runner: &mut Runner, file: &SetFile) -> Result<(), Ended> {
+pub(super) fn interact(runner: &mut Runner, file: &SetFile, figures: Figures) -> Result<(), Ended> {
     let language = Language {
         topology: *runner.topology(),
         has_sets: !file.sets.is_empty(),
@@ -37,7 +37,8 @@ pub(super) fn interact(runner: &mut Runner, file: &SetFile) -> Result<(), Ended>
     };
     let has_user = at_terminal();
     let mut prompt = Prompt::new(language, has_user)?;
-    let mut session = Session { runner, file, has_user, next: 0, last: None, pager: Pager::default() };
+    let mut session =
+        Session { runner, file, figures, has_user, next: 0, last: None, pager: Pager::default() };
     print::line(stack([session.greeting(), session.introduction()]))?;
     loop {
         let command = match prompt.read(&session.waiting(), session.runner.interrupt()) {
@@ -46,6 +47,7 @@ pub(super) fn interact(runner: &mut Runner, file: &SetFile) -> Result<(), Ended>
             }
             command => command?,
         };
+        session.runner.letters.extend(prompt.letters);
         let has_next = has_user && (session.next_set().is_some() || !session.pager.is_empty());
         match command.or(has_next.then_some(PromptCommand::Next)) {
             None => {}
@@ -73,6 +75,7 @@ pub(super) fn interact(runner: &mut Runner, file: &SetFile) -> Result<(), Ended>
 struct Session<'a> {
     runner: &'a mut Runner,
     file: &'a SetFile,
+    figures: Figures,
     /// Whether somebody types at a terminal.
     has_user: bool,
     /// The index of the next set.
@@ -135,6 +138,7 @@ impl Session<'_> {
             PromptCommand::Balance(accounts) => queries::balances(runner, &accounts)?,
             PromptCommand::History(accounts) => queries::histories(runner, &accounts)?,
             PromptCommand::Log(servers, rows) => queries::logs_of(runner, &servers, rows)?,
+            PromptCommand::Slot(slot) => queries::slot(runner, slot)?,
             PromptCommand::Total => total(runner)?,
             PromptCommand::Status => {
                 let health = runner.servers.health();
@@ -185,7 +189,10 @@ impl Session<'_> {
         if report.performance.aborted.contains_key(&RowOutcome::Aborted(Reason::NoQuorum)) {
             shown.extend(self.runner.servers.health().outages());
         }
-        let asked = self.file.notes(set).map(|note| tour::answer(self.runner, self.file, note, &report));
+        let asked = self
+            .file
+            .notes(set)
+            .map(|note| tour::answer(self.runner, self.file, note, &report, self.figures));
         let asked: Result<Vec<String>, _> = asked.collect();
         self.last = Some(report);
         let asked = asked?;

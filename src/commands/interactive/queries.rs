@@ -8,6 +8,7 @@ use crate::commands::exit::CommandError;
 use crate::commands::report::layout::{Tone, fold, stack};
 use crate::commands::report::logs::{self, ClusterLog, Replica};
 use crate::commands::report::performance::Overview;
+use crate::commands::report::slot::{self, SlotCopy};
 use crate::commands::report::tables::{self, Rows};
 use crate::commands::report::total::{Holding, ShardMoney, Total};
 use crate::commands::report::{Performance, Role, ServerRow, ServerState};
@@ -40,7 +41,7 @@ pub(crate) fn balances(runner: &mut Runner, accounts: &[AccountId]) -> Result<St
         n => format!("there is no account {first}, nor {n} more of these; the accounts are 1 to {last}"),
     });
     let balances = servers.balances(accounts.iter().copied())?;
-    let table = tables::balances(&balances, &servers.server_rows(), Rows::All);
+    let table = tables::balances(&balances, &servers.server_rows(), Rows::All, runner.letters);
     Ok(stack([table, fold(&note.unwrap_or_default())]))
 }
 
@@ -48,7 +49,10 @@ pub(crate) fn balances(runner: &mut Runner, accounts: &[AccountId]) -> Result<St
 pub(crate) fn histories(runner: &mut Runner, accounts: &[AccountId]) -> Result<String, CommandError> {
     let mut parts = Vec::new();
     for account in accounts {
-        parts.extend((accounts.len() > 1).then(|| Tone::Title.paint(format_args!("Account {account}"))));
+        parts.extend(
+            (accounts.len() > 1)
+                .then(|| Tone::Title.paint(format_args!("Account {}", runner.letters.account(*account)))),
+        );
         parts.push(runner.history(*account)?);
     }
     Ok(stack(parts))
@@ -61,7 +65,7 @@ pub(crate) fn logs(runner: &mut Runner, file: &SetFile) -> Result<String, Comman
         file.sets.iter().flat_map(|set| file.all_transfer_accounts(set)).collect();
     let servers: Vec<NodeId> = runner.topology().roster().servers().collect();
     let mut has_others = false;
-    let table = side_by_side(&mut runner.servers, &servers, Rows::Abridged, |transfer| {
+    let table = side_by_side(runner, &servers, Rows::Abridged, |transfer| {
         let is_used = used.contains(&transfer.from) || used.contains(&transfer.to);
         has_others |= !is_used;
         is_used
@@ -80,41 +84,67 @@ fn with_scope(runner: &mut Runner, answer: String) -> String {
     }
 }
 
-/// The whole log of one server, or those of several side by side.
+/// The whole log of one server, or those of several side by side. All rows include the phases of
+/// two-phase commits.
 pub(crate) fn logs_of(runner: &mut Runner, wanted: &[NodeId], rows: Rows) -> Result<String, CommandError> {
-    numbered_logs(runner, wanted, rows).map(|logs| with_scope(runner, logs))
-}
-
-fn numbered_logs(runner: &mut Runner, wanted: &[NodeId], rows: Rows) -> Result<String, CommandError> {
     runner.catch_up()?;
-    let servers = &mut runner.servers;
     if let [server] = *wanted {
-        return Ok(logs::one(server, &servers.log(server)?));
+        let log = runner.servers.log_with(server, rows == Rows::All, u64::MAX)?;
+        return Ok(logs::one(server, &log, runner.letters));
     }
-    Ok(side_by_side(servers, wanted, rows, |_| true))
+    Ok(side_by_side(runner, wanted, rows, |_| true))
 }
 
 fn side_by_side(
-    servers: &mut Servers,
+    runner: &mut Runner,
     wanted: &[NodeId],
     rows: Rows,
     mut is_shown: impl FnMut(&Transfer) -> bool,
 ) -> String {
+    let Runner { servers, letters, .. } = runner;
     let topology = *servers.topology();
+    // The logs are read one after the other, and other clients extend them meanwhile.
+    let journal_ends = journal_lengths(servers);
     let ends = present_slots(servers);
     let mut replica = |server: NodeId| {
-        let mut log = servers.log(server);
-        // The logs are read one after the other, and other clients extend them meanwhile.
-        let end = ends[&topology.roster().shard_of(server)];
-        log.iter_mut().for_each(|log| log.lines.retain(|line| line.slot <= end && is_shown(&line.transfer)));
+        let shard = topology.roster().shard_of(server);
+        let mut log = servers.log_with(server, rows == Rows::All, journal_ends[&shard]);
+        if let Ok(log) = &mut log {
+            log.lines.retain(|line| line.slot <= ends[&shard] && is_shown(&line.transfer));
+            log.phases.retain(|entry| entry.slot <= ends[&shard]);
+        }
         Replica { server, state: servers.state(server), log }
     };
     let cluster = |shard| {
         let wanted = topology.roster().servers_of(shard).filter(|server| wanted.contains(server));
         let replicas: Vec<Replica> = wanted.map(&mut replica).collect();
-        (!replicas.is_empty()).then(|| ClusterLog::new(shard, &replicas))
+        (!replicas.is_empty()).then(|| ClusterLog::new(shard, &replicas, *letters))
     };
     logs::many(&topology.roster().shards().filter_map(cluster).collect::<Vec<_>>(), rows)
+}
+
+/// One slot of the log on each server.
+pub(crate) fn slot(runner: &mut Runner, slot: Slot) -> Result<String, CommandError> {
+    runner.catch_up()?;
+    let servers = &mut runner.servers;
+    let topology = *servers.topology();
+    let copy = |server| {
+        let slot = servers.slot(server, slot);
+        SlotCopy { server, shard: topology.roster().shard_of(server), state: servers.state(server), slot }
+    };
+    let copies: Vec<SlotCopy> = topology.roster().servers().map(copy).collect();
+    Ok(slot::table(slot, &copies, runner.letters))
+}
+
+/// The length that each cluster's journal has by now.
+fn journal_lengths(servers: &mut Servers) -> BTreeMap<ShardId, u64> {
+    let mut lengths = BTreeMap::new();
+    for (server, status) in servers.statuses() {
+        let length = status.and_then(|status| status.ledger).map_or(0, |ledger| ledger.journal.length);
+        let longest = lengths.entry(servers.topology().roster().shard_of(server)).or_default();
+        *longest = length.max(*longest);
+    }
+    lengths
 }
 
 /// The last slot that each cluster has applied by now. Live servers get a moment to reach it.
@@ -211,7 +241,7 @@ fn count_money(servers: &mut Servers, statuses: &[(NodeId, Option<Status>)], abo
     let mut shards: Vec<ShardMoney> = topology.roster().shards().map(nothing).collect();
     for (server, status) in statuses {
         let money = match status {
-            Some(status) if status.is_of_older_release => {
+            Some(status) if status.is_of_older_release() => {
                 Err(CommandError::failure("an older release, which does not add up its money"))
             }
             _ => money(servers, *server, about),

@@ -241,7 +241,7 @@ fn assert_keys_are_known(banks: Vec<Bank>, journals: &[Vec<u8>], seed: u64) {
     }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn the_books_add_up_wherever_the_logs_end() {
     let mut seen = BTreeMap::new();
     for seed in 0..150 {

@@ -29,6 +29,7 @@ use rustyline::{
 use super::layout::Tone;
 use super::prompt::{Language, PromptCommand, takes_file};
 use crate::print;
+use crate::testset::Letters;
 
 /// Commands that the history keeps.
 const HISTORY: usize = 1000;
@@ -43,6 +44,8 @@ pub(crate) struct Prompt {
     pasted: VecDeque<String>,
     /// The settings of the terminal, which the editor changes while it reads a line.
     terminal: Option<Termios>,
+    /// The accounts that commands have written as letters.
+    pub letters: Letters,
 }
 
 impl Prompt {
@@ -61,7 +64,7 @@ impl Prompt {
             {}
         };
         std::thread::Builder::new().name("prompt".into()).spawn(edit)?;
-        Ok(Prompt { language, asks, lines, pasted: VecDeque::new(), terminal })
+        Ok(Prompt { language, asks, lines, pasted: VecDeque::new(), terminal, letters: Letters::default() })
     }
 
     /// Reads lines until one is a valid command, and reports errors on standard error. Returns
@@ -79,7 +82,10 @@ impl Prompt {
         loop {
             while let Some(line) = self.pasted.pop_front() {
                 match self.language.parse(&line) {
-                    Ok(Some(command)) => return Ok(Some(command)),
+                    Ok(Some(command)) => {
+                        self.letters.extend(command.letters(&line));
+                        return Ok(Some(command));
+                    }
                     Ok(None) => {}
                     Err(why) => print::note(why),
                 }

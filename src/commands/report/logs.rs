@@ -5,12 +5,16 @@
 
 use std::collections::BTreeMap;
 
-use super::layout::{Entry, Grid, RULE, Tone, cluster_title, count, fold, key_text, side_by_side, stack};
+use super::layout::{
+    Grid, NONE, RULE, Tone, cluster_title, count, fold, joined, key_text, side_by_side, stack,
+};
+use super::log_rows::{LogRow, Place, named, rows_of};
 use super::tables::{Rows, Shown, abridge};
-use super::{Log, LogLine, Scope, ServerState};
+use super::{Log, Scope, ServerState};
 use crate::commands::exit::CommandError;
 use crate::server::health::list;
-use crate::types::{NodeId, ShardId, Slot};
+use crate::testset::Letters;
+use crate::types::{NodeId, ShardId, Slot, TxnId};
 
 /// Marks a transfer across shards.
 const ACROSS: &str = "↔";
@@ -26,7 +30,7 @@ pub struct Replica {
 pub struct ClusterLog {
     shard: ShardId,
     /// The lines that any of the servers has, in log order.
-    lines: Vec<LogLine>,
+    lines: Vec<LogRow>,
     /// A line for each server, which says how much of this it has.
     shares: Vec<String>,
     /// Why servers lack lines.
@@ -34,50 +38,49 @@ pub struct ClusterLog {
 }
 
 impl ClusterLog {
-    pub fn new(shard: ShardId, replicas: &[Replica]) -> ClusterLog {
-        let mut slots: BTreeMap<Slot, &[LogLine]> = BTreeMap::new();
-        let mut gaps: BTreeMap<(Slot, Slot), Vec<NodeId>> = BTreeMap::new();
-        let mut notes = Vec::new();
-        for Replica { server, state, log } in replicas {
-            match log {
-                Ok(log) => {
-                    by_slot(log).for_each(|lines| _ = slots.entry(lines[0].slot).or_insert(lines));
-                    log.gaps.iter().for_each(|gap| gaps.entry(*gap).or_default().push(*server));
-                }
-                Err(why) if *state != ServerState::Crashed => notes.push(why.to_string()),
-                Err(_) => {}
+    pub fn new(shard: ShardId, replicas: &[Replica], letters: Letters) -> ClusterLog {
+        let rows = |replica: &Replica| replica.log.as_ref().map_or(Vec::new(), |log| rows_of(log, letters));
+        let each: Vec<Vec<LogRow>> = replicas.iter().map(rows).collect();
+        let mut places: BTreeMap<Place, &[LogRow]> = BTreeMap::new();
+        for rows in each.iter().flat_map(|rows| by_place(rows)) {
+            // A server that lacks the start of the log knows fewer phases.
+            let known = places.entry(rows[0].place).or_insert(rows);
+            if rows.len() > known.len() && commits(rows).eq(commits(known)) {
+                *known = rows;
             }
         }
-        for ((from, to), servers) in gaps {
-            notes.push(format!("Slots {from} to {to} are not in the log of {} any more.", list(&servers)));
-        }
-        let lines = slots.values().copied().flatten().copied().collect::<Vec<_>>();
-        let share = |Replica { server, state, log }: &Replica| match (log, state) {
-            (Ok(log), _) if let Some(slot) = difference(log, &slots) => {
-                Tone::Bad.paint(format_args!("{server} differs at slot {slot}"))
-            }
-            (Ok(log), ServerState::Live) => format!("{server} has {}", part(&log.lines, &lines)),
-            (Ok(log), _) => Tone::Down.paint(format_args!("{server}* has {}", part(&log.lines, &lines))),
+        let lines: Vec<LogRow> = places.values().copied().flatten().cloned().collect();
+        let share = |(Replica { server, state, log }, own): (&Replica, &Vec<LogRow>)| match (log, state) {
+            (Ok(log), _) if let Some(place) = difference(log, own, &places) => Tone::Bad.paint(match place {
+                Place::Slot(slot) => format!("{server} differs at slot {slot}"),
+                Place::Journal(_) => format!("{server} differs in its journal"),
+            }),
+            (Ok(_), ServerState::Live) => format!("{server} has {}", part(own, &lines)),
+            (Ok(_), _) => Tone::Down.paint(format_args!("{server}* has {}", part(own, &lines))),
             (Err(_), ServerState::Crashed) => Tone::Down.paint(format_args!("{server} has crashed")),
             (Err(_), _) => Tone::Unsure.paint(format_args!("{server} cannot tell")),
         };
-        let shares = replicas.iter().map(share).collect();
-        let failed = replicas.iter().filter(|replica| replica.state == ServerState::Failed);
-        notes.extend(failed.map(|_| "* failed: what the server last had".to_string()).next());
-        ClusterLog { shard, lines, shares, notes }
+        let shares = replicas.iter().zip(&each).map(share).collect();
+        ClusterLog { shard, lines, shares, notes: notes(replicas) }
+    }
+
+    /// The rows from the log, and those from the journal.
+    fn sections(&self) -> [&[LogRow]; 2] {
+        self.lines.split_at(self.lines.partition_point(|line| line.place < Place::Journal(0))).into()
     }
 
     /// The heading, and a line for each transfer.
     fn listing(&self, rows: Rows) -> Vec<String> {
-        let width = self.lines.last().map_or(0, |line| line.slot.to_string().len()).max("slot".len());
+        let [slots, journal] = self.sections();
+        let width = slots.last().map_or(0, |line| slot_of(line).len()).max("slot".len());
         let mut listing = vec![cluster_title(self.shard), format!("{:>width$} transfer", "slot")];
         let mut before = None;
-        listing.extend(abridge(&self.lines, rows).map(|part| match part {
+        listing.extend(abridge(slots, rows).chain(abridge(journal, rows)).map(|part| match part {
             Shown::Item(line) => {
-                let continues = before.replace(line.id) == Some(line.id);
-                let slot = if continues { "and".to_string() } else { line.slot.to_string() };
-                let mark = if line.scope == Scope::CrossShard { ACROSS } else { "" };
-                format!("{slot:>width$} {} {mark}", line.transfer).trim_end().to_string()
+                let continues = before.replace(line).is_some_and(|before| line.continues(before));
+                let slot = if continues { "and".to_string() } else { slot_of(line) };
+                let mark = if line.scope == Some(Scope::CrossShard) { ACROSS } else { "" };
+                format!("{slot:>width$} {} {mark} {}", line.transfer, line.phase).trim_end().to_string()
             }
             Shown::LeftOut(more) => format!("{:>width$} {more} more", "…"),
         }));
@@ -85,32 +88,90 @@ impl ClusterLog {
     }
 }
 
-fn by_slot(log: &Log) -> impl Iterator<Item = &[LogLine]> {
-    log.lines.chunk_by(|one, other| one.slot == other.slot)
+fn slot_of(row: &LogRow) -> String {
+    match row.place {
+        Place::Slot(slot) => slot.to_string(),
+        Place::Journal(_) => NONE.into(),
+    }
 }
 
-/// The first slot that a log covers, and in which it has other transactions than `all` (P1).
-fn difference(log: &Log, all: &BTreeMap<Slot, &[LogLine]>) -> Option<Slot> {
-    let own: BTreeMap<Slot, &[LogLine]> = by_slot(log).map(|lines| (lines[0].slot, lines)).collect();
-    let is_covered = |slot: &Slot| !log.gaps.iter().any(|(from, to)| (from..=to).contains(&slot));
-    let mut covered = all.range(..=log.lines.last()?.slot).filter(|(slot, _)| is_covered(slot));
-    covered.find(|(slot, lines)| own.get(slot) != Some(lines)).map(|(slot, _)| *slot)
+/// Explains the marks in the logs of these servers, and why some of them lack lines.
+fn notes(replicas: &[Replica]) -> Vec<String> {
+    let mut gaps: BTreeMap<(Slot, Slot), Vec<NodeId>> = BTreeMap::new();
+    let mut notes = Vec::new();
+    for Replica { server, state, log } in replicas {
+        match log {
+            Ok(log) => {
+                log.gaps.iter().for_each(|gap| gaps.entry(*gap).or_default().push(*server));
+                if !log.payments.is_empty() {
+                    notes.push(format!(
+                        "{NONE} marks a payment between named accounts, from the server's journal."
+                    ));
+                }
+                notes.extend(omission(log).map(String::from));
+            }
+            Err(why) if *state != ServerState::Crashed => notes.push(why.to_string()),
+            Err(_) => {}
+        }
+    }
+    for ((from, to), servers) in gaps {
+        notes.push(format!("Slots {from} to {to} are not in the log of {} any more.", list(&servers)));
+    }
+    if replicas.iter().any(|replica| replica.state == ServerState::Failed) {
+        notes.push("* failed: what the server last had".into());
+    }
+    notes
+}
+
+fn omission(log: &Log) -> Option<&'static str> {
+    if log.is_of_older_release {
+        return Some("Servers of earlier releases list neither phases nor named accounts.");
+    }
+    (log.journal_start > 0)
+        .then_some("Older payments of named accounts are left out; `xrange journal - +` has all.")
+}
+
+fn by_place(rows: &[LogRow]) -> impl Iterator<Item = &[LogRow]> {
+    rows.chunk_by(|one, other| one.place == other.place)
+}
+
+/// The committed transfers among some rows, in a form that all servers share.
+fn commits(rows: &[LogRow]) -> impl DoubleEndedIterator<Item = (Place, Option<TxnId>, &str)> {
+    rows.iter().filter(|row| row.counts).map(|row| (row.place, row.id, row.transfer.as_str()))
+}
+
+/// The first place that a log covers, and in which its rows have other commits than `all` (P1).
+fn difference(log: &Log, rows: &[LogRow], all: &BTreeMap<Place, &[LogRow]>) -> Option<Place> {
+    let own: BTreeMap<Place, &[LogRow]> = by_place(rows).map(|rows| (rows[0].place, rows)).collect();
+    let is_covered = |place: &Place| match place {
+        Place::Slot(slot) => {
+            log.lines.last().is_some_and(|last| *slot <= last.slot)
+                && !log.gaps.iter().any(|(from, to)| (from..=to).contains(&slot))
+        }
+        Place::Journal(position) => {
+            log.payments.last().is_some_and(|last| (log.journal_start..=last.position).contains(position))
+        }
+    };
+    let differs =
+        |place: &Place| commits(own.get(place).copied().unwrap_or_default()).ne(commits(all[place]));
+    all.keys().copied().filter(is_covered).find(differs)
 }
 
 /// Describes which of `all` transactions a log has, such as `the first 5`.
-fn part(own: &[LogLine], all: &[LogLine]) -> String {
+fn part(own: &[LogRow], all: &[LogRow]) -> String {
+    let length = commits(own).count();
     match transactions(own) {
         0 => "none".into(),
-        n if own.len() == all.len() => format!("all {n}"),
-        n if all.starts_with(own) => format!("the first {n}"),
-        n if all.ends_with(own) => format!("the last {n}"),
+        n if length == commits(all).count() => format!("all {n}"),
+        n if commits(all).take(length).eq(commits(own)) => format!("the first {n}"),
+        n if commits(all).rev().take(length).eq(commits(own).rev()) => format!("the last {n}"),
         n => format!("{n} of {}", transactions(all)),
     }
 }
 
-/// A transaction of several transfers has several lines, and counts once.
-fn transactions(lines: &[LogLine]) -> u64 {
-    lines.chunk_by(|one, other| one.id == other.id).count() as u64
+/// A committed transaction of several transfers has several rows, and counts once.
+fn transactions(rows: &[LogRow]) -> u64 {
+    rows.chunk_by(|one, next| next.continues(one)).filter(|rows| rows[0].counts).count() as u64
 }
 
 /// The logs of clusters side by side, each above a line for each of its servers.
@@ -130,7 +191,7 @@ pub fn many(clusters: &[ClusterLog], rows: Rows) -> String {
             notes.push(note.clone());
         }
     }
-    let mut shown = clusters.iter().flat_map(|cluster| abridge(&cluster.lines, rows));
+    let mut shown = clusters.iter().flat_map(ClusterLog::sections).flat_map(|lines| abridge(lines, rows));
     if shown.any(|part| matches!(part, Shown::LeftOut(_))) {
         notes.push("`log --all` lists every transfer.".into());
     }
@@ -138,23 +199,42 @@ pub fn many(clusters: &[ClusterLog], rows: Rows) -> String {
 }
 
 /// A server's committed transactions in log order.
-pub fn one(server: NodeId, log: &Log) -> String {
-    let Log { lines, gaps, keys } = log;
-    let mut title = format!("{server}: {} in log order", count(transactions(lines), "committed transaction"));
-    for (from, to) in gaps {
-        title += &format!("\nslots {from} to {to} are not in its log any more");
+pub fn one(server: NodeId, log: &Log, letters: Letters) -> String {
+    let rows = rows_of(log, letters);
+    let mut parts =
+        vec![format!("{server}: {} in log order", count(transactions(&rows), "committed transaction"))];
+    parts.extend(
+        log.gaps.iter().map(|(from, to)| format!("slots {from} to {to} are not in its log any more")),
+    );
+    let is_shown =
+        [true, true, true, true, rows.iter().any(|row| !row.phase.is_empty()), !log.keys.is_empty()];
+    let shown = |cells: [String; 6]| {
+        cells.into_iter().zip(is_shown).filter_map(|(cell, is_shown)| is_shown.then_some(cell))
+    };
+    let header = ["slot", "id", "transaction", "scope", "phase", "key"].map(String::from);
+    let mut table = Grid::new(shown(header)).right([0]).wrapping();
+    for row in &rows {
+        let (Some(id), Some(scope)) = (row.id, row.scope) else { break };
+        let key = log.keys.get(&id).map_or_else(String::new, |key| key_text(key));
+        table.add(shown([
+            slot_of(row),
+            id.to_string(),
+            row.transfer.clone(),
+            scope.to_string(),
+            row.phase.into(),
+            key,
+        ]));
     }
-    if lines.is_empty() {
-        return title;
+    if rows.first().is_some_and(|row| row.id.is_some()) {
+        parts.push(table.to_string());
     }
-    let columns = if keys.is_empty() { 4 } else { 5 };
-    let header = ["slot", "id", "transaction", "scope", "key"];
-    let mut table = Grid::new(header.into_iter().take(columns)).right([0]).wrapping();
-    for line in lines {
-        let key = keys.get(&line.id).map_or_else(String::new, |key| key_text(key));
-        let cells: [Entry; 5] =
-            [line.slot.into(), line.id.into(), line.transfer.into(), line.scope.into(), key.into()];
-        table.add(cells.into_iter().take(columns));
+    if !log.payments.is_empty() {
+        let mut table = Grid::new(["payment between named accounts", "key"]).wrapping();
+        for payment in &log.payments {
+            table.add([joined(payment.transfers.iter().map(named)), key_text(payment.key.as_bytes())]);
+        }
+        parts.push(table.to_string());
     }
-    format!("{title}\n{table}")
+    parts.extend(omission(log).map(String::from));
+    stack(parts)
 }

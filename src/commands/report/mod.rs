@@ -3,8 +3,8 @@
 //! The runner fills in [`SetReport`], and the modules below only format it. So people, programs and
 //! tests all see the same numbers.
 //!
-//! * [`tables`]: outcomes and balances for people, [`logs`] the committed transactions,
-//!   [`performance`] throughput and latency, and [`total`] all money.
+//! * [`tables`]: outcomes and balances for people, [`logs`] the committed transactions, [`slot`]
+//!   one entry of the log, [`performance`] throughput and latency, and [`total`] all money.
 //! * [`json`]: one object for each set, as defined by `data/run-output.schema.json`.
 //! * [`health`]: how the clusters are, and what is wrong.
 //! * [`prompt`]: the commands that a person can type between two sets, and [`editor`], which reads
@@ -14,15 +14,18 @@
 //!
 //! Deliberately absent: requests to servers, clocks, and printing, except at the prompt.
 
+pub(crate) mod blocks;
 pub(crate) mod editor;
 pub(crate) mod health;
 pub mod json;
 pub mod layout;
+mod log_rows;
 pub mod logs;
 pub mod performance;
 pub(crate) mod progress;
 pub mod prompt;
 pub mod reshard;
+pub(crate) mod slot;
 pub mod tables;
 pub mod total;
 
@@ -33,8 +36,11 @@ use std::time::Duration;
 
 pub use crate::config::Scope;
 pub use crate::connections::status::Role;
+use crate::ledger::NamedTransfer;
 use crate::metrics::{Latencies, ServerMetrics, per_second};
-use crate::testset::{Command, Keyed};
+use crate::protocol::audit::PhaseEntry;
+use crate::protocol::txn::Retries;
+use crate::testset::{Command, Keyed, Letters};
 use crate::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Transfer, TxnId};
 
 /// The balances of accounts on each server of their clusters. `None` if the server has crashed.
@@ -56,6 +62,7 @@ pub struct SetReport {
     pub performance: Performance,
     /// Which accounts to move to other shards, if the set file asks for it.
     pub reshard: Option<reshard::Plan>,
+    pub letters: Letters,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -72,6 +79,7 @@ pub struct RowReport {
     pub outcome: RowOutcome,
     /// From the first request to the reply. `None` if nothing was sent or nobody replied.
     pub latency: Option<Duration>,
+    pub retries: Retries,
 }
 
 /// The outcome of a row: `Committed`, `Aborted` or `Unknown` for transfers, `Balance` or `Aborted`
@@ -130,8 +138,14 @@ pub struct Performance {
     pub peak_in_flight: usize,
     /// Syncs on all servers during the set.
     pub syncs: u64,
-    /// From the first request to the last reply, without the time for failures and recoveries.
+    /// From the first request to the last reply, without `paused` and the time for failures and
+    /// recoveries.
     pub span: Duration,
+    /// The time in which all rows in progress were pausing between two attempts.
+    pub paused: Duration,
+    /// The number of further attempts, and the sum of the pauses of each transfer that made any.
+    pub retries: u64,
+    pub pauses: Latencies,
     /// The state of the servers at the end.
     pub servers: Vec<ServerRow>,
     /// The work of each server while the transactions ran.
@@ -161,12 +175,15 @@ pub struct Failover {
 }
 
 /// A coordinator died between the phases of a transfer.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CoordinatorFailure {
     /// The row of the transfer in its set.
     pub n: usize,
     /// From its death until the shards had released their locks.
     pub locked: Duration,
+    /// The rows that could not begin before that, in ascending order, and how long they waited.
+    pub waiting: Vec<usize>,
+    pub waited: Duration,
 }
 
 #[derive(Clone, Default, PartialEq, Debug)]
@@ -174,7 +191,7 @@ pub struct ScopeTally {
     pub committed: u64,
     pub aborted: u64,
     pub unknown: u64,
-    /// Only transfers with a reply.
+    /// Only transfers with a reply, without the pauses between their attempts.
     pub latency: Latencies,
 }
 
@@ -239,13 +256,30 @@ pub struct LogLine {
 }
 
 /// The committed transactions of one server, in log order.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Log {
     pub lines: Vec<LogLine>,
     /// Ranges of slots, with both ends included, that the log no longer covers.
     pub gaps: Vec<(Slot, Slot)>,
     /// The keys of some transactions. Only the shard of the account that pays knows them.
     pub keys: BTreeMap<TxnId, Vec<u8>>,
+    /// The entries of two-phase commits, if they were asked for.
+    pub phases: Vec<PhaseEntry>,
+    /// The payments between named accounts in the server's journal, from `journal_start` on.
+    pub payments: Vec<Payment>,
+    pub journal_start: u64,
+    /// The server's release lists neither phases nor payments.
+    pub is_of_older_release: bool,
+}
+
+/// A committed transaction between named accounts.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Payment {
+    /// The position of its event in the journal.
+    pub position: u64,
+    pub key: String,
+    /// The transfers that concern this shard.
+    pub transfers: Vec<NamedTransfer>,
 }
 
 impl RowOutcome {
@@ -265,6 +299,11 @@ impl RowOutcome {
 }
 
 impl RowReport {
+    /// The latency without the pauses between attempts.
+    pub fn work(&self) -> Option<Duration> {
+        self.latency.map(|latency| latency.saturating_sub(self.retries.paused()))
+    }
+
     /// The transfers of this row, if it moves money.
     pub fn transfers(&self) -> Option<Arc<[Transfer]>> {
         let Command::Transfer(transfer) = self.command else { return None };
@@ -307,8 +346,12 @@ impl Performance {
     pub fn count(&mut self, row: &RowReport) {
         if let Command::Transfer(_) = row.command {
             self.count_outcome(row.scope, row.outcome);
-            if let (Some(tally), Some(latency)) = (self.tally(row.scope), row.latency) {
+            if let (Some(tally), Some(latency)) = (self.tally(row.scope), row.work()) {
                 tally.latency.record(latency);
+            }
+            if row.retries.count > 0 {
+                self.retries += u64::from(row.retries.count);
+                self.pauses.record(row.retries.paused());
             }
         }
     }
@@ -358,13 +401,16 @@ impl Performance {
         self.peak_in_flight = self.peak_in_flight.max(later.peak_in_flight);
         self.syncs += later.syncs;
         self.span += later.span;
+        self.paused += later.paused;
+        self.retries += later.retries;
+        self.pauses.merge(&later.pauses);
         self.servers.clone_from(&later.servers);
         for (server, work) in &later.work {
             let sum = self.work.entry(*server).or_default();
             *sum = Work { commits: sum.commits + work.commits, syncs: sum.syncs + work.syncs };
         }
         self.failovers.extend(&later.failovers);
-        self.coordinator_failures.extend(&later.coordinator_failures);
+        self.coordinator_failures.extend_from_slice(&later.coordinator_failures);
     }
 
     /// Counts a transfer by its late outcome, instead of as unknown.

@@ -1,7 +1,7 @@
 //! Throughput and latency: an overview that fits one screen, and the details.
 //!
 //! Rates divide by the time in which transactions ran, so neither the time at the prompt nor that
-//! of failovers lowers them.
+//! of failovers or of pauses between attempts lowers them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const LISTED_FAILOVERS: usize = 3;
 
 const LEGEND: &str = "\
 p50, p99: half and 99 % took at most this long. Paxos: from a leader's proposal
-to its decision. syncs: writes forced to disk. `performance --all` has the rest.";
+to its decision. syncs: writes forced to disk.";
 
 /// The figures of an overview.
 #[derive(Clone, Copy)]
@@ -41,13 +41,29 @@ impl Overview<'_> {
     pub fn text(&self) -> String {
         let whole = self.whole_run;
         let own = match self.has_run() {
-            true => stack([scopes(whole, !self.is_shared()), histogram(whole)]),
+            true => {
+                stack([scopes("your transfers", whole, !self.is_shared()), histogram(whole), retries(whole)])
+            }
             false => "No transfer has run at this prompt yet.".into(),
         };
         stack([
             fold(&self.headline()),
             own,
             failovers(&whole.failovers),
+            self.caption(),
+            self.servers(),
+            format!("{LEGEND} `performance --all` has the rest."),
+        ])
+    }
+
+    /// The same for a load that has ended together with its bank.
+    pub(crate) fn text_of_load(&self) -> String {
+        let whole = self.whole_run;
+        stack([
+            self.headline(),
+            scopes("transfers", whole, true),
+            histogram(whole),
+            retries(whole),
             self.caption(),
             self.servers(),
             LEGEND.into(),
@@ -149,12 +165,12 @@ fn title(text: &str) -> Entry {
 }
 
 /// Outcomes and latencies inside a shard and across shards, and their rates if wanted.
-fn scopes(run: &Performance, has_rates: bool) -> String {
+fn scopes(whose: &str, run: &Performance, has_rates: bool) -> String {
     let shown = |cells: [String; 7]| {
         let is_shown = [true, has_rates, true, true, true, true, run.unknown > 0];
         cells.into_iter().zip(is_shown).filter_map(|(cell, is_shown)| is_shown.then_some(cell))
     };
-    let header = ["your transfers", "commits/s", "latency p50", "p99", "commits", "aborts", "unknown"];
+    let header = [whose, "commits/s", "latency p50", "p99", "commits", "aborts", "unknown"];
     let header: Vec<Entry> = shown(header.map(String::from)).map(|text| title(&text)).collect();
     let columns = header.len();
     let mut table = Grid::new(header).right(1..columns).bare();
@@ -181,7 +197,9 @@ fn histogram(run: &Performance) -> String {
         below = up_to;
         (bound, counts)
     };
-    let ranges: Vec<(u64, [u64; 2])> = bounds(&all).into_iter().map(in_range).collect();
+    // The line about retries takes the place of one range.
+    let most_ranges = RANGES - usize::from(run.retries > 0);
+    let ranges: Vec<(u64, [u64; 2])> = bounds(&all, most_ranges).into_iter().map(in_range).collect();
     let most = ranges.iter().map(|(_, [inside, across])| inside + across).max().unwrap_or(0);
     stack(ranges.into_iter().map(|(bound, counts)| {
         // Rounding up keeps a single slow transfer visible.
@@ -198,7 +216,7 @@ fn histogram(run: &Performance) -> String {
 
 /// The upper bounds of the histogram's ranges in microseconds, from the series 1, 2, 5, 10, ….
 /// They divide the bulk of the latencies evenly, and the last one takes in all others.
-fn bounds(latencies: &Latencies) -> Vec<u64> {
+fn bounds(latencies: &Latencies, ranges: usize) -> Vec<u64> {
     let summary = latencies.summary();
     if summary.count == 0 {
         return Vec::new();
@@ -206,9 +224,23 @@ fn bounds(latencies: &Latencies) -> Vec<u64> {
     let bound = |step: u32| [1, 2, 5][step as usize % 3] * 10u64.pow(step / 3);
     let step_of = |us: u64| (0..).find(|step| bound(*step) >= us).expect("the series has no end");
     let [low, high, last] = [latencies.quantile(0.05), summary.p95, summary.max].map(step_of);
-    let stride = (high - low).div_ceil(RANGES as u32 - 1).max(1);
-    let steps = (low..last).step_by(stride as usize).take(RANGES - 1);
+    let stride = (high - low).div_ceil(ranges as u32 - 1).max(1);
+    let steps = (low..last).step_by(stride as usize).take(ranges - 1);
     steps.chain([last]).map(bound).collect()
+}
+
+/// One line about the transfers that met locks.
+fn retries(run: &Performance) -> String {
+    let pauses = run.pauses.summary();
+    if pauses.count == 0 {
+        return String::new();
+    }
+    let transfers = count(pauses.count, "transfer");
+    let attempts = pauses.count + run.retries;
+    format!(
+        "{transfers} took {attempts} attempts. Their pauses, up to {}, are not counted.",
+        micros(pauses.max)
+    )
 }
 
 /// One line with the times of the last failovers.
@@ -273,13 +305,15 @@ fn totals(columns: &[(&str, &Performance)]) -> String {
 fn latencies(columns: &[(&str, &Performance)]) -> String {
     let mut table = Grid::new(["latency", "of", "count", "p50", "p95", "p99", "max"]).right(2..7);
     type Of = fn(&Performance) -> &Latencies;
-    let kinds: [(&str, Of); 4] = [
+    let kinds: [(&str, Of); 5] = [
         ("all rows", |p| &p.latency),
         ("intra-shard", |p| &p.intra.latency),
         ("cross-shard", |p| &p.cross.latency),
         ("waiting", |p| &p.held_back),
+        ("pauses", |p| &p.pauses),
     ];
-    for (kind, of) in kinds {
+    let has_pauses = columns.iter().any(|(_, performance)| performance.retries > 0);
+    for (kind, of) in kinds.into_iter().take(4 + usize::from(has_pauses)) {
         for (title, performance) in columns {
             let summary = of(performance).summary();
             let times = [summary.p50, summary.p95, summary.p99, summary.max]

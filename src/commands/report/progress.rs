@@ -13,7 +13,7 @@ const FEW_SERVERS: usize = 30;
 
 /// A bar over the rows of a set.
 pub(crate) fn row_bar(total: usize, set: u64) -> ProgressBar {
-    let template = "{msg} {wide_bar} {pos}/{len} rows, {per_sec}";
+    let template = "{msg} {wide_bar} {pos}/{len} rows, {per_sec:0}";
     bar(total > FEW_ROWS, total as u64, template).with_message(format!("set {set}"))
 }
 

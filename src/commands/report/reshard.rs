@@ -333,7 +333,7 @@ mod tests {
         }
 
         /// Groups that trade only among themselves, spread over all shards, end in one shard each.
-        #[test]
+        #[cfg_attr(feature = "full", test)]
         fn groups_find_together(seed in any::<u64>()) {
             let topology = bank(3, 3000);
             // 2999 is a prime number, so this spreads the members over the bank.

@@ -2,6 +2,8 @@
 //!
 //! The text is the same on a terminal, in a pipe and in a file, apart from its colours.
 
+use std::time::Duration;
+
 use super::layout::{
     Entry, Grid, NONE, RULE, Tone, cluster, cluster_title, count, duration, fold, joined, key_text,
     side_by_side, stack,
@@ -11,7 +13,7 @@ use super::{
     ServerRow, ServerState, SetReport, performance,
 };
 use crate::protocol::bank::statement::{End, Statement};
-use crate::testset::{Command, written};
+use crate::testset::{Command, Letters};
 
 /// How many rows of a long set to show.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -68,6 +70,9 @@ pub fn summary(report: &SetReport) -> String {
         parts.push(format!("{} resolved later", own.len()));
     }
     parts.push(duration(performance.span));
+    if !performance.paused.is_zero() {
+        parts.push(format!("plus {} of pauses", duration(performance.paused)));
+    }
     let failovers = &performance.failovers;
     if !failovers.is_empty() {
         let took = duration(failovers.iter().map(|failover| failover.took).sum());
@@ -84,8 +89,9 @@ pub fn results(report: &SetReport, rows: Rows) -> String {
         match part {
             Shown::Item(row) => {
                 let has_died = coordinator_failures.iter().any(|failure| failure.n == row.n);
-                let what = format!("{}{}", if has_died { "CF " } else { "" }, transaction(row));
-                let latency = row.latency.map_or(NONE.to_string(), duration);
+                let what =
+                    format!("{}{}", if has_died { "CF " } else { "" }, transaction(row, report.letters));
+                let latency = row.work().map_or(NONE.to_string(), duration);
                 table.add([
                     row.n.into(),
                     what.into(),
@@ -93,12 +99,25 @@ pub fn results(report: &SetReport, rows: Rows) -> String {
                     outcome(row.outcome),
                     latency.into(),
                 ]);
+                for (why, time) in waits(row, coordinator_failures) {
+                    table.add(["", "", "", &why, &format!("+{}", duration(time))]);
+                }
             }
             Shown::LeftOut(more) => table.add(["…".to_string(), format!("{more} more")]),
         }
     }
     let events = failovers.iter().map(failover).chain(coordinator_failures.iter().map(coordinator_failure));
     stack([table.to_string()].into_iter().chain(events))
+}
+
+/// The times that a row has taken besides its latency, each with its reason.
+fn waits(row: &RowReport, failures: &[CoordinatorFailure]) -> impl Iterator<Item = (String, Duration)> {
+    let failure = failures.iter().find(|failure| failure.waiting.binary_search(&row.n).is_ok());
+    let locks = failure.map(|failure| ("waiting for locks".to_string(), failure.waited));
+    let attempts = row.retries.count + 1;
+    locks
+        .into_iter()
+        .chain((attempts > 1).then(|| (format!("{attempts} attempts; pauses"), row.retries.paused())))
 }
 
 /// Says who became the leader, and how long that took.
@@ -135,7 +154,7 @@ pub(crate) fn resolved(report: &SetReport) -> String {
     }
     let mut table = Grid::new(["set", "n", "transaction", "scope", "outcome"]).right([0, 1]).wrapping();
     for late in &report.resolved {
-        let what = written(&late.transfers).into();
+        let what = report.letters.written(&late.transfers).into();
         table.add([late.set.into(), late.n.into(), what, scope(late.scope), outcome(late.row_outcome())]);
     }
     format!("Unknown before, known now:\n{table}")
@@ -148,12 +167,12 @@ pub fn modified(report: &SetReport, rows: Rows) -> String {
         let why = if has_transfers { "No transfer names an account of this bank." } else { "No transfers." };
         return why.to_string();
     }
-    balances(&report.modified, &report.performance.servers, rows)
+    balances(&report.modified, &report.performance.servers, rows, report.letters)
 }
 
 /// Balances on each server, with the clusters side by side. `servers` has a row for each of these
 /// servers.
-pub fn balances(balances: &Balances, servers: &[ServerRow], rows: Rows) -> String {
+pub fn balances(balances: &Balances, servers: &[ServerRow], rows: Rows, letters: Letters) -> String {
     let (mut tables, mut states) = (Vec::new(), Vec::new());
     for cluster in servers.chunk_by(|one, other| one.shard == other.shard) {
         let accounts: Vec<_> =
@@ -168,7 +187,7 @@ pub fn balances(balances: &Balances, servers: &[ServerRow], rows: Rows) -> Strin
             match part {
                 Shown::Item((account, on)) => {
                     let cells = cluster.iter().map(|row| balance_cell(row.up, on[&row.server]));
-                    table.add([account.to_string().into()].into_iter().chain(cells));
+                    table.add([letters.account(**account).into()].into_iter().chain(cells));
                 }
                 Shown::LeftOut(more) => table.add([format!("… {more}")]),
             }
@@ -180,11 +199,11 @@ pub fn balances(balances: &Balances, servers: &[ServerRow], rows: Rows) -> Strin
 }
 
 /// A table of the last transfers of an account.
-pub(crate) fn statement(statement: &Statement) -> String {
+pub(crate) fn statement(statement: &Statement, letters: Letters) -> String {
     let mut table = Grid::new(["amount", "account", "balance", "key or id"]).right(0..3);
     for movement in &statement.movements {
         let key = movement.key.as_ref().map(|key| key_text(key));
-        let (amount, other) = (format!("{:+}", movement.amount), movement.other.to_string());
+        let (amount, other) = (format!("{:+}", movement.amount), letters.account(movement.other));
         let name = key.unwrap_or_else(|| movement.id.to_string());
         table.add([amount, other, movement.balance.to_string(), name]);
     }
@@ -245,13 +264,15 @@ pub(super) fn abridge<T>(items: &[T], rows: Rows) -> impl Iterator<Item = Shown<
     first.iter().map(Shown::Item).chain(left_out).chain(last.iter().map(Shown::Item))
 }
 
-fn transaction(row: &RowReport) -> String {
+fn transaction(row: &RowReport, letters: Letters) -> String {
     match row.command {
         Command::Transfer(one) => {
             let transfers = row.transaction.as_deref().unwrap_or(std::slice::from_ref(&one));
-            row.keyed.as_ref().map_or_else(|| written(transfers), |keyed| keyed.written(transfers))
+            row.keyed
+                .as_ref()
+                .map_or_else(|| letters.written(transfers), |keyed| keyed.written(transfers, letters))
         }
-        Command::Balance(account) => format!("({account})"),
+        Command::Balance(account) => format!("({})", letters.account(account)),
         Command::Fail(server) => format!("F({server})"),
         Command::Recover(server) => format!("R({server})"),
     }

@@ -12,7 +12,7 @@ impl Runner {
         for (server, status) in self.servers.statuses() {
             match status {
                 Some(status) if status.failed => absent.push(server),
-                Some(status) if status.is_of_older_release => {}
+                Some(status) if status.is_of_older_release() => {}
                 Some(_) => listeners.push(server),
                 // A process that does not answer the runner may still answer its peers.
                 None => absent.extend(self.servers.are_threads().then_some(server)),

@@ -20,8 +20,15 @@ impl Runner {
         let death = self.run_without_recovery(run);
         self.servers.fleet.pause_recovery(false);
         if let Some(death) = death? {
-            accounts.into_iter().try_for_each(|account| self.await_release(account))?;
-            run.performance.coordinator_failures.push(CoordinatorFailure { n, locked: death.elapsed() });
+            let begun = Instant::now();
+            accounts.iter().try_for_each(|account| self.await_release(*account))?;
+            // The next row has waited, and so have those beside it that need a locked account.
+            let next = run.results.len() + 1;
+            let is_locked = |row| run.file.accounts(row).iter().any(|account| accounts.contains(account));
+            let rows = (next..).zip(run.rest()).take(run.count_concurrent().max(1));
+            let waiting = rows.filter(|(n, row)| *n == next || is_locked(row)).map(|(n, _)| n).collect();
+            let failure = CoordinatorFailure { n, locked: death.elapsed(), waiting, waited: begun.elapsed() };
+            run.performance.coordinator_failures.push(failure);
         }
         Ok(())
     }

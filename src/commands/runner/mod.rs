@@ -30,8 +30,8 @@ use crate::commands::report::{
 use crate::commands::tracing::Tracing;
 use crate::config::Topology;
 use crate::connections::admin_command::{AdminCommand, Report};
-use crate::protocol::txn::{Op, Outcome, Reach};
-use crate::testset::{Command, Keyed, Row, Set, SetFile, accounts_of, cluster_of, written};
+use crate::protocol::txn::{Op, Outcome, Reach, Retries};
+use crate::testset::{Command, Keyed, Letters, Row, Set, SetFile, accounts_of, cluster_of};
 use crate::trace::Recorder;
 use crate::trace::story::Subject;
 use crate::types::{AccountId, NodeId, ShardId, Time, Transfer};
@@ -99,6 +99,8 @@ impl<'a> SetRun<'a> {
 /// Runs sets; see the [module documentation](self).
 pub struct Runner {
     pub servers: Servers,
+    /// The accounts that tables print as letters.
+    pub letters: Letters,
     factory: Factory,
     client: CoordinatorThread,
     /// The number of the present coordinator, from 1.
@@ -130,6 +132,7 @@ impl Runner {
         let client = start_client(fleet.as_ref(), 1)?;
         Ok(Runner {
             servers: Servers::new(fleet),
+            letters: Letters::default(),
             factory,
             client,
             coordinator: 1,
@@ -228,6 +231,7 @@ impl Runner {
         self.resolved.iter().for_each(|late| self.whole.resolve(late));
         Ok(SetReport {
             reshard: None,
+            letters: self.letters,
             set: set.number,
             live: set.live.clone(),
             results,
@@ -282,7 +286,16 @@ impl Runner {
     fn pending_row(&self, n: usize, &Row { line, command }: &Row, file: &SetFile) -> RowReport {
         let (transaction, keyed) = (file.transactions.get(&line).cloned(), file.keyed.get(&line).cloned());
         let (scope, outcome, latency) = (None, RowOutcome::Unknown, None);
-        let mut row = RowReport { n, command, transaction, keyed, scope, outcome, latency };
+        let mut row = RowReport {
+            n,
+            command,
+            transaction,
+            keyed,
+            scope,
+            outcome,
+            latency,
+            retries: Retries::default(),
+        };
         row.scope = row.transfers().and_then(|transfers| self.scope_of(&transfers));
         row
     }
@@ -312,9 +325,10 @@ impl Runner {
         self.client.send(Ask::Rows { rows: given, in_flight, race });
         loop {
             match self.news()? {
-                News::Row { tag, outcome, latency } => {
+                News::Row { tag, outcome, latency, retries } => {
                     let row = &mut rows[(tag - first_tag) as usize];
                     row.latency = latency;
+                    row.retries = retries;
                     row.outcome = outcome_of(&outcome);
                     match (row.outcome, row.transfers()) {
                         (RowOutcome::Unknown, Some(transfers)) => {
@@ -352,7 +366,10 @@ impl Runner {
             Outcome::Committed => Ok(()),
             Outcome::Aborted(reason) => Err(reason),
             other => {
-                log::error!("{} ended as {other:?}, which is not an outcome", written(&open.transfers));
+                log::error!(
+                    "{} ended as {other:?}, which is not an outcome",
+                    self.letters.written(&open.transfers)
+                );
                 return;
             }
         };
@@ -388,7 +405,7 @@ impl Runner {
     /// A table of an account's last transfers, or the reason why there is none.
     pub fn history(&mut self, account: AccountId) -> Result<String, CommandError> {
         Ok(match self.op(Op::Statement(account, HISTORY))? {
-            Outcome::Statement(statement) => tables::statement(&statement),
+            Outcome::Statement(statement) => tables::statement(&statement, self.letters),
             Outcome::Aborted(reason) => reason.to_string(),
             _ => UNSUPPORTED.into(),
         })

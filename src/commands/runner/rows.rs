@@ -49,6 +49,7 @@ pub(super) fn outcome_of(outcome: &Outcome) -> RowOutcome {
 /// Adds the measurements of some rows to those of their set.
 pub(super) fn add(performance: &mut Performance, segment: &Segment) {
     performance.span += segment.span;
+    performance.paused += segment.paused;
     performance.latency.merge(&segment.latency);
     performance.held_back.merge(&segment.held_back);
     performance.peak_in_flight = performance.peak_in_flight.max(segment.peak_in_flight);

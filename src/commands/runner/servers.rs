@@ -8,19 +8,19 @@ use crate::commands::exit::CommandError;
 use crate::commands::report::health::{Health, reconnect};
 use crate::commands::report::layout::{Tone, fold};
 use crate::commands::report::{
-    Balances, Change, Election, Log, LogLine, Performance, Scope, ServerRow, ServerState, Work,
+    Balances, Change, Election, Log, LogLine, Payment, Performance, Scope, ServerRow, ServerState, Work,
 };
 use crate::commands::status::settled;
 use crate::config::Topology;
 use crate::config::rules::EXTENDED;
 use crate::connections::Context;
 use crate::connections::activity::Sample;
-use crate::connections::admin_command::{AdminCommand, Report};
+use crate::connections::admin_command::{AdminCommand, FullLog, Report, SLOTS_VERSION};
 use crate::connections::status::Status;
-use crate::protocol::audit::Listing;
-use crate::protocol::bank::Committed;
+use crate::protocol::audit::{Listing, SlotState};
+use crate::protocol::bank::{Committed, Event};
 use crate::testset::Set;
-use crate::types::{AccountId, NodeId, ShardId};
+use crate::types::{AccountId, NodeId, ShardId, Slot};
 
 /// The servers of a run, and the elections that they have reported.
 pub struct Servers {
@@ -247,18 +247,51 @@ impl Servers {
 
     /// The committed transactions of one server, in log order.
     pub fn log(&mut self, server: NodeId) -> Result<Log, CommandError> {
-        let knows_keys = matches!(self.fleet.ask(server, AdminCommand::Status)?, Report::Status(status) if status.level >= EXTENDED);
-        let command = if knows_keys { AdminCommand::KeyedLog } else { AdminCommand::Log };
-        let (Listing { committed, gaps, .. }, keys) = match self.fleet.ask(server, command)? {
-            Report::Log(listing) => (listing, BTreeMap::new()),
-            Report::KeyedLog(listing, keys) => (listing, keys),
+        self.log_with(server, false, u64::MAX)
+    }
+
+    /// Like [`Servers::log`], with the arguments of [`AdminCommand::FullLog`].
+    pub(crate) fn log_with(
+        &mut self,
+        server: NodeId,
+        with_phases: bool,
+        journal_end: u64,
+    ) -> Result<Log, CommandError> {
+        let command = match self.fleet.ask(server, AdminCommand::Status)? {
+            Report::Status(status) if status.speaks(SLOTS_VERSION) => {
+                AdminCommand::FullLog { with_phases, journal_end }
+            }
+            Report::Status(status) if status.level >= EXTENDED => AdminCommand::KeyedLog,
+            _ => AdminCommand::Log,
+        };
+        let older = Log { is_of_older_release: true, ..Log::default() };
+        let (Listing { committed, gaps, .. }, rest) = match self.fleet.ask(server, command)? {
+            Report::Log(listing) => (listing, older),
+            Report::KeyedLog(listing, keys) => (listing, Log { keys, ..older }),
+            Report::FullLog(log) => {
+                let FullLog { listing, keys, phases, events } = *log;
+                let payments = events.iter().filter_map(payment).collect();
+                (listing, Log { keys, phases, payments, journal_start: events.start, ..Log::default() })
+            }
             other => return Err(unexpected(server, other)),
         };
         let line = |l: Committed| {
             let scope = Scope::of(&l.transfer, &self.topology)?;
             Some(LogLine { slot: l.slot, id: l.id, transfer: l.transfer, scope })
         };
-        Ok(Log { lines: committed.into_iter().filter_map(line).collect(), gaps, keys })
+        Ok(Log { lines: committed.into_iter().filter_map(line).collect(), gaps, ..rest })
+    }
+
+    /// One slot of a server's log.
+    pub(crate) fn slot(&mut self, server: NodeId, slot: Slot) -> Result<SlotState, CommandError> {
+        if matches!(self.fleet.ask(server, AdminCommand::Status)?, Report::Status(status) if !status.speaks(SLOTS_VERSION))
+        {
+            return Err(CommandError::failure("an earlier release, which does not show slots"));
+        }
+        match self.fleet.ask(server, AdminCommand::Slot(slot))? {
+            Report::Slot(state) => Ok(state),
+            other => Err(unexpected(server, other)),
+        }
     }
 
     pub(super) fn collect_elections(&mut self) {
@@ -277,4 +310,10 @@ impl Servers {
         self.collect_elections();
         self.elections.values().copied().collect()
     }
+}
+
+/// The payment in an event of a journal, if it has moved money.
+fn payment((position, event): (u64, Event<'_>)) -> Option<Payment> {
+    let entry = event.to_entry(None).filter(|entry| entry.kind.moves_money())?;
+    Some(Payment { position, key: entry.key, transfers: entry.transfers })
 }

@@ -52,7 +52,7 @@ fn repair(files: &mut Files<MemDisk>, peers: &mut [Files<MemDisk>]) {
     }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn every_flipped_bit_is_found_and_repaired() {
     let pieces = pieces("a");
     let (disk, mut peer) = written(&pieces);

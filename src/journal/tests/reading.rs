@@ -66,7 +66,7 @@ fn page(reading: Option<Result<Reading, Unread>>) -> Page {
     if let Some(Ok(Reading::Page(page))) = reading { page } else { panic!("{reading:?}") }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn pages_and_past_balances_follow_the_order_of_stamps() {
     let mut rng = StdRng::seed_from_u64(1);
     let mut server = random_history(&mut rng);

@@ -40,7 +40,7 @@ fn a_snapshot_waits_for_the_journal() {
     );
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_power_failure_at_any_time_leaves_the_whole_journal() {
     let mut server = Server::new(2, Limits { journal_file_bytes: 2000, snapshot_bytes: 3000, ..limits() });
     for round in 0..40_u64 {

@@ -55,8 +55,6 @@ pub struct Pattern {
     pub in_flight: usize,
     /// Whether each server is pinned to a core.
     pub pinned: bool,
-    /// Whether writes bypass the page cache, as those of the bank's logs do.
-    pub direct: bool,
 }
 
 /// The result.
@@ -88,14 +86,14 @@ pub fn measure(pattern: Pattern, span: Duration, dir: &Path) -> io::Result<Floor
     for n in 0..pattern.followers {
         let listener = TcpListener::bind(local())?;
         followers.push(listener.local_addr()?);
-        let journal = Journal::create(&dir.join(format!("follower-{n}")), pattern.direct)?;
+        let journal = Journal::create(&dir.join(format!("follower-{n}")))?;
         let over = over.clone();
         let run = move || follow(listener, journal, pattern.accounts, &over);
         threads.push(cores::spawn("follower", pattern.pinned.then_some(n + 1), run)?);
     }
     let listener = TcpListener::bind(local())?;
     let address = listener.local_addr()?;
-    let (journal, stop) = (Journal::create(&dir.join("leader"), pattern.direct)?, over.clone());
+    let (journal, stop) = (Journal::create(&dir.join("leader"))?, over.clone());
     let run = move || Leader::new(listener, &followers, journal, pattern.accounts)?.run(&stop);
     threads.push(cores::spawn("leader", pattern.pinned.then_some(0), run)?);
     let measured = drive(address, pattern, span);
@@ -127,25 +125,24 @@ pub(super) fn wait(poll: &mut Poll, events: &mut Events, patience: Duration) -> 
 struct Journal {
     file: RealFile,
     at: u64,
-    direct: bool,
 }
 
 impl Journal {
-    fn create(dir: &Path, direct: bool) -> io::Result<Journal> {
+    fn create(dir: &Path) -> io::Result<Journal> {
         let mut file = FileDisk::open(dir)?.create("journal")?;
         let zeros = vec![0; 1 << 20];
         for at in (0..FILE_BYTES).step_by(zeros.len()) {
             file.write_at(&zeros, at)?;
         }
         file.sync_data()?;
-        Ok(Journal { file, at: 0, direct })
+        Ok(Journal { file, at: 0 })
     }
 
     fn append(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let (part, rest) = bytes.split_at(bytes.len().min((FILE_BYTES - self.at) as usize));
             let file = &mut self.file;
-            if self.direct { file.append_at(part, self.at) } else { file.write_at(part, self.at) }?;
+            file.write_at(part, self.at)?;
             self.at = (self.at + part.len() as u64) % FILE_BYTES;
             bytes = rest;
         }
@@ -514,17 +511,10 @@ mod tests {
 
     #[test]
     fn it_moves_what_is_there_and_answers_every_frame() {
-        for (pinned, direct) in [(false, true), (true, false)] {
+        for pinned in [false, true] {
             let dir = tempfile::tempdir().expect("a directory");
-            let pattern = Pattern {
-                followers: 2,
-                accounts: 10,
-                connections: 3,
-                batch: 2,
-                in_flight: 2,
-                pinned,
-                direct,
-            };
+            let pattern =
+                Pattern { followers: 2, accounts: 10, connections: 3, batch: 2, in_flight: 2, pinned };
             let floor = measure(pattern, Duration::from_millis(300), dir.path()).expect("a floor");
             assert!(floor.transfers > 0 && floor.transfers.is_multiple_of(2));
             assert_eq!(floor.latency.summary().count, floor.transfers / 2);

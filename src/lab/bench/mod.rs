@@ -36,6 +36,7 @@ pub use draw::Mix;
 pub use drive::{End, Load, MAX_BATCH};
 
 use crate::client::config_file::{self, ClusterConfig};
+use crate::commands::build;
 use crate::commands::cluster::{Cluster, DataDir, Fleet, Processes};
 use crate::commands::exit::{CommandError, Exit, ResultExt, cannot_be, deliver};
 use crate::commands::local::{self, InitArgs};
@@ -125,6 +126,9 @@ pub fn run(args: &BenchArgs) -> Result<Exit, CommandError> {
         None => measure(args, Bank::start(args).map_err(CommandError::usage)?, &stop),
     };
     let figures = figures.map_err(CommandError::failure)?;
+    if !build::IS_FAST_BUILD {
+        print::note(format_args!("warning: {}", build::SLOW_BUILD));
+    }
     let exit = if stop.load(Ordering::Relaxed) { Exit::Interrupted } else { Exit::Success };
     if args.json {
         return Ok(deliver(figures.json(), exit));
@@ -329,9 +333,6 @@ fn pattern(args: &BenchArgs, topology: &Topology) -> floor::Pattern {
         batch: args.load.batch,
         in_flight: args.load.in_flight,
         pinned: args.pinned,
-        // Ordinary file writes. `cargo bench --bench floor -- --direct` measures writes past the
-        // page cache.
-        direct: false,
     }
 }
 
@@ -371,7 +372,7 @@ fn settings(args: &BenchArgs, topology: &Topology) -> Value {
         "operations": if let End::Operations(count) = end { json!(count) } else { Value::Null },
         "build": {
             "version": env!("CARGO_PKG_VERSION"),
-            "optimised": !cfg!(debug_assertions),
+            "optimised": build::IS_FAST_BUILD,
             "architecture": std::env::consts::ARCH,
         },
         "cores": cores,

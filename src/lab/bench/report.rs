@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
 
+use crate::commands::build;
 use crate::commands::exit::{CommandError, ResultExt};
 use crate::config::Topology;
 use crate::lab::bench::drive::INTERVAL;
@@ -201,8 +202,13 @@ fn cost_plot(id: &'static str, title: &'static str, scale: Scale, series: Series
 /// The circumstances of the runs.
 fn about(machine: &Machine) -> String {
     let Machine { date, version, command, hardware, .. } = machine;
-    let warning =
-        machine.warning().map_or(String::new(), |text| format!("<p class=\"warning\">{text}</p>\n"));
+    let slow = (!build::IS_FAST_BUILD).then(|| format!("Note: {}.", build::SLOW_BUILD));
+    let warning: String = machine
+        .warning()
+        .into_iter()
+        .chain(slow)
+        .map(|text| format!("<p class=\"warning\">{text}</p>\n"))
+        .collect();
     let [date, hardware, command] = [date, hardware, command].map(|text| escaped(text));
     format!("<p>{date} · bank {version} · {hardware}<br><code>{command}</code></p>\n{warning}")
 }

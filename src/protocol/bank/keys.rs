@@ -171,7 +171,7 @@ mod tests {
     proptest! {
         /// The table behaves like a map from which old entries disappear. Equal contents are
         /// equal, and a clone stays as it is.
-        #[test]
+        #[cfg_attr(feature = "full", test)]
         fn keys_are_a_map_that_forgets(
             steps in prop::collection::vec((0u8..5, 0u64..30, 0u64..40), 1..200)
         ) {

@@ -204,7 +204,7 @@ mod tests {
     proptest! {
         /// The names behave like a map after any operations, and clones stay independent of each
         /// other.
-        #[test]
+        #[cfg_attr(feature = "full", test)]
         fn names_are_a_map(
             steps in prop::collection::vec((0usize..3, seq(), prop::option::weighted(0.7, 1u64..9)), 0..300),
         ) {

@@ -433,7 +433,7 @@ mod tests {
 
         /// B3, T7: a register keeps its value until the mark passes it, wherever it is stored, and
         /// the mark never passes an undecided YES.
-        #[test]
+        #[cfg_attr(feature = "full", test)]
         fn registers_are_kept_up_to_the_mark_and_no_longer(
             steps in prop::collection::vec((distance(), prop::option::weighted(0.7, register())), 1..40)
         ) {

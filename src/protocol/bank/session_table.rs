@@ -303,7 +303,7 @@ mod tests {
         /// Opening a session, and taking a snapshot, must not look at every session. So the table
         /// keeps the totals, and they have to be right after every change, with a snapshot or
         /// without one.
-        #[test]
+        #[cfg_attr(feature = "full", test)]
         fn totals_are_those_of_all_sessions(
             steps in prop::collection::vec((0u8..5, 1u16..3, 1u64..40, 1u64..9), 1..100)
         ) {

@@ -13,7 +13,7 @@ use crate::protocol::bank::command::Range;
 use crate::protocol::txn::accounts::KnownAccounts;
 use crate::protocol::txn::admission::{Admission, Work};
 use crate::protocol::txn::group::Group;
-use crate::protocol::txn::io::{Answer, Found, Input, Op, Outcome, Output};
+use crate::protocol::txn::io::{Answer, Found, Input, Op, Outcome, Output, Retries};
 use crate::protocol::txn::ledger::AccountReads;
 use crate::protocol::txn::link::{Question, ShardLink, TaskKind};
 use crate::protocol::txn::links::Links;
@@ -302,6 +302,6 @@ impl Coordinator {
     /// Answers a read, and tells when it was first sent.
     pub(super) fn answer_read(&mut self, tag: u64, outcome: Outcome, out: &mut Output) {
         let first_sent = self.first_sent.remove(&tag);
-        out.answers.push(Answer { tag, outcome, first_sent });
+        out.answers.push(Answer { tag, outcome, first_sent, retries: Retries::default() });
     }
 }

@@ -7,7 +7,7 @@ use crate::ledger::{Decline, Stamp};
 use crate::protocol::bank::command::{self, Range};
 use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::bank::{Fingerprint, Note, Status};
-use crate::protocol::txn::io::{Answer, Outcome, Output};
+use crate::protocol::txn::io::{Answer, Outcome, Output, Retries};
 use crate::protocol::txn::link::ShardLink;
 use crate::protocol::txn::transaction::{Contents, Txn};
 use crate::types::{Reason, ShardId, Time};
@@ -217,15 +217,24 @@ impl Group {
         let told = if outcome == Outcome::Unknown { Told::Unknown } else { Told::Final };
         if self.told[i] != Told::Final && self.told[i] != told {
             self.told[i] = told;
-            out.answers.push(Answer { tag, outcome, first_sent: self.first_sent });
+            out.answers.push(Answer {
+                tag,
+                outcome,
+                first_sent: self.first_sent,
+                retries: Retries::default(),
+            });
         }
     }
 
     /// Like [`Group::tell`], for numbered accounts and a group in which everything has committed.
     /// It is much faster.
     pub(crate) fn tell_committed(&mut self, out: &mut Output) {
-        let answer =
-            |tag: &u64| Answer { tag: *tag, outcome: Outcome::Committed, first_sent: self.first_sent };
+        let answer = |tag: &u64| Answer {
+            tag: *tag,
+            outcome: Outcome::Committed,
+            first_sent: self.first_sent,
+            retries: Retries::default(),
+        };
         if self.told.contains(&Told::Final) {
             let waiting = self.tags.iter().zip(&self.told).filter(|(_, told)| **told != Told::Final);
             out.answers.extend(waiting.map(|(tag, _)| answer(tag)));

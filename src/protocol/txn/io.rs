@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
@@ -282,6 +283,21 @@ pub struct Answer {
     pub outcome: Outcome,
     /// When the operation was first sent to a server, `None` if it never was.
     pub first_sent: Option<Time>,
+    pub retries: Retries,
+}
+
+/// The further attempts of a transaction that met locks.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
+pub struct Retries {
+    pub count: u32,
+    /// The time from each abort until the next attempt was sent, in total.
+    pub paused_us: u32,
+}
+
+impl Retries {
+    pub fn paused(self) -> Duration {
+        Duration::from_micros(self.paused_us.into())
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -369,7 +385,7 @@ impl Output {
 
     /// Answers an operation of which nothing was sent.
     pub(super) fn answer(&mut self, tag: u64, outcome: Outcome) {
-        self.answers.push(Answer { tag, outcome, first_sent: None });
+        self.answers.push(Answer { tag, outcome, first_sent: None, retries: Retries::default() });
     }
 }
 

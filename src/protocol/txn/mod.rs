@@ -90,7 +90,7 @@ mod waiters;
 
 pub use coordinator::Coordinator;
 pub(crate) use io::Answer;
-pub use io::{Event, Found, Input, Op, Outcome, Output};
+pub use io::{Event, Found, Input, Op, Outcome, Output, Retries};
 
 pub(crate) use named::SIGNS_OF_LIFE;
 pub(crate) use servers::Reach;

@@ -11,7 +11,7 @@ use crate::protocol::bank::keys::KeyAnswer;
 use crate::protocol::txn::admission::{Unsent, Wait, Work};
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::group::Told;
-use crate::protocol::txn::io::{Answer, Event, Outcome, Output};
+use crate::protocol::txn::io::{Answer, Event, Outcome, Output, Retries};
 use crate::types::Time;
 
 /// For how long a transfer is repeated. Transactions in progress usually end much sooner.
@@ -29,6 +29,20 @@ struct Attempt {
     pause: Duration,
     /// A transfer with a key has only one answer, which may be *unknown*.
     has_key: bool,
+    retries: Retries,
+    /// The start and the planned end of the last pause, until it is counted.
+    last_pause: Option<(Time, Time)>,
+}
+
+impl Attempt {
+    /// Counts the last pause, which the attempt that was sent at this time has ended.
+    fn count_pause(&mut self, sent: Time) {
+        if let Some((start, _)) = self.last_pause.take() {
+            let paused_us = u32::try_from(sent.since(start).as_micros()).unwrap_or(u32::MAX);
+            self.retries.count += 1;
+            self.retries.paused_us = self.retries.paused_us.saturating_add(paused_us);
+        }
+    }
 }
 
 /// The transfers that a coordinator repeats after a pause, because of others in progress.
@@ -50,8 +64,16 @@ impl Repetitions {
         patience: Duration,
         has_key: bool,
     ) -> Option<Time> {
-        let first = Attempt { first_sent, since: now, pause: FIRST_PAUSE, has_key };
+        let first = Attempt {
+            first_sent,
+            since: now,
+            pause: FIRST_PAUSE,
+            has_key,
+            retries: Retries::default(),
+            last_pause: None,
+        };
         let attempt = self.attempts.entry(tag).or_insert(first);
+        attempt.count_pause(first_sent);
         // Coordinators that compete for the same money should not try again at the same time.
         let jitter = Duration::from_micros(now.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54);
         let at = now + attempt.pause + jitter;
@@ -59,6 +81,7 @@ impl Repetitions {
             return None;
         }
         attempt.pause = (attempt.pause * 2).min(PATIENCE);
+        attempt.last_pause = Some((now, at));
         self.count += 1;
         Some(at)
     }
@@ -69,7 +92,9 @@ impl Repetitions {
             return;
         }
         for answer in answers {
-            let Some(attempt) = self.attempts.get(&answer.tag) else { continue };
+            let Some(attempt) = self.attempts.get_mut(&answer.tag) else { continue };
+            answer.first_sent.into_iter().for_each(|sent| attempt.count_pause(sent));
+            answer.retries = attempt.retries;
             answer.first_sent = Some(attempt.first_sent);
             if attempt.has_key || answer.outcome != Outcome::Unknown {
                 self.attempts.remove(&answer.tag);
@@ -82,6 +107,13 @@ impl Coordinator {
     /// How often this coordinator has repeated a transfer.
     pub(crate) fn repetitions(&self) -> u64 {
         self.repetitions.count
+    }
+
+    /// Whether at least `count` transactions are pausing between two attempts.
+    pub(crate) fn has_pausing(&self, now: Time, count: usize) -> bool {
+        let attempts = self.repetitions.attempts.values();
+        let is_pausing = |attempt: &&Attempt| attempt.last_pause.is_some_and(|(_, end)| now < end);
+        attempts.len() >= count && attempts.filter(is_pausing).count() >= count
     }
 
     /// Repeats those transactions of a decided group that may succeed under another id. They count

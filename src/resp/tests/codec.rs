@@ -196,7 +196,7 @@ fn hostile() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     /// Requests come out unchanged and in order, whatever the pieces in which they arrive.
-    #[test]
+    #[cfg_attr(feature = "full", test)]
     fn decoding_inverts_encoding(
         requests in vec(request(), 1..6),
         sizes in vec(1..600usize, 1..20),
@@ -208,7 +208,7 @@ proptest! {
 
     /// No input makes the decoder panic, wait for more than the longest request, or change a result
     /// when more arrives.
-    #[test]
+    #[cfg_attr(feature = "full", test)]
     fn any_bytes_are_judged_once_and_soon(bytes in hostile()) {
         let judged = (0..=bytes.len()).map(|length| decode(&bytes[..length]));
         let mut judged = judged.skip_while(|found| *found == Ok(None));
@@ -225,7 +225,7 @@ proptest! {
     }
 
     /// Another implementation encodes requests in the same way.
-    #[test]
+    #[cfg_attr(feature = "full", test)]
     fn requests_of_another_implementation_are_read(args in args()) {
         let items = args.iter().map(|arg| resp2::types::OwnedFrame::BulkString(arg.clone())).collect();
         let frame = resp2::types::OwnedFrame::Array(items);

@@ -15,18 +15,13 @@ use crate::connections::backup::{BackupAnswer, BackupQuestion};
 use crate::connections::login::Login;
 use crate::connections::refusals;
 use crate::journal::AuditQuestion;
-use crate::protocol::audit::{Listing, Replay};
-use crate::protocol::bank::money::Money;
-use crate::protocol::shard::Input;
+use crate::protocol::shard::{Input, Shard};
+use crate::server::node::listing::ListingJob;
+use crate::server::node::state::{Reading, State};
 use crate::server::node::{Control, Node};
 use crate::storage::SharedDisk;
 use crate::trace::What;
 use crate::types::{NodeId, Slot, Time, Transfer, TxnId};
-
-/// Transactions in one report, at most. So many fit into one frame and into a server's memory. One
-/// with a key counts for more.
-const LISTED_TRANSACTIONS: usize = 500_000;
-const KEY_COUNTS_FOR: usize = 4;
 
 /// Where the report on a command goes.
 pub(super) enum ReplyTo {
@@ -34,20 +29,12 @@ pub(super) enum ReplyTo {
     Connection(usize),
 }
 
-/// A list of committed transactions that is being read from the log, one part per turn.
-struct ListingJob {
-    replay: Replay,
-    listing: Listing,
-    with_keys: bool,
-    reply: ReplyTo,
-}
-
 /// Commands that are answered in a later turn.
 #[derive(Default)]
 pub(super) struct PendingCommands {
     awaited_slots: Vec<(Slot, ReplyTo)>,
     /// Carried out one after the other.
-    listings: Vec<ListingJob>,
+    listings: Vec<(Box<ListingJob>, ReplyTo)>,
     /// The newest wire version of each operator's connection.
     pub(super) versions: BTreeMap<usize, u32>,
 }
@@ -62,14 +49,14 @@ impl PendingCommands {
 impl<D: SharedDisk> Node<D> {
     /// Carries out the commands in the control channel. Returns `false` if the server must stop at
     /// once.
-    pub(super) fn take_commands(&mut self, now: Time, inputs: &mut Vec<Input>) -> bool {
+    pub(super) fn take_commands(&mut self, state: &mut State<D>, now: Time, inputs: &mut Vec<Input>) -> bool {
         loop {
             match self.control.try_recv() {
                 Ok(Control::Admin(command, reply)) => {
-                    self.command(now, command, ReplyTo::Channel(reply), inputs)
+                    self.command(state, now, command, ReplyTo::Channel(reply), inputs)
                 }
-                Ok(Control::PauseRecovery(is_paused)) => self.shard.pause_recovery(is_paused),
-                Ok(Control::Configured(news)) => self.follow_config(now, news, inputs),
+                Ok(Control::PauseRecovery(is_paused)) => state.shard.pause_recovery(is_paused),
+                Ok(Control::Configured(news)) => self.follow_config(state, now, news, inputs),
                 Ok(Control::Leave) => self.begin_to_leave(now, inputs),
                 Err(TryRecvError::Empty) => return true,
                 // A closed channel means that the owner of this server is gone.
@@ -79,10 +66,10 @@ impl<D: SharedDisk> Node<D> {
     }
 
     /// Carries out the commands that have waited for the server to learn who was removed (U2).
-    pub(super) fn resume_commands(&mut self, now: Time, inputs: &mut Vec<Input>) {
+    pub(super) fn resume_commands(&mut self, state: &mut State<D>, now: Time, inputs: &mut Vec<Input>) {
         for (token, command) in self.users.as_mut().map(|users| users.release(now)).unwrap_or_default() {
             if self.conns.present_login(token).is_ok_and(|login| login.is_operator()) {
-                self.command_over_the_wire(now, command, token, inputs);
+                self.command_over_the_wire(state, now, command, token, inputs);
             }
         }
     }
@@ -90,6 +77,7 @@ impl<D: SharedDisk> Node<D> {
     /// Carries out a command if the user who gives it may do that. Notes who gave it.
     pub(super) fn command_over_the_wire(
         &mut self,
+        state: &mut State<D>,
         now: Time,
         command: AdminCommand,
         token: usize,
@@ -139,11 +127,12 @@ impl<D: SharedDisk> Node<D> {
         {
             log::info!("{}: {who} sends {command:?}", self.me);
         }
-        self.command(now, command, reply, inputs);
+        self.command(state, now, command, reply, inputs);
     }
 
     pub(super) fn command(
         &mut self,
+        state: &mut State<D>,
         now: Time,
         command: AdminCommand,
         reply: ReplyTo,
@@ -172,28 +161,27 @@ impl<D: SharedDisk> Node<D> {
                 }
                 Report::Done
             }
-            AdminCommand::Absent(peers) => self.note_absent(now, peers, inputs),
-            AdminCommand::Balances(accounts) => withheld(&self.shard).unwrap_or_else(|| {
-                Report::Balances(accounts.into_iter().map(|a| self.shard.bank().balance(a)).collect())
-            }),
-            AdminCommand::Money { about } => withheld(&self.shard).unwrap_or_else(|| {
-                let topology = self.shard.topology();
-                let shard = topology.roster().shard_of(self.me);
-                Report::Money(Money::count(self.shard.bank(), topology, shard, about))
-            }),
-            AdminCommand::Audit(question) => match withheld(&self.shard) {
+            AdminCommand::Absent(peers) => self.note_absent(state, now, peers, inputs),
+            AdminCommand::Balances(_)
+            | AdminCommand::Money { .. }
+            | AdminCommand::Slot(_)
+            | AdminCommand::Log
+            | AdminCommand::KeyedLog
+            | AdminCommand::FullLog { .. } => match state.read(command) {
+                Reading::Done(report) => report,
+                Reading::Listing(job) => return self.pending.listings.push((job, reply)),
+            },
+            AdminCommand::Audit(question) => match withheld(&state.shard) {
                 Some(refusal) => refusal,
-                None => return self.audits.ask(reply, question, &self.shard, self.wal.disk()),
+                None => return self.audits.ask(reply, question, &state.shard, state.wal.disk()),
             },
             AdminCommand::Backup(question) => {
-                return self.audits.ask_for_backup(reply, question, self.wal.disk());
+                return self.audits.ask_for_backup(reply, question, state.wal.disk());
             }
             AdminCommand::AwaitApplied(slot) => return self.pending.awaited_slots.push((slot, reply)),
-            AdminCommand::Log => return self.begin_listing(false, reply),
-            AdminCommand::KeyedLog => return self.begin_listing(true, reply),
             AdminCommand::Status => {
-                self.inspect(now);
-                self.publish(now);
+                self.inspect(state, now);
+                self.publish(state, now);
                 Report::Status(Box::new(self.publisher.status()))
             }
             AdminCommand::Accounts { at_least } => {
@@ -201,12 +189,12 @@ impl<D: SharedDisk> Node<D> {
                     log::info!("{}: an operator wants {at_least} accounts", self.me);
                     inputs.push(Input::Grow { total: at_least });
                 }
-                Report::Accounts(self.shard.bank().total_accounts())
+                Report::Accounts(state.shard.bank().total_accounts())
             }
             AdminCommand::Activity { after } => Report::Activity(Activity {
                 samples: self.publisher.samples(after),
-                in_doubt: self.in_doubt(),
-                named_in_doubt: self.named_in_doubt(),
+                in_doubt: in_doubt(&state.shard),
+                named_in_doubt: named_in_doubt(&state.shard),
             }),
         };
         self.report(reply, report);
@@ -214,7 +202,13 @@ impl<D: SharedDisk> Node<D> {
 
     /// Drops what absent peers have sent before they went, which would make them seem alive, and
     /// dials the others without a pause.
-    fn note_absent(&mut self, now: Time, absent: Vec<NodeId>, inputs: &mut Vec<Input>) -> Report {
+    fn note_absent(
+        &mut self,
+        state: &mut State<D>,
+        now: Time,
+        absent: Vec<NodeId>,
+        inputs: &mut Vec<Input>,
+    ) -> Report {
         let mut closed = Vec::new();
         for peer in &self.peers {
             match absent.contains(peer) {
@@ -222,24 +216,9 @@ impl<D: SharedDisk> Node<D> {
                 false => self.conns.end_redial_pause(now, *peer),
             }
         }
-        closed.into_iter().for_each(|item| self.take(now, item, inputs));
+        closed.into_iter().for_each(|item| self.take(state, now, item, inputs));
         inputs.push(Input::Absent(absent));
         Report::Done
-    }
-
-    /// Some transfers that are in doubt, unless this server's state is disputed (P4).
-    fn in_doubt(&self) -> Vec<(TxnId, Transfer)> {
-        let limit = if self.shard.is_silent() { 0 } else { LISTED_IN_DOUBT };
-        let locks = self.shard.bank().locks().iter();
-        let transfers = locks.flat_map(|(id, lock)| lock.transfers().iter().map(move |t| (id, *t)));
-        transfers.take(limit).collect()
-    }
-
-    /// The same for transactions of named accounts.
-    fn named_in_doubt(&self) -> Vec<TxnId> {
-        let limit = if self.shard.is_silent() { 0 } else { LISTED_IN_DOUBT };
-        let locks = self.shard.bank().locks().iter();
-        locks.filter_map(|(id, lock)| lock.ledger().map(|_| id)).take(limit).collect()
     }
 
     fn report(&mut self, reply: ReplyTo, report: Report) {
@@ -254,10 +233,10 @@ impl<D: SharedDisk> Node<D> {
     }
 
     /// Answers the pending commands that this turn has fulfilled.
-    pub(super) fn answer_pending_commands(&mut self) {
-        let applied = self.shard.bank().applied();
+    pub(super) fn answer_pending_commands(&mut self, state: &mut State<D>) {
+        let applied = state.shard.bank().applied();
         // Without space on the disk, the other slots may never be applied.
-        let is_over = |slot: Slot| slot <= applied || !self.shard.replica().has_space();
+        let is_over = |slot: Slot| slot <= applied || !state.shard.replica().has_space();
         let over: Vec<_> = self.pending.awaited_slots.extract_if(.., |(slot, _)| is_over(*slot)).collect();
         for (slot, reply) in over {
             self.report(reply, if slot <= applied { Report::Done } else { Report::Behind { applied } });
@@ -268,47 +247,24 @@ impl<D: SharedDisk> Node<D> {
             }
             self.report(reply, report);
         }
-        if let Some(report) = self.continue_listing() {
-            let ListingJob { reply, .. } = self.pending.listings.remove(0);
+        if let Some(report) = self.pending.listings.first_mut().and_then(|(job, _)| job.advance(state)) {
+            let (_, reply) = self.pending.listings.remove(0);
             self.report(reply, report);
         }
     }
+}
 
-    fn begin_listing(&mut self, with_keys: bool, reply: ReplyTo) {
-        let replay = Replay::new(&self.wal, self.shard.bank().applied());
-        self.pending.listings.push(ListingJob { replay, listing: Listing::default(), with_keys, reply });
-    }
+/// Some transfers that are in doubt, unless this server's state is disputed (P4).
+fn in_doubt(shard: &Shard) -> Vec<(TxnId, Transfer)> {
+    let limit = if shard.is_silent() { 0 } else { LISTED_IN_DOUBT };
+    let locks = shard.bank().locks().iter();
+    let transfers = locks.flat_map(|(id, lock)| lock.transfers().iter().map(move |t| (id, *t)));
+    transfers.take(limit).collect()
+}
 
-    /// Reads the next part of the first listing. Returns the report once the listing has ended.
-    fn continue_listing(&mut self) -> Option<Report> {
-        let ListingJob { replay, listing, with_keys, .. } = self.pending.listings.first_mut()?;
-        let size = |listing: &Listing| {
-            listing.committed.len() + usize::from(*with_keys) * KEY_COUNTS_FOR * listing.keys.len()
-        };
-        match replay.advance(&self.wal, &self.shard) {
-            _ if self.shard.is_silent() => withheld(&self.shard),
-            Ok((part, _)) if size(listing) + size(&part) > LISTED_TRANSACTIONS => {
-                Some(Report::Failed(format!(
-                    "{}: its log has more than {LISTED_TRANSACTIONS} transactions; list them where its directory is, with \
-                     `bank log DIR`",
-                    self.me
-                )))
-            }
-            Ok((mut part, last)) => {
-                if !*with_keys {
-                    part.keys.clear();
-                }
-                listing.append(part);
-                last.then(|| match (listing.take_keys(), std::mem::take(listing)) {
-                    (keys, listing) if *with_keys => Report::KeyedLog(listing, keys),
-                    (_, listing) => Report::Log(listing),
-                })
-            }
-            // This damage concerns history only. The core finds damage to its own state by itself.
-            Err(e) => {
-                self.publisher.turn().damage.push(e.what());
-                Some(Report::Failed(format!("{}: {}", self.me, e.what())))
-            }
-        }
-    }
+/// The same for transactions of named accounts.
+fn named_in_doubt(shard: &Shard) -> Vec<TxnId> {
+    let limit = if shard.is_silent() { 0 } else { LISTED_IN_DOUBT };
+    let locks = shard.bank().locks().iter();
+    locks.filter_map(|(id, lock)| lock.ledger().map(|_| id)).take(limit).collect()
 }

@@ -14,6 +14,7 @@ use crate::security::Condition;
 use crate::server::health::list;
 use crate::server::node::Node;
 use crate::server::node::completeness::Facts;
+use crate::server::node::state::State;
 use crate::storage::SharedDisk;
 use crate::types::{NodeId, Time};
 
@@ -58,29 +59,29 @@ impl Probes {
 
 impl<D: SharedDisk> Node<D> {
     /// Keeps the findings up to date. Called in every turn.
-    pub(super) fn inspect_when_due(&mut self, now: Time) {
+    pub(super) fn inspect_when_due(&mut self, state: &mut State<D>, now: Time) {
         // No status may show the server as ready with the gap that a snapshot has left.
         let is_due = self.inspect_at <= now || self.publisher.turn().has_jumped;
         // Probes need a turn after an event of theirs, and now and then to dial again.
         if let Some(probes) = self.probes.as_mut().filter(|p| !self.failed && (is_due || p.conns.has_more()))
         {
-            probes.turn(now).into_iter().for_each(|refusal| self.take(now, refusal, &mut Vec::new()));
+            probes.turn(now).into_iter().for_each(|refusal| self.take(state, now, refusal, &mut Vec::new()));
         }
         if is_due {
             self.inspect_at = now + INSPECT_EVERY;
             self.redial(now);
-            self.inspect(now);
+            self.inspect(state, now);
         }
     }
 
     /// Publishes the present findings, and the differences between clocks.
-    pub(super) fn inspect(&mut self, now: Time) {
-        let (clocks, wrong_clock) = self.clocks.compare(now, &self.shard);
-        let mut findings = self.findings(now);
+    pub(super) fn inspect(&mut self, state: &State<D>, now: Time) {
+        let (clocks, wrong_clock) = self.clocks.compare(now, &state.shard);
+        let mut findings = self.findings(state, now);
         if std::mem::take(&mut self.publisher.turn().has_jumped) {
             self.completeness.jumped();
         }
-        findings.extend(self.completeness.judge(now, Facts::of(&self.shard)));
+        findings.extend(self.completeness.judge(now, Facts::of(&state.shard)));
         findings.extend(wrong_clock);
         self.publisher.publish_inspection(findings, clocks);
     }
@@ -93,21 +94,21 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    fn findings(&self, now: Time) -> Vec<Finding> {
+    fn findings(&self, state: &State<D>, now: Time) -> Vec<Finding> {
         let mut findings = self.connection_findings(now);
-        findings.extend(self.isolation(now, &findings));
-        if self.shard.is_silent() {
+        findings.extend(self.isolation(state, now, &findings));
+        if state.shard.is_silent() {
             let text = "other servers of its cluster have another state after the same slot; \
                         it answers no client until a majority has settled whose is right";
             findings.push(Finding::new(Kind::StatesDiffer, text));
         }
-        findings.extend(self.shard.past(now).map(|past| match past {
+        findings.extend(state.shard.past(now).map(|past| match past {
             Past::Disk(_) | Past::Founding(_) => Finding::new(Kind::DiskFromThePast, past.to_string()),
             Past::Shard { .. } => Finding::new(Kind::ShardFromThePast, past.to_string()),
         }));
-        findings.extend(self.storage_findings());
+        findings.extend(self.storage_findings(state));
         findings.extend(self.config_news.iter().flat_map(|news| news.findings.iter().cloned()));
-        findings.extend(self.other_timeouts.finding(self.shard.timeouts()));
+        findings.extend(self.other_timeouts.finding(state.shard.timeouts()));
         findings.extend(self.users.iter().flat_map(|users| users.findings(now)));
         if let Some(security) = self.conns.context.security() {
             let date = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
@@ -116,22 +117,22 @@ impl<D: SharedDisk> Node<D> {
         findings
     }
 
-    fn storage_findings(&self) -> Vec<Finding> {
+    fn storage_findings(&self, state: &State<D>) -> Vec<Finding> {
         let mut findings = Vec::new();
-        if self.shard.replica().free_space().is_some() {
+        if state.shard.replica().free_space().is_some() {
             let text = "the disk is full, and a cluster without space refuses transfers; free some space";
             findings.push(Finding::new(Kind::DiskFull, text));
         }
         // A limit of 0 turns keys off, and only the limit of the leader is in force.
-        let limit = self.shard.key_limit();
-        if self.shard.replica().is_leader() && (1..=self.shard.keys_in_use()).contains(&limit) {
+        let limit = state.shard.key_limit();
+        if state.shard.replica().is_leader() && (1..=state.shard.keys_in_use()).contains(&limit) {
             let text = format!(
                 "{} remembers its limit of {limit} keys, and refuses new ones; raise `keys` or lower `key_hours` in the configuration",
-                self.shard.shard()
+                state.shard.shard()
             );
             findings.push(Finding::new(Kind::KeysFull, text));
         }
-        if let Some(slot) = self.wal.foreign_snapshot() {
+        if let Some(slot) = state.wal.foreign_snapshot() {
             let text = format!(
                 "its log continues from a snapshot, so `bank log` and HISTORY lack transactions up to slot {slot} there"
             );
@@ -170,16 +171,16 @@ impl<D: SharedDisk> Node<D> {
 
     /// Whether these failing connections keep the server from its leader, or from a majority of its
     /// cluster. Other clusters do not count, nor does a minority that is down.
-    fn isolation(&self, now: Time, connections: &[Finding]) -> Option<Finding> {
+    fn isolation(&self, state: &State<D>, now: Time, connections: &[Finding]) -> Option<Finding> {
         let is_connected = |peer| self.conns.dialled(peer).is_some_and(|token| self.conns.is_usable(token));
         let is_lost = |server: &NodeId| {
             connections.iter().any(|finding| finding.about == Some(*server))
                 || *server != self.me && !is_connected(*server)
         };
         let lost: Vec<NodeId> =
-            self.shard.topology().roster().servers_of(self.shard.shard()).filter(is_lost).collect();
+            state.shard.topology().roster().servers_of(state.shard.shard()).filter(is_lost).collect();
         let reached = self.peers.len() + 1 - lost.len();
-        let (whom, first) = match self.shard.replica().standing(now) {
+        let (whom, first) = match state.shard.replica().standing(now) {
             _ if reached < self.conns.context.roster().majority() => (list(&lost), lost[0]),
             Standing::Following(leader) if lost.contains(&leader) => (format!("its leader {leader}"), leader),
             Standing::Leading if lost.contains(&self.me) => ("its own client address".into(), self.me),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::connections::Item;
 use crate::protocol::shard::Input;
 use crate::server::node::Node;
+use crate::server::node::state::State;
 use crate::storage::SharedDisk;
 use crate::types::Time;
 
@@ -38,12 +39,12 @@ impl<D: SharedDisk> Node<D> {
     }
 
     /// Whether the server has finished everything that it waits for, or has run out of time.
-    pub(super) fn may_stop(&mut self, now: Time, received: &mut Vec<Item>) -> bool {
+    pub(super) fn may_stop(&mut self, state: &State<D>, now: Time, received: &mut Vec<Item>) -> bool {
         let Some(leaving) = &mut self.leaving else { return false };
         if self.failed || now >= leaving.by {
             return true;
         }
-        if !self.shard.has_left(now) && now < leaving.transfer_by {
+        if !state.shard.has_left(now) && now < leaving.transfer_by {
             return false;
         }
         if !std::mem::replace(&mut leaving.closing, true) {

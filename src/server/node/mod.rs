@@ -1,8 +1,9 @@
 //! One server's event loop: poll, read, one turn of the core, write.
 //!
 //! Each turn reads every ready socket up to a budget, passes the messages to the core, and runs
-//! [`drive::turn`]. The loop blocks only in `poll` and in the one sync of a turn. A connection that
-//! fails is closed and logged, and does not affect the others.
+//! [`drive::turn`]. The loop blocks only in `poll`, in the one sync of a turn, and while another
+//! thread reads its [`State`], which it locks once for each turn. A connection that fails is closed
+//! and logged, and does not affect the others.
 //!
 //! [`admin`] carries out the commands of operators, [`ports`] sends what the core has to say,
 //! [`findings`] and [`clocks`] look for what is wrong, [`settings`] follows changes of addresses
@@ -16,8 +17,10 @@ mod completeness;
 mod findings;
 mod journal;
 mod leaving;
+mod listing;
 mod ports;
 mod settings;
+mod state;
 mod statements;
 mod users;
 
@@ -42,15 +45,15 @@ use crate::connections::users::{UsersAnswer, UsersNote, UsersRequest};
 use crate::connections::{Audience, Conns, Context, Item, Received, Role};
 use crate::journal::Journal;
 use crate::protocol::drive;
+use crate::protocol::shard::Input;
 use crate::protocol::shard::witness::Testimony;
-use crate::protocol::shard::{Input, Shard};
 use crate::protocol::txn;
 use crate::protocol::txn::message::{Refusal, Request, Response};
 use crate::server::gateway::Gateway;
 use crate::server::handshake::{Handshake, Rejection};
 use crate::server::listeners::Listeners;
 use crate::server::turn_log::{LoopState, StatusPublisher};
-use crate::storage::{SharedDisk, Wal};
+use crate::storage::SharedDisk;
 use crate::trace::{Recorder, ServerTap, What};
 use crate::types::{ClientId, NodeId, Time};
 
@@ -63,6 +66,8 @@ use journal::JournalThreads;
 use leaving::Leaving;
 use ports::NodePorts;
 use settings::OtherTimeouts;
+pub use state::State;
+pub(crate) use state::{StateReader, Unreadable};
 use statements::{Asked, Statements};
 use users::UserKeeper;
 
@@ -96,8 +101,7 @@ pub enum Control {
 /// Everything that a server's loop owns when it starts.
 pub struct Setup<D: SharedDisk> {
     pub context: Context,
-    pub shard: Shard,
-    pub wal: Wal<D>,
+    pub state: Arc<Mutex<State<D>>>,
     pub clock: Clock,
     pub poll: Poll,
     pub waker: Arc<Waker>,
@@ -122,8 +126,7 @@ struct Node<D: SharedDisk> {
     me: NodeId,
     peers: Vec<NodeId>,
     opener: Opener,
-    shard: Shard,
-    wal: Wal<D>,
+    state: Arc<Mutex<State<D>>>,
     journal: Journal<D>,
     _journal_threads: JournalThreads,
     conns: Conns,
@@ -182,8 +185,8 @@ pub(crate) fn run_recorded<D: SharedDisk>(setup: Setup<D>, recorder: Option<Reco
 
 impl<D: SharedDisk> Node<D> {
     fn new(setup: Setup<D>) -> io::Result<(Node<D>, Poll)> {
-        let Setup { context, shard, wal, clock, poll, waker, listeners, settings, control, status, admin } =
-            setup;
+        let Setup { context, state, clock, poll, waker, listeners, settings, control, status, admin } = setup;
+        let State { shard, wal, .. } = &*state.lock();
         let now = clock.now();
         let registry = poll.registry();
         let listeners = Listeners::open(registry, [LISTENER, SECOND_LISTENER], listeners, now)?;
@@ -193,7 +196,7 @@ impl<D: SharedDisk> Node<D> {
         let (statements, gateway_waker) = (Statements::new(me, waker.clone()), waker.clone());
         let audits = Audits::new(me, waker.clone(), &context);
         status.lock().last_backup = backups::last_backup(wal.disk());
-        let (journal, _journal_threads) = journal::start(wal.disk(), &shard, clock, &waker)?;
+        let (journal, _journal_threads) = journal::start(wal.disk(), shard, clock, &waker)?;
         let mut conns = Conns::new(context, registry.try_clone()?, waker, FIRST_CONN);
         let gateway_conns = conns.sibling(GATEWAY_FIRST_CONN)?;
         let probes = Probes::of(me, &conns.context, || conns.sibling(FIRST_PROBE))?;
@@ -202,7 +205,7 @@ impl<D: SharedDisk> Node<D> {
         let opener = Opener::Peer { server: me, incarnation, process: rand::random() };
         let node = Node {
             me,
-            users: UserKeeper::start(now, opener, &shard, &mut conns),
+            users: UserKeeper::start(now, opener, shard, &mut conns),
             peers: topology.roster().peers_of(me).collect(),
             opener,
             gateway: Gateway::new(gateway_conns, gateway_waker, settings, now),
@@ -210,8 +213,7 @@ impl<D: SharedDisk> Node<D> {
             other_timeouts: OtherTimeouts::default(),
             config_news: None,
             conns,
-            shard,
-            wal,
+            state: state.clone(),
             journal,
             _journal_threads,
             clock,
@@ -240,13 +242,16 @@ impl<D: SharedDisk> Node<D> {
         let mut events = Events::with_capacity(256);
         let mut received: Vec<Item> = Vec::new();
         let mut inputs: Vec<Input> = Vec::new();
+        let guarded = self.state.clone();
+        let mut timeout = Duration::ZERO;
         loop {
-            let timeout = self.timeout();
             if let Err(e) = poll.poll(&mut events, Some(timeout))
                 && e.kind() != io::ErrorKind::Interrupted
             {
                 return Err(e);
             }
+            let state = &mut *guarded.lock();
+            state.is_in_turn = true;
             let now = self.clock.now();
             for event in &events {
                 match event.token() {
@@ -263,52 +268,54 @@ impl<D: SharedDisk> Node<D> {
             self.conns.receive(now, &mut received);
             self.conns.tend(now);
             for item in received.drain(..) {
-                self.take(now, item, &mut inputs);
+                self.take(state, now, item, &mut inputs);
             }
-            self.resume_commands(now, &mut inputs);
-            if !self.take_commands(now, &mut inputs) {
+            self.resume_commands(state, now, &mut inputs);
+            if !self.take_commands(state, now, &mut inputs) {
                 return Ok(());
             }
             if self.failed {
                 inputs.clear();
             } else {
                 inputs.extend(
-                    self.users.as_mut().and_then(|users| users.tend(now, &self.shard, &mut self.conns)),
+                    self.users.as_mut().and_then(|users| users.tend(now, &state.shard, &mut self.conns)),
                 );
-                for token in self.gateway.turn(now, &mut self.conns, &self.shard) {
+                for token in self.gateway.turn(now, &mut self.conns, &state.shard) {
                     self.conns.drain(token, "the client asked for that", &mut received);
                 }
                 self.conns.close_silent_peers(now, &self.peers, &mut received);
-                self.turn(now, &mut inputs)?;
+                self.turn(state, now, &mut inputs)?;
             }
-            self.answer_pending_commands();
-            self.answer_statements();
-            self.inspect_when_due(now);
-            self.publish(now);
+            self.answer_pending_commands(state);
+            self.answer_statements(state);
+            self.inspect_when_due(state, now);
+            self.publish(state, now);
             self.conns.flush(&mut received);
             if !self.failed {
-                self.tend_log(now)?;
+                self.tend_log(state, now)?;
             }
-            if self.may_stop(now, &mut received) {
+            if self.may_stop(state, now, &mut received) {
                 log::info!("{} stops", self.me);
                 return Ok(());
             }
+            timeout = self.timeout(state);
+            state.is_in_turn = false;
         }
     }
 
     /// How long `poll` may wait.
-    fn timeout(&self) -> Duration {
+    fn timeout(&self, state: &State<D>) -> Duration {
         let now = self.clock.now();
-        let work = self.shard.has_backlog() || self.wal.has_work() || !self.unreached.is_empty();
+        let work = state.shard.has_backlog() || state.wal.has_work() || !self.unreached.is_empty();
         let backlog = !self.failed && (work || self.journal.has_work() || self.gateway.has_more());
         if backlog || self.pending.has_work() || self.conns.has_more() {
             return Duration::ZERO;
         }
-        let shard = (!self.failed).then(|| self.shard.next_deadline());
+        let shard = (!self.failed).then(|| state.shard.next_deadline());
         let redial = if self.failed { None } else { self.conns.redial_due(&self.peers) };
         let gateway = if self.failed { None } else { self.gateway.next_deadline() };
         let users =
-            self.users.as_ref().filter(|_| !self.failed).and_then(|users| users.next_deadline(&self.shard));
+            self.users.as_ref().filter(|_| !self.failed).and_then(|users| users.next_deadline(&state.shard));
         let deadline =
             [shard, redial, gateway, users, self.listeners.next_deadline()].into_iter().flatten().min();
         // The waker or a socket ends the wait for anything else.
@@ -317,14 +324,14 @@ impl<D: SharedDisk> Node<D> {
     }
 
     /// Runs one turn of the core on these inputs.
-    fn turn(&mut self, now: Time, inputs: &mut Vec<Input>) -> io::Result<()> {
+    fn turn(&mut self, state: &mut State<D>, now: Time, inputs: &mut Vec<Input>) -> io::Result<()> {
         self.conns.dial_resolved(now);
         for peer in self.peers.clone() {
             self.conns.dial(now, peer, self.opener);
         }
         inputs.extend(self.other_timeouts.take_change());
         inputs.push(Input::WallTime(wall_time()));
-        if self.shard.next_deadline() <= now {
+        if state.shard.next_deadline() <= now {
             inputs.push(Input::Timer { random: rand::random() });
         }
         let unreached = std::mem::take(&mut self.unreached).into_iter();
@@ -340,7 +347,7 @@ impl<D: SharedDisk> Node<D> {
             clock: self.clock,
             flushed: Instant::now(),
         };
-        let (shard, wal) = (&mut self.shard, &mut self.wal);
+        let (shard, wal) = (&mut state.shard, &mut state.wal);
         match self.tap.as_mut().filter(|tap| tap.is_on()) {
             None => drive::turn(now, shard, wal, inputs.drain(..), &mut ports),
             Some(tap) => {
@@ -353,21 +360,21 @@ impl<D: SharedDisk> Node<D> {
 
     /// Lets the thread read the statements that the core has answered, and sends those that are
     /// ready.
-    fn answer_statements(&mut self) {
-        self.statements.begin(&mut self.asked, &self.wal);
+    fn answer_statements(&mut self, state: &State<D>) {
+        self.statements.begin(&mut self.asked, &state.wal);
         for (client, response) in self.statements.answers() {
             self.conns.send(client.0 as usize, kind::RESPONSE, &response);
         }
     }
 
     /// Work on the log that no reply has to wait for.
-    fn tend_log(&mut self, now: Time) -> io::Result<()> {
-        drive::remember(&mut self.shard, &mut self.wal)?;
+    fn tend_log(&mut self, state: &mut State<D>, now: Time) -> io::Result<()> {
+        drive::remember(&mut state.shard, &mut state.wal)?;
         if self.retire_at <= now {
             self.retire_at = now + RETIRE_EVERY;
-            self.wal.retire_audit()?;
+            state.wal.retire_audit()?;
         }
-        self.wal.prepare_ahead().map(drop)
+        state.wal.prepare_ahead().map(drop)
     }
 
     /// Records that an operator has disconnected this server, or connected it again.
@@ -377,9 +384,10 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    fn publish(&mut self, now: Time) {
+    fn publish(&mut self, state: &mut State<D>, now: Time) {
         let ((bytes_in, bytes_out), (own_in, own_out)) = (self.conns.bytes(), self.gateway.bytes());
-        let state = LoopState {
+        self.publisher.turn().damage.append(&mut state.damage);
+        let figures = LoopState {
             uptime: uptime(self.clock.now()),
             failed: self.failed,
             leaving: self.leaving.is_some(),
@@ -389,13 +397,13 @@ impl<D: SharedDisk> Node<D> {
             error_replies: self.gateway.error_replies(),
             failures: self.gateway.failures,
         };
-        self.publisher.publish(now, &self.shard, &self.wal, state);
+        self.publisher.publish(now, &state.shard, &state.wal, figures);
     }
 
     // ---- connections ----
 
     /// Handles one message, or the end of a connection.
-    fn take(&mut self, now: Time, item: Item, inputs: &mut Vec<Input>) {
+    fn take(&mut self, state: &mut State<D>, now: Time, item: Item, inputs: &mut Vec<Input>) {
         let Item { token, role, received } = item;
         match received {
             Received::Hello(hello) => return self.greet(now, token, &hello),
@@ -409,14 +417,16 @@ impl<D: SharedDisk> Node<D> {
                 return inputs.push(Input::Supports { server, level });
             }
             Received::Testimony(testimony, wall) => {
-                return self.take_testimony(now, token, role, (testimony, wall), inputs);
+                return self.take_testimony(state, now, token, role, (testimony, wall), inputs);
             }
             Received::Failures(failures) if role == Role::Client => {
                 return self.gateway.failures.add(&failures);
             }
-            Received::UsersNote(note) => return self.take_users_note(now, token, note),
-            Received::Users(request) => return self.answer_about_users(now, token, request),
-            Received::Admin(command) => return self.command_over_the_wire(now, command, token, inputs),
+            Received::UsersNote(note) => return self.take_users_note(state, now, token, note),
+            Received::Users(request) => return self.answer_about_users(state, now, token, request),
+            Received::Admin(command) => {
+                return self.command_over_the_wire(state, now, command, token, inputs);
+            }
             Received::Closed => return self.closed(token, role, inputs),
             Received::Established(server) if self.peers.contains(&server) => return,
             Received::Established(server) => {
@@ -452,7 +462,7 @@ impl<D: SharedDisk> Node<D> {
             }
             Received::Resp(request) => {
                 let visitor = self.conns.visitor(token);
-                self.gateway.request(now, visitor, request, &self.shard);
+                self.gateway.request(now, visitor, request, &state.shard);
             }
             Received::Call(_) | Received::NamedCalls(_) if self.failed => return,
             Received::Call(call) => self.gateway.call(now, &mut self.conns, token, call),
@@ -474,20 +484,21 @@ impl<D: SharedDisk> Node<D> {
         inputs.push(Input::Request { client, request });
     }
 
-    fn take_users_note(&mut self, now: Time, token: usize, note: UsersNote) {
+    fn take_users_note(&mut self, state: &State<D>, now: Time, token: usize, note: UsersNote) {
         if let Some(users) = &mut self.users {
-            users.hear(now, token, note, &self.shard, &mut self.conns);
+            users.hear(now, token, note, &state.shard, &mut self.conns);
         }
     }
 
-    fn answer_about_users(&mut self, now: Time, token: usize, request: UsersRequest) {
+    fn answer_about_users(&mut self, state: &State<D>, now: Time, token: usize, request: UsersRequest) {
         let answer =
-            self.users.as_mut().map(|users| users.answer(now, token, request, &self.shard, &mut self.conns));
+            self.users.as_mut().map(|users| users.answer(now, token, request, &state.shard, &mut self.conns));
         self.conns.send(token, kind::USERS_ANSWER, &answer.unwrap_or(UsersAnswer::OnlyFile));
     }
 
     fn take_testimony(
         &mut self,
+        state: &mut State<D>,
         now: Time,
         token: usize,
         role: Role,
@@ -508,7 +519,7 @@ impl<D: SharedDisk> Node<D> {
         if let Some(process) = m.asks {
             self.conns.has_started(now, m.from, process, &mut closed);
         }
-        closed.into_iter().for_each(|item| self.take(now, item, inputs));
+        closed.into_iter().for_each(|item| self.take(state, now, item, inputs));
         inputs.push(Input::Testimony(m));
     }
 

@@ -9,6 +9,7 @@ use crate::connections::news::ConfigNews;
 use crate::protocol::shard::Input;
 use crate::server::health::list;
 use crate::server::node::findings::Probes;
+use crate::server::node::state::State;
 use crate::server::node::{FIRST_PROBE, Node};
 use crate::storage::SharedDisk;
 use crate::types::{NodeId, Time};
@@ -65,11 +66,17 @@ impl<D: SharedDisk> Node<D> {
     }
 
     /// Uses the addresses in the configuration file, and reports what is wrong with it.
-    pub(super) fn follow_config(&mut self, now: Time, news: Arc<ConfigNews>, inputs: &mut Vec<Input>) {
+    pub(super) fn follow_config(
+        &mut self,
+        state: &mut State<D>,
+        now: Time,
+        news: Arc<ConfigNews>,
+        inputs: &mut Vec<Input>,
+    ) {
         if news.addresses != self.conns.context.addresses {
             let mut closed = Vec::new();
             self.conns.move_to(&news.addresses, &mut closed);
-            closed.into_iter().for_each(|item| self.take(now, item, inputs));
+            closed.into_iter().for_each(|item| self.take(state, now, item, inputs));
             self.gateway.move_to(now, &news.addresses);
             let mut probing = self.probes.take().map(|probes| probes.conns);
             probing.iter_mut().for_each(|conns| conns.move_to(&news.addresses, &mut Vec::new()));

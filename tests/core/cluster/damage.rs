@@ -104,7 +104,7 @@ fn files(disk: &MemDisk) -> Vec<(String, Vec<u8>, usize)> {
     all.into_iter().map(file).collect()
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn every_flipped_byte_is_healed_or_refused() {
     let (disks, decided) = disks();
     let (mut healed, mut refused) = (0, 0);
@@ -138,7 +138,7 @@ fn every_flipped_byte_is_healed_or_refused() {
     assert!(healed > 700 && refused <= 4, "{healed} {refused}");
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn every_cut_is_healed_or_refused() {
     let (disks, decided) = disks();
     let (mut healed, mut refused) = (0, 0);

@@ -89,17 +89,17 @@ fn sweep(harm: fn(u64) -> Harm, least: u64) {
     }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn any_write_may_fail() {
     sweep(Harm::FailWrite, 40);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn any_sync_may_fail() {
     sweep(Harm::FailSync, 40);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn the_power_may_go_before_any_write_or_sync() {
     sweep(Harm::Fuse, 100);
 }

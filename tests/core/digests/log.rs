@@ -62,7 +62,7 @@ pub struct Log {
 }
 
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/logs")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/digests")
 }
 
 impl Log {

@@ -2,7 +2,7 @@
 //! after every slot, and the same images (P4). Servers of different releases apply one log side by
 //! side, and stop if they disagree.
 //!
-//! The logs are stored in `tests/stored/logs`, so a change of the coordinator or of the simulator
+//! The logs are stored in `tests/digests`, so a change of the coordinator or of the simulator
 //! does not change them. A stored log is never recorded again to make a test pass. A new kind of
 //! block or a new level needs more logs:
 //!
@@ -57,9 +57,18 @@ fn record(seeds: impl Iterator<Item = u64>) {
     }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn stored_logs_give_the_same_digests_results_and_images() {
-    for log in LOGS.iter() {
+    replay(LOGS.iter());
+}
+
+#[test]
+fn every_eighth_stored_log_gives_the_same_digests_results_and_images() {
+    replay(LOGS.iter().step_by(8));
+}
+
+fn replay<'a>(logs: impl Iterator<Item = &'a Log>) {
+    for log in logs {
         let (mut bank, mut effects) = (log.empty_bank(), Effects::default());
         for (slot, value, marks) in log.slots() {
             bank.apply(slot, value, &mut effects);
@@ -69,7 +78,7 @@ fn stored_logs_give_the_same_digests_results_and_images() {
 }
 
 /// A bank keeps indexes and sums that its image leaves out, and has to rebuild them.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_bank_from_an_image_continues_in_the_same_way() {
     for log in LOGS.iter() {
         let (mut bank, mut effects) = (log.empty_bank(), Effects::default());
@@ -83,7 +92,7 @@ fn a_bank_from_an_image_continues_in_the_same_way() {
     }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn stored_logs_have_every_kind_of_block_at_every_level() {
     let all: BTreeSet<Situation> = LOGS.iter().flat_map(situations).collect();
     for kind in KINDS {
@@ -121,7 +130,7 @@ fn stored_logs_have_every_kind_of_block_at_every_level() {
     }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn commands_from_outside_never_panic() {
     let (mut random, mut applied) = (SplitMix64::new(1), BTreeMap::<&str, usize>::new());
     for log in LOGS.iter().cycle().take(3 * LOGS.len()) {

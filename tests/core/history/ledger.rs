@@ -139,7 +139,7 @@ const FALSIFICATIONS: [(&str, Falsification); 14] = [
     }),
 ];
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_falsified_run_breaks_its_rule() {
     let mut left = FALSIFICATIONS.to_vec();
     for seed in (0..500).filter(|seed| Plan::draw(*seed).swarm.ledger > 0) {

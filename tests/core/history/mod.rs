@@ -29,14 +29,14 @@ fn one_after_the_other_is_accepted() {
     accepts("sequential", Shape { lines: 1, ..Shape::default() }, 200);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn few_at_a_time_are_accepted() {
     accepts("few", Shape::default(), 300);
     accepts("two accounts", Shape { accounts: 2, ..Shape::default() }, 300);
     accepts("equal moments", Shape { longest: 4, lines: 6, ..Shape::default() }, 300);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn open_outcomes_are_accepted() {
     accepts("some open", Shape { open: 5, ..Shape::default() }, 300);
     accepts("many open", Shape { open: 30, lines: 8, ..Shape::default() }, 200);
@@ -45,7 +45,7 @@ fn open_outcomes_are_accepted() {
     accepts("long", Shape { open: 3, ..long }, 6);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn heavy_concurrency_is_accepted() {
     let hot = Shape { operations: 600, lines: 160, accounts: 12, initial_balance: 20, ..Shape::default() };
     accepts("hot", hot, 6);
@@ -56,7 +56,7 @@ fn heavy_concurrency_is_accepted() {
 
 /// The final read of an account is off by one after everything has come to rest, so nothing can
 /// explain it.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_wrong_final_balance_is_found_behind_heavy_concurrency() {
     let hot = Shape { operations: 600, lines: 160, accounts: 12, initial_balance: 20, ..Shape::default() };
     for seed in 0..6 {
@@ -105,7 +105,7 @@ fn a_budget_that_is_too_small_is_said_so() {
     }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn random_tiny_histories_get_the_verdict_of_the_enumeration() {
     let mut rng = SplitMix64::new(7);
     let (mut right, mut wrong) = (0, 0);

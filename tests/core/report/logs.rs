@@ -1,12 +1,13 @@
 //! The log of one server, and the logs of many side by side.
 
-use std::collections::BTreeMap;
-
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::commands::exit::CommandError;
 use shardpaxosbank::internal::commands::report::logs::{self, ClusterLog, Replica};
 use shardpaxosbank::internal::commands::report::tables::Rows;
-use shardpaxosbank::internal::commands::report::{Log, LogLine, Scope, ServerState};
+use shardpaxosbank::internal::commands::report::{Log, LogLine, Payment, Scope, ServerState};
+use shardpaxosbank::internal::protocol::audit::{Phase, PhaseEntry};
+use shardpaxosbank::ledger::{Amount, NamedTransfer};
+use shardpaxosbank::testset::Letters;
 use shardpaxosbank::types::{NodeId, Session, ShardId, Slot, TxnId};
 
 use super::{assert_fits, assert_text, plain, transfer};
@@ -20,17 +21,25 @@ fn line(slot: u64, from: u64, to: u64) -> LogLine {
 
 fn log(lines: &[LogLine], gaps: &[(u64, u64)]) -> Log {
     let gaps = gaps.iter().map(|(from, to)| (Slot(*from), Slot(*to))).collect();
-    Log { lines: lines.to_vec(), gaps, keys: BTreeMap::new() }
+    Log { lines: lines.to_vec(), gaps, ..Log::default() }
 }
 
 fn live(server: u16, log: Log) -> Replica {
     Replica { server: NodeId(server), state: ServerState::Live, log: Ok(log) }
 }
 
+fn cluster_log(shard: ShardId, replicas: &[Replica]) -> ClusterLog {
+    ClusterLog::new(shard, replicas, Letters::default())
+}
+
+fn of_one(log: &Log) -> String {
+    logs::one(NodeId(1), log, Letters::default())
+}
+
 #[test]
 fn one_log_has_ids_and_counts_a_transaction_once() {
     assert_text(
-        &logs::one(NodeId(1), &log(&[line(12, 100, 501), line(12, 100, 502)], &[(1, 8)])),
+        &of_one(&log(&[line(12, 100, 501), line(12, 100, 502)], &[(1, 8)])),
         "
 S1: 1 committed transaction in log order
 slots 1 to 8 are not in its log any more
@@ -42,7 +51,7 @@ slots 1 to 8 are not in its log any more
 └──────┴─────────┴───────────────┴─────────────┘
 ",
     );
-    assert_eq!(logs::one(NodeId(1), &log(&[], &[])), "S1: 0 committed transactions in log order");
+    assert_eq!(of_one(&log(&[], &[])), "S1: 0 committed transactions in log order");
 }
 
 #[test]
@@ -61,10 +70,7 @@ fn clusters_stand_side_by_side_with_the_share_of_each_server() {
         silent(6, ServerState::Live),
     ];
     assert_text(
-        &logs::many(
-            &[ClusterLog::new(ShardId(1), &one), ClusterLog::new(ShardId(2), &other)],
-            Rows::Abridged,
-        ),
+        &logs::many(&[cluster_log(ShardId(1), &one), cluster_log(ShardId(2), &other)], Rows::Abridged),
         "
 Cluster C1 (shard D1) │ Cluster C2 (shard D2)
 slot transfer         │ slot transfer
@@ -89,7 +95,7 @@ S6: why
 fn a_server_with_another_log_is_named() {
     let usual = [line(3, 1, 2), line(5, 1, 3), line(7, 1, 4)];
     for other in [vec![usual[0], line(5, 1, 9), usual[2]], vec![usual[0], usual[2]]] {
-        let cluster = ClusterLog::new(ShardId(1), &[live(1, log(&usual, &[])), live(2, log(&other, &[]))]);
+        let cluster = cluster_log(ShardId(1), &[live(1, log(&usual, &[])), live(2, log(&other, &[]))]);
         let text = plain(&logs::many(&[cluster], Rows::All));
         assert!(text.contains("S1 has all 3\nS2 differs at slot 5\n"), "{text}");
     }
@@ -98,8 +104,7 @@ fn a_server_with_another_log_is_named() {
 #[test]
 fn long_logs_show_both_ends_and_many_clusters_continue_below() {
     let lines: Vec<LogLine> = (1..=20_000).map(|slot| line(slot, 1000, 2000)).collect();
-    let clusters: Vec<_> =
-        (1..=7).map(|n| ClusterLog::new(ShardId(n), &[live(n, log(&lines, &[]))])).collect();
+    let clusters: Vec<_> = (1..=7).map(|n| cluster_log(ShardId(n), &[live(n, log(&lines, &[]))])).collect();
     let text = plain(&logs::many(&clusters, Rows::Abridged));
     assert_fits(&text, 3 * 46 + 2);
     for part in ["… 19960 more", "20000 (1000, 2000, 8) ↔", "\nCluster C4", "S7 has all 20000", "`log --all`"]
@@ -108,4 +113,46 @@ fn long_logs_show_both_ends_and_many_clusters_continue_below() {
     }
     let whole = logs::many(&clusters[..1], Rows::All);
     assert!(whole.contains("10000 (1000, 2000, 8)") && !whole.contains("--all"));
+}
+
+#[test]
+fn each_phase_is_listed_once_and_counts_as_no_transaction() {
+    let [paid, refused] = [line(5, 1, 1001), line(7, 2, 1002)];
+    let entry = |slot, of: LogLine, phase| PhaseEntry { slot: Slot(slot), id: of.id, phase };
+    let prepare = |slot, of: LogLine| entry(slot, of, Phase::Prepare(vec![of.transfer]));
+    let phases = vec![
+        prepare(3, paid),
+        prepare(4, paid),
+        entry(5, paid, Phase::Commit),
+        prepare(5, refused),
+        entry(7, refused, Phase::Abort),
+        entry(8, refused, Phase::Abort),
+    ];
+    let short = Log { phases: phases[2..].to_vec(), ..log(&[paid], &[(1, 4)]) };
+    let whole = Log { phases, ..log(&[paid], &[]) };
+    let text = plain(&logs::many(&[cluster_log(ShardId(1), &[live(1, whole), live(2, short)])], Rows::All));
+    let expected = "slot transfer
+   3 (1, 1001, 8) ↔ prepare
+   5 (1, 1001, 8) ↔ commit
+   5 (2, 1002, 8) ↔ prepare
+   7 (2, 1002, 8) ↔ abort
+
+S1 has all 1
+S2 has all 1";
+    assert!(text.contains(expected), "{text}");
+}
+
+#[test]
+fn a_server_with_another_journal_is_named() {
+    let paid = |amount| {
+        let [from, to] = ["a/EUR", "b/EUR"].map(|name| name.parse().expect("a name"));
+        let transfers = vec![NamedTransfer { from, to, amount: Amount(amount) }];
+        Log { payments: vec![Payment { position: 90, key: "k".into(), transfers }], ..Log::default() }
+    };
+    let cluster = cluster_log(ShardId(1), &[live(1, paid(5)), live(2, paid(6)), live(3, Log::default())]);
+    let text = plain(&logs::many(&[cluster], Rows::All));
+    assert!(
+        text.contains("— (a/EUR, b/EUR, 5)\n\nS1 has all 1\nS2 differs in its journal\nS3 has none"),
+        "{text}"
+    );
 }

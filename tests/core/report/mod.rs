@@ -7,19 +7,19 @@ mod prompt;
 mod total;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anstream::adapter::strip_str;
-use serde_json::{Value, json};
+use serde_json::json;
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::commands::report::json::Json;
 use shardpaxosbank::internal::commands::report::reshard::Plan;
 use shardpaxosbank::internal::commands::report::tables::{self, Rows};
 use shardpaxosbank::internal::commands::report::*;
 use shardpaxosbank::internal::metrics::{Latencies, ServerMetrics, Summary};
-use shardpaxosbank::testset::{Action, Command, Keyed};
+use shardpaxosbank::internal::protocol::txn::Retries;
+use shardpaxosbank::testset::{Action, Command, Keyed, Letters};
 use shardpaxosbank::types::*;
 
 fn us(us: u64) -> Duration {
@@ -46,6 +46,7 @@ fn row(n: usize, command: Command, outcome: RowOutcome, latency_us: u64) -> RowR
         scope,
         outcome,
         latency: (latency_us > 0).then(|| us(latency_us)),
+        retries: Retries::default(),
     }
 }
 
@@ -126,6 +127,7 @@ fn report() -> SetReport {
     };
     SetReport {
         reshard: None,
+        letters: Letters::default(),
         set: 3,
         live: [1, 2, 3, 4].map(NodeId).to_vec(),
         results,
@@ -145,6 +147,7 @@ fn report() -> SetReport {
 fn empty_report() -> SetReport {
     SetReport {
         reshard: None,
+        letters: Letters::default(),
         set: 0,
         live: vec![],
         results: vec![],
@@ -220,17 +223,15 @@ fn transfers_are_counted_by_outcome_and_scope() {
 
 // ---- JSON --------------------------------------------------------------------------------------
 
+#[cfg(feature = "full")]
 #[test]
 fn json_obeys_its_schema() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/run-output.schema.json");
-    let schema: Value = serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
-    let validator = jsonschema::validator_for(&schema).unwrap();
     let mut damaged = report();
     damaged.performance.servers[0].metrics.record_damage("wal-00000001.seg at offset 4096: damaged (W2)");
     let told = json!({"S1": ["wal-00000001.seg at offset 4096: damaged (W2)"]});
     assert_eq!(to_json(&damaged)["performance"]["damage"], told);
     for report in [report(), empty_report(), long_report(100), damaged] {
-        let errors: Vec<String> = validator.iter_errors(&to_json(&report)).map(|e| e.to_string()).collect();
+        let errors = crate::schema::errors(&to_json(&report));
         assert_eq!(errors, Vec::<String>::new());
     }
 }
@@ -385,7 +386,7 @@ fn balances_of_live_servers_need_no_legend() {
     let mut report = report();
     report.modified.retain(|account, _| account.0 == 1501);
     assert_text(
-        &tables::balances(&report.modified, &report.performance.servers, Rows::All),
+        &tables::balances(&report.modified, &report.performance.servers, Rows::All, report.letters),
         "Cluster C2 (shard D2)\naccount  S4  S5  S6\n   1501  10  10  10",
     );
 }
@@ -395,7 +396,8 @@ fn failovers_and_dead_coordinators_are_named_with_their_times() {
     let mut report = report();
     let failover = |from, ms: u64| Failover { shard: ShardId(1), from, to: NodeId(2), took: us(ms * 1000) };
     report.performance.failovers = vec![failover(Some(NodeId(1)), 312), failover(None, 100)];
-    report.performance.coordinator_failures = vec![CoordinatorFailure { n: 4, locked: us(1_420_000) }];
+    report.performance.coordinator_failures =
+        vec![CoordinatorFailure { n: 4, locked: us(1_420_000), waiting: vec![], waited: us(0) }];
     assert!(tables::summary(&report).ends_with(", 12.0 ms, plus 412 ms for 2 failovers"));
     let text = plain(&tables::results(&report, Rows::All));
     for part in [
@@ -495,4 +497,17 @@ fn paragraphs_are_folded_at_spaces() {
     let folded = layout::fold(&"eleven more ".repeat(20));
     assert_eq!(folded.lines().map(str::len).max(), Some(78), "{folded}");
     assert_eq!(folded.split_whitespace().count(), 40);
+}
+
+#[test]
+fn pauses_between_attempts_count_as_no_latency() {
+    let aborted =
+        row(1, Command::Transfer(transfer(1, 2, 3)), RowOutcome::Aborted(Reason::LockContention), 75_000);
+    let aborted = RowReport { retries: Retries { count: 6, paused_us: 74_100 }, ..aborted };
+    let mut report = SetReport { results: vec![aborted], ..empty_report() };
+    report.performance.count(&report.results[0]);
+    assert_eq!(report.performance.intra.latency.summary().max, 900);
+    let text = plain(&tables::results(&report, Rows::All));
+    assert!(["900 µs", "7 attempts; pauses", "+74.1 ms"].iter().all(|part| text.contains(part)), "{text}");
+    assert_eq!(to_json(&report)["results"][0]["latency_us"], 75_000);
 }

@@ -76,7 +76,7 @@ fn every_spelling_of_a_command_is_understood() {
         ),
         (
             Log(servers(&[1]), Rows::Abridged),
-            &["log S1", "log 1", "PrintLog(n1)", "PrintLog S1", "PrintDatastore(S1)", "PRINTLOG s1"],
+            &["log S1", "log 1", "PrintLog(n1)", "PrintLog S1", "PRINTLOG s1"],
         ),
         (History(accounts(&[100])), &["history 100", "History(100)"]),
         (Db, &["db", "PrintDB", "PrintDB()"]),
@@ -161,11 +161,16 @@ fn lists_are_understood_as_people_type_them() {
             &["recover all", "Recover ALL", "R(all)", "recover C1-C3", "recover *"],
         ),
         (change(Change::Rejoin, &[3, 1]), &["restart S3 S1 --rejoin", "restart --REJOIN S3, S1"]),
+        (Log(servers(&all), Rows::Abridged), &["log", "PrintLog", "log all"]),
         (
-            Log(servers(&all), Rows::Abridged),
-            &["log", "PrintDatastore", "printdatastore()", "PrintLog", "log all"],
+            Log(servers(&all), Rows::All),
+            &["log --all", "PrintLog() --ALL", "PrintDatastore", "printdatastore()"],
         ),
-        (Log(servers(&all), Rows::All), &["log --all", "PrintLog() --ALL"]),
+        (Log(servers(&[1]), Rows::All), &["PrintDatastore(S1)"]),
+        (
+            PromptCommand::Slot(shardpaxosbank::types::Slot(4)),
+            &["slot 4", "PrintStatus(4)", "printstatus ( 4 )"],
+        ),
         (Log(servers(&[1, 4]), Rows::All), &["log S1 S4 --all", "log --all [1, 4]"]),
         (AllPerformance, &["performance --all", "Performance ALL", "PrintPerformance(all)"]),
         (Total, &["total", "Total()"]),
@@ -366,7 +371,7 @@ fn completion_offers_commands_and_servers() {
     assert_eq!(complete("re"), (0, vec!["recover".into(), "restart".into(), "reshard".into()]));
     assert_eq!(complete("printd"), (0, vec!["PrintDatastore".into(), "PrintDB".into()]));
     assert_eq!(complete("f"), (0, vec!["fail".into(), "freeze".into()]));
-    assert_eq!(complete("").1.len(), 43);
+    assert_eq!(complete("").1.len(), 44);
     assert_eq!(complete("statement a/EUR ").1, ["FROM", "TO", "COUNT", "REV", "--json"]);
     assert_eq!(complete("freeze a/EUR ").1, ["IN", "OUT", "KEY", "MEMO", "DATE"]);
     assert_eq!(complete("transfer a/EUR b/EUR 5 m").1, ["MEMO"]);

@@ -58,7 +58,7 @@ fn a_row_with_a_key_shows_as_it_was_written() {
         let file = parse_text(&format!("1,\"{cell}\",[S1]\n")).expect(cell);
         let Command::Transfer(first) = file.sets[0].rows[0].command else { panic!("{cell}") };
         let transfers = file.transactions.get(&1).map_or_else(|| vec![first], |all| all.to_vec());
-        assert_eq!(file.keyed[&1].written(&transfers), cell.replace('\'', "\""));
+        assert_eq!(file.keyed[&1].written(&transfers, file.letters), cell.replace('\'', "\""));
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod coordinator;
 mod keyed;
+mod lists;
 mod other_labs;
 mod outcomes;
 mod repairs;
@@ -182,7 +183,7 @@ fn malformed_servers_are_refused() {
     assert_refused(&[
         ("1,(1),\n2,(1),LIVE\n", "1: set 1 has no list of live servers", "\"[S1, S2, n3]\""),
         ("\n1,(1),LIVE\n2,(1),\n", "3: set 2 has no list of live servers", "\"[S1, S2, n3]\""),
-        ("1,F(1),LIVE\n", "1: malformed server \"1\"", "S1…S9 or n1…n9"),
+        ("1,F(x1),LIVE\n", "1: malformed server \"x1\"", "S1…S9 or n1…n9"),
         ("1,F(),LIVE\n", "1: malformed server \"\"", "S1…S9 or n1…n9"),
         ("1,F(S10),LIVE\n", "1: unknown server \"S10\"", "S1…S9 or n1…n9"),
         ("1,(1),\"[S0]\"\n", "1: unknown server \"S0\"", "S1…S9"),

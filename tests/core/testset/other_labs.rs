@@ -96,7 +96,7 @@ fn a_bare_list_is_one_set() {
 #[test]
 fn only_clear_evidence_changes_the_shape() {
     let guessed = |text: &str| {
-        let guess = shape::guess(text.as_bytes(), &Topology::default());
+        let guess = shape::guess(text.as_bytes(), &Topology::default(), Default::default());
         guess.map(|shape::Guess { topology: t, .. }| (t.clusters, t.servers_per_cluster, t.accounts))
     };
     let list = |count: u16| (1..=count).map(|n| format!("n{n}")).collect::<Vec<_>>().join(", ");

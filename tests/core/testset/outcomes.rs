@@ -177,13 +177,11 @@ fn example_output() -> Value {
     })
 }
 
+#[cfg(feature = "full")]
 #[test]
 fn schema_accepts_the_example_and_refuses_doctored_ones() {
-    let text = std::fs::read_to_string(data().join("run-output.schema.json")).unwrap();
-    let schema: Value = serde_json::from_str(&text).unwrap();
-    let validator = jsonschema::validator_for(&schema).unwrap();
     let example = example_output();
-    let errors: Vec<String> = validator.iter_errors(&example).map(|e| e.to_string()).collect();
+    let errors = crate::schema::errors(&example);
     assert_eq!(errors, Vec::<String>::new());
 
     let doctored: &[(&str, Value)] = &[
@@ -216,11 +214,11 @@ fn schema_accepts_the_example_and_refuses_doctored_ones() {
             Value::Array(items) => items[key.parse::<usize>().unwrap()] = value.clone(),
             other => panic!("{parent} is {other}"),
         }
-        assert!(!validator.is_valid(&output), "{place} = {value} passes");
+        assert!(!crate::schema::errors(&output).is_empty(), "{place} = {value} passes");
     }
     for key in ["set", "live", "results", "resolved", "modified", "performance"] {
         let mut output = example.clone();
         output.as_object_mut().unwrap().remove(key);
-        assert!(!validator.is_valid(&output), "{key} is optional");
+        assert!(!crate::schema::errors(&output).is_empty(), "{key} is optional");
     }
 }

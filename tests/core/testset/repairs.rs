@@ -201,7 +201,7 @@ fn what_is_no_text_is_named() {
     }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_row_has_a_limit() {
     let row = format!("1,(1),{LIVE}\n");
     let commas = ",".repeat(3 << 20);

@@ -195,7 +195,7 @@ impl Style {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
-    #[test]
+    #[cfg_attr(feature = "full", test)]
     fn every_spelling_of_a_file_gives_the_same_sets(text in seeded_file(), style in style()) {
         let clean = without_lines(parse_text(&text).unwrap());
         let bytes = style.write(&clean.sets);

@@ -39,7 +39,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "protocol::shard",
         &["types", "ledger", "config", "codec", "protocol::paxos", "protocol::bank", "protocol::txn"],
     ),
-    ("protocol::audit", &["types", "protocol::bank", "protocol::shard", "storage"]),
+    ("protocol::audit", &["types", "ledger", "protocol::bank", "protocol::shard", "storage"]),
     ("protocol::statement", &["types", "protocol::bank", "protocol::shard", "storage"]),
     (
         "protocol::drive",
@@ -464,10 +464,11 @@ fn the_manual_names_what_there_is() {
     assert_clean(names.into_iter().filter(|name| !is_there(name)).map(String::from).collect());
 }
 
-#[test]
-fn the_top_level_is_short() {
-    // Untracked files do not matter. Without git, nothing can have been added.
-    let Ok(git) = Command::new("git").arg("ls-files").current_dir(root()).output() else { return };
+/// Only git knows which files belong to the repository.
+#[cfg_attr(feature = "full", test)]
+fn interop_the_top_level_is_short() {
+    let git = Command::new("git").arg("ls-files").current_dir(root()).output().expect("git is installed");
+    assert!(git.status.success(), "this test needs a clone of the repository: {git:?}");
     let tracked: Vec<String> = String::from_utf8_lossy(&git.stdout).lines().map(String::from).collect();
     assert_clean(check_top_level(&tracked));
 }

@@ -14,7 +14,7 @@ pub fn older_sync_point(disk: &MemDisk, group: u64) {
     set_sync_points(disk, mark);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_short_file_is_damage_at_every_length() {
     let disk = MemDisk::new();
     sample(&disk);
@@ -58,7 +58,7 @@ fn a_missing_file_is_damage() {
 
 /// W1 from both sides: a damaged last group is removed as torn if no sync point vouches for it, and
 /// reported as missing if one does.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_tail_of_zeros_is_torn_above_the_mark_and_damage_below() {
     let disk = MemDisk::new();
     let after = sample(&disk);
@@ -114,7 +114,7 @@ fn a_tail_of_zeros_is_torn_above_the_mark_and_damage_below() {
     assert!(torn > 100 && damaged > 100 && whole > 10, "{torn} {damaged} {whole}");
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_flipped_byte_is_refused_or_named_or_changes_nothing() {
     let disk = MemDisk::new();
     let after = sample(&disk);
@@ -163,7 +163,7 @@ fn a_flipped_byte_is_refused_or_named_or_changes_nothing() {
 
 /// Damage may cost only the last group, and only while the sync point does not vouch for it.
 /// However old the sync point is, the records of later groups prove that a group was on disk.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_flipped_byte_under_an_older_sync_point_costs_no_group_but_the_last() {
     let first_sync_point = {
         let disk = MemDisk::new();
@@ -330,7 +330,7 @@ fn nothing_may_stand_where_nothing_is_written() {
 
 /// A single wrong bit can be located with the checksum, so it costs at most the value of its
 /// record.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn one_wrong_bit_of_a_header_or_a_mark_costs_nothing() {
     let disk = MemDisk::new();
     sample(&disk);
@@ -453,7 +453,7 @@ fn an_unreadable_sector_is_named_or_refused() {
 }
 
 /// A misdirected record replaces other data, and leaves its own place unchanged.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_misdirected_or_lost_write_is_noticed() {
     let disk = MemDisk::new();
     sample(&disk);

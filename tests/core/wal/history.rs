@@ -198,7 +198,7 @@ impl History {
     }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn random_histories_with_crashes_lose_nothing_confirmed() {
     let config = ProptestConfig { cases: 600, failure_persistence: None, ..ProptestConfig::default() };
     let hits = Cell::new(Hits::default());

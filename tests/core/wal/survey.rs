@@ -9,7 +9,7 @@ fn history(from: u64, to: u64, more: u16, bytes: &[u8]) -> Record {
 }
 
 /// Verification and recovery reach the same verdict for every wrong byte and every truncation.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn verification_finds_what_recovery_refuses() {
     let disk = MemDisk::new();
     sample(&disk);

@@ -36,7 +36,7 @@ fn places(dir: &Path) -> [PathBuf; 3] {
     ["bank", "copy", "again"].map(|name| dir.join(name))
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_copy_has_what_each_disk_of_a_cluster_has_lost() {
     let dir = temp();
     let [bank, copy, again] = places(dir.path());
@@ -59,7 +59,7 @@ fn a_copy_has_what_each_disk_of_a_cluster_has_lost() {
     );
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_copy_without_acknowledged_transfers_is_no_success() {
     let dir = temp();
     let [bank, copy, again] = places(dir.path());
@@ -78,7 +78,7 @@ fn a_copy_without_acknowledged_transfers_is_no_success() {
     assert!((941..1000).contains(&serve(&again, &TOPOLOGY)[&1]));
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn directories_from_the_past_are_named() {
     let dir = temp();
     let [bank, copy, again] = places(dir.path());

@@ -10,7 +10,7 @@ use shardpaxosbank::internal::storage::FileDisk;
 use shardpaxosbank::ledger::{Account, Amount, EntryKind, Limit, NamedTransfer, Request, Selection};
 
 use super::{backup, fetch, text};
-use crate::process::Processes;
+use crate::support::processes::Processes;
 use crate::support::{LIMIT, eventually, numbered, run};
 
 const FIRST_FILE: &str = "journal-0000000000000000";
@@ -63,7 +63,7 @@ fn fetch_three_times(all: &Processes, copy: &Path) {
     assert!(fetched()[1] > 0 && fs::read(&file).expect("a file") == expected, "a damaged file is replaced");
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn the_first_line_and_the_first_key_outlive_three_disks_and_a_restore() {
     let mut all =
         Processes::start_clusters(1, |text| text.replace("[servers]", "[keep]\nsnapshot_mib = 1\n[servers]"));

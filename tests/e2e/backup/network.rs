@@ -7,8 +7,9 @@ use shardpaxosbank::internal::storage::FileDisk;
 use shardpaxosbank::ledger::Stamp;
 
 use super::*;
-use crate::local::{Stops, base_port};
-use crate::support::traced;
+use crate::local::Stops;
+use crate::support::ports::base_port;
+use crate::support::programs::traced;
 
 fn verify(copy: &Path) -> Ran {
     run(&["backup", "verify", &text(copy)])
@@ -24,8 +25,8 @@ fn manifest(copy: &Path) -> Value {
     serde_json::from_slice(&fs::read(copy.join("backup.json")).expect("a file")).expect("JSON")
 }
 
-#[test]
-fn each_backup_replaces_the_previous_one_whole_or_not_at_all() {
+#[cfg_attr(feature = "full", test)]
+fn interop_each_backup_replaces_the_previous_one_whole_or_not_at_all() {
     let mut all = Processes::start_clusters(2, |text| text);
     let ([payer, payee], mut guest) = ([1, 2].map(|shard| name_in(&all, shard)), Guest::of(&all, 1));
     let (config, dir) = (all.path.clone(), temp());

@@ -1,7 +1,7 @@
 //! A shard that remembers as many keys as it may.
 
-use crate::process::{Guest, Processes};
 use crate::support::eventually;
+use crate::support::processes::{Guest, Processes};
 
 /// All requests are under way before any server can know that the shard is full.
 #[test]

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use shardpaxosbank::ledger::Stamp;
 
 use super::{Recording, Watched};
-use crate::process::{Guest, name_in};
+use crate::support::processes::{Guest, name_in};
 use crate::support::run;
 
 const HOUR: u64 = 3600;
@@ -40,11 +40,15 @@ impl Watched {
     }
 }
 
-#[test]
-fn a_wrong_clock_is_named_and_so_is_a_cluster_of_them() {
+#[cfg_attr(feature = "full", test)]
+fn interop_a_wrong_clock_is_named_and_so_is_a_cluster_of_them() {
     let date = ahead(Command::new("date")).arg("+%s").output().expect("date runs").stdout;
     let date = String::from_utf8_lossy(&date).trim().parse().expect("seconds");
-    assert_eq!(hours_ahead(date), 5, "this test needs the package libfaketime; install it (as .ci/run does)");
+    assert_eq!(
+        hours_ahead(date),
+        5,
+        "this test needs the package libfaketime; `make test-interop` installs it"
+    );
     let mut bank = Watched::start(2, "");
 
     bank.restart_with_clock(2, ahead);

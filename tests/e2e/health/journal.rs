@@ -10,7 +10,7 @@ use shardpaxosbank::ledger::{Account, Amount, Limit, NamedTransfer, Request, Sel
 
 use super::storage::tamper;
 use super::{Recording, Watched};
-use crate::process::Guest;
+use crate::support::processes::Guest;
 use crate::support::{LIMIT, eventually, numbered};
 
 const FIRST_FILE: &str = "journal-0000000000000000";
@@ -103,7 +103,7 @@ impl Paid {
     }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_flipped_bit_is_found_and_repaired_each_time() {
     let mut paid = Paid::long_ago();
     let intact = fs::read(paid.file(3)).expect("a sealed file");
@@ -120,7 +120,7 @@ fn a_flipped_bit_is_found_and_repaired_each_time() {
     paid.is_remembered();
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn no_server_is_ready_with_a_gap_that_none_can_fill() {
     let mut paid = Paid::long_ago();
     SERVERS.into_iter().for_each(|server| paid.bank.all.kill(server));
@@ -151,8 +151,8 @@ fn no_server_is_ready_with_a_gap_that_none_can_fill() {
     assert!(paid.file(2).exists() && paid.index(2).is_some());
 }
 
-#[test]
-fn no_key_pays_twice_while_deleted_indexes_are_built_again() {
+#[cfg_attr(feature = "full", test)]
+fn interop_no_key_pays_twice_while_deleted_indexes_are_built_again() {
     let mut paid = Paid::long_ago();
     for server in SERVERS {
         let name = paid.index(server).expect("an index");
@@ -177,8 +177,8 @@ fn no_key_pays_twice_while_deleted_indexes_are_built_again() {
     paid.is_remembered();
 }
 
-#[test]
-fn a_full_disk_under_the_journal_stops_no_server() {
+#[cfg_attr(feature = "full", test)]
+fn interop_a_full_disk_under_the_journal_stops_no_server() {
     let mut bank = Watched::start(1, "");
     SERVERS.into_iter().for_each(|server| tamper(&mut bank, server, FIRST_FILE, "pwrite64:error=ENOSPC"));
     let mut paid = Paid::at(bank);

@@ -1,14 +1,19 @@
-//! Records the metrics of real servers, and lets promtool evaluate the shipped alerts on them. Each
-//! scrape stands for one minute, so no test waits for the `for` of a rule.
+//! Records the metrics of real servers, and writes down which alerts must fire on them. Each scrape
+//! stands for one minute, so no test waits for the `for` of a rule.
+//!
+//! Each expectation becomes a file in `target/tmp/alerts`, named after its line in the test.
+//! `make test-interop` lets promtool evaluate the shipped rules on these files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::Command;
+use std::panic::Location;
+use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
 use super::Watched;
-use crate::support::{data, put, temp};
+use crate::support::{data, put};
 
 /// The value of each series in one minute.
 type Samples = BTreeMap<String, f64>;
@@ -87,17 +92,20 @@ impl Recording {
         Recording(self.0.into_iter().map(rename).collect())
     }
 
-    /// Checks that an alert fires in the last minute. `labels` select it further, as in PromQL.
+    /// Expects that an alert fires in the last minute. `labels` select it further, as in PromQL.
+    #[track_caller]
     pub fn fires(&self, alert: &str, labels: &str) -> &Recording {
         let query = format!("group(ALERTS{{alertstate=\"firing\",alertname=\"{alert}\",{labels}}})");
         self.expect(&query, json!([{"labels": "{}", "value": 1}]))
     }
 
-    /// Checks that no alert with these labels fires in the last minute.
+    /// Expects that no alert with these labels fires in the last minute.
+    #[track_caller]
     pub fn spares(&self, labels: &str) -> &Recording {
         self.expect(&format!("ALERTS{{alertstate=\"firing\",{labels}}}"), json!([]))
     }
 
+    #[track_caller]
     fn expect(&self, query: &str, samples: Value) -> &Recording {
         let series = |name: &String| {
             // A recording has the error of a clock, which goes on with the time of promtool.
@@ -116,11 +124,11 @@ impl Recording {
         let test = json!({"interval": "1m", "input_series": input, "promql_expr_test": [check]});
         let file =
             json!({"rule_files": [data("deploy/alerts.yaml")], "evaluation_interval": "1m", "tests": [test]});
-        let dir = temp();
-        let path = put(dir.path(), "test.yaml", &file.to_string());
-        let ran = Command::new("promtool").args(["test", "rules", &path]).output();
-        let ran = ran.expect("promtool, from the package prometheus; install it (as .ci/run does)");
-        assert!(ran.status.success(), "{}", String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()));
+        static WRITTEN: AtomicUsize = AtomicUsize::new(0);
+        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("alerts");
+        std::fs::create_dir_all(&dir).expect("a directory");
+        let place = Location::caller().to_string().replace(['/', ':'], "-");
+        put(&dir, &format!("{place}-{}.yaml", WRITTEN.fetch_add(1, Ordering::Relaxed)), &file.to_string());
         self
     }
 }

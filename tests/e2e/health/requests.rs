@@ -1,8 +1,8 @@
 //! Requests that fail or hang although their server is ready.
 
 use super::{Recording, Watched};
-use crate::process::Guest;
 use crate::support::eventually;
+use crate::support::processes::Guest;
 
 #[test]
 fn a_full_key_table_is_a_fault() {
@@ -18,7 +18,7 @@ fn a_full_key_table_is_a_fault() {
         .fires("BankFault", r#"kind="keys-full""#);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn an_undecided_transfer_is_found_in_a_busy_shard() {
     let mut bank = Watched::start(2, "");
     let signal_c2 = |bank: &Watched, signal| {

@@ -11,7 +11,7 @@ use shardpaxosbank::internal::security::certificate::{Certificate, Subject};
 use shardpaxosbank::types::NodeId;
 
 use super::{ABOUT_THE_BANK, PAGES, Recording, Watched};
-use crate::resp::tool;
+use crate::support::programs::tool;
 use crate::support::run;
 
 /// Starts a bank with certificates, whose pages need no login. Returns their directory, too.
@@ -22,7 +22,7 @@ fn secured() -> (Watched, PathBuf) {
     (bank.started(), dir)
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_file_that_is_not_in_force_is_a_fault_until_it_is_mended() {
     let (bank, dir) = secured();
     let (users, certificate) = (dir.join("users.toml"), dir.join("S2.crt"));
@@ -43,7 +43,7 @@ fn a_file_that_is_not_in_force_is_a_fault_until_it_is_mended() {
     bank.is_well();
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn certificates_near_their_end_are_warnings() {
     let (bank, dir) = secured();
     Recording::of(&bank).spares(&format!("{ABOUT_THE_BANK},alertname=~\".*Expires\""));
@@ -65,14 +65,18 @@ fn certificates_near_their_end_are_warnings() {
 }
 
 #[test]
-fn failed_logins_of_clients_and_at_the_pages_are_counted() {
-    let (mut bank, dir) = secured();
+fn failed_logins_of_clients_are_counted() {
+    let (bank, _) = secured();
     let before = Recording::default().scrape(&bank);
     (0..2).for_each(|_| bank.answers(1, "AUTH operator wrong", "-WRONGPASS"));
     assert_eq!(bank.metric(1, "failed_logins_total"), 2.0);
     before.scrape(&bank).goes_on().fires("BankLoginsFail", r#"server="S1""#);
     bank.is_well();
+}
 
+#[cfg_attr(feature = "full", test)]
+fn interop_failed_logins_at_the_pages_are_counted() {
+    let (mut bank, dir) = secured();
     let text = fs::read_to_string(&bank.all.path).expect("the configuration");
     fs::write(&bank.all.path, text.replace("optional", "required")).expect("room");
     bank.restart_with(1, &[]);

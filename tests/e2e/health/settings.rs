@@ -29,7 +29,7 @@ impl Drop for Raises<'_> {
 
 /// The new heartbeat interval is longer than the old election time-out. The program keeps the old
 /// time-outs.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn time_outs_change_by_a_rolling_restart_while_money_crosses_shards() {
     let mut bank = Watched::start(2, "");
     let program = Bank::connect(&bank.all.path).expect("the bank").with_timeout(LIMIT);
@@ -125,7 +125,7 @@ fn gateways_witnesses_and_programs_follow_servers_that_move() {
     });
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_broken_configuration_stops_neither_servers_nor_bank_down() {
     let bank = Local::started();
     let text = fs::read_to_string(&bank.config).expect("the configuration");

@@ -5,8 +5,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::{Recording, Watched};
-use crate::process::Guest;
-use crate::support::{eventually, numbered, traced};
+use crate::support::processes::Guest;
+use crate::support::programs::traced;
+use crate::support::{eventually, numbered};
 
 const S3: &str = r#"server="S3""#;
 const FIRST_SEGMENT: &str = "wal-00000001.seg";
@@ -29,8 +30,8 @@ fn pay(bank: &Watched, times: usize) {
     (0..2 * times).for_each(|_| _ = guest.reply());
 }
 
-#[test]
-fn a_full_disk_is_a_fault_and_one_that_fills_up_a_warning() {
+#[cfg_attr(feature = "full", test)]
+fn interop_a_full_disk_is_a_fault_and_one_that_fills_up_a_warning() {
     let mut bank = Watched::start(1, "");
     let system = rustix::fs::statvfs(bank.all.dir.path()).expect("a file system");
     let size = (system.f_blocks * system.f_frsize) as f64;
@@ -47,8 +48,8 @@ fn a_full_disk_is_a_fault_and_one_that_fills_up_a_warning() {
     Recording::of(&bank).fires("BankDiskFull", S3);
 }
 
-#[test]
-fn a_slow_disk_is_reported() {
+#[cfg_attr(feature = "full", test)]
+fn interop_a_slow_disk_is_reported() {
     let mut bank = Watched::start(1, "");
     tamper(&mut bank, 3, FIRST_SEGMENT, "fdatasync:delay_enter=200ms");
     let before = Recording::default().scrape(&bank);
@@ -58,8 +59,8 @@ fn a_slow_disk_is_reported() {
     before.scrape(&bank).goes_on().fires("BankDiskSlow", S3);
 }
 
-#[test]
-fn a_disk_that_hangs_stalls_its_server() {
+#[cfg_attr(feature = "full", test)]
+fn interop_a_disk_that_hangs_stalls_its_server() {
     let mut bank = Watched::start(1, "");
     // The first syncs belong to the start.
     tamper(&mut bank, 3, FIRST_SEGMENT, "fdatasync:delay_enter=8s:when=4+");
@@ -73,7 +74,7 @@ fn a_disk_that_hangs_stalls_its_server() {
     recording.fires("BankServerStalled", S3).fires("BankServerNotReady", S3);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn damage_that_is_found_at_the_start_is_reported() {
     let mut bank = Watched::start(1, "");
     (0..20).for_each(|_| pay(&bank, 1));
@@ -86,7 +87,7 @@ fn damage_that_is_found_at_the_start_is_reported() {
     Recording::of(&bank).fires("BankDataDamaged", S3).spares(r#"alertname="BankDataDamaged",server!="S3""#);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_replaced_disk_has_a_short_history_which_is_no_fault() {
     let mut bank = Watched::start(1, "[keep]\nsnapshot_mib = 1\naudit_mib = 0");
     let is_cut = |server| numbered(&bank.all.place(server), "wal-", ".seg")[0] > 1;
@@ -109,7 +110,7 @@ fn copy_dir(from: &Path, to: &Path) {
 }
 
 /// Copies of a bank's directories go another way, and one of them comes back.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_server_with_another_state_is_reported_by_those_that_remain() {
     let mut bank = Watched::start(1, "");
     bank.answers(1, "TRANSFER 1 2 1", "+OK");

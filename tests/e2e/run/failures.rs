@@ -41,7 +41,7 @@ fn locks_outlast_their_coordinator_however_slow_the_rows_below_are() {
 
 /// The sets have a commit, an abort by a NO, three shards of which one votes NO, a cluster without
 /// a majority beside the locks, and rows that the coordinator refuses itself.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn dying_coordinators_leave_the_outcomes_of_the_model() {
     let (all, some) = ("[S1, S2, S3, S4, S5, S6, S7, S8, S9]", "[S1, S2, S3, S4, S7, S8]");
     let text = format!(
@@ -59,7 +59,7 @@ fn dying_coordinators_leave_the_outcomes_of_the_model() {
 
 /// The time-outs last an hour, so the run ends only if nobody waits for one. Leaders fail in a row
 /// and between sets, and a leader and a follower each lose their majority and get it back.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn nobody_waits_for_a_server_that_the_runner_has_disconnected() {
     let hour = 3_600_000;
     let timeouts =
@@ -82,7 +82,7 @@ fn nobody_waits_for_a_server_that_the_runner_has_disconnected() {
     }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn each_failover_is_timed() {
     let timeouts = Timeouts::default();
     let text = "1,(1001); LF; (1001),[S1, S2, S3, S4, S5, S6, S7, S8, S9]\n\

@@ -10,7 +10,7 @@ fn page(text: &str) -> &Path {
     Path::new(text.lines().rev().find_map(|line| line.strip_prefix("trace: ")).expect(text))
 }
 
-fn assert_in_order(text: &str, parts: &[&str]) {
+pub(super) fn assert_in_order(text: &str, parts: &[&str]) {
     parts
         .iter()
         .fold(text, |rest, part| rest.split_once(part).unwrap_or_else(|| panic!("no {part:?} in\n{text}")).1);
@@ -34,7 +34,7 @@ const SIGHTS: [&str; 15] = [
     "Try next:",
 ];
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn the_tour_shows_everything_and_leaves_a_private_page() {
     let demo = data("demo.csv").display().to_string();
     for arguments in [&["run", &demo][..], &["run"], &["demo"]] {
@@ -57,10 +57,13 @@ fn the_prompt_shows_the_same() {
     let dir = temp();
     let said = typed(&["demo", "--trace", &dir.path().display().to_string()], &"next\n".repeat(6));
     assert_in_order(&said, &SIGHTS);
+    let (_, load) = said.split_once("commits a second (").expect("the figures of the load");
+    let commits: u64 = load.split(' ').next().and_then(|count| count.parse().ok()).expect("a count");
+    assert!(commits >= 1500 && load.contains(" s of work"), "{load}");
     assert_eq!(page(&said), dir.path().join("index.html"));
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn the_log_of_the_tour_and_its_page_stay_its_own() {
     let dir = temp();
     let place = dir.path().display().to_string();
@@ -71,7 +74,7 @@ fn the_log_of_the_tour_and_its_page_stay_its_own() {
 }
 
 /// With 9,000 accounts, all of the tour's are in one shard.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn the_tour_runs_on_other_banks() {
     let dir = temp();
     let place = dir.path().display().to_string();
@@ -89,7 +92,7 @@ fn a_tour_that_never_began_leaves_nothing() {
 }
 
 /// This is how `make run` runs a file.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn sets_print_changed_balances_and_the_figures_come_last() {
     let dir = temp();
     let file = put(dir.path(), "two.csv", "1,(111, 2222, 3); (333, 444, 11)\n2,(555, 666, 11)\n");

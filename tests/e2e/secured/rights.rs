@@ -16,8 +16,8 @@ use shardpaxosbank::types::NodeId;
 
 use super::secrets::{command, stopped};
 use super::{Encrypted, add_user, config_of, connect, launch, with_pages};
-use crate::process::Processes;
-use crate::resp::tool;
+use crate::support::processes::Processes;
+use crate::support::programs::tool;
 use crate::support::{LIMIT, eventually};
 use crate::typed_requests::script;
 
@@ -132,7 +132,7 @@ fn a_prompt_names_its_user_and_a_removed_user_follows_the_journal_no_longer() {
 
 #[test]
 fn a_user_who_is_bound_to_names_finds_no_way_to_numbered_accounts() {
-    let (all, port) = with_pages();
+    let (all, _) = with_pages();
     let all = start(all);
     let mut redis = Encrypted::of(&all, "app");
     for request in [
@@ -159,7 +159,12 @@ fn a_user_who_is_bound_to_names_finds_no_way_to_numbered_accounts() {
         assert!(is_answered("shop", &question) && !is_answered("app", &question), "{question:?}");
     }
     assert!(is_answered("app", &AdminCommand::Status));
+}
 
+#[cfg_attr(feature = "full", test)]
+fn interop_the_pages_show_no_numbered_accounts_to_a_user_who_is_bound_to_names() {
+    let (all, port) = with_pages();
+    let all = start(all);
     add_user(&all, "app", "transfer", "", Some("secret")).with_code(0);
     let file = |name: &str| all.dir.path().join("certificates").join(name).display().to_string();
     let code = |login: &[&str], page: &str| {

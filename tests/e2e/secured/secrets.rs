@@ -10,9 +10,11 @@ use shardpaxosbank::internal::security::certificate;
 use shardpaxosbank::internal::security::users::Users;
 
 use super::{Encrypted, add_user, secured, start};
-use crate::local::{Stops, base_port};
-use crate::process::{Processes, free_ports};
-use crate::resp::tool;
+use crate::local::Stops;
+use crate::support::ports::base_port;
+use crate::support::ports::free_ports;
+use crate::support::processes::Processes;
+use crate::support::programs::tool;
 use crate::support::{Ran, Running, bank, data, eventually, run, temp};
 
 /// A secured bank whose servers do not run.
@@ -69,7 +71,7 @@ fn a_refused_file_of_users_is_reported_and_comes_into_force_after_chmod() {
     eventually("the status is good again", || (command(&all, "status").code == Some(0)).then_some(()));
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_name_that_is_used_again_revives_no_certificate() {
     let all = start(&[("shop", "transfer", "", None), ("admin", "operator", "", None)]);
     // The first operator has no generation, like the users of release 0.2.0.
@@ -181,8 +183,8 @@ fn deployed_servers_have_the_names_that_their_clients_use() {
 }
 
 /// The steps of the manual, while the servers run.
-#[test]
-fn a_new_authority_overlaps_with_the_old_one() {
+#[cfg_attr(feature = "full", test)]
+fn interop_a_new_authority_overlaps_with_the_old_one() {
     let all = start(&[("shop", "transfer", "", None)]);
     let next = secret(&all, "next");
     let mut create = bank(&["cert", "create", "--config", &all.path]);

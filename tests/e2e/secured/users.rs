@@ -12,7 +12,8 @@ use shardpaxosbank::types::NodeId;
 
 use super::secrets::{command, copy_certificate};
 use super::{Encrypted, add_user, config_of, secured};
-use crate::process::{Processes, free_ports};
+use crate::support::ports::free_ports;
+use crate::support::processes::Processes;
 use crate::support::{LIMIT, Ran, Running, bank, eventually, run};
 
 /// A bank on several machines. `certificates` is the directory of the first operator.
@@ -85,7 +86,7 @@ fn has_ended(Encrypted(mut line): Encrypted) -> bool {
     !matches!(sent.and_then(|()| line.read_line(&mut String::new())), Ok(1..))
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn changes_reach_a_cluster_that_was_down_and_no_file_undoes_them() {
     let mut all = Machines::new(3);
     all.launch(&[1, 2, 3], "--format");
@@ -132,7 +133,7 @@ fn changes_reach_a_cluster_that_was_down_and_no_file_undoes_them() {
     all.status_says("ignores what its users.toml says about typed");
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_server_with_an_empty_disk_and_an_old_file_serves_no_removed_user() {
     let mut all = Machines::new(1);
     all.launch(&[1, 2, 3], "--format");
@@ -158,7 +159,7 @@ fn a_server_with_an_empty_disk_and_an_old_file_serves_no_removed_user() {
     assert!(command(&all.0, "user remove operator").with_code(2).err.contains("no operator left"));
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_revoked_certificate_ends_and_its_user_stays() {
     let mut all = Machines::new(1);
     all.launch(&[1, 2, 3], "--format");

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use shardpaxosbank::client::{AccountId, Bank};
 
 use super::Screen;
-use crate::process::Processes;
+use crate::support::processes::Processes;
 use crate::support::{LIMIT, bank, eventually, put, temp};
 
 /// A leader fails, and a transfer aborts. Four transfers commit in C1, one of them also in C2.
@@ -22,7 +22,7 @@ fn assert_has(text: &str, parts: &[&str]) {
     parts.iter().for_each(|part| assert!(text.contains(part), "no {part:?} in\n{text}"));
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn performance_fits_a_screen_and_counts_neither_aborts_nor_idle_time() {
     let dir = temp();
     let mut screen = Screen::start(bank(&["run", &put(dir.path(), "sets.csv", SETS)]), dir.path());
@@ -51,7 +51,7 @@ fn performance_fits_a_screen_and_counts_neither_aborts_nor_idle_time() {
     assert_has(&screen.ask("performance --all"), &["insufficient-balance", "p95", "msgs in"]);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn logs_and_money_are_right_while_servers_are_down_or_stale() {
     let dir = temp();
     let mut screen = Screen::start(bank(&["demo"]), dir.path());
@@ -80,7 +80,7 @@ fn logs_and_money_are_right_while_servers_are_down_or_stale() {
     assert_has(&screen.ask("total"), &[right]);
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn under_load_logs_agree_and_servers_crash_together() {
     let dir = temp();
     let mut screen = Screen::start(bank(&["demo", "--load"]), dir.path());
@@ -105,7 +105,7 @@ impl Drop for End<'_> {
     }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn the_prompt_of_a_busy_bank_shows_its_rates_and_no_wrong_total() {
     let mut all = Processes::start_clusters(2, |text| text);
     let mut screen = Screen::start(bank(&["client", "--config", &all.path]), all.dir.path());

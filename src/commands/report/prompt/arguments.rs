@@ -122,8 +122,7 @@ pub(crate) fn servers(spec: &Spec, argument: &str, topology: &Topology) -> Resul
                 number(roster.servers_of(shard).last()?),
             ));
         }
-        let is_number = text.starts_with(|c: char| c.is_ascii_digit());
-        let server = cell::server(&format!("{}{text}", if is_number { "S" } else { "" }), topology).ok()?;
+        let server = cell::server(text, topology).ok()?;
         Some((number(server), number(server)))
     };
     let wrong = |text: &str| {

@@ -14,7 +14,7 @@ mod vocabulary;
 use std::path::PathBuf;
 
 use arguments::{MAX_ACCOUNTS, is_separator, quoted, read_account, unexpected, words};
-use vocabulary::{ALL, NAMED, PAST, REJOIN, Spec, Takes, Where, find};
+use vocabulary::{ALL, DATASTORE, NAMED, PAST, REJOIN, Spec, Takes, Where, find};
 
 use super::Change;
 use super::layout::cluster;
@@ -22,8 +22,8 @@ use super::tables::Rows;
 use crate::commands::typed::{self, Page, Typed};
 use crate::config::Topology;
 use crate::ledger::Invalid;
-use crate::testset::{Keyed, Mistake, keyed, transaction};
-use crate::types::{AccountId, NodeId, Transfer};
+use crate::testset::{Keyed, Letters, Mistake, keyed, transaction};
+use crate::types::{AccountId, NodeId, Slot, Transfer};
 
 /// A command. Each list has at least one item, and none twice.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,6 +36,8 @@ pub enum PromptCommand {
     Balance(Vec<AccountId>),
     History(Vec<AccountId>),
     Log(Vec<NodeId>, Rows),
+    /// Show one slot of the log on each server.
+    Slot(Slot),
     /// Show all money.
     Total,
     Db,
@@ -67,6 +69,17 @@ pub enum PromptCommand {
     Help(String),
     Clear,
     Quit,
+}
+
+impl PromptCommand {
+    /// The accounts that the line of this command writes as letters.
+    pub(crate) fn letters(&self, line: &str) -> Letters {
+        use PromptCommand::{Balance, History, Keyed, Transaction, Transfer};
+        match self {
+            Balance(_) | History(_) | Keyed(..) | Transaction(_) | Transfer(_) => Letters::in_text(line),
+            _ => Letters::default(),
+        }
+    }
 }
 
 /// Why a line is no command. The message is one line that names the fault and the valid input.
@@ -167,10 +180,15 @@ impl Language {
             }
             Takes::Log => {
                 let (servers, is_whole) = arguments::option(argument, ALL);
+                let is_whole = is_whole || starts_with(line, DATASTORE);
                 let servers =
                     arguments::servers(spec, if is_empty(&servers) { "all" } else { &servers }, topology)?;
                 Ok(PromptCommand::Log(servers, if is_whole { Rows::All } else { Rows::Abridged }))
             }
+            Takes::Slot => match argument.trim_matches(is_separator).parse() {
+                Ok(slot @ 1..) => Ok(PromptCommand::Slot(Slot(slot))),
+                _ => Err(unexpected("N is the number of a slot, from 1, as `log` lists them", argument)),
+            },
             Takes::Performance => match words(argument)[..] {
                 [] => Ok(PromptCommand::Performance),
                 [all] if all.trim_start_matches('-').eq_ignore_ascii_case("all") => {

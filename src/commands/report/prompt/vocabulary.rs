@@ -11,6 +11,8 @@ use crate::types::AccountId;
 pub(crate) const REJOIN: &str = "--rejoin";
 /// The option of `log` and `performance`.
 pub(crate) const ALL: &str = "--all";
+/// Another name of `log --all`.
+pub(crate) const DATASTORE: &str = "PrintDatastore";
 
 /// The topics of `help` that list the requests of named accounts, and those about their past.
 pub(crate) const NAMED: &str = "named";
@@ -24,6 +26,7 @@ pub(crate) enum Takes {
     Servers(Change),
     /// Any servers, and [`ALL`].
     Log,
+    Slot,
     /// Nothing, or [`ALL`].
     Performance,
     Transfer,
@@ -95,6 +98,7 @@ impl Spec {
             Takes::Servers(Change::Restart) => &["S…", "[--rejoin]"],
             Takes::Servers(_) => &["S…"],
             Takes::Log => &["[S…]", "[--all]"],
+            Takes::Slot => &["N"],
             Takes::Performance => &["[--all]"],
             Takes::Transfer => &["A", "B", "X"],
             Takes::Pending(arguments) => arguments,
@@ -251,9 +255,10 @@ static LOOK: &[Spec] = &[
         "committed transactions",
         "Shows the committed transactions of every server in log order, with the clusters side by side. A slot \
          is a place in the log, whose content a cluster decides by Paxos. Long logs show both ends, unless --all \
-         follows. The log of one server is always complete, with ids and keys.",
+         follows, which also adds the prepare and the outcome of each transfer across shards. PrintDatastore \
+         includes --all. The log of one server comes with ids and keys.",
     )
-    .also(&["PrintLog", "PrintDatastore"])
+    .also(&["PrintLog", DATASTORE])
     .like(&["log", "log S1", "log C1 C2 --all"]),
     spec(
         "performance",
@@ -296,6 +301,15 @@ static LOOK: &[Spec] = &[
          number of decided slots that its slowest server has not applied. A transaction is in doubt between the \
          two phases of its commit.",
     ),
+    spec(
+        "slot",
+        Takes::Slot,
+        "one slot, on each server",
+        "Shows slot N of the log on each server: whether it is empty, accepted, decided or applied there, its \
+         ballot, and its content.",
+    )
+    .also(&["PrintStatus"])
+    .like(&["slot 4", "PrintStatus(4)"]),
     spec(
         "views",
         Takes::Nothing(PromptCommand::Views),

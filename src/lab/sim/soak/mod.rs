@@ -138,7 +138,7 @@ pub fn soak(plan: &Plan) -> Result<Totals, CommandError> {
         _ => Totals { next: plan.first, ..Totals::default() },
     };
     let jobs = plan.jobs.unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from));
-    let template = "{wide_bar} {pos}/{len} seeds, {per_sec}, {eta} left";
+    let template = "{wide_bar} {pos}/{len} seeds, {per_sec:0}, {eta} left";
     let bar = progress::bar(plan.bar, plan.end.saturating_sub(plan.first), template);
     bar.set_position(totals.next - plan.first);
     let (before, started) = (totals.wall, Instant::now());

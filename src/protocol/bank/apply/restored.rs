@@ -261,7 +261,7 @@ mod tests {
     /// One copy is restored twice, two minutes apart. Without a clock in the session numbers, both
     /// banks issue the same ones if the copied bank was itself restored within the previous three
     /// days.
-    #[test]
+    #[cfg_attr(feature = "full", test)]
     fn banks_of_one_copy_issue_different_numbers() {
         // The first copy is of an unused bank.
         let (mut copy, mut first) = (new_bank(), new_bank());

@@ -305,7 +305,7 @@ fn a_bucket_is_split_only_if_it_exceeds_the_largest_part() {
 }
 
 /// The decoder has a limit of its own, which the largest part must not exceed either.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn chosen_keys_cannot_make_an_image_unreadable() {
     let bank = crowded_bank(MAX_PART_BYTES / Table::<KeyEntry>::entry_bytes() as usize + 1, 0);
     let image = bank.image(PIECE);

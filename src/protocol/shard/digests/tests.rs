@@ -151,7 +151,7 @@ fn every_order(mut each: impl FnMut(&mut dyn FnMut(usize) -> usize)) -> usize {
     }
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn of_three_the_odd_one_out_stops_and_nobody_else_in_every_order() {
     let runs = every_order(|choose| {
         let mut world = run(&[RIGHT, WRONG, RIGHT], true, choose);
@@ -169,7 +169,7 @@ fn of_three_the_odd_one_out_stops_and_nobody_else_in_every_order() {
     assert!(runs > 1000, "only {runs} orders");
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn of_three_that_agree_nobody_stops_in_every_order() {
     every_order(|choose| {
         let mut world = run(&[RIGHT; 3], true, choose);
@@ -183,7 +183,7 @@ fn of_three_that_agree_nobody_stops_in_every_order() {
     });
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn of_three_that_all_differ_all_stop_in_every_order() {
     every_order(|choose| {
         let mut world = run(&[RIGHT, WRONG, 5], true, choose);
@@ -195,7 +195,7 @@ fn of_three_that_all_differ_all_stop_in_every_order() {
     });
 }
 
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn of_five_a_minority_stops_whatever_it_agrees_on() {
     let mut seed = 1;
     for round in 0..3000 {
@@ -296,7 +296,7 @@ fn under_load_news_gets_around_a_link_that_is_cut() {
 }
 
 /// With messages lost at random, at most one of two servers that agree ever stops.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn one_wrong_server_never_stops_both_of_two_that_agree() {
     let mut seed = 7;
     let (mut both, mut one) = (0, 0);
@@ -401,7 +401,7 @@ fn one_server_alone_agrees_with_itself() {
 /// The number of views is limited, whatever others report. A lagging server compares its digests
 /// with earlier reports of the others. Without them, none of its slots would be confirmed while it
 /// lags.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn a_server_that_lags_compares_with_what_others_reported_before() {
     let mut world = World::new(3);
     for n in 1..=100 {

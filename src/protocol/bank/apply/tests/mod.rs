@@ -498,7 +498,7 @@ fn an_abort_is_said_once_with_its_reason() {
 }
 
 proptest! {
-    #[test]
+    #[cfg_attr(feature = "full", test)]
     fn money_is_conserved_and_the_digest_is_that_of_the_whole_state(
         steps in prop::collection::vec((0u8..24, 1u64..20, 1u64..9, 1u64..9, 0i64..8), 1..120)
     ) {
@@ -544,7 +544,7 @@ proptest! {
 
     /// T7: nothing of an expired session is executed any more, and its number never comes back.
     /// Nothing begins in a closed session. The expiry of one session does not affect live ones.
-    #[test]
+    #[cfg_attr(feature = "full", test)]
     fn sessions_end_for_good(
         steps in prop::collection::vec((0u8..8, 1u64..6, 1u64..5, any::<bool>()), 1..150)
     ) {

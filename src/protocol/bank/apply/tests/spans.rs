@@ -141,7 +141,7 @@ proptest! {
     /// shard arrive late and more than once. That shard never takes a living session for an
     /// expired one, remembers each that it was told to let expire, and keeps fewer spans than there
     /// were sessions at a time.
-    #[test]
+    #[cfg_attr(feature = "full", test)]
     fn spans_tell_the_truth_in_any_order(
         steps in prop::collection::vec((0u8..6, any::<prop::sample::Index>()), 1..150)
     ) {

@@ -115,7 +115,7 @@ fn older_rules_know_no_blocks_of_one_transaction() {
 }
 
 /// One client could otherwise fill the memory of every server.
-#[test]
+#[cfg_attr(feature = "full", test)]
 fn what_undecided_transactions_take_is_limited() {
     let (mut log, s) = Log::with_three_shards();
     let transfers = vec![t(5, 1, 1); Transfer::MAX_PER_TRANSACTION];

@@ -7,9 +7,9 @@
 //!
 //! Exit status: 0 if everything held, 101 with the seed of the input if not.
 
-#[path = "../tests/core/digests/damage.rs"]
+#[path = "../../tests/core/digests/damage.rs"]
 mod damage;
-#[path = "../tests/core/digests/log.rs"]
+#[path = "../../tests/core/digests/log.rs"]
 #[expect(dead_code, reason = "the fuzzer records no logs")]
 mod log;
 
@@ -33,8 +33,8 @@ use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger;
 use shardpaxosbank::types::{AccountId, NodeId, Transfer, Value};
 
-use crate::damage::{apply_damaged, below, damage};
-use crate::log::Log;
+use self::damage::{apply_damaged, below, damage};
+use self::log::Log;
 
 #[derive(Clone, Copy, ValueEnum, Debug)]
 enum Decoder {
@@ -51,7 +51,7 @@ enum Decoder {
 }
 
 #[derive(Parser)]
-struct Args {
+pub struct Args {
     /// Processor minutes for each decoder.
     #[arg(long, default_value_t = 1.0)]
     minutes: f64,
@@ -61,13 +61,9 @@ struct Args {
     /// Begin with this input, and end after it if `--minutes` is 0.
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// Passed by `cargo bench`.
-    #[arg(long, hide = true)]
-    bench: bool,
 }
 
-fn main() -> ExitCode {
-    let args = Args::parse();
+pub fn run(args: &Args) -> ExitCode {
     let all = [Decoder::Frames, Decoder::Resp, Decoder::Http, Decoder::Hello, Decoder::Blocks];
     for decoder in args.decoder.map_or(all.to_vec(), |one| vec![one]) {
         let (begun, span) = (processor_time(), Duration::from_secs_f64(args.minutes * 60.0));

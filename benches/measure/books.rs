@@ -1,12 +1,9 @@
-//! Measures what a long history costs: `cargo bench --bench books -- [TRANSFERS [EARLY]]`.
+//! Measures what a long history costs: `cargo bench --bench measure -- books [TRANSFERS [EARLY]]`.
 //!
 //! One cluster of three servers in this process commits 20 million transfers with random keys
 //! between random pairs of 10,000 named accounts. The bank at the end is compared with the same
 //! bank after `EARLY` transfers, which is a tenth by default. The files are read through the page
 //! cache.
-
-#[path = "common/allocator.rs"]
-mod allocator;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -247,11 +244,9 @@ fn waiting_consumer(count: usize) {
     print_latencies("from commit to a consumer, three shards", delays.collect());
 }
 
-fn main() {
-    let numbers = std::env::args().skip(1).filter(|word| word != "--bench");
-    let mut numbers = numbers.map(|word| word.parse::<usize>().expect("a number of transfers"));
-    let transfers = numbers.next().unwrap_or(20_000_000).max(PAGE * SENDERS);
+pub fn run(transfers: usize, early: Option<usize>) {
+    let transfers = transfers.max(PAGE * SENDERS);
     let questions = (transfers / 1000).clamp(10, QUESTIONS);
-    long_history(transfers, numbers.next().unwrap_or(transfers / 10), questions);
+    long_history(transfers, early.unwrap_or(transfers / 10), questions);
     waiting_consumer(questions);
 }

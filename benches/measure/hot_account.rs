@@ -1,14 +1,11 @@
 //! Measures payments to one account from other shards, and reads of its balance meanwhile:
-//! `cargo bench --bench hot_account`.
+//! `cargo bench --bench measure -- hot-account`.
 //!
 //! Nine servers run in this process. The clients speak RESP, and each waits for one reply before it
 //! sends the next transfer. Each figure is the median of five runs.
 //!
 //! The paying clients are spread over all servers, and the reader asks all of them in turn. For
 //! comparison, it also reads an account that nobody uses.
-
-#[path = "common/allocator.rs"]
-mod allocator;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -142,7 +139,7 @@ fn median(mut all: Vec<f64>) -> f64 {
     all[all.len() / 2]
 }
 
-fn main() {
+pub fn run() {
     let data = DataDir::temporary().expect("a directory for the logs");
     let cluster = Cluster::start(TOPOLOGY, Settings::default(), data).expect("nine servers");
     // The first requests wait for leaders and for the newest rules.

@@ -1,15 +1,11 @@
-//! The cost of single steps of a server: `cargo bench --bench hot_paths`, or `-- apply` for one of
-//! them.
+//! The cost of single steps of a server: `cargo bench --bench measure -- hot-paths`.
 //!
 //! Each step works on slots of 8,190 transfers, the maximum, between accounts drawn from 10,000.
 
-#[path = "common/allocator.rs"]
-mod allocator;
-
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::hint::black_box;
+use std::time::{Duration, Instant};
 
-use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use shardpaxosbank::config::{Timeouts, Topology, limits};
@@ -66,20 +62,15 @@ impl Values {
     }
 }
 
-fn apply(c: &mut Criterion) {
+fn apply() {
     let (mut values, mut bank, mut effects) =
         (Values::new(), Bank::new(TOPOLOGY, ShardId(1)), Effects::default());
     bank.apply(Slot(1), &values.next(), &mut effects);
-    let mut group = c.benchmark_group("apply");
-    group.throughput(Throughput::Elements(BATCH));
-    group.bench_function("a slot", |b| {
-        b.iter_batched(
-            || values.next(),
-            |value| bank.apply(bank.applied().next(), &value, &mut effects),
-            BatchSize::PerIteration,
-        );
-    });
-    group.finish();
+    time(
+        "a slot is applied",
+        || values.next(),
+        |value| bank.apply(bank.applied().next(), &value, &mut effects),
+    );
 }
 
 fn server() -> Shard {
@@ -100,23 +91,18 @@ fn turn(shard: &mut Shard, now: Time, input: Input) {
     }
 }
 
-fn step(c: &mut Criterion) {
-    let mut group = c.benchmark_group("step");
-    group.throughput(Throughput::Elements(BATCH));
-
+fn step() {
     let (mut values, mut shard) = (Values::new(), server());
     let mut slot = 0;
-    group.bench_function("a follower: a slot is accepted, and the one before it decided", |b| {
-        b.iter_batched(
-            || {
-                slot += 1;
-                let (decided, first) = (Slot(slot - 1), Slot(slot));
-                Accept { ballot: Ballot::new(1, S2), decided, first, values: vec![values.next()] }
-            },
-            |accept| turn(&mut shard, Time(1), Input::Peer { from: S2, message: Message::Accept(accept) }),
-            BatchSize::PerIteration,
-        );
-    });
+    time(
+        "a follower: a slot is accepted, and the one before it decided",
+        || {
+            slot += 1;
+            let (decided, first) = (Slot(slot - 1), Slot(slot));
+            Accept { ballot: Ballot::new(1, S2), decided, first, values: vec![values.next()] }
+        },
+        |accept| turn(&mut shard, Time(1), Input::Peer { from: S2, message: Message::Accept(accept) }),
+    );
 
     let (mut values, mut shard) = (Values::new(), server());
     let now = shard.next_deadline();
@@ -135,44 +121,45 @@ fn step(c: &mut Criterion) {
     };
     turn(&mut shard, now, from_s2(Message::Promise(promise)));
     assert!(shard.replica().is_leader());
-    group.bench_function("a leader: a request becomes a slot, and is decided", |b| {
-        b.iter_batched(
-            || Request::Submit { request: 1, blocks: values.next() },
-            |request| {
-                turn(&mut shard, now, Input::Request { client: ClientId(1), request });
-                let position = shard.replica().position();
-                turn(
-                    &mut shard,
-                    now,
-                    from_s2(Message::Accepted(Accepted { ballot, position, incarnation: DISK })),
-                );
-                assert_eq!(shard.bank().applied(), position, "the slot is decided");
-            },
-            BatchSize::PerIteration,
-        );
-    });
-    group.finish();
+    time(
+        "a leader: a request becomes a slot, and is decided",
+        || Request::Submit { request: 1, blocks: values.next() },
+        |request| {
+            turn(&mut shard, now, Input::Request { client: ClientId(1), request });
+            let position = shard.replica().position();
+            turn(
+                &mut shard,
+                now,
+                from_s2(Message::Accepted(Accepted { ballot, position, incarnation: DISK })),
+            );
+            assert_eq!(shard.bank().applied(), position, "the slot is decided");
+        },
+    );
 }
 
-fn frames(c: &mut Criterion) {
+fn frames() {
     let mut values = Values::new();
     values.next();
     let accept =
         Accept { ballot: Ballot::new(1, S1), decided: Slot(1), first: Slot(2), values: vec![values.next()] };
     let message = Message::Accept(accept);
-    let mut group = c.benchmark_group("codec");
-    group.throughput(Throughput::Elements(BATCH));
     let mut bytes = Vec::new();
-    group.bench_function("a proposal to a frame", |b| {
-        b.iter(|| {
+
+    time(
+        "a proposal to a frame",
+        || (),
+        |()| {
             bytes.clear();
             net::encode(kind::PEER, &mut bytes, |out| codec::encode(&message, out));
             bytes.len()
-        });
-    });
-    group.bench_function("a frame to a proposal", |b| {
-        let mut reader = net::FrameReader::new();
-        b.iter(|| {
+        },
+    );
+
+    let mut reader = net::FrameReader::new();
+    time(
+        "a frame to a proposal",
+        || (),
+        |()| {
             let mut rest = &bytes[..];
             while !rest.is_empty() {
                 let space = reader.space(limits::PEER_FRAME_BYTES);
@@ -183,12 +170,11 @@ fn frames(c: &mut Criterion) {
             }
             let frame = reader.next_frame(limits::PEER_FRAME_BYTES).expect("sound").expect("whole");
             codec::decode::<Message>(frame.payload).expect("a message")
-        });
-    });
-    group.finish();
+        },
+    );
 }
 
-fn log(c: &mut Criterion) {
+fn log() {
     let dir = tempfile::tempdir().expect("a directory");
     let disk = FileDisk::open(dir.path().join("S1")).expect("a disk");
     let identity =
@@ -196,35 +182,55 @@ fn log(c: &mut Criterion) {
     let mut wal = Wal::format(disk, identity, limits::SEGMENT_BYTES).expect("a log");
     let mut values = Values::new();
     let mut slot = 0;
-    let mut group = c.benchmark_group("log");
-    group.throughput(Throughput::Elements(BATCH)).measurement_time(Duration::from_secs(3));
-    group.bench_function("a slot is written and synced, and space made ahead", |b| {
-        b.iter_batched(
-            || {
-                slot += 1;
-                Record::Accept { slot: Slot(slot), ballot: Ballot::new(1, S1), value: values.next() }
-            },
-            |record| {
-                wal.append(&record);
-                wal.commit().expect("a disk");
-                wal.prepare_ahead().expect("a disk");
-            },
-            BatchSize::PerIteration,
-        );
-    });
-    group.finish();
+    time(
+        "a slot is written and synced, and space made ahead",
+        || {
+            slot += 1;
+            Record::Accept { slot: Slot(slot), ballot: Ballot::new(1, S1), value: values.next() }
+        },
+        |record| {
+            wal.append(&record);
+            wal.commit().expect("a disk");
+            wal.prepare_ahead().expect("a disk");
+        },
+    );
 }
 
-fn histogram(c: &mut Criterion) {
+fn histogram() {
     let mut latencies = Latencies::default();
     let mut us = 1;
-    c.bench_function("histogram: a latency is recorded", |b| {
-        b.iter(|| {
-            us = us * 31 % 100_003;
-            latencies.record(Duration::from_micros(us));
-        });
-    });
+    time(
+        "the latencies of a slot are recorded",
+        || (),
+        |()| {
+            for _ in 0..BATCH {
+                us = us * 31 % 100_003;
+                latencies.record(Duration::from_micros(us));
+            }
+        },
+    );
 }
 
-criterion_group!(benches, apply, step, frames, log, histogram);
-criterion_main!(benches);
+/// Prints the quartiles of a step's time. Making its input does not count.
+fn time<I, O>(name: &str, mut input: impl FnMut() -> I, mut step: impl FnMut(I) -> O) {
+    const RUNS: usize = 2000;
+    let mut times = Vec::with_capacity(RUNS);
+    for _ in 0..RUNS {
+        let input = black_box(input());
+        let begun = Instant::now();
+        black_box(step(input));
+        times.push(begun.elapsed());
+    }
+    times.sort_unstable();
+    let [low, median, high] =
+        [1, 2, 3].map(|quarter| times[RUNS * quarter / 4].as_nanos() as f64 / BATCH as f64);
+    println!("{name}: {median:.2} ns a transfer (quartiles {low:.2} and {high:.2})");
+}
+
+pub fn run() {
+    apply();
+    step();
+    frames();
+    log();
+    histogram();
+}

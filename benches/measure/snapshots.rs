@@ -1,7 +1,7 @@
-//! How long a snapshot blocks a server in the worst cases: `cargo bench --bench cuts`. First,
-//! clients have used up all ids of 1024 sessions of each of three shards. Then, they have opened
-//! all sessions for which there is room, and used a few ids of each. At last, the bank remembers
-//! the keys of a million transfers.
+//! How long a snapshot blocks a server in the worst cases: `cargo bench --bench measure --
+//! snapshots`. First, clients have used up all ids of 1024 sessions of each of three shards. Then,
+//! they have opened all sessions for which there is room, and used a few ids of each. At last, the
+//! bank remembers the keys of a million transfers.
 //!
 //! The server's loop does each of these steps between two turns, so clients notice the longest one
 //! as a pause.
@@ -137,11 +137,7 @@ fn write_and_read(mut image: Image) -> (Duration, Duration, Bank) {
     (written.max(end), read.max(finish), bank)
 }
 
-/// That of the servers.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-fn main() {
+pub fn run() {
     let window = named_window(limits::SESSION_WINDOW);
     for before in [
         Use { sessions: limits::SESSIONS as u64, ids: window - RUNS },

@@ -1,11 +1,8 @@
 //! Memory and disk use of a server over 50 million transfers, with snapshots and a bounded audit
-//! log: `cargo bench --bench endurance`.
+//! log: `cargo bench --bench measure -- endurance`.
 //!
 //! The cluster has one server, with a real log in the temporary directory. Requests arrive without
 //! a network.
-
-#[path = "common/allocator.rs"]
-mod allocator;
 
 use std::time::Instant;
 
@@ -70,7 +67,7 @@ fn blocks(session: Session, first: u64) -> Value {
     Value::from_slice(&bytes)
 }
 
-fn main() {
+pub fn run() {
     let topology =
         Topology { clusters: 1, servers_per_cluster: 1, accounts: ACCOUNTS, initial_balance: 1000 };
     let dir = tempfile::tempdir().expect("a temporary directory");

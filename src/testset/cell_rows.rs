@@ -1,15 +1,26 @@
-//! Cells in which semicolons separate several rows: `(1, 2, 4); LF; (5, 6, 2)`.
+//! Cells in which semicolons, or on request commas, separate several rows: `(1, 2, 4); LF; (5, 6,
+//! 2)`.
 
 use super::coordinator;
 use super::keyed::{self, QUOTES};
 use super::text::plain;
+
+/// The meaning of commas between the transfers of one cell.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub enum Commas {
+    /// The transfers take effect together or not at all.
+    #[default]
+    Join,
+    /// Each is a row of its own, as behind a semicolon.
+    Split,
+}
 
 /// Whether a text begins like a transaction, even a malformed one.
 pub(super) fn begins_row(text: &str) -> bool {
     // The start is enough, and a cell may be long.
     let start: String = text.trim_start().chars().take(16).collect();
     let start = plain(&start);
-    let name = start.split(['(', ';']).next().unwrap_or("");
+    let name = start.split(['(', ';', ',']).next().unwrap_or("");
     let has_parenthesis = start[name.len()..].starts_with('(');
     match name.trim_end() {
         "" | "F" | "f" | "R" | "r" => has_parenthesis,
@@ -19,9 +30,9 @@ pub(super) fn begins_row(text: &str) -> bool {
     }
 }
 
-/// Splits a cell at each semicolon that a transaction or the end follows. Semicolons in parentheses
+/// Splits a cell at each separator that a transaction or the end follows. Those in parentheses
 /// and in quoted keys separate nothing.
-pub(super) fn split(cell: &str) -> Vec<&str> {
+pub(super) fn split(cell: &str, commas: Commas) -> Vec<&str> {
     let (mut rows, mut from) = (Vec::new(), 0);
     let (mut depth, mut closing) = (0usize, None);
     for (at, c) in cell.char_indices() {
@@ -30,7 +41,10 @@ pub(super) fn split(cell: &str) -> Vec<&str> {
             _ if closing.is_some() => closing = closing.filter(|closing| *closing != c),
             '(' | '（' => depth += 1,
             ')' | '）' => depth = depth.saturating_sub(1),
-            ';' | '；' if depth == 0 && (behind == cell.len() || begins_row(&cell[behind..])) => {
+            ',' | '，' if commas == Commas::Join => {}
+            ';' | '；' | ',' | '，'
+                if depth == 0 && (behind == cell.len() || begins_row(&cell[behind..])) =>
+            {
                 rows.push(cell[from..at].trim());
                 from = behind;
             }

@@ -1,11 +1,9 @@
-//! Measures backups over the network: `cargo bench --bench backup -- [ACCOUNTS [TRANSFERS]]`.
+//! Measures backups over the network: `cargo bench --bench measure -- backup [ACCOUNTS
+//! [TRANSFERS]]`.
 //!
 //! One cluster of three servers in this process opens ten million named accounts, and commits 20
 //! million transfers. `bank backup` copies it, and again after 1 % more transfers. Meanwhile, each
 //! event loop is asked for an answer every millisecond. The longest wait bounds its longest pause.
-
-#[path = "common/allocator.rs"]
-mod allocator;
 
 use std::fs;
 use std::path::Path;
@@ -85,11 +83,7 @@ fn measure(servers: &mut Cluster, dir: &Path) {
     );
 }
 
-fn main() {
-    let numbers = std::env::args().skip(1).filter(|word| word != "--bench");
-    let mut numbers = numbers.map(|word| word.parse::<u64>().expect("a number"));
-    let (accounts, transfers) =
-        (numbers.next().unwrap_or(10_000_000).max(2), numbers.next().unwrap_or(20_000_000));
+pub fn run(accounts: u64, transfers: u64) {
     let data = DataDir::temporary().expect("a directory");
     let dir = data.path().to_path_buf();
     let mut servers = Cluster::start(TOPOLOGY, Settings::default(), data).expect("the servers start");

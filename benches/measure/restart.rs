@@ -1,9 +1,6 @@
-//! How fast a server starts, and how large its state is: `cargo bench --bench restart`.
+//! How fast a server starts, and how large its state is: `cargo bench --bench measure -- restart`.
 //!
 //! Each number is the median of several runs, on the disk of the temporary directory.
-
-#[path = "common/allocator.rs"]
-mod allocator;
 
 use std::time::{Duration, Instant};
 
@@ -257,7 +254,7 @@ fn many_accounts() {
     print("loaded, digest computed anew", format!("{:.0} ms", loaded.as_secs_f64() * 1e3));
 }
 
-fn main() {
+pub fn run() {
     many_accounts();
     log_of_transfers();
 }

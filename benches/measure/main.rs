@@ -1,0 +1,64 @@
+//! The measurements that `bank bench` does not make. `cargo bench --bench measure -- help` lists
+//! them.
+
+mod backup;
+mod books;
+mod endurance;
+mod hot_account;
+mod hot_paths;
+mod restart;
+mod snapshots;
+
+use clap::{Parser, Subcommand};
+
+/// The servers in this process get the allocator that they have in `bank`.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+#[derive(Parser)]
+struct Args {
+    #[command(subcommand)]
+    measurement: Option<Measurement>,
+    /// Passed by `cargo bench`.
+    #[arg(long, hide = true, global = true)]
+    bench: bool,
+}
+
+#[derive(Subcommand)]
+enum Measurement {
+    /// Backups over the network.
+    Backup {
+        #[arg(default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(2..))]
+        accounts: u64,
+        #[arg(default_value_t = 20_000_000)]
+        transfers: u64,
+    },
+    /// The cost of a long history, compared with the same bank after EARLY transfers.
+    Books {
+        #[arg(default_value_t = 20_000_000)]
+        transfers: usize,
+        early: Option<usize>,
+    },
+    /// Memory and disk use over 50 million transfers.
+    Endurance,
+    /// Payments to one account from other shards.
+    HotAccount,
+    /// Single steps of a server. This is the default.
+    HotPaths,
+    /// The time that a server takes to start.
+    Restart,
+    /// The longest pauses that snapshots cause.
+    Snapshots,
+}
+
+fn main() {
+    match Args::parse().measurement.unwrap_or(Measurement::HotPaths) {
+        Measurement::Backup { accounts, transfers } => backup::run(accounts, transfers),
+        Measurement::Books { transfers, early } => books::run(transfers, early),
+        Measurement::Endurance => endurance::run(),
+        Measurement::HotAccount => hot_account::run(),
+        Measurement::HotPaths => hot_paths::run(),
+        Measurement::Restart => restart::run(),
+        Measurement::Snapshots => snapshots::run(),
+    }
+}

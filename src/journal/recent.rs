@@ -1,0 +1,51 @@
+//! The newest events of one server's journal, for the prompt's `log`.
+
+use serde::{Deserialize, Serialize};
+
+use super::copies::{Extent, JournalCopy, overlay};
+use crate::protocol::bank::Event;
+use crate::protocol::shard::Shard;
+use crate::storage::SharedDisk;
+use crate::types::Value;
+
+/// Consecutive, intact events.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RecentEvents {
+    /// The position of the first one in the journal.
+    pub start: u64,
+    bytes: Value,
+}
+
+impl RecentEvents {
+    /// Reads backwards from the position `end`, or from the end of a shorter journal. It stops
+    /// after [`Extent::MAX_BYTES`], and at events that this server lacks.
+    pub(crate) fn read(shard: &Shard, disk: &impl SharedDisk, end: u64) -> RecentEvents {
+        let end = end.min(shard.bank().ledger().head().position);
+        let first = end.saturating_sub(Extent::MAX_BYTES);
+        let mut bytes = JournalCopy::on_disk(shard.id().to_string(), disk.clone()).stored(&(first..end));
+        for piece in shard.unwritten_events() {
+            overlay(&mut bytes, first, &piece.bytes.0, piece.start.position);
+        }
+        let mut start = bytes.len();
+        while let Some(earlier) = start_of_last(&bytes[..start]) {
+            start = earlier;
+        }
+        RecentEvents { start: first + start as u64, bytes: Value::from_slice(&bytes[start..]) }
+    }
+
+    /// The events, each with its position.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, Event<'_>)> {
+        Event::all(&self.bytes.0).scan(self.start, |next, event| {
+            let position = *next;
+            *next += event.bytes.len() as u64;
+            Some((position, event))
+        })
+    }
+}
+
+/// The offset of the event with which these bytes end, if it is whole and intact.
+fn start_of_last(bytes: &[u8]) -> Option<usize> {
+    let trailer = &bytes[bytes.len().checked_sub(Event::TRAILER_BYTES)?..];
+    let start = bytes.len().checked_sub(Event::length(trailer)?)?;
+    Event::frame(&bytes[start..]).map(|_| start)
+}

@@ -1,0 +1,115 @@
+//! Lists of transfers without set numbers and parentheses: `31, 32, 4` or `31 32 4`.
+
+use std::borrow::Cow;
+
+use super::cell::{self, excerpt};
+use super::rows::Row;
+use super::text::plain;
+use super::{Fault, invalid};
+
+/// The words by which a header names the payer, the payee and the amount.
+const NAMES: [&[&str]; 3] = [
+    &["from", "sender", "payer", "source", "src", "debit"],
+    &["to", "receiver", "recipient", "payee", "destination", "dest", "dst", "target", "credit"],
+    &["amount", "amt", "value", "sum", "units"],
+];
+/// A header with one of these words among its first three columns has no transfer there.
+const OTHER_NAMES: [&str; 4] = ["set", "balance", "date", "time"];
+
+/// The columns of the payer, the payee and the amount.
+#[derive(Clone, Copy)]
+pub(super) struct Order([usize; 3]);
+
+impl Order {
+    pub(super) const USUAL: Order = Order([0, 1, 2]);
+
+    /// Reads the order from a header, and joins its three names into one column. Names in another
+    /// language keep the usual order.
+    pub(super) fn from_header(header: &mut Row<'_>) -> Result<Order, Fault> {
+        let refusal = |what: &str| {
+            let what = format!("{} {what}", excerpt(header.text.trim()));
+            (header.line, invalid(what, "three columns: from, to, amount; a title begins with #"))
+        };
+        let mut words = header.text.split(is_separator).filter(|word| !word.is_empty()).take(3);
+        if words.next().is_some_and(is_number) || words.filter(|word| is_number(word)).count() == 2 {
+            return Err(refusal("is neither a header nor a transfer"));
+        }
+        let Some((names, width)) = first_three(&header.fields) else { return Ok(Order::USUAL) };
+        let column = |words: &[&str]| names.iter().position(|name| has_word(name, words));
+        let order = match NAMES.map(column) {
+            [Some(from), Some(to), Some(amount)] if from != to && to != amount && amount != from => {
+                Order([from, to, amount])
+            }
+            // Three words in one field are probably a title.
+            [None, None, None] if width == 1 => Order::USUAL,
+            [None | Some(0), None | Some(1), None | Some(2)] if column(&OTHER_NAMES).is_none() => {
+                Order::USUAL
+            }
+            _ => return Err(refusal("does not name the payer, the payee and the amount")),
+        };
+        header.fields.drain(1..width);
+        Ok(order)
+    }
+
+    /// Replaces a triple at the start of a row by one field, `(from, to, amount)`.
+    pub(super) fn join(self, fields: &mut Vec<Cow<'_, str>>) {
+        if let Some((parts, width)) = find(fields) {
+            let [from, to, amount] = self.0.map(|column| &parts[column]);
+            fields.splice(..width, [Cow::Owned(format!("({from}, {to}, {amount})"))]);
+        }
+    }
+}
+
+/// Whether a header has columns of their own for the payer, the payee and the amount.
+pub(super) fn are_named_by(header: &Row<'_>) -> bool {
+    let Some((names, _)) = first_three(&header.fields) else { return false };
+    !names[0].contains('(') && NAMES.iter().all(|words| names.iter().any(|name| has_word(name, words)))
+}
+
+/// The triple with which a row begins, and the number of fields that it takes. One of its parts may
+/// be malformed, which the parser then reports.
+pub(super) fn find(fields: &[Cow<'_, str>]) -> Option<([String; 3], usize)> {
+    if fields.iter().take(2).any(|field| field.contains('(')) {
+        return None;
+    }
+    let (parts, width) = first_three(fields)?;
+    let is_plausible = |part: &&String| is_number(part) || cell::account(part).is_ok();
+    let is_triple = match parts.iter().filter(is_plausible).count() {
+        3 => parts.iter().any(|part| is_number(part)),
+        2 => parts[..2].iter().all(|part| is_plausible(&part)) && !parts[2].starts_with('['),
+        _ => false,
+    };
+    // With a fourth number, the first may be a set number, or the last a group of digits.
+    (is_triple && !fields.get(width).is_some_and(|next| is_number(next))).then_some((parts, width))
+}
+
+/// The three parts of the first field, or else the first three fields, with the number of fields.
+fn first_three(fields: &[Cow<'_, str>]) -> Option<([String; 3], usize)> {
+    fn three<'a>(parts: impl Iterator<Item = &'a str>) -> Option<[String; 3]> {
+        let parts = parts.map(str::trim).filter(|part| !part.is_empty()).map(|part| plain(part).into_owned());
+        parts.collect::<Vec<_>>().try_into().ok()
+    }
+    let first = plain(fields.first()?);
+    let in_one = three(first.split([',', ';', '\t'])).or_else(|| three(first.split(is_separator)));
+    match (in_one, three(fields.iter().take(3).map(|field| &**field))) {
+        (Some(parts), others) if others.is_none() || parts.iter().any(|part| is_number(part)) => {
+            Some((parts, 1))
+        }
+        (_, parts) => Some((parts?, 3)),
+    }
+}
+
+/// Whether a name such as `to_account` or `toAccount` has one of these words.
+fn has_word(name: &str, words: &[&str]) -> bool {
+    let name = name.to_lowercase().replace("account", " ");
+    let mut parts = name.split(|c: char| !c.is_alphabetic());
+    parts.any(|part| words.contains(&part.trim_end_matches("id")))
+}
+
+fn is_separator(c: char) -> bool {
+    c.is_whitespace() || matches!(c, ',' | ';')
+}
+
+fn is_number(text: &str) -> bool {
+    text.parse::<i128>().is_ok()
+}

@@ -1,0 +1,253 @@
+//! A bank of `bank node` processes, and a Redis client for it.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use shardpaxosbank::client::config_file::{self, ClusterConfig};
+use shardpaxosbank::config::Topology;
+use shardpaxosbank::internal::connections::admin;
+use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
+use shardpaxosbank::internal::connections::status::Role;
+use shardpaxosbank::internal::connections::status::Status;
+use shardpaxosbank::ledger::{Account, Stamp};
+use shardpaxosbank::types::{NodeId, ShardId};
+use tempfile::TempDir;
+
+use super::ports::free_ports;
+use super::{LIMIT, Ran, Running, audit, audit_set, bank, eventually, put, run, temp};
+
+/// A configuration with these ports in clusters of three servers, and with 10 accounts of 100 units
+/// for each cluster.
+pub fn config_text(clusters: u16, ports: &[u16]) -> String {
+    let servers = ports.iter().enumerate().map(|(i, port)| format!("S{} = \"127.0.0.1:{port}\"\n", i + 1));
+    format!(
+        "cluster_id = \"000102030405060708090a0b0c0d0e0f\"\nclusters = {clusters}\nservers_per_cluster = 3\n\
+         accounts = {}\ninitial_balance = 100\nallow_admin = true\n[servers]\n{}",
+        clusters * 10,
+        servers.collect::<String>()
+    )
+}
+
+pub struct Processes {
+    pub dir: TempDir,
+    pub path: String,
+    pub config: ClusterConfig,
+    pub running: Vec<Option<Running>>,
+}
+
+impl Processes {
+    /// Prepares servers without starting them.
+    pub fn new(clusters: u16, edit: impl Fn(String) -> String) -> Processes {
+        Processes::of(&edit(config_text(clusters, &free_ports(3 * usize::from(clusters)))))
+    }
+
+    /// Prepares the servers of a configuration without starting them.
+    pub fn of(config: &str) -> Processes {
+        let dir = temp();
+        let path = put(dir.path(), "cluster.toml", config);
+        let config = config_file::load(Path::new(&path)).expect("a sound configuration");
+        let running = config.context.roster().servers().map(|_| None).collect();
+        Processes { dir, path, config, running }
+    }
+
+    /// Starts three clusters of three servers.
+    pub fn start(edit: impl Fn(String) -> String) -> Processes {
+        Processes::start_clusters(3, edit)
+    }
+
+    /// Starts clusters of three servers, and waits until the bank is founded, which takes all of
+    /// them.
+    pub fn start_clusters(clusters: u16, edit: impl Fn(String) -> String) -> Processes {
+        let mut all = Processes::new(clusters, edit);
+        all.launch_all(&(1..=all.running.len()).collect::<Vec<_>>());
+        all.begins();
+        all
+    }
+
+    /// Starts clusters of three servers that support no rules above this level, like those of an
+    /// earlier release.
+    pub fn start_with_level(clusters: u16, highest_level: u32, edit: impl Fn(String) -> String) -> Processes {
+        let mut all = Processes::new(clusters, edit);
+        let servers = 1..=all.running.len();
+        servers.clone().for_each(|server| all.launch_with_level(server, highest_level));
+        servers.for_each(|server| all.listens(server));
+        all.begins();
+        all
+    }
+
+    pub fn launch_with_level(&mut self, server: usize, highest_level: u32) {
+        let mut command = self.command(server, "--format");
+        command.args(["--highest-level", &highest_level.to_string()]);
+        self.launch_as(server, command);
+    }
+
+    /// Waits until every shard answers.
+    pub fn begins(&self) {
+        for shard in self.topology().roster().shards() {
+            let balance = format!("BALANCE {}", self.topology().placement().first_accounts(shard).start());
+            let begun = || Guest::of(self, 1).ask(&balance).starts_with(':').then_some(());
+            eventually("the bank begins", begun);
+        }
+    }
+
+    /// Starts only these servers of a new bank.
+    pub fn start_only(clusters: u16, servers: &[usize]) -> Processes {
+        let mut all = Processes::new(clusters, |text| text);
+        all.launch_all(servers);
+        all
+    }
+
+    pub fn launch_all(&mut self, servers: &[usize]) {
+        servers.iter().for_each(|server| self.launch(*server));
+        servers.iter().for_each(|server| self.listens(*server));
+    }
+
+    pub fn launch(&mut self, server: usize) {
+        self.launch_with(server, "--format");
+    }
+
+    pub fn launch_with(&mut self, server: usize, flag: &str) {
+        let command = self.command(server, flag);
+        self.launch_as(server, command);
+    }
+
+    /// The command that starts a server.
+    pub fn command(&self, server: usize, flag: &str) -> Command {
+        let (data, name) = (self.place(server).display().to_string(), format!("n{server}"));
+        let mut command =
+            bank(&["node", "--config", &self.path, "--server", &name, "--data-dir", &data, flag]);
+        command.env("RUST_LOG", "warn");
+        command
+    }
+
+    pub fn launch_as(&mut self, server: usize, command: Command) {
+        self.running[server - 1] = Some(Running::start(command));
+    }
+
+    pub fn listens(&mut self, server: usize) {
+        let why = self.refusal(server);
+        assert!(why.is_none(), "S{server}: {why:?}");
+    }
+
+    /// Waits until a server listens. Returns the reason if it does not start.
+    pub fn refusal(&mut self, server: usize) -> Option<String> {
+        let line = self.running[server - 1].as_mut().expect("it was launched").line();
+        if line.as_ref().is_some_and(|l| l.contains("listens on")) {
+            return None;
+        }
+        let ran = self.running[server - 1].take().expect("it was launched").finish().with_code(2);
+        Some(ran.err)
+    }
+
+    pub fn place(&self, server: usize) -> PathBuf {
+        self.dir.path().join(format!("S{server}"))
+    }
+
+    pub fn kill(&mut self, server: usize) {
+        self.running[server - 1].take().expect("it runs").kill();
+    }
+
+    /// Stops a server in good order.
+    pub fn stop(&mut self, server: usize) {
+        let running = self.running[server - 1].take().expect("it runs");
+        running.interrupt();
+        running.finish().with_code(0);
+    }
+
+    pub fn status(&self, server: usize) -> Option<Status> {
+        match admin::ask(&self.config.context, NodeId(server as u16), &AdminCommand::Status).ok()? {
+            Report::Status(status) => Some(*status),
+            other => panic!("S{server} answers {other:?}"),
+        }
+    }
+
+    /// The address at which clients reach a server.
+    pub fn client_address(&self, server: usize) -> String {
+        self.config.context.addresses[&NodeId(server as u16)].client.to_string()
+    }
+
+    pub fn leader(&self, servers: std::ops::RangeInclusive<usize>) -> usize {
+        let leads = |s: &usize| self.status(*s).is_some_and(|status| status.role == Role::Leader);
+        eventually("a leader", || servers.clone().find(leads))
+    }
+
+    pub fn topology(&self) -> Topology {
+        self.config.context.topology
+    }
+
+    pub fn run(&self, file: &str) -> Ran {
+        run(&["run", file, "--config", &self.path, "--json"])
+    }
+
+    /// Waits until all servers of each cluster have the same digest.
+    pub fn agree(&self) {
+        for shard in self.topology().roster().shards() {
+            eventually("equal digests", || {
+                let states =
+                    self.topology().roster().servers_of(shard).map(|server| self.status(server.0.into()));
+                let states: Option<Vec<_>> = states.map(|s| s.map(|s| (s.applied, s.digest))).collect();
+                states.filter(|states| states.iter().all(|state| *state == states[0]))
+            });
+        }
+    }
+
+    pub fn audit(&self) {
+        let file = put(self.dir.path(), "audit.csv", &audit_set(1, &self.topology()));
+        let ran = self.run(&file).with_code(0);
+        audit(&ran.sets()[0], &self.topology());
+    }
+}
+
+/// The name of an account in euros that belongs to this shard.
+pub fn name_in(all: &Processes, shard: u16) -> String {
+    let placement = all.topology().placement();
+    let home = |name: &String| name.parse::<Account>().expect("a name").home(&placement);
+    (0..).map(|n| format!("user{n}/EUR")).find(|name| home(name) == Some(ShardId(shard))).expect("a name")
+}
+
+/// A client that speaks RESP on its own connection.
+pub struct Guest(pub BufReader<TcpStream>);
+
+impl Guest {
+    pub fn of(all: &Processes, server: usize) -> Guest {
+        Guest::at(&all.client_address(server))
+    }
+
+    pub fn at(address: &str) -> Guest {
+        let stream = TcpStream::connect(address).expect("a server");
+        stream.set_read_timeout(Some(LIMIT)).expect("a socket");
+        Guest(BufReader::new(stream))
+    }
+
+    pub fn send(&mut self, request: &str) {
+        self.0.get_mut().write_all(format!("{request}\r\n").as_bytes()).expect("room");
+    }
+
+    pub fn line(&mut self) -> String {
+        let mut line = String::new();
+        self.0.read_line(&mut line).expect("a reply");
+        line.trim_end().to_string()
+    }
+
+    /// Sends a request and waits for the reply.
+    pub fn ask(&mut self, request: &str) -> String {
+        self.send(request);
+        self.reply()
+    }
+
+    /// Sends a request of named accounts that has to succeed, and returns its stamp.
+    #[track_caller]
+    pub fn stamp(&mut self, request: &str) -> Stamp {
+        let reply = self.ask(request);
+        reply.parse().unwrap_or_else(|_| panic!("{request}: {reply}"))
+    }
+
+    /// Reads the next reply.
+    pub fn reply(&mut self) -> String {
+        let line = self.line();
+        // A bulk string consists of its length and its content.
+        if line.starts_with('$') { self.line() } else { line }
+    }
+}
