@@ -5,7 +5,7 @@ ARGS    ?=
 CARGO   ?= cargo
 
 # A name with spaces or parentheses needs quotes, unless the user has given it some.
-SET_FILE = $(if $(filter '% "% ~%,$(firstword $(TESTSET)))$(findstring \,$(TESTSET)),$(TESTSET),$(if $(TESTSET),"$(TESTSET)"))
+SET_FILE = $(if $(filter '% "%,$(firstword $(TESTSET)))$(findstring \,$(TESTSET)),$(TESTSET),$(if $(TESTSET),"$(patsubst ~/%,$(HOME)/%,$(TESTSET))"))
 
 MUTANT      ?=
 MUTANT_ARGS ?=

@@ -36,13 +36,14 @@ build() {
     bank=${CARGO_TARGET_DIR:-$checkout/target}/release/bank
 }
 
-# Lists the hottest functions in the recording $1. Tabs separate the columns, because the names of threads and functions contain
-# spaces.
+# Lists the hottest functions in the recording $1, with the option $2, among those that match $3. Tabs separate the columns,
+# because the names of threads and functions contain spaces.
 hottest() {
-    perf report -i "$1" --stdio --no-children --no-inline -g none --sort comm,symbol --percent-limit 0.02 \
+    perf report -i "$1" --stdio "$2" --no-inline -g none --sort comm,symbol --percent-limit 0.02 \
         --field-separator $'\t' 2>/dev/null |
-        sed -E '/^#/d; /^\s*$/d; s/ *\t */\t/g; s/ +$//' | sort -t $'\t' -k2,2V -s |
-        awk -F '\t' '$2 != last { last = $2; shown = 0; print "" } shown++ < 12 { printf "%7s  %-15s  %s\n", $1, $2, $3 }
+        sed -E '/^#/d; /^\s*$/d; s/ *\t */\t/g; s/ +$//; s/%\t[0-9.]+%/%/' | sort -t $'\t' -k2,2V -s |
+        awk -F '\t' -v wanted="$3" '$3 !~ wanted { next }
+            $2 != last { last = $2; shown = 0; print "" } shown++ < 12 { printf "%7s  %-15s  %.105s\n", $1, $2, $3 }
             END { if (!NR) print "no samples: the process was idle" }'
 }
 
@@ -65,18 +66,22 @@ flamegraphs() {
 
 # profile LOAD TITLE [ARGUMENT OF perf record...]
 profile() {
-    local load=$1 title=$2 status=0
+    local load=$1 title=$2 status=0 stacks=dwarf,8192
     shift 2
+    # The build of `make run` has frame pointers.
+    [[ $bank != */quick/bank* ]] || stacks=fp
     rm -rf "${dir:?}/$load"
     mkdir "$dir/$load"
     # Without -N, perf would keep a copy of every build in the home directory.
-    perf record -q -N -e cpu-clock -o "$dir/$load/perf.data" "$@" >"$dir/$load/load.out" || status=$?
+    perf record -q -N -e cpu-clock --call-graph $stacks -o "$dir/$load/perf.data" "$@" >"$dir/$load/load.out" || status=$?
     # A set file may end with unknown outcomes (3), and an attached process before the time is up (143).
     case $mode:$status in *:0 | run:3 | attach:143) ;; *) fail "the recording ended with status $status" ;; esac
     cat "$dir/$load/load.out"
     printf '\n%s\n' "$title: hottest functions by thread (S1, S2, ... are the servers)"
-    hottest "$dir/$load/perf.data"
-    printf '\n%s\n\n' "Call graphs:  perf report -i $dir/$load/perf.data --no-children --no-inline --sort comm,symbol"
+    hottest "$dir/$load/perf.data" --no-children .
+    printf '\n%s\n' "$title: the bank's own functions, each with everything that it calls"
+    hottest "$dir/$load/perf.data" --children '^... <?shardpaxosbank::[^{]*$'
+    printf '\n%s\n\n' "Call graphs:  perf report -i $dir/$load/perf.data --no-inline --sort comm,symbol -g graph,0.05"
     if has_inferno; then
         echo "<h2>$title</h2>" >>"$page"
         flamegraphs "$load" >>"$page"
@@ -91,7 +96,6 @@ perf record -q -e cpu-clock -o /dev/null true 2>/dev/null ||
 mkdir -p "$dir"
 rm -f "$page"
 ! has_inferno || echo '<!DOCTYPE html><meta charset="utf-8"><title>Where the time goes</title><h1>Where the time goes</h1>' >"$page"
-stacks=dwarf,8192
 
 case $mode in
     bench)
@@ -101,26 +105,24 @@ case $mode in
             plain+=("$1")
             shift
         done
-        profile plain 'Plain batches' -F 499 --call-graph $stacks -- "$bank" bench "${plain[@]}"
-        [ $# = 0 ] || profile named 'Named accounts' -F 499 --call-graph $stacks -- "$bank" bench --named "${@:2}"
+        profile plain 'Plain batches' -F 499 -- "$bank" bench "${plain[@]}"
+        [ $# = 0 ] || profile named 'Named accounts' -F 499 -- "$bank" bench --named "${@:2}"
         ;;
     run)
         [ -r "${1:-}" ] || fail "${1:-}: cannot be read; TESTSET names a set file"
         build
         # Most set files end within a second, so they need more samples.
-        profile run 'The set file' -F 1999 --call-graph $stacks -- "$bank" run --no-interactive "$@"
+        profile run 'The set file' -F 1999 -- "$bank" run --no-interactive "$@"
         ;;
     attach)
         read -ra pids <<<"${1//,/ }"
         [ ${#pids[@]} -gt 0 ] || fail "PID is empty; \`pgrep -x bank\` lists the processes of banks"
         for pid in "${pids[@]}"; do
             [[ $pid =~ ^[0-9]+$ && -d /proc/$pid ]] || fail "there is no process $pid; \`pgrep -x bank\` lists those of banks"
-            program=$(readlink "/proc/$pid/exe") || fail "process $pid belongs to another user; run this as that user or as root"
+            bank=$(readlink "/proc/$pid/exe") || fail "process $pid belongs to another user; run this as that user or as root"
         done
-        # The build of `make run` has frame pointers.
-        [[ $program != */quick/bank* ]] || stacks=fp
         echo "recording for $2 s" >&2
-        profile attached "Process ${pids[*]}" -F 999 --call-graph $stacks -p "$(IFS=, && echo "${pids[*]}")" -- sleep "$2"
+        profile attached "Process ${pids[*]}" -F 999 -p "$(IFS=, && echo "${pids[*]}")" -- sleep "$2"
         ;;
     *) fail "$usage" ;;
 esac

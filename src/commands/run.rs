@@ -178,8 +178,12 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<Prepared, Comm
     if let Some(dir) = args.trace.as_deref().or(page_dir.as_ref().map(PageDir::path)) {
         runner.trace(dir, &name, &file)?;
     }
-    let is_idle_tour = is_tour && !args.load && args.config.is_none() && topology == Topology::default();
-    let figures = if is_idle_tour { Figures::UnderLoad } else { Figures::OfRun };
+    // The load runs on the usual bank, so its figures say nothing about any other.
+    let is_usual = args.config.is_none()
+        && args.data_dir.is_none()
+        && args.locks == Locks::default()
+        && topology == Topology::default();
+    let figures = if is_tour && is_usual && !args.load { Figures::UnderLoad } else { Figures::OfRun };
     Ok(Prepared { runner, file, figures, _page_dir: page_dir })
 }
 

@@ -374,12 +374,12 @@ fn a_peer_that_sends_nothing_is_dialled_anew_and_dead_ends_are_found_by_the_syst
 
 /// Makes the system drop everything that arrives at a socket, like a cut cable.
 fn cut(socket: &impl AsRawFd) {
-    let mut nothing = libc::sock_filter { code: (libc::BPF_RET | libc::BPF_K) as u16, jt: 0, jf: 0, k: 0 };
-    let filter = libc::sock_fprog { len: 1, filter: &raw mut nothing };
-    let len = size_of_val(&filter) as libc::socklen_t;
-    let (level, option) = (libc::SOL_SOCKET, libc::SO_ATTACH_FILTER);
-    // SAFETY: `len` is the length of the filter, and the system copies it.
-    let set = unsafe { libc::setsockopt(socket.as_raw_fd(), level, option, (&raw const filter).cast(), len) };
+    // No packet has such a time to live. A socket filter would need root on some systems.
+    let least: libc::c_int = 255;
+    let len = size_of_val(&least) as libc::socklen_t;
+    let (level, option) = (libc::IPPROTO_IP, libc::IP_MINTTL);
+    // SAFETY: `len` is the length of the number, and the system copies it.
+    let set = unsafe { libc::setsockopt(socket.as_raw_fd(), level, option, (&raw const least).cast(), len) };
     assert_eq!(set, 0);
 }
 

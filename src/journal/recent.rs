@@ -33,6 +33,11 @@ impl RecentEvents {
         RecentEvents { start: first + start as u64, bytes: Value::from_slice(&bytes[start..]) }
     }
 
+    /// Whether the reading stopped before its limit, at missing or damaged events.
+    pub(crate) fn follow_gap(&self) -> bool {
+        self.start > 0 && self.bytes.len() + Event::MAX_BYTES < Extent::MAX_BYTES as usize
+    }
+
     /// The events, each with its position.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, Event<'_>)> {
         Event::all(&self.bytes.0).scan(self.start, |next, event| {

@@ -10,7 +10,8 @@ use crate::ledger::grammar;
 use crate::types::{AccountId, NodeId, Transfer};
 
 pub(super) const COMMANDS: &str = "\"(from, to, amount)\", (account), F(server), R(server), LF, \
-                                   \"CF (from, to, amount)\", and transfers with KEY, HOLD, POST or VOID";
+                                   \"CF (from, to, amount)\", and transfers with KEY, HOLD, POST or VOID; \
+                                   in a file without set numbers, also exactly three whole numbers a line";
 const LIST: &str = "a list such as \"[S1, S2, n3]\"";
 
 /// Levels of consistency for a read or a transfer, from files for banks that offer a choice. Every

@@ -23,6 +23,8 @@ const ROWS_TO_LOOK_AT: usize = 100;
 /// Reads the rows of the sets in file order.
 pub(super) struct Layout<'a> {
     rows: Rows<'a>,
+    /// The same rows from the start of the file.
+    all_rows: Rows<'a>,
     topology: &'a Topology,
     /// The header, if there is one. Rows above it are titles.
     header: Option<Row<'a>>,
@@ -39,14 +41,14 @@ struct Form {
 }
 
 impl Form {
-    fn new(mut header: Option<Row<'_>>, first: &Row<'_>, warnings: &mut Warnings) -> Result<Form, Fault> {
+    fn new(
+        all_rows: Rows<'_>,
+        mut header: Option<Row<'_>>,
+        first: &Row<'_>,
+        warnings: &mut Warnings,
+    ) -> Result<Form, Fault> {
         let is_triple = triples::find(&first.fields).is_some();
         let is_bare = is_triple || begins_row(&first.fields[0]);
-        if is_bare {
-            warnings.add(Kind::NoNumbers, first.line, || {
-                "the rows have no set numbers: they are set 1, and without a list all servers are live".into()
-            });
-        }
         let order = match &mut header {
             // Triples may also follow a failure or a read in the first row.
             Some(header) if is_triple || is_bare && triples::are_named_by(header) => {
@@ -54,6 +56,16 @@ impl Form {
             }
             _ => Order::USUAL,
         };
+        if is_triple {
+            let mut above = all_rows.map_while(Result::ok).take_while(|row| row.line < first.line);
+            above.try_for_each(|row| order.check(&row))?;
+        }
+        if is_bare {
+            warnings.add(Kind::NoNumbers, first.line, || {
+let columns = if is_triple { format!("; three numbers are read as {order}") } else { String::new() };
+format!("the rows have no set numbers: they are set 1, and without a list all servers are live{columns}")
+});
+        }
         let names = header.iter().flat_map(|header| &header.fields).map(|name| &**name);
         Ok(Form { is_bare, order, columns: Columns::new(is_bare.then_some("").into_iter().chain(names)) })
     }
@@ -85,7 +97,8 @@ impl DataRow<'_> {
 impl<'a> Layout<'a> {
     pub(crate) fn new(text: &'a str, topology: &'a Topology) -> Layout<'a> {
         let separator = find_separator(text, topology);
-        Layout { rows: Rows::new(text, separator), topology, header: None, form: None }
+        let rows = Rows::new(text, separator);
+        Layout { all_rows: rows.clone(), rows, topology, header: None, form: None }
     }
 
     pub(crate) fn next_row(&mut self, warnings: &mut Warnings) -> Result<Option<DataRow<'a>>, Fault> {
@@ -108,7 +121,8 @@ impl<'a> Layout<'a> {
                 continue;
             }
             let has_data = || {
-                row.fields.iter().any(|field| looks_like_data(field)) || triples::find(&row.fields).is_some()
+                row.fields.iter().any(|field| looks_like_data(field))
+                    || triples::find(&row.fields).is_some() && !self.has_set_numbers()
             };
             if self.form.is_some() || looks_like_number(first) || begins_row(first) || has_data() {
                 let (line, fields) = (row.line, self.arrange(row, warnings)?);
@@ -129,13 +143,19 @@ impl<'a> Layout<'a> {
     fn arrange(&mut self, mut row: Row<'a>, warnings: &mut Warnings) -> Result<Vec<Cow<'a, str>>, Fault> {
         let form = match &mut self.form {
             Some(form) => form,
-            none => none.insert(Form::new(self.header.take(), &row, warnings)?),
+            none => none.insert(Form::new(self.all_rows.clone(), self.header.take(), &row, warnings)?),
         };
         if form.is_bare {
             form.order.join(&mut row.fields);
             row.fields.insert(0, Cow::Borrowed("1"));
         }
         Ok(form.columns.arrange(row.fields, row.line, warnings))
+    }
+
+    /// Whether the first set still follows. Three numbers above it are then a title.
+    fn has_set_numbers(&self) -> bool {
+        let mut rows = self.rows.clone().map_while(Result::ok).take(ROWS_TO_LOOK_AT);
+        rows.any(|row| matches!(&row.fields[..], [number, cell, ..] if looks_like_number(number) && begins_row(cell)))
     }
 
     /// Whether a comment is a row of a set that its author disabled.

@@ -110,6 +110,10 @@ impl Sets {
             return Err(invalid("the row has no transaction", cell::COMMANDS));
         }
         let rows = self.rows(row)?;
+        if cell_rows::begins_row(row.field(2)) && cell::transaction(row.field(2), &self.topology).is_ok() {
+            let what = format!("{} stands in the column of the live servers", excerpt(row.field(2)));
+            return Err(invalid(what, "one pair of quotes around all transactions of a line"));
+        }
         let live = cell::servers(row.field(2), "live servers", &self.topology)?;
         let contacts = if has_list { row.field(3) } else { "" };
         let contacts = cell::servers(contacts, "contact servers", &self.topology)?;

@@ -1,6 +1,7 @@
 //! Lists of transfers without set numbers and parentheses: `31, 32, 4` or `31 32 4`.
 
 use std::borrow::Cow;
+use std::fmt;
 
 use super::cell::{self, excerpt};
 use super::rows::Row;
@@ -17,7 +18,7 @@ const NAMES: [&[&str]; 3] = [
 const OTHER_NAMES: [&str; 4] = ["set", "balance", "date", "time"];
 
 /// The columns of the payer, the payee and the amount.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Order([usize; 3]);
 
 impl Order {
@@ -26,13 +27,10 @@ impl Order {
     /// Reads the order from a header, and joins its three names into one column. Names in another
     /// language keep the usual order.
     pub(super) fn from_header(header: &mut Row<'_>) -> Result<Order, Fault> {
-        let refusal = |what: &str| {
-            let what = format!("{} {what}", excerpt(header.text.trim()));
-            (header.line, invalid(what, "three columns: from, to, amount; a title begins with #"))
-        };
-        let mut words = header.text.split(is_separator).filter(|word| !word.is_empty()).take(3);
-        if words.next().is_some_and(is_number) || words.filter(|word| is_number(word)).count() == 2 {
-            return Err(refusal("is neither a header nor a transfer"));
+        let words: Vec<&str> = header.text.split(is_separator).filter(|word| !word.is_empty()).collect();
+        // A row with a typing error must not pass for a header.
+        if words.iter().step_by(2).take(2).any(|word| word.starts_with(|c: char| c.is_ascii_digit())) {
+            return Err(refusal(header, "is neither a header nor a transfer"));
         }
         let Some((names, width)) = first_three(&header.fields) else { return Ok(Order::USUAL) };
         let column = |words: &[&str]| names.iter().position(|name| has_word(name, words));
@@ -45,10 +43,26 @@ impl Order {
             [None | Some(0), None | Some(1), None | Some(2)] if column(&OTHER_NAMES).is_none() => {
                 Order::USUAL
             }
-            _ => return Err(refusal("does not name the payer, the payee and the amount")),
+            _ => return Err(refusal(header, "does not name the payer, the payee and the amount")),
         };
         header.fields.drain(1..width);
         Ok(order)
+    }
+
+    /// Refuses a line above the rows that names the three columns in another order than this one.
+    pub(super) fn check(self, line: &Row<'_>) -> Result<(), Fault> {
+        let words = line.text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
+        let named: Vec<usize> =
+            words.clone().filter_map(|word| NAMES.iter().position(|names| has_word(word, names))).collect();
+        let is_prose = line.comment && words.count() > NAMES.len();
+        match [0, 1, 2].map(|part| named.iter().position(|named| *named == part)) {
+            [Some(from), Some(to), Some(amount)]
+                if named.len() == 3 && !is_prose && Order([from, to, amount]) != self =>
+            {
+                Err(refusal(line, "names the columns in an unusual order, but is no plain header"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Replaces a triple at the start of a row by one field, `(from, to, amount)`.
@@ -58,6 +72,20 @@ impl Order {
             fields.splice(..width, [Cow::Owned(format!("({from}, {to}, {amount})"))]);
         }
     }
+}
+
+impl fmt::Display for Order {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut names = [""; 3];
+        self.0.into_iter().zip(NAMES).for_each(|(column, words)| names[column] = words[0]);
+        f.write_str(&names.join(", "))
+    }
+}
+
+fn refusal(line: &Row<'_>, what: &str) -> Fault {
+    let accepted =
+        "three numbers a line, directly below a header such as from,to,amount or none; a title begins with #";
+    (line.line, invalid(format!("{} {what}", excerpt(line.text.trim())), accepted))
 }
 
 /// Whether a header has columns of their own for the payer, the payee and the amount.

@@ -264,7 +264,10 @@ fn a_dump_shows_requests_of_named_accounts_and_the_lists_say_that_they_lack_them
     let file = put(all.dir.path(), "none.csv", &set_text(1, &all.topology(), &["(1)".into()]));
     let said = typed(&["run", &file, "--config", &all.path], "log S1\nlog\ntotal\n");
     assert_eq!(said.matches("This covers only numbered accounts.").count(), 1, "{said}");
-    assert!(said.contains("│ payment between named accounts") && said.contains("   — ("), "{said}");
+    assert!(
+        said.contains("│ journal of named accounts") && said.contains("\njournal of named accounts"),
+        "{said}"
+    );
     assert!(said.contains("Total: 2000 units, as when the bank began"), "{said}");
 
     guest.send("INFO server");

@@ -56,8 +56,8 @@ fn a_bank_on_the_ports_of_another_says_so_and_leaves_nothing_behind() {
 }
 
 /// Each command names the next one, and these work as they are printed.
-#[test]
-fn the_directions_of_a_new_bank_can_be_pasted() {
+#[cfg_attr(feature = "full", test)]
+fn interop_the_directions_of_a_new_bank_can_be_pasted() {
     let (dir, base) = (temp(), base_port(3));
     let _stops = Stops(dir.path().join("my bank").display().to_string());
     let shell = |line: &str| {

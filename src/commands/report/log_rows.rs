@@ -20,9 +20,9 @@ pub(super) enum Place {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct LogRow {
     pub place: Place,
-    /// `None` in the journal, like the scope.
+    /// `None` in the journal.
     pub id: Option<TxnId>,
-    pub scope: Option<Scope>,
+    pub scope: Scope,
     pub transfer: String,
     /// The phase of two-phase commit, or an empty text.
     pub phase: &'static str,
@@ -38,7 +38,7 @@ impl LogRow {
 
 const PREPARE: &str = "prepare";
 const COMMIT: &str = "commit";
-const ABORT: &str = "abort";
+pub(super) const ABORT: &str = "abort";
 
 /// The rows in the order of their places. Inside a slot, prepares come last.
 pub(super) fn rows_of(log: &Log, letters: Letters) -> Vec<LogRow> {
@@ -47,7 +47,7 @@ pub(super) fn rows_of(log: &Log, letters: Letters) -> Vec<LogRow> {
     rows.extend(log.lines.iter().map(|line| LogRow {
         place: Place::Slot(line.slot),
         id: Some(line.id),
-        scope: Some(line.scope),
+        scope: line.scope,
         transfer: letters.transfer(&line.transfer),
         phase: if prepared.contains(&line.id) { COMMIT } else { "" },
         counts: true,
@@ -55,7 +55,8 @@ pub(super) fn rows_of(log: &Log, letters: Letters) -> Vec<LogRow> {
     rows.sort_by_key(|row| (row.place, row.phase == PREPARE));
     for payment in &log.payments {
         let place = Place::Journal(payment.position);
-        let row = |transfer| LogRow { place, id: None, scope: None, transfer, phase: "", counts: true };
+        let row =
+            |transfer| LogRow { place, id: None, scope: payment.scope, transfer, phase: "", counts: true };
         rows.extend(payment.transfers.iter().map(named).map(row));
     }
     rows
@@ -84,7 +85,7 @@ fn phases(log: &Log, letters: Letters) -> Vec<LogRow> {
         rows.extend(prepared[id].iter().cloned().map(|transfer| LogRow {
             place: Place::Slot(*slot),
             id: Some(*id),
-            scope: Some(Scope::CrossShard),
+            scope: Scope::CrossShard,
             transfer,
             phase,
             counts: false,

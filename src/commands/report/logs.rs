@@ -5,10 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use super::layout::{
-    Grid, NONE, RULE, Tone, cluster_title, count, fold, joined, key_text, side_by_side, stack,
-};
-use super::log_rows::{LogRow, Place, named, rows_of};
+use super::layout::{Grid, RULE, Tone, cluster_title, count, fold, joined, key_text, side_by_side, stack};
+use super::log_rows::{ABORT, LogRow, Place, named, rows_of};
 use super::tables::{Rows, Shown, abridge};
 use super::{Log, Scope, ServerState};
 use crate::commands::exit::CommandError;
@@ -64,34 +62,37 @@ impl ClusterLog {
         ClusterLog { shard, lines, shares, notes: notes(replicas) }
     }
 
-    /// The rows from the log, and those from the journal.
-    fn sections(&self) -> [&[LogRow]; 2] {
-        self.lines.split_at(self.lines.partition_point(|line| line.place < Place::Journal(0))).into()
-    }
-
     /// The heading, and a line for each transfer.
     fn listing(&self, rows: Rows) -> Vec<String> {
-        let [slots, journal] = self.sections();
+        let [slots, journal] = sections(&self.lines);
         let width = slots.last().map_or(0, |line| slot_of(line).len()).max("slot".len());
         let mut listing = vec![cluster_title(self.shard), format!("{:>width$} transfer", "slot")];
         let mut before = None;
-        listing.extend(abridge(slots, rows).chain(abridge(journal, rows)).map(|part| match part {
-            Shown::Item(line) => {
+        let mut text = |part| match part {
+            Shown::<LogRow>::Item(line) => {
                 let continues = before.replace(line).is_some_and(|before| line.continues(before));
                 let slot = if continues { "and".to_string() } else { slot_of(line) };
-                let mark = if line.scope == Some(Scope::CrossShard) { ACROSS } else { "" };
+                let mark = if line.scope == Scope::CrossShard { ACROSS } else { "" };
                 format!("{slot:>width$} {} {mark} {}", line.transfer, line.phase).trim_end().to_string()
             }
             Shown::LeftOut(more) => format!("{:>width$} {more} more", "…"),
-        }));
+        };
+        listing.extend(abridge(slots, rows).map(&mut text));
+        listing.extend((!journal.is_empty()).then(|| "journal of named accounts".into()));
+        listing.extend(abridge(journal, rows).map(text));
         listing
     }
+}
+
+/// The rows from the log, and those from the journal.
+fn sections(rows: &[LogRow]) -> [&[LogRow]; 2] {
+    rows.split_at(rows.partition_point(|row| row.place < Place::Journal(0))).into()
 }
 
 fn slot_of(row: &LogRow) -> String {
     match row.place {
         Place::Slot(slot) => slot.to_string(),
-        Place::Journal(_) => NONE.into(),
+        Place::Journal(_) => String::new(),
     }
 }
 
@@ -103,12 +104,7 @@ fn notes(replicas: &[Replica]) -> Vec<String> {
         match log {
             Ok(log) => {
                 log.gaps.iter().for_each(|gap| gaps.entry(*gap).or_default().push(*server));
-                if !log.payments.is_empty() {
-                    notes.push(format!(
-                        "{NONE} marks a payment between named accounts, from the server's journal."
-                    ));
-                }
-                notes.extend(omission(log).map(String::from));
+                notes.extend(omission(*server, log));
             }
             Err(why) if *state != ServerState::Crashed => notes.push(why.to_string()),
             Err(_) => {}
@@ -123,12 +119,15 @@ fn notes(replicas: &[Replica]) -> Vec<String> {
     notes
 }
 
-fn omission(log: &Log) -> Option<&'static str> {
+fn omission(server: NodeId, log: &Log) -> Option<String> {
     if log.is_of_older_release {
-        return Some("Servers of earlier releases list neither phases nor named accounts.");
+        Some(format!("{server} runs an earlier release, which lists neither phases nor named accounts."))
+    } else if log.has_journal_gap {
+        Some(format!("The journal of {server} has missing or damaged events, and is listed from there on."))
+    } else {
+        (log.journal_start > 0)
+            .then(|| "Older payments of named accounts are left out; `xrange journal - +` has all.".into())
     }
-    (log.journal_start > 0)
-        .then_some("Older payments of named accounts are left out; `xrange journal - +` has all.")
 }
 
 fn by_place(rows: &[LogRow]) -> impl Iterator<Item = &[LogRow]> {
@@ -160,10 +159,11 @@ fn difference(log: &Log, rows: &[LogRow], all: &BTreeMap<Place, &[LogRow]>) -> O
 /// Describes which of `all` transactions a log has, such as `the first 5`.
 fn part(own: &[LogRow], all: &[LogRow]) -> String {
     let length = commits(own).count();
+    let is_prefix = |(own, all)| commits(all).take(commits(own).count()).eq(commits(own));
     match transactions(own) {
         0 => "none".into(),
         n if length == commits(all).count() => format!("all {n}"),
-        n if commits(all).take(length).eq(commits(own)) => format!("the first {n}"),
+        n if sections(own).into_iter().zip(sections(all)).all(is_prefix) => format!("the first {n}"),
         n if commits(all).rev().take(length).eq(commits(own).rev()) => format!("the last {n}"),
         n => format!("{n} of {}", transactions(all)),
     }
@@ -191,7 +191,11 @@ pub fn many(clusters: &[ClusterLog], rows: Rows) -> String {
             notes.push(note.clone());
         }
     }
-    let mut shown = clusters.iter().flat_map(ClusterLog::sections).flat_map(|lines| abridge(lines, rows));
+    if clusters.iter().flat_map(|cluster| &cluster.lines).any(|line| line.phase == ABORT) {
+        notes.push("Each attempt has its own phases. One that meets a lock or a used key aborts. The counts are of commits.".into());
+    }
+    let mut shown =
+        clusters.iter().flat_map(|cluster| sections(&cluster.lines)).flat_map(|lines| abridge(lines, rows));
     if shown.any(|part| matches!(part, Shown::LeftOut(_))) {
         notes.push("`log --all` lists every transfer.".into());
     }
@@ -214,13 +218,13 @@ pub fn one(server: NodeId, log: &Log, letters: Letters) -> String {
     let header = ["slot", "id", "transaction", "scope", "phase", "key"].map(String::from);
     let mut table = Grid::new(shown(header)).right([0]).wrapping();
     for row in &rows {
-        let (Some(id), Some(scope)) = (row.id, row.scope) else { break };
+        let Some(id) = row.id else { break };
         let key = log.keys.get(&id).map_or_else(String::new, |key| key_text(key));
         table.add(shown([
             slot_of(row),
             id.to_string(),
             row.transfer.clone(),
-            scope.to_string(),
+            row.scope.to_string(),
             row.phase.into(),
             key,
         ]));
@@ -229,12 +233,12 @@ pub fn one(server: NodeId, log: &Log, letters: Letters) -> String {
         parts.push(table.to_string());
     }
     if !log.payments.is_empty() {
-        let mut table = Grid::new(["payment between named accounts", "key"]).wrapping();
+        let mut table = Grid::new(["journal of named accounts", "key"]).wrapping();
         for payment in &log.payments {
             table.add([joined(payment.transfers.iter().map(named)), key_text(payment.key.as_bytes())]);
         }
         parts.push(table.to_string());
     }
-    parts.extend(omission(log).map(String::from));
+    parts.extend(omission(server, log));
     stack(parts)
 }

@@ -181,7 +181,7 @@ pub struct CoordinatorFailure {
     pub n: usize,
     /// From its death until the shards had released their locks.
     pub locked: Duration,
-    /// The rows that could not begin before that, in ascending order, and how long they waited.
+    /// The rows that needed the locked accounts next, in ascending order, and how long they waited.
     pub waiting: Vec<usize>,
     pub waited: Duration,
 }
@@ -268,6 +268,8 @@ pub struct Log {
     /// The payments between named accounts in the server's journal, from `journal_start` on.
     pub payments: Vec<Payment>,
     pub journal_start: u64,
+    /// The events before that position are missing or damaged.
+    pub has_journal_gap: bool,
     /// The server's release lists neither phases nor payments.
     pub is_of_older_release: bool,
 }
@@ -280,6 +282,7 @@ pub struct Payment {
     pub key: String,
     /// The transfers that concern this shard.
     pub transfers: Vec<NamedTransfer>,
+    pub scope: Scope,
 }
 
 impl RowOutcome {
@@ -378,9 +381,9 @@ impl Performance {
         })
     }
 
-    /// Committed transfers per second of `span`.
+    /// Committed transfers per second, from the first request to the last reply.
     pub fn throughput(&self) -> f64 {
-        per_second(self.committed, self.span)
+        per_second(self.committed, self.span + self.paused)
     }
 
     pub fn aborted_total(&self) -> u64 {

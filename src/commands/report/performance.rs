@@ -323,7 +323,14 @@ fn latencies(columns: &[(&str, &Performance)]) -> String {
             );
         }
     }
-    format!("{table}\nwaiting: before it was sent, a row waited for earlier rows with the same account")
+    let pauses = if has_pauses {
+        "\npauses: between the attempts of a transfer; only `all rows` includes them"
+    } else {
+        ""
+    };
+    format!(
+        "{table}\nwaiting: before it was sent, a row waited for earlier rows with the same account{pauses}"
+    )
 }
 
 /// A table with a row for each server. The columns from `numbers` on are aligned to the right.

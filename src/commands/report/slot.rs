@@ -14,7 +14,8 @@ use crate::types::{NodeId, ShardId, Slot, Value};
 const MAX_CONTENT_CHARS: usize = 200;
 
 const LEGEND: &str = "A server accepts a proposal, learns that a majority has decided it, and then applies it to \
-    its balances. Each cluster has a log of its own.";
+    its balances. Each cluster has a log of its own. `open` begins a client's session, and `mark` says that its earlier \
+    transactions are finished.";
 
 /// The slot on one server, or the reason why it cannot be read.
 pub(crate) struct SlotCopy {

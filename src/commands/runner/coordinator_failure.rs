@@ -13,7 +13,7 @@ impl Runner {
     /// Runs the next row, whose coordinator dies, and the rows that meet its locks. Returns when
     /// the shards have released these.
     pub(super) fn fail_coordinator(&mut self, run: &mut SetRun<'_>) -> Result<(), CommandError> {
-        let (accounts, n) = (run.file.accounts(&run.rest()[0]), run.results.len() + 1);
+        let (mut accounts, n) = (run.file.accounts(&run.rest()[0]), run.results.len() + 1);
         // Earlier transfers must not lose their coordinator, too.
         self.barrier(false)?;
         self.servers.fleet.pause_recovery(true);
@@ -22,11 +22,18 @@ impl Runner {
         if let Some(death) = death? {
             let begun = Instant::now();
             accounts.iter().try_for_each(|account| self.await_release(*account))?;
-            // The next row has waited, and so have those beside it that need a locked account.
-            let next = run.results.len() + 1;
-            let is_locked = |row| run.file.accounts(row).iter().any(|account| accounts.contains(account));
-            let rows = (next..).zip(run.rest()).take(run.count_concurrent().max(1));
-            let waiting = rows.filter(|(n, row)| *n == next || is_locked(row)).map(|(n, _)| n).collect();
+            // A later coordinator that dies causes a wait of its own.
+            let next_death =
+                run.rest().iter().position(|row| run.file.coordinator_failures.contains(&row.line));
+            let rows =
+                (run.results.len() + 1..).zip(run.rest()).take(next_death.map_or(usize::MAX, |at| at + 1));
+            let mut waiting = Vec::new();
+            for (n, row) in rows {
+                let needed = run.file.accounts(row);
+                if accounts.extract_if(.., |account| needed.contains(account)).count() > 0 {
+                    waiting.push(n);
+                }
+            }
             let failure = CoordinatorFailure { n, locked: death.elapsed(), waiting, waited: begun.elapsed() };
             run.performance.coordinator_failures.push(failure);
         }

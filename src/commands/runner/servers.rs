@@ -1,6 +1,6 @@
 //! The servers of a run: their states, and what they report.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::commands::cluster::{Fleet, unexpected};
@@ -270,8 +270,21 @@ impl Servers {
             Report::KeyedLog(listing, keys) => (listing, Log { keys, ..older }),
             Report::FullLog(log) => {
                 let FullLog { listing, keys, phases, events } = *log;
-                let payments = events.iter().filter_map(payment).collect();
-                (listing, Log { keys, phases, payments, journal_start: events.start, ..Log::default() })
+                let payments = events
+                    .iter()
+                    .filter_map(|(position, event)| payment(position, event, &self.topology))
+                    .collect();
+                (
+                    listing,
+                    Log {
+                        keys,
+                        phases,
+                        payments,
+                        journal_start: events.start,
+                        has_journal_gap: events.follow_gap(),
+                        ..Log::default()
+                    },
+                )
             }
             other => return Err(unexpected(server, other)),
         };
@@ -313,7 +326,11 @@ impl Servers {
 }
 
 /// The payment in an event of a journal, if it has moved money.
-fn payment((position, event): (u64, Event<'_>)) -> Option<Payment> {
+fn payment(position: u64, event: Event<'_>, topology: &Topology) -> Option<Payment> {
     let entry = event.to_entry(None).filter(|entry| entry.kind.moves_money())?;
-    Some(Payment { position, key: entry.key, transfers: entry.transfers })
+    let accounts = entry.transfers.iter().flat_map(|one| [&one.from, &one.to]).chain(&entry.account);
+    let shards: BTreeSet<ShardId> =
+        accounts.filter_map(|account| account.home(&topology.placement())).collect();
+    let scope = if shards.len() > 1 { Scope::CrossShard } else { Scope::IntraShard };
+    Some(Payment { position, key: entry.key, transfers: entry.transfers, scope })
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::config::Timeouts;
 use crate::journal::fetch::Fetcher;
 use crate::journal::files::HEADER_BYTES;
-use crate::journal::{Files, Span};
+use crate::journal::{Files, RecentEvents, Span};
 
 /// The pieces of a journal with five files. Journals of different names have equal lengths.
 fn pieces(name: &str) -> Vec<Piece> {
@@ -194,4 +194,19 @@ fn a_short_copy_mends_a_damaged_one() {
         repair(&mut files, &mut [long, reopened(&short, &pieces)]);
         assert!(files.lacking().is_empty() && check_all(&mut files) == bytes(&pieces), "{damaged:?}");
     }
+}
+
+#[test]
+fn recent_events_come_from_files_and_memory_and_end_at_damage() {
+    let mut server = Server::new(2, limits());
+    server.fill(20);
+    server.is_kept = false;
+    server.fill(2);
+    let read = |end| RecentEvents::read(&server.shard, &server.disk, end);
+    let positions = |events: &RecentEvents| Vec::from_iter(events.iter().map(|(position, _)| position));
+    let all = positions(&read(u64::MAX));
+    assert!(all.len() >= 24 && all[0] == 0 && !read(u64::MAX).follow_gap(), "{all:?}");
+    assert_eq!(positions(&read(all[5])), all[..5]);
+    flip(&server.disk, &crate::journal::files::file_name(0), (HEADER_BYTES + all[1] + 9) as usize);
+    assert_eq!((positions(&read(u64::MAX)), read(u64::MAX).follow_gap()), (all[2..].to_vec(), true));
 }

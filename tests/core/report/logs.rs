@@ -147,12 +147,17 @@ fn a_server_with_another_journal_is_named() {
     let paid = |amount| {
         let [from, to] = ["a/EUR", "b/EUR"].map(|name| name.parse().expect("a name"));
         let transfers = vec![NamedTransfer { from, to, amount: Amount(amount) }];
-        Log { payments: vec![Payment { position: 90, key: "k".into(), transfers }], ..Log::default() }
+        Log {
+            payments: vec![Payment { position: 90, key: "k".into(), transfers, scope: Scope::CrossShard }],
+            ..Log::default()
+        }
     };
     let cluster = cluster_log(ShardId(1), &[live(1, paid(5)), live(2, paid(6)), live(3, Log::default())]);
     let text = plain(&logs::many(&[cluster], Rows::All));
     assert!(
-        text.contains("— (a/EUR, b/EUR, 5)\n\nS1 has all 1\nS2 differs in its journal\nS3 has none"),
+        text.contains(
+            "accounts\n     (a/EUR, b/EUR, 5) ↔\n\nS1 has all 1\nS2 differs in its journal\nS3 has none"
+        ),
         "{text}"
     );
 }

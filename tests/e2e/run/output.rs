@@ -6,7 +6,7 @@ use crate::support::{put, run, temp, typed};
 #[test]
 fn attempts_and_waits_are_shown_apart_from_the_work() {
     let dir = temp();
-    let file = put(dir.path(), "locks.csv", "1,CF (70, 2070, 9)\n,(70, 71, 2)\n,(2070)\n");
+    let file = put(dir.path(), "locks.csv", "1,CF (70, 2070, 9)\n,(70, 71, 2)\n,R(S2)\n,(1500)\n,(2070)\n");
     let out = run(&["run", &file, "--servers", "1"]).with_code(0).out;
     assert_in_order(
         &out,
@@ -20,6 +20,7 @@ fn attempts_and_waits_are_shown_apart_from_the_work() {
             "1 transfer took",
         ],
     );
+    assert_eq!(out.matches("waiting for locks").count(), 1, "{out}");
 }
 
 #[test]
@@ -35,7 +36,7 @@ fn logs_and_slots_show_phases_letters_and_named_payments() {
     assert_in_order(&said, &[&["┆ (A, J, 3)", " B  10"][..], &phases, &["S3 has all 1"]].concat());
     assert_in_order(
         &said,
-        &["— (alice/EUR, bob/EUR, 12)", "applied", "prepare", "as on S1", "slot 999", "empty"],
+        &[" (alice/EUR, bob/EUR, 12)", "applied", "prepare", "as on S1", "slot 999", "empty"],
     );
     assert!(!said.contains("bob/EUR, 77)") && !said.contains("differs"), "{said}");
 }

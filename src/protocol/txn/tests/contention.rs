@@ -43,6 +43,8 @@ fn a_repetition_ends_with_an_answer() {
         }
     }
     assert!(attempts > 1);
+    let retries = out.answers[0].retries;
+    assert_eq!((retries.count, retries.paused().as_millis()), (attempts - 1, u128::from(attempts - 1) * 64));
     assert_eq!(outcomes(&out), [(1, Outcome::Aborted(Reason::LockContention))]);
     assert_eq!(world.coordinator.next_deadline(), None);
 }
