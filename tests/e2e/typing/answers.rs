@@ -66,7 +66,9 @@ fn logs_and_money_are_right_while_servers_are_down_or_stale() {
     assert_has(&total, &[right, "S1: 10000*  S2: 9996  S3: 9996", "S4: 10000*  S5: 10004", "S9: —"]);
     assert_eq!(row(&total, "│ C3").iter().rev().nth(3), Some(&"6"), "it is reserved:\n{total}");
     let logs = screen.ask("PrintDatastore");
-    assert_eq!(logs.matches("(1, 1001, 4) ↔").count(), 2, "{logs}");
+    for phase in ["prepare", "commit"] {
+        assert_eq!(logs.matches(&format!("(1, 1001, 4) ↔ {phase}")).count(), 2, "{logs}");
+    }
     assert_has(&logs, &["S1* has the first 1", "S2 has all 2", "S4* has none", "S9 has crashed"]);
     let balances = screen.ask("balance [1, 1001, 3001]");
     assert_eq!(row(&balances, "      1"), ["7*", "3", "3", "│", "1001", "10*", "14", "14"]);
