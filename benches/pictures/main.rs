@@ -30,7 +30,7 @@ use drawing::{Scene, Server, Shard};
 /// The transfer of the README.
 const TRANSFER: Transfer = Transfer { from: AccountId(100), to: AccountId(1501), amount: 8 };
 const TRACE_WINDOW: (u32, u32) = (1366, 730);
-const CONSOLE_WINDOW: (u32, u32) = (1366, 700);
+const CONSOLE_WINDOW: (u32, u32) = (1366, 740);
 /// The transfers that each client of the load has in progress.
 const PIPELINE: usize = 16;
 
