@@ -23,7 +23,7 @@ const ROWS_TO_LOOK_AT: usize = 100;
 /// Reads the rows of the sets in file order.
 pub(super) struct Layout<'a> {
     rows: Rows<'a>,
-    /// The same rows from the start of the file.
+    /// All rows from the start of the file.
     all_rows: Rows<'a>,
     topology: &'a Topology,
     /// The header, if there is one. Rows above it are titles.
@@ -62,9 +62,10 @@ impl Form {
         }
         if is_bare {
             warnings.add(Kind::NoNumbers, first.line, || {
-let columns = if is_triple { format!("; three numbers are read as {order}") } else { String::new() };
-format!("the rows have no set numbers: they are set 1, and without a list all servers are live{columns}")
-});
+                let columns =
+                    if is_triple { format!("; three numbers are read as {order}") } else { String::new() };
+                format!("the rows have no set numbers: they are set 1, and without a list all servers are live{columns}")
+            });
         }
         let names = header.iter().flat_map(|header| &header.fields).map(|name| &**name);
         Ok(Form { is_bare, order, columns: Columns::new(is_bare.then_some("").into_iter().chain(names)) })

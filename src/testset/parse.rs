@@ -238,7 +238,7 @@ impl Sets {
                 "the transfers in this cell are read as one transaction, and take effect together or not at all; \
                  --split-commas reads them as {count} rows"
             )
-});
+        });
         let what = format!("{} has commas between rows", excerpt(text));
         said.map_err(|_| invalid(what, "semicolons between them, or the flag --split-commas"))
     }

@@ -56,7 +56,7 @@ impl Overview<'_> {
         ])
     }
 
-    /// The same for a load that has ended together with its bank.
+    /// The overview of a load that has ended together with its bank.
     pub(crate) fn text_of_load(&self) -> String {
         let whole = self.whole_run;
         stack([

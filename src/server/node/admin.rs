@@ -262,7 +262,7 @@ fn in_doubt(shard: &Shard) -> Vec<(TxnId, Transfer)> {
     transfers.take(limit).collect()
 }
 
-/// The same for transactions of named accounts.
+/// Like [`in_doubt`], for transactions of named accounts.
 fn named_in_doubt(shard: &Shard) -> Vec<TxnId> {
     let limit = if shard.is_silent() { 0 } else { LISTED_IN_DOUBT };
     let locks = shard.bank().locks().iter();
