@@ -206,6 +206,8 @@ fn under_older_rules_users_come_from_files() {
     let said = command(&all.0, "user remove shop").with_code(0).out;
     assert!(said.contains("The servers read their users from files"), "{said}");
     all.copy("users.toml", "host-1");
-    eventually("S1 reads its file", || all.pay(1, "kept").contains("who is no user").then_some(()));
+    // Payments in this loop would empty the account.
+    let read = || all.connect(1, "kept").ask("BALANCE 1\n").remove(0);
+    eventually("S1 reads its file", || read().contains("who is no user").then_some(()));
     assert_eq!(all.pay(2, "kept"), "+OK");
 }
