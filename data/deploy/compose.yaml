@@ -10,6 +10,18 @@
 #
 # The second command adds the names by which clients on this machine reach the published ports.
 # The user 999 runs the servers. All of them see all keys, which is no loss on one machine.
+# They mount this whole folder, because a mount of cluster.toml alone would miss edits that replace the file.
+#
+# The names of the servers resolve only inside Compose, so the commands of operators run in a container:
+#
+#   docker compose run --rm --no-deps -v "$PWD:/work" -w /work s1 user remove shop
+#
+# To restore a backup into the volumes, which loses what they hold:
+#
+#   sudo bank restore COPY --to new && sudo chown -R 999 new
+#   docker compose down --volumes
+#   for i in 1 2 3 4 5 6 7 8 9; do docker compose run --rm --no-deps --entrypoint cp s$i -a /etc/bank/new/S$i/. /var/lib/bank; done
+#   sudo cat new/cluster.toml > cluster.toml && sync && docker compose up
 #
 # --format has no effect on a volume that already holds a server. The bank starts to work when all servers
 # of a cluster run. If a server later loses its volume, it gets a new one, catches up, and is readmitted by
@@ -34,11 +46,6 @@ x-server: &server
     interval: 10s
     timeout: 3s
     start_period: 30s
-  configs:
-    - source: cluster
-      target: /etc/bank/cluster.toml
-  environment:
-    BANK_CERTIFICATES: /etc/bank-certificates
 
 services:
   s1:
@@ -47,47 +54,47 @@ services:
       context: ../..
       dockerfile: data/deploy/Dockerfile
     command: ["node", "--config", "/etc/bank/cluster.toml", "--server", "S1", "--data-dir", "/var/lib/bank", "--listen", "0.0.0.0", "--format"]
-    volumes: ["s1:/var/lib/bank", "./certificates:/etc/bank-certificates:ro"]
+    volumes: ["s1:/var/lib/bank", ".:/etc/bank:ro"]
     ports: ["7101:7101", "7201:7201"]
   s2:
     <<: *server
     command: ["node", "--config", "/etc/bank/cluster.toml", "--server", "S2", "--data-dir", "/var/lib/bank", "--listen", "0.0.0.0", "--format"]
-    volumes: ["s2:/var/lib/bank", "./certificates:/etc/bank-certificates:ro"]
+    volumes: ["s2:/var/lib/bank", ".:/etc/bank:ro"]
     ports: ["7102:7101", "7202:7201"]
   s3:
     <<: *server
     command: ["node", "--config", "/etc/bank/cluster.toml", "--server", "S3", "--data-dir", "/var/lib/bank", "--listen", "0.0.0.0", "--format"]
-    volumes: ["s3:/var/lib/bank", "./certificates:/etc/bank-certificates:ro"]
+    volumes: ["s3:/var/lib/bank", ".:/etc/bank:ro"]
     ports: ["7103:7101", "7203:7201"]
   s4:
     <<: *server
     command: ["node", "--config", "/etc/bank/cluster.toml", "--server", "S4", "--data-dir", "/var/lib/bank", "--listen", "0.0.0.0", "--format"]
-    volumes: ["s4:/var/lib/bank", "./certificates:/etc/bank-certificates:ro"]
+    volumes: ["s4:/var/lib/bank", ".:/etc/bank:ro"]
     ports: ["7104:7101", "7204:7201"]
   s5:
     <<: *server
     command: ["node", "--config", "/etc/bank/cluster.toml", "--server", "S5", "--data-dir", "/var/lib/bank", "--listen", "0.0.0.0", "--format"]
-    volumes: ["s5:/var/lib/bank", "./certificates:/etc/bank-certificates:ro"]
+    volumes: ["s5:/var/lib/bank", ".:/etc/bank:ro"]
     ports: ["7105:7101", "7205:7201"]
   s6:
     <<: *server
     command: ["node", "--config", "/etc/bank/cluster.toml", "--server", "S6", "--data-dir", "/var/lib/bank", "--listen", "0.0.0.0", "--format"]
-    volumes: ["s6:/var/lib/bank", "./certificates:/etc/bank-certificates:ro"]
+    volumes: ["s6:/var/lib/bank", ".:/etc/bank:ro"]
     ports: ["7106:7101", "7206:7201"]
   s7:
     <<: *server
     command: ["node", "--config", "/etc/bank/cluster.toml", "--server", "S7", "--data-dir", "/var/lib/bank", "--listen", "0.0.0.0", "--format"]
-    volumes: ["s7:/var/lib/bank", "./certificates:/etc/bank-certificates:ro"]
+    volumes: ["s7:/var/lib/bank", ".:/etc/bank:ro"]
     ports: ["7107:7101", "7207:7201"]
   s8:
     <<: *server
     command: ["node", "--config", "/etc/bank/cluster.toml", "--server", "S8", "--data-dir", "/var/lib/bank", "--listen", "0.0.0.0", "--format"]
-    volumes: ["s8:/var/lib/bank", "./certificates:/etc/bank-certificates:ro"]
+    volumes: ["s8:/var/lib/bank", ".:/etc/bank:ro"]
     ports: ["7108:7101", "7208:7201"]
   s9:
     <<: *server
     command: ["node", "--config", "/etc/bank/cluster.toml", "--server", "S9", "--data-dir", "/var/lib/bank", "--listen", "0.0.0.0", "--format"]
-    volumes: ["s9:/var/lib/bank", "./certificates:/etc/bank-certificates:ro"]
+    volumes: ["s9:/var/lib/bank", ".:/etc/bank:ro"]
     ports: ["7109:7101", "7209:7201"]
 
 volumes:
@@ -100,7 +107,3 @@ volumes:
   s7:
   s8:
   s9:
-
-configs:
-  cluster:
-    file: cluster.toml

@@ -1,6 +1,6 @@
-# An hourly backup of the bank of kubernetes.yaml, on a volume of its own. Once the bank runs:
+# An hourly backup of the bank of kubernetes.yaml, on a volume of its own. Once the bank runs, add its user with
+# `bank user add backup --role operator` in the pod of kubernetes-operator.yaml. Then:
 #
-#   bank user add backup --role operator
 #   kubectl create secret generic bank-backup $(ls certificates/{ca.crt,backup.*} | sed s/^/--from-file=/)
 #   kubectl apply -f kubernetes-backup.yaml
 #
@@ -26,6 +26,8 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 2
+      # A job that hangs would keep all later ones from starting. The next one keeps the journal files that it has fetched.
+      activeDeadlineSeconds: 3300
       template:
         metadata:
           # With the servers' label, their Services would select this pod.

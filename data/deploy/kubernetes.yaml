@@ -1,5 +1,6 @@
 # Nine servers as the pods of a StatefulSet, each with its own volume. Pod bank-0 is server S1, bank-8 is S9.
-# All use the same ports. Create the configuration first:
+# Each pod needs a node of its own, so that no node takes a majority with it. All use the same ports.
+# Create the configuration first:
 #
 #   bank init . --tls --config-only $(for i in 0 1 2 3 4 5 6 7 8; do echo --host bank-$i.bank; done)
 #   bank cert renew --host=bank-clients{,.default,.default.svc,.default.svc.cluster.local} --host=localhost
@@ -14,6 +15,16 @@
 # --format has no effect on a volume that already holds a server. The bank starts to work when all servers
 # of a cluster run. If a server later loses its volume, it gets a new one, catches up, and is readmitted by
 # the others.
+#
+# A changed pod template takes effect when the pods are restarted. This stops each one only while all nine are ready:
+#
+#   for i in 0 1 2 3 4 5 6 7 8; do
+#     kubectl wait --for=condition=Ready --timeout=1h pod/bank-{0..8} && kubectl delete pod bank-$i &&
+#       kubectl wait --for=create --timeout=5m pod/bank-$i || break
+#   done
+#
+# The names of the servers resolve only inside Kubernetes, so commands such as `bank user remove` run in the pod of
+# kubernetes-operator.yaml. kubernetes-restore.yaml fills the volumes from a backup.
 apiVersion: v1
 kind: Service
 metadata:
@@ -67,6 +78,9 @@ spec:
   serviceName: bank
   replicas: 9
   podManagementPolicy: Parallel
+  # A rolling update of such a set would stop a server although another one of its cluster is down.
+  updateStrategy:
+    type: OnDelete
   selector:
     matchLabels:
       app: bank
@@ -82,13 +96,11 @@ spec:
         fsGroup: 999
       affinity:
         podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    app: bank
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  app: bank
       containers:
         - name: bank
           image: shardpaxosbank:latest

@@ -1,0 +1,48 @@
+# Restores the backup of kubernetes-backup.yaml into the volumes of kubernetes.yaml. The pod below makes the new
+# directories, for which its node needs room. The old ones stay on their volumes as `server.old`.
+#
+#   kubectl patch cronjob bank-backup -p '{"spec":{"suspend":true}}'
+#   kubectl patch statefulset bank -p '{"spec":{"template":{"spec":{"containers":[{"name":"bank","args":["sleep 3600"]}]}}}}'
+#   kubectl delete pod -l app=bank
+#   kubectl apply -f kubernetes-restore.yaml && kubectl wait --for=condition=Ready pod/bank-restore
+#   kubectl exec bank-restore -- bank restore /backup/latest --to /scratch/new
+#   for i in 0 1 2 3 4 5 6 7 8; do
+#     kubectl exec bank-restore -- tar c -C /scratch/new/S$((i + 1)) . | kubectl exec -i bank-$i -- sh -ec \
+#       'cd /var/lib/bank; test ! -e server || mv -T server server.old; mkdir server; tar x -C server; sync' || break
+#   done
+#   kubectl exec bank-restore -- cat /scratch/new/cluster.toml > cluster.toml
+#   kubectl create configmap bank --from-file=cluster.toml --dry-run=client -o yaml | kubectl apply -f -
+#   kubectl apply -f kubernetes.yaml && kubectl delete pod -l app=bank
+#
+# The servers keep their certificates. The new bank does not overwrite a backup of the old one, so move that aside:
+#
+#   kubectl exec bank-restore -- mv -T /backup/latest /backup/restored && kubectl delete pod bank-restore
+#   kubectl patch cronjob bank-backup -p '{"spec":{"suspend":false}}'
+apiVersion: v1
+kind: Pod
+metadata:
+  name: bank-restore
+spec:
+  restartPolicy: Never
+  securityContext:
+    runAsNonRoot: true
+    runAsUser: 999
+    fsGroup: 999
+    fsGroupChangePolicy: OnRootMismatch
+  terminationGracePeriodSeconds: 1
+  containers:
+    - name: restore
+      image: shardpaxosbank:latest
+      imagePullPolicy: IfNotPresent
+      command: ["sleep", "infinity"]
+      volumeMounts:
+        - name: scratch
+          mountPath: /scratch
+        - name: backup
+          mountPath: /backup
+  volumes:
+    - name: scratch
+      emptyDir: {}
+    - name: backup
+      persistentVolumeClaim:
+        claimName: bank-backup
