@@ -1,8 +1,11 @@
 //! One change of the users: it begins with those of the bank and the file, and ends in both.
 
+use std::path::Path;
+
 use super::Bank;
 use super::servers::Servers;
 use crate::commands::exit::CommandError;
+use crate::commands::inspect;
 use crate::commands::report::layout::count;
 use crate::connections::Context;
 use crate::connections::login::Login;
@@ -10,12 +13,16 @@ use crate::print;
 use crate::security::Lock;
 use crate::security::certificate::{self, Subject};
 use crate::security::users::{FILE, Users};
+use crate::storage::{FileDisk, read_identity};
 use crate::types::NodeId;
 
 /// The size of all records up to which a command may add users, and revoke certificates. The rest
 /// of what servers take is for commands that run at the same time.
 pub(super) const USERS_BYTES: usize = 192 * 1024;
 pub(super) const REVOCATIONS_BYTES: usize = 224 * 1024;
+
+/// The place where the systemd unit keeps the directories of servers.
+const SERVICE_DIRECTORIES: &str = "/var/lib/bank";
 
 /// Whether a command talks to the servers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,6 +39,7 @@ pub(super) struct Change<'a> {
     servers: Option<Servers>,
     /// Whether the servers get the change. Otherwise only the file does.
     is_for_servers: bool,
+    reach: Reach,
     before: Users,
     pub users: Users,
     _lock: Lock,
@@ -50,6 +58,18 @@ impl Bank {
         };
         security.check().map_err(|e| CommandError::usage(format!("no server can be asked: {e}")))?;
         Ok(Some(Servers::ask(context)))
+    }
+
+    /// Whether a server of the bank has its directory here, so that it reads this file of users
+    /// when it starts.
+    fn has_server_here(&self) -> bool {
+        let beside =
+            [&self.path, &self.dir].into_iter().filter_map(|path| path.parent()).map(|dir| dir.join("."));
+        let places = beside.chain([Path::new(SERVICE_DIRECTORIES).into()]);
+        places.filter_map(|place| inspect::servers(&place).ok()).flatten().any(|dir| {
+            read_identity(&FileDisk::look(dir))
+                .is_ok_and(|(identity, _)| identity.cluster_id == self.config.context.cluster_id)
+        })
     }
 
     /// The users that the bank holds, or else those of the file.
@@ -122,7 +142,7 @@ impl<'a> Change<'a> {
             (users, takes_over)
         };
         let context = bank.config.context.clone();
-        Ok(Change { bank, context, servers, is_for_servers, before: users.clone(), users, _lock })
+        Ok(Change { bank, context, servers, is_for_servers, reach, before: users.clone(), users, _lock })
     }
 
     /// Whether the servers still have a user.
@@ -137,8 +157,16 @@ impl<'a> Change<'a> {
         self.servers.as_ref()?.serials.get(serial).copied()
     }
 
-    /// Checks that the users, which may grow to so many bytes, fit and lock no operator out.
+    /// Checks that the change can take effect, and that the users, which may grow to so many bytes,
+    /// fit and lock no operator out.
     pub(super) fn check(&mut self, limit: usize) -> Result<(), CommandError> {
+        if self.is_in_vain() {
+            let why = self.refusal().unwrap_or("no server can be reached");
+            return Err(CommandError::usage(format!(
+                "nothing was changed: {why}, and this machine has no directory of a server; run the command where it \
+                 reaches the servers, or change only {FILE} with --offline and give that file to them"
+            )));
+        }
         if !self.users.live_in_the_bank() {
             return Ok(());
         }
@@ -187,6 +215,21 @@ impl<'a> Change<'a> {
     /// Why a server refused this command, if one did.
     pub(super) fn refusal(&self) -> Option<&str> {
         self.servers.as_ref()?.refusal()
+    }
+
+    /// Whether no server would hear of the change. A bank that has not started yet may get new
+    /// users in this way.
+    fn is_in_vain(&self) -> bool {
+        let (before, after) = (&self.before, &self.users);
+        let only_adds = before.revoked() == after.revoked()
+            && before.by_name.iter().all(|(name, user)| after.by_name.get(name) == Some(user));
+        let has_logins = self.context.security().is_some_and(|security| security.is_required());
+        let is_preparation = only_adds && !before.live_in_the_bank();
+        self.reach == Reach::Servers
+            && has_logins
+            && !is_preparation
+            && !self.reaches_servers()
+            && !self.bank.has_server_here()
     }
 
     /// Writes the file. It comes first, so that no change is lost if the command dies.

@@ -38,13 +38,15 @@ const SOON_SECONDS: i64 = 30 * 24 * 3600;
 /// A secured bank, from the view of the machine that keeps its authority.
 struct Bank {
     config: ClusterConfig,
+    /// The file of the configuration, and the directory of the certificates.
+    path: PathBuf,
     dir: PathBuf,
 }
 
 impl Bank {
     fn open(path: &Path) -> Result<Bank, CommandError> {
         let (config, dir) = config_file::load_with_certificates(path).map_err(CommandError::usage)?;
-        Ok(Bank { config, dir })
+        Ok(Bank { config, path: path.into(), dir })
     }
 
     fn lock(&self) -> Result<Lock, CommandError> {

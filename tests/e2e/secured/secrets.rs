@@ -19,8 +19,10 @@ use crate::support::{Ran, Running, bank, data, eventually, run, temp};
 
 /// A secured bank whose servers do not run.
 pub(super) fn stopped() -> Processes {
-    let all = Processes::of(&secured(1, &free_ports(3), "required"));
+    let mut all = Processes::of(&secured(1, &free_ports(3), "required"));
     command(&all, "cert create").with_code(0);
+    all.launch_all(&[1]);
+    all.kill(1);
     all
 }
 

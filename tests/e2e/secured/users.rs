@@ -211,3 +211,18 @@ fn under_older_rules_users_come_from_files() {
     eventually("S1 reads its file", || read().contains("who is no user").then_some(()));
     assert_eq!(all.pay(2, "kept"), "+OK");
 }
+
+#[test]
+fn a_change_that_would_reach_no_server_is_refused() {
+    let all = Machines::new(1);
+    let users = || fs::read(all.file("laptop", "users.toml")).expect("a file");
+    let (before, revoke) = (users(), format!("cert revoke {}", all.file("laptop", "shop.crt").display()));
+    for words in ["user remove shop", "user add shop --role read", &revoke] {
+        let said = all.on_laptop(words).finish().with_code(2).err;
+        assert!(
+            said.contains("nothing was changed: no server can be reached") && users() == before,
+            "{said}"
+        );
+    }
+    all.on_laptop("user remove shop --offline").finish().with_code(0);
+}
