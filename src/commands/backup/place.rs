@@ -35,7 +35,20 @@ impl Place {
         let is_ours =
             |name: &PathBuf| [LOST_AND_FOUND, PARTIAL, FileDisk::LOCK].map(Path::new).contains(&&**name);
         let is_used = || names(dir).map(|names| !names.iter().all(is_ours)).or_usage(cannot_be("read", dir));
-        if dir.exists() && is_used()? && Layers::of(dir, "").open(MANIFEST).is_err() {
+        if dir.exists()
+            && is_used()?
+            && let Err(e) = Layers::of(dir, "").open(MANIFEST)
+        {
+            if e.kind() == io::ErrorKind::PermissionDenied {
+                let remedy = format!(
+                    "if another user made the last backup, give it to this one with `chown -R USER {}`",
+                    dir.display()
+                );
+                return Err(CommandError::usage(format!("{e}; {remedy}")));
+            }
+            if !is_missing(&e) {
+                return Err(CommandError::usage(e));
+            }
             let what = "holds something else; name a new or empty directory, or that of an earlier backup";
             return Err(CommandError::usage(what).about(dir.display()));
         }
