@@ -538,9 +538,10 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(e) => return ExitCode::from(manual::bad_arguments(&e) as u8),
     };
-    let default = if matches!(cli.command, Command::Node(_)) { "info" } else { "error" };
-    logs::begin(default);
-    ExitCode::from(execute(cli.command, typed).unwrap_or_else(|e| e.report()) as u8)
+    logs::begin(matches!(cli.command, Command::Node(_)));
+    let exit = execute(cli.command, typed).unwrap_or_else(|e| e.report());
+    print::queue::flush();
+    ExitCode::from(exit as u8)
 }
 
 /// `typed` is the request of `bank client`, if clap has not seen it.

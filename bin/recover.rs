@@ -20,8 +20,8 @@ and asks before it writes. It only reads the old directories. For example:
 #[derive(Args)]
 #[command(after_help = HELP)]
 pub struct Recover {
-    /// All data directories that are left, or directories that contain them: at least one of each
-    /// cluster.
+    /// All data directories that are left, or directories that contain them, and the latest backup.
+    /// Each shard continues from its newest source.
     #[arg(required = true)]
     dirs: Vec<PathBuf>,
     #[command(flatten)]

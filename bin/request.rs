@@ -50,7 +50,7 @@ pub enum Request {
         amount: i64,
         #[arg(long, help = KEY_HELP, value_parser = key)]
         key: String,
-        /// Seconds until the money comes back, from 1 to 31,536,000 (a year).
+        #[arg(help = format!("Seconds until the money comes back, from 1 to {MAX_RESERVATION_SECONDS}"))]
         #[arg(long, value_parser = clap::value_parser!(u64).range(1..=MAX_RESERVATION_SECONDS))]
         ttl: u64,
     },

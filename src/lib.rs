@@ -71,6 +71,7 @@
 //! * **L5** Under one key of a named account, at most one request ever takes effect.
 //! * **L6** A frozen or closed account gets no further YES, and a freeze or a new limit is answered
 //!   only when every earlier YES on the account is decided.
+//! * **L7** A huge credit gets a lock only after a dry run has shown that its payers can pay.
 //! * **J1** The state has the length and the running hash of the journal. A file counts only if its
 //!   events lead to that hash.
 //! * **J2** Events are written only after a majority has confirmed their slot, and are synced
@@ -81,6 +82,7 @@
 //! * **J5** A backup has the journal exactly up to its state, and a restore says in the journal up
 //!   to which stamp it has kept everything.
 //! * **J6** A backup replaces the previous one in one step, and only if it continues its history.
+//! * **J7** An audit takes a missing side for one in doubt only while its shard holds the lock.
 //! * **W1** Only the group of records that a crash interrupted is cut from the log's end.
 //! * **W2** Everything else that does not fit is damage: it is named, and its server vouches for no
 //!   vote that it may have forgotten.
@@ -92,8 +94,14 @@
 //!   that is behind serves nobody.
 //! * **R1** A recovery from lost disks makes a new bank, in which no old disk or server counts.
 //! * **R2** A shard gets its side of every transaction of named accounts that another shard has.
-//! * **R3** A transaction of numbered accounts is completed if all payers have paid, and otherwise
-//!   undone. An account of the operator's choice takes any difference.
+//! * **R3** A transaction of numbered accounts is completed if it is known whole and all payers
+//!   have paid, and otherwise undone. An account of the operator's choice takes any difference.
+//! * **R4** A transaction of named accounts that is left only in part blocks its key, and fails
+//!   the audit until an operator settles it.
+//! * **Q1** A full window or buffer makes a coordinator wait, and never ends a connection.
+//! * **Q2** A gateway answers every admitted request in time, and is not ready without progress.
+//! * **Q3** Requests that wait for one shard never take all places of a queue or a table.
+//! * **Q4** A reader that stalls holds up no event loop, and takes a bounded amount of memory.
 //! * **U1** Copies of the users merge in any order, and none revives a removed user or a revoked
 //!   certificate.
 //! * **U2** A server that starts serves no user until it knows the users that a leader knows.

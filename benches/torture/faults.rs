@@ -9,11 +9,14 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use shardpaxosbank::lab::workload::SplitMix64;
+use shardpaxosbank::ledger::Account;
+use shardpaxosbank::types::ShardId;
 
 use crate::journal::{self, Damage};
+use crate::load::flood::{Flood, long_name};
 use crate::net::{self, Drop};
 use crate::proxy::Mode;
-use crate::servers::{PROXIED, SERVERS, Servers};
+use crate::servers::{PATIENCE, PROXIED, SERVERS, Servers};
 
 /// Faults of one server while the others of its cluster are healthy.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -259,5 +262,27 @@ fn fill(servers: &Servers, server: u16) -> Result<(), String> {
             Err(e) if e.kind() == std::io::ErrorKind::StorageFull => return Ok(()),
             Err(e) => return Err(format!("{}: {e}", path.display())),
         }
+    }
+}
+
+/// Sends a follower the largest requests while its leader is paused. All must be answered (Q1).
+pub fn flood(servers: &mut Servers, shard: ShardId) -> Result<(), String> {
+    let Some(leader) = servers.leader(shard) else { return Ok(()) };
+    let Some(follower) = servers.members(shard).into_iter().find(|server| *server != leader) else {
+        return Ok(());
+    };
+    let placement = servers.topology().placement();
+    let is_own =
+        |name: &String| name.parse::<Account>().is_ok_and(|account| account.home(&placement) == Some(shard));
+    let mut names = (0..).map(long_name).filter(is_own);
+    let accounts = [(); 2].map(|()| names.next().expect("names never end"));
+    servers.signal(leader, Signal::STOP)?;
+    let sent = TcpStream::connect(Servers::client_address(follower))
+        .and_then(|stream| Flood::send(stream, &accounts));
+    let replies = sent.and_then(|flood| flood.replies(PATIENCE));
+    servers.signal(leader, Signal::CONT)?;
+    match replies.map_err(|e| format!("Q2: S{follower} does not answer the largest requests: {e}"))? {
+        codes if codes.iter().any(|code| code == "-UNKNOWNACCOUNT") => Ok(()),
+        codes => Err(format!("Q1: none of the largest requests has reached {shard}: {codes:?}")),
     }
 }

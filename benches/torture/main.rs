@@ -286,6 +286,7 @@ fn episode(
             done
         }
         57..69 => faults::damage_journal(servers, members[rng.below(3) as usize], rng, tally),
+        69..77 => faults::flood(servers, shard),
         _ => faults::some_harm(servers, rng, tally),
     }
 }

@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::time::SystemTime;
 
+use env_logger::{Target, WriteStyle};
 use log::LevelFilter;
 use serde_json::Value;
 
@@ -47,6 +48,7 @@ pub fn choose_format(words: &[OsString]) -> Result<(), CommandError> {
                 BacktraceStatus::Captured => print::note(format_args!("{panic}\n{backtrace}")),
                 _ => print::note(panic),
             }
+            print::queue::flush();
         }));
     }
     Ok(())
@@ -63,13 +65,25 @@ fn server_in(words: &[OsString]) -> Option<String> {
     Some(format!("S{number}"))
 }
 
-/// Starts logging to standard error, at the level in `RUST_LOG` or else at `default`.
-pub fn begin(default: &str) {
+/// Starts logging to standard error, at the level in `RUST_LOG` if that is set. A server never
+/// waits for its log.
+pub fn begin(is_server: bool) {
+    let default = if is_server { "info" } else { "error" };
+    if is_server {
+        print::queue::start();
+    }
+    let style = match std::env::var("RUST_LOG_STYLE").as_deref() {
+        Ok("always") => WriteStyle::Always,
+        Ok("never") => WriteStyle::Never,
+        _ if print::notes_have_colours() => WriteStyle::Always,
+        _ => WriteStyle::Never,
+    };
     let wanted = std::env::var("RUST_LOG").unwrap_or_else(|_| default.into());
     // The logger would complain about such a filter in plain text.
     let is_refused = print::logs_in_json() && !is_filter(&wanted);
     env_logger::Builder::new()
-        .parse_write_style(&std::env::var("RUST_LOG_STYLE").unwrap_or_default())
+        .write_style(style)
+        .target(Target::Pipe(Box::new(print::queue::Stderr)))
         .parse_filters(if is_refused { default } else { &wanted })
         .format(|out, record| {
             let (level, target) = (record.level(), record.target());

@@ -50,6 +50,12 @@ pub(crate) const GROUP_MAX: usize = 8190;
 pub(crate) const PEER_BUFFER_BYTES: usize = PEER_FRAME_BYTES;
 /// Bytes that may wait to be written to one client before the server stops reading from it.
 pub(crate) const CLIENT_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+/// Bytes of transactions on which a coordinator awaits the vote of one shard. Further ones wait in
+/// the coordinator (Q1). They leave room for other requests in the connection's buffer.
+pub(crate) const UNVOTED_BYTES: usize = 3 * 1024 * 1024;
+/// The most bytes of an image that general locks may take. Without a limit, one client could
+/// fill the memory of every server, because a session may have thousands of transactions in doubt.
+pub(crate) const LOCK_BYTES: u64 = 64 * 1024 * 1024;
 /// Default number of connections of clients and operators at one server.
 pub(crate) const CONNECTIONS: u32 = 4096;
 /// Smallest configurable number of connections.
@@ -107,6 +113,10 @@ pub struct Limits {
     pub group_max: usize,
     /// Bytes of blocks in one frame of a coordinator, unless a single block is larger.
     pub frame_bytes: usize,
+    /// See [`UNVOTED_BYTES`].
+    pub unvoted_bytes: usize,
+    /// Replaces [`LOCK_BYTES`] from level 6 on.
+    pub lock_bytes: u64,
     /// Bytes of a piece of a snapshot, a multiple of 8.
     pub piece_bytes: u32,
     /// Interval of slots at which servers compare the digests of their states (P4) and may take
@@ -148,6 +158,8 @@ impl Default for Limits {
             more_sessions: MORE_SESSIONS,
             group_max: GROUP_MAX,
             frame_bytes: VALUE_BYTES,
+            unvoted_bytes: UNVOTED_BYTES,
+            lock_bytes: LOCK_BYTES,
             piece_bytes: PIECE_BYTES,
             digest_slots: DIGEST_SLOTS,
             snapshot_bytes: Keep::default().snapshot_bytes(),

@@ -13,10 +13,11 @@ use crate::types::named_enum;
 ///   meaning.
 /// * **4**: [`EXTENDED`].
 /// * **5**: [`LEDGER`].
+/// * **6**: [`RECOVERABLE`].
 ///
 /// No release ended at one of the levels 1 to 3. Logs may contain them all the same, so the
 /// bank applies them, and everything else treats them like level 0.
-pub const HIGHEST_LEVEL: u32 = 5;
+pub const HIGHEST_LEVEL: u32 = 6;
 
 /// The level of release 0.2.0. It adds the choice of [`Locks`], more sessions, transactions of
 /// several transfers, keys, reservations, and more accounts.
@@ -25,6 +26,10 @@ pub(crate) const EXTENDED: u32 = 4;
 /// The level that adds named accounts and the wall time. Numbered accounts get `CANCEL`, and
 /// further transfers beside a `POST`.
 pub(crate) const LEDGER: u32 = 5;
+
+/// The level at which every participant keeps all transfers of a transaction of named accounts
+/// (R2). It also adds dry runs (L7), a quota for locks (Q3), and what a recovery leaves in a state.
+pub(crate) const RECOVERABLE: u32 = 6;
 
 named_enum! {
     /// How an undecided transaction affects other transactions on its account (T5).

@@ -63,6 +63,12 @@ impl Timeouts {
         Duration::from_millis(self.unreachable_timeout_ms)
     }
 
+    /// The time within which a gateway answers every request that it has admitted (Q2). It is twice
+    /// as long as the waits for locks and for leaders.
+    pub(crate) fn answer(&self) -> Duration {
+        3 * self.read() + 10 * self.unreachable()
+    }
+
     /// `None` if sessions never expire.
     pub fn session_idle(&self) -> Option<Duration> {
         (self.session_idle_timeout_ms > 0).then(|| Duration::from_millis(self.session_idle_timeout_ms))

@@ -49,20 +49,29 @@ impl CoordinatorIo {
         see(&self.coordinator, &turn.send);
         turn.events.iter().for_each(|event| log::debug!("coordinator: {event:?}"));
         for (to, request) in turn.send {
-            let token = self.conns.dialled(to);
-            if !token.is_some_and(|t| self.conns.send(t, kind::REQUEST, &request)) {
-                // A full buffer counts as a broken connection. The coordinator sends the request
-                // again.
-                self.coordinator.step(now, Input::Disconnected(to), out);
-                if let Some(token) = token {
-                    self.conns.close(token, "its buffer is full", &mut Vec::new());
-                }
+            if let Err(failure) = self.conns.send_request(to, &request) {
+                self.coordinator.step(now, failure, out);
             }
         }
         for server in turn.connect {
             self.conns.dial(now, server, Opener::Client);
         }
         turn.answers
+    }
+}
+
+impl Conns {
+    /// Queues the request of a coordinator.
+    ///
+    /// # Errors
+    ///
+    /// The input that tells the coordinator why it was not sent. A full buffer keeps its connection
+    /// (Q1).
+    pub(crate) fn send_request(&mut self, to: NodeId, request: &Request) -> Result<(), Input> {
+        let token = self.dialled(to).ok_or(Input::Disconnected(to))?;
+        self.send(token, kind::REQUEST, request)
+            .then_some(())
+            .ok_or(Input::Unsent { to, request: request.number() })
     }
 }
 

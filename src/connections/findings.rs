@@ -63,6 +63,10 @@ named_enum! {
         ShardFromThePast => "shard-from-the-past",
         /// This server's wall clock differs from those of at least half of the servers (L4).
         ClockDiffers => "clock-differs",
+        /// The stamps of this server's shard are far ahead of the clocks of its cluster (L4).
+        StampsAhead => "stamps-ahead",
+        /// This server's gateway has requests, and has long completed none (Q2).
+        GatewayStalled => "gateway-stalled",
     }
 }
 

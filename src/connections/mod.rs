@@ -366,6 +366,16 @@ impl Conns {
         self.conns.get(&token).is_none_or(|conn| !conn.connection.is_full())
     }
 
+    /// The bytes that wait for the socket of a connection.
+    pub(crate) fn unread_bytes(&self, token: usize) -> usize {
+        self.conns.get(&token).map_or(0, |conn| conn.connection.queued_bytes())
+    }
+
+    /// The memory that the buffers of a connection occupy.
+    pub(crate) fn buffer_bytes(&self, token: usize) -> usize {
+        self.conns.get(&token).map_or(0, |conn| conn.connection.buffer_bytes())
+    }
+
     /// Whether the other end is gone, or has at least closed its side of the connection.
     pub(crate) fn has_hung_up(&self, token: usize) -> bool {
         self.conns.get(&token).is_none_or(|conn| conn.ended || conn.has_hung_up)

@@ -30,6 +30,11 @@ impl<T> Tagged<T> {
         self.places.iter().flatten().map(|(_, request)| request)
     }
 
+    /// All requests with their tags. Later ones have higher tags.
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (u64, &mut T)> {
+        self.places.iter_mut().flatten().map(|(tag, request)| (*tag, request))
+    }
+
     /// The tag that the next request gets. It is neither below 2^26 nor `u64::MAX`.
     pub(crate) fn next_tag(&self) -> u64 {
         let place = self.free.last().copied().unwrap_or(self.places.len());

@@ -8,10 +8,11 @@ use serde::{Deserialize, Serialize};
 use super::copies::Extent;
 use super::stored::{Inventory, StoredFile};
 use crate::ledger::Account;
-use crate::protocol::bank::{Anchor, Ledger, Rows};
+use crate::protocol::bank::command::{self, Command};
+use crate::protocol::bank::{Anchor, Bank, Lock, Rows};
 use crate::protocol::shard::{Piece, Shard};
 use crate::storage::Disk;
-use crate::types::Value;
+use crate::types::{Slot, Value};
 
 /// The number of accounts or files in one answer.
 const PAGE_ITEMS: usize = 8192;
@@ -24,6 +25,8 @@ pub enum AuditQuestion {
     /// Asks for the next page of the state that this connection has taken.
     Continue,
     Read(Extent),
+    /// Like `Begin`, with the votes among the pages. It needs version 14 of the wire format.
+    BeginWithVotes,
 }
 
 /// A page of a state, or the bytes of an extent.
@@ -40,6 +43,9 @@ pub enum AuditAnswer {
     /// The state has no further page.
     End,
     Bytes(Value),
+    /// The [requests](command::LedgerEntry::identity) on which the shard has an undecided YES, or
+    /// may have one in a slot that this server has not applied.
+    Votes(Vec<u128>),
 }
 
 /// The pages of one state.
@@ -51,18 +57,49 @@ pub(crate) struct Disclosure {
     settled: u64,
     rows: Rows,
     tail: Vec<Piece>,
+    locks: Vec<Lock>,
+    /// The values that the server has accepted behind its state.
+    unapplied: Vec<Value>,
 }
 
 impl Disclosure {
     pub(crate) fn of(shard: &Shard) -> Disclosure {
         let tail = shard.unwritten_events().cloned().collect();
-        Disclosure { tail, ..Disclosure::of_ledger(shard.bank().ledger()) }
+        let open = (shard.bank().applied().next().0..).map_while(|slot| shard.replica().entry(Slot(slot)));
+        let unapplied = open.map(|(_, value)| value.clone()).collect();
+        Disclosure { tail, unapplied, ..Disclosure::of_bank(shard.bank()) }
     }
 
     /// A state whose whole journal is in files.
-    pub(crate) fn of_ledger(ledger: &Ledger) -> Disclosure {
+    pub(crate) fn of_bank(bank: &Bank) -> Disclosure {
+        let ledger = bank.ledger();
         let (head, settled, rows) = (ledger.head(), ledger.all_settled(), ledger.rows().clone());
-        Disclosure { head, settled, rows, tail: Vec::new() }
+        let locks = bank
+            .locks()
+            .iter()
+            .map(|(_, lock)| lock)
+            .filter(|lock| lock.ledger().is_some())
+            .cloned()
+            .collect();
+        Disclosure { head, settled, rows, tail: Vec::new(), locks, unapplied: Vec::new() }
+    }
+
+    /// Leaves out the pages that auditors of release 0.3.0 cannot decode.
+    pub(crate) fn without_votes(self) -> Disclosure {
+        Disclosure { locks: Vec::new(), unapplied: Vec::new(), ..self }
+    }
+
+    fn votes(&self) -> Vec<u128> {
+        let mut votes: Vec<u128> =
+            self.locks.iter().filter_map(Lock::ledger).map(|lock| lock.entry().identity()).collect();
+        for block in self.unapplied.iter().flat_map(|value| command::blocks(&value.0)).flatten() {
+            if let Command::Ledger(block) = block
+                && !block.is_local()
+            {
+                votes.extend(block.entries().map(|entry| entry.identity()));
+            }
+        }
+        votes
     }
 
     /// Lists the files. By now they have all events of the state that its tail lacks.
@@ -71,7 +108,9 @@ impl Disclosure {
     ///
     /// The directory cannot be read.
     pub(crate) fn pages(self, disk: &impl Disk) -> io::Result<Pages> {
-        let Disclosure { head, settled, rows, tail } = self;
+        let votes: Vec<_> =
+            self.votes().chunks(PAGE_ITEMS).map(|page| AuditAnswer::Votes(page.to_vec())).collect();
+        let Disclosure { head, settled, rows, tail, .. } = self;
         let Inventory { files, rejected } = match Inventory::of(disk) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Inventory::default(),
             listed => listed?,
@@ -93,6 +132,6 @@ impl Disclosure {
         });
         let files: Vec<_> = files.chunks(PAGE_ITEMS).map(|page| AuditAnswer::Files(page.to_vec())).collect();
         let pages = once(AuditAnswer::Head(head, settled)).chain(balances).chain(pieces).chain(files);
-        Ok(Box::new(pages.chain([AuditAnswer::Rejected(rejected)])))
+        Ok(Box::new(pages.chain(votes).chain([AuditAnswer::Rejected(rejected)])))
     }
 }

@@ -34,6 +34,9 @@ pub(super) fn list_event(position: u64, event: &Event<'_>, records: &mut Vec<Rec
             list(Topic::Terms(account));
         }
     }
+    if event.details.backup.is_some() {
+        list(Topic::Restore);
+    }
     if event.shard_time - event.stamp.nanos() > LATE_NANOS {
         list(Topic::Late);
     }

@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use super::index::LATE_NANOS;
 use super::run::{self, PageCache, Record, Topic};
 use super::view::{Doubt, Source, View};
-use crate::ledger::{Entry, Page, Selection, Stamp};
-use crate::protocol::bank::{Event, Line};
+use crate::ledger::{Entry, EntryKind, Page, Selection, Stamp};
+use crate::protocol::bank::{Event, Line, index_hash};
 use crate::storage::Disk;
 
 /// The events that a reader follows: all of them, or those of the account at a position.
@@ -143,6 +143,22 @@ impl<'a, D: Disk> Ordered<'a, D> {
         Ok(balance)
     }
 
+    /// Gives the entry of a `VOID` the transfer that it has released, which only the event of the
+    /// `HOLD` has.
+    fn add_reservation(&mut self, void: &mut Entry) -> Result<(), Doubt> {
+        let Some(account) = &void.account else { return Ok(()) };
+        let (topic, mut end) = (Topic::Key(index_hash(account.as_bytes(), void.key.as_bytes())), self.head);
+        while let Some(position) = self.previous(topic, end)? {
+            let hold = self.source.event(position)?.to_entry(None).ok_or(Doubt::Event(position))?;
+            if hold.kind == EntryKind::Hold && (&hold.account, &hold.key) == (&void.account, &void.key) {
+                (void.transfers, void.places) = (hold.transfers, hold.places);
+                break;
+            }
+            end = position;
+        }
+        Ok(())
+    }
+
     /// The first entries of a selection. The track is settled up to `settled`.
     pub(super) fn page(
         &mut self,
@@ -171,6 +187,9 @@ impl<'a, D: Disk> Ordered<'a, D> {
         }
         let is_cut = best.is_cut && best.entries.len() < selection.count;
         let mut entries: Vec<Entry> = best.entries.into_values().collect();
+        for entry in entries.iter_mut().filter(|entry| entry.kind == EntryKind::Void) {
+            self.add_reservation(entry)?;
+        }
         if is_reversed {
             entries.reverse();
         }

@@ -11,8 +11,8 @@ use super::order::{Ordered, Track};
 use super::run::{Record, Topic};
 use super::view::{Doubt, Source, View};
 use crate::ledger::{
-    Account, Balances, Books, Limit, ListCursor, ListedAccount, Page, Query, Reading, Selection, Stamp,
-    State, Totals, Unread, currency_of, is_world,
+    Account, Balances, Books, Entry, Limit, ListCursor, ListedAccount, Page, Query, Reading, Selection,
+    Stamp, State, Totals, Unread, currency_of, is_world,
 };
 use crate::protocol::bank::{Row, index_hash};
 use crate::protocol::shard::Task;
@@ -92,6 +92,7 @@ impl<D: Disk> Reader<D> {
 
     fn answer(&mut self, task: &Task, view: &View<D::File>) -> Result<Reading, Unread> {
         if let Query::Statement { selection, .. } | Query::Stream { selection, .. } = *task.query
+            && !task.checks_cursor
             && (selection.count == 0 || selection.from > selection.to.min(task.at))
         {
             return Ok(Reading::Page(Page { entries: Vec::new(), settled: task.at, is_cut: false }));
@@ -129,7 +130,13 @@ fn read<D: Disk>(journal: &mut Ordered<'_, D>, task: &Task, shard: ShardId) -> R
         (Query::Statement { .. } | Query::Lookup { .. }, None) => {
             Reading::Page(Page { entries: Vec::new(), settled: Stamp::ZERO, is_cut: false })
         }
-        (Query::Stream { selection, .. }, _) => Reading::Page(journal.page(Track::All, *selection, at)?),
+        (Query::Stream { selection, .. }, _) => {
+            let mut page = journal.page(Track::All, *selection, at)?;
+            if task.checks_cursor {
+                page.entries.splice(..0, missed_restore(journal, selection.from.nanos(), at)?);
+            }
+            Reading::Page(page)
+        }
         (Query::Balances { .. }, _) => {
             let start = journal.start_of(at.nanos())?;
             let balance = |position: &Option<u32>| {
@@ -143,6 +150,20 @@ fn read<D: Disk>(journal: &mut Ordered<'_, D>, task: &Task, shard: ShardId) -> R
         (Query::Books, _) => Reading::Books(add_up(journal, task)?),
         (Query::Accounts { first, .. }, _) => list_accounts(journal, task, ListCursor { shard, ..*first })?,
     })
+}
+
+/// The last restore, if it precedes the time of a cursor that is no stamp of this journal (J5).
+fn missed_restore<D: Disk>(
+    journal: &mut Ordered<'_, D>,
+    cursor: u64,
+    at: Stamp,
+) -> Result<Option<Entry>, Doubt> {
+    let Some(position) = journal.previous(Topic::Restore, journal.head)? else { return Ok(None) };
+    let restore = journal.source.event(position)?.to_entry(None).ok_or(Doubt::Event(position))?;
+    let same_time = Selection::ALL.from(Stamp::new(cursor, ShardId(0))).to(Stamp::last_of(cursor)).count(1);
+    let is_missed =
+        restore.stamp.nanos() < cursor && journal.page(Track::All, same_time, at)?.entries.is_empty();
+    Ok(is_missed.then_some(restore))
 }
 
 /// The lines under one key of an account.

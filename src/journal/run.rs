@@ -39,6 +39,8 @@ pub(super) enum Topic {
     Terms(u32),
     /// It was applied long after its stamp.
     Late,
+    /// It is a restore.
+    Restore,
     /// It is one of those from which a search by the shard's time begins.
     Time(u64),
 }
@@ -60,6 +62,7 @@ impl Record {
             Topic::Account(account) => (1, account.into()),
             Topic::Terms(account) => (1, 1 << u32::BITS | u64::from(account)),
             Topic::Late => (1, u64::MAX),
+            Topic::Restore => (1, u64::MAX - 1),
             Topic::Time(time) => (2, time),
         };
         Record(

@@ -56,8 +56,8 @@ impl Cause {
             Cause::Cancelled => ("has ruled this KEY out", "a new request needs another KEY"),
             Cause::KeyReused => (
                 "has used this KEY for another request, which has taken effect",
-                "CANCEL and VOID come too late; repeat that request as it was, POST no more than it reserved, or \
-                 give a different payment its own KEY",
+                "repeat that request as it was, or give a different one its own KEY; CANCEL comes too late, but while a \
+                 reservation is open, VOID ends it and POST pays up to its amount to its receiver",
             ),
             Cause::NotReserved => {
                 ("has no reservation under this KEY", "it never had one, or that was voided or has ended")

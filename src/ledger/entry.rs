@@ -145,7 +145,10 @@ impl Entry {
         let names =
             self.transfers.iter().map(|one| TRANSFER + one.from.as_bytes().len() + one.to.as_bytes().len());
         let account = self.account.as_ref().map_or(0, |account| account.as_bytes().len());
-        FIELDS + account + self.key.len() + self.memo.len() + self.user.len() + names.sum::<usize>()
+        // A reader adds the transfer of a `VOID` when its page is complete.
+        let transfers =
+            if self.kind == EntryKind::Void { TRANSFER + 2 * Account::MAX_BYTES } else { names.sum() };
+        FIELDS + account + self.key.len() + self.memo.len() + self.user.len() + transfers
     }
 
     /// Adds the transfers that another shard has of the same transaction.

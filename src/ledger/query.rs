@@ -69,8 +69,18 @@ impl Page {
     /// The size of the entries at which a page is cut. It has at least one entry.
     pub(crate) const MAX_BYTES: usize = 200_000;
 
-    /// Joins the pages that all shards gave for one selection.
-    pub(crate) fn merge(pages: Vec<Page>, selection: &Selection, settled: Stamp) -> Page {
+    /// Joins the pages that all shards gave for one selection. If each begins with a restore before
+    /// the selection, the cursor is from the history that it dropped, and the reader gets that
+    /// entry alone (J5).
+    pub(crate) fn merge(mut pages: Vec<Page>, selection: &Selection, settled: Stamp) -> Page {
+        let is_early = |entry: &Entry| entry.stamp < selection.from;
+        if pages.iter().all(|page| page.entries.first().is_some_and(is_early))
+            && let Some(mut page) = pages.pop()
+        {
+            page.entries.truncate(1);
+            return Page { is_cut: false, settled, ..page };
+        }
+        pages.iter_mut().for_each(|page| page.entries.retain(|entry| !is_early(entry)));
         let is_before = |one: Stamp, other: Stamp| one != other && (one < other) != selection.is_reversed;
         // A shard whose page was cut may have further entries behind its last one.
         let ends = pages.iter().filter(|page| page.is_cut).filter_map(|page| page.entries.last());
@@ -169,6 +179,16 @@ impl Query {
             Query::Balances { accounts, .. } => Some(accounts),
             Query::Stream { .. } | Query::Books | Query::Accounts { .. } => None,
         }
+    }
+
+    /// The start of a stream without an end, if that is the stamp of an entry or follows one
+    /// directly. A time gives the shard 0 instead.
+    pub(crate) fn cursor(&self) -> Option<Stamp> {
+        let Query::Stream { selection: Selection { from, to, count: 1.., is_reversed: false }, .. } = *self
+        else {
+            return None;
+        };
+        (to >= Stamp::MAX && (1..u16::MAX).contains(&from.shard().0)).then_some(from)
     }
 
     /// The moment that the question names.

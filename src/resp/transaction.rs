@@ -10,6 +10,13 @@ use crate::resp::codec::Reply;
 use crate::resp::command::Command;
 use crate::types::{KeyText, Transfer, TxnId};
 
+const NOT_QUEUED: &str =
+    "this request cannot stand between MULTI and EXEC; TRANSACT makes several transfers together";
+const ONLY_TRANSFER: &str =
+    "only TRANSFER can stand between MULTI and EXEC; send this request before or after them";
+const ONE_KEY: &str =
+    "the ID or KEY of the first transfer stands for the whole transaction; leave it out here";
+
 /// What to do with a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
@@ -43,6 +50,11 @@ struct Queue {
 
 fn refuse(text: &str) -> Step {
     Step::Answer(Reply::Error(text.into()))
+}
+
+/// Refuses a request behind `MULTI`, which its client may have sent without knowing it.
+fn misplaced(why: &str) -> Reply {
+    Reply::Error(format!("ERR {why}; for a plain pipeline in redis-py, use pipeline(transaction=False)"))
 }
 
 /// Answers the end of a transaction that did not begin on this connection. A library may have
@@ -84,12 +96,10 @@ impl Transaction {
             }
             Ok(Command::Exec) => self.queue.take().map_or(Step::Single, Queue::finish),
             Ok(Command::Transfer { transfer, id, key }) => Step::Answer(queue.add(*transfer, *id, key)),
-            Ok(Command::Ledger(command)) if !matches!(command, grammar::Command::Read(_)) => Step::Answer(queue.spoil(Reply::Error(
-                "ERR this request cannot stand between MULTI and EXEC; TRANSACT makes several transfers together".into(),
-            ))),
-            Ok(_) => Step::Answer(queue.spoil(Reply::Error(
-                "ERR only TRANSFER can stand between MULTI and EXEC; send this request before or after them".into(),
-            ))),
+            Ok(Command::Ledger(command)) if !matches!(command, grammar::Command::Read(_)) => {
+                Step::Answer(queue.spoil(misplaced(NOT_QUEUED)))
+            }
+            Ok(_) => Step::Answer(queue.spoil(misplaced(ONLY_TRANSFER))),
             Err(reply) => Step::Answer(queue.spoil(reply.clone())),
         }
     }
@@ -98,10 +108,7 @@ impl Transaction {
 impl Queue {
     fn add(&mut self, transfer: Transfer, id: Option<TxnId>, key: &Option<KeyText>) -> Reply {
         if (id.is_some() || key.is_some()) && !self.transfers.is_empty() {
-            return self.spoil(Reply::Error(
-                "ERR the ID or KEY of the first transfer stands for the whole transaction; leave it out here"
-                    .into(),
-            ));
+            return self.spoil(misplaced(ONE_KEY));
         }
         if self.transfers.len() == Transfer::MAX_PER_TRANSACTION {
             return self.spoil(Reply::Error(format!(

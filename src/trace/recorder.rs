@@ -238,6 +238,7 @@ pub(crate) fn coordinator_sends(
             | Request::Clock { .. }
             | Request::Account { .. }
             | Request::Books { .. }
+            | Request::Key { .. }
             | Request::ReadFull { .. }
             | Request::Statement { .. }
             | Request::Probe { .. } => {}

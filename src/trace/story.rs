@@ -319,6 +319,7 @@ impl<'a> Joiner<'a> {
             | Request::ReadFull { .. }
             | Request::Account { .. }
             | Request::Books { .. }
+            | Request::Key { .. }
             | Request::Statement { .. } => return,
         };
         self.carriers[carrier].parts.push((step, Role::Request));

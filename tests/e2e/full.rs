@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Instant, UNIX_EPOCH};
 
 use crossbeam::channel::{Sender, bounded, unbounded};
 use mio::Waker;
@@ -23,15 +23,17 @@ use shardpaxosbank::internal::connections::status::Role;
 use shardpaxosbank::internal::connections::status::Status;
 use shardpaxosbank::internal::connections::{Audience, Context};
 use shardpaxosbank::internal::net::{Address, listen};
+use shardpaxosbank::internal::protocol::bank::reservations::Intent;
 use shardpaxosbank::internal::protocol::txn::{Op, Outcome};
 use shardpaxosbank::internal::server::node::{self, Control, poll_and_waker};
 use shardpaxosbank::internal::storage::{
     Disk, DiskFile, Expected, FileDisk, Identity, RealFile, WITNESS, Wal,
 };
-use shardpaxosbank::types::{AccountId, NodeId, Origin, Reason, Transfer};
+use shardpaxosbank::ledger::{Account, Amount, Direction, Limit, Query, Request, Stamp};
+use shardpaxosbank::types::{AccountId, NodeId, Origin, Reason, ShardId, Transfer};
 use tempfile::TempDir;
 
-use crate::support::{LIMIT, temp};
+use crate::support::{LIMIT, eventually, temp};
 
 /// Twice the reserve. The servers refuse new work when the first half is used.
 const SEGMENT: u64 = 2 << 20;
@@ -349,4 +351,33 @@ fn no_answer_waits_for_space_that_is_not_needed_yet() {
         // The server answers when it has finished its turn and all writes that it began.
         bank.status(needed.0);
     }
+}
+
+#[cfg_attr(feature = "full", test)]
+fn full_disks_give_keys_a_definite_answer_and_allow_books_and_freezing() {
+    let mut bank = Bank::start();
+    let account: Account = "ann/EUR".parse().expect("a name");
+    let named = |request: Request| Op::Ledger { request: request.into(), user: Default::default() };
+    let payments = |key: &str| {
+        let transfers = [Transfer { from: AccountId(1), to: AccountId(2), amount: 1 }].into();
+        vec![
+            named(Request::deposit(key, &account, Amount(5))),
+            Op::Keyed { key: key.as_bytes().into(), transfers, intent: Intent::Pay },
+        ]
+    };
+    bank.recovers();
+    bank.run(vec![named(Request::open(&account, Limit::ZERO))]);
+    assert!(matches!(bank.run(payments("used"))[..], [Outcome::Stamped(_), Outcome::Committed]));
+    bank.fill(true, |_| true);
+    assert!(bank.transfers(ROWS).contains(&FULL));
+    assert_eq!(bank.run(payments("new")), [FULL, FULL]);
+    assert_eq!(bank.run(payments("used")), [Outcome::Unknown, Outcome::Unknown], "B4");
+    // The shard has to raise its time for this moment, as it has for the books of a busy bank.
+    let at = Some(Stamp::new(UNIX_EPOCH.elapsed().expect("a date").as_nanos() as u64, ShardId(0)));
+    let query = Op::Query(Query::Balances { accounts: vec![account.clone()], at }.into());
+    eventually("the balances", || {
+        matches!(&bank.run(vec![query.clone()])[0], Outcome::Read(read) if read.is_ok()).then_some(())
+    });
+    let both = bank.run(vec![payments("beside").remove(0), named(Request::freeze(&account, Direction::Out))]);
+    assert!(matches!(both[..], [Outcome::Aborted(Reason::StorageFull), Outcome::Stamped(_)]), "{both:?}");
 }

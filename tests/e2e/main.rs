@@ -40,6 +40,7 @@ mod logs;
 mod past;
 mod perf;
 mod power;
+mod pressure;
 mod printing;
 mod process;
 mod reading;

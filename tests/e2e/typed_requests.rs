@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use shardpaxosbank::ledger::Stamp;
+use shardpaxosbank::types::MAX_RESERVATION_SECONDS;
 
 use crate::support::processes::{Guest, Processes};
 use crate::support::{Ran, Running, bank, eventually, put, run, temp};
@@ -278,4 +279,28 @@ fn a_set_file_says_where_named_accounts_work() {
     }
     let no_title = put(dir.path(), "first.csv", "open alice/EUR\n(1)\n");
     assert_in_order(&run(&["run", &no_title]).with_code(2).err, &["first.csv:1", "is a named account"]);
+}
+
+#[test]
+fn errors_and_help_say_what_really_works() {
+    let all = Processes::start_clusters(1, |text| text);
+    let mut guest = Guest::of(&all, 1);
+    guest.stamp("OPEN a/EUR LIMIT 9");
+    guest.stamp("HOLD a/EUR b/EUR 5 KEY card TTL 9000");
+    for request in ["CANCEL a/EUR", "POST a/EUR b/EUR 6", "WITHDRAW a/EUR 5"] {
+        assert!(
+            guest.ask(&format!("{request} KEY card")).contains("while a reservation is open, VOID ends it")
+        );
+    }
+    let void = guest.stamp("VOID a/EUR KEY card");
+    let lines =
+        run(&["client", "--config", &all.path, "statement", "--json", "a/EUR", "from", &void.to_string()])
+            .with_code(0)
+            .out;
+    assert!(lines.contains("b/EUR"), "{lines}");
+    guest.ask("MULTI");
+    for request in ["DEPOSIT a/EUR 5 KEY k", "BALANCE 1"] {
+        assert!(guest.ask(request).contains("pipeline(transaction=False)"));
+    }
+    assert!(run(&["client", "help", "hold"]).out.contains(&MAX_RESERVATION_SECONDS.to_string()));
 }

@@ -353,6 +353,7 @@ pub fn note_answer(world: &World, state: &mut State, response: &Response) {
         | Response::Statement { .. }
         | Response::Account { .. }
         | Response::Books { .. }
+        | Response::Key { .. }
         | Response::Clock { .. } => {}
     }
 }

@@ -149,6 +149,10 @@ impl Processes {
         self.running[server - 1].take().expect("it runs").kill();
     }
 
+    pub fn process(&self, server: usize) -> &Running {
+        self.running[server - 1].as_ref().expect("it runs")
+    }
+
     /// Stops a server in good order.
     pub fn stop(&mut self, server: usize) {
         let running = self.running[server - 1].take().expect("it runs");

@@ -30,7 +30,7 @@ use crate::commands::exit::{CommandError, Exit, deliver};
 use crate::commands::report::progress;
 use crate::config::Topology;
 use crate::config::limits::JOURNAL_FILE_BYTES;
-use matching::Matching;
+use matching::{Matching, Unmatched};
 use proof::Proof;
 use report::{Differences, Report};
 use sources::Sources;
@@ -82,7 +82,7 @@ pub(super) fn differences_in(
 ) -> Vec<String> {
     let mut sources = Sources::new(topology);
     for ((bank, journal), shard) in banks.iter().zip(journals).zip(&mut sources.shards) {
-        let state = crate::journal::Disclosure::of_ledger(bank.ledger());
+        let state = crate::journal::Disclosure::of_bank(bank);
         let mut source =
             sources::Source::on_disk("S".into(), state, crate::storage::MemDisk::new()).expect("a disk");
         let (end, bytes) = (bank.ledger().head(), crate::types::Value::from_slice(journal));
@@ -119,8 +119,15 @@ fn examine(Sources { topology, shards, differences }: Sources, proofs: &[Proof])
     }
     bar.finish_and_clear();
     let Books { matching, keys, mut differences, has_gap, .. } = books;
-    let settled: Vec<u64> = walks.iter().map(Walk::settled).collect();
-    let in_doubt = if has_gap { 0 } else { matching.finish(&settled, &mut differences) };
+    let Unmatched { in_doubt, settlements } =
+        if has_gap { Unmatched::default() } else { matching.finish(&walks, &mut differences) };
     let shards = walks.into_iter().map(|walk| walk.finish(&mut differences)).collect();
-    Report { shards, in_doubt, key_sample: keys.sample(), proofs: proofs.len() as u64, differences }
+    Report {
+        shards,
+        in_doubt,
+        settlements,
+        key_sample: keys.sample(),
+        proofs: proofs.len() as u64,
+        differences,
+    }
 }

@@ -135,6 +135,8 @@ pub(super) struct Report {
     pub shards: Vec<ShardSummary>,
     /// The number of transactions that have not reached all of their shards yet.
     pub in_doubt: u64,
+    /// The stamps of partial transactions, each with that of the one that settles it (R4).
+    pub settlements: Vec<(Stamp, Stamp)>,
     /// One key in so many was compared with the others.
     pub key_sample: u64,
     /// The number of earlier hashes.
@@ -158,6 +160,9 @@ impl Report {
         }
         if self.in_doubt > 0 {
             lines.push(format!("{} had not reached all shards yet", count(self.in_doubt, "transaction")));
+        }
+        for (partial, settling) in &self.settlements {
+            lines.push(format!("{partial} was recovered in part, and {settling} settles it"));
         }
         if self.key_sample > 1 {
             lines
@@ -189,10 +194,14 @@ impl Report {
                 "copies": copies,
             })
         };
+        let stamps = self.settlements.iter().map(|(partial, by)| (partial.to_string(), by.to_string()));
+        let settlements: Vec<_> =
+            stamps.map(|(partial, by)| json!({ "partial": partial, "settled_by": by })).collect();
         json!({
             "ok": self.differences.is_empty(),
             "shards": self.audited().map(shard).collect::<Vec<_>>(),
             "in_doubt": self.in_doubt,
+            "settlements": settlements,
             "key_sample": self.key_sample,
             "earlier_hashes": self.proofs,
             "difference_count": self.differences.count,

@@ -1,5 +1,6 @@
 //! Takes a state and a copy of the journal from each server, or from a backup.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,7 +16,8 @@ use crate::config::Topology;
 use crate::config::rules::LEDGER;
 use crate::connections::Context;
 use crate::connections::admin::{AdminConnection, AskError};
-use crate::connections::admin_command::{AdminCommand, Report};
+use crate::connections::admin_command::{AdminCommand, Report, SLOTS_VERSION};
+use crate::connections::status::Status;
 use crate::journal::{AuditAnswer, AuditQuestion, Disclosure, JournalCopy};
 use crate::ledger::Account;
 use crate::protocol::bank::Anchor;
@@ -33,6 +35,13 @@ pub(super) struct Claim {
     /// The journal has every event of the shard whose stamp is up to this time.
     pub settled: u64,
     pub balances: Vec<(Account, i128)>,
+    /// See [`AuditAnswer::Votes`].
+    pub votes: BTreeSet<u128>,
+    /// A server of release 0.3.0 does not list its votes.
+    pub hides_votes: bool,
+    /// The length of the journal before the audit took any state, if the server may be running. All
+    /// participants had voted on the transactions up to there.
+    pub earlier_length: Option<u64>,
 }
 
 pub(super) struct Source {
@@ -51,6 +60,7 @@ impl Source {
             }
             AuditAnswer::Files(files) => copy.inventory.files.extend(files),
             AuditAnswer::Rejected(names) => copy.inventory.rejected.extend(names),
+            AuditAnswer::Votes(votes) => claim.votes.extend(votes),
             AuditAnswer::End | AuditAnswer::Bytes(_) => {}
         }
     }
@@ -65,10 +75,12 @@ impl Source {
 
     /// Asks a running server. Below the level of named accounts, it has no journal, and may be of a
     /// release that knows no audits.
-    fn of_server(context: &Context, server: NodeId, level: u32) -> io::Result<Source> {
+    fn of_server(context: &Context, server: NodeId, status: &Status) -> io::Result<Source> {
         let mut connection = AdminConnection::open(context, server, PATIENCE).map_err(io::Error::other)?;
-        let (mut pages, mut question) = (Vec::new(), AuditQuestion::Begin);
-        while level >= LEDGER && !matches!(pages.last(), Some(AuditAnswer::End)) {
+        let hides_votes = !status.speaks(SLOTS_VERSION);
+        let mut question = if hides_votes { AuditQuestion::Begin } else { AuditQuestion::BeginWithVotes };
+        let mut pages = Vec::new();
+        while status.level >= LEDGER && !matches!(pages.last(), Some(AuditAnswer::End)) {
             pages.push(ask(&mut connection, question)?);
             question = AuditQuestion::Continue;
         }
@@ -76,7 +88,9 @@ impl Source {
             AuditAnswer::Bytes(bytes) => Ok(bytes.0.to_vec()),
             _ => Err(io::Error::other("the server answered another question")),
         };
-        let mut source = Source { claim: Claim::default(), copy: JournalCopy::new(server.to_string(), read) };
+        let earlier_length = Some(status.ledger.as_ref().map_or(0, |ledger| ledger.journal.length));
+        let claim = Claim { hides_votes, earlier_length, ..Claim::default() };
+        let mut source = Source { claim, copy: JournalCopy::new(server.to_string(), read) };
         pages.into_iter().for_each(|page| source.add(page));
         Ok(source)
     }
@@ -151,7 +165,7 @@ impl Sources {
         for (server, status) in said {
             let source = status
                 .map_err(io::Error::other)
-                .and_then(|status| Source::of_server(context, server, status.level));
+                .and_then(|status| Source::of_server(context, server, &status));
             sources.add(context.roster().shard_of(server), &server.to_string(), source);
         }
         Ok(sources)
@@ -164,15 +178,20 @@ impl Sources {
         let identities: Vec<_> = identities.collect::<Result<_, _>>()?;
         let first = *identities.first().ok_or_else(|| CommandError::usage("name a directory to audit"))?;
         let mut sources = Sources::new(first.topology);
-        for (dir, identity) in dirs.iter().zip(identities) {
+        let length =
+            |dir: &PathBuf| look_at_server(dir).map_or(0, |shard| shard.bank().ledger().head().position);
+        let lengths: Vec<_> =
+            dirs.iter().map(|dir| (first.topology.clusters > 1).then(|| length(dir))).collect();
+        for ((dir, identity), earlier_length) in dirs.iter().zip(identities).zip(lengths) {
             let name = dir.display().to_string();
             if (identity.cluster_id, identity.topology) != (first.cluster_id, first.topology) {
                 let other = dirs[0].display();
                 return Err(CommandError::usage(format!("{name} and {other} belong to different banks")));
             }
             let state = look_at_server(dir).map_err(|e| io::Error::other(e.what()));
-            let source = state
+            let mut source = state
                 .and_then(|shard| Source::on_disk(name.clone(), Disclosure::of(&shard), FileDisk::look(dir)));
+            source.iter_mut().for_each(|source| source.claim.earlier_length = earlier_length);
             sources.add(first.topology.roster().shard_of(identity.server), &name, source);
         }
         Ok(sources)
@@ -184,17 +203,8 @@ impl Sources {
         let mut sources = Sources::new(topology);
         for (shard, bank) in topology.roster().shards().zip(banks) {
             let name = journal_dir(backup, shard).display().to_string();
-            let mut source = Source::on_disk(
-                name.clone(),
-                Disclosure::of_ledger(bank.ledger()),
-                journal_disk(backup, shard),
-            );
-            // In a backup, a shard has voted on everything that another one has committed.
-            if let Ok(source) = &mut source
-                && bank.locks().is_empty()
-            {
-                source.claim.settled = u64::MAX;
-            }
+            let source =
+                Source::on_disk(name.clone(), Disclosure::of_bank(&bank), journal_disk(backup, shard));
             sources.add(shard, &name, source);
         }
         Ok(sources)

@@ -122,7 +122,7 @@ impl Story {
 
     /// A server whose state has the hash of the story's events, even if they are forged.
     fn source(&self, name: &str, shard: u16, disk: MemDisk) -> Source {
-        let state = Disclosure::of_ledger(self.banks[ShardId(shard).index()].ledger());
+        let state = Disclosure::of_bank(&self.banks[ShardId(shard).index()]);
         let mut source = Source::on_disk(name.into(), state, disk).expect("a disk");
         source.claim.head = self.piece(shard).end;
         source
@@ -207,6 +207,9 @@ fn transactions_in_doubt_and_servers_that_lag_are_no_difference() {
     sources.shards[2] = vec![early.source("S7", 3, early.disk(3))];
     sources.shards[0].extend([early.source("S2", 1, early.disk(1)), story.source("S3", 1, MemDisk::new())]);
     sources.shards[0][2].copy.tail.push(story.piece(1));
+    sources.shards[0]
+        .iter_mut()
+        .for_each(|source| source.claim.earlier_length = Some(early.piece(1).end.position));
     assert_eq!(assert_finds(sources, &[], &[]).in_doubt, 2);
 }
 
@@ -327,4 +330,89 @@ fn too_many_keys_are_sampled() {
     let mut repeated = || Event::all(&journal).filter_map(|event| keys.check(&event)).count();
     assert_eq!(repeated(), 0);
     assert!((1..=64).contains(&repeated()) && keys.sample() > 1);
+}
+
+#[test]
+fn a_side_without_a_lock_is_lost() {
+    let (payer, payee) = (account(2, 0), account(1, 0));
+    let mut early = Story::new();
+    early.commit_in(&[1], &[1, 2], &Request::transfer("locked", &payer, &payee, Amount(1)));
+    let apart = Request::withdraw("lost", &payer, Amount(1)).and_transfer(&payee.world(), &payee, Amount(1));
+    for (request, problem) in [
+        (Request::transfer("lost", &payer, &payee, Amount(1)), "holds no lock"),
+        (apart, "do not give the hash"),
+    ] {
+        let mut story = early.clone();
+        story.execute(&[1, 2], &request);
+        let mut sources = story.sources();
+        sources.shards[1] = vec![early.source("S4", 2, early.disk(2))];
+        assert_eq!(assert_finds(sources, &[], &[problem]).in_doubt, 1, "J7");
+    }
+}
+
+/// Changes the stamp of the event with this key to one of another shard.
+fn forge_issuer(story: &mut Story, shard: u16, key: &str, issuer: u8) {
+    let stamp =
+        Event::decode(&story.events[ShardId(shard).index()][story.find(shard, key)]).expect("an event").stamp;
+    let [old, new] =
+        [stamp.shard().0 as u8, issuer].map(|shard| [&stamp.nanos().to_le_bytes()[..], &[shard]].concat());
+    story.forge(shard, key, &old, &new);
+}
+
+#[track_caller]
+fn assert_names(sources: Sources, problem: &str) {
+    let text = examine(sources, &[]).to_text();
+    assert!(text.contains(problem) && text.contains("the audit fails"), "{problem}: {text}");
+}
+
+#[test]
+fn every_fault_in_a_journal_is_found() {
+    let planted = |problem, plant: fn(&mut Story)| {
+        let mut story = Story::new();
+        plant(&mut story);
+        assert_names(story.sources(), problem);
+    };
+    planted("is opened a second time", |story| story.events[1].extend_from_within(..1));
+    planted("has a line, but was not opened there", |story| _ = story.events[1].remove(0));
+    planted("the transfers leave ", |story| _ = story.events[0].remove(2));
+    planted("has a transfer, but no line", |story| {
+        story.forge(1, "across", account(2, 0).as_bytes(), account(1, 1).as_bytes())
+    });
+    planted("no bank writes such an event", |story| story.forge(1, "in", b"/EUR", b"/eur"));
+    planted("does not give the hash under which it is found", |story| {
+        story.forge(1, "brief", b"brief", b"grief")
+    });
+    planted("the stamp is one of another shard", |story| forge_issuer(story, 1, "brief", 3));
+    planted("D3, which takes no part", |story| forge_issuer(story, 1, "in", 3));
+    planted("an earlier event has the same stamp", |story| {
+        story.commit_in(&[], &[1, 2], &Request::transfer("open", &account(1, 0), &account(2, 0), Amount(1)));
+        story.execute(&[1], &Request::unfreeze(&account(1, 0)));
+        story.events[0].extend_from_within(10..);
+    });
+}
+
+#[test]
+fn every_fault_in_a_state_or_a_file_is_found() {
+    let story = Story::new();
+    let planted = |problem, plant: &dyn Fn(&mut Vec<Source>)| {
+        let mut sources = story.sources();
+        plant(&mut sources.shards[0]);
+        assert_names(sources, problem);
+    };
+    let flipped = |offset: usize| {
+        let disk = story.disk(1);
+        let mut bytes = disk.contents(FIRST_FILE).expect("a file");
+        bytes[offset] ^= 1;
+        disk.overwrite(FIRST_FILE, bytes);
+        story.source("S2", 1, disk)
+    };
+    planted("which the journal never opens", &|copies| copies[0].claim.balances.push((account(1, 7), 0)));
+    planted("its state lacks 1 of the accounts", &|copies| _ = copies[0].claim.balances.pop());
+    planted("no copy of its journal can be read", &Vec::clear);
+    planted("its header is damaged", &|copies| copies.push(flipped(20)));
+    planted("no copy has this event intact", &|copies| copies[0] = flipped(HEADER_BYTES + 20));
+    planted("its state has another hash", &|copies| {
+        copies.extend(["S2", "S3"].map(|name| story.source(name, 1, story.disk(1))));
+        copies[0].claim.head.hash[0] ^= 1;
+    });
 }

@@ -72,7 +72,8 @@ impl Keys {
         let is_end = matches!(event.kind(), EntryKind::Post | EntryKind::Void | EntryKind::Expire);
         let [high, low] = self.hashers.each_ref().map(|one| one.hash_one((entry.account, entry.key, is_end)));
         let hash = u128::from(high) << u64::BITS | u128::from(low);
-        let is_repeated = hash.trailing_zeros() >= self.zeros && !self.seen.insert(hash);
+        let is_repeated =
+            hash.trailing_zeros() >= self.zeros && !self.seen.insert(hash) && !entry.blocks_key();
         while self.seen.len() > self.capacity {
             self.zeros += 1;
             self.seen.retain(|hash| hash.trailing_zeros() >= self.zeros);

@@ -12,6 +12,7 @@ use super::report::{Difference, Differences, ShardSummary, Spot};
 use super::sources::{Claim, Source};
 use super::unique::Stamps;
 use crate::journal::{JournalCopy, Part, Stretch, trace};
+use crate::ledger::Stamp;
 use crate::protocol::bank::{Anchor, Event};
 use crate::types::ShardId;
 
@@ -68,9 +69,20 @@ impl Walk {
             .unwrap_or_default()
     }
 
-    /// The time up to which that journal has every event of the shard.
-    pub(super) fn settled(&self) -> u64 {
-        self.claims.iter().map(|claim| claim.settled).max().unwrap_or_default()
+    /// Whether the shard may still get an event with this stamp.
+    pub(super) fn may_get(&self, stamp: Stamp) -> bool {
+        self.claims.iter().all(|claim| claim.settled < stamp.nanos())
+    }
+
+    /// Whether the shard may hold a lock for a
+    /// [request](crate::protocol::bank::command::LedgerEntry::identity).
+    pub(super) fn may_hold(&self, request: u128) -> bool {
+        self.claims.iter().any(|claim| claim.hides_votes || claim.votes.contains(&request))
+    }
+
+    /// Whether the event at this position is older than all states of the audit.
+    pub(super) fn precedes_audit(&self, position: u64) -> bool {
+        self.claims.iter().any(|claim| claim.earlier_length.is_none_or(|length| position < length))
     }
 
     /// Finds the parts that lead to the head.

@@ -72,6 +72,10 @@ pub(super) fn files_in(dir: &Path) -> JournalCopy {
     JournalCopy::on_disk(dir.display().to_string(), FileDisk::look(dir))
 }
 
+pub(super) fn in_backup(backup: &Path, shard: ShardId) -> JournalCopy {
+    JournalCopy::on_disk(journal_dir(backup, shard).display().to_string(), journal_disk(backup, shard))
+}
+
 fn bar(head: Anchor, what: &'static str) -> ProgressBar {
     let template = "{msg} {wide_bar} {decimal_bytes}/{decimal_total_bytes}";
     progress::bar(head.position > JOURNAL_FILE_BYTES, head.position, template).with_message(what)
@@ -94,15 +98,23 @@ impl Verified {
     }
 
     pub(super) fn in_backup(backup: &Path, shard: ShardId, head: Anchor) -> Result<Verified, Lost> {
-        let name = journal_dir(backup, shard).display().to_string();
-        Verified::new(vec![JournalCopy::on_disk(name, journal_disk(backup, shard))], head)
+        Verified::new(vec![in_backup(backup, shard)], head)
     }
 
-    /// The journal of the servers with these directories. `logged` are its last events.
-    pub(super) fn of_servers(dirs: &[&Path], logged: Vec<Piece>, head: Anchor) -> Result<Verified, Lost> {
+    /// The journal of the servers with these directories, of which there may be `further` copies.
+    /// `logged` are its last events.
+    pub(super) fn of_servers(
+        dirs: &[&Path],
+        further: impl Fn() -> Vec<JournalCopy>,
+        logged: Vec<Piece>,
+        head: Anchor,
+    ) -> Result<Verified, Lost> {
         let verify = |copy_of: fn(&Path) -> JournalCopy| {
             let log = in_log(logged.clone());
-            Verified::new([log].into_iter().chain(dirs.iter().map(|dir| copy_of(dir))).collect(), head)
+            Verified::new(
+                [log].into_iter().chain(dirs.iter().map(|dir| copy_of(dir))).chain(further()).collect(),
+                head,
+            )
         };
         // The newest snapshot may have come from a server that has not written its events yet.
         // They then follow from the log behind an older snapshot.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
+use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
@@ -138,6 +139,11 @@ impl Manifest {
             return Err(unusable(&path, "it does not name every shard once"));
         }
         Ok(manifest)
+    }
+
+    /// When the backup began, if its release has recorded that.
+    pub(super) fn made_at(&self) -> Option<SystemTime> {
+        humantime::parse_rfc3339(&self.details.as_ref()?.made_at).ok()
     }
 
     /// A line that says how recent the backup is, if its release has recorded that.

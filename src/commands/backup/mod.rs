@@ -109,7 +109,7 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
     let settings = beside.map(|path| OldSettings::read(&path)).transpose()?.unwrap_or_default();
     let text = fill(to, |to| {
         write_files(to, &mut backup, made_at, &settings, |shard, head, events| {
-            let journal = journal_up_to(dirs, shard, head, events).map_err(|lost| {
+            let journal = find_journal(dirs, &[], shard, head, events).map_err(|lost| {
                 CommandError::failure(format!(
                     "{shard}: in every directory, {lost}\nno copy was made, because it would lack a part of the history; \
                      name the directories of all servers, or mend the journal with the files of an earlier backup"
@@ -209,19 +209,11 @@ fn describe(manifest: &Manifest, banks: &[Bank]) -> String {
     text + &currencies::describe(banks) + &manifest.describe()
 }
 
-/// Finds the journal of a shard up to its state in the servers' directories. `events` are the last
-/// ones.
+/// Finds the journal of a shard up to `head` in the servers' directories and in backups. `events`
+/// are the last ones.
 pub(super) fn find_journal(
     dirs: &[PathBuf],
-    shard: ShardId,
-    bank: &Bank,
-    events: Vec<Piece>,
-) -> Result<Verified, Lost> {
-    journal_up_to(dirs, shard, bank.ledger().head(), events)
-}
-
-fn journal_up_to(
-    dirs: &[PathBuf],
+    backups: &[GivenBackup],
     shard: ShardId,
     head: Anchor,
     events: Vec<Piece>,
@@ -231,7 +223,28 @@ fn journal_up_to(
             .is_ok_and(|(own, _)| own.topology.roster().shard_of(own.server) == shard)
     };
     let own: Vec<&Path> = dirs.iter().map(PathBuf::as_path).filter(is_own).collect();
-    Verified::of_servers(&own, events, head)
+    let in_backups = || backups.iter().map(|backup| journal::in_backup(&backup.dir, shard)).collect();
+    Verified::of_servers(&own, in_backups, events, head)
+}
+
+/// A backup that a recovery may use.
+pub(super) struct GivenBackup {
+    pub dir: PathBuf,
+    pub cluster_id: String,
+    pub made_at: Option<SystemTime>,
+    pub banks: Vec<Bank>,
+}
+
+impl GivenBackup {
+    pub(super) fn read(dir: &Path) -> Result<GivenBackup, CommandError> {
+        let Stored { manifest, banks, .. } = read_backup(dir)?;
+        Ok(GivenBackup {
+            dir: dir.into(),
+            made_at: manifest.made_at(),
+            cluster_id: manifest.content.cluster_id,
+            banks,
+        })
+    }
 }
 
 /// Everything in a copy but its journals.

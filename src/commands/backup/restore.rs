@@ -13,6 +13,7 @@ use crate::commands::cluster::server_dir;
 use crate::commands::exit::{CommandError, Exit, ResultExt};
 use crate::commands::report::layout::joined;
 use crate::config::{Topology, limits};
+use crate::ledger::Stamp;
 use crate::protocol::bank::{self, Bank};
 use crate::protocol::drive::{self, Checked, ServerConfig};
 use crate::protocol::shard::witness::Memory;
@@ -123,9 +124,20 @@ impl NewBank<'_> {
                     verify_server(&server_dir(to, server), expected, bank)?;
                 }
             }
-            Ok(format!("cluster id {cluster_id:032x}\n{directions}"))
+            Ok(format!("{}cluster id {cluster_id:032x}\n{directions}", describe_time(banks)))
         })
     }
+}
+
+/// A line with the time at which a new bank begins. Only the operator can tell whether it is right.
+fn describe_time(banks: &[Bank]) -> String {
+    let Some(time) = banks.iter().map(|bank| bank.ledger().time()).max().filter(|time| *time > 0) else {
+        return String::new();
+    };
+    let time = Stamp::last_of(time).to_rfc3339();
+    format!(
+        "new stamps begin at {time}; if that is in the future, check this machine's clock and begin again\n"
+    )
 }
 
 /// Opens a directory as its server will, and compares it with the state that was written.

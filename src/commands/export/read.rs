@@ -92,6 +92,16 @@ impl Reader {
         let (to, wait_ms) = if range.is_followed { (range.to, WAIT_MS) } else { (known, 0) };
         let (mut from, mut first, mut is_behind) = (range.from.stamp, None, true);
         self.send(Event::Begun)?;
+        // Only a question without an end shows a cursor from the history that a restore has
+        // dropped.
+        let next = Query::Stream { selection: Selection::ALL.from(from).count(1), wait_ms: 0 };
+        if next.cursor().is_some()
+            && let [Entry { stamp: at, backup: Some(backup), .. }] =
+                self.ask(range, |bank| page(bank, &next))?.entries[..]
+            && at < from
+        {
+            return Err(Stop::Restored { at, backup });
+        }
         while from <= to {
             let query = Query::Stream { selection: Selection::ALL.from(from).to(to), wait_ms };
             let Page { mut entries, settled, is_cut } = self.ask(range, |bank| page(bank, &query))?;

@@ -3,16 +3,13 @@
 //!
 //! The result is a new bank, like a restored one, so no disk, server or vote of the old bank counts
 //! in it (R1). A shard with a majority of its directories loses nothing. Any other shard continues
-//! from the last state that a disk has, and `named` and `numbered` settle the transactions that it
-//! shares with other shards. The old directories are only read.
+//! from the last state that a disk or a backup has, and `protocol::reconcile` settles the
+//! transactions that it shares with other shards. The old directories are only read.
 
-mod named;
-mod numbered;
 mod report;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::io::{self, BufRead};
 use std::path::PathBuf;
 
@@ -22,22 +19,22 @@ use crate::commands::backup::copy::remains::{self, Remains};
 use crate::commands::backup::journal::Verified;
 use crate::commands::backup::restore::{NewBank, seconds_now};
 use crate::commands::backup::settings::OldSettings;
-use crate::commands::backup::{currencies, find_journal, sources, target};
+use crate::commands::backup::{GivenBackup, find_journal, find_manifest, sources, target};
 use crate::commands::client::listens;
 use crate::commands::exit::{CommandError, Exit, ResultExt, deliver};
 use crate::commands::inspect::servers;
 use crate::commands::report::layout::joined;
 use crate::print;
-use crate::protocol::bank::{self, Bank, Event, Status, StoppedShards};
+use crate::protocol::bank::Bank;
+use crate::protocol::reconcile::{Item, Reconciled, Reconciliation};
 use crate::protocol::shard::Piece;
 use crate::storage::{Disk, FileDisk, Identity};
 use crate::types::{AccountId, ShardId};
-use report::Item;
 
 /// The arguments of `bank recover`.
 pub struct RecoverArgs {
     pub config: PathBuf,
-    /// The servers' directories that are left, or directories that contain them.
+    /// The servers' directories that are left, directories that contain them, and backups.
     pub dirs: Vec<PathBuf>,
     pub to: PathBuf,
     /// The numbered accounts that take a difference in the sum of all balances, in turn.
@@ -63,7 +60,7 @@ struct Recovered {
 pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
     // The surviving host has no certificate of an operator.
     let config = config_file::load(&args.config).map_err(CommandError::usage)?;
-    let dirs = args.dirs.iter().map(|dir| servers(dir)).collect::<Result<Vec<_>, _>>()?.concat();
+    let (dirs, backups) = sort_arguments(&args.dirs)?;
     target::check(&args.to).map_err(CommandError::usage)?;
     let running: Vec<_> =
         config.context.roster().servers().filter(|server| listens(&config.context, *server)).collect();
@@ -80,22 +77,25 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
     };
     let _locks: Vec<_> = dirs.iter().map(lock).collect::<Result<_, _>>()?;
     let sources = sources(&dirs);
-    let (identity, mut remains, faults) = remains::read(&sources)?;
+    let newer_backup = report::newer_backup(&dirs, &backups);
+    let (identity, mut remains, faults) =
+        remains::read(&sources, &backups).inspect_err(|_| newer_backup.iter().for_each(print::note))?;
     if (identity.cluster_id, identity.topology) != (config.context.cluster_id, config.context.topology) {
         return Err(CommandError::usage("it is the configuration of another bank than these directories")
             .about(args.config.display()));
     }
     faults.iter().for_each(|fault| print::note(format_args!("warning: {fault}")));
     let journal = |shard, bank: &Bank, events| {
-        let journal = find_journal(&dirs, shard, bank, events);
+        let journal = find_journal(&dirs, &backups, shard, bank.ledger().head(), events);
         journal
-            .map_err(|lost| format!("in every directory, {lost}; mend the journal from a backup"))
+            .map_err(|lost| format!("in every directory, {lost}; name a backup that has them, too"))
             .or_failure(shard)
     };
     let difference_to: Vec<_> = args.difference_to.iter().copied().map(AccountId).collect();
     let Recovered { banks, journals, events, summary, items } =
         plan(&identity, &sources, &mut remains, &journal, &difference_to)?;
-    let lines = summary.into_iter().chain(items.iter().map(Item::to_string));
+    let newer_backup = newer_backup.filter(|_| remains.iter().any(|shard| !shard.is_whole));
+    let lines = summary.into_iter().chain(items.iter().map(Item::to_string)).chain(newer_backup);
     if deliver(print::escape_hidden(&lines.collect::<Vec<_>>().join("\n")), Exit::Success) != Exit::Success {
         return Ok(Exit::Failure);
     }
@@ -108,6 +108,18 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
         NewBank { cluster_id, topology, settings, banks: &banks, journals, events }.write(&args.to)?,
     );
     Ok(Exit::Success)
+}
+
+/// Returns the directories of servers among these, and the backups.
+fn sort_arguments(given: &[PathBuf]) -> Result<(Vec<PathBuf>, Vec<GivenBackup>), CommandError> {
+    let (backups, dirs): (Vec<_>, Vec<_>) = given.iter().partition(|dir| find_manifest(dir).is_ok());
+    if dirs.is_empty() {
+        return Err(CommandError::usage(
+            "name the directories that are left, too; if there are none, use `bank restore`",
+        ));
+    }
+    let dirs = dirs.into_iter().map(|dir| servers(dir)).collect::<Result<Vec<_>, _>>()?.concat();
+    Ok((dirs, backups.into_iter().map(|dir| GivenBackup::read(dir)).collect::<Result<_, _>>()?))
 }
 
 fn confirm() -> Result<(), CommandError> {
@@ -130,85 +142,36 @@ fn plan<D: Disk, F: Fn() -> D>(
     journal: FindJournal<'_>,
     difference_to: &[AccountId],
 ) -> Result<Recovered, CommandError> {
-    let (topology, mut banks, mut journals) = (identity.topology, Vec::new(), Vec::new());
+    let (mut survivors, mut journals) = (Vec::new(), Vec::new());
     for shard in remains.iter() {
-        let (bank, events) = shard.state(identity)?;
-        journals.push(journal(shard.shard(), &bank, events)?);
-        banks.push(bank);
+        let (survivor, events) = shard.state(identity)?;
+        journals.push(journal(shard.shard(), &survivor.bank, events)?);
+        survivors.push(survivor);
     }
-    let before = banks.clone();
-    let mut named = named::Evidence::new(topology.placement(), &banks);
-    let mut numbered = numbered::Evidence::new(topology.placement());
-    for (shard, journal) in remains.iter().zip(&mut journals).filter(|_| topology.clusters > 1) {
-        shard.list(sources, |committed| numbered.add(&banks, shard.shard(), committed));
+    let times: Vec<u64> = survivors.iter().map(|survivor| survivor.bank.ledger().time()).collect();
+    let mut reconciliation = Reconciliation::new(identity.topology, survivors);
+    for (shard, journal) in remains.iter().zip(&mut journals).filter(|_| identity.topology.clusters > 1) {
+        shard.list(sources, |values, committed| reconciliation.add_slots(shard.shard(), values, committed));
         journal.read("comparing a journal", |_, events| {
-            Event::all(events).for_each(|event| named.add(shard.shard(), &event));
+            reconciliation.add_events(shard.shard(), events);
             Ok(())
         })?;
     }
-    let opened = i128::from(topology.accounts) * i128::from(topology.initial_balance);
-    let mut items = Vec::new();
-    let changes = numbered.judge(&banks, &mut items);
-    let mend = |shards: &mut StoppedShards<'_>| {
-        shards.align();
-        let lost = named.commit_locks(shards, &mut items);
-        changes.end_locks(shards);
-        // Old copies pass for whole ones if no witness remembers more.
-        for shard in lost.shards().chain(items.iter().filter_map(Item::lacking_shard)) {
-            remains[shard.index()].is_whole = false;
-        }
-        items.extend(doubts(remains, shards.banks()));
-        shards.finish_doubts();
-        lost.adopt(shards, &mut items);
-        changes.make(shards, &mut items);
-        let mut surplus = shards.banks().iter().map(|bank| bank.total() as i128).sum::<i128>() - opened;
-        for account in difference_to {
-            let change = shards.change_balance(*account, -surplus);
-            items.extend((change != 0).then_some(Item::Absorbs(*account, change)));
-            surplus += change;
-        }
-        surplus
-    };
-    let (events, surplus) =
-        bank::begin_mended(&mut banks, seconds_now(), mend).map_err(CommandError::failure)?;
-    if let Err(imbalance) = currencies::check(&topology, &banks) {
-        // The last votes of a lone disk may be for values that were never decided.
-        if remains.iter_mut().filter_map(|shard| shard.drop_votes().then_some(())).count() > 0 {
-            return plan(identity, sources, remains, journal, difference_to);
-        }
-        return Err(CommandError::failure(format!(
-            "{imbalance}: these directories contradict each other; restore a backup"
-        )));
-    }
+    let Reconciled { banks, events, are_whole, items, surplus } =
+        match reconciliation.finish(seconds_now(), difference_to) {
+            Ok(reconciled) => reconciled,
+            // The last votes of a lone disk may be for values that were never decided.
+            Err(_) if remains.iter_mut().filter_map(|shard| shard.drop_votes().then_some(())).count() > 0 => {
+                return plan(identity, sources, remains, journal, difference_to);
+            }
+            Err(e) => return Err(CommandError::failure(format!("{e}; restore a backup"))),
+        };
     if surplus != 0 {
         return Err(unbalanced(surplus, &items));
     }
-    let summary = remains.iter().zip(&before).map(|(shard, bank)| report::describe(shard, bank)).collect();
+    remains.iter_mut().zip(are_whole).for_each(|(shard, is_whole)| shard.is_whole = is_whole);
+    let summary = remains.iter().zip(times).map(|(shard, time)| report::describe(shard, time)).collect();
     Ok(Recovered { banks, journals, events, summary, items })
-}
-
-/// The transactions in doubt that abort only because shards that are not whole have no vote.
-fn doubts(remains: &[Remains], banks: &[Bank]) -> Vec<Item> {
-    let (mut items, mut seen) = (Vec::new(), BTreeSet::new());
-    for (id, lock) in banks.iter().flat_map(|bank| bank.locks().iter()).filter(|(id, _)| seen.insert(*id)) {
-        let status = |shard: &ShardId| banks[shard.index()].sessions().status(id);
-        let silent: Vec<_> = lock
-            .participants()
-            .iter()
-            .filter(|shard| !matches!(status(shard), Some(Status::Yes | Status::YesCommitted)))
-            .collect();
-        let may_have_lost = |shard: &&ShardId| {
-            !remains[shard.index()].is_whole && matches!(status(shard), None | Some(Status::Expired))
-        };
-        if let Some(first) = silent.first().filter(|_| silent.iter().all(may_have_lost)) {
-            let text = lock.ledger().map_or_else(
-                || format!("{id} {}", joined(lock.transfers())),
-                |lock| lock.entry().to_request().to_string(),
-            );
-            items.push(Item::Aborted(**first, text));
-        }
-    }
-    items
 }
 
 /// The refusal of a bank whose numbered accounts have `surplus` units too many (B2).

@@ -1,63 +1,24 @@
-//! Words what a recovery loses and changes.
+//! Says how much is left of each shard, and whether a backup may have more.
 
-use std::fmt;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
 
+use crate::commands::backup::GivenBackup;
 use crate::commands::backup::copy::remains::Remains;
 use crate::commands::backup::copy::slots;
 use crate::commands::report::layout::joined;
 use crate::ledger::Stamp;
-use crate::protocol::bank::Bank;
-use crate::types::{AccountId, ShardId};
+use crate::server::node::last_backup;
+use crate::storage::FileDisk;
 
-/// A change that makes the shards fit together. A shard is the one that lacks the transaction.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Item {
-    Completed(ShardId, String),
-    Undone(ShardId, String),
-    /// All other participants hold a YES, so its client may have heard *committed*.
-    Aborted(ShardId, String),
-    Unsettled(ShardId, String),
-    Opened(String),
-    Overdrawn(String, i128),
-    Owes(AccountId, i128),
-    /// An account takes this part of the difference in the sum of all numbered accounts.
-    Absorbs(AccountId, i128),
-}
+/// Servers date a backup by their own clocks, in whole seconds.
+const DATING_ERROR: Duration = Duration::from_secs(1);
 
-impl Item {
-    /// The shard that has certainly lost this transaction.
-    pub(super) fn lacking_shard(&self) -> Option<ShardId> {
-        match self {
-            Item::Completed(shard, _) | Item::Undone(shard, _) | Item::Unsettled(shard, _) => Some(*shard),
-            _ => None,
-        }
-    }
-}
-
-impl fmt::Display for Item {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Item::Completed(shard, what) => write!(f, "completed: {what}; {shard} gets its side"),
-            Item::Undone(shard, what) => write!(f, "undone: {what}; {shard} has lost the debit"),
-            Item::Aborted(shard, what) => write!(f, "aborted: {what}; {shard} may have lost its vote"),
-            Item::Unsettled(shard, what) => {
-                write!(f, "not settled: {what}; {shard} cannot take its side, and does not know the key")
-            }
-            Item::Opened(account) => write!(f, "opened again: {account}, with the limit 0"),
-            Item::Overdrawn(account, balance) => write!(f, "beyond its limit: {account}, with {balance}"),
-            Item::Owes(account, amount) => {
-                write!(f, "in debt: account {account} has spent {amount} that it should return")
-            }
-            Item::Absorbs(account, change) => {
-                write!(f, "difference: account {account} changes by {change:+}")
-            }
-        }
-    }
-}
-
-/// Says how much is left of a shard.
-pub(super) fn describe(remains: &Remains, bank: &Bank) -> String {
-    let (shard, servers, last) = (remains.shard(), joined(&remains.servers), bank.applied());
+/// Says how much is left of a shard, whose named accounts have reached this time.
+pub(super) fn describe(remains: &Remains, time: u64) -> String {
+    let (shard, last) = (remains.shard(), remains.last());
+    let servers =
+        remains.backup.as_ref().map_or_else(|| joined(&remains.servers), |name| format!("the backup {name}"));
     if remains.is_whole {
         return format!("{shard}: whole up to slot {last}, from {servers}");
     }
@@ -71,8 +32,21 @@ pub(super) fn describe(remains: &Remains, bank: &Bank) -> String {
         let votes = slots(remains.known.next(), last);
         text += &format!("; for {votes} it has only votes, and clients may have heard of other outcomes");
     }
-    if bank.ledger().time() > 0 {
-        text += &format!("; its named accounts end at {}", Stamp::last_of(bank.ledger().time()));
+    if time > 0 {
+        text += &format!("; its named accounts end at {}", Stamp::last_of(time));
     }
     text
+}
+
+/// Names the last backup that these servers have heard of, if it is newer than all that were given.
+pub(super) fn newer_backup(dirs: &[PathBuf], given: &[GivenBackup]) -> Option<String> {
+    let seconds =
+        dirs.iter().map(|dir| last_backup(&FileDisk::look(dir))).max().filter(|seconds| *seconds > 0)?;
+    let last = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?;
+    let is_given =
+        given.iter().filter_map(|backup| backup.made_at).any(|made_at| made_at + DATING_ERROR >= last);
+    (!is_given).then(|| {
+        let time = humantime::format_rfc3339_seconds(last);
+        format!("not given: the backup made at {time} may have more; name it among the directories")
+    })
 }

@@ -1,6 +1,6 @@
 //! Random histories of three shards, whose logs are cut at random slots.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::*;
@@ -9,7 +9,7 @@ use crate::config::{Locks, Rules, Topology};
 use crate::lab::workload::SplitMix64;
 use crate::ledger::{Account, Amount, Limit, NamedTransfer, Request, Stamp};
 use crate::protocol::bank::command::{self, Range};
-use crate::protocol::bank::{BlockResult, Effects, Note};
+use crate::protocol::bank::{BlockResult, Effects, Event, Note, Status};
 use crate::storage::{MemDisk, Wal};
 use crate::types::{Ballot, Origin, Record, Session, Slot, Transfer, Value};
 
@@ -22,6 +22,8 @@ struct History {
     logs: [Vec<Value>; 3],
     range: Range,
     wall: u64,
+    /// Whether each participant gets all transfers, as from level 6 on.
+    sends_whole_lists: bool,
     /// The outcomes that are still on their way, with the sequence numbers of their transactions.
     outcomes: Vec<(ShardId, u64, Vec<u8>)>,
 }
@@ -52,6 +54,7 @@ impl History {
             logs: Default::default(),
             range,
             wall: 1_700_000_000_000_000_000,
+            sends_whole_lists: true,
             outcomes: Vec::new(),
         };
         for shard in SHARDS {
@@ -97,8 +100,10 @@ impl History {
             .collect::<BTreeSet<_>>()
             .into_iter()
             .collect();
+        let is_whole = self.sends_whole_lists;
         self.decide(&shards, |out, range, shard| {
-            let is_own = |one: &NamedTransfer| [&one.from, &one.to].map(home).contains(&Some(shard));
+            let is_own =
+                |one: &NamedTransfer| is_whole || [&one.from, &one.to].map(home).contains(&Some(shard));
             command::put_ledger(out, range, &shards, |out| command::put_entry(out, request, "ann", is_own));
         });
     }
@@ -128,7 +133,7 @@ impl History {
     }
 
     fn random(rng: &mut SplitMix64) -> History {
-        let mut history = History::new();
+        let mut history = History { sends_whole_lists: rng.one_in(2), ..History::new() };
         for step in 0..120 {
             history.wall += 1000 * rng.below(2);
             let first = rng.below(6);
@@ -185,8 +190,10 @@ impl History {
         }
         let sources: Vec<_> =
             disks.iter().map(|disk| Source { name: "S".into(), open: || disk.copy() }).collect();
-        let (identity, mut remains, _) = remains::read(&sources)?;
-        let journal = |shard, bank: &Bank, events| find_journal(&[], shard, bank, events).or_failure(shard);
+        let (identity, mut remains, _) = remains::read(&sources, &[])?;
+        let journal = |shard, bank: &Bank, events| {
+            find_journal(&[], &[], shard, bank.ledger().head(), events).or_failure(shard)
+        };
         let difference_to: Vec<_> = difference_to.iter().copied().map(AccountId).collect();
         plan(&identity, &sources, &mut remains, &journal, &difference_to)
     }
@@ -218,7 +225,7 @@ impl Recovered {
 }
 
 /// The stamp that a repetition of each paying request gets from the shard that has its key.
-fn assert_keys_are_known(banks: Vec<Bank>, journals: &[Vec<u8>], seed: u64) {
+fn assert_keys_are_known(banks: Vec<Bank>, journals: &[Vec<u8>], partial: &[Stamp], seed: u64) {
     let mut after = History { banks, ..History::new() };
     let BlockResult::Opened(session) = after.apply(SHARDS[0], command::put_open) else {
         panic!("no session")
@@ -237,7 +244,12 @@ fn assert_keys_are_known(banks: Vec<Bank>, journals: &[Vec<u8>], seed: u64) {
         };
         let vote = after.apply(owner, put);
         let stamp: Option<Stamp> = vote.notes().flatten().find_map(Note::stamp);
-        assert_eq!(stamp, Some(event.stamp), "R2: {} would pay again, with seed {seed}", entry.to_request());
+        assert_eq!(
+            stamp,
+            Some(event.stamp).filter(|stamp| !partial.contains(stamp)),
+            "R2: {} would pay again, with seed {seed}",
+            entry.to_request()
+        );
     }
 }
 
@@ -252,10 +264,16 @@ fn the_books_add_up_wherever_the_logs_end() {
         let mut recovered =
             history.recover(lengths, &[1, 2, 3, 4, 5, 6]).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
         let journals = recovered.whole_journals();
-        // A transfer inside the lost part of a shard leaves a list that no longer gives its hash.
-        let mut differences = differences_in(TOPOLOGY, &recovered.banks, &journals);
-        differences.retain(|difference| !difference.contains("do not give the hash of their request"));
-        assert_eq!(differences, [""; 0], "R2: seed {seed}");
+        let partial: Vec<Stamp> = recovered
+            .items
+            .iter()
+            .filter_map(|item| if let Item::Partial(stamp, _) = item { Some(*stamp) } else { None })
+            .collect();
+        assert!(partial.is_empty() || !history.sends_whole_lists, "R2: seed {seed}");
+        let differences = differences_in(TOPOLOGY, &recovered.banks, &journals);
+        let are_named =
+            differences.iter().zip(&partial).all(|(text, stamp)| text.contains(&format!("settles:{stamp}")));
+        assert!(are_named && differences.len() == partial.len(), "R2: seed {seed}: {differences:?}");
         let sum = |is_counted: fn(&Item) -> Option<i128>| {
             recovered.items.iter().filter_map(is_counted).sum::<i128>()
         };
@@ -266,10 +284,18 @@ fn the_books_add_up_wherever_the_logs_end() {
         for line in recovered.lines() {
             *seen.entry(line.split(':').next().unwrap_or_default().to_string()).or_insert(0) += 1;
         }
-        assert_keys_are_known(recovered.banks, &journals, seed);
+        assert_keys_are_known(recovered.banks, &journals, &partial, seed);
     }
-    let expected =
-        ["aborted", "beyond its limit", "completed", "difference", "in debt", "opened again", "undone"];
+    let expected = [
+        "aborted",
+        "beyond its limit",
+        "completed",
+        "difference",
+        "in debt",
+        "in part",
+        "opened again",
+        "undone",
+    ];
     assert!(seen.keys().eq(expected), "{seen:?}");
 }
 
@@ -283,7 +309,7 @@ fn the_paying_shard_decides_about_a_transfer_of_numbered_accounts() {
     let recovered = history.recover([None, Some(1), None], &[]).expect("the sum is right");
     assert_eq!(recovered.numbered(), [15, 20, 25, 20, 20, 20]);
     let expected =
-        ["completed: D1-1:1 (1, 3, 5); D2 gets its side", "undone: D1-1:2 (4, 2, 7); D2 has lost the debit"];
+        ["completed: D1-1:1 (1, 3, 5); D2 gets its side", "undone: D1-1:2 (4, 2, 7); D2 has lost its side"];
     assert_eq!(recovered.lines(), expected);
     let answers = recovered.banks.iter().map(|bank| bank.sessions().lookup(history.range.id(1)));
     assert!(answers.eq([Some(Status::Expired); 3]), "R3: a client must not hear that its payment aborted");

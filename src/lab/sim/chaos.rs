@@ -12,6 +12,7 @@ use crate::lab::sim::network::{Place, Weather};
 use crate::lab::sim::plan::{FAST_US, FORGETFUL_MS, Plan};
 use crate::lab::sim::plot::Plot;
 use crate::lab::sim::readers::Readers;
+use crate::lab::sim::recovery::Disasters;
 use crate::lab::sim::trace::Trace;
 use crate::lab::sim::world::{Options, World};
 use crate::protocol::txn::{Op, Outcome};
@@ -66,6 +67,7 @@ pub(super) struct Run {
     pub keyed: Vec<KeyedOp>,
     pub ledger: LedgerLoad,
     pub readers: Readers,
+    pub disasters: Disasters,
     /// Servers that stay down when everything else heals.
     away: BTreeSet<NodeId>,
 }
@@ -99,6 +101,7 @@ fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
     let plan = Plan::draw(seed);
     let mut world = World::new(Options { trace, ..plan.options.clone() });
     (world.chatter, world.thread_lag_us) = (true, plan.thread_lag_us);
+    world.buffer_bytes = plan.buffer_bytes;
     world.reads_back = plan.swarm.queries > 0;
     recorder.into_iter().for_each(|recorder| world.record(recorder));
     for _ in 0..plan.coordinators {
@@ -115,6 +118,7 @@ fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
         keyed: Vec::new(),
         ledger: LedgerLoad::default(),
         readers: Readers::default(),
+        disasters: Disasters::new(seed),
         away: BTreeSet::new(),
     };
     run.set_wall_clocks();
@@ -129,6 +133,7 @@ fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
     run.finish_ledger();
     run.world.check_listings();
     run.world.check_statements();
+    run.disasters.check(&mut run.world);
     (run, rest_us)
 }
 
@@ -181,6 +186,13 @@ impl Run {
             self.clog();
             self.go_on_plotting();
             self.go_on_reading();
+            self.disasters.watch(&self.world, self.ledger.submissions);
+            if self.plan.swarm.give_up > 0
+                && self.chance(self.plan.swarm.give_up)
+                && let Some(client) = self.any_client()
+            {
+                self.world.give_up(client);
+            }
             for _ in 0..1 + self.below(3) {
                 if self.chance(self.plan.swarm.submit)
                     && let Some(client) = self.any_client()

@@ -16,6 +16,9 @@ use crate::protocol::txn::{self, Coordinator, Found, Op, Outcome};
 use crate::trace;
 use crate::types::{AccountId, KeyText, NodeId, Reason, Slot, Time, Transfer, TxnId};
 
+/// The size of a request without its blocks, roughly.
+const REQUEST_BYTES: usize = 30;
+
 /// A client's operation and its outcomes so far.
 #[derive(Debug)]
 pub struct Asked {
@@ -285,16 +288,7 @@ impl World {
             }
             self.note(|| format!("K{id} {event:?}"));
         }
-        for (to, request) in out.send {
-            self.note(|| format!("K{id} → {to}  {}", text::request(&request)));
-            if let Request::Submit { blocks, .. } = &request {
-                self.checker.sent(id, blocks);
-            }
-            if let Some(connection) = self.connections.open(me, to) {
-                self.remember_probe(connection, &request);
-                self.send(now, me, Place::Server(to), Packet::Request(connection, request));
-            }
-        }
+        self.send_requests(id, out.send);
         out.connect.into_iter().for_each(|to| self.connect(me, to));
         for txn::Answer { tag, outcome, .. } in out.answers {
             self.answered(id, tag, outcome);
@@ -302,6 +296,40 @@ impl World {
         if let Some(at) = deadline {
             self.wake(me, at);
         }
+    }
+
+    /// Sends the requests of one turn, as far as the buffers of the connections take them.
+    fn send_requests(&mut self, id: u32, requests: Vec<(NodeId, Request)>) {
+        let (me, mut buffered) = (Place::Client(id), BTreeMap::<NodeId, usize>::new());
+        for (to, request) in requests {
+            let bytes = buffered.entry(to).or_default();
+            if *bytes >= self.buffer_bytes {
+                self.coverage.see(Seen::BufferFull);
+                self.note(|| format!("K{id} has no room for {}", text::request(&request)));
+
+                let unsent = txn::Input::Unsent { to, request: request.number() };
+                self.tell(me, unsent);
+                continue;
+            }
+            *bytes += REQUEST_BYTES;
+            self.note(|| format!("K{id} → {to}  {}", text::request(&request)));
+            if let Request::Submit { blocks, .. } = &request {
+                *bytes += blocks.len();
+                self.checker.sent(id, blocks);
+            }
+            if let Some(connection) = self.connections.open(me, to) {
+                self.remember_probe(connection, &request);
+                self.send(self.now, me, Place::Server(to), Packet::Request(connection, request));
+            }
+        }
+    }
+
+    /// Lets a coordinator give up all operations so far, as its gateway does when their time is
+    /// over.
+    pub(super) fn give_up(&mut self, id: u32) {
+        self.coverage.see(Seen::GaveUp);
+        self.note(|| format!("K{id} gives up"));
+        self.tell(Place::Client(id), txn::Input::GiveUp { last_tag: self.next_tag - 1 });
     }
 
     fn answered(&mut self, id: u32, tag: u64, outcome: Outcome) {

@@ -249,6 +249,14 @@ situations! {
     UnreadNoMajority "a question was refused because a shard had no majority",
     UnreadUnsettled "a question was refused because its accounts were not settled in time (J4)",
     UnreadIncomplete "a question was refused because the leader could not read its journal",
+    LedgerRelease "a server of a release without level 6 got a message",
+    // Full buffers, and recoveries from lost disks.
+    BufferFull "a request did not fit into the buffer of its connection (Q1)",
+    GaveUp "a gateway gave up the operations of its coordinator (Q2)",
+    RecoveryCompleted "a recovery gave a shard its side of a transaction (R2)",
+    RecoveryUndid "a recovery undid a transaction of numbered accounts (R3)",
+    RecoveryOpened "a recovery opened an account again (R2)",
+    RecoveryOverruled "a recovery began with a vote for a value that was never decided (R1)",
 }
 
 const COUNT: usize = Seen::ALL.len();

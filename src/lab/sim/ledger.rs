@@ -18,7 +18,7 @@ pub(super) struct LedgerLoad {
     names: u64,
     keys: u64,
     /// Each submission has its number as its memo.
-    submissions: u64,
+    pub submissions: u64,
     /// The requests that may be repeated, and the reservations among them; the latest last.
     requests: Vec<Request>,
     holds: Vec<Request>,

@@ -9,7 +9,8 @@
 //! * [`Checker`] sees everything at once and panics with the number of the violated rule.
 //!   `promises` checks P1 for servers that restart, and `acceptances` checks P2 for servers that
 //!   lead and decide. At the end, [`crate::lab::history`] judges the transcript of the clients, and
-//!   for named accounts the events of all shards.
+//!   for named accounts the events of all shards. `recovery` then lets shards lose
+//!   their last slots, and checks what `bank recover` would make of the rest.
 //! * [`Plan`] is drawn from a seed, and [`run`] executes it: faults first, then healing, and then
 //!   everything must come to rest. [`attempt`] catches violations. [`Coverage`] counts the
 //!   situations that runs have met.
@@ -44,6 +45,7 @@ mod plot;
 mod power;
 mod promises;
 mod readers;
+mod recovery;
 pub mod releases;
 mod reservations;
 mod schedule;

@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::config::limits::CLIENT_BUFFER_BYTES;
+use crate::config::rules::{EXTENDED, LEDGER};
 use crate::config::{Limits, Timeouts, Topology};
 use crate::lab::sim::network::Weather;
 use crate::lab::sim::releases::Releases;
@@ -82,6 +84,8 @@ pub struct Swarm {
     pub journal_damage: u64,
     /// A client submits an operation; per thousand attempts.
     pub submit: u64,
+    /// A gateway gives up the operations that its coordinator has.
+    pub give_up: u64,
 }
 
 /// All choices that a seed makes before its run begins.
@@ -99,6 +103,8 @@ pub struct Plan {
     pub wall_faults: WallFaults,
     /// The longest time that the threads of a journal take to begin their work.
     pub thread_lag_us: u64,
+    /// The bytes that a coordinator can send to one server in a turn.
+    pub buffer_bytes: usize,
     /// Reads among all requests, per thousand.
     pub reads: u64,
     /// The initial balance and the usual amounts are multiples of this number. In some runs, they
@@ -160,7 +166,7 @@ impl Plan {
             plan.swarm.image = on(rng, 100);
         }
         if rng.one_in(2) {
-            plan.options.releases = plan.options.releases.with_extended_old();
+            plan.options.releases = plan.options.releases.with_old_level(EXTENDED);
         }
         plan.wall_faults = WallFaults::draw(rng, &topology);
         if !plan.options.releases.keeps_first_rules() && rng.below(5) < 2 {
@@ -170,7 +176,22 @@ impl Plan {
         if seed % 25 == 13 {
             plan.change_timeouts(rng);
         }
+        if rng.one_in(3) {
+            plan.shrink_buffers(rng);
+        }
+        if rng.one_in(3) {
+            plan.options.releases = plan.options.releases.with_old_level(LEDGER);
+        }
         plan
+    }
+
+    /// A few transactions fill a coordinator's window or a lock table, and a few requests its
+    /// connection.
+    fn shrink_buffers(&mut self, rng: &mut SplitMix64) {
+        self.options.limits.unvoted_bytes = 1 + rng.below(2_000) as usize;
+        self.buffer_bytes = 100 + rng.below(600) as usize;
+        self.swarm.give_up = on(rng, 10);
+        self.options.limits.lock_bytes = 1_500 + rng.below(3_000);
     }
 
     /// A bank with the usual faults, which heals completely.
@@ -216,6 +237,7 @@ impl Plan {
             has_huge_amounts,
             wall_faults,
             thread_lag_us,
+            buffer_bytes: CLIENT_BUFFER_BYTES,
             reads,
             unit,
             chaos_us,

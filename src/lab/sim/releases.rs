@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::rules::{EXTENDED, HIGHEST_LEVEL, LEDGER};
+use crate::config::rules::{EXTENDED, HIGHEST_LEVEL, LEDGER, RECOVERABLE};
 use crate::config::{Limits, Locks, Timeouts};
 use crate::lab::sim::coverage::Seen;
 use crate::lab::sim::network::Packet;
@@ -12,7 +12,7 @@ use crate::lab::workload::SplitMix64;
 use crate::protocol::bank::command::{self, Command};
 use crate::protocol::bank::reservations::Intent;
 use crate::protocol::paxos::Message;
-use crate::protocol::txn::message::Request;
+use crate::protocol::txn::message::{Ask, Request};
 use crate::types::{NodeId, Time, Value};
 
 /// A rolling upgrade, and configurations that differ between servers. By default, every server
@@ -73,9 +73,9 @@ impl Releases {
         Releases { witnesses: true, ..self }
     }
 
-    /// Makes the older release 0.2.0, which has everything but named accounts.
-    pub(crate) fn with_extended_old(self) -> Releases {
-        Releases { old_level: EXTENDED, ..self }
+    /// Sets the highest level of the older release.
+    pub(crate) fn with_old_level(self, old_level: u32) -> Releases {
+        Releases { old_level, ..self }
     }
 
     /// Lets the time-outs change by a rolling restart, which these servers have behind them.
@@ -140,11 +140,15 @@ impl Releases {
 }
 
 impl World {
-    /// Checks that a server whose release has no named accounts gets nothing that it cannot decode.
+    /// Checks that a server of an older release gets nothing that it cannot decode.
     pub(super) fn check_understood(&mut self, id: NodeId, packet: &Packet) {
         let level = self.servers[&id].highest_level;
-        if level >= LEDGER {
+        if level >= RECOVERABLE {
             return;
+        }
+        assert!(!needs_level_6(packet), "P4: {id} knows only level {level}, and gets {packet:?}");
+        if level == LEDGER {
+            return self.coverage.see(Seen::LedgerRelease);
         }
         let is_new = |value: &Value| {
             command::blocks(&value.0).flatten().any(|block| match block {
@@ -166,5 +170,17 @@ impl World {
         };
         assert!(!is_too_new, "P4: {id} knows only level {level}, and gets {packet:?}");
         self.coverage.see_if(level == EXTENDED, Seen::ExtendedRelease);
+    }
+}
+
+fn needs_level_6(packet: &Packet) -> bool {
+    let has_dry_run =
+        |block| matches!(block, Command::Ledger(block) if block.entries().any(|entry| entry.is_dry_run()));
+    match packet {
+        Packet::Request(_, Request::Key { .. } | Request::Books { ask: Ask::Resume { .. }, .. }) => true,
+        Packet::Request(_, Request::Submit { blocks, .. }) => {
+            command::blocks(&blocks.0).flatten().any(has_dry_run)
+        }
+        _ => false,
     }
 }

@@ -162,6 +162,7 @@ pub(crate) fn request(request: &Request) -> String {
             format!("Read {account}{}", if *local { " locally" } else { "" })
         }
         Request::Status { id, .. } | Request::Inquire { id, .. } => format!("Status {id}"),
+        Request::Key { key, .. } => format!("Read the key {key:x}"),
         Request::Books { ask, .. } => format!("{ask:?}"),
         Request::Account { account, settled: None, .. } => format!("Read {account}"),
         Request::Account { account, settled: Some(stamp), .. } => format!("Settle {account} up to {stamp}"),
@@ -226,6 +227,7 @@ pub(crate) fn response(response: &Response) -> String {
         Response::Account { info: Ok(info), .. } => {
             format!("Account {}, reserved {}, {}", info.balance, info.reserved, info.state)
         }
+        Response::Key { is_used, .. } => format!("the key is {}", if *is_used { "used" } else { "unused" }),
         Response::Books { told, .. } => format!("{told:?}"),
         Response::Account { info: Err(reason), .. } => format!("Account refused: {reason}"),
         Response::Leading { ballot, decided, .. } => format!("Leading {ballot} decided={decided}"),

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::config::limits::CLIENT_BUFFER_BYTES;
 use crate::config::{Limits, Timeouts, Topology};
 use crate::lab::sim::acceptances::first_disk;
 use crate::lab::sim::checker::Checker;
@@ -82,6 +83,8 @@ pub struct World {
     pub(super) max_pieces: u64,
     /// The longest time that the threads of a journal take to begin their work.
     pub(super) thread_lag_us: u64,
+    /// The bytes that a coordinator can send to one server in a turn.
+    pub(super) buffer_bytes: usize,
     /// Whether clients ask about their payments of named accounts at once.
     pub(super) reads_back: bool,
     pub(super) next_client: u32,
@@ -112,6 +115,7 @@ impl World {
             recoverers: BTreeMap::new(),
             max_pieces: 0,
             thread_lag_us: 0,
+            buffer_bytes: CLIENT_BUFFER_BYTES,
             reads_back: false,
             next_client: 1,
             next_tag: 1,

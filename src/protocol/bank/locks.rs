@@ -5,6 +5,7 @@
 //! and no allocation is needed. Equal contents have equal representations in memory, so derived
 //! comparisons and hashes work.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::slice;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::limits::LOCK_BYTES;
 use crate::protocol::bank::Fingerprint;
 use crate::protocol::bank::digest::{GENERAL_LOCK, LOCK, Shares, fold, halves, share, share_of, stem};
 use crate::protocol::bank::ledger::LedgerLock;
@@ -21,10 +23,6 @@ use crate::types::{AccountId, Session, ShardId, Transfer, TxnId};
 /// The number of sequence numbers in a chunk. A chunk takes almost a kilobyte, even for a session
 /// with a single transaction in doubt.
 const CHUNK: u64 = 16;
-
-/// The most bytes of an image that general locks may take. Without a limit, one client could
-/// fill the memory of every server, because a session may have thousands of transactions in doubt.
-pub(super) const MAX_GENERAL_LOCK_BYTES: u64 = 64 * 1024 * 1024;
 
 /// An account of either kind, as a lock refers to it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -213,6 +211,11 @@ impl Lock {
         }
     }
 
+    /// Names the quota against which the lock counts: each set of participants has one.
+    fn quota(&self) -> u64 {
+        self.participants().iter().fold(0, |all, shard| share_of(all, shard.0.into()))
+    }
+
     pub(super) fn part(&self, id: TxnId) -> Part {
         match &self.0 {
             Form::Plain(record, _) => Part::Lock(id, *record),
@@ -234,6 +237,8 @@ pub struct LockTable {
     /// All other locks, and the bytes that they take in an image.
     general: BTreeMap<TxnId, General>,
     general_bytes: u64,
+    /// These bytes by [`Lock::quota`].
+    quota_bytes: BTreeMap<u64, u64>,
     shares: Shares,
 }
 
@@ -292,9 +297,16 @@ impl LockTable {
             || self.general.range(first..=last).next().is_some()
     }
 
-    /// Whether this general lock stays within [`MAX_GENERAL_LOCK_BYTES`].
+    /// Whether this general lock stays within [`LOCK_BYTES`].
     pub(super) fn has_room(&self, id: TxnId, lock: &Lock) -> bool {
-        self.general_bytes + lock.part(id).bytes() <= MAX_GENERAL_LOCK_BYTES
+        self.general_bytes + lock.part(id).bytes() <= LOCK_BYTES
+    }
+
+    /// Whether the locks with these participants take no more room than stays free (Q3). Those that
+    /// wait for one shard thus leave half of the table to the others.
+    pub(super) fn is_within_quota(&self, id: TxnId, lock: &Lock, table_bytes: u64) -> bool {
+        let own = self.quota_bytes.get(&lock.quota()).copied().unwrap_or_default();
+        self.general_bytes + own + 2 * lock.part(id).bytes() <= table_bytes
     }
 
     /// Adds the lock of a transaction that has none. Inlining lets a plain lock be built in place.
@@ -313,6 +325,7 @@ impl LockTable {
         let (share, bytes) = (part.share(), part.bytes());
         self.shares.add(share);
         self.general_bytes += bytes;
+        *self.quota_bytes.entry(lock.quota()).or_default() += bytes;
         self.general.insert(id, General { lock, share, bytes });
     }
 
@@ -330,6 +343,12 @@ impl LockTable {
         let General { lock, share, bytes } = self.general.remove(&id)?;
         self.shares.remove(share);
         self.general_bytes -= bytes;
+        if let Entry::Occupied(mut own) = self.quota_bytes.entry(lock.quota()) {
+            *own.get_mut() -= bytes;
+            if *own.get() == 0 {
+                own.remove();
+            }
+        }
         Some(lock)
     }
 

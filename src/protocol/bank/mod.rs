@@ -46,14 +46,14 @@ mod varint;
 
 pub(crate) use apply::check_form;
 pub use apply::{Bank, Committed, Effects};
-pub(crate) use apply::{NewerRules, StoppedShards, begin_anew, begin_mended, validate};
+pub(crate) use apply::{NewerRules, NumbersUsedUp, StoppedShards, begin_anew, begin_mended, validate};
 pub(crate) use cache::prefetch;
 pub(crate) use expired::Span;
 pub use fingerprint::Fingerprint;
 pub(crate) use image::ImageError;
 pub use image::{Image, Incoming, Verifier};
-pub(crate) use ledger::index_hashes;
 pub use ledger::{Anchor, Details, Event, Events, Finding, Ledger, Line, Row, Rows, index_hash};
+pub(crate) use ledger::{Unadoptable, index_hashes};
 pub use locks::AccountRef;
 pub(crate) use locks::{Lock, LockTable};
 pub use notes::Note;

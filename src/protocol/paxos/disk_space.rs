@@ -45,6 +45,8 @@ pub(crate) struct ProposalSpace {
     pub new_work: u64,
     /// For all proposals together. What new work leaves of it is for outcomes, which free locks.
     pub total: u64,
+    /// The part of `total` that a majority has, too.
+    pub shared: u64,
     /// Whether this leader is about to transfer its leadership to a server with space.
     pub transfers_leadership: bool,
 }
@@ -159,8 +161,21 @@ impl Replica {
         Some(ProposalSpace {
             new_work: if accepted { own } else { 0 },
             total: self.space_to_accept(out),
+            shared: self.space_to_accept(out).min(self.space_of_majority(now)),
             transfers_leadership: others >= self.majority(),
         })
+    }
+
+    /// Whether this leader has to refuse new work.
+    pub(crate) fn lacks_space_for_work(&self, now: Time) -> bool {
+        self.space_to_propose(now, &Output::default()).is_some_and(|space| space.new_work == 0)
+    }
+
+    /// The space for acceptances that enough followers have to make a majority with the leader.
+    fn space_of_majority(&self, now: Time) -> u64 {
+        let mut spaces: Vec<u64> = self.spaces_of_others(now).chain([u64::MAX]).collect();
+        spaces.sort_unstable_by(|one, other| other.cmp(one));
+        spaces.get(self.majority() - 1).copied().unwrap_or_default()
     }
 
     /// Whether a leader without space should transfer its leadership, because a majority has space.
@@ -170,13 +185,17 @@ impl Replica {
 
     /// The number of other servers that answer and would accept new work.
     fn others_with_space(&self, now: Time) -> usize {
-        let Role::Leader(leader) = &self.role else { return 0 };
         // Followers report the space for acceptances, which excludes the part for promises.
         let needed = self.limits.reserve_bytes - self.floor();
-        let able = leader.progress.iter().filter(|(server, progress)| {
-            let heard = now.since(progress.heard) < self.timeouts.election();
-            **server != self.me && heard && progress.space.is_none_or(|space| space > needed)
-        });
-        able.count()
+        self.spaces_of_others(now).filter(|space| *space > needed).count()
+    }
+
+    /// The space that each follower reports, if it answers.
+    fn spaces_of_others(&self, now: Time) -> impl Iterator<Item = u64> {
+        let leader = if let Role::Leader(leader) = &self.role { Some(leader) } else { None };
+        let others =
+            leader.into_iter().flat_map(|leader| &leader.progress).filter(|(server, _)| **server != self.me);
+        let heard = others.filter(move |(_, progress)| now.since(progress.heard) < self.timeouts.election());
+        heard.map(|(_, progress)| progress.space.unwrap_or(u64::MAX))
     }
 }

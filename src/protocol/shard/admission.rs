@@ -4,7 +4,7 @@
 use std::fmt::Display;
 
 use crate::config::limits::VALUE_BYTES;
-use crate::config::rules::{EXTENDED, LEDGER};
+use crate::config::rules::{EXTENDED, LEDGER, RECOVERABLE};
 use crate::protocol::bank::command::{self, Command, Transaction, TransferRecords};
 use crate::protocol::bank::validate;
 use crate::protocol::shard::Shard;
@@ -77,6 +77,12 @@ impl Shard {
                 }
                 Command::Ledger(block) if block.has_findings() => {
                     return malformed("only leaders search for keys");
+                }
+                Command::Ledger(block)
+                    if self.bank.rules().level < RECOVERABLE
+                        && block.entries().any(|entry| entry.is_dry_run()) =>
+                {
+                    return malformed(format!("{} has rules without dry runs", self.shard));
                 }
                 // `apply` looks at the shard of each name.
                 Command::Ledger(block) => {

@@ -13,6 +13,9 @@ use crate::protocol::shard::{Piece, Shard};
 use crate::protocol::txn::message::{Ask, Told};
 use crate::types::{ClientId, Time};
 
+/// How often a shard with full disks raises its time.
+const RAISES_PER_READ_TIMEOUT: u32 = 5;
+
 /// A question whose answer is final, and is in the journal.
 #[derive(Clone, Debug)]
 pub(crate) struct Task {
@@ -21,6 +24,8 @@ pub(crate) struct Task {
     pub query: Arc<Query>,
     /// The accounts of the question are settled up to this stamp.
     pub at: Stamp,
+    /// See [`Ask::Resume`].
+    pub checks_cursor: bool,
     /// The position of each of them, unless it is in another shard.
     pub positions: Vec<Option<u32>>,
     /// All accounts, if the question is about their balances.
@@ -86,7 +91,7 @@ impl Shard {
             // Every acknowledged transaction of these accounts has voted by now. Once its outcome
             // is applied, the shard's time has reached its stamp.
             Ask::Time(query) => (query, (time.min(query.end().nanos()), false)),
-            Ask::Read { query, at: Some(at) } => (query, (at.nanos(), false)),
+            Ask::Read { query, at: Some(at) } | Ask::Resume { query, at } => (query, (at.nanos(), false)),
             Ask::Read { query, .. } if query.end().nanos() <= time.max(wall) => {
                 (query, (query.end().nanos(), false))
             }
@@ -94,6 +99,10 @@ impl Shard {
             Ask::Read { query, .. } => (query, (time, true)),
         };
         let (query, (goal, waits_again)) = (query.clone(), *waiting.goal.get_or_insert(first_goal));
+        // No clock reaches such a time, and the stamps behind it would soon run out.
+        if goal > time.max(Stamp::MAX_WALL_NANOS) {
+            return Step::Tell(Err(Unread::Future));
+        }
         if time < goal {
             self.raise_time(now, goal);
             return Step::Wait;
@@ -112,7 +121,11 @@ impl Shard {
             }
             Ask::Read { at, .. } => {
                 let at = at.unwrap_or(Stamp::last_of(goal));
-                self.begin_reading(asker, query, at, std::mem::take(positions));
+                self.begin_reading(asker, query, at, false, std::mem::take(positions));
+                Step::Reading
+            }
+            Ask::Resume { at, .. } => {
+                self.begin_reading(asker, query, at, true, std::mem::take(positions));
                 Step::Reading
             }
             _ => Step::Tell(Ok(Told::Time { time, wall })),
@@ -138,8 +151,17 @@ impl Shard {
     /// for lack of space or with a leadership.
     fn raise_time(&mut self, now: Time, time: u64) {
         let (proposed, due) = self.wall.raising;
-        if (time > proposed || due <= now) && self.leaves(now).is_none() {
-            self.wall.raising = (time, now + self.timeouts.election());
+        let is_full = self.replica.lacks_space_for_work(now);
+        if (time > proposed && !is_full || due <= now) && self.leaves(now).is_none() {
+            // One block of the reserve serves all readers who wait.
+            let (time, pause) = match is_full {
+                true => (
+                    time.max(self.wall.agreed.unwrap_or_default()),
+                    self.timeouts.read() / RAISES_PER_READ_TIMEOUT,
+                ),
+                false => (time, self.timeouts.election()),
+            };
+            self.wall.raising = (time, now + pause);
             let mut block = Vec::new();
             command::put_raise(&mut block, time);
             self.requests.push_for_journal(block);
@@ -151,12 +173,23 @@ impl Shard {
         (client, request): (ClientId, u64),
         query: Arc<Query>,
         at: Stamp,
+        checks_cursor: bool,
         positions: Vec<Option<u32>>,
     ) {
         let ledger = self.bank.ledger();
         let needs_rows = matches!(*query, Query::Books | Query::Accounts { .. });
         let rows = if needs_rows { ledger.rows().clone() } else { Rows::default() };
         let (head, tail) = (ledger.head().position, self.unwritten_events().cloned().collect());
-        self.journal.0.orders.tasks.push(Task { client, request, query, at, positions, rows, head, tail });
+        self.journal.0.orders.tasks.push(Task {
+            client,
+            request,
+            query,
+            at,
+            checks_cursor,
+            positions,
+            rows,
+            head,
+            tail,
+        });
     }
 }

@@ -309,7 +309,7 @@ impl Shard {
             }
             Input::Timeouts(others) => self.keep_pace(now, &others),
             Input::Testimony(testimony) => self.on_testimony(now, &testimony, out),
-            Input::WallTime(wall) => self.wall.read(now, self.me, wall),
+            Input::WallTime(wall) => self.read_own_clock(now, wall),
             Input::Timer { random } => {
                 self.random = random;
                 self.check_own_speed(now, out);
@@ -342,7 +342,7 @@ impl Shard {
 
     fn peer_message(&mut self, now: Time, from: NodeId, message: Message, out: &mut Output) {
         match message {
-            Message::WallTime(wall) => return self.wall.read(now, from, wall),
+            Message::WallTime(wall) => return self.read_peer_clock(now, from, wall),
             Message::Indexed(position) => return self.journal.0.reported(now, from, position),
             Message::Journal(bytes) => return self.journal.0.orders.messages.push((from, bytes)),
             Message::Prepare(_) => self.wall.report_at_once(),
@@ -436,6 +436,7 @@ impl Shard {
                 )));
             }
             Request::Books { ask, .. } => Question::Books(Waiting::new(now, ask)),
+            Request::Key { key, ends_reservation, .. } => Question::Key { key, ends_reservation },
             Request::Status { id, .. } => Question::Status { id, in_full: false },
             Request::Inquire { id, .. } => Question::Status { id, in_full: true },
             Request::Clock { .. } => Question::Time { logged: self.log_recent_time(now) },

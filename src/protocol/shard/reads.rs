@@ -33,6 +33,8 @@ pub(super) enum Question {
     Status { id: TxnId, in_full: bool },
     /// A question about the past of named accounts.
     Books(Waiting),
+    /// See [`Request::Key`].
+    Key { key: u128, ends_reservation: bool },
 }
 
 /// A question that waits for its heartbeat round (P5), or for the outcomes of transactions (T6).
@@ -144,10 +146,27 @@ impl Shard {
         }
     }
 
+    /// Ends the oldest reads that wait for a transaction in doubt, so that they take no more than
+    /// half of all places (Q3).
+    fn limit_stuck_reads(&mut self, now: Time) {
+        let excess = self.reads.len().saturating_sub(self.limits.waiting_reads / 2);
+        let confirmed = self.replica.confirmed_round();
+        let is_stuck = |read: &&mut Pending| {
+            read.round.is_some_and(|round| round <= confirmed)
+                && read.deadline + self.timeouts.in_doubt() <= now + self.timeouts.read()
+        };
+        self.reads
+            .iter_mut()
+            .take(excess)
+            .filter(is_stuck)
+            .for_each(|read| read.deadline = read.deadline.min(now));
+    }
+
     pub(super) fn answer_reads(&mut self, now: Time, out: &mut Output) {
         if self.reads.is_empty() && !self.drain.is_active() {
             return;
         }
+        self.limit_stuck_reads(now);
         // Thousands of reads may wait for their round while nothing is locked anywhere.
         let may_drain = self.drain.is_active() || !self.bank.locks().is_empty();
         let (mut waiting, mut served) = (BTreeSet::new(), BTreeSet::new());
@@ -245,6 +264,14 @@ impl Shard {
                     let participants = participants.and_then(|all| all.try_into().ok());
                     Response::Status { request, status, name, participants }
                 })
+            }
+            Question::Key { key, ends_reservation } => {
+                let is_reserved = self
+                    .bank
+                    .reservations()
+                    .get(key)
+                    .is_some_and(|held| held.is_posting || !ends_reservation);
+                Some(Response::Key { request, is_used: is_reserved || self.bank.keys().get(key).is_some() })
             }
             Question::Books(_) => unreachable!("only clients ask about the past"),
             Question::Account { ref account, settled } => {

@@ -1,5 +1,6 @@
 //! Refuses requests that the cluster has no disk space for, before they are proposed.
 
+use crate::ledger::Kind;
 use crate::protocol::bank::command::{self, Command};
 use crate::protocol::paxos::disk_space::record_bytes;
 use crate::protocol::shard::{Input, Output, Shard};
@@ -18,24 +19,38 @@ impl Input {
     }
 }
 
-/// Whether a request starts new transactions, or only lets time pass. All other requests free locks
-/// or space.
-pub(super) fn is_new_work(blocks: &Value) -> bool {
-    let is_new = |block: Result<Command<'_>, _>| {
-        matches!(
-            block,
-            Ok(Command::Transfers { .. }
-                | Command::Prepare { .. }
-                | Command::Transaction { .. }
-                | Command::Ledger(_)
-                | Command::WallTime(_)
-                | Command::Raise(_)
-                | Command::Forget(_)
-                | Command::Clock { .. }
-                | Command::Grow { .. })
-        )
+/// How urgently a request needs space. The reserve of a full log runs out for one after the other.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    /// It starts transactions, or only lets time pass.
+    NewWork,
+    /// It raises the shard's time, so that the books can be read.
+    Reading,
+    /// It freezes an account or changes its limit.
+    Restriction,
+    /// It frees locks or space.
+    Release,
+}
+
+fn urgency(blocks: &Value) -> Urgency {
+    let of_block = |block| match block {
+        Command::Ledger(block)
+            if block.entries().all(|entry| matches!(entry.kind, Kind::Freeze(_) | Kind::Limit(_))) =>
+        {
+            Urgency::Restriction
+        }
+        Command::Raise(_) => Urgency::Reading,
+        Command::Transfers { .. }
+        | Command::Prepare { .. }
+        | Command::Transaction { .. }
+        | Command::Ledger(_)
+        | Command::WallTime(_)
+        | Command::Forget(_)
+        | Command::Clock { .. }
+        | Command::Grow { .. } => Urgency::NewWork,
+        _ => Urgency::Release,
     };
-    command::blocks(&blocks.0).any(is_new)
+    command::blocks(&blocks.0).flatten().map(of_block).min().unwrap_or(Urgency::Release)
 }
 
 impl Shard {
@@ -52,11 +67,18 @@ impl Shard {
     /// no effect.
     pub(super) fn refuse_for_space(&mut self, now: Time, out: &mut Output) {
         let Some(space) = self.replica.space_to_propose(now, &out.paxos) else { return };
+        let reserve = self.limits.reserve_bytes;
         let mut spent = 0;
         let refused = self.requests.refuse(|queued| {
             let cost = record_bytes(&queued.blocks);
             // The last request that finds space may use part of the reserve.
-            let may = !is_new_work(&queued.blocks) || spent < space.new_work;
+            let may = spent < space.new_work
+                || match urgency(&queued.blocks) {
+                    Urgency::NewWork => false,
+                    Urgency::Reading => spent + cost + reserve / 4 <= space.shared,
+                    Urgency::Restriction => spent + cost + reserve / 6 <= space.shared,
+                    Urgency::Release => true,
+                };
             if may && spent + cost <= space.total {
                 spent += cost;
                 return None;

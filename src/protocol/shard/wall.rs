@@ -2,8 +2,12 @@
 //!
 //! Stamps never fall, so one clock in the year 2090 would date the whole bank for good. The servers
 //! of a cluster therefore tell each other what their clocks show, and a leader uses the latest time
-//! that a majority of the clocks has reached. A reading from the network is older than it seems,
-//! which errs towards the past. Nothing protects a cluster in which most clocks are wrong.
+//! that a majority of the clocks has reached. Nothing protects a cluster in which most clocks are
+//! wrong.
+//!
+//! A reading that has waited in a socket, as during a pause of the leader, looks like a clock that
+//! was set back. So one that is behind both this server's clock and the peer's last reading counts
+//! only when a later one confirms it.
 //!
 //! A leader without recent readings of a majority lets the requests wait that need the time. It
 //! could decide nothing without that majority anyway.
@@ -23,6 +27,8 @@ use crate::types::{NodeId, Time};
 /// Servers send a reading once in the shortest election time-out, and it counts for so many of the
 /// receiver's.
 const READING_LIFETIME: u32 = 5;
+/// Readings agree if they differ by at most this, or by two heartbeat intervals.
+const MIN_TOLERANCE: Duration = Duration::from_millis(100);
 
 /// The time that a clock showed, in nanoseconds since 1970, and when this server learned that.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -43,6 +49,8 @@ impl Reading {
 pub(super) struct WallClocks {
     /// The last reading of each clock, this server's own included.
     readings: BTreeMap<NodeId, Reading>,
+    /// Readings that may be stale, and wait for a confirmation.
+    suspects: BTreeMap<NodeId, Reading>,
     /// When this server tells the others next.
     report_due: Time,
     /// When this leader may next propose to end reservations.
@@ -54,10 +62,6 @@ pub(super) struct WallClocks {
 }
 
 impl WallClocks {
-    pub(super) fn read(&mut self, now: Time, server: NodeId, wall: u64) {
-        self.readings.insert(server, Reading { wall, at: now });
-    }
-
     /// Lets this turn report the clock, because a candidate that has just started knows none.
     pub(super) fn report_at_once(&mut self) {
         self.report_due = Time::default();
@@ -65,6 +69,45 @@ impl WallClocks {
 }
 
 impl Shard {
+    /// Notes what this server's clock shows. If it has leapt, the machine may have slept while its
+    /// timers stood still, so the other readings are older than they seem.
+    pub(super) fn read_own_clock(&mut self, now: Time, wall: u64) {
+        let before = self.wall.readings.insert(self.me, Reading { wall, at: now });
+        let leap =
+            before.map_or(0, |before| wall.min(Stamp::MAX_WALL_NANOS).saturating_sub(before.advanced(now)));
+        if Duration::from_nanos(leap) > self.timeouts.election() {
+            self.wall.readings.retain(|server, _| *server == self.me);
+            self.wall.suspects.clear();
+        }
+    }
+
+    pub(super) fn read_peer_clock(&mut self, now: Time, peer: NodeId, wall: u64) {
+        let tolerance = MIN_TOLERANCE.max(2 * self.timeouts.heartbeat()).as_nanos() as u64;
+        let WallClocks { readings, suspects, .. } = &mut self.wall;
+        let expected =
+            [self.me, peer].iter().filter_map(|server| Some(readings.get(server)?.advanced(now))).min();
+        let reading = Reading { wall, at: now };
+        if expected.is_some_and(|expected| wall.saturating_add(tolerance) < expected) {
+            let is_recent =
+                |first: &&Reading| now.since(first.at) <= self.timeouts.election() * READING_LIFETIME;
+            let first = suspects
+                .get(&peer)
+                .filter(is_recent)
+                .filter(|first| first.advanced(now).abs_diff(wall) <= tolerance);
+            match first {
+                None => {
+                    suspects.insert(peer, reading);
+                    return;
+                }
+                // Both may have waited in the socket together.
+                Some(first) if now.since(first.at) < self.pace.election / 2 => return,
+                Some(_) => {}
+            }
+        }
+        suspects.remove(&peer);
+        readings.insert(peer, reading);
+    }
+
     /// What the clock of each server of the cluster shows now, as far as recent readings tell.
     pub fn wall_clocks(&self, now: Time) -> impl Iterator<Item = (NodeId, u64)> + '_ {
         let lifetime = self.timeouts.election() * READING_LIFETIME;
@@ -80,7 +123,7 @@ impl Shard {
     }
 
     /// The latest time that a majority of the clocks has reached.
-    fn agreed_wall_time(&self, now: Time) -> Option<u64> {
+    pub(crate) fn agreed_wall_time(&self, now: Time) -> Option<u64> {
         let mut times: SmallVec<[u64; 8]> = self.wall_clocks(now).map(|(_, wall)| wall).collect();
         times.sort_unstable_by(|one, other| other.cmp(one));
         times.get(self.topology.roster().majority() - 1).copied()

@@ -99,6 +99,8 @@ pub(super) enum Stop {
     NotYet,
     /// It ends with this answer.
     Answer(Outcome),
+    /// It is a transaction that a shard cannot execute at present.
+    Refused(Reason),
 }
 
 /// All operations that were not sent yet.
@@ -132,6 +134,19 @@ impl Admission {
     /// Takes out the operations that waited for an event.
     pub(crate) fn release(&mut self, wait: Wait) -> Vec<Unsent> {
         self.parked.remove(&wait).unwrap_or_default()
+    }
+
+    /// Takes out the transactions up to this tag.
+    pub(crate) fn take_overdue(&mut self, last_tag: u64) -> Vec<(u64, Txn)> {
+        let mut overdue = self.batches.take_overdue(last_tag);
+        let mut stays = |unsent: &Unsent| {
+            let txn = unsent.work.txn().filter(|_| unsent.tag <= last_tag);
+            overdue.extend(txn.map(|txn| (unsent.tag, txn.clone())));
+            txn.is_none()
+        };
+        self.queue.retain(&mut stays);
+        self.parked.values_mut().for_each(|parked| parked.retain(&mut stays));
+        overdue
     }
 
     /// The end of the earliest pause.
@@ -199,15 +214,27 @@ impl Coordinator {
             self.admission.release(Wait::Pause(end)).into_iter().for_each(|u| self.admission.push(u));
         }
         let mut staying = Vec::new();
+        // Transactions of named accounts do not overtake one that waits for a mere probe.
+        let mut keeps_order = false;
         // An operation whose accounts turn out to exist is queued again, and goes on in this turn.
         while let Some(mut unsent) = self.admission.queue.pop_front() {
             let result = match unsent.check {
                 Some(check) => self.prepare_account_check(now, &unsent, check, out),
+                None if keeps_order && unsent.work.txn().is_some_and(|txn| txn.request().is_some()) => {
+                    Err(Stop::NotYet)
+                }
                 None => self.prepare(now, &mut unsent, out),
             };
             match result {
                 Ok(()) => self.go_on(now, unsent, out),
-                Err(Stop::NotYet) => staying.push(unsent),
+                Err(Stop::NotYet) => {
+                    keeps_order |= self.awaits_newer_rules(now, &unsent);
+                    staying.push(unsent);
+                }
+                Err(Stop::Refused(why)) => match unsent.work {
+                    Work::Txn(txn) => self.refuse(now, unsent.tag, txn, why, out),
+                    work => out.answer(unsent.tag, work.unsent(why)),
+                },
                 Err(Stop::Answer(outcome)) => out.answer(unsent.tag, outcome),
             }
         }
@@ -220,7 +247,7 @@ impl Coordinator {
         if let Work::Txn(txn) = &unsent.work {
             let no_session = self.no_session(now).filter(|_| unsent.needs_session());
             if let Some(why) = self.links.obstacle(now, txn.participants()).or(no_session) {
-                return Err(Stop::Answer(txn.unsent(why)));
+                return Err(Stop::Refused(why));
             }
         }
         self.await_level(now, unsent, out)?;
@@ -232,6 +259,11 @@ impl Coordinator {
             return self.check_account(now, unsent, check, out);
         }
         match unsent.work {
+            Work::Read { shard, question: Question::Statement(account, count), .. }
+                if !self.links[shard.index()].has_spare_weight() =>
+            {
+                self.read(now, unsent.tag, shard, Question::Unlocked(account, count), out)
+            }
             Work::Read { shard, question, .. } => self.read(now, unsent.tag, shard, question, out),
             Work::Account { account, shards } => {
                 self.read_account(now, unsent.tag, (account, None), &shards, out)

@@ -43,6 +43,12 @@ trait Batch {
     /// Takes out the transactions of one group, at most `most`, and their tags. A shard gets all
     /// blocks of a group in one request, so they have to fit into a frame.
     fn take_group(&mut self, most: usize, frame_bytes: usize) -> Option<(Contents, Vec<u64>)>;
+
+    /// Takes out all transactions, each with its tag.
+    fn take_all(&mut self, participants: &[ShardId]) -> Vec<(u64, Txn)> {
+        let Some((contents, tags)) = self.take_group(usize::MAX, usize::MAX) else { return Vec::new() };
+        tags.into_iter().enumerate().map(|(i, tag)| (tag, contents.txn(i, participants))).collect()
+    }
 }
 
 impl Batch for Queue<Transfer> {
@@ -110,6 +116,7 @@ impl Batches {
         }
         let (named, end) = (&mut self.named.0, self.others.len());
         let place = match txn.ledger_body() {
+            Some(body) if body.uses_reserve => end,
             Some(body) => {
                 let place = named.find(participants, &body.buckets).unwrap_or_else(|| {
                     named.note_batch(participants, end);
@@ -133,6 +140,20 @@ impl Batches {
         self.others[place].1.push(tag, txn);
     }
 
+    /// Takes out the batches that have a transaction up to this tag.
+    pub(crate) fn take_overdue(&mut self, last_tag: u64) -> Vec<(u64, Txn)> {
+        let is_overdue = |tags: &[u64]| tags.iter().any(|tag| *tag <= last_tag);
+        let mut overdue = Vec::new();
+        for (pair, mut queue) in self.plain.extract_if(.., |(_, queue)| is_overdue(&queue.tags)) {
+            overdue.extend(queue.take_all(&Participants::Pair(pair)));
+        }
+        for (participants, mut queue) in self.others.extract_if(.., |(_, queue)| is_overdue(&queue.tags)) {
+            overdue.extend(queue.take_all(&participants));
+        }
+        self.list_named();
+        overdue
+    }
+
     /// The number of transactions in `others`.
     fn count_others(&self) -> usize {
         self.others.iter().map(|(_, queue)| queue.tags.len()).sum()
@@ -144,7 +165,7 @@ impl Batches {
         named.by_participants.clear();
         named.by_bucket.clear();
         for (place, (participants, queue)) in self.others.iter().enumerate() {
-            if queue.items[0].request().is_some() {
+            if queue.items[0].request().is_some() && !queue.items[0].uses_reserve() {
                 named.note_batch(participants, place);
                 queue
                     .items
@@ -172,33 +193,43 @@ impl Coordinator {
     pub(super) fn form_groups(&mut self, now: Time, out: &mut Output) {
         let own = self.sessions.own();
         let mut batches = std::mem::take(&mut self.admission.batches);
-        let mut form = |participants: &[ShardId], batch: &mut dyn Batch| {
-            if let Some(why) = self.links.obstacle(now, participants).or(self.no_session(now)) {
-                Coordinator::refuse_batch(participants, batch, why, out);
+        let mut refused = Vec::new();
+        let mut form = |participants: &[ShardId], uses_reserve: bool, batch: &mut dyn Batch| {
+            let obstacle = self
+                .links
+                .obstacle(now, participants)
+                .filter(|why| !uses_reserve || *why != Reason::StorageFull);
+            if let Some(why) = obstacle.or(self.no_session(now)) {
+                refused.extend(batch.take_all(participants).into_iter().map(|(tag, txn)| (tag, txn, why)));
             } else if let Some(session) = own {
                 self.number_batch(session, participants, batch);
             }
         };
         let waiting = batches.count_others();
         batches.others.retain_mut(|(participants, queue)| {
-            form(participants, queue);
+            form(participants, queue.items[0].uses_reserve(), queue);
             !queue.tags.is_empty()
         });
         if batches.count_others() != waiting {
             batches.list_named();
         }
         batches.plain.retain_mut(|(pair, queue)| {
-            form(&Participants::Pair(*pair), queue);
+            form(&Participants::Pair(*pair), false, queue);
             !queue.tags.is_empty()
         });
         self.admission.batches = batches;
+        if !refused.is_empty() {
+            // Restrictions come back with a claim to the reserve.
+            refused.into_iter().for_each(|(tag, txn, why)| self.refuse(now, tag, txn, why, out));
+            return self.form_groups(now, out);
+        }
         let wants_session = self.admission.wants_session();
         if !wants_session {
             self.sessions.not_wanted();
         }
         match own {
             None if wants_session => self.sessions.open(now, &mut self.links),
-            Some(session) if self.admission.has_waiting() && self.is_window_stuck(session) => {
+            Some(session) if self.admission.has_waiting() && self.is_window_stuck(now, session) => {
                 self.sessions.renew(now, &mut self.links, out);
             }
             _ => {}
@@ -209,14 +240,6 @@ impl Coordinator {
     /// had room for one for too long.
     pub(super) fn no_session(&self, now: Time) -> Option<Reason> {
         self.sessions.is_hopeless(now, self.timeouts.read()).then_some(Reason::NoSession)
-    }
-
-    fn refuse_batch(participants: &[ShardId], batch: &mut dyn Batch, why: Reason, out: &mut Output) {
-        while let Some((contents, tags)) = batch.take_group(usize::MAX, usize::MAX) {
-            for (i, tag) in tags.into_iter().enumerate() {
-                out.answer(tag, contents.txn(i, participants).unsent(why));
-            }
-        }
     }
 
     /// Forms groups while the window of the session has room. The rest of the batch waits until the
@@ -246,14 +269,18 @@ impl Coordinator {
         end.saturating_sub(self.sessions.next_seq()) as usize
     }
 
-    /// Whether a transaction that waits for a shard without a majority keeps a mark, and with it
-    /// the window, from moving.
-    fn is_window_stuck(&self, session: Session) -> bool {
+    /// Whether a transaction that waits for a shard without a majority, or for a stalled partner,
+    /// keeps a mark, and with it the window, from moving.
+    fn is_window_stuck(&self, now: Time, session: Session) -> bool {
         let next_seq = self.sessions.next_seq();
+        let has_stalled = |shard: &ShardId| self.links[shard.index()].has_stalled(now, &self.timeouts);
         self.links.iter().any(|link| {
             let (first, group_id) = link.oldest(session).unwrap_or((next_seq, 0));
             first + self.limits.session_window <= next_seq
-                && self.groups.get(&group_id).is_some_and(|g| self.lacks_participant(g))
+                && self.groups.get(&group_id).is_some_and(|g| {
+                    self.lacks_participant(g)
+                        || !has_stalled(&link.shard) && g.participants.iter().any(has_stalled)
+                })
         })
     }
 }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use crate::config::rules::LEDGER;
+use crate::config::rules::{LEDGER, RECOVERABLE};
 use crate::config::{Limits, Placement, Timeouts, Topology};
 use crate::ledger::Request;
 use crate::protocol::bank::check_form;
 use crate::protocol::bank::command::Range;
 use crate::protocol::txn::accounts::KnownAccounts;
 use crate::protocol::txn::admission::{Admission, Work};
+use crate::protocol::txn::full_disks::KeyChecks;
 use crate::protocol::txn::group::Group;
 use crate::protocol::txn::io::{Answer, Found, Input, Op, Outcome, Output, Retries};
 use crate::protocol::txn::ledger::AccountReads;
@@ -50,6 +51,7 @@ pub struct Coordinator {
     pub(super) lookups: Lookups,
     pub(super) account_reads: AccountReads,
     pub(super) queries: Queries,
+    pub(super) key_checks: KeyChecks,
     /// Transactions of other coordinators that this one finishes, with their groups (T4).
     pub(super) recovering: BTreeMap<TxnId, u64>,
     pub(super) retirements: Retirements,
@@ -78,6 +80,7 @@ impl Coordinator {
             lookups: Lookups::default(),
             account_reads: AccountReads::default(),
             queries: Queries::default(),
+            key_checks: KeyChecks::default(),
             recovering: BTreeMap::new(),
             retirements: Retirements::default(),
             first_sent: BTreeMap::new(),
@@ -171,6 +174,8 @@ impl Coordinator {
             Input::Response { from, response } => self.on_response(now, from, response, out),
             Input::Connected(server) => self.links.of_server(server).connected(server, true),
             Input::Disconnected(server) => self.on_disconnected(now, server, out),
+            Input::Unsent { to, request } => self.on_unsent(now, to, request, out),
+            Input::GiveUp { last_tag } => self.give_up_overdue(now, last_tag, out),
             Input::Hint(server) => self.links.of_server(server).servers.hint = server,
             Input::Absent(all) => self.links.iter_mut().for_each(|link| link.servers.note_absent(&all)),
             Input::Claim(session) => self.touch_anew(now, session, out),
@@ -222,7 +227,8 @@ impl Coordinator {
     ) {
         self.dormant = false;
         let txn = Txn::ledger(&self.topology, request, user);
-        if self.admission.has_queue() || !self.links.iter().all(|link| link.level.reaches(LEDGER)) {
+        let level = if txn.prefers_newer_rules() { RECOVERABLE } else { LEDGER };
+        if self.admission.has_queue() || !self.links.iter().all(|link| link.level.reaches(level)) {
             return self.accept(now, tag, Work::Txn(txn), out);
         }
         self.look_for(now, txn.participants());
@@ -292,7 +298,10 @@ impl Coordinator {
     }
 
     /// Adds a group, and a task for each participant that asks it to execute or to vote.
-    pub(super) fn begin_group(&mut self, group: Group) -> u64 {
+    pub(super) fn begin_group(&mut self, mut group: Group) -> u64 {
+        let has_level = |shard: &ShardId| self.links[shard.index()].level.reaches(RECOVERABLE);
+        group.is_recoverable =
+            group.contents.request(0).is_some() && group.participants.iter().all(has_level);
         for shard in &group.participants {
             self.links.add_task(*shard, TaskKind::Execute { group: self.next_group });
         }
@@ -301,6 +310,7 @@ impl Coordinator {
 
     /// Answers a read, and tells when it was first sent.
     pub(super) fn answer_read(&mut self, tag: u64, outcome: Outcome, out: &mut Output) {
+        let outcome = self.key_checks.conclude(tag, outcome);
         let first_sent = self.first_sent.remove(&tag);
         out.answers.push(Answer { tag, outcome, first_sent, retries: Retries::default() });
     }

@@ -16,7 +16,7 @@ impl Coordinator {
         } else if group.all_voted() {
             self.decide(now, group_id, out);
         } else if let Some(why) = self.obstacle_of(now, group) {
-            self.evaluate_stalled(group_id, why, out);
+            self.evaluate_stalled(now, group_id, why, out);
         }
     }
 
@@ -26,6 +26,9 @@ impl Coordinator {
         let commits = verdicts.iter().all(|verdict| *verdict == Verdict::Commit);
         if !commits {
             self.repeat_failed(now, group_id, out);
+            for i in (0..verdicts.len()).filter(|i| verdicts[*i] == Verdict::Abort(Reason::StorageFull)) {
+                self.follow_refusal(now, group_id, i, out);
+            }
         }
         let group = self.groups.get_mut(&group_id).expect("it was just read");
         if commits && group.contents.request(0).is_none() {

@@ -40,6 +40,10 @@ pub(super) struct Group {
     pub participants: Vec<ShardId>,
     /// Empty if this group recovers a transaction, because fences and outcomes do not need it.
     pub contents: Contents,
+    /// See [`Contents::bytes`].
+    pub contents_bytes: usize,
+    /// Whether named accounts take the form of level 6. All copies must have the same form (T2).
+    pub is_recoverable: bool,
     /// What the id stands for, if a client chose it. The group then has one transaction.
     pub name: Option<Fingerprint>,
     pub tags: Vec<u64>,
@@ -67,6 +71,8 @@ impl Group {
         Group {
             range,
             told: vec![Told::Nothing; tags.len()],
+            contents_bytes: contents.bytes(),
+            is_recoverable: false,
             contents,
             name: None,
             tags,
@@ -294,7 +300,7 @@ impl Group {
     /// Appends the blocks that ask a participant to execute the transactions, or to vote on them.
     /// Returns their number.
     pub(crate) fn put_execute(&self, topology: &Topology, link: &ShardLink, out: &mut Vec<u8>) -> usize {
-        self.contents.put(topology, self.range, &self.participants, link, out)
+        self.contents.put(topology, self.range, &self.participants, link, self.is_recoverable, out)
     }
 
     pub(crate) fn put_fence(&self, out: &mut Vec<u8>) {
@@ -323,7 +329,7 @@ impl Group {
     pub(crate) fn block_bytes(&self) -> usize {
         let count = self.range.count as usize;
         let outcome = command::transfers_bytes(count) + count.div_ceil(8);
-        outcome.max(self.contents.bytes())
+        outcome.max(self.contents_bytes)
     }
 }
 

@@ -169,6 +169,16 @@ pub enum Input {
     /// The connection was closed, or could not be opened. Requests that were sent on it may or may
     /// not have arrived.
     Disconnected(NodeId),
+    /// The buffer of the connection had no room for this request, so it was not sent (Q1).
+    Unsent {
+        to: NodeId,
+        request: u64,
+    },
+    /// Nobody waits any longer for the operations up to this tag, so no transaction among them may
+    /// begin to take effect (Q2). Later operations have higher tags.
+    GiveUp {
+        last_tag: u64,
+    },
     /// The server to ask first in its shard. If the shard has no leader, this server campaigns.
     Hint(NodeId),
     /// These servers of the bank are said to be down, and no others. That only shortens searches.

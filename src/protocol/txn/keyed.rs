@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use crate::config::Topology;
 use crate::protocol::bank::command::Keyed;
-use crate::protocol::bank::keys::{KeyAnswer, ONLY_KNOWN, ShardTime, hash_contents};
+use crate::protocol::bank::keys::{KeyAnswer, ONLY_KNOWN, ShardTime, hash_contents, hash_key};
 use crate::protocol::bank::reservations::{Deadline, Intent};
 use crate::protocol::bank::{Status, transaction};
 use crate::protocol::txn::admission::{Stop, Unsent, Work};
@@ -69,6 +69,10 @@ impl Key {
     /// The shard that remembers the key.
     pub(crate) fn home(&self) -> ShardId {
         self.home
+    }
+
+    pub(crate) fn hashed(&self) -> u128 {
+        hash_key(self.account, &self.text)
     }
 
     /// The form in which the key reaches that shard.

@@ -20,6 +20,10 @@ use crate::protocol::txn::message;
 use crate::protocol::txn::transaction::Participants;
 use crate::types::{Reason, ShardId, Time};
 
+/// The sum of amounts from which a transaction across shards begins with a dry run (L7). A table
+/// full of locks for smaller ones claims less than half of the largest balance.
+const DRY_RUN_AMOUNT: u128 = 1 << 43;
+
 /// A valid request of named accounts, and the user who made it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct LedgerBody {
@@ -29,7 +33,12 @@ pub(super) struct LedgerBody {
     /// left the cache.
     pub block_bytes: usize,
     /// Whether it freezes an account or changes its limit.
-    is_restriction: bool,
+    pub is_restriction: bool,
+    /// Whether it is such a request that a full shard has refused once.
+    pub uses_reserve: bool,
+    pub needs_dry_run: bool,
+    /// Whether it is sent in another form to shards of level 6.
+    pub prefers_newer_rules: bool,
     /// The buckets of the accounts that it concerns. A bank with one shard needs none.
     pub buckets: SmallVec<[u16; 8]>,
 }
@@ -73,15 +82,32 @@ impl LedgerBody {
         }
         let block_bytes = command::ledger_bytes(participants.len(), &request, &user);
         let is_restriction = matches!(request.kind(), Kind::Freeze(_) | Kind::Limit(_));
-        (LedgerBody { request, user, block_bytes, is_restriction, buckets }, participants)
+        let across = if participants.len() > 1 { request.transfers() } else { &[] };
+        let needs_dry_run = across.iter().map(|one| u128::from(one.amount.0)).sum::<u128>() >= DRY_RUN_AMOUNT;
+        let prefers_newer_rules = needs_dry_run || across.len() > 1;
+        let body = LedgerBody {
+            request,
+            user,
+            block_bytes,
+            is_restriction,
+            uses_reserve: false,
+            needs_dry_run,
+            prefers_newer_rules,
+            buckets,
+        };
+        (body, participants)
     }
 
-    /// Appends the entry for one participant. `None` stands for the only one.
+    /// Appends the entry for a participant below level 6, or with `None` the whole one (R2).
     pub(super) fn put(&self, topology: &Topology, shard: Option<ShardId>, out: &mut Vec<u8>) {
         let is_own = |t: &NamedTransfer| {
             shard.is_none_or(|shard| homes(&topology.placement(), t).any(|home| home == shard))
         };
+        let start = out.len();
         command::put_entry(out, &self.request, &self.user, is_own);
+        if self.needs_dry_run && shard.is_none() {
+            command::set_dry_run(&mut out[start..]);
+        }
     }
 }
 
@@ -109,6 +135,19 @@ impl Group {
     /// undecided (L6).
     pub(super) fn is_restriction(&self, i: usize) -> bool {
         self.contents.ledger(i).is_some_and(|body| body.is_restriction)
+    }
+
+    /// Whether the group is a restriction that may use the reserve of a full log.
+    pub(super) fn uses_reserve(&self) -> bool {
+        self.contents.ledger(0).is_some_and(|body| body.uses_reserve)
+    }
+
+    /// Whether transaction `i` was a dry run that no shard has objected to (L7).
+    pub(super) fn has_passed_dry_run(&self, i: usize) -> bool {
+        let is_consent = |vote| matches!(vote, Status::Contended | Status::Aborted(Reason::LockContention));
+        self.is_recoverable
+            && self.contents.ledger(i).is_some_and(|body| body.needs_dry_run)
+            && self.votes.iter().flatten().all(|votes| is_consent(votes[i]))
     }
 
     /// The first cause for which a shard has declined transaction `i`.

@@ -10,7 +10,7 @@
 
 use std::slice;
 
-use crate::config::rules::{EXTENDED, LEDGER};
+use crate::config::rules::{EXTENDED, LEDGER, RECOVERABLE};
 use crate::ledger::Unread;
 use crate::protocol::txn::admission::{Stop, Unsent, Work};
 use crate::protocol::txn::coordinator::Coordinator;
@@ -58,6 +58,7 @@ impl KnownLevel {
 }
 
 /// The level that the next step of an operation needs.
+#[derive(Clone, Copy)]
 struct Requirement<'a> {
     shards: &'a [ShardId],
     level: u32,
@@ -86,9 +87,37 @@ impl Requirement<'_> {
 }
 
 impl Coordinator {
+    /// The level that an operation needs. Once all shards that matter have it, some operations find
+    /// out whether they have level 6, too.
+    fn requirement<'a>(&self, unsent: &'a Unsent) -> Requirement<'a> {
+        let needed = Requirement::of(unsent);
+        let prefers_newer = match &unsent.work {
+            Work::Txn(txn) => txn.prefers_newer_rules(),
+            Work::Query { query, .. } => query.cursor().is_some(),
+            _ => false,
+        };
+        match prefers_newer && self.links_below(needed).next().is_none() {
+            true => Requirement { level: RECOVERABLE, is_optional: true, is_everywhere: false, ..needed },
+            false => needed,
+        }
+    }
+
+    /// Whether a transaction has only just asked its leaders for level 6.
+    pub(super) fn awaits_newer_rules(&self, now: Time, unsent: &Unsent) -> bool {
+        unsent.work.txn().is_some()
+            && now.since(unsent.since) < self.timeouts.election()
+            && self.requirement(unsent).level == RECOVERABLE
+    }
+
     /// The links to those shards that are not known to have the level that an operation needs.
     pub(super) fn links_below_level(&self, unsent: &Unsent) -> impl Iterator<Item = &ShardLink> + Clone {
-        let Requirement { shards, level, is_everywhere, .. } = Requirement::of(unsent);
+        self.links_below(self.requirement(unsent))
+    }
+
+    fn links_below(
+        &self,
+        Requirement { shards, level, is_everywhere, .. }: Requirement<'_>,
+    ) -> impl Iterator<Item = &ShardLink> + Clone {
         let all = if is_everywhere { &self.links[..] } else { &[] };
         let is_below = move |link: &&ShardLink| !link.level.reaches(level);
         let others =
@@ -99,7 +128,7 @@ impl Coordinator {
     /// Lets an operation go on if its shards have the level that it needs, or if it can do without.
     /// Otherwise asks their leaders again.
     pub(super) fn await_level(&mut self, now: Time, unsent: &Unsent, out: &mut Output) -> Result<(), Stop> {
-        let Requirement { level, is_optional, is_everywhere, .. } = Requirement::of(unsent);
+        let Requirement { level, is_optional, is_everywhere, .. } = self.requirement(unsent);
         let is_overdue = now.since(unsent.since) >= self.timeouts.read();
         if is_overdue && is_everywhere {
             // The search may need longer to show that a shard has no majority, and it would begin
@@ -123,13 +152,20 @@ impl Coordinator {
             return Err(Stop::Answer(unsent.work.unsent(Reason::NoQuorum)));
         }
         for shard in below().map(|link| link.shard).collect::<Vec<_>>() {
+            // Each such operation needs an answer of its own, so it does not wait for the next
+            // interval.
+            let known = &mut self.links[shard.index()].level;
+            if level == RECOVERABLE && known.waiting_since.is_none() && known.last_probe < unsent.first_probe
+            {
+                known.next_question = now;
+            }
             self.ask_for_level(now, shard, level, out);
         }
         Err(Stop::NotYet)
     }
 
     /// Asks the leader of a shard whose rules were below this level when it last reported them.
-    fn ask_for_level(&mut self, now: Time, shard: ShardId, level: u32, out: &mut Output) {
+    pub(super) fn ask_for_level(&mut self, now: Time, shard: ShardId, level: u32, out: &mut Output) {
         let link = &mut self.links[shard.index()];
         let is_due = !link.level.reaches(level) && link.level.next_question <= now;
         let Some(leader) = link.leader().filter(|_| is_due) else { return };

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::config::Timeouts;
 use crate::protocol::bank::{BlockResult, Status};
 use crate::protocol::txn::clock::ShardClock;
 use crate::protocol::txn::levels::KnownLevel;
@@ -67,6 +68,11 @@ pub(crate) enum Question {
     Status(TxnId),
     /// The last transfers of an account, at most so many.
     Statement(AccountId, u32),
+    /// A read that waits for the locks on an account before such a statement is asked for.
+    Unlocked(AccountId, u32),
+    /// Whether the key of a numbered account is used: see
+    /// [`KeyChecks`](super::full_disks::KeyChecks).
+    Key,
     /// The state of a named account: see [`AccountReads`](super::ledger::AccountReads).
     Account,
     /// A round of a question about the past: see [`Queries`](super::queries::Queries).
@@ -172,6 +178,8 @@ pub(super) struct ShardLink {
     pub ready: BTreeSet<(TaskKind, TaskId)>,
     /// Task ids by group.
     by_group: BTreeSet<(u64, TaskId)>,
+    /// The [weight](Question::weight) of all tasks.
+    weight: usize,
     /// Requests on their way, by number. In each of the two maps, later requests expire later.
     /// Reads may wait for a lock (T6), so they have more time than all others.
     pub sent: BTreeMap<u64, SentRequest>,
@@ -207,6 +215,7 @@ impl ShardLink {
             tasks: BTreeMap::new(),
             ready: BTreeSet::new(),
             by_group: BTreeSet::new(),
+            weight: 0,
             sent: BTreeMap::new(),
             sent_reads: BTreeMap::new(),
             late: BTreeMap::new(),
@@ -222,6 +231,7 @@ impl ShardLink {
     pub(crate) fn add(&mut self, id: TaskId, kind: TaskKind) {
         self.tasks.insert(id, Task { kind, copies: 0, in_flight: false });
         self.ready.insert((kind, id));
+        self.weight += kind.weight();
         self.by_group.extend(kind.group().map(|group| (group, id)));
     }
 
@@ -235,6 +245,7 @@ impl ShardLink {
     /// Removes a task that was answered or that nobody waits for.
     pub(crate) fn remove(&mut self, id: TaskId) -> Option<Task> {
         let task = self.tasks.remove(&id)?;
+        self.weight -= task.kind.weight();
         self.ready.remove(&(task.kind, id));
         if let Some(group) = task.kind.group() {
             self.by_group.remove(&(group, id));
@@ -292,6 +303,19 @@ impl ShardLink {
     pub(crate) fn weight_sent(&self) -> usize {
         let tasks = self.sent_reads.values().flat_map(|sent| &sent.tasks).filter_map(|id| self.tasks.get(id));
         tasks.map(|task| task.kind.weight()).sum()
+    }
+
+    /// Whether a question with a weight may wait for locks at the leader. Half of the weight is
+    /// kept for questions that have done their waiting in a round without one (Q3).
+    pub(crate) fn has_spare_weight(&self) -> bool {
+        self.weight < Question::MAX_WEIGHT / 2
+    }
+
+    /// Whether the shard has no known leader, or one that has left a request unanswered for an
+    /// election time-out.
+    pub(crate) fn has_stalled(&self, now: Time, timeouts: &Timeouts) -> bool {
+        let is_old = |sent: &SentRequest| sent.until + timeouts.election() <= now + timeouts.unreachable();
+        self.leader().is_none() || self.sent.values().next().is_some_and(is_old)
     }
 
     /// Takes out a request that was answered or given up.

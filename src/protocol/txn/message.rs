@@ -41,6 +41,9 @@ pub enum Request {
     Account { request: u64, account: Account, settled: Option<Stamp> },
     /// One step of a question about the past of named accounts.
     Books { request: u64, ask: Ask },
+    /// Asks a shard of level 6 whether an attempt has taken the key of a numbered account with this
+    /// hash. An open reservation does not count for a request that would end it.
+    Key { request: u64, key: u128, ends_reservation: bool },
 }
 
 /// The steps of a question about the past (J4).
@@ -53,6 +56,10 @@ pub enum Ask {
     /// Answer for a moment that some shard or clock has reached. Without one, the shard chooses it,
     /// because no other shard is asked.
     Read { query: Arc<Query>, at: Option<Stamp> },
+    /// Like `Read`, for a stream with a [cursor](Query::cursor), from level 6 on. If the cursor
+    /// follows the last restore and is no stamp of this shard's journal, the page begins with that
+    /// restore (J5).
+    Resume { query: Arc<Query>, at: Stamp },
 }
 
 impl Ask {
@@ -60,6 +67,7 @@ impl Ask {
         match self {
             Ask::Watch { .. } => true,
             Ask::Time(query) => query.is_valid(),
+            Ask::Resume { query, at } => query.cursor().is_some() && *at <= Stamp::MAX,
             Ask::Read { query, at } => query.is_valid() && at.is_none_or(|at| at <= Stamp::MAX),
         }
     }
@@ -85,6 +93,7 @@ impl Request {
             | Request::ReadFull { request, .. }
             | Request::Statement { request, .. }
             | Request::Account { request, .. }
+            | Request::Key { request, .. }
             | Request::Books { request, .. }
             | Request::Probe { request, .. } => *request,
         }
@@ -123,6 +132,8 @@ pub enum Response {
     Account { request: u64, info: Result<Box<AccountInfo>, Reason> },
     /// The answer to [`Request::Books`].
     Books { request: u64, told: Box<Result<Told, Unread>> },
+    /// The answer to [`Request::Key`].
+    Key { request: u64, is_used: bool },
 }
 
 impl Response {
@@ -138,6 +149,7 @@ impl Response {
             | Response::FullBalance { request, .. }
             | Response::Statement { request, .. }
             | Response::Account { request, .. }
+            | Response::Key { request, .. }
             | Response::Books { request, .. }
             | Response::Unsure { request } => *request,
         }

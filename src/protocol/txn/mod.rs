@@ -29,14 +29,14 @@
 //! new kind of transaction is a new `Body` in `transaction.rs`, and an operation that `submit`
 //! turns into it.
 //!
-//! If a shard has no majority or no space, `unavailable.rs` decides what the client hears.
-//! `ledger.rs` routes the transactions of named accounts, and finds their stamps. `queries.rs`
-//! answers questions about their past.
-//! `repetition.rs` repeats transfers that failed through no fault of their own.
-//! `recovery.rs` finishes the transactions of dead coordinators, `lookup.rs` answers questions
-//! about ids, `sessions.rs` keeps the sessions, and `retire.rs` ends them. All of them reach the
-//! shards through `Links`. Each link (`link.rs`) keeps the tasks of one shard and the requests on
-//! their way, and `servers.rs` looks for the shard's leader.
+//! If a shard has no majority or no space, `unavailable.rs` and `full_disks.rs` decide what the
+//! client hears. `flow.rs` holds transactions back while a shard has enough to do. `ledger.rs`
+//! routes the transactions of named accounts, and finds their stamps. `queries.rs` answers
+//! questions about their past. `repetition.rs` repeats transfers that failed through no fault of
+//! their own. `recovery.rs` finishes the transactions of dead coordinators, `lookup.rs` answers
+//! questions about ids, `sessions.rs` keeps the sessions, and `retire.rs` ends them. All of them
+//! reach the shards through `Links`. Each link (`link.rs`) keeps the tasks of one shard and the
+//! requests on their way, and `servers.rs` looks for the shard's leader.
 //!
 //! # Invariants
 //!
@@ -65,6 +65,8 @@ mod batch;
 mod clock;
 mod coordinator;
 mod decide;
+mod flow;
+mod full_disks;
 mod group;
 mod io;
 mod keyed;

@@ -1,16 +1,17 @@
 //! Questions about the past of named accounts, which may concern several shards (J4).
 //!
-//! A statement or a look-up needs one shard, which chooses the moment itself. All others take two
-//! rounds. First, each shard tells its time. Then each one answers for the highest of these times,
-//! and the coordinator joins the answers. A single round would not do, because an acknowledged
-//! transfer may have its stamp from a shard that is not asked. A consumer that waits for the stream
-//! has a round before these, which ends as soon as the time of any shard moves.
+//! A statement or a look-up needs one shard, which chooses the moment itself. While many questions
+//! are under way, it first waits for locks in a round of its own (Q3). All others take two rounds.
+//! First, each shard tells its time. Then each one answers for the highest of these times, and the
+//! coordinator joins the answers. A single round would not do, because an acknowledged transfer may
+//! have its stamp from a shard that is not asked. A consumer that waits for the stream has a round
+//! before these, which ends as soon as the time of any shard moves.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::config::Placement;
-use crate::config::rules::LEDGER;
+use crate::config::rules::{LEDGER, RECOVERABLE};
 use crate::ledger::{Balances, Books, ListCursor, Page, Query, Reading, Stamp, Unread};
 use crate::protocol::txn::coordinator::Coordinator;
 use crate::protocol::txn::io::{Outcome, Output};
@@ -55,6 +56,10 @@ pub(super) fn concerns(query: &Query, placement: &Placement, shard: ShardId) -> 
     }
 }
 
+fn has_one_account(query: &Query) -> bool {
+    matches!(query, Query::Statement { .. } | Query::Lookup { .. })
+}
+
 impl Coordinator {
     pub(super) fn begin_query(
         &mut self,
@@ -65,7 +70,9 @@ impl Coordinator {
         out: &mut Output,
     ) {
         let ask = match *query {
-            Query::Statement { .. } | Query::Lookup { .. } => Ask::Read { query: query.clone(), at: None },
+            _ if has_one_account(&query) && self.links[shards[0].index()].has_spare_weight() => {
+                Ask::Read { query: query.clone(), at: None }
+            }
             Query::Stream { selection, wait_ms: wait_ms @ 1.. } => {
                 Ask::Watch { from: selection.from, wait_ms }
             }
@@ -89,7 +96,8 @@ impl Coordinator {
             return self.end_query(tag, join(open, self.links.len()), out);
         }
         (open.asked, open.missing) = (shards.len(), shards.len());
-        let question = Question::Books { is_large: matches!(open.ask, Ask::Read { .. }) };
+        let question =
+            Question::Books { is_large: matches!(open.ask, Ask::Read { .. } | Ask::Resume { .. }) };
         self.queries.0.insert(tag, open);
         if let Some(shard) = shards.iter().find(|shard| !self.begin_read(now, tag, **shard, question)) {
             self.on_told(now, tag, Err(Unread::NoMajority(*shard)), out);
@@ -117,8 +125,12 @@ impl Coordinator {
                 let (ask, shards) = (Ask::Time(open.query.clone()), open.shards.clone());
                 self.begin_round(now, tag, Open { ask, ..open }, &shards, out);
             }
+            Ask::Time(_) if has_one_account(&open.query) => {
+                let (ask, shards) = (Ask::Read { query: open.query.clone(), at: None }, open.shards.clone());
+                self.begin_round(now, tag, Open { ask, ..open }, &shards, out);
+            }
             Ask::Time(_) => self.choose_moment(now, tag, open, out),
-            Ask::Read { .. } => self.end_query(tag, join(open, self.links.len()), out),
+            Ask::Read { .. } | Ask::Resume { .. } => self.end_query(tag, join(open, self.links.len()), out),
         }
     }
 
@@ -143,7 +155,12 @@ impl Coordinator {
         if let Query::Accounts { first, .. } = *open.query {
             shards.retain(|shard| *shard == first.shard);
         }
-        open.ask = Ask::Read { query: open.query.clone(), at: Some(at) };
+        let query = open.query.clone();
+        open.ask =
+            match query.cursor().is_some() && self.links.iter().all(|link| link.level.reaches(RECOVERABLE)) {
+                true => Ask::Resume { query, at },
+                false => Ask::Read { query, at: Some(at) },
+            };
         self.begin_round(now, tag, open, &shards, out);
     }
 

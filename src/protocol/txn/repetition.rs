@@ -129,7 +129,7 @@ impl Coordinator {
             // So does one for whose key there may be room once others are decided.
             let waits = group.key_answer(i) == Some(KeyAnswer::Pending) || group.may_lack_room(i);
             let patience = if waits { self.timeouts.read() } else { PATIENCE };
-            if group.never_executed(i) {
+            if group.never_executed(i) || group.has_passed_dry_run(i) {
                 self.repeat(now, group_id, i);
             } else if waits || group.is_contended(i) {
                 let (tag, first_sent) = (group.tags[i], group.first_sent.unwrap_or(now));
@@ -157,6 +157,9 @@ impl Coordinator {
     fn next_attempt(&self, now: Time, group_id: u64, i: usize) -> Unsent {
         let group = &self.groups[&group_id];
         let mut txn = group.txn(i);
+        if group.has_passed_dry_run(i) {
+            txn.pass_dry_run();
+        }
         if let Some((key, _)) = txn.key_mut() {
             key.refused(group.may_lack_room(i));
         }

@@ -13,7 +13,7 @@ use crate::protocol::txn::message::{Refusal, Response};
 use crate::types::{NodeId, Reason, ShardId, Time};
 
 /// How long a coordinator sends nothing to a shard whose leader was busy.
-const BUSY_PAUSE: Duration = Duration::from_millis(5);
+pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(5);
 
 impl Coordinator {
     pub(super) fn on_response(&mut self, now: Time, from: NodeId, response: Response, out: &mut Output) {
@@ -189,6 +189,12 @@ impl Coordinator {
         let Some(TaskKind::Read { tag, question }) = kind else { return };
         let shard = self.links[index].shard;
         match response {
+            Response::Balance { balance: Ok(_), .. } if let Question::Unlocked(account, count) = question => {
+                self.links
+                    .add_task(shard, TaskKind::Read { tag, question: Question::Statement(account, count) });
+            }
+            Response::Key { is_used: true, .. } => self.answer_read(tag, Outcome::Unknown, out),
+            Response::Key { .. } => self.answer_read(tag, Outcome::Aborted(Reason::StorageFull), out),
             Response::Balance { balance, .. } => self.on_balance(tag, question, balance, 0, out),
             Response::FullBalance { balance, reserved, .. } => {
                 self.on_balance(tag, question, Ok(balance), reserved, out);

@@ -1,5 +1,6 @@
 //! Turns tasks into requests, and decides when they are sent.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::config::rules::EXTENDED;
@@ -15,14 +16,15 @@ use crate::types::{NodeId, Time, Value};
 const OUTCOME_DELAY: Duration = Duration::from_millis(1);
 
 impl Coordinator {
-    /// Sends the waiting tasks of one shard to its leader, in as few requests as possible.
-    pub(super) fn flush(&mut self, now: Time, index: usize, out: &mut Output) {
+    /// Sends the waiting tasks of one shard to its leader, in as few requests as possible. The
+    /// `held` groups stay behind.
+    pub(super) fn flush(&mut self, now: Time, index: usize, held: &BTreeSet<u64>, out: &mut Output) {
         if self.links[index].pause > now {
             return;
         }
         self.links[index].pause = Time::default();
         let Some(leader) = self.links[index].leader() else { return };
-        let due = self.due(now, index);
+        let due = self.due(now, index, held);
         if due.is_empty() {
             return;
         }
@@ -41,8 +43,11 @@ impl Coordinator {
                 TaskKind::Expire { session } => self.retirements.get(session).block_bytes(),
                 kind => kind.group().map_or(64, |g| self.groups[&g].block_bytes()),
             };
-            // A leader without room for a session refuses the whole request.
-            let alone = matches!(kind, TaskKind::OpenFor { .. });
+            // A leader without room for a session or for new work refuses the whole request.
+            let alone = match kind {
+                TaskKind::Execute { group } => self.groups[&group].uses_reserve(),
+                kind => matches!(kind, TaskKind::OpenFor { .. }),
+            };
             if alone || frame.blocks.len() + frame.noted_bytes + bytes > self.limits.frame_bytes {
                 self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
             }
@@ -113,6 +118,8 @@ impl Coordinator {
                 Request::Read { request, account, local: false }
             }
             Question::Statement(account, count) => Request::Statement { request, account, count },
+            Question::Unlocked(account, _) => Request::Read { request, account, local: false },
+            Question::Key => self.key_checks.request(tag, request),
             Question::Account => self.account_reads.request(tag, request),
             Question::Books { .. } => self.queries.request(tag, request),
             // Leaders with older rules do not know this request.
@@ -132,7 +139,7 @@ impl Coordinator {
     }
 
     /// The tasks of one shard that may be sent now. Outcomes alone wait a little for other tasks.
-    fn due(&mut self, now: Time, index: usize) -> Vec<(TaskKind, TaskId)> {
+    fn due(&mut self, now: Time, index: usize, held: &BTreeSet<u64>) -> Vec<(TaskKind, TaskId)> {
         let link = &self.links[index];
         // Counted only if there are any.
         let mut weight = None;
@@ -147,7 +154,7 @@ impl Coordinator {
             .ready
             .iter()
             .copied()
-            .filter(|(kind, _)| self.may_send(*kind) && has_room(*kind))
+            .filter(|(kind, _)| self.may_send(*kind, held) && has_room(*kind))
             .partition(|(kind, _)| matches!(kind, TaskKind::Outcome { .. }));
         let link = &mut self.links[index];
         if outcomes.is_empty() {
@@ -163,8 +170,9 @@ impl Coordinator {
         [outcomes, others].concat()
     }
 
-    fn may_send(&self, kind: TaskKind) -> bool {
+    fn may_send(&self, kind: TaskKind, held: &BTreeSet<u64>) -> bool {
         let group = match kind {
+            TaskKind::Execute { group } if held.contains(&group) => return false,
             TaskKind::Execute { group } => &self.groups[&group],
             // A session cannot expire while one shard is unreachable, and closing it would only
             // fill the logs. Nobody looks for the leader of a shard that has answered already.

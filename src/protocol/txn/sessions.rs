@@ -112,7 +112,11 @@ impl SessionPool {
         let in_turn = || first.iter().chain(behind);
         let usable = |link: &&ShardLink| link.servers.reach != Reach::NoQuorum && link.full_until <= now;
         let with_leader = in_turn().find(|link| link.leader().is_some() && link.full_until <= now);
-        let Some(shard) = with_leader.or(in_turn().find(usable)).map(|link| link.shard) else { return };
+        // A full shard opens a session in its reserve.
+        let full = || in_turn().find(|link| link.leader().is_some());
+        let Some(shard) = with_leader.or(in_turn().find(usable)).or_else(full).map(|link| link.shard) else {
+            return;
+        };
         self.own = OwnSession::Requested(shard);
         links.ask(now, shard, TaskKind::Open);
     }

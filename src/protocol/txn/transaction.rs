@@ -20,6 +20,7 @@ use crate::protocol::txn::io::Outcome;
 use crate::protocol::txn::keyed::Key;
 use crate::protocol::txn::ledger::{self, LedgerBody};
 use crate::protocol::txn::link::ShardLink;
+use crate::protocol::txn::message;
 use crate::types::{AccountId, KeyText, Reason, ShardId, Transfer, Transfers, TxnId};
 
 /// The shards that take part in a transaction, in ascending order.
@@ -222,6 +223,33 @@ impl Txn {
         self.ledger_body().map(|body| &*body.request)
     }
 
+    pub(crate) fn prefers_newer_rules(&self) -> bool {
+        self.ledger_body().is_some_and(|body| body.prefers_newer_rules)
+    }
+
+    pub(crate) fn pass_dry_run(&mut self) {
+        if let Body::Ledger(body) = &mut self.body {
+            body.needs_dry_run = false;
+        }
+    }
+
+    /// Lets a restriction use the reserve of a full log. Returns `false` for other transactions,
+    /// and if it has tried that before.
+    pub(crate) fn claim_reserve(&mut self) -> bool {
+        let Body::Ledger(body) = &mut self.body else { return false };
+        body.is_restriction && !std::mem::replace(&mut body.uses_reserve, true)
+    }
+
+    pub(crate) fn uses_reserve(&self) -> bool {
+        self.ledger_body().is_some_and(|body| body.uses_reserve)
+    }
+
+    /// Asks whether the key of a numbered account is used.
+    pub(crate) fn key_question(&self, request: u64) -> Option<message::Request> {
+        let ends_reservation = matches!(self.body, Body::Post(_) | Body::Void(_));
+        Some(message::Request::Key { request, key: self.key()?.hashed(), ends_reservation })
+    }
+
     /// The shard that remembers the key, if there is one of either kind.
     pub(crate) fn key_home(&self) -> Option<ShardId> {
         match &self.identity {
@@ -295,13 +323,9 @@ impl Txn {
         }
     }
 
-    /// Appends the block that asks a participant to execute the transaction, or to vote on it. One
-    /// of named accounts appends its entry of a shared block.
+    /// Appends the block that asks a participant to execute the transaction, or to vote on it.
     fn put(&self, topology: &Topology, id: TxnId, shard: ShardId, out: &mut Vec<u8>) {
         let shards = &self.participants[..];
-        if let Body::Ledger(body) = &self.body {
-            return body.put(topology, (shards.len() > 1).then_some(shard), out);
-        }
         let name = self.name();
         let key = self.key().filter(|key| key.home() == shard).map(Key::encoded);
         match (&self.body, name, shards) {
@@ -385,6 +409,7 @@ impl Contents {
         range: Range,
         participants: &[ShardId],
         link: &ShardLink,
+        is_recoverable: bool,
         out: &mut Vec<u8>,
     ) -> usize {
         let shard = link.shard;
@@ -394,19 +419,14 @@ impl Contents {
             }
             (Contents::Plain(transfers), &[a, b]) => command::put_prepare(out, range, [a, b], transfers),
             (Contents::Plain(transfers), _) => command::put_transfers(out, range, transfers),
-            (Contents::Txns(txns), _) => {
-                let put_all = |out: &mut Vec<u8>| {
-                    range
-                        .seqs()
-                        .zip(txns)
-                        .for_each(|(seq, txn)| txn.put(topology, range.id(seq), shard, out));
-                };
-                if txns[0].request().is_none() {
-                    put_all(out);
-                    return txns.len();
-                }
-                command::put_ledger(out, range, participants, put_all);
+            (Contents::Txns(txns), _) if txns[0].request().is_none() => {
+                range.seqs().zip(txns).for_each(|(seq, txn)| txn.put(topology, range.id(seq), shard, out));
+                return txns.len();
             }
+            (Contents::Txns(txns), _) => command::put_ledger(out, range, participants, |out| {
+                let only = (participants.len() > 1 && !is_recoverable).then_some(shard);
+                txns.iter().filter_map(Txn::ledger_body).for_each(|body| body.put(topology, only, out));
+            }),
         }
         1
     }

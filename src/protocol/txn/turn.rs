@@ -26,8 +26,10 @@ impl Coordinator {
         }
         self.admit(now, out);
         self.form_groups(now, out);
+        self.read_keys(now, out);
+        let held = self.held_groups(now);
         for index in 0..self.links.len() {
-            self.flush(now, index, out);
+            self.flush(now, index, &held, out);
             self.probe(now, index, out);
         }
         self.waiters.answer(&self.links, self.admission.is_at_rest(), out);

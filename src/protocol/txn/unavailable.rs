@@ -7,9 +7,10 @@
 
 use std::time::Duration;
 
+use crate::config::rules::RECOVERABLE;
 use crate::ledger::Unread;
 use crate::protocol::txn::coordinator::Coordinator;
-use crate::protocol::txn::group::Group;
+use crate::protocol::txn::group::{Group, Verdict};
 use crate::protocol::txn::io::{Event, Op, Outcome, Output};
 use crate::protocol::txn::ledger;
 use crate::protocol::txn::link::{Question, SentRequest, TaskId, TaskKind};
@@ -33,7 +34,10 @@ impl Coordinator {
 
     /// The obstacle for a group. A group that is fenced for lack of space stays so.
     pub(super) fn obstacle_of(&self, now: Time, group: &Group) -> Option<Reason> {
-        self.links.obstacle(now, &group.participants).or(group.full.then_some(Reason::StorageFull))
+        let obstacle = self.links.obstacle(now, &group.participants);
+        let obstacle = obstacle
+            .filter(|why| *why != Reason::StorageFull || !group.uses_reserve() || group.first_sent.is_some());
+        obstacle.or(group.full.then_some(Reason::StorageFull))
     }
 
     /// Whether a participant is known to lack a majority.
@@ -42,7 +46,7 @@ impl Coordinator {
     }
 
     /// A participant without a majority, or without space, has not voted.
-    pub(super) fn evaluate_stalled(&mut self, group_id: u64, why: Reason, out: &mut Output) {
+    pub(super) fn evaluate_stalled(&mut self, now: Time, group_id: u64, why: Reason, out: &mut Output) {
         let group = &self.groups[&group_id];
         let silent: Vec<(ShardId, TaskId)> = group
             .participants
@@ -64,6 +68,9 @@ impl Coordinator {
                 self.links[shard.index()].remove(id);
             }
             for i in 0..self.groups[&group_id].tags.len() {
+                if why == Reason::StorageFull {
+                    self.follow_refusal(now, group_id, i, out);
+                }
                 self.tell(group_id, i, self.groups[&group_id].txn(i).unsent(why), out);
             }
             self.finish(group_id);
@@ -97,6 +104,9 @@ impl Coordinator {
         }
         for i in 0..group.tags.len() {
             let verdict = self.groups[&group_id].verdict(i);
+            if verdict == Some(Verdict::Abort(Reason::StorageFull)) {
+                self.follow_refusal(now, group_id, i, out);
+            }
             let outcome =
                 verdict.map_or(Outcome::Unknown, |verdict| self.groups[&group_id].outcome(i, verdict));
             self.tell(group_id, i, outcome, out);
@@ -130,6 +140,8 @@ impl Coordinator {
             link.remove(*id);
             self.sessions.request_failed();
         }
+        // The shard may have reached the level at which keys can be read.
+        self.ask_for_level(now, shard, RECOVERABLE, out);
         self.give_up(now, index, sent, true, out);
         clients.into_iter().for_each(|(_, kind)| self.turn_away(now, shard, kind, out));
         let link = &self.links[index];

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
+use crate::connections::Conns;
 use crate::connections::login::{Login, LoginError};
 use crate::resp::{self, Command, Protocol, Reply, Transaction};
 use crate::security::Security;
@@ -13,7 +14,7 @@ use crate::server::gateway::info::REDIS_ROLE;
 use crate::server::gateway::reads::Reads;
 
 /// The size from which replies are passed on before the next one is encoded.
-const PART: usize = 1024 * 1024;
+const PART: usize = 128 * 1024;
 /// Lines of statements that a connection may have asked for and not received.
 const MAX_STATEMENT_LINES: u32 = 65_536;
 /// A connection that once had more pending replies than this frees their memory afterwards.
@@ -40,6 +41,7 @@ pub(super) struct RespClient {
     answered: u64,
     /// The requests for statements among them, with the most lines that each may get.
     statements: VecDeque<(u64, u32)>,
+    pub statement_lines: u32,
     /// The reads of the past among them.
     pub reads: Reads,
     /// The unsent rest of the oldest reply, if that has come in parts.
@@ -112,10 +114,11 @@ impl RespClient {
     /// too much memory if the client did not read them. If many are in progress, only clients with
     /// few of them may.
     pub(crate) fn expects(&mut self, lines: u32, are_many: bool) -> bool {
-        let all: u32 = self.statements.iter().map(|(_, lines)| lines).sum();
-        let may = all + lines <= MAX_STATEMENT_LINES && (!are_many || self.statements.len() < GRANTED);
+        let may = self.statement_lines + lines <= MAX_STATEMENT_LINES
+            && (!are_many || self.statements.len() < GRANTED);
         if may {
             self.statements.push_back((self.next_number(), lines));
+            self.statement_lines += lines;
         }
         may
     }
@@ -123,6 +126,13 @@ impl RespClient {
     /// Whether the next reply is known.
     pub(crate) fn has_reply(&self) -> bool {
         !self.parts.is_empty() || matches!(self.replies.front(), Some((_, Some(_))))
+    }
+
+    /// Whether the next reply is known, and the connection has room for it. Long replies stay here
+    /// until the socket takes them, so that they count against their limits (Q4).
+    pub(crate) fn may_send(&self, conns: &Conns, token: usize) -> bool {
+        let is_long = !self.parts.is_empty() || self.statement_lines > 0;
+        self.has_reply() && conns.takes_replies(token) && (!is_long || conns.unread_bytes(token) == 0)
     }
 
     /// Appends replies that have no missing reply before them to `bytes`, until these are many.
@@ -144,8 +154,8 @@ impl RespClient {
             count += 1;
         }
         self.answered += count as u64;
-        while self.statements.front().is_some_and(|(number, _)| *number < self.answered) {
-            self.statements.pop_front();
+        while let Some((_, lines)) = self.statements.pop_front_if(|(number, _)| *number < self.answered) {
+            self.statement_lines -= lines;
         }
         if self.replies.is_empty() && self.replies.capacity() > BURST {
             self.replies.shrink_to_fit();

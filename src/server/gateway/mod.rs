@@ -23,16 +23,17 @@ use crate::ledger::grammar;
 use crate::metrics::Served;
 use crate::protocol::bank::reservations::{Intent, Ttl};
 use crate::protocol::shard::Shard;
-use crate::protocol::txn::{Coordinator, Input, Op, Output};
+use crate::protocol::txn::{Coordinator, Input, Op, Outcome, Output};
 use crate::resp::transaction::Step;
 use crate::resp::{self, Command, ErrorCounts, Reply};
 use crate::security::Security;
 use crate::server::passwords::Passwords;
-use crate::types::{KeyText, NodeId, Time, Transfer};
+use crate::types::{AccountId, KeyText, NodeId, Time, Transfer};
 
 mod access;
 mod calls;
 mod client;
+mod deadlines;
 mod info;
 mod programs;
 mod reads;
@@ -41,6 +42,7 @@ mod timing;
 
 use calls::Stamps;
 use client::RespClient;
+use deadlines::Progress;
 use info::Load;
 use programs::Programs;
 use reads::Questions;
@@ -56,14 +58,23 @@ const GRANTED: usize = 16;
 const MAX_PENDING: usize = 2 * IN_FLIGHT;
 /// Requests for statements in progress, over all connections. Servers read one after the other.
 const STATEMENTS: usize = 1024;
+/// Lines of statements that all connections may have asked for and not received, beyond one
+/// statement each.
+const STATEMENT_LINES: u64 = 512 * 1024;
 /// The bytes of names in all transactions in progress, above which large ones are refused with
 /// `BUSY`. The number of requests limits the small ones.
 const NAMES_BYTES: usize = 64 * 1024 * 1024;
 const SMALL_NAMES_BYTES: usize = 1024;
 
-/// The bytes of the names in an operation.
+/// The bytes of the names or numbers of the accounts in an operation.
 fn names_bytes(op: &Op) -> usize {
-    if let Op::Ledger { request, .. } = op { request.names_bytes() } else { 0 }
+    match op {
+        Op::Ledger { request, .. } => request.names_bytes(),
+        Op::Query(query) => {
+            query.accounts().unwrap_or_default().iter().map(|account| account.as_bytes().len()).sum()
+        }
+        op => size_of_val(op.transfers()),
+    }
 }
 
 fn keyed(key: KeyText, transfer: Transfer, intent: Intent) -> Op {
@@ -94,6 +105,8 @@ enum Requester {
         token: usize,
         tag: u64,
     },
+    /// The request is overdue, and its client has had an answer.
+    Nobody,
 }
 
 /// A request that the coordinator is executing.
@@ -132,6 +145,7 @@ pub(crate) struct Gateway {
     reading: Vec<usize>,
     programs: Programs,
     stamps: Stamps,
+    progress: Progress,
     out: Output,
     /// Connections with replies to send, or to close.
     ready: Vec<usize>,
@@ -163,6 +177,7 @@ impl Gateway {
             is_dismissed: false,
             programs: Programs::default(),
             stamps: Stamps::default(),
+            progress: Progress::default(),
             io: CoordinatorIo { conns, coordinator: Coordinator::hosted(topology, settings.timeouts, now) },
             settings,
             clients: BTreeMap::new(),
@@ -205,8 +220,11 @@ impl Gateway {
     }
 
     /// Whether there is work that waits for no event.
-    pub(crate) fn has_more(&self) -> bool {
+    pub(crate) fn has_more(&self, conns: &Conns) -> bool {
+        let may_send =
+            |token: &usize| self.clients.get(token).is_some_and(|client| client.may_send(conns, *token));
         self.io.conns.has_more()
+            || self.unread.iter().any(may_send)
             || !self.ready.is_empty()
             || !self.reading.is_empty()
             || !self.out.answers.is_empty()
@@ -370,15 +388,7 @@ impl Gateway {
                 self.submit(now, from, Op::Read(account), Form::One)
             }
             Command::FullBalance(account) => self.submit(now, from, Op::ReadFull(account), Form::One),
-            Command::History { account, count } => {
-                let client = self.clients.entry(from.token).or_default();
-                if self.statements >= STATEMENTS || !client.expects(count, self.statements >= STATEMENTS / 2)
-                {
-                    self.served.refused += 1;
-                    return Some(resp::outcome::overloaded(None));
-                }
-                self.submit(now, from, Op::Statement(account, count), Form::One)
-            }
+            Command::History { account, count } => self.submit_history(now, from, account, count),
             Command::Balance { account, local: true } => self
                 .forbid(from.token, &Op::Read(account))
                 .or_else(|| Some(replies::local_balance(account, shard))),
@@ -421,6 +431,29 @@ impl Gateway {
         client.login.sign(&mut op);
         self.begin(now, Requester::Resp(from), op, form);
         None
+    }
+
+    fn submit_history(
+        &mut self,
+        now: Time,
+        from: RequestId,
+        account: AccountId,
+        count: u32,
+    ) -> Option<Reply> {
+        let is_full = self.statements >= STATEMENTS || self.has_unread_statements(from.token);
+        let client = self.clients.entry(from.token).or_default();
+        if is_full || !client.expects(count, self.statements >= STATEMENTS / 2) {
+            self.served.refused += 1;
+            return Some(resp::outcome::overloaded(None));
+        }
+        self.submit(now, from, Op::Statement(account, count), Form::One)
+    }
+
+    /// Whether a connection has statements to receive, while all together have too many.
+    fn has_unread_statements(&self, token: usize) -> bool {
+        self.clients.get(&token).is_some_and(|client| client.statement_lines > 0)
+            && self.clients.values().map(|client| u64::from(client.statement_lines)).sum::<u64>()
+                > STATEMENT_LINES
     }
 
     fn has_room_for_names(&self, op: &Op) -> bool {
@@ -485,29 +518,17 @@ impl Gateway {
                 if let Some(timing) = timing {
                     timing.durations(&mut self.served).record(now.since(since));
                 }
-                self.failures.count(&op, &answer.outcome);
                 self.statements -= usize::from(matches!(op, Op::Statement(..)));
                 self.names_bytes -= names_bytes;
                 self.questions.count_of(&op).into_iter().for_each(|count| *count -= 1);
-                let RequestId { token, number } = match from {
-                    Requester::Resp(from) => from,
-                    Requester::Reader(from) => {
-                        self.take_reading(from, answer.outcome);
-                        continue;
-                    }
-                    Requester::Program { token, tag } => {
-                        self.answer_call(now, conns, (token, tag), (&op, answer.outcome));
-                        continue;
-                    }
-                };
-                if let Some(client) = self.clients.get_mut(&token) {
-                    client.under_way -= 1;
+                if !matches!(from, Requester::Nobody) {
+                    self.progress.last = now;
+                    self.deliver(now, conns, from, (&op, form), answer.outcome);
                 }
-                let reply = replies::to_outcome(&self.io.coordinator, now, &op, form, answer.outcome);
-                self.answer(token, number, reply);
             }
             self.out.reuse(answers);
         }
+        self.answer_overdue(now, conns);
         self.stamps.send(conns);
         self.io.conns.flush(&mut received);
         for item in received {
@@ -516,6 +537,31 @@ impl Gateway {
         let leaving = self.release(conns);
         conns.set_pipeline(allowance(self.pending.len()));
         leaving
+    }
+
+    /// Passes an outcome to whoever waits for it.
+    #[inline(always)]
+    fn deliver(
+        &mut self,
+        now: Time,
+        conns: &mut Conns,
+        to: Requester,
+        (op, form): (&Op, Form),
+        outcome: Outcome,
+    ) {
+        self.failures.count(op, &outcome);
+        match to {
+            Requester::Resp(RequestId { token, number }) => {
+                if let Some(client) = self.clients.get_mut(&token) {
+                    client.under_way -= 1;
+                }
+                let reply = replies::to_outcome(&self.io.coordinator, now, op, form, outcome);
+                self.answer(token, number, reply);
+            }
+            Requester::Reader(from) => self.take_reading(conns, from, outcome),
+            Requester::Program { token, tag } => self.answer_call(now, conns, (token, tag), (op, outcome)),
+            Requester::Nobody => {}
+        }
     }
 
     /// Sends each reply that has no missing reply before it.
@@ -527,7 +573,7 @@ impl Gateway {
         ready.dedup();
         for token in ready {
             let Some(client) = self.clients.get_mut(&token) else { continue };
-            while client.has_reply() && conns.takes_replies(token) {
+            while client.may_send(conns, token) {
                 let mut bytes = Vec::new();
                 let count = client.take_replies(&mut bytes);
                 conns.reply(token, count, &bytes);

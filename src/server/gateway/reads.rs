@@ -15,38 +15,47 @@ use crate::ledger::{Query, Reading};
 use crate::protocol::txn::{Op, Outcome};
 use crate::resp::reading::{self, Listing};
 use crate::resp::{Reply, outcome};
+use crate::server::gateway::client::RespClient;
 use crate::server::gateway::{Form, Gateway, RequestId, Requester};
 use crate::types::Time;
 
 /// The accounts in the reads that wait on one connection, at most.
 const MAX_QUEUED_ACCOUNTS: usize = 16 * Query::MAX_ACCOUNTS;
-/// The size of the unsent entries of all connections, above which replies of several pages are
-/// refused with `BUSY`.
+/// The size of the unsent entries and the buffers of all connections. Above it, replies of several
+/// pages are refused with `BUSY`, and so are all reads of clients that do not read (Q4).
 const MAX_LISTED_BYTES: usize = 256 * 1024 * 1024;
 
 /// The questions that are in progress, over all connections and programs. Those that wait for an
-/// entry have places of their own, so that consumers keep no statement out.
+/// entry have places of their own, so that consumers keep no statement out. So have those about
+/// single accounts, which may wait for a lock (Q3).
 #[derive(Default)]
 pub(super) struct Questions {
     prompt: usize,
     waiting: usize,
+    of_accounts: usize,
 }
 
 impl Questions {
     /// Each may hold a page of every shard.
     const MAX_PROMPT: usize = 256;
     const MAX_WAITING: usize = 1024;
+    const MAX_OF_ACCOUNTS: usize = 4096;
 
     /// The number of questions of this kind, if the operation is one.
     pub(super) fn count_of(&mut self, op: &Op) -> Option<&mut usize> {
-        let count = if waits(op) { &mut self.waiting } else { &mut self.prompt };
-        matches!(op, Op::Query(_)).then_some(count)
+        match op {
+            Op::Query(query) if query.accounts().is_some() => Some(&mut self.of_accounts),
+            Op::Query(_) => Some(if waits(op) { &mut self.waiting } else { &mut self.prompt }),
+            _ => None,
+        }
     }
 
     pub(super) fn have_room_for(&self, op: &Op) -> bool {
-        match waits(op) {
-            true => self.waiting < Questions::MAX_WAITING,
-            false => !matches!(op, Op::Query(_)) || self.prompt < Questions::MAX_PROMPT,
+        match op {
+            Op::Query(query) if query.accounts().is_some() => self.of_accounts < Questions::MAX_OF_ACCOUNTS,
+            Op::Query(_) if waits(op) => self.waiting < Questions::MAX_WAITING,
+            Op::Query(_) => self.prompt < Questions::MAX_PROMPT,
+            _ => true,
         }
     }
 }
@@ -141,7 +150,7 @@ impl Gateway {
             job.is_asking = true;
             let from = Requester::Reader(RequestId { token, number: job.number });
             // A further page takes the place of the one before it.
-            if self.questions.have_room_for(&op) || !is_first && !waits(&op) {
+            if self.questions.have_room_for(&op) && self.has_room_for_names(&op) || !is_first && !waits(&op) {
                 self.begin(now, from, op, Form::One);
             } else {
                 self.served.refused += 1;
@@ -151,7 +160,12 @@ impl Gateway {
     }
 
     /// Handles the answer to a question of a read.
-    pub(super) fn take_reading(&mut self, RequestId { token, number }: RequestId, outcome: Outcome) {
+    pub(super) fn take_reading(
+        &mut self,
+        conns: &Conns,
+        RequestId { token, number }: RequestId,
+        outcome: Outcome,
+    ) {
         let Some(client) = self.clients.get_mut(&token) else { return };
         let Some(job) = client.reads.jobs.front_mut().filter(|job| job.number == number) else { return };
         job.is_asking = false;
@@ -180,7 +194,10 @@ impl Gateway {
         client.reads.listing.add(&page.entries);
         match job.read.advance(&page) {
             Err(why) => self.end_read(token, Reply::Error(format!("ERR {why}"))),
-            Ok(true) if page.is_cut && self.listed_bytes() > MAX_LISTED_BYTES => {
+            Ok(_)
+                if (page.is_cut || conns.unread_bytes(token) > 0)
+                    && self.listed_bytes(conns) > MAX_LISTED_BYTES =>
+            {
                 self.served.refused += 1;
                 self.end_read(token, outcome::overloaded(None));
             }
@@ -199,8 +216,11 @@ impl Gateway {
         }
     }
 
-    fn listed_bytes(&self) -> usize {
-        self.clients.values().map(|client| client.reads.listing.bytes() + client.unsent_bytes()).sum()
+    fn listed_bytes(&self, conns: &Conns) -> usize {
+        let own = |(token, client): (&usize, &RespClient)| {
+            client.reads.listing.bytes() + client.unsent_bytes() + conns.buffer_bytes(*token)
+        };
+        self.clients.iter().map(own).sum()
     }
 
     /// Answers the first read of a connection with its entries.
@@ -236,7 +256,11 @@ mod tests {
         let op = |line| Op::Query(Arc::new(read(line).question(Duration::ZERO)));
         let (blocked, prompt) = (op("XREAD BLOCK 0 STREAMS journal 0"), op("XREAD STREAMS journal 0"));
         let mut questions = Questions::default();
-        for (op, most) in [(&blocked, Questions::MAX_WAITING), (&prompt, Questions::MAX_PROMPT)] {
+        for (op, most) in [
+            (&blocked, Questions::MAX_WAITING),
+            (&prompt, Questions::MAX_PROMPT),
+            (&op("STATEMENT a/EUR"), Questions::MAX_OF_ACCOUNTS),
+        ] {
             for _ in 0..most {
                 assert!(questions.have_room_for(op));
                 *questions.count_of(op).expect("a question") += 1;

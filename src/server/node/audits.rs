@@ -62,7 +62,11 @@ impl Audits {
         shard: &Shard,
         disk: &impl SharedDisk,
     ) {
-        let state = (question == AuditQuestion::Begin).then(|| Box::new(Disclosure::of(shard)));
+        let state = match question {
+            AuditQuestion::Begin => Some(Disclosure::of(shard).without_votes().into()),
+            AuditQuestion::BeginWithVotes => Some(Disclosure::of(shard).into()),
+            AuditQuestion::Continue | AuditQuestion::Read(_) => None,
+        };
         self.pass(reply, Question::Audit(question, state), disk);
     }
 

@@ -44,7 +44,7 @@ pub(super) fn answer(
 }
 
 /// When the last backup began, in seconds since 1970, or 0 if the server has heard of none.
-pub(super) fn last_backup(disk: &impl Disk) -> u64 {
+pub(crate) fn last_backup(disk: &impl Disk) -> u64 {
     disk.list().unwrap_or_default().iter().filter_map(|name| time_in(name)).max().unwrap_or(0)
 }
 

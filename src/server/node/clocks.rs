@@ -23,6 +23,8 @@ const READING_LIFETIME: u32 = 10;
 const PERSISTENCE: u32 = 5;
 /// The most servers that a finding names.
 const MAX_NAMED: usize = 6;
+/// Stamps may be ahead of the clocks by so much before that is reported.
+const MAX_LEAD: Duration = Duration::from_secs(600);
 
 /// A server's comparison of clocks. Their times are nanoseconds since 1970.
 pub(super) struct Clocks {
@@ -59,6 +61,21 @@ impl Clocks {
             self.differs_since.is_some_and(|since| now.since(since) >= self.election * PERSISTENCE);
         (differences, finding.filter(|_| persists))
     }
+}
+
+/// Reports a shard whose time is far ahead of its clocks. Stamps never fall, so this outlasts the
+/// wrong clock that caused it.
+pub(super) fn stamps_ahead(now: Time, shard: &Shard) -> Option<Finding> {
+    let lead =
+        Duration::from_nanos(shard.bank().ledger().time().saturating_sub(shard.agreed_wall_time(now)?));
+    (lead > MAX_LEAD).then(|| {
+        let text = format!(
+            "new stamps are {} ahead of the clocks, so transactions get wrong dates; if the clocks are right and the \
+             bank was just restored or recovered, repeat that on a machine with the right time",
+            roughly(lead)
+        );
+        Finding::new(Kind::StampsAhead, text)
+    })
 }
 
 /// The middle one of these times, or the earlier one of the two in the middle.

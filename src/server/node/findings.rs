@@ -13,6 +13,7 @@ use crate::protocol::shard::Past;
 use crate::security::Condition;
 use crate::server::health::list;
 use crate::server::node::Node;
+use crate::server::node::clocks::stamps_ahead;
 use crate::server::node::completeness::Facts;
 use crate::server::node::state::State;
 use crate::storage::SharedDisk;
@@ -83,6 +84,8 @@ impl<D: SharedDisk> Node<D> {
         }
         findings.extend(self.completeness.judge(now, Facts::of(&state.shard)));
         findings.extend(wrong_clock);
+        findings.extend(stamps_ahead(now, &state.shard));
+        findings.extend(self.gateway.finding());
         self.publisher.publish_inspection(findings, clocks);
     }
 

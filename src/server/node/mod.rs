@@ -59,6 +59,7 @@ use crate::types::{ClientId, NodeId, Time};
 
 use admin::PendingCommands;
 use audits::Audits;
+pub(crate) use backups::last_backup;
 use clocks::Clocks;
 use completeness::Completeness;
 use findings::Probes;
@@ -151,9 +152,8 @@ struct Node<D: SharedDisk> {
     audits: Audits,
     asked: Asked,
     statements: Statements<D>,
-    /// Servers of other clusters to which a request could not be sent. The core learns of them in
-    /// the next turn.
-    unreached: Vec<NodeId>,
+    /// Requests to other clusters that could not be sent. The core learns of them in the next turn.
+    unsent: Vec<txn::Input>,
     users: Option<UserKeeper>,
     tap: Option<ServerTap>,
 }
@@ -195,7 +195,7 @@ impl<D: SharedDisk> Node<D> {
         let incarnation = wal.identity().incarnation;
         let (statements, gateway_waker) = (Statements::new(me, waker.clone()), waker.clone());
         let audits = Audits::new(me, waker.clone(), &context);
-        status.lock().last_backup = backups::last_backup(wal.disk());
+        status.lock().last_backup = last_backup(wal.disk());
         let (journal, _journal_threads) = journal::start(wal.disk(), shard, clock, &waker)?;
         let mut conns = Conns::new(context, registry.try_clone()?, waker, FIRST_CONN);
         let gateway_conns = conns.sibling(GATEWAY_FIRST_CONN)?;
@@ -232,7 +232,7 @@ impl<D: SharedDisk> Node<D> {
             audits,
             asked: Asked::default(),
             statements,
-            unreached: Vec::new(),
+            unsent: Vec::new(),
             tap: None,
         };
         Ok((node, poll))
@@ -266,6 +266,10 @@ impl<D: SharedDisk> Node<D> {
             }
             self.listeners.accept(self.me, now, &mut self.conns, &mut received);
             self.conns.receive(now, &mut received);
+            // L4: after a pause of the process, a request may be younger than the start of the
+            // turn.
+            let now = self.clock.now();
+            inputs.push(Input::WallTime(wall_time()));
             self.conns.tend(now);
             for item in received.drain(..) {
                 self.take(state, now, item, &mut inputs);
@@ -306,8 +310,8 @@ impl<D: SharedDisk> Node<D> {
     /// How long `poll` may wait.
     fn timeout(&self, state: &State<D>) -> Duration {
         let now = self.clock.now();
-        let work = state.shard.has_backlog() || state.wal.has_work() || !self.unreached.is_empty();
-        let backlog = !self.failed && (work || self.journal.has_work() || self.gateway.has_more());
+        let work = state.shard.has_backlog() || state.wal.has_work() || !self.unsent.is_empty();
+        let backlog = !self.failed && (work || self.journal.has_work() || self.gateway.has_more(&self.conns));
         if backlog || self.pending.has_work() || self.conns.has_more() {
             return Duration::ZERO;
         }
@@ -330,18 +334,16 @@ impl<D: SharedDisk> Node<D> {
             self.conns.dial(now, peer, self.opener);
         }
         inputs.extend(self.other_timeouts.take_change());
-        inputs.push(Input::WallTime(wall_time()));
         if state.shard.next_deadline() <= now {
             inputs.push(Input::Timer { random: rand::random() });
         }
-        let unreached = std::mem::take(&mut self.unreached).into_iter();
-        inputs.extend(unreached.map(|s| Input::Remote(txn::Input::Disconnected(s))));
+        inputs.extend(self.unsent.drain(..).map(Input::Remote));
         let mut ports = NodePorts {
             now,
             opener: self.opener,
             conns: &mut self.conns,
             turn: self.publisher.turn(),
-            unreached: &mut self.unreached,
+            unsent: &mut self.unsent,
             asked: &mut self.asked,
             me: self.me,
             clock: self.clock,

@@ -11,7 +11,7 @@ use crate::protocol::drive::Ports;
 use crate::protocol::paxos::{self, Message};
 use crate::protocol::shard::witness::Testimony;
 use crate::protocol::shard::{self, Notice, Past, Shard};
-use crate::protocol::txn::message;
+use crate::protocol::txn::{self, message};
 use crate::server::node::statements::Asked;
 use crate::server::turn_log::TurnLog;
 use crate::storage::CommitStats;
@@ -25,8 +25,8 @@ pub(super) struct NodePorts<'a> {
     pub opener: Opener,
     pub conns: &'a mut Conns,
     pub turn: &'a mut TurnLog,
-    /// Receives the servers of other clusters to which a request could not be sent.
-    pub unreached: &'a mut Vec<NodeId>,
+    /// Receives the news of requests to other clusters that could not be sent.
+    pub unsent: &'a mut Vec<txn::Input>,
     pub asked: &'a mut Asked,
     /// When the sockets were last flushed, which is when the sync of this turn began.
     pub flushed: Instant,
@@ -53,11 +53,9 @@ impl Ports for NodePorts<'_> {
     }
 
     fn remote(&mut self, to: NodeId, request: message::Request) {
-        let sent = self.conns.dialled(to).is_some_and(|t| self.conns.send(t, kind::REQUEST, &request));
-        if sent {
-            self.turn.messages_out += 1;
-        } else {
-            self.unreached.push(to);
+        match self.conns.send_request(to, &request) {
+            Ok(()) => self.turn.messages_out += 1,
+            Err(failure) => self.unsent.push(failure),
         }
     }
 

@@ -39,6 +39,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "protocol::shard",
         &["types", "ledger", "config", "codec", "protocol::paxos", "protocol::bank", "protocol::txn"],
     ),
+    ("protocol::reconcile", &["types", "ledger", "config", "protocol::bank"]),
     ("protocol::audit", &["types", "ledger", "protocol::bank", "protocol::shard", "storage"]),
     ("protocol::statement", &["types", "protocol::bank", "protocol::shard", "storage"]),
     (
@@ -164,6 +165,7 @@ const PURE: &[&str] = &[
     "protocol::bank",
     "protocol::txn",
     "protocol::shard",
+    "protocol::reconcile",
     "lab::history",
 ];
 const NOT_IN_PURE: &[&str] = &[
@@ -335,9 +337,9 @@ fn check_habits(source: &Source) -> Vec<String> {
     complaints
 }
 
-/// The macros of the standard library panic when they cannot print, those of `src/print.rs` do not.
+/// The macros of the standard library panic when they cannot print, those of `src/print` do not.
 fn check_printing(source: &Source) -> Vec<String> {
-    if source.path == "src/print.rs" || !(source.is_in("src/") || source.is_in("bin/")) {
+    if source.is_in("src/print/") || !(source.is_in("src/") || source.is_in("bin/")) {
         return Vec::new();
     }
     let tokens = tokens(&source.shipped);
@@ -578,7 +580,7 @@ fn printing_that_may_panic_is_rejected() {
         "fn f() { io::stderr().write_all(b\"x\"); }",
     ] {
         assert_eq!(complaints(check_printing, "src/protocol/shard/mod.rs", bad), 1, "{bad}");
-        assert_eq!(complaints(check_printing, "src/print.rs", bad), 0, "{bad}");
+        assert_eq!(complaints(check_printing, "src/print/mod.rs", bad), 0, "{bad}");
         assert_eq!(complaints(check_printing, "examples/transfer.rs", bad), 0, "{bad}");
     }
     let good = "use crate::print; fn f() { print::line(1); command.stdout(Stdio::null()); } // println!";

@@ -158,3 +158,14 @@ fn a_secured_bank_comes_back_with_its_users_but_its_backup_has_no_key() {
     run(&["up", &same]).with_code(0);
     assert_eq!(as_shop(&["client", &same, "balance", "2"]).with_code(0).out, "13\n");
 }
+
+#[test]
+fn an_earlier_backup_that_cannot_be_opened_is_not_taken_for_something_else() {
+    let all = Processes::start_clusters(1, |text| text);
+    let copy = all.dir.path().join("copy");
+    std::fs::create_dir(&copy).expect("a directory");
+    // Unlike a missing permission, a loop of links also stops root.
+    std::os::unix::fs::symlink("backup.json", copy.join("backup.json")).expect("a link");
+    let said = run(&["backup", "--config", &all.path, "--to", &copy.display().to_string()]).with_code(2).err;
+    assert!(said.contains("backup.json") && said.contains("symbolic links"), "{said}");
+}

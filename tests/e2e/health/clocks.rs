@@ -79,6 +79,6 @@ fn interop_a_wrong_clock_is_named_and_so_is_a_cluster_of_them() {
     assert_eq!(bank.metric(1, "named_accounts"), 2.0);
 
     (1..=3).for_each(|server| bank.restart_with_clock(server, |command| command));
-    bank.status_says(0, "servers are up ┌");
-    bank.status_says(0, "│ C1 ┆ 2 ┆ 0 ┆ 0 ┆");
+    bank.status_says(1, "S1, S2 and S3: new stamps are 5 h ahead of the clocks");
+    bank.status_says(1, "│ C1 ┆ 2 ┆ 0 ┆ 0 ┆");
 }

@@ -11,6 +11,7 @@
 mod connection;
 mod coordinator;
 pub mod draw;
+pub mod flood;
 pub mod named;
 pub mod record;
 mod redis;

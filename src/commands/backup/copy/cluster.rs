@@ -130,14 +130,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
         let Decided { base, values: decided } = self.compare(newest)?;
         let mut members = base.members().clone();
         let known = self.known();
-        let mut log = ShardLog {
-            shard: self.shard,
-            base,
-            values: Vec::new(),
-            known,
-            lost: None,
-            remembered: Slot::ZERO,
-        };
+        let mut log = ShardLog::of(self.shard, base, known);
         loop {
             let next = log.last().next();
             let found = match decided.get(&next) {

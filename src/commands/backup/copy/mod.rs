@@ -189,20 +189,18 @@ fn read_logs<D: Disk, F: Fn() -> D>(
         faults.append(&mut cluster.faults);
         memories.extend(cluster.memories());
     }
-    note_marks(&mut logs, &memories);
+    logs.iter_mut().for_each(|log| log.remembered = remembered(log.shard, &memories));
     Ok((logs, faults))
 }
 
-fn note_marks(logs: &mut [ShardLog], memories: &[Memory]) {
-    for log in logs {
-        log.remembered =
-            memories.iter().map(|memory| memory.shard(log.shard).decided).max().unwrap_or_default();
-    }
+/// The last slot of a shard that a witness remembers as decided (W4).
+fn remembered(shard: ShardId, memories: &[Memory]) -> Slot {
+    memories.iter().map(|memory| memory.shard(shard).decided).max().unwrap_or_default()
 }
 
 /// Checks that no log is from before a restoration of the others.
-fn check_origins(logs: &[ShardLog]) -> Result<(), CommandError> {
-    for (log, other) in logs.iter().flat_map(|log| logs.iter().map(move |other| (log, other))) {
+fn check_origins<'a>(logs: impl Iterator<Item = &'a ShardLog> + Clone) -> Result<(), CommandError> {
+    for (log, other) in logs.clone().flat_map(|log| logs.clone().map(move |other| (log, other))) {
         // A restoration tells all shards where the session numbers of each continue.
         if other.base.sessions().floor(log.shard) < log.base.sessions().floor(log.shard) {
             return Err(CommandError::failure(format!(
@@ -217,7 +215,7 @@ fn check_origins(logs: &[ShardLog]) -> Result<(), CommandError> {
 
 /// The latest consistent state that the logs lead to.
 fn state_of(topology: &Topology, logs: &[ShardLog]) -> Result<Vec<Bank>, CommandError> {
-    check_origins(logs)?;
+    check_origins(logs.iter())?;
     let lost: Vec<&str> = logs.iter().filter_map(|log| log.lost.as_deref()).collect();
     consistent(topology, logs).map_err(|e| match lost.is_empty() {
         true => e,
@@ -268,6 +266,11 @@ struct ShardLog {
 }
 
 impl ShardLog {
+    /// A log without values behind its snapshot.
+    fn of(shard: ShardId, base: Bank, known: Slot) -> ShardLog {
+        ShardLog { shard, base, values: Vec::new(), known, lost: None, remembered: Slot::ZERO }
+    }
+
     /// Says so if the log ends before a decided slot, and damage is not the cause.
     fn behind(&self, decided: Slot) -> Option<String> {
         (self.lost.is_none() && self.last() < decided).then(|| {

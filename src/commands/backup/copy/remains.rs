@@ -1,22 +1,26 @@
-//! Reads whatever is left of each shard of a stopped bank, even from a single disk.
+//! Reads whatever is left of each shard of a stopped bank, even from a single disk or a backup.
 //!
 //! Unlike those of a copy, these states need not fit together: one shard may have committed a
 //! transaction whose vote another one has lost.
 
 use super::cluster::Cluster;
-use super::{ShardLog, Sorted, Source, check_origins, note_marks, sort};
+use super::{ShardLog, Sorted, Source, check_origins, remembered, sort};
+use crate::commands::backup::GivenBackup;
 use crate::commands::exit::CommandError;
-use crate::protocol::audit::Listing;
-use crate::protocol::bank::{Bank, Committed, Effects};
+use crate::config::Topology;
+use crate::protocol::bank::{Bank, Committed, Effects, history};
+use crate::protocol::reconcile::Survivor;
 use crate::protocol::shard::Piece;
-use crate::storage::{Audit, Disk, Identity};
-use crate::types::{NodeId, ShardId, Slot};
+use crate::storage::{Audit, Disk, Entry, Identity};
+use crate::types::{NodeId, ShardId, Slot, Value};
 
 /// The remains of one shard.
 pub(in crate::commands) struct Remains {
     log: ShardLog,
     /// The servers whose directories were found.
     pub servers: Vec<NodeId>,
+    /// The backup from which the state comes, if that is newer than the directories.
+    pub backup: Option<String>,
     /// Whether a majority of the disks vouches for every slot, and no witness remembers more.
     pub is_whole: bool,
     /// The last slot that a disk knows as decided. Later ones are votes.
@@ -30,11 +34,45 @@ impl Remains {
         self.log.shard
     }
 
+    pub(in crate::commands) fn last(&self) -> Slot {
+        self.log.last()
+    }
+
     /// The last state, and the events since the snapshot.
-    pub(in crate::commands) fn state(&self, identity: &Identity) -> Result<(Bank, Vec<Piece>), CommandError> {
-        let (bank, _) = self.log.at(&identity.topology, self.log.last())?;
+    pub(in crate::commands) fn state(
+        &self,
+        identity: &Identity,
+    ) -> Result<(Survivor, Vec<Piece>), CommandError> {
+        let (bank, _) = self.log.at(&identity.topology, self.last())?;
         let (events, _) = self.log.events(&bank);
-        Ok((bank, events))
+        let settled = match self.is_whole || self.known >= self.last() {
+            true => bank.ledger().all_settled(),
+            false => self.log.at(&identity.topology, self.known)?.0.ledger().all_settled(),
+        };
+        Ok((Survivor { bank, settled, is_whole: self.is_whole }, events))
+    }
+
+    /// Continues from the state in a backup, unless the log has that state or a later one.
+    fn consider(&mut self, topology: &Topology, backup: &GivenBackup) -> Result<(), CommandError> {
+        let (shard, name) = (self.shard(), backup.dir.display());
+        let bank = &backup.banks[shard.index()];
+        let slot = bank.applied();
+        if self.last() > Slot::ZERO && bank.sessions().floor(shard) != self.log.base.sessions().floor(shard) {
+            return Err(CommandError::usage(format!(
+                "{name} and the directories of {shard} do not stem from the same `bank restore`; name a backup of this bank"
+            )));
+        }
+        // Votes of a lone disk count for less than the backup, for which a majority has vouched.
+        let has_state = slot <= self.last()
+            && (self.is_whole
+                || slot <= self.known
+                || self.log.at(topology, slot)?.0.digest() == bank.digest());
+        if !has_state {
+            (self.log.base, self.log.values) = (bank.clone(), Vec::new());
+            (self.backup, self.is_whole) = (Some(name.to_string()), false);
+        }
+        self.known = self.known.max(slot);
+        Ok(())
     }
 
     /// Drops the votes for which no majority vouches, since other values may have been decided.
@@ -48,28 +86,30 @@ impl Remains {
         has_votes
     }
 
-    /// Passes the committed transactions of numbered accounts to `take`, as far as the logs reach
-    /// back. Each disk passes them again.
+    /// Passes slots with their committed transactions of numbered accounts to `take`, as far as the
+    /// logs reach back. Each disk passes them again.
     pub(in crate::commands) fn list<D: Disk, F: Fn() -> D>(
         &self,
         sources: &[Source<F>],
-        mut take: impl FnMut(&[Committed]),
+        mut take: impl FnMut(&[Value], &[Committed]),
     ) {
         for disk in sources.iter().map(|source| (source.open)()) {
             let own = Audit::open(&disk).ok().filter(|(_, identity)| self.servers.contains(&identity.server));
             let Some((mut audit, _)) = own else { continue };
             while let Ok(Some(entries)) = audit.advance(&disk) {
-                let mut part = Listing::default();
-                // The sum of all balances shows if a damaged part is missed.
-                let _ = part.extend(entries);
-                part.committed.retain(|committed| committed.slot <= self.log.base.applied());
-                take(&part.committed);
+                for entry in entries {
+                    let Entry::History { from, values, bytes } = entry else { continue };
+                    // The sum of all balances shows if a damaged part is missed.
+                    let mut committed = history::decode(from, &values, &bytes).unwrap_or_default();
+                    committed.retain(|committed| committed.slot <= self.log.base.applied());
+                    take(&values, &committed);
+                }
             }
         }
         let (mut bank, mut effects) = (self.log.base.clone(), Effects::default());
         for (slot, value) in self.log.behind_base(self.log.last()) {
             bank.apply(slot, value, &mut effects);
-            take(&effects.committed(slot, value));
+            take(std::slice::from_ref(value), &effects.committed(slot, value));
         }
     }
 }
@@ -83,35 +123,56 @@ impl Remains {
 /// shard.
 pub(in crate::commands) fn read<D: Disk, F: Fn() -> D>(
     sources: &[Source<F>],
+    backups: &[GivenBackup],
 ) -> Result<(Identity, Vec<Remains>, Vec<String>), CommandError> {
     let Sorted { identity, shards, nameless: mut faults } = sort(sources)?;
-    let (mut logs, mut facts, mut memories) = (Vec::new(), Vec::new(), Vec::new());
-    for shard in identity.topology.roster().shards() {
+    let topology = identity.topology;
+    let is_foreign = |backup: &&GivenBackup| {
+        backup.cluster_id != format!("{:032x}", identity.cluster_id)
+            || backup.banks.len() != usize::from(topology.clusters)
+    };
+    if let Some(foreign) = backups.iter().find(is_foreign) {
+        return Err(CommandError::usage("it is a backup of another bank than these directories")
+            .about(foreign.dir.display()));
+    }
+    let (mut all, mut memories) = (Vec::new(), Vec::new());
+    for shard in topology.roster().shards() {
         let dirs = shards.get(&shard).map_or(&[][..], Vec::as_slice);
-        let mut cluster = Cluster::open(identity.topology, shard, dirs);
+        let mut cluster = Cluster::open(topology, shard, dirs);
         let whole = cluster.read(Slot(u64::MAX)).ok().filter(|log| log.lost.is_none());
         cluster.trusts_any = whole.is_none();
         cluster.compare(Slot(u64::MAX))?;
-        let log = whole.or_else(|| cluster.read(Slot(u64::MAX)).ok()).filter(|log| log.last() > Slot::ZERO);
+        let log = whole.or_else(|| cluster.read(Slot(u64::MAX)).ok());
+        let log = log.unwrap_or_else(|| ShardLog::of(shard, Bank::new(topology, shard), Slot::ZERO));
         faults.append(&mut cluster.faults);
         faults.dedup();
-        logs.push(log.ok_or_else(|| nothing_left(shard, &faults))?);
         memories.extend(cluster.memories());
-        facts.push((dirs.iter().map(|(own, _)| own.server).collect(), !cluster.trusts_any, cluster.known()));
+        let (servers, known) = (dirs.iter().map(|(own, _)| own.server).collect(), cluster.known());
+        all.push(Remains {
+            log,
+            servers,
+            backup: None,
+            is_whole: !cluster.trusts_any,
+            known,
+            remembered: known,
+        });
     }
-    check_origins(&logs)?;
-    note_marks(&mut logs, &memories);
-    let remains = logs.into_iter().zip(facts).map(|(log, (servers, has_majority, known))| {
-        let remembered = log.remembered.max(known);
-        Remains { is_whole: has_majority && remembered <= log.last(), log, servers, known, remembered }
-    });
-    Ok((identity, remains.collect(), faults))
+    for remains in &mut all {
+        remains.remembered = remains.remembered.max(remembered(remains.shard(), &memories));
+        remains.is_whole &= remains.remembered <= remains.last();
+        backups.iter().try_for_each(|backup| remains.consider(&topology, backup))?;
+        if remains.last() == Slot::ZERO {
+            return Err(nothing_left(remains.shard(), &faults));
+        }
+    }
+    check_origins(all.iter().map(|remains| &remains.log))?;
+    Ok((identity, all, faults))
 }
 
 fn nothing_left(shard: ShardId, faults: &[String]) -> CommandError {
     let why = if faults.is_empty() { String::new() } else { format!(" ({})", faults.join("; ")) };
     CommandError::failure(format!(
-        "{shard}: none of these directories has a state of it{why}; name the directories of every cluster, or \
-         restore a backup if none of {shard} is left"
+        "{shard}: none of these directories has a state of it{why}; name the directories of every cluster, and \
+         a backup if none of {shard} is left"
     ))
 }

@@ -69,7 +69,8 @@ pub struct Event {
     pub moment: u64,
     pub stamp: Stamp,
     pub vote: Vote,
-    /// The request with the transfers that concern the shard. For an expiry it is the `HOLD`.
+    /// The request with at least the transfers that concern the shard. For an expiry it is the
+    /// `HOLD`.
     pub request: Request,
     pub is_expiry: bool,
     /// The deadline of the reservation that the event makes.
@@ -193,7 +194,8 @@ impl Transcript {
         Ok(all)
     }
 
-    /// Checks that exactly the participants have the transaction, each with its own transfers.
+    /// Checks that exactly the participants have the transaction, each with its own transfers or
+    /// with all.
     fn check_participants(&self, transaction: &Transaction<'_>) -> Result<(), Broken> {
         let Transaction { stamp, request, ref events, .. } = *transaction;
         let homes = |t: &NamedTransfer| [&t.from, &t.to].map(|account| account.home(&self.placement));
@@ -206,7 +208,12 @@ impl Transcript {
         for (shard, event) in events {
             let own = request.transfers.iter().filter(|transfer| homes(transfer).contains(&Some(*shard)));
             let part = Request { transfers: own.cloned().collect(), ..request.clone() };
-            ensure!(event.request == part, "L2", "{shard} has {} for {request} at {stamp}", event.request);
+            ensure!(
+                event.request == part || event.request == *request,
+                "L2",
+                "{shard} has {} for {request} at {stamp}",
+                event.request
+            );
         }
         let highest = events.values().map(|event| event.vote.stamp).max();
         ensure!(highest == Some(stamp), "L3", "{request} has {stamp}, but its highest vote is {highest:?}");

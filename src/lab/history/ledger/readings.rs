@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use super::model::{Change, Changes};
 use super::{Broken, Question, Transaction, Transactions};
+use crate::ledger::Request;
 use crate::ledger::{
     Account, Entry, EntryKind, Kind, ListCursor, ListedAccount, Query, Reading, Selection, Stamp, Totals,
     Unread,
@@ -186,7 +187,13 @@ impl Past<'_> {
             (entry.memo, entry.date, entry.is_forced) =
                 (request.memo.to_string(), request.date, request.is_forced);
         }
-        let all = (0..).zip(request.transfers.iter().cloned());
+        let is_hold = |other: &&Request| {
+            matches!(other.kind, Kind::Hold { .. })
+                && (&other.account, &other.key) == (&request.account, &request.key)
+        };
+        let voided = (request.kind == Kind::Void)
+            .then(|| self.transactions.values().map(|other| other.request).find(is_hold));
+        let all = (0..).zip(voided.flatten().unwrap_or(request).transfers.iter().cloned());
         (entry.places, entry.transfers) =
             all.filter(|(_, one)| only.is_none_or(|own| [&one.from, &one.to].contains(&own))).unzip();
         entry.until = events.values().find_map(|event| event.until);

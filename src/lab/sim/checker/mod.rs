@@ -169,6 +169,19 @@ impl Checker {
         &self.logs[shard.index()].committed
     }
 
+    /// The participants of the transaction that has committed in a shard under this id.
+    pub(crate) fn participants_of(&self, id: TxnId, shard: ShardId) -> Vec<ShardId> {
+        let mut txns = self.txns.range((id, None)..).map(|(_, txn)| txn);
+        txns.find(|txn| txn.committed.contains(&shard))
+            .map(|txn| txn.participants.to_vec())
+            .unwrap_or_default()
+    }
+
+    /// The lowest level of all shards.
+    pub(crate) fn lowest_level(&self) -> u32 {
+        self.logs.iter().map(|log| log.bank.rules().level).min().unwrap_or_default()
+    }
+
     /// The decided values of a shard, from slot 1 on.
     pub fn values(&self, shard: ShardId) -> &[Value] {
         &self.logs[shard.index()].values
@@ -572,6 +585,7 @@ impl Checker {
                 | Request::ReadFull { .. }
                 | Request::Account { .. }
                 | Request::Books { .. }
+                | Request::Key { .. }
                 | Request::Probe { .. }
         ) {
             let decided = self.decided(self.topology.roster().shard_of(server));

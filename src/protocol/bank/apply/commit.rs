@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::keys::KeyChange;
 use super::plan::{Partner, Refusal};
 use super::{Bank, Effects, TxnRef, check_form};
-use crate::config::rules::LEDGER;
+use crate::config::rules::{LEDGER, RECOVERABLE};
 use crate::ledger::Stamp;
 use crate::protocol::bank::apply::rules::TRANSACTIONS;
 use crate::protocol::bank::command::{Range, Transaction};
@@ -153,11 +153,30 @@ impl Bank {
             key: change.map(KeyChange::key),
         };
         let lock = Lock::general(Arc::new(record), legs);
-        if (!is_post || lock.transfers().len() > 1) && !self.locks.has_room(txn.id, &lock) {
-            return Status::Busy;
+        if (!is_post || lock.transfers().len() > 1)
+            && let Some(refusal) = self.refuse_without_room(session, txn, &lock, effects)
+        {
+            return refusal;
         }
         change.into_iter().for_each(|change| self.lock_key(change));
         self.vote_yes(session, txn, lock, effects)
+    }
+
+    /// The answer to a transaction whose lock does not fit into the table. *Busy* makes its
+    /// coordinator send it again and again, which holds other transactions up, so level 6 votes NO
+    /// (Q3).
+    pub(super) fn refuse_without_room(
+        &self,
+        session: &mut ActiveSession,
+        txn: TxnRef,
+        lock: &Lock,
+        effects: &mut Effects,
+    ) -> Option<Status> {
+        if self.rules.level < RECOVERABLE {
+            return (!self.locks.has_room(txn.id, lock)).then_some(Status::Busy);
+        }
+        (!self.locks.is_within_quota(txn.id, lock, self.lock_bytes))
+            .then(|| self.abort(session, txn, Reason::LockContention, effects))
     }
 
     /// Locks the accounts of a transaction until its outcome is applied (T1, T5).
@@ -295,7 +314,7 @@ impl Bank {
     }
 
     /// Tells a client whether its transfer may succeed under another id.
-    fn refusal(&self, status: Status) -> Status {
+    pub(super) fn refusal(&self, status: Status) -> Status {
         let may_succeed = status == Status::Aborted(Reason::LockContention) && !self.rules.excludes();
         if may_succeed { Status::Contended } else { status }
     }

@@ -67,6 +67,10 @@ impl Bank {
         self.ledger.end_if_overdue(block.wall, known, &mut effects.events);
         let finding = &block.findings[txn.index];
         let (status, note) = match self.ledger.plan(block, entry, (known, finding), self.rules.excludes()) {
+            Ok(_) if entry.is_dry_run() => {
+                session.record(txn.id, None, Register::No(Reason::LockContention));
+                return (self.refusal(Status::Aborted(Reason::LockContention)), None);
+            }
             Ok(plan) if block.is_local() => {
                 session.record(txn.id, None, Register::Committed);
                 effects.commits += u64::from(entry.kind.pays());
@@ -78,8 +82,8 @@ impl Bank {
             Ok(plan) => {
                 let record = Arc::new(self.ledger.lock_for(block, entry, plan));
                 let lock = Lock::of_ledger(record.clone());
-                if !self.locks.has_room(txn.id, &lock) {
-                    return (Status::Busy, None);
+                if let Some(refusal) = self.refuse_without_room(session, txn, &lock, effects) {
+                    return (refusal, None);
                 }
                 self.ledger.lock(&record);
                 (self.vote_yes(session, txn, lock, effects), Note::Stamp(record.vote))

@@ -53,7 +53,7 @@ use batches::Batch;
 pub(crate) use effects::NewerRules;
 pub use effects::{Committed, Effects};
 use prefetch::KeyHashes;
-pub(crate) use restored::{begin_anew, begin_mended};
+pub(crate) use restored::{NumbersUsedUp, begin_anew, begin_mended};
 pub(crate) use stopped::StoppedShards;
 
 /// One shard's accounts, locks, vote registers and sessions after a prefix of its log.
@@ -64,6 +64,8 @@ pub struct Bank {
     rules: Rules,
     /// The highest level of rules that this server supports.
     highest_level: u32,
+    /// The size of the lock table.
+    lock_bytes: u64,
     /// The available balances. An account is locked exactly while a lock has a leg on it.
     balances: Balances,
     locks: LockTable,

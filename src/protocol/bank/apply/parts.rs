@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Bank;
+use crate::config::limits::LOCK_BYTES;
 use crate::config::rules::HIGHEST_LEVEL;
 use crate::config::{Rules, Topology};
 use crate::protocol::bank::balances::Balances;
@@ -72,6 +73,7 @@ impl Bank {
             shard,
             rules: Rules::FIRST,
             highest_level: HIGHEST_LEVEL,
+            lock_bytes: LOCK_BYTES,
             balances: Balances::empty(topology, shard),
             locks: LockTable::default(),
             locked: LockedAccounts::default(),

@@ -19,7 +19,7 @@ impl Bank {
     /// Replaces the default limits.
     pub fn with_limits(mut self, limits: &Limits) -> Bank {
         self.sessions.set_limits(limits);
-        Bank { highest_level: limits.highest_level, ..self }
+        Bank { highest_level: limits.highest_level, lock_bytes: limits.lock_bytes, ..self }
     }
 
     /// Returns a bank that accepts every level of this release.

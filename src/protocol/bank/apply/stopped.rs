@@ -1,10 +1,11 @@
 //! Changes all shards of a bank that does not run, for `bank restore` and `bank recover`.
 
 use super::{Bank, Effects};
+use crate::config::Rules;
 use crate::ledger::{Account, Stamp};
 use crate::protocol::bank::command::{self, LedgerEntry, Range};
 use crate::protocol::bank::locks::Lock;
-use crate::protocol::bank::{BlockResult, Events, Fingerprint, Ledger, Note, Status};
+use crate::protocol::bank::{BlockResult, Events, Fingerprint, Ledger, Note, Status, Unadoptable};
 use crate::types::records::Records;
 use crate::types::{AccountId, Session, ShardId, TxnId, Value};
 
@@ -65,10 +66,11 @@ impl StoppedShards<'_> {
     }
 
     /// Gives every shard the rules and the accounts that the most advanced one has, and every
-    /// change of the users that any shard has (U1).
-    pub(crate) fn align(&mut self) {
+    /// change of the users that any shard has (U1). The rules have at least this level.
+    pub(crate) fn align(&mut self, level: u32) {
         let rules =
             self.banks.iter().map(Bank::rules).max_by_key(|rules| rules.level).expect("a bank has a shard");
+        let rules = Rules { level: rules.level.max(level), ..rules };
         let accounts = self.banks.iter().map(Bank::total_accounts).max().unwrap_or_default();
         let mut users = Records::default();
         self.banks.iter().for_each(|bank| _ = users.merge(bank.users.records()));
@@ -110,13 +112,30 @@ impl StoppedShards<'_> {
         &mut self,
         shard: ShardId,
         side: &LedgerEntry<'_>,
+        earliest: u64,
         is_taken: impl Fn(Stamp) -> bool,
     ) -> Vec<Account> {
-        self.change_ledger(shard, |ledger, events| ledger.open_lost(side, is_taken, events))
+        self.change_ledger(shard, |ledger, events| ledger.open_lost(side, earliest, is_taken, events))
     }
 
-    /// Applies a lost side. Returns `false` if the state of the shard contradicts it.
-    pub(crate) fn adopt(&mut self, shard: ShardId, stamp: Stamp, side: &LedgerEntry<'_>) -> bool {
+    /// Blocks the key of a partial transaction in its shard, at a stamp above all others (R4).
+    pub(crate) fn block_key(&mut self, shard: ShardId, partial: &LedgerEntry<'_>, memo: &str) {
+        let latest = self.banks.iter().map(|bank| bank.ledger.time()).max().unwrap_or_default();
+        self.change_ledger(shard, |ledger, events| ledger.block_key(partial, memo, latest + 1, events));
+    }
+
+    /// Frees the key of a transaction of numbered accounts that is undone (R3).
+    pub(crate) fn free_key(&mut self, shard: ShardId, key: u128) {
+        self.banks[shard.index()].keys.table.remove(key);
+    }
+
+    /// Applies a lost side.
+    pub(crate) fn adopt(
+        &mut self,
+        shard: ShardId,
+        stamp: Stamp,
+        side: &LedgerEntry<'_>,
+    ) -> Result<(), Unadoptable> {
         self.change_ledger(shard, |ledger, events| ledger.adopt(stamp, side, events))
     }
 

@@ -9,8 +9,10 @@
 //!
 //! Every byte is sent, checked and stored several times, so an entry leaves out what follows from
 //! the rest. Most have no extras, and no name of their owner. Only a *list* of several transfers
-//! has places and the hash of the whole request, because a shard gets only the transfers that
-//! concern it.
+//! has places and the hash of the whole request, because below level 6 a shard gets only the
+//! transfers that concern it.
+
+use std::mem::offset_of;
 
 use smallvec::SmallVec;
 use zerocopy::little_endian::{U16, U32, U64, U128};
@@ -40,7 +42,8 @@ struct Head {
 const IS_FORCED: u8 = 0x10;
 const HAS_EXTRAS: u8 = 0x20;
 const IS_LIST: u8 = 0x40;
-const FLAGS: u8 = IS_FORCED | HAS_EXTRAS | IS_LIST;
+const IS_DRY_RUN: u8 = 0x80;
+const FLAGS: u8 = IS_FORCED | HAS_EXTRAS | IS_LIST | IS_DRY_RUN;
 
 /// The fields that are usually 0.
 #[derive(Clone, Copy, PartialEq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -169,6 +172,28 @@ impl<'a> LedgerEntry<'a> {
         self.list.map_or_else(|| hash_request(self.kind, self.is_forced, self.transfers), |hash| hash.get())
     }
 
+    /// Whether the entry has all transfers of its request.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.list.is_none_or(|hash| hash.get() == hash_list(self.kind, self.is_forced, self.transfers()))
+    }
+
+    /// Identifies a request across its attempts and participants. Locks and events share no id.
+    pub(crate) fn identity(&self) -> u128 {
+        sha256::truncate(sha256::of(&[&self.contents().to_le_bytes(), self.account, &[0], self.key]))
+    }
+
+    /// Whether the shard only checks the request, and votes NO in any case (L7).
+    #[inline]
+    pub(crate) fn is_dry_run(&self) -> bool {
+        self.bytes[offset_of!(Head, code)] & IS_DRY_RUN != 0
+    }
+
+    /// Whether a recovery wrote this entry to block the key of a partial transaction (R4). No
+    /// client can force a `CANCEL`.
+    pub(crate) fn blocks_key(&self) -> bool {
+        self.kind == Kind::Cancel && self.is_forced
+    }
+
     /// Whether a valid request can lead to this entry.
     pub(crate) fn is_valid(&self) -> bool {
         let is_text = |text: &[u8], most: usize| {
@@ -292,6 +317,17 @@ fn hash_request(kind: Kind, is_forced: bool, transfers: &[u8]) -> u128 {
     sha256::truncate(sha256::of(&[&[kind, u8::from(is_forced)], &argument.to_le_bytes(), transfers]))
 }
 
+fn hash_list<'a>(kind: Kind, is_forced: bool, transfers: impl Iterator<Item = EntryTransfer<'a>>) -> u128 {
+    let mut all = Vec::new();
+    transfers.for_each(|transfer| transfer.put(&mut all, false));
+    hash_request(kind, is_forced, &all)
+}
+
+/// Turns the entry with which these bytes begin into a [dry run](LedgerEntry::is_dry_run).
+pub(crate) fn set_dry_run(entry: &mut [u8]) {
+    entry[offset_of!(Head, code)] |= IS_DRY_RUN;
+}
+
 /// An upper bound for the size of a request's entry.
 pub(crate) fn entry_bytes(request: &Request, user: &str) -> usize {
     let texts = request.account.as_bytes().len() + request.key.as_ref().map_or(0, |key| key.len());
@@ -327,9 +363,8 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
         out.extend_from_slice(extras.as_bytes());
     }
     if is_list {
-        let mut all = Vec::new();
-        transfers.clone().for_each(|transfer| EntryTransfer::of(transfer).put(&mut all, false));
-        out.extend_from_slice(&hash_request(request.kind, request.is_forced, &all).to_le_bytes());
+        let hash = hash_list(request.kind, request.is_forced, transfers.clone().map(EntryTransfer::of));
+        out.extend_from_slice(&hash.to_le_bytes());
     }
     texts.iter().filter(|text| !text.is_empty()).for_each(|text| out.extend_from_slice(text.as_bytes()));
     for transfer in transfers.filter(|(_, transfer)| !is_list || is_own(transfer)) {
@@ -339,15 +374,11 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
 }
 
 /// Appends the entry of a further participant, made from the `sides` that others have of the same
-/// transaction. It has those of their transfers that `is_own` selects.
-pub(crate) fn put_joined_entry(
-    out: &mut Vec<u8>,
-    sides: &[LedgerEntry<'_>],
-    is_own: impl Fn(&EntryTransfer<'_>) -> bool,
-) {
+/// transaction. It has all of their transfers.
+pub(crate) fn put_joined_entry(out: &mut Vec<u8>, sides: &[LedgerEntry<'_>]) {
     let (start, first) = (out.len(), sides[0]);
     out.extend_from_slice(&first.bytes[..first.bytes.len() - first.transfers.len()]);
-    let mut transfers: Vec<_> = sides.iter().flat_map(LedgerEntry::transfers).filter(is_own).collect();
+    let mut transfers: Vec<_> = sides.iter().flat_map(LedgerEntry::transfers).collect();
     transfers.sort_by_key(|transfer| transfer.place);
     transfers.dedup_by_key(|transfer| transfer.place);
     transfers.into_iter().for_each(|transfer| transfer.put(out, first.is_list()));

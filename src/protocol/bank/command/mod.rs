@@ -34,7 +34,7 @@ use crate::types::{
 
 pub use encode::*;
 pub use entry::{EntryTransfer, LedgerEntry, put_entry};
-pub(crate) use entry::{MAX_SINGLE_ENTRY_BYTES, entry_bytes, put_joined_entry};
+pub(crate) use entry::{MAX_SINGLE_ENTRY_BYTES, entry_bytes, put_joined_entry, set_dry_run};
 pub(crate) use ledger::ledger_bytes;
 pub use ledger::{LedgerBlock, StampRecord, put_ledger, set_findings, set_wall_time};
 pub use records::TransferRecords;

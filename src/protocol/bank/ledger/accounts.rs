@@ -28,20 +28,46 @@ pub struct Row {
     /// It includes what is reserved, and no undecided transaction.
     pub balance: i128,
     pub limit: Limit,
-    /// The limit with which the account was opened, by which a repetition is recognised.
-    pub first_limit: Limit,
+    pub(super) opening: Opening,
     /// The nanoseconds of the stamp of its opening.
     pub opened: u64,
     pub state: State,
 }
 
+/// The limit with which an account was opened, by which a repetition is recognised.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub(super) struct Opening(u64);
+
+impl Opening {
+    /// A recovery has opened the account again, so the next `OPEN` sets its limit (R2). No limit
+    /// has this code or the next one.
+    pub(super) const LOST: Opening = Opening(u64::MAX - 1);
+    /// The opening was lost, and `LIMIT` has set the limit since.
+    pub(super) const OVERRULED: Opening = Opening(u64::MAX - 2);
+
+    pub(super) fn with(limit: Limit) -> Opening {
+        Opening(limit.code())
+    }
+
+    pub(super) fn is_repeated_by(self, limit: Limit) -> bool {
+        self == Opening::with(limit) || self == Opening::OVERRULED
+    }
+}
+
 impl Row {
+    pub(super) fn set_limit(&mut self, limit: Limit) {
+        self.limit = limit;
+        if self.opening == Opening::LOST {
+            self.opening = Opening::OVERRULED;
+        }
+    }
+
     pub(super) fn new(name: Account, limit: Limit, opened: u64) -> Row {
-        Row { name, balance: 0, limit, first_limit: limit, opened, state: State::Open }
+        Row { name, balance: 0, limit, opening: Opening::with(limit), opened, state: State::Open }
     }
 
     fn share(&self, position: u32) -> u64 {
-        let fields = [self.limit.code(), self.first_limit.code(), self.opened, self.state as u64];
+        let fields = [self.limit.code(), self.opening.0, self.opened, self.state as u64];
         let named = bytes_share(stem(NAMED_ACCOUNT, position.into()), self.name.as_bytes());
         fields.into_iter().fold(named, share_of).wrapping_add(balance_share(position, self.balance))
     }

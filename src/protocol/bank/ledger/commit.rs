@@ -62,6 +62,9 @@ impl Ledger {
     ) -> Stamp {
         let (stamp, mut until) = (self.next_stamp(wall), None);
         match (entry.kind, key, legs.first().map(|leg| leg.position)) {
+            (Kind::Open(limit), _, Some(own)) => {
+                return self.repeat_lost_opening(stamp, entry, (own, limit), events);
+            }
             (Kind::Open(limit), ..) => legs.push(Leg::on(self.open(entry.account, limit, stamp))),
             (Kind::Hold { seconds }, Some(OwnKey { hash, owner, .. }), Some(payer)) => {
                 // Another shard with a wrong clock may have raised the time of this one (L4).
@@ -70,7 +73,7 @@ impl Ledger {
                 self.reserve(NamedReservation { key: hash, owner, payer, until, is_posting: false, entry });
                 legs.remove(0);
             }
-            (Kind::Limit(limit), _, Some(own)) => self.accounts.edit(own, |row| row.limit = limit),
+            (Kind::Limit(limit), _, Some(own)) => self.accounts.edit(own, |row| row.set_limit(limit)),
             (Kind::Freeze(direction), _, Some(own)) => {
                 self.accounts.edit(own, |row| row.state = row.state.frozen(direction));
             }
@@ -218,7 +221,7 @@ impl Ledger {
         }
     }
 
-    fn expire(&mut self, wall: u64, key: u128, events: &mut Events) {
+    pub(super) fn expire(&mut self, wall: u64, key: u128, events: &mut Events) {
         // Each end has a stamp of its own, and none is dated back to its deadline (L3).
         let (reservation, stamp) = (self.release(key), self.next_stamp(wall));
         let NamedReservation { owner, entry, .. } = reservation;
@@ -235,7 +238,14 @@ impl Ledger {
         self.emit(Stamp::new(time, ShardId(0)), details, &[], &[], events);
     }
 
-    fn emit(&mut self, stamp: Stamp, details: Details, entry: &[u8], legs: &[Leg], events: &mut Events) {
+    pub(super) fn emit(
+        &mut self,
+        stamp: Stamp,
+        details: Details,
+        entry: &[u8],
+        legs: &[Leg],
+        events: &mut Events,
+    ) {
         let line = |&Leg { mention, position, change, .. }: &Leg| {
             let (balance, settled) = (self.accounts.get(position).balance, self.settled(position));
             Line { mention, position, change, balance, settled }

@@ -58,8 +58,8 @@ pub struct Event<'a> {
     pub shard_time: u64,
     pub shard_settled: u64,
     pub details: Details,
-    /// The request, with the transfers that concern this shard. For an expiry it is the `HOLD`, and
-    /// a restore has none.
+    /// The request, with at least the transfers that concern this shard. For an expiry it is the
+    /// `HOLD`, and a restore has none.
     pub entry: Option<LedgerEntry<'a>>,
     lines: &'a [u8],
     /// The whole encoded event.
@@ -71,6 +71,8 @@ pub struct Event<'a> {
 pub struct Details {
     /// Whether a reservation has ended because its time was over.
     pub is_expiry: bool,
+    /// Whether a recovery has added this `POST`, whose `HOLD` is lost (R2).
+    pub has_lost_hold: bool,
     /// The upper half of the key's hash, if this shard remembers the key.
     pub key: Option<u64>,
     /// The wall time at which the reservation ends, if the event makes one.
@@ -106,6 +108,7 @@ const KEY: u8 = 2;
 const UNTIL: u8 = 4;
 const TERMS: u8 = 8;
 const BACKUP: u8 = 16;
+const LOST_HOLD: u8 = 32;
 
 impl<'a> Event<'a> {
     /// The size of the length and the checksum with which an event ends.
@@ -136,7 +139,11 @@ impl<'a> Event<'a> {
         let stamp = Stamp::new(u64::from_le_bytes(take_bytes(rest)?), ShardId(take(rest)?));
         let shard_time = stamp.nanos().checked_add(take(rest)?)?;
         let shard_settled = shard_time.checked_sub(take(rest)?)?;
-        let mut details = Details { is_expiry: flags & EXPIRY != 0, ..Details::default() };
+        let mut details = Details {
+            is_expiry: flags & EXPIRY != 0,
+            has_lost_hold: flags & LOST_HOLD != 0,
+            ..Details::default()
+        };
         for (flag, field) in
             [(KEY, &mut details.key), (UNTIL, &mut details.until), (BACKUP, &mut details.backup)]
         {
@@ -267,14 +274,17 @@ impl Events {
         lines: impl ExactSizeIterator<Item = Line>,
     ) -> &[u8] {
         let Facts { stamp, shard_time, shard_settled, details } = facts;
-        let Details { is_expiry, key, until, terms, backup } = details;
+        let Details { is_expiry, has_lost_hold, key, until, terms, backup } = details;
         let (start, out) = (self.0.len(), &mut self.0);
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         let fields = [(key, KEY), (until, UNTIL), (backup, BACKUP)];
         let flags = fields.iter().map(|(field, bit)| flag(field.is_some(), *bit)).sum::<u8>();
         Writer::append(out, MAX_FACTS_BYTES + entry.len() + lines.len() * MAX_LINE_BYTES, |out| {
             out.bytes(&[0; LENGTH]);
-            out.bytes(&[flags | flag(is_expiry, EXPIRY) | flag(terms.is_some(), TERMS)]);
+            out.bytes(&[flags
+                | flag(is_expiry, EXPIRY)
+                | flag(has_lost_hold, LOST_HOLD)
+                | flag(terms.is_some(), TERMS)]);
             out.bytes(&stamp.nanos().to_le_bytes());
             out.number(stamp.shard().0);
             out.number(shard_time - stamp.nanos());

@@ -63,6 +63,10 @@ pub(super) fn contents_of(entry: &LedgerEntry<'_>, other: Option<u32>) -> u128 {
     u128::from(only.amount) << 64 | u128::from(other) << 32 | u128::from(flags)
 }
 
+/// The contents of a `HOLD` of which a recovery has found only the `POST` (R2). No request has
+/// them, and every `HOLD` repeats them.
+pub(super) const LOST_HOLD: u128 = 2;
+
 /// Whether such a request ends the reservation under its key.
 pub(super) fn ends_reservation(kind: Kind) -> bool {
     matches!(kind, Kind::Post | Kind::Void)
@@ -132,6 +136,14 @@ impl Finding {
     /// concern. Of several findings, the one of the latest event counts.
     pub fn of(request: &LedgerEntry<'_>, event: &Event<'_>) -> Option<Finding> {
         let used = event.entry.filter(|used| (used.account, used.key) == (request.account, request.key))?;
+        if used.blocks_key() {
+            return Some(Finding { code: Purpose::Other as u8, stamp: event.stamp.into() });
+        }
+        if event.details.has_lost_hold && !ends_reservation(request.kind) {
+            let is_same = matches!(request.kind, Kind::Hold { .. });
+            let code = Purpose::Reserved as u8 | (u8::from(is_same) * Finding::IS_SAME);
+            return Some(Finding { code, stamp: event.stamp.into() });
+        }
         let is_expiry = event.details.is_expiry;
         let is_end = is_expiry || ends_reservation(used.kind);
         let purpose = if is_expiry { Purpose::Released } else { Purpose::of(used.kind) };
@@ -177,9 +189,11 @@ impl KeyUse {
     }
 
     /// This use, for a request with these contents.
-    pub(super) fn earlier(&self, contents: u128) -> Earlier {
+    pub(super) fn earlier(&self, kind: Kind, contents: u128) -> Earlier {
         let stamp = Stamp::new(self.nanos, self.shard);
-        Earlier { purpose: self.purpose, is_same: self.contents == contents, stamp }
+        let is_same =
+            self.contents == contents || self.contents == LOST_HOLD && matches!(kind, Kind::Hold { .. });
+        Earlier { purpose: self.purpose, is_same, stamp }
     }
 
     #[inline]

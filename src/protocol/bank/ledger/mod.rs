@@ -40,6 +40,7 @@ pub(super) use keys::KeyUse;
 pub(crate) use keys::index_hashes;
 pub use keys::{Finding, index_hash};
 pub(super) use look_ahead::Known;
+pub(crate) use lost::Unadoptable;
 pub(super) use plan::{Leg, Refusal};
 pub(super) use reservations::NamedReservation;
 

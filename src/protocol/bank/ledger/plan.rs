@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::Ledger;
+use super::accounts::Opening;
 use super::keys::{Earlier, Finding, Purpose, contents_of, end_of, ends_reservation};
 use super::look_ahead::Known;
 use crate::ledger::{Cause, Decline, Direction, Kind, Limit, Mention, Stamp, State, bucket_of, is_world};
@@ -68,7 +69,7 @@ pub(crate) struct OwnKey {
 /// The effect of a transaction that may take place.
 pub(crate) struct Plan {
     pub(super) key: Option<OwnKey>,
-    /// An account that is being opened has none. A reservation has that of its payer, then that of
+    /// A new account has none. A reservation has that of its payer, then that of
     /// its owner.
     pub(super) legs: SmallVec<[Leg; 2]>,
 }
@@ -95,7 +96,7 @@ impl Ledger {
     ) -> Result<Plan, Refusal> {
         let planning = Planning { ledger: self, block, entry, known, finding, excludes };
         if let Kind::Open(limit) = entry.kind {
-            return planning.open(limit).map(|()| Plan { key: None, legs: SmallVec::new() });
+            return planning.open(limit).map(|leg| Plan { key: None, legs: leg.into_iter().collect() });
         }
         let owner = planning.position(entry.account, entry.account, Mention::OWNER)?;
         let key = owner.filter(|_| !entry.key.is_empty()).map(|owner| planning.key(owner));
@@ -145,17 +146,21 @@ impl Planning<'_> {
         OwnKey { hash: self.known.key, contents: contents_of(self.entry, other), owner }
     }
 
-    fn open(&self, limit: Limit) -> Result<(), Refusal> {
+    /// Returns the leg of the account if a recovery has opened it again.
+    fn open(&self, limit: Limit) -> Result<Option<Leg>, Refusal> {
         let Ledger { accounts, shard, .. } = self.ledger;
         match self.position(self.entry.account, self.entry.account, Mention::OWNER) {
-            Ok(Some(position)) if accounts.get(position).first_limit == limit => {
+            Ok(Some(position)) if accounts.get(position).opening.is_repeated_by(limit) => {
                 Err(Refusal::Repeated(Stamp::new(accounts.get(position).opened, *shard)))
+            }
+            Ok(Some(position)) if accounts.get(position).opening == Opening::LOST => {
+                self.change(position).map(Some)
             }
             Ok(Some(_)) => Err(Cause::Exists.into()),
             _ if self.ledger.placement.home_of_bucket(|| bucket_of(self.entry.account)) != *shard => {
                 Err(Cause::UnknownAccount.into())
             }
-            _ => Ok(()),
+            _ => Ok(None),
         }
     }
 
@@ -171,7 +176,7 @@ impl Planning<'_> {
         // leader's search (J3).
         let is_certain = block.searched >= ledger.forgotten && !finding.is_uncertain();
         let earlier = |key, found: Option<Earlier>| match ledger.keys.get(key) {
-            Some(recent) => Ok(Some(recent.earlier(contents))),
+            Some(recent) => Ok(Some(recent.earlier(entry.kind, contents))),
             None if is_certain => Ok(found),
             None => Err(Refusal::Pending),
         };

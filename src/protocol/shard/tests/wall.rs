@@ -1,8 +1,9 @@
 //! The wall time in a leader's slots (L4), and answers that wait for a settled account (L6).
 
 use super::*;
-use crate::ledger::{self, Account, Amount, Limit, Stamp};
+use crate::ledger::{self, Account, Amount, Limit, Query, Stamp, Unread};
 use crate::protocol::paxos::message::Prepare;
+use crate::protocol::txn::message::Ask;
 
 const S3: NodeId = NodeId(3);
 const SECOND: u64 = 1_000_000_000;
@@ -48,7 +49,7 @@ fn a_slot_has_the_latest_time_that_a_majority_has_reached() {
         ([u64::MAX; 3], Stamp::MAX_WALL_NANOS),
     ] {
         let (mut shard, now) = leader_of_three();
-        let readings = [S1, S2, S3].into_iter().zip(clocks).map(|(from, wall)| clock(from, wall));
+        let readings = [S1, S2, S3].into_iter().zip(clocks).rev().map(|(from, wall)| clock(from, wall));
         turn_of_many(&mut shard, now, readings.chain([open()]).collect());
         decide(&mut shard, now, 1);
         assert_eq!(shard.bank().ledger().time(), expected, "{clocks:?}");
@@ -59,17 +60,20 @@ fn a_slot_has_the_latest_time_that_a_majority_has_reached() {
 fn a_request_waits_for_recent_readings_of_a_majority() {
     let (mut shard, now) = leader_of_three();
     turn(&mut shard, now, clock(S2, TODAY));
-    shard.wall.read(now + Duration::from_secs(2), S1, TODAY + YEAR);
+    shard.read_own_clock(now + Duration::from_secs(2), TODAY + YEAR);
     shard.follow_wall_clocks(now + Duration::from_secs(2), &mut Output::default());
     assert_eq!(shard.wall.agreed, None, "the reading of S2 is too old");
 
     let (mut shard, now) = leader_of_three();
     turn_of_many(&mut shard, now, vec![clock(S1, TODAY + YEAR), open()]);
     assert!(shard.queue().0 == 1 && !shard.has_backlog());
+    turn(&mut shard, now, clock(S3, TODAY - SECOND / 5));
+    assert!(!shard.has_backlog(), "this reading may be stale");
+    let now = now + Duration::from_millis(200);
     turn(&mut shard, now, clock(S3, TODAY));
     decide(&mut shard, now, 1);
     assert_eq!(shard.bank().ledger().time(), TODAY);
-    assert_eq!(shard.clock_difference(now), Duration::from_nanos(YEAR));
+    assert_eq!(shard.clock_difference(now), Duration::from_nanos(YEAR + SECOND / 5));
 }
 
 #[test]
@@ -142,4 +146,35 @@ fn a_leader_proposes_no_block_that_its_level_lacks() {
             "{replies:?}"
         );
     }
+}
+
+/// The leader resumes after nine seconds, and finds readings from the start of its pause. Its
+/// timers may have stood still meanwhile.
+#[test]
+fn readings_that_waited_during_a_pause_date_nothing() {
+    for timer_seconds in [9, 0] {
+        let (mut shard, start) = leader_of_three();
+        turn_of_many(&mut shard, start, [S1, S2, S3].map(|server| clock(server, TODAY)).into());
+        let now = start + Duration::from_secs(timer_seconds);
+        shard.read_own_clock(now, TODAY + 9 * SECOND);
+        for (peer, wall) in [(S2, TODAY + 1), (S2, TODAY + 2), (S3, TODAY + SECOND)] {
+            shard.read_peer_clock(now, peer, wall);
+        }
+        assert_eq!(shard.agreed_wall_time(now), None, "L4");
+        shard.read_peer_clock(now, S2, TODAY + 9 * SECOND);
+        assert_eq!(shard.agreed_wall_time(now), Some(TODAY + 9 * SECOND));
+    }
+}
+
+#[test]
+fn no_question_raises_the_time_to_the_last_stamp() {
+    let (mut shard, now) = leader_of_three();
+    let ask = Ask::Read { query: Query::Books.into(), at: Some(Stamp::MAX) };
+    turn(
+        &mut shard,
+        now,
+        Input::Request { client: ClientId(1), request: Request::Books { request: 1, ask } },
+    );
+    let refusal = Response::Books { request: 1, told: Box::new(Err(Unread::Future)) };
+    assert_eq!((confirm(&mut shard, now, 99, 0).replies, shard.queue().0), (vec![(ClientId(1), refusal)], 0));
 }

@@ -45,6 +45,9 @@ impl Banks {
             Request::Clock { request } => {
                 Response::Clock { request: *request, now: self.0[index].keys().clock().now, is_full: false }
             }
+            Request::Key { request, key, .. } => {
+                Response::Key { request: *request, is_used: self.0[index].keys().get(*key).is_some() }
+            }
             Request::Read { request, account, .. } => Response::Balance {
                 request: *request,
                 balance: self.0[index].balance(*account).ok_or(Reason::UnknownAccount),

@@ -159,7 +159,12 @@ fn a_group_that_was_never_proposed_is_aborted_only_where_it_has_no_keys() {
         Input::Response { from, response }
     };
     let out = world.turn([busy(&out.send, S1), full(S2)]);
-    assert_eq!(outcomes(&out), [(1, Outcome::Aborted(Reason::StorageFull)), (2, Outcome::Unknown)]);
+    assert_eq!(outcomes(&out), [(1, Outcome::Aborted(Reason::StorageFull))]);
+    let sent = [out.send, world.later(Duration::from_millis(5), []).send].concat();
+    let (from, question) =
+        sent.iter().find(|(_, request)| matches!(request, Request::Key { .. })).expect("B4");
+    let response = Response::Key { request: question.number(), is_used: true };
+    assert_eq!(outcomes(&world.turn([Input::Response { from: *from, response }])), [(2, Outcome::Unknown)]);
 }
 
 /// The shard had room when it told its time. Its leader has since promised that room to others.

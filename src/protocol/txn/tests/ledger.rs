@@ -1,7 +1,7 @@
 //! Transactions and reads of named accounts, with the answers of shards given by hand.
 
 use super::*;
-use crate::config::rules::LEDGER;
+use crate::config::rules::{LEDGER, RECOVERABLE};
 use crate::ledger::{self, Account, AccountInfo, Amount, Cause, Decline, Direction, Stamp};
 use crate::protocol::bank::Note;
 use crate::protocol::bank::keys::KeyAnswer;
@@ -162,4 +162,20 @@ fn numbered_accounts_ignore_the_notes_of_another_client_with_the_same_ids() {
     let out = world.turn([vote(&sent, S1, declined), vote(&sent, S2, one(Status::Yes))]);
     assert_eq!(outcomes(&out), [Outcome::Aborted(Reason::NoQuorum)]);
     assert_eq!(stamps_for(&world.later(Duration::from_millis(2), []).send, S2), []);
+}
+
+#[test]
+fn a_huge_transfer_gets_locks_only_after_a_dry_run() {
+    let mut world = client();
+    world.coordinator.links.iter_mut().for_each(|link| link.level.reported(0, RECOVERABLE));
+    let is_dry_run = |sent: &[(NodeId, Request)]| match command::blocks(&frame(sent, S2).1.0).flatten().last()
+    {
+        Some(Command::Ledger(block)) => block.entries().all(|entry| entry.is_dry_run()),
+        _ => panic!("no transaction was sent"),
+    };
+    let huge = ledger::Request::transfer("k", &account_in(1), &account_in(2), Amount(1 << 62));
+    let sent = world.turn([execute(huge)]).send;
+    assert!(is_dry_run(&sent), "L7");
+    let out = world.turn([S1, S2].map(|server| vote(&sent, server, one(Status::Contended))));
+    assert!(out.answers.is_empty() && !is_dry_run(&out.send));
 }

@@ -5,6 +5,7 @@ mod accounts;
 mod answers;
 mod contention;
 mod copies;
+mod flow;
 mod keys;
 mod ledger;
 mod named;

@@ -46,7 +46,10 @@ fn a_leader_gets_a_few_at_a_time() {
     let op = Op::Statement(AccountId(1), 10);
     let out = world.turn((0..40).map(|tag| Input::Submit { tag, op: op.clone() }));
     let first = asked(&out);
-    assert_eq!(first.len(), 4);
+    assert_eq!(first.len(), 2, "Q3: the others wait for locks without a place");
+    let reads = out.send.iter().filter(|(_, request)| matches!(request, Request::Read { .. }));
+    let balances = reads.map(|(_, read)| Response::Balance { request: read.number(), balance: Ok(1) });
+    assert_eq!(asked(&world.turn(balances.map(|response| Input::Response { from: S1, response }))).len(), 2);
     let response = Response::Statement { request: first[0], statement: Statement::default() };
     let out = world.turn([Input::Response { from: S1, response }]);
     assert_eq!((out.answers.len(), asked(&out).len()), (1, 1));

@@ -1,7 +1,7 @@
 //! Transactions of several transfers.
 
 use super::*;
-use crate::protocol::bank::locks::MAX_GENERAL_LOCK_BYTES;
+use crate::config::limits::LOCK_BYTES;
 
 const ALL: [ShardId; 3] = [ShardId(1), ShardId(2), ShardId(3)];
 const NO: Status = Status::Aborted(Reason::InsufficientBalance);
@@ -123,7 +123,7 @@ fn what_undecided_transactions_take_is_limited() {
     while log.transaction(s, prepared + 1, &ALL, &transfers) == Status::Yes {
         prepared += 1;
     }
-    assert_eq!(prepared, MAX_GENERAL_LOCK_BYTES / (24_000 + 41 + 6));
+    assert_eq!(prepared, LOCK_BYTES / (24_000 + 41 + 6));
     assert_eq!(
         log.bank.sessions().status(TxnId { session: s, seq: prepared + 1 }),
         None,
@@ -131,4 +131,15 @@ fn what_undecided_transactions_take_is_limited() {
     );
     log.outcome(s, 1, false);
     assert_eq!(log.transaction(s, prepared + 1, &ALL, &transfers), Status::Yes);
+}
+
+#[cfg_attr(feature = "full", test)]
+fn locks_that_wait_for_one_shard_leave_room_for_others() {
+    let (mut log, s) = Log::with_three_shards();
+    log.put(|out| command::put_level(out, Rules { level: 6, locks: Locks::Shared }, ""));
+    let [of_second, of_third] = [5, 9].map(|payer| vec![t(payer, 1, 1); Transfer::MAX_PER_TRANSACTION]);
+    let votes = (1..).map(|seq| (seq, log.transaction(s, seq, &ALL[..2], &of_second)));
+    let (seq, refusal) = votes.into_iter().find(|(_, vote)| *vote != Status::Yes).expect("a limit");
+    assert_eq!(refusal, Status::Contended);
+    assert_eq!(log.transaction(s, seq + 1, &[D1, ALL[2]], &of_third), Status::Yes, "Q3");
 }

@@ -1,6 +1,7 @@
 //! Limits, the size of a balance, freezing and closing (L1, L6).
 
 use super::*;
+use crate::config::rules::HIGHEST_LEVEL;
 
 const MAX: i64 = i64::MAX;
 
@@ -49,7 +50,7 @@ fn undecided_money_is_neither_spent_twice_nor_before_it_came() {
 #[test]
 fn exclusive_locks_keep_others_from_an_account_but_not_from_world() {
     let mut d1 = Shard::after(&["OPEN a/EUR", "OPEN b/EUR"]);
-    d1.apply(|out| command::put_level(out, Rules { level: LEDGER, locks: Locks::Exclusive }, ""));
+    d1.apply(|out| command::put_level(out, Rules { level: HIGHEST_LEVEL, locks: Locks::Exclusive }, ""));
     d1.yes("TRANSACT a/EUR KEY k TRANSFER world/EUR a/EUR 5 TRANSFER a/EUR C/EUR 1");
     assert_eq!(
         d1.send("DEPOSIT a/EUR 1 KEY l"),

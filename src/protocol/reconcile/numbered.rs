@@ -2,15 +2,17 @@
 //!
 //! Only the paying shard knows the key of such a transaction. If that shard lacks it, a client that
 //! repeats the request would pay again. So it is completed if all payers have paid, and otherwise
-//! undone.
+//! undone, which frees its key. A shard has only the transfers that concern it, so a list is also
+//! undone unless its hash shows that none of them is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::report::Item;
-use crate::commands::report::layout::joined;
+use super::item::{Item, describe};
 use crate::config::Placement;
-use crate::protocol::bank::{Bank, Committed, Lock, Status, StoppedShards};
-use crate::types::{AccountId, Session, ShardId, Transfer, TxnId};
+use crate::protocol::bank::command::{self, Command};
+use crate::protocol::bank::keys::{hash_contents, hash_key};
+use crate::protocol::bank::{Bank, Committed, Fingerprint, Lock, Status, StoppedShards};
+use crate::types::{AccountId, Session, ShardId, Transfer, TxnId, Value};
 
 /// How far a shard has got with a transaction that another one has committed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,10 +32,28 @@ fn side(bank: &Bank, shard: ShardId, id: TxnId) -> Side {
     }
 }
 
+fn have_applied(banks: &[Bank], id: TxnId, mut shards: impl Iterator<Item = ShardId>) -> bool {
+    shards.all(|shard| side(&banks[shard.index()], shard, id) == Side::Applied)
+}
+
+/// The request for one shard's vote on a transaction that has a key or several transfers.
+#[derive(PartialEq, Eq)]
+struct Prepare {
+    shard: ShardId,
+    transfers: Vec<Transfer>,
+    participants: Vec<ShardId>,
+    /// The hash of the key, if the shard remembers that.
+    key: Option<u128>,
+    /// Whether these are certainly all transfers of the transaction.
+    is_whole: bool,
+}
+
 /// The transactions that some shard has not applied, with the transfers that each shard knows.
 pub(super) struct Evidence {
     placement: Placement,
     transactions: BTreeMap<TxnId, BTreeMap<ShardId, Vec<Transfer>>>,
+    /// A client may have given one id to several transactions.
+    prepares: BTreeMap<TxnId, Vec<Prepare>>,
 }
 
 /// The changes that make the shards fit.
@@ -44,34 +64,68 @@ pub(super) struct Changes {
     balances: BTreeMap<AccountId, i128>,
     /// The sessions whose registers no longer tell the outcome of some transaction.
     sessions: BTreeSet<Session>,
+    /// The keys of the transactions that are undone.
+    keys: Vec<(ShardId, u128)>,
 }
 
 impl Evidence {
     pub(super) fn new(placement: Placement) -> Evidence {
-        Evidence { placement, transactions: BTreeMap::new() }
+        Evidence { placement, transactions: BTreeMap::new(), prepares: BTreeMap::new() }
     }
 
-    fn homes(&self, transfers: &[Transfer]) -> BTreeSet<ShardId> {
-        transfers
+    /// Looks at a slot in the log of a shard, before the transactions that commit in it.
+    pub(super) fn add_prepares(&mut self, banks: &[Bank], shard: ShardId, value: &Value) {
+        for block in command::blocks(&value.0).flatten() {
+            let Command::Transaction { id, transaction, name } = block else { continue };
+            if have_applied(banks, id, transaction.participants().filter(|other| *other != shard)) {
+                continue;
+            }
+            let transfers: Vec<Transfer> = transaction.transfers().collect();
+            let is_whole = name == Some(Fingerprint::of(&transfers))
+                || transaction.key.is_some_and(|key| key.contents == hash_contents(&transfers));
+            let key = transaction.key.map(|key| hash_key(key.account, key.text));
+            let prepare = Prepare {
+                shard,
+                transfers,
+                participants: transaction.participants().collect(),
+                key,
+                is_whole,
+            };
+            let known = self.prepares.entry(id).or_default();
+            if !known.contains(&prepare) {
+                known.push(prepare);
+            }
+        }
+    }
+
+    /// The request with which a shard got these transfers.
+    fn prepare(&self, id: TxnId, shard: ShardId, transfers: &[Transfer]) -> Option<&Prepare> {
+        self.prepares
+            .get(&id)?
             .iter()
-            .flat_map(|one| [one.from, one.to])
-            .filter_map(|account| self.placement.home_of(account))
-            .collect()
+            .find(|prepare| prepare.shard == shard && prepare.transfers == transfers)
+    }
+
+    /// The participants that a shard with these transfers knows of.
+    fn participants(&self, id: TxnId, shard: ShardId, transfers: &[Transfer]) -> Vec<ShardId> {
+        match self.prepare(id, shard, transfers) {
+            Some(prepare) => prepare.participants.clone(),
+            None => transfers
+                .iter()
+                .flat_map(|one| [one.from, one.to])
+                .filter_map(|account| self.placement.home_of(account))
+                .collect(),
+        }
     }
 
     /// Looks at consecutive transactions in the log of a shard.
     pub(super) fn add(&mut self, banks: &[Bank], shard: ShardId, committed: &[Committed]) {
         for own in committed.chunk_by(|one, next| one.id == next.id) {
             let id = own[0].id;
-            let mut homes = own
-                .iter()
-                .flat_map(|one| [one.transfer.from, one.transfer.to])
-                .filter_map(|account| self.placement.home_of(account));
-            if homes.any(|home| home != shard && side(&banks[home.index()], home, id) != Side::Applied) {
-                self.transactions
-                    .entry(id)
-                    .or_default()
-                    .insert(shard, own.iter().map(|one| one.transfer).collect());
+            let transfers: Vec<Transfer> = own.iter().map(|one| one.transfer).collect();
+            let others = self.participants(id, shard, &transfers).into_iter().filter(|other| *other != shard);
+            if !have_applied(banks, id, others) {
+                self.transactions.entry(id).or_default().insert(shard, transfers);
             }
         }
     }
@@ -92,7 +146,13 @@ impl Evidence {
                     .is_some_and(|payer| payer == *shard || !known.contains_key(&payer))
             };
             let transfers: Vec<Transfer> = listed.filter(is_first).map(|(_, one)| one).collect();
-            let completes = transfers.iter().all(|one| side_of(one.from) != Some(Side::Lost));
+            let prepares = || known.iter().filter_map(|(shard, own)| self.prepare(id, *shard, own));
+            let is_lost = sides.values().any(|side| *side == Side::Lost);
+            let is_whole = prepares().next().is_none() || prepares().any(|prepare| prepare.is_whole);
+            let have_paid = transfers.iter().all(|one| side_of(one.from) != Some(Side::Lost));
+            let completes = !is_lost || is_whole && have_paid;
+            let undone = prepares().filter(|prepare| !completes && sides[&prepare.shard] == Side::Applied);
+            changes.keys.extend(undone.filter_map(|prepare| Some((prepare.shard, prepare.key?))));
             let (changed, sign) = if completes { (Side::Lost, 1) } else { (Side::Applied, -1) };
             for one in &transfers {
                 for (account, change) in [(one.from, -one.amount), (one.to, one.amount)] {
@@ -101,9 +161,9 @@ impl Evidence {
                     }
                 }
             }
-            changes.sessions.extend(sides.values().any(|side| *side == Side::Lost).then_some(id.session));
+            changes.sessions.extend(is_lost.then_some(id.session));
             for (shard, side) in sides {
-                let text = || format!("{id} {}", joined(&transfers));
+                let text = || describe(id, &transfers);
                 match side {
                     Side::Locked => changes.locks.push((shard, id, completes)),
                     Side::Lost if completes => items.push(Item::Completed(shard, text())),
@@ -136,8 +196,10 @@ impl Evidence {
                 known.insert(shard, lock.transfers().to_vec());
             }
         }
-        while let Some(shard) =
-            known.values().flat_map(|all| self.homes(all)).find(|home| !sides.contains_key(home))
+        while let Some(shard) = known
+            .iter()
+            .flat_map(|(shard, own)| self.participants(id, *shard, own))
+            .find(|home| !sides.contains_key(home))
         {
             let bank = &banks[shard.index()];
             sides.insert(shard, side(bank, shard, id));
@@ -156,6 +218,7 @@ impl Changes {
     /// return.
     pub(super) fn make(self, shards: &mut StoppedShards<'_>, items: &mut Vec<Item>) {
         self.sessions.into_iter().for_each(|session| shards.expire(session));
+        self.keys.into_iter().for_each(|(shard, key)| shards.free_key(shard, key));
         for (account, change) in self.balances {
             let owed = shards.change_balance(account, change) - change;
             items.extend((owed > 0).then_some(Item::Owes(account, owed)));

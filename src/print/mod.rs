@@ -2,13 +2,15 @@
 //!
 //! `println!` and its relatives panic if a stream cannot be written, for example on a full disk or
 //! after its reader has closed a pipe. The program therefore prints only through this module, which
-//! `tests/core/tidy` enforces. The logger and the progress bars write to standard error directly,
+//! `tests/core/tidy` enforces. The progress bars write to standard error directly,
 //! and ignore errors.
 //!
 //! Much of what is printed quotes users: keys, names, files. A terminal obeys some characters
 //! instead of showing them, so they are escaped here, whoever quotes them.
 //!
 //! A server can be asked for logs in JSON. Its remarks and notes then become records of that log.
+
+pub mod queue;
 
 use std::fmt::{Display, Write as _};
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, StdoutLock, Write};
@@ -127,6 +129,11 @@ pub(crate) fn has_colours() -> bool {
     AutoStream::choice(&io::stdout()) != ColorChoice::Never
 }
 
+/// Whether standard error shows colours.
+pub(crate) fn notes_have_colours() -> bool {
+    AutoStream::choice(&io::stderr()) != ColorChoice::Never
+}
+
 /// Writes a line to standard output that does not affect the command's result. If it cannot be
 /// written, completed work stands and a server continues.
 pub fn remark(text: impl Display) {
@@ -145,8 +152,7 @@ pub fn note(text: impl Display) {
     let record = json_record(Level::Error, None, text.strip_prefix("error: ").unwrap_or(&text));
     // A single write keeps the lines of several processes apart.
     let text = record.unwrap_or(text) + "\n";
-    let mut stream = io::stderr();
-    let _ = stream.write_all(seen(&text, &stream).as_bytes());
+    let _ = queue::Stderr.write_all(seen(&text, &io::stderr()).as_bytes());
 }
 
 /// Whether a command's output counts as written. A reader such as `head` may close the pipe once it

@@ -1,0 +1,150 @@
+//! Queues and buffers at their limits, during failures.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::process::{Child, Stdio};
+
+use shardpaxosbank::internal::connections::findings::Kind;
+
+use crate::support::load::flood::{Flood, largest, long_name};
+use crate::support::ports::free_ports;
+use crate::support::processes::{Guest, Processes, config_text, name_in};
+use crate::support::{LIMIT, eventually, peak_memory_kb};
+
+/// Starts clusters of one server each, with further lines in their configuration.
+fn lone_servers(clusters: u16, more: &str) -> Processes {
+    let text = config_text(clusters, &free_ports(clusters.into()));
+    let mut all = Processes::of(&(text.replace("servers_per_cluster = 3", "servers_per_cluster = 1") + more));
+    all.launch_all(&(1..=clusters.into()).collect::<Vec<_>>());
+    all.begins();
+    all
+}
+
+/// Opens an account without a limit.
+fn open(guest: &mut Guest, account: &str) {
+    eventually("an account", || {
+        guest.ask(&format!("OPEN {account} LIMIT none")).starts_with('1').then_some(())
+    });
+}
+
+#[cfg_attr(feature = "full", test)]
+fn the_largest_backlog_survives_a_change_of_leader() {
+    let all = Processes::start_clusters(1, |text| text);
+    let leader = all.leader(1..=3);
+    let gateway = leader % 3 + 1;
+    open(&mut Guest::of(&all, gateway), "first/EUR");
+    all.process(leader).signal(libc::SIGSTOP);
+    let stream = TcpStream::connect(all.client_address(gateway)).expect("a server");
+    let flood = Flood::send(stream, &[1, 2].map(long_name)).expect("the gateway reads");
+    let codes = flood.replies(LIMIT).expect("Q2: every request gets a reply");
+    assert!(codes.iter().all(|code| code.starts_with("-UNKNOWN")), "{codes:?}");
+    open(&mut Guest::of(&all, gateway), "second/EUR");
+}
+
+/// With these time-outs, the coordinator takes longer to find that D2 has no leader than the
+/// gateway waits.
+#[cfg_attr(feature = "full", test)]
+fn a_gateway_without_progress_is_not_ready_and_answers_in_time() {
+    let all = lone_servers(
+        2,
+        "[timeouts]\nelection_timeout_ms = 8000\nread_timeout_ms = 1000\nunreachable_timeout_ms = 500\n",
+    );
+    let mut guest = Guest::of(&all, 1);
+    let is_stalled = || {
+        let findings = all.status(1).map(|status| status.findings).unwrap_or_default();
+        findings.iter().any(|finding| finding.is(Kind::GatewayStalled) && finding.is_unready)
+    };
+    all.process(2).signal(libc::SIGSTOP);
+    guest.send("TRANSFER 11 12 1");
+    eventually("Q2: the finding", || is_stalled().then_some(()));
+    assert!(guest.reply().starts_with("-UNKNOWN"));
+    all.process(2).signal(libc::SIGCONT);
+    eventually("service", || (guest.ask("BALANCE 13") == ":100" && !is_stalled()).then_some(()));
+}
+
+/// No wait ends by its time-out here, so a request that waits behind another one hangs.
+#[test]
+fn reads_that_wait_for_a_dead_shard_keep_no_others_waiting() {
+    let all = lone_servers(2, "[timeouts]\nread_timeout_ms = 3600000\nunreachable_timeout_ms = 3600000\n");
+    let [locked, far] = [1, 2].map(|shard| name_in(&all, shard));
+    let untouched = locked.replace("EUR", "USD");
+    let mut guest = Guest::of(&all, 1);
+    [&locked, &far, &untouched].into_iter().for_each(|account| open(&mut guest, account));
+    all.process(2).signal(libc::SIGSTOP);
+    Guest::of(&all, 1).send(&format!("TRANSFER {locked} {far} 1 KEY stuck\r\nTRANSFER 1 11 1"));
+    eventually("two locks", || all.status(1).filter(|status| status.in_doubt == 2));
+    for request in [format!("STATEMENT {locked}"), "HISTORY 1".into()] {
+        (0..300).for_each(|_| Guest::of(&all, 1).send(&request));
+    }
+    eventually("all wait", || all.status(1).filter(|status| status.metrics.served.under_way == 602));
+    assert_eq!(Guest::of(&all, 1).ask(&format!("STATEMENT {untouched}")), "*1", "Q3");
+    assert_eq!(guest.ask("HISTORY 2"), "*0", "Q3");
+}
+
+#[test]
+fn an_empty_account_takes_no_room_from_a_merchant() {
+    let all = lone_servers(2, "[timeouts]\nunreachable_timeout_ms = 3600000\n");
+    let [shop, empty] = [1, 2].map(|shard| name_in(&all, shard));
+    let (mut honest, mut greedy) = (Guest::of(&all, 1), Guest::of(&all, 1));
+    open(&mut honest, &shop);
+    greedy.stamp(&format!("OPEN {empty}"));
+    // The refusals of the payer's shard come late.
+    all.process(2).signal(libc::SIGSTOP);
+    (0..63)
+        .rev()
+        .for_each(|power| greedy.send(&format!("TRANSFER {empty} {shop} {} KEY {power}", 1u64 << power)));
+    eventually("all are under way", || all.status(1).filter(|status| status.metrics.served.under_way == 63));
+    honest.stamp(&format!("DEPOSIT {shop} 5 KEY honest"));
+    all.process(2).signal(libc::SIGCONT);
+    assert!((0..63).all(|_| greedy.reply().starts_with('-')));
+    honest.stamp(&format!("TRANSFER {shop} {empty} {} KEY huge", i64::MAX));
+    assert_eq!(honest.ask(&format!("BALANCE {empty}")), format!(":{}", i64::MAX));
+}
+
+#[cfg_attr(feature = "full", test)]
+fn consumers_that_stall_stay_within_the_limit_of_memory() {
+    let all = lone_servers(1, "");
+    let ([one, other], mut guest) = ([1, 2].map(long_name), Guest::of(&all, 1));
+    [&one, &other].into_iter().for_each(|account| open(&mut guest, account));
+    for key in 0..40 {
+        guest.0.get_mut().write_all(largest(&one, &other, key).as_bytes()).expect("room");
+        guest.reply();
+    }
+    let before = peak_memory_kb(all.process(1).id());
+    let mut stalled = Vec::new();
+    loop {
+        let mut consumer = Guest::of(&all, 1);
+        if consumer.ask("XRANGE journal - +").starts_with("-BUSY") {
+            break;
+        }
+        stalled.push(consumer);
+        let grown_mib = (peak_memory_kb(all.process(1).id()) - before) / 1024;
+        assert!(grown_mib < 400, "Q4: {} consumers take {grown_mib} MiB", stalled.len());
+    }
+    assert_eq!(guest.ask("XRANGE journal - + COUNT 1"), "*1");
+}
+
+struct Killed(Child);
+
+impl Drop for Killed {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+#[test]
+fn a_log_that_nobody_reads_stops_no_server() {
+    let all = Processes::of(
+        &config_text(1, &free_ports(1)).replace("servers_per_cluster = 3", "servers_per_cluster = 1"),
+    );
+    let mut command = all.command(1, "--format");
+    command.env("RUST_LOG", "shardpaxosbank=debug").stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut server = Killed(command.spawn().expect("a process"));
+    eventually("a start", || all.status(1));
+    // Each connection that ends causes a line.
+    for _ in 0..10_000 {
+        assert_eq!(Guest::of(&all, 1).ask("QUIT"), "+OK", "Q4");
+    }
+    let mut lines = BufReader::new(server.0.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
+    assert!(lines.any(|line| line.contains("lines of the log were dropped")));
+}
