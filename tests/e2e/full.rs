@@ -29,7 +29,7 @@ use shardpaxosbank::internal::server::node::{self, Control, poll_and_waker};
 use shardpaxosbank::internal::storage::{
     Disk, DiskFile, Expected, FileDisk, Identity, RealFile, WITNESS, Wal,
 };
-use shardpaxosbank::ledger::{Account, Amount, Direction, Limit, Query, Request, Stamp};
+use shardpaxosbank::ledger::{Account, Amount, Direction, Limit, Query, Reading, Request, Stamp};
 use shardpaxosbank::types::{AccountId, NodeId, Origin, Reason, ShardId, Transfer};
 use tempfile::TempDir;
 
@@ -378,6 +378,15 @@ fn full_disks_give_keys_a_definite_answer_and_allow_books_and_freezing() {
     eventually("the balances", || {
         matches!(&bank.run(vec![query.clone()])[0], Outcome::Read(read) if read.is_ok()).then_some(())
     });
+    let present =
+        bank.run(vec![Op::Query(Query::Balances { accounts: vec![account.clone()], at: None }.into())]);
+    let [Outcome::Read(read)] = &present[..] else { panic!("{present:?}") };
+    let Ok(Reading::Balances(present)) = &**read else { panic!("{read:?}") };
+    assert_eq!(
+        Some(present.at.nanos()),
+        at.map(Stamp::nanos),
+        "two full shards would raise each other for ever"
+    );
     let both = bank.run(vec![payments("beside").remove(0), named(Request::freeze(&account, Direction::Out))]);
     assert!(matches!(both[..], [Outcome::Aborted(Reason::StorageFull), Outcome::Stamped(_)]), "{both:?}");
 }

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::process::{Child, Stdio};
 
 use shardpaxosbank::internal::connections::findings::Kind;
+use shardpaxosbank::internal::connections::status::Status;
 
 use crate::support::load::flood::{Flood, largest, long_name};
 use crate::support::ports::free_ports;
@@ -50,14 +51,16 @@ fn a_gateway_without_progress_is_not_ready_and_answers_in_time() {
         "[timeouts]\nelection_timeout_ms = 8000\nread_timeout_ms = 1000\nunreachable_timeout_ms = 500\n",
     );
     let mut guest = Guest::of(&all, 1);
-    let is_stalled = || {
-        let findings = all.status(1).map(|status| status.findings).unwrap_or_default();
-        findings.iter().any(|finding| finding.is(Kind::GatewayStalled) && finding.is_unready)
+    let has_finding = |status: &Status| {
+        status.findings.iter().any(|finding| finding.is(Kind::GatewayStalled) && finding.is_unready)
     };
+    let is_stalled = || all.status(1).as_ref().is_some_and(has_finding);
     all.process(2).signal(libc::SIGSTOP);
     guest.send("TRANSFER 11 12 1");
     eventually("Q2: the finding", || is_stalled().then_some(()));
     assert!(guest.reply().starts_with("-UNKNOWN"));
+    let ready = eventually("the end of the search", || all.status(1).filter(|status| !has_finding(status)));
+    assert_eq!(ready.metrics.served.under_way, 0, "Q2: giving a request up is no progress");
     all.process(2).signal(libc::SIGCONT);
     eventually("service", || (guest.ask("BALANCE 13") == ":100" && !is_stalled()).then_some(()));
 }

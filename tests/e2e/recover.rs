@@ -159,6 +159,7 @@ fn a_backup_stands_in_for_an_older_survivor_and_for_a_whole_cluster() {
     let (mut all, accounts, _) = lose_exchange(HIGHEST_LEVEL);
     let [near, far] = &accounts;
     outcome(&all, &format!("DEPOSIT {far} 1000 KEY only-in-the-backup"));
+    outcome(&all, "TRANSFER 11 12 1 KEY numbered");
     run(&["backup", "--config", &all.path, "--to", &text(&all.dir.path().join("copy"))]).with_code(0);
     outcome(&all, &format!("TRANSFER {far} {near} 3 KEY later"));
     assert_eq!(balances(&all, &accounts), [":120", ":890"]);
@@ -175,6 +176,8 @@ fn a_backup_stands_in_for_an_older_survivor_and_for_a_whole_cluster() {
         drop(stops);
         fs::remove_dir_all(all.dir.path().join("again")).expect("a directory");
     }
+    let (report, _stops) = recover_from(&mut all, &["S1", "copy"]);
+    assert!(report.contains("unchecked: the log of D2 begins at"), "{report}");
 }
 
 #[cfg_attr(feature = "full", test)]

@@ -149,15 +149,20 @@ fn plan<D: Disk, F: Fn() -> D>(
         survivors.push(survivor);
     }
     let times: Vec<u64> = survivors.iter().map(|survivor| survivor.bank.ledger().time()).collect();
+    let has_keys: Vec<bool> =
+        survivors.iter().map(|survivor| !survivor.bank.keys().table.is_empty()).collect();
+    let mut short_logs = Vec::new();
     let mut reconciliation = Reconciliation::new(identity.topology, survivors);
     for (shard, journal) in remains.iter().zip(&mut journals).filter(|_| identity.topology.clusters > 1) {
-        shard.list(sources, |values, committed| reconciliation.add_slots(shard.shard(), values, committed));
+        let id = shard.shard();
+        let first = shard.list(sources, |values, committed| reconciliation.add_slots(id, values, committed));
+        short_logs.extend((first.0 > 1 && has_keys[id.index()]).then_some((id, first)));
         journal.read("comparing a journal", |_, events| {
-            reconciliation.add_events(shard.shard(), events);
+            reconciliation.add_events(id, events);
             Ok(())
         })?;
     }
-    let Reconciled { banks, events, are_whole, items, surplus } =
+    let Reconciled { banks, events, are_whole, mut items, surplus } =
         match reconciliation.finish(seconds_now(), difference_to) {
             Ok(reconciled) => reconciled,
             // The last votes of a lone disk may be for values that were never decided.
@@ -170,6 +175,8 @@ fn plan<D: Disk, F: Fn() -> D>(
         return Err(unbalanced(surplus, &items));
     }
     remains.iter_mut().zip(are_whole).for_each(|(shard, is_whole)| shard.is_whole = is_whole);
+    short_logs.retain(|(id, _)| remains.iter().any(|other| other.shard() != *id && !other.is_whole));
+    items.extend(short_logs.into_iter().map(|(id, first)| Item::Unchecked(id, first)));
     let summary = remains.iter().zip(times).map(|(shard, time)| report::describe(shard, time)).collect();
     Ok(Recovered { banks, journals, events, summary, items })
 }

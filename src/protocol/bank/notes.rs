@@ -50,6 +50,9 @@ impl TryFrom<Fields> for Note {
 }
 
 impl Note {
+    /// Beside the NO of a dry run, it says that the shard has no objection (L7).
+    pub(crate) const CONSENT: Note = Note::Stamp(Stamp::ZERO);
+
     pub fn stamp(self) -> Option<Stamp> {
         if let Note::Stamp(stamp) = self { Some(stamp) } else { None }
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::ledger::{Request, Stamp};
-use crate::types::{AccountId, ShardId, Transfer, TxnId};
+use crate::types::{AccountId, ShardId, Slot, Transfer, TxnId};
 
 /// The key of the transaction that settles a partial one is this text and the stamp (R4).
 pub(crate) const SETTLES: &str = "settles:";
@@ -22,6 +22,8 @@ pub(crate) enum Item {
     Owes(AccountId, i128),
     /// An account takes this part of the difference in the sum of all numbered accounts.
     Absorbs(AccountId, i128),
+    /// The log of a shard that remembers keys of numbered accounts begins only at this slot.
+    Unchecked(ShardId, Slot),
 }
 
 impl Item {
@@ -66,6 +68,11 @@ impl fmt::Display for Item {
             Item::Owes(account, amount) => {
                 write!(f, "in debt: account {account} has spent {amount} that it should return")
             }
+            Item::Unchecked(shard, first) => write!(
+                f,
+                "unchecked: the log of {shard} begins at slot {first}; if another shard has lost its part of an \
+                 earlier transaction of numbered accounts, a repetition of its key answers OK all the same"
+            ),
             Item::Absorbs(account, change) => {
                 write!(f, "difference: account {account} changes by {change:+}")
             }

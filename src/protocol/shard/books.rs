@@ -151,15 +151,15 @@ impl Shard {
     /// for lack of space or with a leadership.
     fn raise_time(&mut self, now: Time, time: u64) {
         let (proposed, due) = self.wall.raising;
+        // One block serves all readers who wait.
+        self.wall.wanted = self.wall.wanted.max(time);
+        let time = self.wall.wanted;
         let is_full = self.replica.lacks_space_for_work(now);
         if (time > proposed && !is_full || due <= now) && self.leaves(now).is_none() {
-            // One block of the reserve serves all readers who wait.
-            let (time, pause) = match is_full {
-                true => (
-                    time.max(self.wall.agreed.unwrap_or_default()),
-                    self.timeouts.read() / RAISES_PER_READ_TIMEOUT,
-                ),
-                false => (time, self.timeouts.election()),
+            let pause = if is_full {
+                self.timeouts.read() / RAISES_PER_READ_TIMEOUT
+            } else {
+                self.timeouts.election()
             };
             self.wall.raising = (time, now + pause);
             let mut block = Vec::new();

@@ -6,8 +6,8 @@
 //! wrong.
 //!
 //! A reading that has waited in a socket, as during a pause of the leader, looks like a clock that
-//! was set back. So one that is behind both this server's clock and the peer's last reading counts
-//! only when a later one confirms it.
+//! was set back. So one that is behind the peer's last reading, or without one behind this server's
+//! clock, counts only when a later one confirms it.
 //!
 //! A leader without recent readings of a majority lets the requests wait that need the time. It
 //! could decide nothing without that majority anyway.
@@ -57,6 +57,8 @@ pub(super) struct WallClocks {
     tick_due: Time,
     /// The last time that this leader proposed for a reader, and when it may repeat that.
     pub raising: (u64, Time),
+    /// The highest time that a reader has waited for.
+    pub wanted: u64,
     /// The time for the slots of this turn, if this server leads and knows it.
     pub agreed: Option<u64>,
 }
@@ -84,8 +86,7 @@ impl Shard {
     pub(super) fn read_peer_clock(&mut self, now: Time, peer: NodeId, wall: u64) {
         let tolerance = MIN_TOLERANCE.max(2 * self.timeouts.heartbeat()).as_nanos() as u64;
         let WallClocks { readings, suspects, .. } = &mut self.wall;
-        let expected =
-            [self.me, peer].iter().filter_map(|server| Some(readings.get(server)?.advanced(now))).min();
+        let expected = readings.get(&peer).or(readings.get(&self.me)).map(|last| last.advanced(now));
         let reading = Reading { wall, at: now };
         if expected.is_some_and(|expected| wall.saturating_add(tolerance) < expected) {
             let is_recent =

@@ -244,9 +244,12 @@ impl Coordinator {
     /// Finds out whether an operation on known accounts has all that it needs from their shards,
     /// and asks for the first thing that is missing.
     fn prepare(&mut self, now: Time, unsent: &mut Unsent, out: &mut Output) -> Result<(), Stop> {
-        if let Work::Txn(txn) = &unsent.work {
-            let no_session = self.no_session(now).filter(|_| unsent.needs_session());
-            if let Some(why) = self.links.obstacle(now, txn.participants()).or(no_session) {
+        let needs_session = unsent.needs_session();
+        if let Work::Txn(txn) = &mut unsent.work {
+            let obstacle = self.links.obstacle(now, txn.participants());
+            let obstacle = obstacle
+                .filter(|why| *why != Reason::StorageFull || !(txn.claim_reserve() || txn.uses_reserve()));
+            if let Some(why) = obstacle.or(self.no_session(now).filter(|_| needs_session)) {
                 return Err(Stop::Refused(why));
             }
         }

@@ -144,10 +144,9 @@ impl Group {
 
     /// Whether transaction `i` was a dry run that no shard has objected to (L7).
     pub(super) fn has_passed_dry_run(&self, i: usize) -> bool {
-        let is_consent = |vote| matches!(vote, Status::Contended | Status::Aborted(Reason::LockContention));
-        self.is_recoverable
-            && self.contents.ledger(i).is_some_and(|body| body.needs_dry_run)
-            && self.votes.iter().flatten().all(|votes| is_consent(votes[i]))
+        let consents = self.notes_of(i, |_| true).filter(|note| *note == Note::CONSENT);
+        self.contents.ledger(i).is_some_and(|body| body.needs_dry_run)
+            && consents.count() == self.participants.len()
     }
 
     /// The first cause for which a shard has declined transaction `i`.

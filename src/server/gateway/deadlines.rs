@@ -39,11 +39,9 @@ impl Gateway {
         self.progress.next_check = now + CHECK_INTERVAL;
         let limit = self.settings.timeouts.answer();
         let (mut overdue, mut oldest, mut last_tag) = (Vec::new(), now, None);
-        for (tag, pending) in
-            self.pending.iter_mut().filter(|(_, pending)| !matches!(pending.from, Requester::Nobody))
-        {
+        for (tag, pending) in self.pending.iter_mut() {
             oldest = oldest.min(pending.since);
-            if now.since(pending.since) >= limit {
+            if now.since(pending.since) >= limit && !matches!(pending.from, Requester::Nobody) {
                 last_tag = last_tag.max(Some(tag));
                 overdue.push((
                     std::mem::replace(&mut pending.from, Requester::Nobody),

@@ -54,7 +54,8 @@ pub struct Log {
     seed: u64,
     topology: Topology,
     shard: ShardId,
-    /// These three limits are the only ones that a bank depends on.
+    /// A bank depends on these three limits, and on the size of its lock table, which is the
+    /// default.
     session_window: u64,
     sessions: usize,
     more_sessions: usize,
@@ -70,6 +71,9 @@ impl Log {
     pub fn simulate(seed: u64) -> Vec<Log> {
         let Options { topology, limits, .. } = Plan::draw(seed).options;
         let Limits { session_window, sessions, more_sessions, .. } = limits;
+        if limits.lock_bytes != Limits::default().lock_bytes {
+            return Vec::new();
+        }
         let log = |(shard, values): (ShardId, Vec<Value>)| {
             let slots = Vec::new();
             let mut log = Log { seed, topology, shard, session_window, sessions, more_sessions, slots };

@@ -87,12 +87,13 @@ impl Remains {
     }
 
     /// Passes slots with their committed transactions of numbered accounts to `take`, as far as the
-    /// logs reach back. Each disk passes them again.
+    /// logs reach back. Each disk passes them again. Returns the first slot.
     pub(in crate::commands) fn list<D: Disk, F: Fn() -> D>(
         &self,
         sources: &[Source<F>],
         mut take: impl FnMut(&[Value], &[Committed]),
-    ) {
+    ) -> Slot {
+        let mut first = self.log.base.applied().next();
         for disk in sources.iter().map(|source| (source.open)()) {
             let own = Audit::open(&disk).ok().filter(|(_, identity)| self.servers.contains(&identity.server));
             let Some((mut audit, _)) = own else { continue };
@@ -102,6 +103,7 @@ impl Remains {
                     // The sum of all balances shows if a damaged part is missed.
                     let mut committed = history::decode(from, &values, &bytes).unwrap_or_default();
                     committed.retain(|committed| committed.slot <= self.log.base.applied());
+                    first = first.min(from);
                     take(&values, &committed);
                 }
             }
@@ -111,6 +113,7 @@ impl Remains {
             bank.apply(slot, value, &mut effects);
             take(std::slice::from_ref(value), &effects.committed(slot, value));
         }
+        first
     }
 }
 

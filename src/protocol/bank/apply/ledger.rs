@@ -69,7 +69,7 @@ impl Bank {
         let (status, note) = match self.ledger.plan(block, entry, (known, finding), self.rules.excludes()) {
             Ok(_) if entry.is_dry_run() => {
                 session.record(txn.id, None, Register::No(Reason::LockContention));
-                return (self.refusal(Status::Aborted(Reason::LockContention)), None);
+                (self.refusal(Status::Aborted(Reason::LockContention)), Note::CONSENT)
             }
             Ok(plan) if block.is_local() => {
                 session.record(txn.id, None, Register::Committed);

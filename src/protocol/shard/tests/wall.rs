@@ -178,3 +178,13 @@ fn no_question_raises_the_time_to_the_last_stamp() {
     let refusal = Response::Books { request: 1, told: Box::new(Err(Unread::Future)) };
     assert_eq!((confirm(&mut shard, now, 99, 0).replies, shard.queue().0), (vec![(ClientId(1), refusal)], 0));
 }
+
+#[test]
+fn a_slow_clock_of_the_leader_vouches_for_no_reading() {
+    let (mut shard, start) = leader_of_three();
+    turn_of_many(&mut shard, start, vec![clock(S1, TODAY - 300 * SECOND), clock(S2, TODAY)]);
+    let now = start + Duration::from_secs(60);
+    shard.read_own_clock(now, TODAY - 240 * SECOND);
+    shard.read_peer_clock(now, S2, TODAY + 1);
+    assert_eq!(shard.agreed_wall_time(now), None, "L4");
+}

@@ -176,6 +176,10 @@ fn a_huge_transfer_gets_locks_only_after_a_dry_run() {
     let huge = ledger::Request::transfer("k", &account_in(1), &account_in(2), Amount(1 << 62));
     let sent = world.turn([execute(huge)]).send;
     assert!(is_dry_run(&sent), "L7");
-    let out = world.turn([S1, S2].map(|server| vote(&sent, server, one(Status::Contended))));
+    let consent = || BlockResult::Noted(vec![(Status::Contended.code(), Some(Note::CONSENT))]);
+    world.turn([vote(&sent, S1, one(Status::Contended)), vote(&sent, S2, consent())]);
+    let sent = world.later(Duration::from_millis(20), []).send;
+    assert!(is_dry_run(&sent), "L7: undecided credits do not show that the payer can pay");
+    let out = world.turn([S1, S2].map(|server| vote(&sent, server, consent())));
     assert!(out.answers.is_empty() && !is_dry_run(&out.send));
 }
