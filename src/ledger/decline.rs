@@ -55,9 +55,10 @@ impl Cause {
         let (fault, remedy) = match self {
             Cause::Cancelled => ("has ruled this KEY out", "a new request needs another KEY"),
             Cause::KeyReused => (
-                "has used this KEY for another request, which has taken effect",
-                "repeat that request as it was, or give a different one its own KEY; CANCEL comes too late, but while a \
-                 reservation is open, VOID ends it and POST pays up to its amount to its receiver",
+                "has used this KEY for another request",
+                "while a reservation is open, VOID ends it and POST pays up to its amount to its receiver; otherwise \
+                 LOOKUP shows what has taken effect, and a different request needs its own KEY; if LOOKUP says \
+                 `recovered in part`, leave the payment to an operator",
             ),
             Cause::NotReserved => {
                 ("has no reservation under this KEY", "it never had one, or that was voided or has ended")

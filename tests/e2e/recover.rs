@@ -151,7 +151,9 @@ fn a_transaction_of_older_rules_is_named_and_blocked_until_it_is_settled() {
     let settling =
         outcome(&all, &format!("TRANSACT {far} KEY settles:{stamp} FORCE TRANSFER {far} world/EUR 100"));
     assert_eq!(balances(&all, &accounts), [":117", ":-107"]);
-    assert!(audit().with_code(0).out.contains(&format!("{settling} settles it")));
+    let second = outcome(&all, &format!("WITHDRAW {} 110 KEY settles:{stamp} FORCE", accounts[0]));
+    let listed = audit().with_code(0).out;
+    assert!([settling, second].iter().all(|by| listed.contains(&format!("{by} settles it"))), "{listed}");
 }
 
 #[cfg_attr(feature = "full", test)]

@@ -6,8 +6,8 @@
 //! A shard commits only after all participants have voted. So a later state of any other
 //! participant has the event or the lock, and a side without either is lost (J7).
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::balances::home;
@@ -64,8 +64,8 @@ pub(super) struct Matching {
     incomplete: BTreeMap<Stamp, Incomplete>,
     /// The stamps that each restore or recovery may have lost.
     gaps: Vec<Range<Stamp>>,
-    /// The stamps of the transactions that settle partial ones, by the stamps of these.
-    settling: BTreeMap<Stamp, Stamp>,
+    /// The stamps of partial transactions, each with that of one that settles it.
+    settling: BTreeSet<(Stamp, Stamp)>,
 }
 
 /// The transactions that are not whole, and no difference either.
@@ -77,7 +77,7 @@ pub(super) struct Unmatched {
 
 impl Matching {
     pub(super) fn new(placement: Placement) -> Matching {
-        Matching { placement, incomplete: BTreeMap::new(), gaps: Vec::new(), settling: BTreeMap::new() }
+        Matching { placement, incomplete: BTreeMap::new(), gaps: Vec::new(), settling: BTreeSet::new() }
     }
 
     /// Adds one side of a transaction, and says how it contradicts the others.
@@ -138,6 +138,7 @@ impl Matching {
                     && walk.may_get(stamp)
                     && (!have_voted || walk.may_hold(known.common.identity))
             };
+            let mut settling = self.settling.range((stamp, Stamp::ZERO)..=(stamp, Stamp::MAX)).peekable();
             let problem = if let Some(shard) = known.awaited().find(|shard| !may_come(*shard)) {
                 match walks[shard.index()].may_get(stamp) {
                     true => format!(
@@ -151,8 +152,8 @@ impl Matching {
                 continue;
             } else if !self.gaps.iter().any(|gap| gap.contains(&stamp)) {
                 "the transfers under this stamp do not give the hash of their request".into()
-            } else if let Some(settling) = self.settling.get(&stamp) {
-                unmatched.settlements.push((stamp, *settling));
+            } else if settling.peek().is_some() {
+                unmatched.settlements.extend(settling);
                 continue;
             } else {
                 format!("a recovery has kept only a part of this transaction; {}", settling_advice(stamp))

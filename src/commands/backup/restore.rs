@@ -130,7 +130,7 @@ impl NewBank<'_> {
 }
 
 /// A line with the time at which a new bank begins. Only the operator can tell whether it is right.
-fn describe_time(banks: &[Bank]) -> String {
+pub(in crate::commands) fn describe_time(banks: &[Bank]) -> String {
     let Some(time) = banks.iter().map(|bank| bank.ledger().time()).max().filter(|time| *time > 0) else {
         return String::new();
     };

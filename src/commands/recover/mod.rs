@@ -17,7 +17,7 @@ use crate::client::config_file;
 use crate::commands::backup::copy::Source;
 use crate::commands::backup::copy::remains::{self, Remains};
 use crate::commands::backup::journal::Verified;
-use crate::commands::backup::restore::{NewBank, seconds_now};
+use crate::commands::backup::restore::{NewBank, describe_time, seconds_now};
 use crate::commands::backup::settings::OldSettings;
 use crate::commands::backup::{GivenBackup, find_journal, find_manifest, sources, target};
 use crate::commands::client::listens;
@@ -100,7 +100,7 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
         return Ok(Exit::Failure);
     }
     if !args.is_confirmed {
-        confirm()?;
+        confirm(&banks)?;
     }
     let (cluster_id, topology, settings) =
         (rand::random(), identity.topology, OldSettings::read(&args.config)?);
@@ -122,8 +122,8 @@ fn sort_arguments(given: &[PathBuf]) -> Result<(Vec<PathBuf>, Vec<GivenBackup>),
     Ok((dirs, backups.into_iter().map(|dir| GivenBackup::read(dir)).collect::<Result<_, _>>()?))
 }
 
-fn confirm() -> Result<(), CommandError> {
-    print::note("Type yes to make a new bank with these losses and changes:");
+fn confirm(banks: &[Bank]) -> Result<(), CommandError> {
+    print::note(describe_time(banks) + "Type yes to make a new bank with these losses and changes:");
     let answer = io::stdin().lock().lines().next().and_then(Result::ok).unwrap_or_default();
     match answer.trim().eq_ignore_ascii_case("yes") {
         true => Ok(()),
