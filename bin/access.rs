@@ -1,8 +1,8 @@
 //! The arguments of `bank cert` and `bank user`.
 
 use clap::{Args, Subcommand};
-use shardpaxosbank::internal::commands::access::{self, Choice, NewUser, Reach};
-use shardpaxosbank::internal::commands::exit::CommandError;
+use shardpaxosbank::internal::exit::CommandError;
+use shardpaxosbank::internal::operate::access::{self, Choice, NewUser, Reach};
 use shardpaxosbank::internal::security::names::Names;
 use shardpaxosbank::internal::security::users::{Accounts, UserRole};
 

@@ -4,9 +4,9 @@
 use std::ffi::OsString;
 
 use clap::Subcommand;
-use shardpaxosbank::internal::commands::configuration;
-use shardpaxosbank::internal::commands::exit::CommandError;
-use shardpaxosbank::internal::commands::typed::{Page, Typed};
+use shardpaxosbank::internal::cli::request::{Page, Typed};
+use shardpaxosbank::internal::exit::CommandError;
+use shardpaxosbank::internal::operate::configuration;
 
 use crate::request::Request;
 

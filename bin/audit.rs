@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use shardpaxosbank::internal::commands::audit::{AuditArgs, Subject};
+use shardpaxosbank::internal::operate::audit::{AuditArgs, Subject};
 
 use crate::Named;
 

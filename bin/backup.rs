@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use shardpaxosbank::client::config_file::CERTIFICATES;
-use shardpaxosbank::internal::commands::backup;
-use shardpaxosbank::internal::commands::exit::{CommandError, Exit};
+use shardpaxosbank::internal::exit::{CommandError, Exit};
+use shardpaxosbank::internal::operate::backup;
 
 use crate::{Named, cluster_id, config_file};
 

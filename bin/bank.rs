@@ -20,19 +20,19 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use shardpaxosbank::config::{Keep, Locks, Topology};
-use shardpaxosbank::internal::commands::client::{self, ClientRequest};
-use shardpaxosbank::internal::commands::configuration;
-use shardpaxosbank::internal::commands::exit::{CommandError, Exit};
-use shardpaxosbank::internal::commands::grow;
-use shardpaxosbank::internal::commands::inspect::{self, Look};
-use shardpaxosbank::internal::commands::local::{self, InitArgs};
-use shardpaxosbank::internal::commands::logs;
-use shardpaxosbank::internal::commands::node::{self, NodeArgs};
-use shardpaxosbank::internal::commands::run::{self, RunArgs};
-use shardpaxosbank::internal::commands::runner::Options;
-use shardpaxosbank::internal::commands::status::{self, Form};
-use shardpaxosbank::internal::commands::typed::Typed;
+use shardpaxosbank::internal::cli::client::{self, ClientRequest};
+use shardpaxosbank::internal::cli::local::{self, InitArgs};
+use shardpaxosbank::internal::cli::logs;
+use shardpaxosbank::internal::cli::node::{self, NodeArgs};
+use shardpaxosbank::internal::cli::request::Typed;
+use shardpaxosbank::internal::cli::run::{self, RunArgs};
+use shardpaxosbank::internal::cli::status::{self, Form};
+use shardpaxosbank::internal::exit::{CommandError, Exit};
+use shardpaxosbank::internal::operate::configuration;
+use shardpaxosbank::internal::operate::grow;
+use shardpaxosbank::internal::operate::inspect::{self, Look};
 use shardpaxosbank::internal::print;
+use shardpaxosbank::internal::runner::Options;
 use shardpaxosbank::internal::sim::soak::{self, Plan};
 use shardpaxosbank::testset::Commas;
 use shardpaxosbank::types::{AccountId, MAX_KEY_BYTES};
@@ -583,9 +583,9 @@ fn execute(command: Command, typed: Option<Typed>) -> Result<Exit, CommandError>
                 None => run::prompt(&config.path)?,
             }
         }
-        Command::Import(import) => shardpaxosbank::internal::commands::import::import(&import.args())?,
-        Command::Export(export) => shardpaxosbank::internal::commands::export::export(&export.args())?,
-        Command::Audit(audit) => shardpaxosbank::internal::commands::audit::audit(&audit.args())?,
+        Command::Import(import) => shardpaxosbank::internal::operate::import::import(&import.args())?,
+        Command::Export(export) => shardpaxosbank::internal::operate::export::export(&export.args())?,
+        Command::Audit(audit) => shardpaxosbank::internal::operate::audit::audit(&audit.args())?,
         Command::Up(Local { bank, data_dir }) => done(local::up(&bank.path(), data_dir)?),
         Command::Down(Local { bank, data_dir }) => done(local::down(&bank.path(), data_dir)?),
         Command::Restart { local: Local { bank, data_dir }, wait } => {
@@ -602,7 +602,7 @@ fn execute(command: Command, typed: Option<Typed>) -> Result<Exit, CommandError>
         }
         Command::Backup(backup) => backup.run()?,
         Command::Restore(restore) => restore.run()?,
-        Command::Recover(recover) => shardpaxosbank::internal::commands::recover::recover(&recover.args())?,
+        Command::Recover(recover) => shardpaxosbank::internal::operate::recover::recover(&recover.args())?,
         Command::Sim(sim) => sim.run(),
         Command::Bench(bench) => shardpaxosbank::internal::bench::run(&bench.args())?,
         Command::Completions { shell } => manual::completions(definitions(), shell),

@@ -1,7 +1,7 @@
 //! The arguments of `bank export`.
 
 use clap::Args;
-use shardpaxosbank::internal::commands::export::{ExportArgs, Format, Range, Start, Subject};
+use shardpaxosbank::internal::operate::export::{ExportArgs, Format, Range, Start, Subject};
 use shardpaxosbank::ledger::{Moment, Stamp};
 
 use crate::Config;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use shardpaxosbank::internal::commands::import::{Contents, DateOrder, ImportArgs};
+use shardpaxosbank::internal::operate::import::{Contents, DateOrder, ImportArgs};
 
 use crate::Config;
 

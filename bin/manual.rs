@@ -6,9 +6,9 @@ use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, ArgAction};
 use clap_complete::Shell;
 use clap_mangen::Man;
-use shardpaxosbank::internal::commands::configuration;
-use shardpaxosbank::internal::commands::exit::{CommandError, Exit, ResultExt, deliver};
-use shardpaxosbank::internal::commands::typed::{Keyword, MANUAL, NOTES, Page};
+use shardpaxosbank::internal::cli::request::{Keyword, MANUAL, NOTES, Page};
+use shardpaxosbank::internal::exit::{CommandError, Exit, ResultExt, deliver};
+use shardpaxosbank::internal::operate::configuration;
 use shardpaxosbank::internal::print;
 
 /// The commands by purpose. The help has one line for each, so that it fits 24 rows.

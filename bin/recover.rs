@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use shardpaxosbank::internal::commands::recover::RecoverArgs;
+use shardpaxosbank::internal::operate::recover::RecoverArgs;
 
 use crate::Config;
 

@@ -1,9 +1,9 @@
 //! The requests of `bank client` for numbered accounts. The grammar has all others.
 
 use clap::Subcommand;
-use shardpaxosbank::internal::commands::client::ClientRequest;
-use shardpaxosbank::internal::protocol::bank::reservations::{Intent, Ttl};
-use shardpaxosbank::internal::protocol::txn::Op;
+use shardpaxosbank::internal::bank::numbered::reservations::{Intent, Ttl};
+use shardpaxosbank::internal::cli::client::ClientRequest;
+use shardpaxosbank::internal::two_phase::Op;
 use shardpaxosbank::testset;
 use shardpaxosbank::types::{
     AccountId, MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer, TxnId,

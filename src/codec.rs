@@ -3,7 +3,7 @@
 //!
 //! Integers are little-endian with a fixed width. Decoding has a size limit and accepts no trailing
 //! bytes. Bulk records in a [`crate::types::Value`] keep the layout of
-//! [`crate::protocol::bank::command`] and pass through as opaque bytes.
+//! [`crate::bank::command`] and pass through as opaque bytes.
 
 use bincode::config::{Configuration, Fixint, Limit, LittleEndian};
 use bincode::enc::write::SizeWriter;
@@ -29,11 +29,11 @@ const RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// Frame kinds. The opener of a connection sends a hello and its capabilities, then messages.
 pub mod kind {
     pub const HELLO: u8 = 1;
-    /// A [`crate::protocol::paxos::Message`].
+    /// A [`crate::paxos::Message`].
     pub const PEER: u8 = 2;
-    /// A [`crate::protocol::txn::message::Request`].
+    /// A [`crate::two_phase::message::Request`].
     pub const REQUEST: u8 = 3;
-    /// A [`crate::protocol::txn::message::Response`].
+    /// A [`crate::two_phase::message::Response`].
     pub const RESPONSE: u8 = 4;
     /// The reason for which the acceptor closes the connection, as text.
     pub const REJECT: u8 = 5;
@@ -43,17 +43,17 @@ pub mod kind {
     pub(crate) const REPORT: u8 = 7;
     /// The [`Capabilities`](super::Capabilities) of the opener, directly behind its hello. A
     /// server repeats them with a testimony or a note on users appended, and a program with its
-    /// [failures](crate::connections::failures). Release 0.2.0 skips all three.
+    /// [failures](crate::admin::failures). Release 0.2.0 skips all three.
     pub const CAPABILITIES: u8 = 8;
-    /// An operation for the gateway of a server, as a [`crate::connections::call::Call`].
+    /// An operation for the gateway of a server, as a [`crate::net::call::Call`].
     pub(crate) const CALL: u8 = 9;
-    /// A [`crate::connections::call::CallAnswer`].
+    /// A [`crate::net::call::CallAnswer`].
     pub(crate) const CALL_ANSWER: u8 = 10;
-    /// A [`crate::connections::users::UsersRequest`].
+    /// A [`crate::admin::users::UsersRequest`].
     pub(crate) const USERS: u8 = 11;
-    /// A [`crate::connections::users::UsersAnswer`].
+    /// A [`crate::admin::users::UsersAnswer`].
     pub(crate) const USERS_ANSWER: u8 = 12;
-    /// [Calls](crate::connections::call::named) for transactions of named accounts.
+    /// [Calls](crate::net::call::named) for transactions of named accounts.
     pub(crate) const NAMED_CALLS: u8 = 13;
     /// The answers to such calls that have taken effect.
     pub(crate) const STAMPS: u8 = 14;

@@ -4,7 +4,7 @@
 //! and sets without losing their tails. This module reads no clock: callers measure and pass a
 //! [`Duration`].
 //!
-//! Deliberately absent: rates and units for people, which belong to [`crate::commands::report`],
+//! Deliberately absent: rates and units for people, which belong to [`crate::cli::output`],
 //! and sharing between threads.
 
 use std::fmt;

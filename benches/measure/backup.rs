@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use shardpaxosbank::client::{Bank, config_file};
 use shardpaxosbank::config::{Settings, Topology};
-use shardpaxosbank::internal::commands::cluster::{Cluster, DataDir, Fleet};
-use shardpaxosbank::internal::connections::admin_command::AdminCommand;
+use shardpaxosbank::internal::admin::command::AdminCommand;
+use shardpaxosbank::internal::runner::cluster::{Cluster, DataDir, Fleet};
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request};
 

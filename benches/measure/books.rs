@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use shardpaxosbank::client::{Bank, ClusterConfig};
 use shardpaxosbank::config::{Settings, Topology};
-use shardpaxosbank::internal::commands::cluster::{Cluster, DataDir, Fleet};
-use shardpaxosbank::internal::commands::report::Change;
-use shardpaxosbank::internal::connections::admin_command::AdminCommand;
+use shardpaxosbank::internal::admin::command::AdminCommand;
+use shardpaxosbank::internal::runner::cluster::{Cluster, DataDir, Fleet};
+use shardpaxosbank::internal::runner::report::Change;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Selection, Stamp};
 use shardpaxosbank::types::NodeId;

@@ -7,13 +7,13 @@
 use std::time::Instant;
 
 use shardpaxosbank::config::{Keep, Limits, Topology};
-use shardpaxosbank::internal::protocol::bank::Bank;
-use shardpaxosbank::internal::protocol::bank::command::{self, Range};
-use shardpaxosbank::internal::protocol::drive::{self, Ports, ServerConfig};
-use shardpaxosbank::internal::protocol::paxos::{self, Message};
-use shardpaxosbank::internal::protocol::shard::{self, Input, Shard};
-use shardpaxosbank::internal::protocol::txn::message::{Request, Response};
-use shardpaxosbank::internal::storage::{
+use shardpaxosbank::internal::bank::Bank;
+use shardpaxosbank::internal::bank::command::{self, Range};
+use shardpaxosbank::internal::paxos::{self, Message};
+use shardpaxosbank::internal::shard::drive::{self, Ports, ServerConfig};
+use shardpaxosbank::internal::shard::{self, Input, Shard};
+use shardpaxosbank::internal::two_phase::message::{Request, Response};
+use shardpaxosbank::internal::wal::{
     CommitStats, Disk, DiskFile, Expected, FileDisk, Identity, Retention, Wal,
 };
 use shardpaxosbank::types::{AccountId, ClientId, NodeId, Origin, Session, ShardId, Time, Transfer, Value};

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use shardpaxosbank::config::{Settings, Topology};
-use shardpaxosbank::internal::commands::cluster::{Cluster, DataDir, Fleet};
 use shardpaxosbank::internal::net::Address;
+use shardpaxosbank::internal::runner::cluster::{Cluster, DataDir, Fleet};
 use shardpaxosbank::types::NodeId;
 
 const TOPOLOGY: Topology =

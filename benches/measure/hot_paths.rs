@@ -9,16 +9,16 @@ use std::time::{Duration, Instant};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use shardpaxosbank::config::{Timeouts, Topology, limits};
+use shardpaxosbank::internal::bank::command::{self, Range};
+use shardpaxosbank::internal::bank::{Bank, Effects};
 use shardpaxosbank::internal::codec::{self, kind};
 use shardpaxosbank::internal::metrics::Latencies;
 use shardpaxosbank::internal::net;
-use shardpaxosbank::internal::protocol::bank::command::{self, Range};
-use shardpaxosbank::internal::protocol::bank::{Bank, Effects};
-use shardpaxosbank::internal::protocol::paxos::message::{Accept, Accepted, PreVoteReply, Promise};
-use shardpaxosbank::internal::protocol::paxos::{DurableState, Message, Replica};
-use shardpaxosbank::internal::protocol::shard::{Input, Output, Shard};
-use shardpaxosbank::internal::protocol::txn::message::Request;
-use shardpaxosbank::internal::storage::{FileDisk, Identity, Wal};
+use shardpaxosbank::internal::paxos::message::{Accept, Accepted, PreVoteReply, Promise};
+use shardpaxosbank::internal::paxos::{DurableState, Message, Replica};
+use shardpaxosbank::internal::shard::{Input, Output, Shard};
+use shardpaxosbank::internal::two_phase::message::Request;
+use shardpaxosbank::internal::wal::{FileDisk, Identity, Wal};
 use shardpaxosbank::types::{
     AccountId, Ballot, ClientId, Incarnation, NodeId, Origin, Record, Session, ShardId, Slot, Time, Transfer,
     Value,

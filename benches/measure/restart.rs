@@ -5,10 +5,10 @@
 use std::time::{Duration, Instant};
 
 use shardpaxosbank::config::{Limits, Topology};
-use shardpaxosbank::internal::protocol::bank::command::{self, Range};
-use shardpaxosbank::internal::protocol::bank::{Bank, BlockResult, Effects};
-use shardpaxosbank::internal::protocol::drive::{self, ServerConfig};
-use shardpaxosbank::internal::storage::{Expected, FileDisk, Identity, Pieces, Wal};
+use shardpaxosbank::internal::bank::command::{self, Range};
+use shardpaxosbank::internal::bank::{Bank, BlockResult, Effects};
+use shardpaxosbank::internal::shard::drive::{self, ServerConfig};
+use shardpaxosbank::internal::wal::{Expected, FileDisk, Identity, Pieces, Wal};
 use shardpaxosbank::types::{
     AccountId, Ballot, NodeId, Origin, Record, Session, ShardId, Slot, SnapshotInfo, Time, Transfer, Value,
 };
@@ -143,7 +143,7 @@ fn log_of_transfers() {
 
 /// Provides an image piece by piece, without the checks that servers make.
 #[derive(Debug)]
-struct Source(shardpaxosbank::internal::protocol::bank::Image);
+struct Source(shardpaxosbank::internal::bank::Image);
 
 impl Pieces for Source {
     fn info(&self) -> SnapshotInfo {

@@ -9,9 +9,9 @@
 use std::time::{Duration, Instant};
 
 use shardpaxosbank::config::{Locks, Rules, Topology, limits};
-use shardpaxosbank::internal::protocol::bank::command::{self, Keyed, Range};
-use shardpaxosbank::internal::protocol::bank::reservations::Intent;
-use shardpaxosbank::internal::protocol::bank::{Bank, Effects, Image, Incoming, Verifier, named_window};
+use shardpaxosbank::internal::bank::command::{self, Keyed, Range};
+use shardpaxosbank::internal::bank::numbered::reservations::Intent;
+use shardpaxosbank::internal::bank::{Bank, Effects, Image, Incoming, Verifier, named_window};
 use shardpaxosbank::types::{AccountId, Session, ShardId, Transfer, TxnId, Value};
 
 const RUNS: u64 = 5;

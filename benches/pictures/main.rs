@@ -18,10 +18,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::json;
 use shardpaxosbank::config::{Settings, Topology};
-use shardpaxosbank::internal::commands::cluster::{Cluster, DataDir, Fleet};
-use shardpaxosbank::internal::commands::report::Change;
-use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
-use shardpaxosbank::internal::connections::status::{Role, Status};
+use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
+use shardpaxosbank::internal::admin::status::{Role, Status};
+use shardpaxosbank::internal::runner::cluster::{Cluster, DataDir, Fleet};
+use shardpaxosbank::internal::runner::report::Change;
 use shardpaxosbank::types::{AccountId, NodeId, ShardId, Transfer};
 
 use browser::Browser;

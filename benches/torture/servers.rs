@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 use shardpaxosbank::client::config_file::{self, ClusterConfig};
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::connections::Context;
-use shardpaxosbank::internal::connections::admin;
-use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
-use shardpaxosbank::internal::connections::status::Role;
-use shardpaxosbank::internal::connections::status::Status;
+use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
+use shardpaxosbank::internal::admin::connection;
+use shardpaxosbank::internal::admin::status::Role;
+use shardpaxosbank::internal::admin::status::Status;
+use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::types::{NodeId, ShardId};
 
 use crate::load::state::has_journal;
@@ -183,7 +183,7 @@ impl Servers {
     }
 
     pub fn status(&self, server: u16) -> Option<Status> {
-        match admin::ask(&self.config.context, NodeId(server), &AdminCommand::Status) {
+        match connection::ask(&self.config.context, NodeId(server), &AdminCommand::Status) {
             Ok(Report::Status(status)) => Some(*status),
             _ => None,
         }

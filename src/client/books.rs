@@ -10,7 +10,7 @@ use crate::ledger::{
     Account, Balances, Books, Cause, Entry, Invalid, ListCursor, ListedAccount, Page, Query, Reading,
     Selection, Stamp, Unread,
 };
-use crate::protocol::txn::{Op, Outcome};
+use crate::two_phase::{Op, Outcome};
 use crate::types::MAX_KEY_BYTES;
 
 impl Bank {

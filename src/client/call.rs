@@ -9,8 +9,8 @@ use crossbeam::channel::unbounded;
 
 use crate::client::relay::{MAX_IN_FLIGHT, Reply};
 use crate::client::{Bank, Error, Receipt};
-use crate::protocol::txn::{Op, Outcome};
-use crate::testset::Scheduler;
+use crate::set_file::Scheduler;
+use crate::two_phase::{Op, Outcome};
 use crate::types::{Reason, Transfer, TxnId};
 
 /// Pause before an operation is repeated. A gateway looks for a majority at about the same pace.

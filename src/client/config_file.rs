@@ -12,8 +12,8 @@ use std::sync::Arc;
 use serde::Deserialize;
 
 use crate::config::{Keep, Locks, Settings, Timeouts, Topology, limits};
-use crate::connections::{Context, Endpoints};
 use crate::net::Address;
+use crate::net::connections::{Context, Endpoints};
 use crate::security::certificate::Subject;
 use crate::security::users::check_name;
 use crate::security::{OPERATOR, Security, Tls};

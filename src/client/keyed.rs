@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use crate::bank::numbered::reservations::{Intent, Ttl};
 use crate::client::call::check_size;
 use crate::client::{Bank, Error};
 use crate::ledger::grammar::check_numbered;
-use crate::protocol::bank::reservations::{Intent, Ttl};
-use crate::protocol::txn::{Op, Outcome};
+use crate::two_phase::{Op, Outcome};
 use crate::types::{AccountId, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 
 /// How far the clock of a machine may be set forward while a transfer is under way. A longer time

@@ -6,7 +6,7 @@ use crate::client::keyed::UNSUPPORTED;
 use crate::client::relay::Reply;
 use crate::client::{Bank, Error};
 use crate::ledger::{Account, AccountInfo, Cause, Decline, Request, Stamp};
-use crate::protocol::txn::{Op, Outcome};
+use crate::two_phase::{Op, Outcome};
 use crate::types::Reason;
 
 impl Bank {

@@ -99,8 +99,8 @@
 mod books;
 mod call;
 pub mod config_file;
+pub(crate) mod config_reload;
 mod error;
-pub(crate) mod followed;
 pub(crate) mod keyed;
 pub(crate) mod ledger;
 pub(crate) mod relay;
@@ -111,16 +111,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::client::call::NamedOp;
-use crate::client::followed::FollowedConfig;
+use crate::client::config_reload::FollowedConfig;
 use crate::client::relay::{Relay, Reply};
-use crate::protocol::txn::{Op, Outcome};
+use crate::two_phase::{Op, Outcome};
 use crate::types::MAX_HISTORY;
 
-pub use crate::client::config_file::ClusterConfig;
 #[doc(hidden)]
-pub use crate::connections::admin;
-pub use crate::protocol::bank::statement::{End as StatementEnd, Movement, Statement};
-pub use crate::protocol::txn::Found;
+pub use crate::admin::connection as admin;
+pub use crate::bank::numbered::statement::{End as StatementEnd, Movement, Statement};
+pub use crate::client::config_file::ClusterConfig;
+pub use crate::two_phase::Found;
 pub use crate::types::{AccountId, Reason, Transfer, TxnId};
 pub use error::Error;
 pub use session::Session;

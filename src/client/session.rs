@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use crate::bank::named_window;
 use crate::client::call::NamedOp;
 use crate::client::{Bank, Error, Receipt};
+use crate::clock::Clock;
 use crate::config::Limits;
-use crate::connections::clock::Clock;
-use crate::protocol::bank::named_window;
-use crate::protocol::txn::{Found, Op, Outcome};
+use crate::two_phase::{Found, Op, Outcome};
 use crate::types::{self, AccountId, Time, Transfer, TxnId};
 
 /// Gives transfers their ids and executes them. Clones share the session and never hand out the

@@ -81,7 +81,7 @@ pub struct Settings {
     pub locks: Locks,
     /// The highest level of rules that a server may use. Tests of upgrades lower it.
     pub highest_level: u32,
-    /// Whether each server's thread stays on one core, see [`cores`](crate::commands::cores).
+    /// Whether each server's thread stays on one core, see [`cores`](crate::runner::cores).
     pub pinned: bool,
 }
 

@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use super::files;
 use super::stored::{Inventory, StoredFile};
+use crate::bank::{Anchor, Event};
 use crate::config::limits::JOURNAL_FILE_BYTES;
-use crate::protocol::bank::{Anchor, Event};
-use crate::protocol::shard::Piece;
-use crate::storage::Disk;
+use crate::shard::Piece;
+use crate::wal::Disk;
 
 /// No file is longer, and no longer part is read.
 const MAX_PART_BYTES: u64 = 2 * JOURNAL_FILE_BYTES;

@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use super::copies::Extent;
 use super::stored::{Inventory, StoredFile};
+use crate::bank::command::{self, Command};
+use crate::bank::{Anchor, Bank, Lock, Rows};
 use crate::ledger::Account;
-use crate::protocol::bank::command::{self, Command};
-use crate::protocol::bank::{Anchor, Bank, Lock, Rows};
-use crate::protocol::shard::{Piece, Shard};
-use crate::storage::Disk;
+use crate::shard::{Piece, Shard};
 use crate::types::{Slot, Value};
+use crate::wal::Disk;
 
 /// The number of accounts or files in one answer.
 const PAGE_ITEMS: usize = 8192;

@@ -11,11 +11,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::files::Files;
+use crate::bank::{Anchor, Event};
 use crate::config::{Limits, Timeouts};
-use crate::protocol::bank::{Anchor, Event};
-use crate::protocol::shard::Notice;
-use crate::storage::Disk;
+use crate::shard::Notice;
 use crate::types::{NodeId, Time, Value};
+use crate::wal::Disk;
 
 /// The pause after a round in which all servers have failed, in election time-outs.
 const ROUND_PAUSE: u32 = 3;

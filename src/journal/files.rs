@@ -14,11 +14,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use crate::bank::{Anchor, Event};
 use crate::codec;
 use crate::hash::crc32c;
-use crate::protocol::bank::{Anchor, Event};
-use crate::protocol::shard::{Notice, Piece};
-use crate::storage::{Disk, DiskFile, final_error, is_full};
+use crate::shard::{Notice, Piece};
+use crate::wal::{Disk, DiskFile, final_error, is_full};
 
 pub(super) const PREFIX: &str = "journal-";
 /// Ends the name of a file that was set aside.

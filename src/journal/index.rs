@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use super::files::{self, Files, Span};
 use super::run::{self, BadRun, Record, Run, Summary, Topic, Writer};
-use crate::protocol::bank::{Anchor, Event};
-use crate::protocol::shard::Notice;
-use crate::storage::{Disk, DiskFile};
+use crate::bank::{Anchor, Event};
+use crate::shard::Notice;
+use crate::wal::{Disk, DiskFile};
 
 /// An event is *late* if the shard's time had passed its stamp by more than these nanoseconds.
 pub(super) const LATE_NANOS: u64 = 100_000_000;

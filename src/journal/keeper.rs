@@ -14,10 +14,10 @@ use super::files::{self, Files};
 use super::index::Index;
 use super::view::{Doubt, View};
 use crate::codec;
-use crate::protocol::shard::{Notice, Piece, Progress, Shard};
-use crate::protocol::txn::message::Response;
-use crate::storage::{Disk, is_full};
+use crate::shard::{Notice, Piece, Progress, Shard};
+use crate::two_phase::message::Response;
 use crate::types::{ClientId, NodeId, Time, Value};
+use crate::wal::{Disk, is_full};
 
 /// The time between the checks of two files. A round over a terabyte takes a day and a half.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

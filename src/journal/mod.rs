@@ -48,11 +48,11 @@ use std::sync::Arc;
 use crossbeam::channel::{Receiver, Sender, bounded, unbounded};
 
 use crate::ledger::Unread;
-use crate::protocol::drive::Ports;
-use crate::protocol::paxos::Message;
-use crate::protocol::shard::{Event, Shard, Task};
-use crate::protocol::txn::message::Response;
-use crate::storage::Disk;
+use crate::paxos::Message;
+use crate::shard::drive::Ports;
+use crate::shard::{Event, Shard, Task};
+use crate::two_phase::message::Response;
+use crate::wal::Disk;
 
 pub use copies::Extent;
 pub(crate) use copies::{JournalCopy, Part, Stretch, trace, trace_back};

@@ -15,9 +15,9 @@ use std::collections::BTreeMap;
 use super::index::LATE_NANOS;
 use super::run::{self, PageCache, Record, Topic};
 use super::view::{Doubt, Source, View};
+use crate::bank::{Event, Line, index_hash};
 use crate::ledger::{Entry, EntryKind, Page, Selection, Stamp};
-use crate::protocol::bank::{Event, Line, index_hash};
-use crate::storage::Disk;
+use crate::wal::Disk;
 
 /// The events that a reader follows: all of them, or those of the account at a position.
 #[derive(Clone, Copy)]

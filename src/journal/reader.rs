@@ -10,15 +10,15 @@ use super::keeper::{Job, News};
 use super::order::{Ordered, Track};
 use super::run::{Record, Topic};
 use super::view::{Doubt, Source, View};
+use crate::bank::{Row, index_hash};
 use crate::ledger::{
     Account, Balances, Books, Entry, Limit, ListCursor, ListedAccount, Page, Query, Reading, Selection,
     Stamp, State, Totals, Unread, currency_of, is_world,
 };
-use crate::protocol::bank::{Row, index_hash};
-use crate::protocol::shard::Task;
-use crate::protocol::txn::message::{Response, Told};
-use crate::storage::Disk;
+use crate::shard::Task;
+use crate::two_phase::message::{Response, Told};
 use crate::types::ShardId;
+use crate::wal::Disk;
 
 /// The most bytes behind the runs that a reader indexes by itself. An index that lags further is
 /// being built anew, and questions have to wait for it.

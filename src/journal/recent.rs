@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::copies::{Extent, JournalCopy, overlay};
-use crate::protocol::bank::Event;
-use crate::protocol::shard::Shard;
-use crate::storage::SharedDisk;
+use crate::bank::Event;
+use crate::shard::Shard;
 use crate::types::Value;
+use crate::wal::SharedDisk;
 
 /// Consecutive, intact events.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
 use super::files;
+use crate::bank::{Anchor, prefetch};
 use crate::codec;
 use crate::hash::crc32c;
-use crate::protocol::bank::{Anchor, prefetch};
-use crate::storage::{Disk, DiskFile};
+use crate::wal::{Disk, DiskFile};
 
 pub(super) const PREFIX: &str = "index-";
 const PAGE_RECORDS: usize = 256;

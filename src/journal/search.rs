@@ -5,11 +5,11 @@
 
 use super::run::{PageCache, Probe, Record, Topic};
 use super::view::{Doubt, Source, View};
-use crate::protocol::bank::command::{self, Command, LedgerEntry};
-use crate::protocol::bank::{Finding, index_hashes};
-use crate::protocol::shard::{KeySearch, Shard};
-use crate::storage::Disk;
+use crate::bank::command::{self, Command, LedgerEntry};
+use crate::bank::{Finding, index_hashes};
+use crate::shard::{KeySearch, Shard};
 use crate::types::Value;
+use crate::wal::Disk;
 
 /// The most keys for which one turn reads the disk.
 const READS_PER_TURN: usize = 64;

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::files::{self, HEADER_BYTES, Header, PREFIX, REJECTED};
 use super::run::{self, Run};
-use crate::protocol::bank::Anchor;
-use crate::storage::{Disk, DiskFile};
+use crate::bank::Anchor;
+use crate::wal::{Disk, DiskFile};
 
 /// A file of a journal, as its name and its header describe it. Nothing of this is verified.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

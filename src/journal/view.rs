@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use super::files::{HEADER_BYTES, Span};
 use super::run::{BadRun, Run};
-use crate::protocol::bank::Event;
-use crate::protocol::shard::{Piece, Progress};
-use crate::storage::{Disk, DiskFile};
+use crate::bank::Event;
+use crate::shard::{Piece, Progress};
+use crate::wal::{Disk, DiskFile};
 
 /// The size of a read for a single event, and of one that continues the previous read.
 const SMALL_READ: u64 = 1024;

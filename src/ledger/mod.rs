@@ -19,7 +19,7 @@
 //! # }
 //! ```
 //!
-//! The types here are plain data. Shards apply the rules in `protocol/bank/ledger`.
+//! The types here are plain data. Shards apply the rules in `bank/named`.
 
 mod account;
 mod amount;

@@ -22,8 +22,11 @@
 //! may be lost with its connection. Paxos and the exactly-once ids tolerate that.
 
 pub(crate) mod address;
+pub mod call;
 mod channel;
 pub(crate) mod connection;
+pub mod connections;
+pub(crate) mod context;
 pub(crate) mod frame;
 pub(crate) mod line;
 pub(crate) mod listen;

@@ -10,6 +10,8 @@
 //!
 //! A server can be asked for logs in JSON. Its remarks and notes then become records of that log.
 
+pub mod layout;
+pub(crate) mod progress;
 pub mod queue;
 
 use std::fmt::{Display, Write as _};

@@ -25,6 +25,7 @@ mod files;
 mod history;
 pub mod names;
 pub(crate) mod reloaded;
+pub(crate) mod rights;
 pub(crate) mod session;
 pub mod users;
 mod verifier;

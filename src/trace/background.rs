@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::recorder::Place;
 use super::step::{Part, Role, Step};
 use crate::config::Roster;
-use crate::protocol::paxos::Message;
-use crate::protocol::txn::message::Response;
+use crate::paxos::Message;
+use crate::two_phase::message::Response;
 use crate::types::{NodeId, ShardId, Time};
 
 /// A time in which a server was down.

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
 use super::recorder::{Event, Packet, Place, What};
-use crate::protocol::txn::message::Request;
+use crate::two_phase::message::Request;
 use crate::types::ClientId;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

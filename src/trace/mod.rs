@@ -8,7 +8,7 @@
 //!
 //! Deliberately absent: decisions. A bank behaves the same whether it is recorded or not.
 //!
-//! [`Ports`]: crate::protocol::drive::Ports
+//! [`Ports`]: crate::shard::drive::Ports
 
 mod background;
 mod callers;

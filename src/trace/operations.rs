@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use super::recorder::{Record, What};
 use super::story::Subject;
+use crate::bank::numbered::reservations::Intent;
 use crate::config::{Scope, Topology};
-use crate::protocol::bank::reservations::Intent;
-use crate::protocol::txn::{Op, Outcome};
+use crate::two_phase::{Op, Outcome};
 use crate::types::{ShardId, Time, Transfer};
 
 /// All transfers and reads in the order in which they began, in the form of `bank run --json`.

@@ -13,9 +13,9 @@ use super::recorder::{LIMIT, Place, Record};
 use super::replay::Effect;
 use super::step::{Part, Role, Step};
 use super::story::{self, Act, RowStory, Subject};
+use crate::bank::Status;
+use crate::bank::numbered::keys::KeyAnswer;
 use crate::config::{Placement, Timeouts, Topology};
-use crate::protocol::bank::Status;
-use crate::protocol::bank::keys::KeyAnswer;
 use crate::types::{NodeId, Time};
 
 const TEMPLATE: &str = include_str!("page.html");

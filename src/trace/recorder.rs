@@ -6,12 +6,12 @@ use std::time::Instant;
 
 use crossbeam::channel::{Receiver, Sender, unbounded};
 
-use crate::protocol::bank::Bank;
-use crate::protocol::bank::command::{self, Command, Range};
-use crate::protocol::paxos::{self, Message};
-use crate::protocol::shard;
-use crate::protocol::txn::message::{Request, Response};
-use crate::protocol::txn::{self, Coordinator, Op, Outcome};
+use crate::bank::Bank;
+use crate::bank::command::{self, Command, Range};
+use crate::paxos::{self, Message};
+use crate::shard;
+use crate::two_phase::message::{Request, Response};
+use crate::two_phase::{self, Coordinator, Op, Outcome};
 use crate::types::{ClientId, NodeId, Slot, Time, Value};
 
 /// The number of events after which a recording ends.
@@ -194,10 +194,10 @@ impl Recorder {
 }
 
 /// The event of an input of a coordinator, if the page can show it.
-pub(crate) fn coordinator_input(at: Time, place: Place, input: &txn::Input) -> Option<Event> {
+pub(crate) fn coordinator_input(at: Time, place: Place, input: &two_phase::Input) -> Option<Event> {
     let what = match input {
-        txn::Input::Submit { tag, op } => What::Submitted { tag: *tag, op: op.clone() },
-        txn::Input::Response { from, response } => {
+        two_phase::Input::Submit { tag, op } => What::Submitted { tag: *tag, op: op.clone() },
+        two_phase::Input::Response { from, response } => {
             What::Received { from: Place::Server(*from), packet: Packet::Response(response.clone()) }
         }
         _ => return None,

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::recorder::{Event, Packet, Place, What};
+use crate::bank::command::{self, Command, Range};
+use crate::bank::numbered::keys::KeyAnswer;
+use crate::bank::{Bank, Effects, Status};
 use crate::config::Topology;
-use crate::protocol::bank::command::{self, Command, Range};
-use crate::protocol::bank::keys::KeyAnswer;
-use crate::protocol::bank::{Bank, Effects, Status};
-use crate::protocol::paxos::Message;
+use crate::paxos::Message;
 use crate::types::{AccountId, Ballot, ShardId, Slot, Transfer, TxnId, Value, named_enum};
 
 named_enum! {

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::io;
 
 use super::recorder::{Event, Packet, Place, Recorder, What};
-use crate::protocol::drive::{self, Ports};
-use crate::protocol::paxos::{self, Message};
-use crate::protocol::shard::witness::Testimony;
-use crate::protocol::shard::{self, Input, Shard};
-use crate::protocol::txn;
-use crate::protocol::txn::message::{Request, Response};
-use crate::storage::{CommitStats, StableLog};
+use crate::paxos::{self, Message};
+use crate::shard::drive::{self, Ports};
+use crate::shard::witness::Testimony;
+use crate::shard::{self, Input, Shard};
+use crate::two_phase;
+use crate::two_phase::message::{Request, Response};
 use crate::types::{Ballot, ClientId, NodeId, Slot, Time};
+use crate::wal::{CommitStats, StableLog};
 
 /// The recorder of one server, with what it already knows of the server's state.
 #[derive(Debug)]
@@ -111,7 +111,7 @@ impl<P: Ports, C: Fn(&P) -> Time> Tapped<'_, P, C> {
             Input::Request { client, request } => {
                 (Place::Connection(*client), Packet::Request(request.clone()))
             }
-            Input::Remote(txn::Input::Response { from, response }) => {
+            Input::Remote(two_phase::Input::Response { from, response }) => {
                 (Place::Server(*from), Packet::Response(response.clone()))
             }
             _ => return,

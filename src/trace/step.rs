@@ -1,8 +1,8 @@
 //! The steps of a recording, and the roles that they play in a row.
 
 use super::recorder::Place;
-use crate::protocol::paxos::Message;
-use crate::protocol::txn::message::{Refusal, Response};
+use crate::paxos::Message;
+use crate::two_phase::message::{Refusal, Response};
 use crate::types::{Ballot, Time, named_enum};
 
 /// A message, or work at one place.

@@ -13,10 +13,10 @@ use super::recorder::{Event, Packet, Place, Record, What};
 use super::replay::{self, Effect, Entry, Purpose};
 use super::step::{Part, Role, Step, ballot_of};
 use crate::config::Topology;
-use crate::protocol::paxos::{self, Message};
-use crate::protocol::shard;
-use crate::protocol::txn::message::Request;
-use crate::protocol::txn::{Op, Outcome};
+use crate::paxos::{self, Message};
+use crate::shard;
+use crate::two_phase::message::Request;
+use crate::two_phase::{Op, Outcome};
 use crate::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Time, TxnId};
 
 /// What a row of the page is about.

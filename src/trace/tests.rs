@@ -10,17 +10,17 @@ use super::replay::Purpose::{Commit, Execute, Prepare, Read};
 use super::step::Role;
 use super::story::{self, RowStory, Story, Subject};
 use super::{Event, LIMIT, Packet, Place, Record, Recorder, What, operations};
+use crate::bank::Status;
+use crate::bank::numbered::keys::KeyAnswer;
+use crate::bank::numbered::reservations::{Intent, Ttl};
 use crate::config::{Limits, Locks, Timeouts, Topology};
-use crate::lab::sim::releases::Releases;
-use crate::lab::sim::{self, Options, Trace, Weather, World};
 use crate::ledger::{Account, Amount, Limit, Request};
-use crate::protocol::bank::Status;
-use crate::protocol::bank::keys::KeyAnswer;
-use crate::protocol::bank::reservations::{Intent, Ttl};
-use crate::protocol::txn::message::{self, Response};
-use crate::protocol::txn::{Op, Outcome};
-use crate::storage::Retention;
+use crate::sim::releases::Releases;
+use crate::sim::{self, Options, Trace, Weather, World};
+use crate::two_phase::message::{self, Response};
+use crate::two_phase::{Op, Outcome};
 use crate::types::{AccountId, ClientId, NodeId, Reason, ShardId, Time, Transfer};
+use crate::wal::Retention;
 
 /// D1 has the accounts 1 to 4, and D2 the accounts 5 to 8.
 const TOPOLOGY: Topology = Topology { clusters: 2, servers_per_cluster: 3, accounts: 8, initial_balance: 10 };

@@ -2,13 +2,13 @@
 
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
-use shardpaxosbank::internal::protocol::audit::{Listing, Replay};
-use shardpaxosbank::internal::protocol::bank::command::{self, Range};
-use shardpaxosbank::internal::protocol::drive::{self, Ports, ServerConfig};
-use shardpaxosbank::internal::protocol::paxos::{self, Message};
-use shardpaxosbank::internal::protocol::shard::{self, Input, Shard};
-use shardpaxosbank::internal::protocol::txn::message::{Request, Response};
-use shardpaxosbank::internal::storage::{CommitStats, Expected, Identity, MemDisk, Wal};
+use shardpaxosbank::internal::bank::command::{self, Range};
+use shardpaxosbank::internal::paxos::{self, Message};
+use shardpaxosbank::internal::shard::committed_log::{Listing, Replay};
+use shardpaxosbank::internal::shard::drive::{self, Ports, ServerConfig};
+use shardpaxosbank::internal::shard::{self, Input, Shard};
+use shardpaxosbank::internal::two_phase::message::{Request, Response};
+use shardpaxosbank::internal::wal::{CommitStats, Expected, Identity, MemDisk, Wal};
 use shardpaxosbank::types::{
     AccountId, Ballot, ClientId, NodeId, Origin, Record, Session, ShardId, Slot, Time, Transfer, Value,
 };

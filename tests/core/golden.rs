@@ -45,12 +45,12 @@ use std::str::FromStr;
 use goldenscript::{ArgumentConsumer, Command, Context};
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Limits, Locks, Timeouts, Topology};
-use shardpaxosbank::internal::protocol::bank::reservations::{Intent, Ttl};
-use shardpaxosbank::internal::protocol::txn::Op;
+use shardpaxosbank::internal::bank::numbered::reservations::{Intent, Ttl};
 use shardpaxosbank::internal::resp;
 use shardpaxosbank::internal::sim::releases::Releases;
 use shardpaxosbank::internal::sim::{Harm, Options, Place, Trace, Weather, World};
-use shardpaxosbank::internal::storage::Retention;
+use shardpaxosbank::internal::two_phase::Op;
+use shardpaxosbank::internal::wal::Retention;
 use shardpaxosbank::types::{AccountId, NodeId, Time, Transfer, TxnId};
 
 #[derive(Default)]

@@ -13,10 +13,13 @@ use std::path::Path;
 
 use plant::Product;
 
-/// The numbers of the rules in the crate's documentation.
+/// The numbers of the rules in the manual.
 fn rules() -> BTreeSet<&'static str> {
-    let lines = include_str!("../../src/lib.rs").lines().filter_map(|line| line.strip_prefix("//! * **"));
-    lines.filter_map(|line| Some(line.split_once("** ")?.0)).collect()
+    let headings = include_str!("../../docs/safety.md").lines().filter_map(|line| line.strip_prefix("### "));
+    headings
+        .filter_map(|heading| heading.split(' ').next())
+        .filter(|word| word.ends_with(char::is_numeric))
+        .collect()
 }
 
 /// Checks a record. Returns the rules that it breaks, and whether the model must detect it.

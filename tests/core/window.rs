@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use shardpaxosbank::config::limits::SESSION_WINDOW;
 use shardpaxosbank::config::{Limits, Timeouts, Topology};
-use shardpaxosbank::internal::protocol::txn::{Op, Outcome};
 use shardpaxosbank::internal::sim::releases::Releases;
 use shardpaxosbank::internal::sim::{Options, Trace, Weather, World};
-use shardpaxosbank::internal::storage::Retention;
+use shardpaxosbank::internal::two_phase::{Op, Outcome};
+use shardpaxosbank::internal::wal::Retention;
 use shardpaxosbank::types::{AccountId, NodeId, Transfer};
 
 fn transfer(from: u64, to: u64, amount: i64) -> Op {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::json;
 use shardpaxosbank::client::{AccountId, Bank, admin, config_file};
-use shardpaxosbank::internal::connections::admin_command::AdminCommand;
+use shardpaxosbank::internal::admin::command::AdminCommand;
 use shardpaxosbank::ledger::{Amount, Request};
 use shardpaxosbank::types::{NodeId, Transfer};
 

@@ -7,7 +7,7 @@
 
 use std::path::Path;
 
-use shardpaxosbank::internal::storage::WITNESS;
+use shardpaxosbank::internal::wal::WITNESS;
 
 use crate::support::processes::Processes;
 use crate::support::programs::{traced, whole_trace};

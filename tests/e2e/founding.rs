@@ -1,7 +1,7 @@
 //! How a bank begins: on the directories of `bank init`, or with servers whose start commands
 //! always contain `--format`, as those of containers do.
 
-use shardpaxosbank::internal::connections::status::Role;
+use shardpaxosbank::internal::admin::status::Role;
 
 use crate::support::ports::base_port;
 use crate::support::processes::{Guest, Processes};

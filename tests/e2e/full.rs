@@ -15,20 +15,18 @@ use crossbeam::channel::{Sender, bounded, unbounded};
 use mio::Waker;
 use parking_lot::Mutex;
 use shardpaxosbank::config::{Timeouts, Topology};
-use shardpaxosbank::internal::commands::cluster::{EventLoop, prepare};
-use shardpaxosbank::internal::commands::coordinator::{Command, CoordinatorThread, News, Row};
-use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
-use shardpaxosbank::internal::connections::clock::Clock;
-use shardpaxosbank::internal::connections::status::Role;
-use shardpaxosbank::internal::connections::status::Status;
-use shardpaxosbank::internal::connections::{Audience, Context};
+use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
+use shardpaxosbank::internal::admin::status::Role;
+use shardpaxosbank::internal::admin::status::Status;
+use shardpaxosbank::internal::bank::numbered::reservations::Intent;
+use shardpaxosbank::internal::clock::Clock;
+use shardpaxosbank::internal::net::connections::{Audience, Context};
 use shardpaxosbank::internal::net::{Address, listen};
-use shardpaxosbank::internal::protocol::bank::reservations::Intent;
-use shardpaxosbank::internal::protocol::txn::{Op, Outcome};
-use shardpaxosbank::internal::server::node::{self, Control, poll_and_waker};
-use shardpaxosbank::internal::storage::{
-    Disk, DiskFile, Expected, FileDisk, Identity, RealFile, WITNESS, Wal,
-};
+use shardpaxosbank::internal::node::event_loop::{self, Control, poll_and_waker};
+use shardpaxosbank::internal::runner::cluster::{EventLoop, prepare};
+use shardpaxosbank::internal::runner::coordinator_thread::{Command, CoordinatorThread, News, Row};
+use shardpaxosbank::internal::two_phase::{Op, Outcome};
+use shardpaxosbank::internal::wal::{Disk, DiskFile, Expected, FileDisk, Identity, RealFile, WITNESS, Wal};
 use shardpaxosbank::ledger::{Account, Amount, Direction, Limit, Query, Reading, Request, Stamp};
 use shardpaxosbank::types::{AccountId, NodeId, Origin, Reason, ShardId, Transfer};
 use tempfile::TempDir;
@@ -193,7 +191,7 @@ impl Bank {
             };
             let setup =
                 prepare(id, context.clone(), timeouts.into(), clock, log, event_loop).expect("restore");
-            let thread = Some(std::thread::spawn(move || node::run(setup)));
+            let thread = Some(std::thread::spawn(move || event_loop::run(setup)));
             servers.insert(id, Server { full, growths, control, waker, thread });
         }
         let client = CoordinatorThread::start(context).expect("a coordinator");

@@ -17,10 +17,10 @@ use std::path::Path;
 
 use serde_json::Value;
 use shardpaxosbank::client::{admin, config_file};
+use shardpaxosbank::internal::admin::command::AdminCommand;
+use shardpaxosbank::internal::admin::findings::{Kind, Severity};
 use shardpaxosbank::internal::codec::{self, Opener, kind};
-use shardpaxosbank::internal::connections::Context;
-use shardpaxosbank::internal::connections::admin_command::AdminCommand;
-use shardpaxosbank::internal::connections::findings::{Kind, Severity};
+use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::internal::net::encode;
 use shardpaxosbank::types::NodeId;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use shardpaxosbank::client::config_file;
-use shardpaxosbank::internal::connections::status::Role;
+use shardpaxosbank::internal::admin::status::Role;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::{AccountId, NodeId, Transfer};
 

@@ -4,9 +4,9 @@
 use std::path::{Path, PathBuf};
 
 use shardpaxosbank::config::{Settings, Topology};
-use shardpaxosbank::internal::commands::cluster::{Cluster, DataDir, Fleet};
-use shardpaxosbank::internal::commands::report::{Change, RowOutcome, ServerState};
-use shardpaxosbank::internal::commands::runner::{Options, Runner};
+use shardpaxosbank::internal::runner::cluster::{Cluster, DataDir, Fleet};
+use shardpaxosbank::internal::runner::report::{Change, RowOutcome, ServerState};
+use shardpaxosbank::internal::runner::{Options, Runner};
 use shardpaxosbank::testset::parse;
 use shardpaxosbank::types::NodeId;
 use tempfile::TempDir;

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use serde_json::Value;
-use shardpaxosbank::internal::commands::logs;
+use shardpaxosbank::internal::cli::logs;
 
 use crate::local::Local;
 use crate::support::{Ran, Running, bank};

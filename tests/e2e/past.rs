@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use shardpaxosbank::internal::connections::findings::Kind;
-use shardpaxosbank::internal::connections::status::Role;
-use shardpaxosbank::internal::protocol::shard::witness::Memory;
-use shardpaxosbank::internal::storage::{Expected, FileDisk, Overlay, WITNESS, Wal};
+use shardpaxosbank::internal::admin::findings::Kind;
+use shardpaxosbank::internal::admin::status::Role;
+use shardpaxosbank::internal::shard::witness::Memory;
+use shardpaxosbank::internal::wal::{Expected, FileDisk, Overlay, WITNESS, Wal};
 use shardpaxosbank::types::{NodeId, ShardId};
 
 use crate::support::processes::{Guest, Processes};

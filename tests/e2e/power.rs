@@ -11,14 +11,14 @@ use crossbeam::channel::{Sender, unbounded};
 use mio::Waker;
 use parking_lot::Mutex;
 use shardpaxosbank::config::{Limits, Settings, Timeouts, Topology};
-use shardpaxosbank::internal::connections::clock::Clock;
-use shardpaxosbank::internal::connections::status::Status;
-use shardpaxosbank::internal::connections::{Audience, Context, Endpoints};
+use shardpaxosbank::internal::admin::status::Status;
+use shardpaxosbank::internal::clock::Clock;
 use shardpaxosbank::internal::journal;
+use shardpaxosbank::internal::net::connections::{Audience, Context, Endpoints};
 use shardpaxosbank::internal::net::{Address, listen};
-use shardpaxosbank::internal::protocol::drive::{self, ServerConfig};
-use shardpaxosbank::internal::server::node::{self, Control, Setup, poll_and_waker};
-use shardpaxosbank::internal::storage::{Expected, Identity, Kept, MemDisk, Retention, Wal};
+use shardpaxosbank::internal::node::event_loop::{self, Control, Setup, poll_and_waker};
+use shardpaxosbank::internal::shard::drive::{self, ServerConfig};
+use shardpaxosbank::internal::wal::{Expected, Identity, Kept, MemDisk, Retention, Wal};
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::{NodeId, Origin};
 
@@ -111,7 +111,7 @@ impl Bank {
         let listeners = vec![(listener, Audience::Anybody)];
         let setup = Setup {
             context,
-            state: node::State::guarded(shard, wal),
+            state: event_loop::State::guarded(shard, wal),
             clock,
             poll,
             waker: waker.clone(),
@@ -121,7 +121,7 @@ impl Bank {
             status,
             admin: true,
         };
-        let thread = std::thread::spawn(move || node::run(setup));
+        let thread = std::thread::spawn(move || event_loop::run(setup));
         server.running = Some((control, waker, thread));
     }
 

@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::process::{Child, Stdio};
 
-use shardpaxosbank::internal::connections::findings::Kind;
-use shardpaxosbank::internal::connections::status::Status;
+use shardpaxosbank::internal::admin::findings::Kind;
+use shardpaxosbank::internal::admin::status::Status;
 
 use crate::support::load::flood::{Flood, largest, long_name};
 use crate::support::ports::free_ports;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use shardpaxosbank::internal::connections::status::Role;
+use shardpaxosbank::internal::admin::status::Role;
 
 use crate::support::processes::Processes;
 use crate::support::{

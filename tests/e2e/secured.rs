@@ -12,12 +12,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use shardpaxosbank::client::config_file::{self, ClusterConfig};
 use shardpaxosbank::client::{AccountId, Bank, Error, Transfer};
-use shardpaxosbank::internal::commands::coordinator::{Command, CoordinatorThread, News};
-use shardpaxosbank::internal::connections::Endpoints;
+use shardpaxosbank::internal::net::connections::Endpoints;
 use shardpaxosbank::internal::net::{Address, Line};
-use shardpaxosbank::internal::protocol::txn::{Op, Outcome};
 use shardpaxosbank::internal::relay::Relay;
+use shardpaxosbank::internal::runner::coordinator_thread::{Command, CoordinatorThread, News};
 use shardpaxosbank::internal::security::certificate::Subject;
+use shardpaxosbank::internal::two_phase::{Op, Outcome};
 use shardpaxosbank::types::NodeId;
 
 use crate::support::browser::Browser;

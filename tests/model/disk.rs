@@ -8,7 +8,7 @@
 use std::io;
 
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
-use shardpaxosbank::internal::storage::{CommitStats, Pieces, Recovered, StableLog};
+use shardpaxosbank::internal::wal::{CommitStats, Pieces, Recovered, StableLog};
 use shardpaxosbank::types::{Ballot, Incarnation, Origin, Record, Slot, SnapshotInfo, Value};
 
 /// The information that a restart finds.
@@ -223,7 +223,7 @@ impl StableLog for ModelLog {
 mod tests {
     use proptest::prelude::*;
     use shardpaxosbank::config::Topology;
-    use shardpaxosbank::internal::storage::{Expected, Identity, MemDisk, Wal};
+    use shardpaxosbank::internal::wal::{Expected, Identity, MemDisk, Wal};
     use shardpaxosbank::types::NodeId;
 
     use super::*;

@@ -67,8 +67,8 @@ mod state;
 mod world;
 
 use shardpaxosbank::config::{Timeouts, Topology};
-use shardpaxosbank::internal::protocol::paxos::Message;
-use shardpaxosbank::internal::protocol::paxos::message::{Accept, Prepare};
+use shardpaxosbank::internal::paxos::Message;
+use shardpaxosbank::internal::paxos::message::{Accept, Prepare};
 use shardpaxosbank::types::{Ballot, NodeId};
 
 use check::{explore, is_full};

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Locks, Rules, Timeouts, Topology};
-use shardpaxosbank::internal::protocol::bank::command;
-use shardpaxosbank::internal::protocol::drive::{self, ServerConfig};
-use shardpaxosbank::internal::protocol::paxos::Message;
-use shardpaxosbank::internal::protocol::shard::{Input, Shard};
-use shardpaxosbank::internal::protocol::txn;
+use shardpaxosbank::internal::bank::command;
+use shardpaxosbank::internal::paxos::Message;
+use shardpaxosbank::internal::shard::drive::{self, ServerConfig};
+use shardpaxosbank::internal::shard::{Input, Shard};
 use shardpaxosbank::internal::sim::{Outbox, Outgoing, Sent};
+use shardpaxosbank::internal::two_phase;
 use shardpaxosbank::types::{NodeId, Slot, Time, Value};
 
 use super::disk::{Fault, ModelLog};
@@ -142,7 +142,7 @@ impl Node {
         // Connections to other clusters open at once and never fail.
         let own = topology.roster().shard_of(id);
         let others = topology.roster().servers().filter(|server| topology.roster().shard_of(*server) != own);
-        let connected = others.map(|server| Input::Remote(txn::Input::Connected(server)));
+        let connected = others.map(|server| Input::Remote(two_phase::Input::Connected(server)));
         let turned = node.turn(connected.collect(), None);
         assert!(turned.sent.is_empty(), "a server that starts has nothing to say: {:?}", turned.sent);
         node

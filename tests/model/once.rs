@@ -7,9 +7,9 @@
 
 use std::time::Duration;
 
-use shardpaxosbank::internal::protocol::bank::reservations::{Intent, Ttl};
-use shardpaxosbank::internal::protocol::txn::Outcome::{Aborted, Committed, NotReserved};
-use shardpaxosbank::internal::protocol::txn::{Op, Outcome};
+use shardpaxosbank::internal::bank::numbered::reservations::{Intent, Ttl};
+use shardpaxosbank::internal::two_phase::Outcome::{Aborted, Committed, NotReserved};
+use shardpaxosbank::internal::two_phase::{Op, Outcome};
 use shardpaxosbank::types::Reason::IdReused;
 use shardpaxosbank::types::{AccountId, Time, Transfer, TxnId};
 use stateright::{Model, Property};

@@ -2,11 +2,11 @@
 //! memory that the checks need.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::protocol::bank::command::{self, Command, Range};
-use shardpaxosbank::internal::protocol::bank::{Bank, Effects, Status};
-use shardpaxosbank::internal::protocol::txn::message::Response;
-use shardpaxosbank::internal::protocol::txn::{self, Outcome};
-use shardpaxosbank::internal::protocol::{paxos, shard};
+use shardpaxosbank::internal::bank::command::{self, Command, Range};
+use shardpaxosbank::internal::bank::{Bank, Effects, Status};
+use shardpaxosbank::internal::two_phase::message::Response;
+use shardpaxosbank::internal::two_phase::{self, Outcome};
+use shardpaxosbank::internal::{paxos, shard};
 use shardpaxosbank::types::{AccountId, NodeId, Reason, ShardId, Slot, Transfer, TxnId, Value};
 
 use super::node::{Node, RULES_SLOT, Shared, newest_rules};
@@ -379,9 +379,9 @@ pub fn note_paxos(world: &World, event: &paxos::Event) {
 pub fn note_shard(world: &World, event: &shard::Event) {
     let shard::Event::Recovery(event) = event else { return };
     match event {
-        txn::Event::Recovered { commit: true, .. } => world.saw(Seen::RecoveryCommits),
-        txn::Event::Recovered { commit: false, .. } => world.saw(Seen::RecoveryAborts),
-        txn::Event::RecoveryDropped { .. } => world.saw(Seen::RecoveryDropped),
+        two_phase::Event::Recovered { commit: true, .. } => world.saw(Seen::RecoveryCommits),
+        two_phase::Event::Recovered { commit: false, .. } => world.saw(Seen::RecoveryAborts),
+        two_phase::Event::RecoveryDropped { .. } => world.saw(Seen::RecoveryDropped),
         _ => {}
     }
 }
@@ -416,7 +416,7 @@ impl World {
                 aside.deliver_all(&mut state);
             }
             for server in std::mem::take(&mut state.cut) {
-                aside.client_turn(&mut state, vec![txn::Input::Connected(server)]);
+                aside.client_turn(&mut state, vec![two_phase::Input::Connected(server)]);
             }
             aside.wait(&mut state);
             aside.deliver_all(&mut state);

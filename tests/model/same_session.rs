@@ -4,7 +4,7 @@
 //! No client dies, and no time passes: T2 promises no more for sessions that were shared by
 //! mistake.
 
-use shardpaxosbank::internal::protocol::txn::{Op, Outcome};
+use shardpaxosbank::internal::two_phase::{Op, Outcome};
 use stateright::{Model, Property};
 
 use super::check::explore_all;

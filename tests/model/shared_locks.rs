@@ -6,11 +6,11 @@
 //! that sends an outcome after both votes, and of recoverers that ask for a vote with a fence.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::protocol::bank::command::{self, Range};
-use shardpaxosbank::internal::protocol::bank::{BlockResult, Status};
-use shardpaxosbank::internal::protocol::shard::Input;
-use shardpaxosbank::internal::protocol::txn::message::{Request, Response};
+use shardpaxosbank::internal::bank::command::{self, Range};
+use shardpaxosbank::internal::bank::{BlockResult, Status};
+use shardpaxosbank::internal::shard::Input;
 use shardpaxosbank::internal::sim::Sent;
+use shardpaxosbank::internal::two_phase::message::{Request, Response};
 use shardpaxosbank::types::{AccountId, ClientId, NodeId, Session, ShardId, Transfer, Value};
 use stateright::{Model, Property};
 

@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use shardpaxosbank::config::Timeouts;
-use shardpaxosbank::internal::protocol::bank::Status;
-use shardpaxosbank::internal::protocol::drive::ServerConfig;
-use shardpaxosbank::internal::protocol::paxos::Message;
-use shardpaxosbank::internal::protocol::shard::Input;
-use shardpaxosbank::internal::protocol::txn::message::{Request, Response};
-use shardpaxosbank::internal::protocol::txn::{self, Coordinator, Op};
+use shardpaxosbank::internal::bank::Status;
+use shardpaxosbank::internal::paxos::Message;
+use shardpaxosbank::internal::shard::Input;
+use shardpaxosbank::internal::shard::drive::ServerConfig;
 use shardpaxosbank::internal::sim::Sent;
+use shardpaxosbank::internal::two_phase::message::{Request, Response};
+use shardpaxosbank::internal::two_phase::{self, Coordinator, Op};
 use shardpaxosbank::types::{AccountId, ClientId, NodeId, Session, ShardId, Slot, Time, Transfer, TxnId};
 
 use super::disk::Fault;
@@ -101,8 +101,8 @@ impl World {
             [transfer] => Op::Transfer(transfer),
             ref transfers => Op::Transaction { id: None, transfers: transfers.into() },
         };
-        let inputs = topology.roster().servers().map(txn::Input::Connected);
-        self.client_turn(&mut state, inputs.chain([txn::Input::Submit { tag: 1, op }]).collect());
+        let inputs = topology.roster().servers().map(two_phase::Input::Connected);
+        self.client_turn(&mut state, inputs.chain([two_phase::Input::Submit { tag: 1, op }]).collect());
         self.settle(&mut state);
         assert!(state.broken.is_empty(), "the beginning is sound: {:?}", state.broken);
         state
@@ -252,12 +252,12 @@ impl World {
                 let lost =
                     |p: &Packet| matches!(p, Packet::Response { from, to: CLIENT, .. } if *from == server);
                 state.net.retain(|p| !lost(p));
-                self.client_turn(state, vec![txn::Input::Disconnected(server)]);
+                self.client_turn(state, vec![two_phase::Input::Disconnected(server)]);
                 true
             }
             Action::Join { server } => {
                 state.cut.retain(|s| *s != server);
-                self.client_turn(state, vec![txn::Input::Connected(server)]);
+                self.client_turn(state, vec![two_phase::Input::Connected(server)]);
                 true
             }
             Action::Wait => {
@@ -368,13 +368,13 @@ impl World {
                 self.turn(state, to, vec![Input::Request { client: from, request }], fault)
             }
             Packet::Response { from, to: CLIENT, response } => {
-                self.client_turn(state, vec![txn::Input::Response { from, response }]);
+                self.client_turn(state, vec![two_phase::Input::Response { from, response }]);
                 true
             }
             Packet::Response { from, to, response } => {
                 let caller = state.nodes.iter().find(|n| recoverer(n) == to).map(|n| n.shard.id());
                 let Some(server) = caller else { return false };
-                let input = Input::Remote(txn::Input::Response { from, response });
+                let input = Input::Remote(two_phase::Input::Response { from, response });
                 let done = self.turn(state, server, vec![input], fault);
                 if fault.is_none() {
                     // The recoverer asks its own shard in the next turn, or with a heartbeat.
@@ -453,7 +453,7 @@ impl World {
         }
     }
 
-    pub fn client_turn(&self, state: &mut State, inputs: Vec<txn::Input>) {
+    pub fn client_turn(&self, state: &mut State, inputs: Vec<two_phase::Input>) {
         let Some(client) = &state.client else { return };
         let mut client = Client::clone(client);
         let out = client.turn(inputs);

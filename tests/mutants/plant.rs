@@ -79,7 +79,7 @@ impl Product {
         let mut product = Product::default();
         for entry in fs::read_dir(folder).expect("a folder of sources") {
             let path = entry.expect("a readable folder").path();
-            if path.file_stem().is_some_and(|name| name == "lab" || name == "tests") {
+            if path.file_stem().is_some_and(|name| name == "sim" || name == "bench" || name == "tests") {
                 continue;
             }
             if path.is_dir() {

@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 
 use parking_lot::Mutex;
-use shardpaxosbank::internal::commands::cluster::Port;
+use shardpaxosbank::internal::runner::cluster::Port;
 
 /// Reserves one of these blocks of ports until this process ends, and returns its first port. The
 /// process listens on that port, which keeps other tests and other test runs from the block. The

@@ -7,10 +7,10 @@ use std::process::Command;
 
 use shardpaxosbank::client::config_file::{self, ClusterConfig};
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::connections::admin;
-use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
-use shardpaxosbank::internal::connections::status::Role;
-use shardpaxosbank::internal::connections::status::Status;
+use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
+use shardpaxosbank::internal::admin::connection;
+use shardpaxosbank::internal::admin::status::Role;
+use shardpaxosbank::internal::admin::status::Status;
 use shardpaxosbank::ledger::{Account, Stamp};
 use shardpaxosbank::types::{NodeId, ShardId};
 use tempfile::TempDir;
@@ -161,7 +161,7 @@ impl Processes {
     }
 
     pub fn status(&self, server: usize) -> Option<Status> {
-        match admin::ask(&self.config.context, NodeId(server as u16), &AdminCommand::Status).ok()? {
+        match connection::ask(&self.config.context, NodeId(server as u16), &AdminCommand::Status).ok()? {
             Report::Status(status) => Some(*status),
             other => panic!("S{server} answers {other:?}"),
         }

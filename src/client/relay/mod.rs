@@ -29,16 +29,16 @@ use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, unbou
 use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 
-use crate::client::followed::FollowedConfig;
+use crate::bank::numbered::reservations::Intent;
+use crate::client::config_reload::FollowedConfig;
 use crate::codec::{Opener, kind};
 use crate::config::Timeouts;
-use crate::connections::call::named::{self, Stamped};
-use crate::connections::call::{Call, CallAnswer, CallResult};
-use crate::connections::client_loop::{ClientThread, Poller};
-use crate::connections::tagged::Tagged;
-use crate::connections::{Conns, Context, Item, Received, Role};
-use crate::protocol::bank::reservations::Intent;
-use crate::protocol::txn::{Op, Outcome};
+use crate::net::call::named::{self, Stamped};
+use crate::net::call::{Call, CallAnswer, CallResult};
+use crate::net::connections::client_loop::{ClientThread, Poller};
+use crate::net::connections::tagged::Tagged;
+use crate::net::connections::{Conns, Context, Item, Received, Role};
+use crate::two_phase::{Op, Outcome};
 use crate::types::{NodeId, Reason, Time};
 
 /// The number of calls in progress that a gateway accepts from its only client.

@@ -4,10 +4,10 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use super::*;
+use crate::bank::numbered::reservations::Intent;
 use crate::codec;
 use crate::config::{Timeouts, Topology};
 use crate::net::{Address, FrameReader, encode};
-use crate::protocol::bank::reservations::Intent;
 use crate::types::{AccountId, Transfer};
 
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::*;
+use crate::bank::numbered::keys::KeyAnswer;
 use crate::ledger::{Cause, EntryKind};
-use crate::protocol::bank::keys::KeyAnswer;
 
 const REPEATED: Status = Status::Keyed(KeyAnswer::Done);
 const PENDING: Status = Status::Keyed(KeyAnswer::Pending);

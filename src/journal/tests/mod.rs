@@ -10,16 +10,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Journal, Keeper, Reader};
+use crate::bank::command::{self, Range};
+use crate::bank::{BlockResult, Note, Status};
 use crate::config::{Limits, Topology};
 use crate::ledger::{self, Account, Amount, Limit, NamedTransfer, Query, Reading, Stamp, Unread};
-use crate::protocol::bank::command::{self, Range};
-use crate::protocol::bank::{BlockResult, Note, Status};
-use crate::protocol::drive::{self, Ports, ServerConfig};
-use crate::protocol::paxos::{self, Message};
-use crate::protocol::shard::{self, Input, Notice, Piece, Shard};
-use crate::protocol::txn::message::{Ask, Request, Response, Told};
-use crate::storage::{CommitStats, Disk, Expected, Identity, MemDisk, Wal};
+use crate::paxos::{self, Message};
+use crate::shard::drive::{self, Ports, ServerConfig};
+use crate::shard::{self, Input, Notice, Piece, Shard};
+use crate::two_phase::message::{Ask, Request, Response, Told};
 use crate::types::{ClientId, NodeId, Origin, Session, ShardId, Time, Value};
+use crate::wal::{CommitStats, Disk, Expected, Identity, MemDisk, Wal};
 
 const ME: NodeId = NodeId(1);
 const TOPOLOGY: Topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };

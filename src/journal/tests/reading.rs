@@ -4,9 +4,9 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
+use crate::bank::Event;
 use crate::journal::index::LATE_NANOS;
 use crate::ledger::{Direction, Entry, ListCursor, Page, Selection, State};
-use crate::protocol::bank::Event;
 
 const ACCOUNTS: usize = 4;
 

@@ -1,10 +1,10 @@
 //! When events reach their files, and what a restart finds there (J2).
 
 use super::*;
+use crate::bank::Anchor;
 use crate::journal::Files;
-use crate::protocol::bank::Anchor;
-use crate::protocol::txn::message::Refusal;
-use crate::storage::{Kept, Unsynced};
+use crate::two_phase::message::Refusal;
+use crate::wal::{Kept, Unsynced};
 
 #[test]
 fn only_confirmed_events_are_written() {

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use super::world::{S1, S2, S3, TOPOLOGY, World, expected, wal};
 use shardpaxosbank::config::Limits;
-use shardpaxosbank::internal::protocol::drive::{self, ServerConfig};
-use shardpaxosbank::internal::protocol::paxos::Event;
-use shardpaxosbank::internal::protocol::txn::message::Response;
-use shardpaxosbank::internal::storage::{MemDisk, StorageError, Wal, survey};
+use shardpaxosbank::internal::paxos::Event;
+use shardpaxosbank::internal::shard::drive::{self, ServerConfig};
+use shardpaxosbank::internal::two_phase::message::Response;
+use shardpaxosbank::internal::wal::{MemDisk, StorageError, Wal, survey};
 use shardpaxosbank::types::{NodeId, Slot, Time};
 
 /// Starts these servers from their disks. `Err` names a server that does not start, with the

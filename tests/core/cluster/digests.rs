@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use super::world::{CLIENT, S1, S2, S3, TOPOLOGY, World, wal};
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Limits, Timeouts, Topology};
-use shardpaxosbank::internal::protocol::bank::Bank;
-use shardpaxosbank::internal::protocol::paxos::{DurableState, Replica};
-use shardpaxosbank::internal::protocol::shard::{Input, Shard};
-use shardpaxosbank::internal::protocol::txn::message::{Refusal, Request, Response};
-use shardpaxosbank::internal::storage::MemDisk;
+use shardpaxosbank::internal::bank::Bank;
+use shardpaxosbank::internal::paxos::{DurableState, Replica};
+use shardpaxosbank::internal::shard::{Input, Shard};
+use shardpaxosbank::internal::two_phase::message::{Refusal, Request, Response};
+use shardpaxosbank::internal::wal::MemDisk;
 use shardpaxosbank::types::{AccountId, NodeId, ShardId, Slot, Time};
 
 /// Starts a world with these servers, one of which opened its accounts with one unit more. The

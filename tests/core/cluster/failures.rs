@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 
 use shardpaxosbank::config::{Limits, Timeouts, Topology};
-use shardpaxosbank::internal::protocol::txn::Op;
 use shardpaxosbank::internal::sim::releases::Releases;
 use shardpaxosbank::internal::sim::{Harm, Options, Trace, Weather, World};
-use shardpaxosbank::internal::storage::Retention;
+use shardpaxosbank::internal::two_phase::Op;
+use shardpaxosbank::internal::wal::Retention;
 use shardpaxosbank::types::{AccountId, NodeId, Time, Transfer};
 
 const TOPOLOGY: Topology =

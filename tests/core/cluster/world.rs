@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
-use shardpaxosbank::internal::protocol::bank::command;
-use shardpaxosbank::internal::protocol::drive;
-use shardpaxosbank::internal::protocol::paxos::{self, Message};
-use shardpaxosbank::internal::protocol::shard::{Divergence, Input, Shard};
-use shardpaxosbank::internal::protocol::txn::message::{Request, Response};
+use shardpaxosbank::internal::bank::command;
+use shardpaxosbank::internal::paxos::{self, Message};
+use shardpaxosbank::internal::shard::drive;
+use shardpaxosbank::internal::shard::{Divergence, Input, Shard};
 use shardpaxosbank::internal::sim::{Outbox, Sent};
-use shardpaxosbank::internal::storage::{Expected, Identity, MemDisk, Wal};
+use shardpaxosbank::internal::two_phase::message::{Request, Response};
+use shardpaxosbank::internal::wal::{Expected, Identity, MemDisk, Wal};
 use shardpaxosbank::types::{ClientId, NodeId, Origin, Time, Value};
 
 pub const TOPOLOGY: Topology =

@@ -1,7 +1,7 @@
 //! Turns valid input into broken input. `benches/fuzz.rs` uses this file, too.
 
-use shardpaxosbank::internal::protocol::bank::Effects;
-use shardpaxosbank::internal::protocol::bank::command::{self, Command};
+use shardpaxosbank::internal::bank::Effects;
+use shardpaxosbank::internal::bank::command::{self, Command};
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::Value;
 

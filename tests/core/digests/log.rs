@@ -5,8 +5,8 @@ use std::{fmt, fs};
 
 use serde::{Deserialize, Serialize};
 use shardpaxosbank::config::{Limits, Topology};
+use shardpaxosbank::internal::bank::{Bank, Effects, Incoming};
 use shardpaxosbank::internal::codec;
-use shardpaxosbank::internal::protocol::bank::{Bank, Effects, Incoming};
 use shardpaxosbank::internal::sim::{Options, Plan, decided_logs};
 use shardpaxosbank::types::{ShardId, Slot, Value};
 

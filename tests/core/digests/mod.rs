@@ -24,8 +24,8 @@ use std::sync::LazyLock;
 
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Locks, Rules};
-use shardpaxosbank::internal::protocol::bank::keys::KeyAnswer;
-use shardpaxosbank::internal::protocol::bank::{Effects, Status};
+use shardpaxosbank::internal::bank::numbered::keys::KeyAnswer;
+use shardpaxosbank::internal::bank::{Effects, Status};
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::Cause;
 use shardpaxosbank::types::Reason;

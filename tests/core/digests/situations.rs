@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use shardpaxosbank::config::Rules;
-use shardpaxosbank::internal::protocol::bank::command::{self, Command};
-use shardpaxosbank::internal::protocol::bank::reservations::Intent;
-use shardpaxosbank::internal::protocol::bank::{Effects, Note, Status};
+use shardpaxosbank::internal::bank::command::{self, Command};
+use shardpaxosbank::internal::bank::numbered::reservations::Intent;
+use shardpaxosbank::internal::bank::{Effects, Note, Status};
 use shardpaxosbank::ledger::{Cause, Kind};
 
 use super::log::Log;

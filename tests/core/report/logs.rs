@@ -1,11 +1,11 @@
 //! The log of one server, and the logs of many side by side.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::commands::exit::CommandError;
-use shardpaxosbank::internal::commands::report::logs::{self, ClusterLog, Replica};
-use shardpaxosbank::internal::commands::report::tables::Rows;
-use shardpaxosbank::internal::commands::report::{Log, LogLine, Payment, Scope, ServerState};
-use shardpaxosbank::internal::protocol::audit::{Phase, PhaseEntry};
+use shardpaxosbank::internal::cli::output::logs::{self, ClusterLog, Replica};
+use shardpaxosbank::internal::cli::output::tables::Rows;
+use shardpaxosbank::internal::exit::CommandError;
+use shardpaxosbank::internal::runner::report::{Log, LogLine, Payment, Scope, ServerState};
+use shardpaxosbank::internal::shard::committed_log::{Phase, PhaseEntry};
 use shardpaxosbank::ledger::{Amount, NamedTransfer};
 use shardpaxosbank::testset::Letters;
 use shardpaxosbank::types::{NodeId, Session, ShardId, Slot, TxnId};

@@ -13,12 +13,13 @@ use std::time::Duration;
 use anstream::adapter::strip_str;
 use serde_json::json;
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::commands::report::json::Json;
-use shardpaxosbank::internal::commands::report::reshard::Plan;
-use shardpaxosbank::internal::commands::report::tables::{self, Rows};
-use shardpaxosbank::internal::commands::report::*;
+use shardpaxosbank::internal::cli::output::json::Json;
+use shardpaxosbank::internal::cli::output::tables::{self, Rows};
 use shardpaxosbank::internal::metrics::{Latencies, ServerMetrics, Summary};
-use shardpaxosbank::internal::protocol::txn::Retries;
+use shardpaxosbank::internal::print::layout;
+use shardpaxosbank::internal::runner::report::*;
+use shardpaxosbank::internal::runner::reshard::Plan;
+use shardpaxosbank::internal::two_phase::Retries;
 use shardpaxosbank::testset::{Action, Command, Keyed, Letters};
 use shardpaxosbank::types::*;
 

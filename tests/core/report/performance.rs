@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use shardpaxosbank::internal::commands::report::performance::{Overview, details};
-use shardpaxosbank::internal::commands::report::{
+use shardpaxosbank::internal::cli::output::performance::{Overview, details};
+use shardpaxosbank::internal::runner::report::{
     Failover, Performance, RowOutcome, ServerRow, ServerState, Work,
 };
 use shardpaxosbank::testset::Command;

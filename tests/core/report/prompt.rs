@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use proptest::prelude::*;
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::commands::report::Change;
-use shardpaxosbank::internal::commands::report::prompt::{Language, PromptCommand};
-use shardpaxosbank::internal::commands::report::tables::Rows;
-use shardpaxosbank::internal::commands::typed::{MANUAL, Page, Typed};
+use shardpaxosbank::internal::cli::output::tables::Rows;
+use shardpaxosbank::internal::cli::prompt::language::{Language, PromptCommand};
+use shardpaxosbank::internal::cli::request::{MANUAL, Page, Typed};
+use shardpaxosbank::internal::runner::report::Change;
 use shardpaxosbank::types::{AccountId, NodeId};
 
 use super::{assert_fits, plain, transfer};

@@ -2,12 +2,12 @@
 
 use proptest::prelude::*;
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::commands::exit::CommandError;
-use shardpaxosbank::internal::commands::report::ServerState;
-use shardpaxosbank::internal::commands::report::total::{Holding, ShardMoney, Total};
-use shardpaxosbank::internal::protocol::bank::command::{self, Range};
-use shardpaxosbank::internal::protocol::bank::money::Money;
-use shardpaxosbank::internal::protocol::bank::{Bank, Effects};
+use shardpaxosbank::internal::bank::command::{self, Range};
+use shardpaxosbank::internal::bank::numbered::money::Money;
+use shardpaxosbank::internal::bank::{Bank, Effects};
+use shardpaxosbank::internal::cli::output::total::{Holding, ShardMoney, Total};
+use shardpaxosbank::internal::exit::CommandError;
+use shardpaxosbank::internal::runner::report::ServerState;
 use shardpaxosbank::types::{NodeId, Session, ShardId, Slot, TxnId, Value};
 
 use super::{assert_text, plain, transfer};

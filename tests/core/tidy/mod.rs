@@ -16,141 +16,25 @@ use std::sync::LazyLock;
 
 use source::{Named, Source, code_of, paths, tokens, without_tests};
 
-/// The import rule: the parts of this crate that each part may use besides itself. A part is a
-/// folder or file below `src/`, or a module in `protocol/` and `lab/`.
-const MAY_USE: &[(&str, &[&str])] = &[
-    ("types", &[]),
-    ("print", &[]),
-    ("hash", &[]),
-    ("config", &["types"]),
-    ("ledger", &["types", "hash", "config"]),
-    ("codec", &["types", "config"]),
-    ("metrics", &["types"]),
-    ("security", &["types", "ledger", "config"]),
-    ("net", &["types", "hash", "config", "codec", "security"]),
-    ("resp", &["types", "ledger"]),
-    ("testset", &["types", "ledger", "config"]),
-    ("storage", &["types", "hash", "config", "codec"]),
-    ("protocol", &[]),
-    ("protocol::paxos", &["types", "config"]),
-    ("protocol::bank", &["types", "hash", "ledger", "config", "codec"]),
-    ("protocol::txn", &["types", "hash", "ledger", "config", "codec", "protocol::bank"]),
-    (
-        "protocol::shard",
-        &["types", "ledger", "config", "codec", "protocol::paxos", "protocol::bank", "protocol::txn"],
-    ),
-    ("protocol::reconcile", &["types", "ledger", "config", "protocol::bank"]),
-    ("protocol::audit", &["types", "ledger", "protocol::bank", "protocol::shard", "storage"]),
-    ("protocol::statement", &["types", "protocol::bank", "protocol::shard", "storage"]),
-    (
-        "protocol::drive",
-        &[
-            "types",
-            "config",
-            "storage",
-            "protocol::paxos",
-            "protocol::bank",
-            "protocol::txn",
-            "protocol::shard",
-        ],
-    ),
-    ("journal", &["types", "hash", "ledger", "config", "codec", "storage", "protocol"]),
-    ("trace", &["types", "ledger", "config", "storage", "protocol"]),
-    (
-        "connections",
-        &[
-            "types", "hash", "ledger", "config", "codec", "metrics", "security", "net", "resp", "storage",
-            "protocol", "journal",
-        ],
-    ),
-    (
-        "client",
-        &["types", "ledger", "config", "codec", "security", "net", "testset", "protocol", "connections"],
-    ),
-    (
-        "server",
-        &[
-            "types",
-            "hash",
-            "ledger",
-            "config",
-            "codec",
-            "metrics",
-            "security",
-            "net",
-            "resp",
-            "storage",
-            "protocol",
-            "journal",
-            "connections",
-            "trace",
-        ],
-    ),
-    (
-        "commands",
-        &[
-            "types",
-            "hash",
-            "ledger",
-            "print",
-            "config",
-            "codec",
-            "metrics",
-            "security",
-            "net",
-            "testset",
-            "storage",
-            "protocol",
-            "journal",
-            "trace",
-            "connections",
-            "client",
-            "server",
-        ],
-    ),
-    ("lab", &[]),
-    ("lab::workload", &["types", "config", "testset"]),
-    ("lab::history", &["types", "ledger", "config"]),
-    (
-        "lab::sim",
-        &[
-            "types",
-            "hash",
-            "ledger",
-            "config",
-            "codec",
-            "metrics",
-            "net",
-            "testset",
-            "storage",
-            "protocol",
-            "journal",
-            "trace",
-            "lab::workload",
-            "lab::history",
-        ],
-    ),
-    // It runs many simulations, and has a clock and threads.
-    ("lab::sim::soak", &["print", "trace", "commands::exit", "commands::report", "lab::sim"]),
-    // It measures the bank from outside.
-    (
-        "lab::bench",
-        &[
-            "types",
-            "ledger",
-            "print",
-            "config",
-            "metrics",
-            "storage",
-            "protocol",
-            "journal",
-            "trace",
-            "connections",
-            "client",
-            "commands",
-            "lab::workload",
-        ],
-    ),
+/// The import rule: a part may use only the parts in earlier rows, and a pure part only pure ones.
+const LAYERS: &[&[&str]] = &[
+    &["types", "hash"],
+    &["config", "metrics", "clock"],
+    &["ledger", "codec"],
+    &["paxos", "bank", "wal", "resp", "security", "set_file", "sim::serializability"],
+    &["two_phase", "net", "sim::workload"],
+    &["shard", "security::rights", "net::call"],
+    &["shard::drive", "shard::committed_log", "shard::statement"],
+    &["journal", "trace"],
+    &["admin", "sim"],
+    &["net::connections"],
+    &["client", "node", "print"],
+    &["exit"],
+    &["signals", "parallel", "sim::soak"],
+    &["runner"],
+    &["operate"],
+    &["cli"],
+    &["bench"],
 ];
 
 /// The parts that know the world only through their inputs, so that three drivers can run them and
@@ -161,12 +45,12 @@ const PURE: &[&str] = &[
     "codec",
     "ledger",
     "resp",
-    "protocol::paxos",
-    "protocol::bank",
-    "protocol::txn",
-    "protocol::shard",
-    "protocol::reconcile",
-    "lab::history",
+    "hash",
+    "paxos",
+    "bank",
+    "two_phase",
+    "shard",
+    "sim::serializability",
 ];
 const NOT_IN_PURE: &[&str] = &[
     "std::fs",
@@ -184,7 +68,8 @@ const NOT_IN_PURE: &[&str] = &[
     "SystemTime",
 ];
 /// The only pure files with hash tables. Nothing depends on the order of their entries.
-const WITHOUT_ORDER: [&str; 2] = ["src/protocol/bank/locked.rs", "src/protocol/bank/ledger/claims.rs"];
+const WITHOUT_ORDER: [&str; 3] =
+    ["src/hash/spread.rs", "src/bank/numbered/locked.rs", "src/bank/named/claims.rs"];
 /// The simulator has one thread and its own time.
 const NOT_IN_SIM: &[&str] = &["mio", "std::thread", "std::net", "Instant", "SystemTime"];
 /// The executable parses arguments; what it starts lives in the library, where it can be tested.
@@ -252,7 +137,7 @@ fn check_purity(source: &Source) -> Vec<String> {
         let banned = banned.filter(|word| !(may_hash && word.starts_with("Hash")));
         complaints.extend(bans(source, &banned.collect::<Vec<_>>()));
     }
-    if part == "lab::sim" {
+    if part == "sim" {
         complaints.extend(bans(source, NOT_IN_SIM));
     }
     if source.is_in("bin/") {
@@ -270,7 +155,7 @@ fn part_of<P: AsRef<str>>(path: &[P]) -> &'static str {
         let mut names = path.iter().map(AsRef::as_ref);
         part.split("::").all(|name| names.next() == Some(name))
     };
-    let parts = MAY_USE.iter().map(|(part, _)| *part).filter(|part| is_inside(part));
+    let parts = LAYERS.concat().into_iter().filter(|part| is_inside(part));
     parts.max_by_key(|part| part.len()).unwrap_or("")
 }
 
@@ -280,12 +165,12 @@ fn check_imports(source: &Source) -> Vec<String> {
         return Vec::new();
     }
     let own = part_of(&module);
-    let Some((_, allowed)) = MAY_USE.iter().find(|(part, _)| *part == own) else {
-        return vec![format!("{}: it has no row in MAY_USE of tests/core/tidy", source.path)];
+    let Some(layer) = LAYERS.iter().position(|parts| parts.contains(&own)) else {
+        return vec![format!("{}: it has no place in LAYERS of tests/core/tidy", source.path)];
     };
-    let may_use = |target: &[String]| {
-        own == part_of(target) || allowed.iter().any(|part| part.split("::").zip(target).all(|(a, b)| a == b))
-    };
+    let mut allowed = LAYERS[..layer].concat();
+    allowed.retain(|part| PURE.contains(part) || !PURE.contains(&own));
+    let may_use = |target: &[String]| own == part_of(target) || allowed.contains(&part_of(target));
     let mut complaints = Vec::new();
     for Named { line, path, .. } in paths(&source.shipped) {
         let supers = path.iter().take_while(|part| *part == "super").count();
@@ -520,7 +405,7 @@ fn impure_code_is_rejected() {
         "struct S(std::collections::HashSet<u8>);",
         "use bincode::serde;",
     ] {
-        assert_eq!(complaints(check_purity, "src/protocol/paxos/replica.rs", bad), 1, "{bad}");
+        assert_eq!(complaints(check_purity, "src/paxos/replica.rs", bad), 1, "{bad}");
     }
     for good in [
         "use std::time::Duration; use std::collections::BTreeMap;",
@@ -530,15 +415,12 @@ fn impure_code_is_rejected() {
         "const S: &str = \"std::fs::File\";",
         "#[cfg(test)]\nmod tests { use std::collections::HashMap; use rand::Rng; }",
     ] {
-        assert_eq!(complaints(check_purity, "src/protocol/paxos/replica.rs", good), 0, "{good}");
+        assert_eq!(complaints(check_purity, "src/paxos/replica.rs", good), 0, "{good}");
     }
-    assert_eq!(complaints(check_purity, "src/storage/wal.rs", "use std::fs::File;"), 0);
-    assert_eq!(complaints(check_purity, "src/storage/wal.rs", "use bincode::config;"), 1);
+    assert_eq!(complaints(check_purity, "src/wal/writer.rs", "use std::fs::File;"), 0);
+    assert_eq!(complaints(check_purity, "src/wal/writer.rs", "use bincode::config;"), 1);
     assert_eq!(complaints(check_purity, "src/codec.rs", "use bincode::config;"), 0);
-    assert_eq!(
-        complaints(check_purity, "src/lab/sim/world.rs", "use std::thread; use std::time::Instant;"),
-        2
-    );
+    assert_eq!(complaints(check_purity, "src/sim/world.rs", "use std::thread; use std::time::Instant;"), 2);
     assert_eq!(complaints(check_purity, "bin/bank.rs", "use std::net::{SocketAddr, TcpStream};"), 1);
 }
 
@@ -547,23 +429,21 @@ fn imports_uphill_are_rejected() {
     let bad = [
         ("src/types.rs", "use crate::config::Topology;"),
         ("src/types.rs", "use super::config::Topology;"),
-        ("src/protocol/paxos/log.rs", "use crate::{types::Slot, protocol::bank::Bank};"),
-        ("src/protocol/paxos/log.rs", "fn f() { super::super::bank::g() }"),
-        ("src/net/mod.rs", "fn f() { crate::server::stop() }"),
-        ("src/protocol/shard/mod.rs", "use crate::protocol::drive;"),
+        ("src/paxos/log.rs", "use crate::{types::Slot, bank::Bank};"),
+        ("src/paxos/log.rs", "fn f() { super::super::bank::g() }"),
+        ("src/net/mod.rs", "fn f() { crate::node::stop() }"),
+        ("src/shard/mod.rs", "use crate::shard::drive;"),
+        ("src/shard/mod.rs", "use crate::wal::Wal;"),
         ("src/novel/mod.rs", ""),
     ];
     for (path, text) in bad {
         assert_eq!(complaints(check_imports, path, text), 1, "{path}: {text}");
     }
     for (path, text) in [
-        (
-            "src/protocol/paxos/log.rs",
-            "use crate::types::Slot; use super::message; use crate::protocol::paxos::log;",
-        ),
-        ("src/protocol/shard/mod.rs", "use crate::protocol::{bank::Bank, paxos::{Replica}};"),
+        ("src/paxos/log.rs", "use crate::types::Slot; use super::message; use crate::paxos::log;"),
+        ("src/shard/mod.rs", "use crate::{bank::Bank, paxos::{Replica}};"),
         ("src/types.rs", "#[cfg(test)] mod tests { use super::*; use crate::config::Topology; }"),
-        ("src/lib.rs", "pub mod server; pub use crate::server::Node;"),
+        ("src/lib.rs", "pub mod node; pub use crate::node::Node;"),
         ("tests/net.rs", "use crate::anything;"),
     ] {
         assert_eq!(complaints(check_imports, path, text), 0, "{path}: {text}");
@@ -579,7 +459,7 @@ fn printing_that_may_panic_is_rejected() {
         "use std::io::{self, stdout};",
         "fn f() { io::stderr().write_all(b\"x\"); }",
     ] {
-        assert_eq!(complaints(check_printing, "src/protocol/shard/mod.rs", bad), 1, "{bad}");
+        assert_eq!(complaints(check_printing, "src/shard/mod.rs", bad), 1, "{bad}");
         assert_eq!(complaints(check_printing, "src/print/mod.rs", bad), 0, "{bad}");
         assert_eq!(complaints(check_printing, "examples/transfer.rs", bad), 0, "{bad}");
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use shardpaxosbank::internal::storage::survey;
+use shardpaxosbank::internal::wal::survey;
 
 /// Reverts the sync point of the last group, `group`, as if only the pages of the log had reached
 /// the disk.

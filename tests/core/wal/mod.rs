@@ -10,7 +10,7 @@ mod snapshots;
 mod survey;
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::storage::{
+use shardpaxosbank::internal::wal::{
     Disk, DiskFile, Expected, FileDisk, Identity, Kept, MemDisk, Recovered, StorageError, Unsynced, Wal,
     is_formatted, survey as survey_log,
 };

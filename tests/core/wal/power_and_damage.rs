@@ -3,7 +3,7 @@
 
 use super::snapshots::write;
 use super::*;
-use shardpaxosbank::internal::storage::survey;
+use shardpaxosbank::internal::wal::survey;
 
 /// Returns a log of two segments with the sync point as the last power failure may have left it.
 /// The second segment is damaged; it contains votes of a new ballot, and the promise.

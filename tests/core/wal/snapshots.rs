@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use super::*;
-use shardpaxosbank::internal::protocol::drive::{self, ServerConfig};
-use shardpaxosbank::internal::storage::{FileDisk, Pieces, Retention, survey};
+use shardpaxosbank::internal::shard::drive::{self, ServerConfig};
+use shardpaxosbank::internal::wal::{FileDisk, Pieces, Retention, survey};
 use shardpaxosbank::types::{SnapshotInfo, Time};
 
 /// A state of three pieces, the last of which is short.

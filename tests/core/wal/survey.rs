@@ -2,7 +2,7 @@
 
 use super::damage::older_sync_point;
 use super::*;
-use shardpaxosbank::internal::storage::{Audit, Entry, holds_log, survey};
+use shardpaxosbank::internal::wal::{Audit, Entry, holds_log, survey};
 
 fn history(from: u64, to: u64, more: u16, bytes: &[u8]) -> Record {
     Record::History { from: Slot(from), to: Slot(to), more, bytes: Value::from_slice(bytes) }

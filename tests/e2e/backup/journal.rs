@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use shardpaxosbank::client::Bank;
-use shardpaxosbank::internal::connections::status::Role;
+use shardpaxosbank::internal::admin::status::Role;
 use shardpaxosbank::internal::journal::Inventory;
-use shardpaxosbank::internal::storage::FileDisk;
+use shardpaxosbank::internal::wal::FileDisk;
 use shardpaxosbank::ledger::{Account, Amount, EntryKind, Limit, NamedTransfer, Request, Selection};
 
 use super::{backup, fetch, text};

@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::Value;
-use shardpaxosbank::internal::storage::FileDisk;
+use shardpaxosbank::internal::wal::FileDisk;
 use shardpaxosbank::ledger::Stamp;
 
 use super::*;

@@ -1,9 +1,9 @@
 //! Coordinators that die between the phases, and the time of failovers.
 
 use shardpaxosbank::config::{Settings, Timeouts, Topology};
-use shardpaxosbank::internal::commands::cluster::{Cluster, DataDir, Fleet};
-use shardpaxosbank::internal::commands::report::{RowOutcome, SetReport};
-use shardpaxosbank::internal::commands::runner::{Factory, Options, Runner};
+use shardpaxosbank::internal::runner::cluster::{Cluster, DataDir, Fleet};
+use shardpaxosbank::internal::runner::report::{RowOutcome, SetReport};
+use shardpaxosbank::internal::runner::{Factory, Options, Runner};
 use shardpaxosbank::testset::parse;
 use shardpaxosbank::types::{AccountId, NodeId, Reason, ShardId};
 

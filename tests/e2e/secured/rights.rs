@@ -5,12 +5,12 @@ use std::io::{BufRead, Write};
 use std::sync::Arc;
 
 use shardpaxosbank::client::{AccountId, Error};
-use shardpaxosbank::internal::connections::admin;
-use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
-use shardpaxosbank::internal::protocol::bank::command::{self, Command};
-use shardpaxosbank::internal::protocol::txn::{Op, Outcome};
+use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
+use shardpaxosbank::internal::admin::connection;
+use shardpaxosbank::internal::bank::command::{self, Command};
 use shardpaxosbank::internal::relay::Relay;
-use shardpaxosbank::internal::storage::{FileDisk, survey};
+use shardpaxosbank::internal::two_phase::{Op, Outcome};
+use shardpaxosbank::internal::wal::{FileDisk, survey};
 use shardpaxosbank::ledger::{Account, Amount, Direction, Limit, Request};
 use shardpaxosbank::types::NodeId;
 
@@ -152,7 +152,7 @@ fn a_user_who_is_bound_to_names_finds_no_way_to_numbered_accounts() {
     assert_eq!(Encrypted::of(&all, "shop").ask("BALANCE 9\n"), [":100"], "a list limits only debits");
 
     let is_answered = |user, question: &AdminCommand| {
-        let report = admin::ask(&config_of(&all, user).context, NodeId(1), question).expect("a report");
+        let report = connection::ask(&config_of(&all, user).context, NodeId(1), question).expect("a report");
         !matches!(report, Report::Failed(why) if why.contains("is bound to names"))
     };
     for question in [AdminCommand::Balances(vec![AccountId(1)]), AdminCommand::Activity { after: None }] {

@@ -14,10 +14,10 @@ mod server;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shardpaxosbank::internal::protocol::bank::Status;
-use shardpaxosbank::internal::protocol::shard::Input;
-use shardpaxosbank::internal::protocol::txn::message::Response;
-use shardpaxosbank::internal::protocol::txn::{self, Op, Outcome};
+use shardpaxosbank::internal::bank::Status;
+use shardpaxosbank::internal::shard::Input;
+use shardpaxosbank::internal::two_phase::message::Response;
+use shardpaxosbank::internal::two_phase::{self, Op, Outcome};
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Stamp};
 use shardpaxosbank::types::{ClientId, ShardId};
 use stateright::{Model, Property};
@@ -170,7 +170,7 @@ impl Stamps {
                 None => self.client_turn(
                     state,
                     to.0 as usize,
-                    txn::Input::Response { from: *from, response: response.clone() },
+                    two_phase::Input::Response { from: *from, response: response.clone() },
                 ),
             },
             Packet::Request { to, .. } | Packet::Peer { to, .. } => {
@@ -179,10 +179,10 @@ impl Stamps {
         }
     }
 
-    fn client_turn(&self, state: &mut State, index: usize, input: txn::Input) {
+    fn client_turn(&self, state: &mut State, index: usize, input: two_phase::Input) {
         let mut client = Client::clone(&state.clients[index]);
         let mut out = client.turn(vec![input]);
-        let pauses = out.events.iter().any(|event| matches!(event, txn::Event::Repeating { .. }));
+        let pauses = out.events.iter().any(|event| matches!(event, two_phase::Event::Repeating { .. }));
         if index == 1 && pauses && std::mem::take(&mut state.will_retry) {
             client.wait();
             out.send.extend(client.turn(Vec::new()).send);

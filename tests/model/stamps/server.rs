@@ -8,10 +8,10 @@ use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex};
 
-use shardpaxosbank::internal::protocol::bank::{Bank, Effects};
-use shardpaxosbank::internal::protocol::shard::{Event, Input};
-use shardpaxosbank::internal::protocol::txn;
+use shardpaxosbank::internal::bank::{Bank, Effects};
+use shardpaxosbank::internal::shard::{Event, Input};
 use shardpaxosbank::internal::sim::Sent;
+use shardpaxosbank::internal::two_phase;
 use shardpaxosbank::ledger::{Account, Stamp};
 use shardpaxosbank::types::{ClientId, Slot};
 
@@ -160,7 +160,7 @@ fn run(node: &mut Node, turn: &Turn) -> (Vec<Packet>, Option<bool>) {
             Packet::Request { from, request, .. } => vec![Input::Request { client: from, request }],
             // The recoverer asks its own shard in the next turn.
             Packet::Response { from, response, .. } => {
-                vec![Input::Remote(txn::Input::Response { from, response }), timer]
+                vec![Input::Remote(two_phase::Input::Response { from, response }), timer]
             }
             Packet::Peer { .. } => unreachable!("each cluster has one server"),
         },
@@ -171,7 +171,9 @@ fn run(node: &mut Node, turn: &Turn) -> (Vec<Packet>, Option<bool>) {
         match sent {
             Sent::Client(to, response) => packets.push(Packet::Response { from: server, to, response }),
             Sent::Remote(to, request) => packets.push(Packet::Request { from: client, to, request }),
-            Sent::Shard(Event::Recovery(txn::Event::Recovered { commit, .. })) => recovered = Some(commit),
+            Sent::Shard(Event::Recovery(two_phase::Event::Recovered { commit, .. })) => {
+                recovered = Some(commit)
+            }
             _ => {}
         }
     }

@@ -4,7 +4,7 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use shardpaxosbank::internal::connections::Context;
+use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::types::NodeId;
 
 /// The time in which a server must accept a connection.

@@ -4,8 +4,8 @@
 use std::time::Instant;
 
 use crossbeam::channel::RecvTimeoutError;
-use shardpaxosbank::internal::commands::coordinator::{Command, CoordinatorThread, News, Row};
-use shardpaxosbank::internal::protocol::txn::{Op, Outcome};
+use shardpaxosbank::internal::runner::coordinator_thread::{Command, CoordinatorThread, News, Row};
+use shardpaxosbank::internal::two_phase::{Op, Outcome};
 use shardpaxosbank::lab::workload::SplitMix64;
 
 use super::record::{Answer, Entry, Identity, Record, Request};

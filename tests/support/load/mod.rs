@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::connections::Context;
+use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::ShardId;
 

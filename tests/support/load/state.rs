@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use shardpaxosbank::internal::connections::Context;
-use shardpaxosbank::internal::connections::admin;
-use shardpaxosbank::internal::connections::admin_command::{AdminCommand, Report};
-use shardpaxosbank::internal::connections::findings::Kind;
-use shardpaxosbank::internal::connections::status::Status;
+use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
+use shardpaxosbank::internal::admin::connection;
+use shardpaxosbank::internal::admin::findings::Kind;
+use shardpaxosbank::internal::admin::status::Status;
+use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::ledger::{Account, Stamp};
 use shardpaxosbank::types::{NodeId, ShardId, Slot, Transfer};
 
@@ -143,7 +143,7 @@ fn named_accounts(records: &[Record]) -> BTreeSet<Account> {
 }
 
 pub fn replica(context: &Context, server: NodeId) -> Result<Replica, String> {
-    match admin::ask(context, server, &AdminCommand::Status).map_err(|e| e.to_string())? {
+    match connection::ask(context, server, &AdminCommand::Status).map_err(|e| e.to_string())? {
         Report::Status(status) => {
             let Status { level, applied, digest, in_doubt, .. } = *status;
             Ok(Replica { server, level, applied, digest, in_doubt, has_journal: has_journal(&status) })

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use shardpaxosbank::client::{Bank, ClusterConfig, Error};
 use shardpaxosbank::config::Settings;
-use shardpaxosbank::internal::connections::Context;
+use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Cause, Entry, EntryKind, NamedTransfer, Selection, Stamp};
 

@@ -1,0 +1,10 @@
+//! The messages of operators, and the status that a server reports to them.
+
+pub(crate) mod activity;
+pub mod backup;
+pub mod command;
+pub mod connection;
+pub(crate) mod failures;
+pub mod findings;
+pub mod status;
+pub(crate) mod users;

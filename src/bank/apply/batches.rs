@@ -1,0 +1,56 @@
+//! Carries out blocks of plain transfers whose sequence numbers are all unused, as nearly all are.
+//!
+//! No register can answer such a transfer, so the loop only moves money. Each run of transfers that
+//! succeed then gets its registers and answers at once.
+
+use super::prefetch::TransfersAhead;
+use super::{Bank, Effects, TxnRef};
+use crate::bank::Status;
+use crate::bank::command::{Range, TransferRecords};
+use crate::bank::session::Register;
+use crate::bank::session_table::ActiveSession;
+use crate::types::{Reason, Transfer, TxnId};
+
+/// Such a block, and the places of its results.
+pub(super) struct Batch<'a> {
+    pub range: Range,
+    pub records: TransferRecords<'a>,
+    pub session: &'a mut ActiveSession,
+    pub statuses: &'a mut Vec<Status>,
+    pub effects: &'a mut Effects,
+}
+
+impl Bank {
+    /// Calls `step` for each transfer. One that succeeds gets the register `success`, which is
+    /// either a commit or a YES.
+    #[inline(always)]
+    pub(super) fn run_batch(
+        &mut self,
+        Batch { range, records, session, statuses, effects }: Batch<'_>,
+        success: Register,
+        step: impl Fn(&mut Bank, TxnId, Transfer) -> Result<(), Reason>,
+    ) {
+        let seq = |index: usize| range.first + index as u64;
+        let succeed =
+            |statuses: &mut Vec<Status>, session: &mut ActiveSession, effects: &mut Effects, end: usize| {
+                let start = statuses.len();
+                session.record_all(seq(start)..seq(end), success);
+                statuses.resize(end, success.status().expect("a success is recorded"));
+                if success == Register::Committed {
+                    effects.block_commits.add_locals(start..end);
+                } else if start < end {
+                    Range { first: seq(start), count: (end - start) as u32, ..range }
+                        .add_to(&mut effects.prepared);
+                }
+            };
+        let mut ahead = TransfersAhead::new(records);
+        for index in 0..records.len() {
+            let (id, transfer) = (range.id(seq(index)), ahead.take(self, index));
+            if let Err(reason) = step(self, id, transfer) {
+                succeed(statuses, session, effects, index);
+                statuses.push(self.abort(session, TxnRef { index, id, name: None }, reason, effects));
+            }
+        }
+        succeed(statuses, session, effects, records.len());
+    }
+}

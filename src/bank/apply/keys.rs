@@ -1,0 +1,255 @@
+//! The rules for [keys](crate::bank::numbered::keys) and
+//! [reservations](crate::bank::numbered::reservations) (B4).
+//!
+//! Every attempt with a key is a transaction of its own, with its own id. The first one that gets a
+//! YES takes the key. Others get a NO until it ends, and after a commit for as long as the key is
+//! remembered. An abort frees the key.
+//!
+//! A reservation takes the place of the key's entry. Once it is spent or given up, an ordinary
+//! entry follows, so that a late copy of any request finds it.
+
+use super::plan::Refusal;
+use super::{Bank, check_form};
+use crate::bank::Status;
+use crate::bank::apply::rules::{DECIDED_KEYS, GROWTH};
+use crate::bank::command::Keyed;
+use crate::bank::numbered::keys::{KeyAnswer, KeyEntry, Keys, ShardTime, hash_contents};
+use crate::bank::numbered::reservations::{Deadline, Intent, Reservation, Reservations};
+use crate::config::rules::LEDGER;
+use crate::types::Transfer;
+
+/// The contents of a key whose reservation was given up.
+const RELEASED: u128 = 0;
+/// The contents of a key that was ruled out.
+const CANCELLED: u128 = 1;
+/// The most reservations that end in one step. The leader goes on at once.
+const MAX_ENDED: usize = 4096;
+
+/// The effect of a transaction on its key.
+#[derive(Clone, Copy)]
+pub(super) enum KeyChange {
+    /// Takes the key, with this undecided entry.
+    Pay(KeyEntry),
+    Reserve(Reservation),
+    /// Spends the reservation with this transfer. If the transaction has further transfers, here or
+    /// in other shards, the hash of all of them follows.
+    Post(Reservation, Transfer, Option<u128>),
+    Void(Reservation),
+    Cancel(u128),
+}
+
+impl KeyChange {
+    pub(crate) fn key(self) -> u128 {
+        match self {
+            KeyChange::Pay(entry) => entry.key,
+            KeyChange::Reserve(reservation)
+            | KeyChange::Post(reservation, ..)
+            | KeyChange::Void(reservation) => reservation.key,
+            KeyChange::Cancel(key) => key,
+        }
+    }
+}
+
+/// An attempt with a key, and everything that the shard knows of that key.
+pub(super) struct Attempt<'a> {
+    keyed: Keyed<'a>,
+    key: u128,
+    entry: Option<KeyEntry>,
+    reservation: Option<Reservation>,
+    now: ShardTime,
+    level: u32,
+}
+
+impl Attempt<'_> {
+    pub(crate) fn intent(&self) -> Intent<Deadline> {
+        self.keyed.intent
+    }
+
+    /// Makes the attempt wait for an undecided transaction with its key, whatever it asks for. Its
+    /// client may know the outcome of that transaction already (T3).
+    pub(crate) fn check_decided(&self) -> Result<(), KeyAnswer> {
+        let is_undecided = self.entry.is_some_and(|known| !known.is_done)
+            || self.reservation.is_some_and(|reservation| reservation.is_posting);
+        if is_undecided && self.level >= DECIDED_KEYS { Err(KeyAnswer::Pending) } else { Ok(()) }
+    }
+
+    /// Returns the entry with which the attempt takes its key.
+    pub(crate) fn pay(&self) -> Result<KeyEntry, KeyAnswer> {
+        if self.reservation.is_some() {
+            return Err(KeyAnswer::Taken);
+        }
+        let contents = if self.intent() == Intent::Cancel { CANCELLED } else { self.keyed.contents };
+        match self.entry {
+            Some(known) if known.contents != contents && self.is_cancelled() => Err(KeyAnswer::Gone),
+            Some(known) if known.contents != contents => Err(KeyAnswer::Taken),
+            Some(known) if known.is_done => Err(KeyAnswer::Done),
+            Some(_) => Err(KeyAnswer::Pending),
+            // An earlier attempt may have committed, and its key may be forgotten.
+            None if self.is_late() => Err(KeyAnswer::Late),
+            None => Ok(KeyEntry { key: self.key, contents, is_done: false, since: self.now }),
+        }
+    }
+
+    /// Returns the reservation that the attempt makes.
+    pub(crate) fn reserve(&self, transfer: Transfer, until: ShardTime) -> Result<Reservation, KeyAnswer> {
+        if let Some(known) = self.reservation {
+            return Err(if known.transfer == transfer { KeyAnswer::Done } else { KeyAnswer::Taken });
+        }
+        match self.pay() {
+            // The money under a spent key cannot be reserved again, not even the same amount.
+            Err(KeyAnswer::Done) => Err(KeyAnswer::Taken),
+            Err(answer) => Err(answer),
+            Ok(_) if until <= self.now => Err(KeyAnswer::Late),
+            Ok(_) => Ok(Reservation { key: self.key, transfer, until, is_posting: false }),
+        }
+    }
+
+    /// The hash of all transfers, if there are more than this one.
+    pub(crate) fn contents_beyond(&self, transfer: Transfer) -> Option<u128> {
+        Some(self.keyed.contents).filter(|all| self.level >= LEDGER && *all != hash_contents(&[transfer]))
+    }
+
+    /// Returns the reservation that this transfer spends.
+    pub(crate) fn post(&self, transfer: &Transfer) -> Result<Reservation, Refusal> {
+        let reservation = self.find_reservation(self.keyed.contents)?;
+        check_form(transfer)?;
+        if !reservation.covers(transfer) {
+            return Err(KeyAnswer::Taken.into());
+        }
+        Ok(self.may_end(reservation)?)
+    }
+
+    /// Returns the reservation that the attempt gives up.
+    pub(crate) fn void(&self) -> Result<Reservation, KeyAnswer> {
+        self.may_end(self.find_reservation(RELEASED)?)
+    }
+
+    /// Returns the reservation, or the answer to an attempt that needs one and would leave these
+    /// contents behind.
+    fn find_reservation(&self, contents: u128) -> Result<Reservation, KeyAnswer> {
+        self.reservation.ok_or(match self.entry {
+            Some(known) if !known.is_done => KeyAnswer::Pending,
+            Some(known) if known.contents == contents => KeyAnswer::Done,
+            Some(known) if known.contents == RELEASED || self.is_cancelled() => KeyAnswer::Gone,
+            Some(_) => KeyAnswer::Taken,
+            // Another attempt may have used the reservation so long ago that the key is forgotten.
+            None if self.is_late() && self.level >= GROWTH => KeyAnswer::Late,
+            None => KeyAnswer::Gone,
+        })
+    }
+
+    fn may_end(&self, reservation: Reservation) -> Result<Reservation, KeyAnswer> {
+        if self.is_late() {
+            // The attempt was meant for an earlier reservation, whose key is forgotten.
+            return Err(KeyAnswer::Late);
+        }
+        if reservation.is_posting { Err(KeyAnswer::Pending) } else { Ok(reservation) }
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.level >= LEDGER && self.entry.is_some_and(|known| known.contents == CANCELLED)
+    }
+
+    /// Whether the client gave up long ago.
+    fn is_late(&self) -> bool {
+        self.keyed.until <= self.now
+    }
+}
+
+impl Bank {
+    /// The keys that this shard remembers.
+    pub fn keys(&self) -> &Keys {
+        &self.keys
+    }
+
+    pub(crate) fn reservations(&self) -> &Reservations {
+        &self.reservations
+    }
+
+    /// Looks the key of an attempt up by its hash.
+    pub(super) fn attempt<'a>(&self, keyed: Keyed<'a>, key: u128) -> Attempt<'a> {
+        let (entry, reservation) = (self.keys.get(key).copied(), self.reservations.get(key).copied());
+        Attempt { keyed, key, entry, reservation, now: self.keys.clock().now, level: self.rules.level }
+    }
+
+    /// Changes a key for good.
+    pub(super) fn commit_key(&mut self, change: KeyChange) {
+        match change {
+            KeyChange::Pay(entry) => self.finish_key(entry.key, entry.contents),
+            KeyChange::Reserve(reservation) => self.reservations.insert(reservation),
+            KeyChange::Post(reservation, transfer, contents) => {
+                self.reservations.remove(reservation.key);
+                self.finish_key(reservation.key, contents.unwrap_or_else(|| hash_contents(&[transfer])));
+            }
+            KeyChange::Void(reservation) => self.release(reservation.key),
+            KeyChange::Cancel(key) => self.finish_key(key, CANCELLED),
+        }
+    }
+
+    /// Keeps other attempts away from a key until [`Bank::settle_key`].
+    pub(super) fn lock_key(&mut self, change: KeyChange) {
+        match change {
+            KeyChange::Pay(entry) => _ = self.keys.table.insert(entry),
+            KeyChange::Post(reservation, _, contents) => {
+                self.reservations.insert(Reservation { is_posting: true, ..reservation });
+                // The lock has only this shard's transfers, so an undecided entry keeps their hash.
+                let (key, since) = (reservation.key, self.keys.clock().now);
+                if let Some(contents) = contents {
+                    self.keys.table.insert(KeyEntry { key, contents, is_done: false, since });
+                }
+            }
+            KeyChange::Reserve(_) | KeyChange::Void(_) | KeyChange::Cancel(_) => {
+                unreachable!("these concern one shard only")
+            }
+        }
+    }
+
+    /// Applies the outcome of the transaction that has locked a key. `transfer` is its first one.
+    pub(super) fn settle_key(&mut self, key: u128, transfer: Transfer, commit: bool) {
+        let undecided = self.keys.get(key).copied().filter(|entry| !entry.is_done);
+        if !commit && undecided.is_some() {
+            self.keys.table.remove(key);
+        }
+        match (self.reservations.get(key).copied(), commit) {
+            (None, true) => {
+                self.commit_key(KeyChange::Pay(undecided.expect("B3: an undecided attempt keeps its key")));
+            }
+            (None, false) => {}
+            (Some(reservation), true) => {
+                self.commit_key(KeyChange::Post(
+                    reservation,
+                    transfer,
+                    undecided.map(|entry| entry.contents),
+                ));
+            }
+            (Some(reservation), false) if reservation.until <= self.keys.clock().now => self.release(key),
+            (Some(reservation), false) => {
+                self.reservations.insert(Reservation { is_posting: false, ..reservation });
+            }
+        }
+    }
+
+    /// Remembers from now on that a key was used for these contents.
+    fn finish_key(&mut self, key: u128, contents: u128) {
+        self.keys.table.insert(KeyEntry { key, contents, is_done: true, since: self.keys.clock().now });
+    }
+
+    /// Gives the money of a reservation back.
+    fn release(&mut self, key: u128) {
+        let Reservation { transfer, .. } =
+            self.reservations.remove(key).expect("B2: reserved money leaves once");
+        let index = self.balances.index(transfer.from).expect("T5: a reservation is of this shard");
+        self.balances.change(index, transfer.amount);
+        self.finish_key(key, RELEASED);
+    }
+
+    /// Advances the time, and gives reserved money back whose time is over.
+    pub(super) fn advance_clock(&mut self, now: ShardTime, forgotten: ShardTime) -> Status {
+        self.keys.tick(now, forgotten);
+        for _ in 0..MAX_ENDED {
+            let Some(key) = self.reservations.ended(self.keys.clock().now) else { break };
+            self.release(key);
+        }
+        Status::Done
+    }
+}

@@ -1,0 +1,106 @@
+//! Brings accounts and keys into the processor's cache before the rules need them.
+//!
+//! Among millions of accounts nearly every access is a cache miss. Memory serves several misses at
+//! once, but a processor limits how many are outstanding, so accounts are requested in batches of
+//! [`BATCH`] transactions, [`DISTANCE`] transactions ahead.
+
+use super::Bank;
+use crate::bank::command::{self, Range, TransferRecords};
+use crate::bank::numbered::keys::hash_key;
+use crate::types::Transfer;
+
+const DISTANCE: usize = 32;
+const BATCH: usize = 16;
+
+/// The transactions whose accounts are prefetched before transaction `index` of `count` is carried
+/// out.
+#[inline]
+fn batch(index: usize, count: usize) -> std::ops::Range<usize> {
+    if !index.is_multiple_of(BATCH) {
+        return 0..0;
+    }
+    let first = if index == 0 { 0 } else { index + DISTANCE };
+    first.min(count)..(index + DISTANCE + BATCH).min(count)
+}
+
+/// Decodes the transfers of a block ahead of their turn, and prefetches their accounts.
+pub(super) struct TransfersAhead<'a> {
+    records: TransferRecords<'a>,
+    /// By their index modulo the length.
+    next: [Transfer; 2 * DISTANCE],
+}
+
+impl<'a> TransfersAhead<'a> {
+    #[inline(always)]
+    pub(super) fn new(records: TransferRecords<'a>) -> TransfersAhead<'a> {
+        TransfersAhead { records, next: [records.get(0); 2 * DISTANCE] }
+    }
+
+    /// Returns a transfer. The indices count up from 0.
+    #[inline(always)]
+    pub(super) fn take(&mut self, bank: &Bank, index: usize) -> Transfer {
+        let later = batch(index, self.records.len());
+        if !later.is_empty() {
+            self.load(bank, later);
+        }
+        self.next[index % self.next.len()]
+    }
+
+    /// Finding an account is a cache miss of its own. Those overlap only in a short loop.
+    #[inline(never)]
+    fn load(&mut self, bank: &Bank, later: std::ops::Range<usize>) {
+        later.clone().for_each(|index| self.next[index % (2 * DISTANCE)] = self.records.get(index));
+        for transfer in later.map(|index| &self.next[index % (2 * DISTANCE)]) {
+            bank.balances.prefetch(transfer.from);
+            bank.balances.prefetch(transfer.to);
+        }
+    }
+}
+
+impl Bank {
+    /// Prefetches the locked accounts of later transactions of a block of outcomes.
+    #[inline]
+    pub(super) fn prefetch_locks(&mut self, range: Range, index: usize, has_stamps: bool) {
+        let later = batch(index, range.count as usize);
+        if has_stamps && !later.is_empty() {
+            let [start, end] = [later.start, later.end].map(|index| range.id(range.first + index as u64));
+            return self.ledger.prefetch_locks(self.locks.of_ledger(start..end));
+        }
+        for later in later {
+            if let Some(lock) = self.locks.peek(range.id(range.first + later as u64)) {
+                lock.legs().iter().for_each(|leg| self.balances.accounts().prefetch(leg.index));
+            }
+        }
+    }
+}
+
+/// Hashes the keys of a slot, [`DISTANCE`] at a time, and prefetches their places in the tables. A
+/// slot without keys costs nothing.
+pub(super) struct KeyHashes<'a> {
+    /// The blocks whose keys are not hashed yet.
+    rest: command::Blocks<'a>,
+    hashes: [u128; DISTANCE],
+    unread: std::ops::Range<usize>,
+}
+
+impl<'a> KeyHashes<'a> {
+    pub(crate) fn new(value: &'a [u8]) -> KeyHashes<'a> {
+        KeyHashes { rest: command::blocks(value), hashes: [0; DISTANCE], unread: 0..0 }
+    }
+
+    /// The hash of the next key of the slot.
+    pub(crate) fn next(&mut self, bank: &Bank) -> u128 {
+        if self.unread.is_empty() {
+            self.unread = 0..0;
+            let attempts = self.rest.by_ref().filter_map(|block| block.ok()?.attempt());
+            for (hash, attempt) in self.hashes.iter_mut().zip(attempts) {
+                *hash = hash_key(attempt.account, attempt.text);
+                self.unread.end += 1;
+            }
+            let hashes = &self.hashes[self.unread.clone()];
+            bank.keys.table.prefetch(hashes);
+            bank.reservations.table().prefetch(hashes);
+        }
+        self.hashes[self.unread.next().expect("the caller has found a key in the same blocks")]
+    }
+}

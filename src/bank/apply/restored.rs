@@ -1,0 +1,311 @@
+//! Turns the shards of a copied bank into the beginning of a new bank.
+//!
+//! The copied bank may have continued after the copy was made, and its clients may connect to the
+//! new bank. Four changes keep their transactions apart from those of the new bank (B3, T7):
+//!
+//! * Transactions in doubt are finished the way a recoverer finishes them (T4), and every session
+//!   is closed. Outcomes stay known, but nothing new is executed in these sessions. Otherwise, a
+//!   client could add a vote of the copied bank to a vote of the new bank, and half of a transfer
+//!   would take effect.
+//! * Session numbers continue above all numbers that the copied bank can have issued. Otherwise,
+//!   two clients could share registers.
+//! * Sessions that the copied bank opened after the copy count as expired in every shard.
+//! * All shards get one time beyond the clock and beyond their own times, so that no stamp of the
+//!   copied bank is issued again (L3). Their journals say so, and how far the copy reached (J5).
+
+use super::{Bank, Effects, StoppedShards};
+use crate::bank::{Events, Sessions, Status};
+use crate::config::rules::LEDGER;
+use crate::ledger::Stamp;
+use crate::types::{Session, ShardId, Slot, Value};
+
+/// More sessions than any shard opens in a second. Session numbers follow the clock. They are
+/// therefore above those of the copied bank and of other banks that were restored from the same
+/// copy, unless the clock was set back between the two restorations.
+const IN_A_SECOND: u64 = 1 << 14;
+
+/// More sessions than any shard opens between a copy and its restoration. It replaces the clock if
+/// the clock is behind. There are 2^48 numbers.
+const SINCE_THE_COPY: u64 = 1 << 32;
+
+/// The highest number that a clock can cause. The upper half of all numbers remains for copies of
+/// copies.
+const BY_THE_CLOCK: u64 = 1 << 47;
+
+/// A shard cannot skip the session numbers of its copy.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}: too few session numbers are left for another bank")]
+pub(crate) struct NumbersUsedUp(ShardId);
+
+/// Turns all shards of a copy into the beginning of another bank. `seconds` is the present time
+/// since 1970. Returns the events that this adds to the journal of each shard.
+///
+/// # Errors
+///
+/// A shard has too few session numbers left.
+pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>>, NumbersUsedUp> {
+    begin_mended(banks, seconds, |shards| shards.finish_doubts()).map(|(events, ())| events)
+}
+
+/// Like [`begin_anew`], for shards that may not fit together. `mend` makes them fit, and finishes
+/// all transactions in doubt.
+///
+/// # Errors
+///
+/// A shard has too few session numbers left.
+pub(crate) fn begin_mended<T>(
+    banks: &mut [Bank],
+    seconds: u64,
+    mend: impl FnOnce(&mut StoppedShards<'_>) -> T,
+) -> Result<(Vec<Vec<u8>>, T), NumbersUsedUp> {
+    for bank in banks.iter_mut() {
+        let by_the_clock = seconds.saturating_mul(IN_A_SECOND).min(BY_THE_CLOCK);
+        let copied = bank.sessions.next_number();
+        let next = if by_the_clock > copied { by_the_clock } else { copied + SINCE_THE_COPY };
+        if next + SINCE_THE_COPY > Session::MAX_NUMBER {
+            return Err(NumbersUsedUp(bank.shard));
+        }
+        bank.sessions.skip_to(next);
+        if bank.applied == Slot::ZERO {
+            // A server keeps no snapshot of a state before the first slot.
+            bank.apply(Slot(1), &Value::noop(), &mut Effects::default());
+        }
+    }
+    let mut events = vec![Vec::new(); banks.len()];
+    let settled = banks.iter().map(|bank| bank.ledger.all_settled()).min().unwrap_or_default();
+    let mended = mend(&mut StoppedShards { banks, events: &mut events });
+    raise_times(banks, seconds, settled, &mut events);
+    let issuers: Vec<Sessions> = banks.iter().map(|bank| bank.sessions.clone()).collect();
+    for Bank { sessions, locks, rules, notes, .. } in banks {
+        issuers.iter().for_each(|issuer| sessions.follow(issuer, rules.level));
+        for session in notes.sessions().collect::<Vec<_>>() {
+            notes.forget(session, sessions.mark(session));
+        }
+        for session in sessions.known().collect::<Vec<_>>() {
+            let closed = sessions.close(session, locks, rules.level);
+            assert_eq!(closed, Status::Done, "T7: nothing of {session} is in doubt");
+        }
+    }
+    Ok((events, mended))
+}
+
+/// Sets the time of all shards, and says in their journals that those of the copy were `settled` up
+/// to that time. A copy without any stamp needs that, too: its bank may have issued some later.
+fn raise_times(banks: &mut [Bank], seconds: u64, settled: u64, events: &mut [Vec<u8>]) {
+    let latest = banks.iter().map(|bank| bank.ledger.time()).max().unwrap_or_default();
+    // The present second has begun, so the next one is beyond the clock.
+    let clock = seconds.saturating_add(1).saturating_mul(1_000_000_000).min(Stamp::MAX_WALL_NANOS);
+    for (bank, events) in banks.iter_mut().zip(events).filter(|(bank, _)| bank.rules.level >= LEDGER) {
+        let mut restore = Events::default();
+        bank.ledger.begin_anew(clock.max(latest + 1), settled, &mut restore);
+        events.extend_from_slice(restore.bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bank::command::{self, Range};
+    use crate::bank::{BlockResult, Incoming};
+    use crate::config::Topology;
+    use crate::types::{AccountId, Transfer, TxnId};
+
+    const TOPOLOGY: Topology =
+        Topology { clusters: 2, servers_per_cluster: 1, accounts: 8, initial_balance: 10 };
+    const BOTH: [ShardId; 2] = [ShardId(1), ShardId(2)];
+    /// In 2026.
+    const SECONDS: u64 = 1_800_000_000;
+
+    fn new_bank() -> [Bank; 2] {
+        BOTH.map(|shard| Bank::new(TOPOLOGY, shard))
+    }
+
+    fn apply(bank: &mut Bank, put: impl FnOnce(&mut Vec<u8>)) -> BlockResult {
+        let (mut bytes, mut effects) = (Vec::new(), Effects::default());
+        put(&mut bytes);
+        bank.apply(bank.applied().next(), &Value(bytes.into()), &mut effects);
+        effects.results.remove(0)
+    }
+
+    fn open(bank: &mut Bank) -> Session {
+        match apply(bank, command::put_open) {
+            BlockResult::Opened(session) => session,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// A vote on 3 units from account 1, of the first shard, to account 5.
+    fn prepare(bank: &mut Bank, session: Session, seq: u64) -> Status {
+        let transfer = Transfer { from: AccountId(1), to: AccountId(5), amount: 3 };
+        let range = Range { session, first: seq, count: 1 };
+        let result = apply(bank, |out| command::put_prepare(out, range, BOTH, &[transfer]));
+        result.unpack().expect("statuses")[0]
+    }
+
+    fn outcome(bank: &mut Bank, session: Session, seq: u64) {
+        let range = Range { session, first: seq, count: 1 };
+        apply(bank, |out| command::put_outcome(out, range, &[1]));
+    }
+
+    fn balances(bank: &[Bank; 2]) -> [Option<u64>; 2] {
+        [bank[0].balance(AccountId(1)), bank[1].balance(AccountId(5))]
+    }
+
+    /// Without this, D1 issues the number of a session that was opened after the copy a second
+    /// time. The old client then hears that its transfer committed at D1 long ago, while D2
+    /// executes it.
+    #[test]
+    fn what_was_opened_after_the_copy_has_expired_everywhere() {
+        let mut bank = new_bank();
+        let used = open(&mut bank[0]);
+        assert_eq!(bank.each_mut().map(|bank| prepare(bank, used, 1)), [Status::Yes; 2]);
+        bank.iter_mut().for_each(|bank| outcome(bank, used, 1));
+        let copy = bank.clone();
+        let late = open(&mut bank[0]);
+
+        let mut again = copy.clone();
+        begin_anew(&mut again, SECONDS).expect("numbers are left");
+        for (bank, copied) in again.iter_mut().zip(&copy) {
+            assert_eq!((bank.total(), bank.applied()), (copied.total(), copied.applied()));
+            assert_eq!(prepare(bank, late, 1), Status::Expired, "{}", bank.shard);
+            assert!(bank.sessions().is_expired(late));
+            // The live session is known, with the record of its transactions.
+            assert_eq!(prepare(bank, used, 1), Status::YesCommitted);
+        }
+        let next = open(&mut again[0]);
+        assert!(next.number() >= late.number() + (1 << 32), "{next}");
+        assert_eq!(again.each_mut().map(|bank| prepare(bank, next, 1)), [Status::Yes; 2]);
+    }
+
+    /// Without this, a client that has votes of the copied bank can tell the new bank to commit, or
+    /// can ask it for the missing vote. Half of the transfer then takes effect.
+    #[test]
+    fn votes_of_the_copied_bank_move_no_money() {
+        for votes in [[true, true], [true, false], [false, true], [false, false]] {
+            let mut bank = new_bank();
+            let session = open(&mut bank[0]);
+            let voters = bank.iter_mut().zip(votes).filter(|(_, votes)| *votes);
+            voters.for_each(|(bank, _)| _ = prepare(bank, session, 1));
+            begin_anew(&mut bank, SECONDS).expect("numbers are left");
+            let settled = if votes == [true; 2] { [Some(7), Some(13)] } else { [Some(10); 2] };
+            for shard in 0..2 {
+                assert_eq!((balances(&bank), bank[shard].locks.len()), (settled, 0), "{votes:?}");
+                // The client asks for the missing vote, if there is one, and then sends the
+                // outcome.
+                let vote = prepare(&mut bank[shard], session, 1);
+                assert!(votes == [true; 2] || !matches!(vote, Status::Yes), "{votes:?}: {vote:?}");
+                bank.iter_mut().for_each(|bank| outcome(bank, session, 1));
+            }
+            assert_eq!(balances(&bank), settled, "{votes:?}");
+        }
+    }
+
+    /// A client gives one id to two transfers, and each shard votes for a different one. Without
+    /// this, the restoration finishes only one of them and panics over the other.
+    #[test]
+    fn two_transfers_with_the_same_id_are_both_finished() {
+        let mut bank = new_bank();
+        let session = open(&mut bank[0]);
+        let range = Range { session, first: 1, count: 1 };
+        for (bank, amount) in bank.iter_mut().zip([3, 4]) {
+            let transfer = Transfer { from: AccountId(1), to: AccountId(5), amount };
+            let vote = apply(bank, |out| command::named::put_prepare(out, range, BOTH, &[transfer]));
+            assert_eq!(vote.unpack(), Some(vec![Status::Yes]));
+        }
+        begin_anew(&mut bank, SECONDS).expect("numbers are left");
+        assert_eq!((balances(&bank), bank.map(|bank| bank.locks.len())), ([Some(10); 2], [0; 2]));
+    }
+
+    /// The copied bank may have executed a transfer after the copy and told its client so.
+    /// "Aborted" would contradict that.
+    #[test]
+    fn only_the_sessions_of_the_copied_bank_have_ids_that_were_never_seen() {
+        let mut bank = new_bank();
+        let copied = open(&mut bank[0]);
+        begin_anew(&mut bank, SECONDS).expect("numbers are left");
+        let new = open(&mut bank[0]);
+        bank.iter_mut().for_each(|bank| _ = apply(bank, |out| command::put_close(out, new)));
+        let unused = |session| bank.each_ref().map(|bank| bank.sessions().lookup(TxnId { session, seq: 1 }));
+        assert_eq!(unused(copied), [None, Some(Status::Closed)], "its issuer can tell");
+        assert_eq!(unused(new), [Some(Status::Closed); 2]);
+        // A copy of this bank takes over both sessions.
+        begin_anew(&mut bank, SECONDS + 1).expect("numbers are left");
+        let unused = |session| bank[0].sessions().lookup(TxnId { session, seq: 1 });
+        assert_eq!([copied, new].map(unused), [None; 2]);
+    }
+
+    #[test]
+    fn a_copy_from_before_the_first_stamp_tells_consumers_to_drop_everything() {
+        let mut bank = new_bank().map(Bank::with_shipped_rules);
+        for events in begin_anew(&mut bank, SECONDS).expect("numbers are left") {
+            let backups = crate::bank::Event::all(&events).map(|event| event.details.backup);
+            assert!(backups.eq([Some(0)]));
+        }
+    }
+
+    /// The restored state is written to the servers' disks, read back and compared.
+    #[test]
+    fn a_bank_that_begins_anew_fits_into_an_image() {
+        let mut bank = new_bank();
+        let session = open(&mut bank[0]);
+        prepare(&mut bank[1], session, 1);
+        begin_anew(&mut bank, SECONDS).expect("numbers are left");
+        for bank in bank {
+            let mut image = bank.image(1 << 20);
+            let mut incoming = Incoming::new(image.info(), &TOPOLOGY, bank.shard).expect("a likely size");
+            assert!(incoming.push(&image.next_piece()) && bank.applied() > Slot::ZERO);
+            assert_eq!(incoming.finish(), Ok(bank));
+        }
+    }
+
+    /// One copy is restored twice, two minutes apart. Without a clock in the session numbers, both
+    /// banks issue the same ones if the copied bank was itself restored within the previous three
+    /// days.
+    #[cfg_attr(feature = "full", test)]
+    fn banks_of_one_copy_issue_different_numbers() {
+        // The first copy is of an unused bank.
+        let (mut copy, mut first) = (new_bank(), new_bank());
+        for seconds in [SECONDS, SECONDS + 120] {
+            first = copy.clone();
+            begin_anew(&mut first, seconds).expect("numbers are left");
+            let sessions = first.each_mut().map(open);
+            let mut second = copy;
+            begin_anew(&mut second, seconds + 60).expect("numbers are left");
+            for bank in &mut second {
+                assert_eq!(sessions.map(|session| prepare(bank, session, 1)), [Status::Expired; 2]);
+            }
+            copy = first.clone();
+        }
+        // Without a clock, each copy of a copy still gets numbers of its own.
+        let before = first[0].sessions.next_number();
+        (0..10_000).for_each(|_| _ = begin_anew(&mut first, 0).expect("numbers are left"));
+        assert_eq!(first[0].sessions.next_number(), before + 10_000 * SINCE_THE_COPY);
+        begin_anew(&mut first, u64::MAX).expect("half of them are left");
+        let why = (0..).find_map(|_| begin_anew(&mut first, 0).err());
+        assert!(why.is_some_and(|why| why.0 == BOTH[0]) && first[0].sessions.next_number() < 1 << 48);
+    }
+
+    /// D2 was copied before it heard that a session of D1 had expired, and D1 after that.
+    #[test]
+    fn what_its_issuer_has_forgotten_is_dropped() {
+        let mut bank = new_bank();
+        let sessions = [open(&mut bank[0]), open(&mut bank[0])];
+        for session in sessions {
+            prepare(&mut bank[1], session, 1);
+            apply(&mut bank[0], |out| command::put_close(out, session));
+            apply(&mut bank[0], |out| command::put_expire(out, session, &[]));
+        }
+        begin_anew(&mut bank, SECONDS).expect("numbers are left");
+        assert_eq!(bank[1].sessions().known().count(), 0);
+    }
+
+    /// D1 was copied before it opened the session, or it never issued the number.
+    #[test]
+    fn what_its_issuer_has_not_opened_is_dropped() {
+        let mut bank = new_bank();
+        assert_eq!(prepare(&mut bank[1], Session::new(BOTH[0], 9), 1), Status::Yes);
+        begin_anew(&mut bank, SECONDS).expect("numbers are left");
+        assert_eq!((bank[1].sessions().known().count(), bank[1].locks.len()), (0, 0));
+        assert_eq!(balances(&bank), [Some(10); 2]);
+    }
+}

@@ -1,0 +1,77 @@
+//! Changes the rules by which a shard applies its log.
+
+use super::{Bank, Effects};
+use crate::bank::Status;
+use crate::bank::apply::effects::NewerRules;
+use crate::bank::locks::Leg;
+use crate::config::Rules;
+
+// Levels 1 to 3 have only a part of what level 4 adds, and stored logs may contain them. Level 1
+// has the choice of locks and more sessions.
+
+/// The first level with keys, and with transactions of several transfers.
+pub(super) const TRANSACTIONS: u32 = 2;
+/// The first level at which a bank can get more accounts.
+pub(super) const GROWTH: u32 = 3;
+/// The first level at which no answer rests on an undecided transaction with the same key.
+pub(super) const DECIDED_KEYS: u32 = 4;
+
+impl Bank {
+    /// The rules for the next slot.
+    pub fn rules(&self) -> Rules {
+        self.rules
+    }
+
+    /// Checks that this server supports the rules of a bank that it has loaded or received.
+    ///
+    /// # Errors
+    ///
+    /// A later release is needed.
+    pub(crate) fn check_rules(&self) -> Result<(), NewerRules> {
+        let level = self.rules.level;
+        if level > self.highest_level { Err(NewerRules { level, release: None }) } else { Ok(()) }
+    }
+
+    /// Changes the rules for everything that follows. The level never sinks, because a leader of an
+    /// earlier ballot may have proposed this.
+    pub(super) fn set_rules(&mut self, rules: Rules, release: &str, effects: &mut Effects) -> Status {
+        if rules.level > self.highest_level {
+            effects.newer_rules = Some(NewerRules { level: rules.level, release: Some(release.into()) });
+            return Status::Invalid;
+        }
+        if rules.level < self.rules.level {
+            return Status::Invalid;
+        }
+        if rules.debits_at_vote() && !self.rules.debits_at_vote() {
+            self.make_debits();
+        }
+        self.rules = rules;
+        Status::Done
+    }
+
+    /// Takes the money of all prepared debits out of the available balances.
+    fn make_debits(&mut self) {
+        let debits: Vec<Leg> = self.locks.legs().filter(|leg| leg.is_debit()).collect();
+        debits.into_iter().for_each(|leg| self.balances.change(leg.index, leg.change));
+    }
+}
+
+#[cfg(test)]
+mod fixtures {
+    use super::*;
+    use crate::bank::command;
+    use crate::config::Locks;
+    use crate::config::rules::HIGHEST_LEVEL;
+    use crate::types::{Slot, Value};
+
+    impl Bank {
+        /// Gives a new bank the rules that its first leader would propose, without using a slot.
+        pub(crate) fn with_shipped_rules(mut self) -> Bank {
+            let mut blocks = Vec::new();
+            command::put_level(&mut blocks, Rules { level: HIGHEST_LEVEL, locks: Locks::default() }, "");
+            command::put_more_sessions(&mut blocks);
+            self.apply(Slot(1), &Value(blocks.into()), &mut Effects::default());
+            Bank { applied: Slot::ZERO, ..self }
+        }
+    }
+}

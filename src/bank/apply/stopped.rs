@@ -1,0 +1,157 @@
+//! Changes all shards of a bank that does not run, for `bank restore` and `bank recover`.
+
+use super::{Bank, Effects};
+use crate::bank::command::{self, LedgerEntry, Range};
+use crate::bank::locks::Lock;
+use crate::bank::{BlockResult, Events, Fingerprint, Ledger, Note, Status, Unadoptable};
+use crate::config::Rules;
+use crate::ledger::{Account, Stamp};
+use crate::types::records::Records;
+use crate::types::{AccountId, Session, ShardId, TxnId, Value};
+
+/// The states of all shards in order, and the events that have been added to their journals.
+pub(crate) struct StoppedShards<'a> {
+    pub(super) banks: &'a mut [Bank],
+    pub(super) events: &'a mut [Vec<u8>],
+}
+
+impl StoppedShards<'_> {
+    pub(crate) fn banks(&self) -> &[Bank] {
+        self.banks
+    }
+
+    /// Applies a slot with one block.
+    fn apply(&mut self, shard: ShardId, put: impl FnOnce(&mut Vec<u8>)) -> BlockResult {
+        let (bank, mut bytes, mut effects) = (&mut self.banks[shard.index()], Vec::new(), Effects::default());
+        put(&mut bytes);
+        bank.apply(bank.applied.next(), &Value(bytes.into()), &mut effects);
+        self.events[shard.index()].extend_from_slice(effects.events.bytes());
+        effects.results.remove(0)
+    }
+
+    /// Finishes every transaction that is in doubt in any shard: a fence in each participant, then
+    /// the outcome.
+    pub(crate) fn finish_doubts(&mut self) {
+        // One id may stand for two transfers, each in doubt in another shard. A transfer that is in
+        // doubt in both of its shards is finished twice, which changes nothing.
+        type Doubt = (TxnId, Vec<ShardId>, Option<Fingerprint>);
+        let doubt = |(id, lock): (TxnId, &Lock)| (id, lock.participants().to_vec(), lock.name());
+        let in_doubt: Vec<Doubt> = self.banks.iter().flat_map(|bank| bank.locks.iter().map(doubt)).collect();
+        for (id, participants, name) in in_doubt {
+            let fence = |out: &mut Vec<u8>| match name {
+                Some(name) => command::named::put_fence(out, Range::one(id), &[name]),
+                None => command::put_fence(out, Range::one(id)),
+            };
+            let votes: Vec<_> = participants.iter().map(|shard| self.apply(*shard, fence)).collect();
+            let commits = votes.iter().all(|vote| vote.has(Status::Yes) || vote.has(Status::YesCommitted));
+            let stamp = votes.iter().flat_map(BlockResult::notes).flatten().filter_map(Note::stamp).max();
+            for shard in participants {
+                self.apply(shard, |out| put_outcome(out, id, name, commits, stamp));
+            }
+        }
+    }
+
+    /// Ends a lock of one shard, whatever the other participants have voted.
+    pub(crate) fn end_lock(&mut self, shard: ShardId, id: TxnId, commits: bool, stamp: Option<Stamp>) {
+        let name = self.banks[shard.index()].locks.get(&id).and_then(Lock::name);
+        self.apply(shard, |out| put_outcome(out, id, name, commits, stamp));
+    }
+
+    /// Lets the issuer forget a session without locks. The others follow when the bank begins.
+    pub(crate) fn expire(&mut self, session: Session) {
+        self.banks
+            .iter_mut()
+            .filter(|bank| bank.shard == session.shard())
+            .for_each(|bank| bank.sessions.forget(session));
+    }
+
+    /// Gives every shard the rules and the accounts that the most advanced one has, and every
+    /// change of the users that any shard has (U1). The rules have at least this level.
+    pub(crate) fn align(&mut self, level: u32) {
+        let rules =
+            self.banks.iter().map(Bank::rules).max_by_key(|rules| rules.level).expect("a bank has a shard");
+        let rules = Rules { level: rules.level.max(level), ..rules };
+        let accounts = self.banks.iter().map(Bank::total_accounts).max().unwrap_or_default();
+        let mut users = Records::default();
+        self.banks.iter().for_each(|bank| _ = users.merge(bank.users.records()));
+        for shard in self.banks[0].topology.roster().shards() {
+            if self.banks[shard.index()].rules.level < rules.level {
+                self.apply(shard, |out| command::put_level(out, rules, env!("CARGO_PKG_VERSION")));
+            }
+            if self.banks[shard.index()].total_accounts() < accounts {
+                self.apply(shard, |out| command::put_grow(out, accounts));
+            }
+            if **self.banks[shard.index()].users.records() != users {
+                self.apply(shard, |out| command::put_users(out, &users));
+            }
+        }
+    }
+
+    /// Adds to the balance of a numbered account, but takes no more than is available. Returns the
+    /// change that was made.
+    pub(crate) fn change_balance(&mut self, account: AccountId, change: i128) -> i128 {
+        let Some((bank, index)) =
+            self.banks.iter_mut().find_map(|bank| bank.balances.index(account).map(|index| (bank, index)))
+        else {
+            return 0;
+        };
+        let before = i128::from(bank.balances.get(index).available());
+        let after = (before + change).clamp(0, i64::MAX.into());
+        bank.balances.set(index, after as u64);
+        bank.balances.flush();
+        after - before
+    }
+
+    /// Keeps all shards unsettled beyond their present times, or ends that.
+    pub(crate) fn await_lost(&mut self, awaits: bool) {
+        self.banks.iter_mut().for_each(|bank| bank.ledger.await_lost(awaits));
+    }
+
+    /// Opens those accounts of a lost side that its shard lacks, at stamps that are not taken.
+    pub(crate) fn open_lost(
+        &mut self,
+        shard: ShardId,
+        side: &LedgerEntry<'_>,
+        earliest: u64,
+        is_taken: impl Fn(Stamp) -> bool,
+    ) -> Vec<Account> {
+        self.change_ledger(shard, |ledger, events| ledger.open_lost(side, earliest, is_taken, events))
+    }
+
+    /// Blocks the key of a partial transaction in its shard, at a stamp above all others (R4).
+    pub(crate) fn block_key(&mut self, shard: ShardId, partial: &LedgerEntry<'_>, memo: &str) {
+        let latest = self.banks.iter().map(|bank| bank.ledger.time()).max().unwrap_or_default();
+        self.change_ledger(shard, |ledger, events| ledger.block_key(partial, memo, latest + 1, events));
+    }
+
+    /// Frees the key of a transaction of numbered accounts that is undone (R3).
+    pub(crate) fn free_key(&mut self, shard: ShardId, key: u128) {
+        self.banks[shard.index()].keys.table.remove(key);
+    }
+
+    /// Applies a lost side.
+    pub(crate) fn adopt(
+        &mut self,
+        shard: ShardId,
+        stamp: Stamp,
+        side: &LedgerEntry<'_>,
+    ) -> Result<(), Unadoptable> {
+        self.change_ledger(shard, |ledger, events| ledger.adopt(stamp, side, events))
+    }
+
+    fn change_ledger<T>(&mut self, shard: ShardId, change: impl FnOnce(&mut Ledger, &mut Events) -> T) -> T {
+        let mut events = Events::default();
+        let result = change(&mut self.banks[shard.index()].ledger, &mut events);
+        self.events[shard.index()].extend_from_slice(events.bytes());
+        result
+    }
+}
+
+fn put_outcome(out: &mut Vec<u8>, id: TxnId, name: Option<Fingerprint>, commits: bool, stamp: Option<Stamp>) {
+    let (range, bits) = (Range::one(id), command::bits([commits]));
+    match name {
+        Some(name) => command::named::put_outcome(out, range, &bits, &[name]),
+        None if commits && stamp.is_some() => command::put_stamped_outcome(out, range, &[stamp]),
+        None => command::put_outcome(out, range, &bits),
+    }
+}

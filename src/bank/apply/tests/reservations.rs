@@ -1,0 +1,207 @@
+//! Reservations.
+
+use super::*;
+use crate::bank::Incoming;
+use crate::bank::apply::rules::GROWTH;
+use crate::bank::command::Keyed;
+use crate::bank::numbered::keys::{KeyAnswer, hash_contents};
+use crate::bank::numbered::reservations::{Deadline, Intent};
+use crate::config::rules::HIGHEST_LEVEL;
+
+const DONE: Status = Status::Keyed(KeyAnswer::Done);
+const TAKEN: Status = Status::Keyed(KeyAnswer::Taken);
+const GONE: Status = Status::Keyed(KeyAnswer::Gone);
+const HOLD: Intent<Deadline> = Intent::Hold(Deadline(1000));
+const BACK: Transfer = Transfer { from: AccountId(1), to: AccountId(1), amount: 0 };
+
+struct Reserver {
+    log: Log,
+    session: Session,
+    seq: u64,
+    until: u64,
+}
+
+impl Reserver {
+    fn new() -> Reserver {
+        let (mut log, session) = Log::new();
+        log.put(|out| command::put_level(out, Rules { level: 2, locks: Locks::Shared }, ""));
+        Reserver { log, session, seq: 0, until: u64::MAX }
+    }
+
+    /// One more attempt under the only key.
+    fn attempt(&mut self, intent: Intent<Deadline>, transfer: Transfer) -> Status {
+        self.attempt_all(intent, &[transfer])
+    }
+
+    fn attempt_all(&mut self, intent: Intent<Deadline>, all: &[Transfer]) -> Status {
+        self.seq += 1;
+        let (account, contents) = (all[0].from, hash_contents(all));
+        let key = Keyed { account, text: b"a", contents, until: self.until, intent };
+        let shards =
+            if all.iter().any(|t| t.to.0 > 4) && !intent.is_local() { &BOTH[..] } else { &BOTH[..1] };
+        let id = TxnId { session: self.session, seq: self.seq };
+        let own: Vec<Transfer> = all.iter().copied().filter(|t| t.from.0.min(t.to.0) <= 4).collect();
+        self.log.put(|out| command::put_transaction(out, id, shards, &own, None, Some(key)))[0]
+    }
+
+    fn upgrade(&mut self) {
+        self.log.put(|out| command::put_level(out, Rules { level: HIGHEST_LEVEL, locks: Locks::Shared }, ""));
+    }
+
+    fn outcome(&mut self, commit: bool) {
+        assert_eq!(self.log.outcome(self.session, self.seq, commit), Status::Done);
+    }
+
+    fn clock(&mut self, now: u64) {
+        self.log.put(|out| command::put_clock(out, now, 0));
+    }
+
+    /// The balances of the accounts 1 and 2, the money reserved on account 1, and all money.
+    fn money(&self) -> (u64, u64, u64, u128) {
+        let bank = &self.log.bank;
+        (self.log.balance(1), self.log.balance(2), bank.reservations().of(AccountId(1)), bank.total())
+    }
+}
+
+#[test]
+fn reserved_money_goes_to_the_receiver_or_comes_back() {
+    let mut bank = Reserver::new();
+    assert_eq!(bank.attempt(HOLD, t(1, 2, 7)), DONE);
+    assert_eq!((bank.attempt(HOLD, t(1, 2, 7)), bank.attempt(HOLD, t(1, 2, 6))), (DONE, TAKEN));
+    assert_eq!(bank.money(), (3, 10, 7, 40));
+    assert_eq!(bank.attempt(Intent::Pay, t(1, 2, 7)), TAKEN);
+    // Neither more money than was reserved, nor another receiver.
+    assert_eq!(
+        (bank.attempt(Intent::Post, t(1, 2, 8)), bank.attempt(Intent::Post, t(1, 3, 7))),
+        (TAKEN, TAKEN)
+    );
+    assert_eq!(bank.attempt(Intent::Post, t(1, 2, 5)), Status::Committed);
+    assert_eq!((bank.money(), bank.log.committed[0].transfer), ((5, 15, 0, 40), t(1, 2, 5)));
+    assert_eq!((bank.attempt(Intent::Post, t(1, 2, 5)), bank.attempt(Intent::Void, BACK)), (DONE, TAKEN));
+    assert_eq!(bank.attempt(HOLD, t(1, 2, 5)), TAKEN, "nothing is reserved");
+    assert_eq!(bank.money(), (5, 15, 0, 40));
+
+    let mut bank = Reserver::new();
+    assert_eq!((bank.attempt(Intent::Void, BACK), bank.attempt(Intent::Post, t(1, 2, 7))), (GONE, GONE));
+    assert_eq!(bank.attempt(HOLD, t(1, 2, 11)), Status::Aborted(Reason::InsufficientBalance));
+    assert_eq!((bank.attempt(HOLD, t(1, 2, 10)), bank.attempt(Intent::Void, BACK)), (DONE, DONE));
+    assert_eq!((bank.attempt(Intent::Void, BACK), bank.attempt(Intent::Post, t(1, 2, 7))), (DONE, GONE));
+    assert_eq!(bank.attempt(HOLD, t(1, 2, 10)), TAKEN, "a late copy");
+    assert_eq!(bank.money(), (10, 10, 0, 40));
+}
+
+/// A gateway was suspended with a request for an earlier reservation under the same key.
+#[test]
+fn late_requests_leave_a_new_reservation_alone() {
+    let mut bank = Reserver::new();
+    assert_eq!(bank.attempt(HOLD, t(1, 2, 7)), DONE);
+    (bank.until, _) = (500, bank.clock(500));
+    for (intent, transfer) in [(Intent::Void, BACK), (Intent::Post, t(1, 2, 7))] {
+        assert_eq!(bank.attempt(intent, transfer), Status::Keyed(KeyAnswer::Late));
+    }
+    assert_eq!(bank.money(), (3, 10, 7, 40));
+}
+
+/// Another attempt may have moved the money, and the key may be forgotten since.
+#[test]
+fn late_requests_learn_nothing() {
+    let mut bank = Reserver::new();
+    (bank.until, _) = (500, bank.clock(500));
+    let newer = |bank: &mut Reserver, level| {
+        bank.log.put(|out| command::put_level(out, Rules { level, locks: Locks::Shared }, ""));
+        [(Intent::Void, BACK), (Intent::Post, t(1, 2, 7))].map(|(intent, t)| bank.attempt(intent, t))
+    };
+    // Servers with older rules decide as they always did.
+    assert_eq!(newer(&mut bank, 2), [GONE; 2]);
+    assert_eq!(newer(&mut bank, GROWTH), [Status::Keyed(KeyAnswer::Late); 2]);
+}
+
+#[test]
+fn money_comes_back_when_its_time_is_over() {
+    let mut bank = Reserver::new();
+    assert_eq!(bank.attempt(HOLD, t(1, 2, 7)), DONE);
+    bank.clock(999);
+    assert_eq!(bank.money(), (3, 10, 7, 40));
+    bank.clock(1000);
+    assert_eq!((bank.money(), bank.attempt(Intent::Post, t(1, 2, 7))), ((10, 10, 0, 40), GONE));
+}
+
+/// The time may end while a transaction spends the money. Only its outcome tells where that goes.
+#[test]
+fn an_undecided_transaction_keeps_what_it_spends() {
+    for (commit, after) in [(true, (4, 10, 0, 34)), (false, (10, 10, 0, 40))] {
+        let mut bank = Reserver::new();
+        assert_eq!(
+            (bank.attempt(HOLD, t(1, 5, 7)), bank.attempt(Intent::Post, t(1, 5, 6))),
+            (DONE, Status::Yes)
+        );
+        let post = bank.seq;
+        for (intent, transfer) in [(Intent::Void, BACK), (Intent::Post, t(1, 5, 6))] {
+            assert_eq!(bank.attempt(intent, transfer), Status::Keyed(KeyAnswer::Pending));
+        }
+        bank.clock(5000);
+        assert_eq!((bank.money(), bank.log.bank.is_locked(AccountId(1))), ((3, 10, 7, 40), true));
+        bank.seq = post;
+        bank.outcome(commit);
+        assert_eq!((bank.money(), bank.log.bank.is_locked(AccountId(1))), (after, false));
+    }
+    // An abort within the time leaves the money reserved.
+    let mut bank = Reserver::new();
+    assert_eq!((bank.attempt(HOLD, t(1, 5, 7)), bank.attempt(Intent::Post, t(1, 5, 6))), (DONE, Status::Yes));
+    bank.outcome(false);
+    assert_eq!((bank.money(), bank.attempt(Intent::Post, t(1, 5, 7))), ((3, 10, 7, 40), Status::Yes));
+}
+
+/// The client may know already that the money is spent. It must not hear that it is reserved.
+#[test]
+fn every_request_waits_while_a_transaction_spends_the_reservation() {
+    let mut bank = Reserver::new();
+    bank.log.put(|out| command::put_level(out, Rules { level: HIGHEST_LEVEL, locks: Locks::Shared }, ""));
+    assert_eq!((bank.attempt(HOLD, t(1, 5, 7)), bank.attempt(Intent::Post, t(1, 5, 7))), (DONE, Status::Yes));
+    for intent in [HOLD, Intent::Pay, Intent::Post] {
+        for amount in [7, 8] {
+            assert_eq!(bank.attempt(intent, t(1, 5, amount)), Status::Keyed(KeyAnswer::Pending));
+        }
+    }
+}
+
+#[test]
+fn a_cancelled_key_is_not_used_and_a_used_one_not_cancelled() {
+    let mut bank = Reserver::new();
+    assert_eq!(bank.attempt(Intent::Cancel, BACK), Status::Invalid, "these rules do not know it");
+    bank.upgrade();
+    assert_eq!([0; 2].map(|_| bank.attempt(Intent::Cancel, BACK)), [DONE; 2]);
+    assert_eq!([Intent::Pay, HOLD, Intent::Post].map(|intent| bank.attempt(intent, t(1, 2, 1))), [GONE; 3]);
+    assert_eq!(bank.money(), (10, 10, 0, 40));
+    for intent in [Intent::Pay, HOLD] {
+        let mut bank = Reserver::new();
+        bank.upgrade();
+        bank.attempt(intent, t(1, 2, 1));
+        assert_eq!(bank.attempt(Intent::Cancel, BACK), TAKEN);
+    }
+}
+
+#[test]
+fn a_post_and_further_transfers_are_one_transaction() {
+    let all = [t(1, 5, 4), t(1, 2, 5), t(5, 6, 1)];
+    let mut bank = Reserver::new();
+    assert_eq!(bank.attempt(HOLD, t(1, 5, 7)), DONE);
+    assert_eq!(bank.attempt_all(Intent::Post, &all), Status::Invalid, "these rules do not know it");
+    bank.upgrade();
+    let too_much = [t(1, 5, 4), t(1, 2, 7)];
+    assert_eq!(bank.attempt_all(Intent::Post, &too_much), Status::Aborted(Reason::InsufficientBalance));
+    for (commit, money) in [(false, (3, 10, 7, 40)), (true, (1, 15, 0, 36))] {
+        assert_eq!(bank.attempt_all(Intent::Post, &all), Status::Yes);
+        let mut image = bank.log.bank.image(1 << 20);
+        let mut incoming = Incoming::new(image.info(), &bank.log.bank.topology, D1).expect("a likely size");
+        assert!(incoming.push(&image.next_piece()));
+        assert_eq!(incoming.finish().as_ref(), Ok(&bank.log.bank));
+        bank.outcome(commit);
+        assert_eq!(bank.money(), money);
+    }
+    // The repetition is compared with the transfer of the other shard, too.
+    assert_eq!(
+        [&all[..], &all[..2], &all[..1]].map(|all| bank.attempt_all(Intent::Post, all)),
+        [DONE, TAKEN, TAKEN]
+    );
+}

@@ -1,0 +1,187 @@
+//! What a shard remembers of the expired sessions of others (T7): a floor at level 0, and spans at
+//! level 1, where it has room for more sessions.
+
+use super::*;
+use crate::bank::Span;
+use crate::config::limits::SESSION_PLACE_BYTES;
+
+const SHARED: Rules = Rules { level: 1, locks: Locks::Shared };
+
+fn empty(shard: ShardId, limits: &Limits) -> Log {
+    let bank = Bank::new(bank().topology, shard).with_limits(limits);
+    Log { bank, effects: Effects::default(), committed: Vec::new() }
+}
+
+fn at_level_1(shard: ShardId, limits: &Limits) -> Log {
+    let mut log = empty(shard, limits);
+    assert_eq!(log.put(|out| command::put_level(out, SHARED, "")), [Status::Done]);
+    log
+}
+
+impl Log {
+    fn open_named(&mut self) -> Option<Session> {
+        self.put(command::named::put_open);
+        match self.effects.results[0] {
+            BlockResult::Opened(session) => Some(session),
+            _ => None,
+        }
+    }
+
+    fn expire_span(&mut self, session: Session, first: u64, last: u64) -> Status {
+        self.put(|out| command::put_expire_span(out, session, Span { first, last }))[0]
+    }
+
+    fn issue_more(&mut self) -> Status {
+        self.put(command::put_more_sessions)[0]
+    }
+}
+
+/// Without this check, a late prepare of an expired session would lock its account for ever.
+#[test]
+fn below_the_floor_nothing_unknown_comes_to_life() {
+    let mut log = Log { bank: bank(), effects: Effects::default(), committed: Vec::new() };
+    assert_eq!(log.fence(foreign(2), 1), Status::Aborted(Reason::NoQuorum));
+    assert_eq!(log.expire(foreign(9), &[]), Status::Invalid, "it was never closed here");
+    assert_eq!(log.close(foreign(9)), Status::Done);
+    assert_eq!(log.expire(foreign(9), &[foreign(2), foreign(4)]), Status::Done);
+    for number in [1, 3, 5, 8, 9] {
+        assert_eq!(log.prepare(foreign(number), 1, t(1, 5, 1)), Status::Expired, "{number}");
+        assert!(log.bank.sessions().is_expired(foreign(number)));
+    }
+    // A known session, one that the expiry listed as live, and one that was issued later.
+    for (number, account) in [(2, 1), (4, 2), (10, 3)] {
+        assert_eq!(log.prepare(foreign(number), 2, t(account, 5, 1)), Status::Yes, "{number}");
+    }
+    // A session that an old leader lists as live may have expired since.
+    assert_eq!((log.outcome(foreign(4), 2, false), log.close(foreign(4))), (Status::Done, Status::Done));
+    assert_eq!(log.expire(foreign(4), &[]), Status::Done);
+    assert_eq!((log.close(foreign(10)), log.outcome(foreign(10), 2, false)), (Status::Yes, Status::Done));
+    assert_eq!(log.expire(foreign(10), &[foreign(2), foreign(4)]), Status::Done);
+    assert_eq!((log.bank.sessions().count(), log.fence(foreign(4), 1)), (1, Status::Expired));
+    assert_eq!(log.bank.digest(), digest_anew(&log.bank));
+}
+
+/// Without the span, the late prepare of an expired session locks its account for ever. If the span
+/// reached over a living neighbour, one shard would turn away what another one accepts.
+#[test]
+fn what_lies_in_a_span_never_comes_to_life() {
+    let mut log = at_level_1(D1, &Limits::default());
+    assert_eq!(log.fence(foreign(4), 1), Status::Aborted(Reason::NoQuorum));
+    assert_eq!(log.expire_span(foreign(6), 5, 8), Status::Invalid, "it was never closed here");
+    assert_eq!(log.close(foreign(6)), Status::Done);
+    assert_eq!(log.expire_span(foreign(6), 4, 8), Status::Done);
+    for number in 5..=8 {
+        assert_eq!(log.prepare(foreign(number), 1, t(1, 5, 1)), Status::Expired, "{number}");
+        assert!(log.bank.sessions().is_expired(foreign(number)));
+    }
+    // A known session, and the neighbours of the span.
+    for (number, account) in [(3, 1), (4, 2), (9, 3)] {
+        assert_eq!(log.prepare(foreign(number), 2, t(account, 5, 1)), Status::Yes, "{number}");
+    }
+    // Repetitions change nothing, whatever they say.
+    assert_eq!(log.expire_span(foreign(6), 1, 20), Status::Done);
+    assert_eq!((log.bank.sessions.expired().len(), log.bank.sessions().count()), (1, 3));
+    assert!(!log.bank.sessions().is_expired(foreign(20)));
+    assert_eq!(log.bank.digest(), digest_anew(&log.bank));
+}
+
+/// A server of an earlier release in the same cluster could not apply these entries.
+#[test]
+fn level_0_knows_neither_spans_nor_more_sessions() {
+    let mut log = empty(D1, &Limits { sessions: 1, ..Limits::default() });
+    assert_eq!((log.issue_more(), log.close(foreign(6))), (Status::Invalid, Status::Done));
+    assert_eq!(log.expire_span(foreign(6), 6, 6), Status::Invalid);
+    assert!(log.open_named().is_some() && log.open_named().is_none());
+    assert_eq!(log.close(foreign(7)), Status::Busy, "the issuer has one session at most");
+    assert_eq!(log.bank.digest(), log.bank.compute_digest());
+    // The rules alone give room for those of others. They do not tell what these shards know.
+    log.put(|out| command::put_level(out, SHARED, ""));
+    assert_eq!((log.open_named(), log.close(foreign(7))), (None, Status::Done));
+    assert_eq!(log.expire_span(foreign(6), 6, 6), Status::Done);
+    assert_eq!((log.issue_more(), log.issue_more()), (Status::Done, Status::Done));
+    assert!(log.open_named().is_some());
+    assert_eq!(log.bank.digest(), log.bank.compute_digest());
+}
+
+/// Without the second condition, clients that use up all their ids fill the memory of every server
+/// sixty times as far as before.
+#[test]
+fn sessions_take_places_by_their_number_and_by_what_they_remember() {
+    let limits = Limits { sessions: 2, more_sessions: 6, ..Limits::default() };
+    let mut log = at_level_1(D1, &limits);
+    let first = log.open_named().expect("a place");
+    assert!(log.open_named().is_some() && log.open_named().is_none());
+    assert_eq!(log.issue_more(), Status::Done);
+    assert_eq!((log.bank.sessions().taken_places(), log.bank.sessions().places()), (2, 6));
+    let transfers = vec![t(1, 2, 0); SESSION_PLACE_BYTES / 16];
+    let range = Range { session: first, first: 1, count: transfers.len() as u32 };
+    log.put(|out| command::named::put_transfers(out, range, &transfers));
+    assert_eq!((log.bank.sessions().taken_places(), log.bank.sessions().places_of(first)), (4, 3));
+    assert!(log.open_named().is_some() && log.open_named().is_some() && log.open_named().is_none());
+    assert_eq!((log.close(first), log.expire_span(first, 1, 1)), (Status::Done, Status::Done));
+    assert_eq!(log.bank.sessions().taken_places(), 3);
+}
+
+/// No client is served without a coordinator's session.
+#[test]
+fn what_clients_sessions_remember_takes_no_place_of_a_coordinator() {
+    let mut log = at_level_1(D1, &Limits { sessions: 2, more_sessions: 6, ..Limits::default() });
+    let session = log.open_named().expect("a place");
+    assert_eq!(log.issue_more(), Status::Done);
+    let transfers = vec![t(1, 2, 0); SESSION_PLACE_BYTES / 4];
+    let range = Range { session, first: 1, count: transfers.len() as u32 };
+    log.put(|out| command::named::put_transfers(out, range, &transfers));
+    assert!(log.bank.sessions().taken_places() >= 6 && log.open_named().is_none());
+    log.put(command::put_open);
+    assert!(matches!(log.effects.results[0], BlockResult::Opened(_)));
+}
+
+proptest! {
+    /// T7: an issuer opens, forgets and retires sessions in any order, and its messages to another
+    /// shard arrive late and more than once. That shard never takes a living session for an
+    /// expired one, remembers each that it was told to let expire, and keeps fewer spans than there
+    /// were sessions at a time.
+    #[cfg_attr(feature = "full", test)]
+    fn spans_tell_the_truth_in_any_order(
+        steps in prop::collection::vec((0u8..6, any::<prop::sample::Index>()), 1..150)
+    ) {
+        let limits = Limits { more_sessions: 8, ..Limits::default() };
+        let (mut issuer, mut other) = (at_level_1(ShardId(2), &limits), at_level_1(D1, &limits));
+        issuer.issue_more();
+        let (mut sent, mut retired) = (Vec::new(), std::collections::BTreeSet::new());
+        for (kind, index) in steps {
+            let live: Vec<Session> = issuer.bank.sessions().issued().map(|(session, _)| session).collect();
+            match kind {
+                0 | 1 => _ = issuer.open_named(),
+                _ if live.is_empty() => {}
+                // The other shard has never heard of it.
+                2 if !other.bank.sessions.table().contains(*index.get(&live)) => {
+                    let session = *index.get(&live);
+                    issuer.close(session);
+                    prop_assert_eq!(issuer.expire(session, &[]), Status::Done);
+                }
+                2 | 3 => {
+                    let session = *index.get(&live);
+                    sent.push((session, issuer.bank.sessions().expired_around(session)));
+                    prop_assert_eq!((issuer.close(session), other.close(session)), (Status::Done, Status::Done));
+                    let Span { first, last } = sent[sent.len() - 1].1;
+                    prop_assert_eq!(other.expire_span(session, first, last), Status::Done);
+                    prop_assert_eq!(issuer.expire_span(session, first, last), Status::Done);
+                    retired.insert(session);
+                }
+                4 => _ = other.fence(*index.get(&live), 1),
+                _ if sent.is_empty() => {}
+                _ => {
+                    let (session, Span { first, last }) = *index.get(&sent);
+                    prop_assert_eq!(other.expire_span(session, first, last), Status::Done);
+                }
+            }
+            for (session, _) in issuer.bank.sessions().issued() {
+                prop_assert!(!other.bank.sessions().is_expired(session), "{}", session);
+            }
+            prop_assert!(retired.iter().all(|session| other.bank.sessions().is_expired(*session)));
+            prop_assert!(other.bank.sessions.expired().len() <= 2 * 8, "{:?}", other.bank.sessions.expired());
+            prop_assert_eq!(other.bank.digest(), digest_anew(&other.bank));
+        }
+    }
+}

@@ -1,0 +1,340 @@
+//! The whole state of a shard at one slot as a string of bytes: the content of a snapshot, and what
+//! a lagging server receives.
+//!
+//! ```text
+//! balances   the available balances, 8 bytes each, little-endian, in order of accounts
+//! the rest   for each session, each undecided transaction, each span of expired sessions, the
+//!            rules, the number of the next session and the trail: length u32, then serde with
+//!            bincode
+//! ```
+//!
+//! `balances` has the accounts with which the bank began. The rest has later ones, some at a time.
+//!
+//! Equal states give equal bytes, so a piece of an image is the same from every server. The
+//! receiver computes the digest from scratch (P4), and refuses an image that was altered or whose
+//! state never existed.
+//!
+//! An image may take gigabytes, so no step handles all of it at once. Taking an image shares the
+//! state with the bank, each piece is encoded when it is asked for, and a piece that arrives is
+//! decoded into accounts and sessions immediately.
+
+use std::collections::VecDeque;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use crate::bank::apply::{Bank, NewerRules};
+use crate::bank::numbered::accounts::Account;
+use crate::bank::part::{Part, StateTable};
+use crate::config::{Topology, limits};
+use crate::types::{ShardId, Slot, SnapshotInfo, TxnId};
+
+/// The state of a shard at one slot, to be read once, piece by piece. It shares that state with the
+/// bank that it was taken from, and releases each part when the part is encoded.
+#[derive(Clone, Debug)]
+pub struct Image {
+    cut: SnapshotInfo,
+    /// The number of pieces that were read.
+    given: u64,
+    max_part_bytes: usize,
+    balances: VecDeque<Arc<[Account]>>,
+    /// The encoded parts before the later accounts.
+    first: Vec<u8>,
+    later: VecDeque<Arc<[Account]>>,
+    /// The number by which the digest knows the next one of the later accounts.
+    next_later: u64,
+    tables: Vec<Box<dyn StateTable>>,
+    /// The encoded parts after the tables.
+    last: Vec<u8>,
+    /// Bytes that are already encoded. The next piece begins at `ready_from`.
+    ready: Vec<u8>,
+    ready_from: usize,
+}
+
+/// The digest stands for the whole state, and equal states give equal pieces.
+impl PartialEq for Image {
+    fn eq(&self, other: &Image) -> bool {
+        (self.cut, self.given) == (other.cut, other.given)
+    }
+}
+
+impl Eq for Image {}
+
+impl Hash for Image {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.cut, self.given).hash(state);
+    }
+}
+
+/// How much one call of [`Image::free_some`] frees. It takes some tens of microseconds, and more if
+/// the sessions are full.
+const FREED_CHUNKS: usize = 1024;
+const FREED_PARTS: usize = 32;
+
+/// The size of the largest part, without its length. Readers refuse larger ones, which protects
+/// their memory.
+const MAX_PART_BYTES: usize = limits::PEER_FRAME_BYTES;
+
+impl Image {
+    pub fn info(&self) -> SnapshotInfo {
+        self.cut
+    }
+
+    /// The next piece, or an empty one after the last.
+    pub fn next_piece(&mut self) -> Vec<u8> {
+        let (_, size) = self.cut.piece(self.given);
+        self.given += 1;
+        while self.ready.len() - self.ready_from < size {
+            self.ready.drain(..std::mem::take(&mut self.ready_from));
+            self.encode_more();
+        }
+        self.ready_from += size;
+        self.ready[self.ready_from - size..self.ready_from].to_vec()
+    }
+
+    /// Frees a small part of an image that nobody needs any more. Freeing all of it at once would
+    /// delay clients for too long. Returns `false` once nothing is left.
+    pub fn free_some(&mut self) -> bool {
+        for chunks in [&mut self.balances, &mut self.later] {
+            chunks.drain(..chunks.len().min(FREED_CHUNKS));
+        }
+        self.tables.retain_mut(|table| (0..FREED_PARTS).all(|_| table.free_some().is_some()));
+        !(self.tables.is_empty() && self.balances.is_empty() && self.later.is_empty())
+    }
+
+    fn encode_more(&mut self) {
+        let out = &mut self.ready;
+        if let Some(chunk) = self.balances.pop_front() {
+            chunk.iter().for_each(|account| out.extend_from_slice(&account.available().to_le_bytes()));
+        } else if !self.first.is_empty() {
+            out.append(&mut self.first);
+        } else if let Some(chunk) = self.later.pop_front() {
+            let balances: Vec<u64> = chunk.iter().map(|account| account.available()).collect();
+            let first = self.next_later;
+            self.next_later += balances.len() as u64;
+            Part::Balances(first, balances).encode(out);
+        } else {
+            let mut write = |part: Part| part.encode(out);
+            let mut tables = self.tables.iter_mut();
+            if tables.all(|table| table.pop_parts(self.max_part_bytes, &mut write).is_none()) {
+                assert!(!self.last.is_empty(), "P4: an image is as long as its cut says");
+                out.append(&mut self.last);
+            }
+        }
+    }
+}
+
+impl Bank {
+    /// Takes an image of the present state, in pieces of `piece_bytes`, a multiple of 8. This
+    /// increments a reference count for every 128 accounts and for every few sessions, and
+    /// copies nothing.
+    pub fn image(&self, piece_bytes: u32) -> Image {
+        self.image_with(piece_bytes, MAX_PART_BYTES)
+    }
+
+    fn image_with(&self, piece_bytes: u32, max_part_bytes: usize) -> Image {
+        assert!(piece_bytes > 0 && piece_bytes.is_multiple_of(8), "balances are not cut apart");
+        let cut = SnapshotInfo {
+            slot: self.applied(),
+            digest: self.digest(),
+            bytes: self.image_bytes_with(max_part_bytes),
+            piece_bytes,
+        };
+        let [first, last] = self.ends();
+        let ([balances, later], next_later) = self.balances().snapshot();
+        Image {
+            cut,
+            given: 0,
+            max_part_bytes,
+            balances,
+            first,
+            later,
+            next_later,
+            tables: self.tables().map(StateTable::snapshot).into(),
+            last,
+            ready: Vec::new(),
+            ready_from: 0,
+        }
+    }
+
+    /// The size in bytes of an image of the present state.
+    pub(crate) fn image_bytes(&self) -> u64 {
+        self.image_bytes_with(MAX_PART_BYTES)
+    }
+
+    fn image_bytes_with(&self, max_part_bytes: usize) -> u64 {
+        let ends: u64 = self.first_parts().chain(self.last_parts()).map(|part| part.bytes()).sum();
+        let tables: u64 = self.tables().iter().map(|table| table.image_bytes(max_part_bytes)).sum();
+        self.balances().image_bytes() + ends + tables
+    }
+
+    /// The few parts before and after the tables, encoded.
+    fn ends(&self) -> [Vec<u8>; 2] {
+        let mut ends = [Vec::new(), Vec::new()];
+        self.first_parts().for_each(|part| part.encode(&mut ends[0]));
+        self.last_parts().for_each(|part| part.encode(&mut ends[1]));
+        ends
+    }
+}
+
+/// Why an image yields no bank. Every error but the first means that the image is damaged.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, thiserror::Error)]
+pub enum ImageError {
+    /// A later release is needed to read the image.
+    #[error(transparent)]
+    NewerRules(#[from] NewerRules),
+    #[error("an image of {bytes} bytes in pieces of {piece_bytes}, for {accounts} accounts")]
+    Size { bytes: u64, piece_bytes: u32, accounts: usize },
+    #[error("{0} bytes of it are missing")]
+    Incomplete(u64),
+    #[error("a part of {0} bytes")]
+    PartSize(usize),
+    /// The decoder refuses a part, with this message.
+    #[error("{0}")]
+    Undecodable(String),
+    #[error("P4: the digest after slot {slot} is {found:016x}, not {expected:016x}")]
+    Digest { slot: Slot, found: u64, expected: u64 },
+    #[error("the lock of {0} does not fit its vote or its accounts")]
+    Lock(TxnId),
+    /// No log leads to such a state.
+    #[error("{0}")]
+    Impossible(&'static str),
+}
+
+/// Computes the digest of an image piece by piece, without keeping its state.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Verifier {
+    cut: SnapshotInfo,
+    next_account: u64,
+    /// How many bytes of balances, and of the whole image, are still to come.
+    dense: usize,
+    left: u64,
+    digest: u64,
+    /// The size of the largest part that it accepts.
+    part_bytes: usize,
+    /// The beginning of a part whose end is still to come.
+    open: Vec<u8>,
+}
+
+impl Verifier {
+    pub fn new(cut: SnapshotInfo, topology: &Topology, shard: ShardId) -> Verifier {
+        let (next_account, last) = topology.placement().first_accounts(shard).into_inner();
+        let (dense, left) = ((last + 1 - next_account) as usize * 8, cut.bytes);
+        Verifier { cut, next_account, dense, left, digest: 0, part_bytes: MAX_PART_BYTES, open: Vec::new() }
+    }
+
+    /// Processes the next piece.
+    ///
+    /// # Errors
+    ///
+    /// The piece has a part that no state has, or it was the last one and the digest does not match
+    /// (P4).
+    pub fn push(&mut self, piece: &[u8]) -> Result<(), ImageError> {
+        self.decode_piece(piece).map(drop)
+    }
+
+    /// Processes the next piece. Returns the balances in it, and the parts that end in it.
+    fn decode_piece(&mut self, piece: &[u8]) -> Result<Vec<Part>, ImageError> {
+        let (dense, rest) = piece.split_at(piece.len().min(self.dense));
+        let balances = dense.as_chunks().0.iter().map(|bytes| u64::from_le_bytes(*bytes));
+        let mut parts =
+            Vec::from_iter((self.dense > 0).then(|| Part::Balances(self.next_account, balances.collect())));
+        self.next_account += dense.len() as u64 / 8;
+        self.dense -= dense.len();
+        self.left -= piece.len() as u64;
+        self.open.extend_from_slice(rest);
+        let mut at = 0;
+        while let Some((bytes, behind)) = self.open[at..].split_first_chunk::<4>() {
+            let bytes = u32::from_le_bytes(*bytes) as usize;
+            if bytes > self.part_bytes {
+                return Err(ImageError::PartSize(bytes));
+            }
+            let Some(part) = behind.get(..bytes) else { break };
+            parts.push(Part::decode(part)?);
+            at += 4 + bytes;
+        }
+        self.open.drain(..at);
+        self.digest = parts.iter().map(Part::share).fold(self.digest, u64::wrapping_add);
+        let (SnapshotInfo { slot, digest: expected, .. }, found) = (self.cut, self.digest);
+        match self.left {
+            0 if !self.open.is_empty() => Err(ImageError::Impossible("it ends in the middle of a part")),
+            0 if found != expected => Err(ImageError::Digest { slot, found, expected }),
+            _ => Ok(parts),
+        }
+    }
+}
+
+/// An image that arrives piece by piece. Each piece is decoded into a bank immediately.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Incoming {
+    verifier: Verifier,
+    bank: Bank,
+    /// The number of undecided YES votes so far. Each of them needs a lock.
+    undecided: usize,
+    /// Why this image is invalid, if that is known already.
+    wrong: Option<ImageError>,
+}
+
+impl Incoming {
+    /// # Errors
+    ///
+    /// The size of the image is impossible for a shard with so many accounts.
+    pub fn new(cut: SnapshotInfo, topology: &Topology, shard: ShardId) -> Result<Incoming, ImageError> {
+        let verifier = Verifier::new(cut, topology, shard);
+        let SnapshotInfo { bytes, piece_bytes, .. } = cut;
+        if bytes <= verifier.dense as u64 || piece_bytes == 0 || !piece_bytes.is_multiple_of(8) {
+            return Err(ImageError::Size { bytes, piece_bytes, accounts: verifier.dense / 8 });
+        }
+        Ok(Incoming { verifier, bank: Bank::blank(*topology, shard), undecided: 0, wrong: None })
+    }
+
+    pub fn info(&self) -> SnapshotInfo {
+        self.verifier.cut
+    }
+
+    /// The number of the next piece, or `None` once the image is complete.
+    pub(crate) fn wanted(&self) -> Option<u64> {
+        let Verifier { cut, left, .. } = self.verifier;
+        (left > 0).then(|| (cut.bytes - left) / u64::from(cut.piece_bytes))
+    }
+
+    /// Processes the next piece. Returns `false` if its length is wrong.
+    pub fn push(&mut self, piece: &[u8]) -> bool {
+        let fits = self.wanted().is_some_and(|n| self.info().piece(n).1 == piece.len());
+        if fits && self.wrong.is_none() {
+            self.wrong = self.take(piece).err();
+        } else if fits {
+            self.verifier.left -= piece.len() as u64;
+        }
+        fits
+    }
+
+    fn take(&mut self, piece: &[u8]) -> Result<(), ImageError> {
+        for part in self.verifier.decode_piece(piece)? {
+            if let Part::Session(_, state) = &part {
+                self.undecided += state.undecided();
+            }
+            self.bank.restore(part)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the bank that a complete image describes.
+    ///
+    /// # Errors
+    ///
+    /// The bytes describe no bank of this shard, or a bank whose digest differs from the announced
+    /// one (P4).
+    pub fn finish(self) -> Result<Bank, ImageError> {
+        let Incoming { verifier: Verifier { cut, left, .. }, mut bank, undecided, wrong } = self;
+        if let Some(error) = (left > 0).then_some(ImageError::Incomplete(left)).or(wrong) {
+            return Err(error);
+        }
+        if undecided != bank.locks().len() {
+            return Err(ImageError::Impossible("votes of YES and their locks do not fit"));
+        }
+        bank.complete(cut).map(|()| bank)
+    }
+}
+
+#[cfg(test)]
+mod tests;

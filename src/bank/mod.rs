@@ -1,0 +1,57 @@
+//! The bank: the deterministic state machine that every server of a shard applies its log to.
+//!
+//! [`Bank::apply`] is the only function that changes the state. It runs when a slot is decided, so
+//! all servers check locks, balances and ids in the same order with the same result (P4). A
+//! prepared transaction locks its account until its outcome is applied. With exclusive locks, no
+//! other transaction may use the account meanwhile. With shared locks, others may, as long as its
+//! available balance allows it. A transaction that may not use an account aborts at once, because
+//! nothing may wait inside the log.
+//!
+//! Invariants kept here: **B1** no negative available balance, **B2** conserved money, **B3**
+//! exactly once, **T1** write-once vote registers, **T5** only outcomes from the log end locks, and
+//! the part of **T7** that concerns one shard: no mark passes an undecided YES, no session expires
+//! with one, and an expired session never comes back. [`Ledger`] keeps those of named accounts.
+//!
+//! Deliberately absent: clocks, time-outs and messages. [`crate::shard`] and
+//! [`crate::two_phase`] know who asks and who is answered.
+
+mod apply;
+mod client_ids;
+pub mod command;
+pub mod commit_list;
+mod digest;
+mod expired;
+mod fingerprint;
+mod image;
+mod locks;
+mod named;
+mod notes;
+pub mod numbered;
+mod part;
+mod prefetch;
+pub(crate) mod reconcile;
+mod session;
+mod session_table;
+mod sessions;
+mod status;
+mod table;
+mod users;
+mod varint;
+
+pub(crate) use apply::check_form;
+pub use apply::{Bank, Committed, Effects};
+pub(crate) use apply::{NewerRules, NumbersUsedUp, StoppedShards, begin_anew, begin_mended, validate};
+pub(crate) use expired::Span;
+pub use fingerprint::Fingerprint;
+pub(crate) use image::ImageError;
+pub use image::{Image, Incoming, Verifier};
+pub use locks::AccountRef;
+pub(crate) use locks::{Lock, LockTable};
+pub use named::{Anchor, Details, Event, Events, Finding, Ledger, Line, Row, Rows, index_hash};
+pub(crate) use named::{Unadoptable, index_hashes};
+pub use notes::Note;
+pub(crate) use prefetch::prefetch;
+pub use session::named_window;
+pub use sessions::Sessions;
+pub use status::{BlockResult, Status};
+pub(crate) use users::UserRecords;

@@ -1,0 +1,243 @@
+//! The named accounts of a shard, in the order of their opening, and an index by name.
+//!
+//! The rows lie in chunks that a snapshot shares with the living state until they change. The index
+//! follows from them, so no snapshot shares it, and opening an account copies at most one chunk.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::by_name::{ByName, hash_name};
+use crate::bank::ImageError;
+use crate::bank::digest::{NAMED_ACCOUNT, NAMED_BALANCE, Shares, bytes_share, halves, share_of, stem};
+use crate::bank::part::{Part, StateTable};
+use crate::bank::prefetch::prefetch_all;
+use crate::ledger::{Account, Limit, State};
+
+/// The number of rows in a chunk. A snapshot increments one reference count for each chunk, and the
+/// first change afterwards copies 10 KiB.
+const CHUNK: usize = 128;
+
+/// An account, or a shard's part of `world`.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Row {
+    pub name: Account,
+    /// It includes what is reserved, and no undecided transaction.
+    pub balance: i128,
+    pub limit: Limit,
+    pub(super) opening: Opening,
+    /// The nanoseconds of the stamp of its opening.
+    pub opened: u64,
+    pub state: State,
+}
+
+/// The limit with which an account was opened, by which a repetition is recognised.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub(super) struct Opening(u64);
+
+impl Opening {
+    /// A recovery has opened the account again, so the next `OPEN` sets its limit (R2). No limit
+    /// has this code or the next one.
+    pub(super) const LOST: Opening = Opening(u64::MAX - 1);
+    /// The opening was lost, and `LIMIT` has set the limit since.
+    pub(super) const OVERRULED: Opening = Opening(u64::MAX - 2);
+
+    pub(super) fn with(limit: Limit) -> Opening {
+        Opening(limit.code())
+    }
+
+    pub(super) fn is_repeated_by(self, limit: Limit) -> bool {
+        self == Opening::with(limit) || self == Opening::OVERRULED
+    }
+}
+
+impl Row {
+    pub(super) fn set_limit(&mut self, limit: Limit) {
+        self.limit = limit;
+        if self.opening == Opening::LOST {
+            self.opening = Opening::OVERRULED;
+        }
+    }
+
+    pub(super) fn new(name: Account, limit: Limit, opened: u64) -> Row {
+        Row { name, balance: 0, limit, opening: Opening::with(limit), opened, state: State::Open }
+    }
+
+    fn share(&self, position: u32) -> u64 {
+        let fields = [self.limit.code(), self.opening.0, self.opened, self.state as u64];
+        let named = bytes_share(stem(NAMED_ACCOUNT, position.into()), self.name.as_bytes());
+        fields.into_iter().fold(named, share_of).wrapping_add(balance_share(position, self.balance))
+    }
+}
+
+fn balance_share(position: u32, balance: i128) -> u64 {
+    halves(balance as u128).into_iter().fold(stem(NAMED_BALANCE, position.into()), share_of)
+}
+
+/// The share of consecutive rows, beginning at the position `first`.
+pub(crate) fn rows_share(first: u32, rows: &[Row]) -> u64 {
+    let shares = rows.iter().enumerate().map(|(n, row)| row.share(first.wrapping_add(n as u32)));
+    shares.collect::<Shares>().sum()
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Accounts {
+    rows: Rows,
+    index: ByName,
+    /// The number of rows that are parts of `world`.
+    worlds: u32,
+}
+
+impl Accounts {
+    pub(super) fn len(&self) -> u32 {
+        self.rows.len
+    }
+
+    pub(super) fn opened(&self) -> u64 {
+        u64::from(self.len() - self.worlds)
+    }
+
+    pub(super) fn rows(&self) -> &Rows {
+        &self.rows
+    }
+
+    pub(super) fn find(&self, name: &[u8]) -> Option<u32> {
+        self.find_hashed(name, hash_name(name))
+    }
+
+    fn find_hashed(&self, name: &[u8], hash: u64) -> Option<u32> {
+        self.index.candidates(hash).find(|position| self.is_at(name, *position))
+    }
+
+    /// Compares the whole name. With the hash alone, two names that share one would share their
+    /// money, across currencies (L2).
+    #[inline]
+    pub(super) fn is_at(&self, name: &[u8], position: u32) -> bool {
+        self.get(position).name.as_bytes() == name
+    }
+
+    pub(super) fn index(&self) -> &ByName {
+        &self.index
+    }
+
+    /// The likely position of the name with this hash. Requests its row for the cache.
+    #[inline]
+    pub(super) fn guess(&self, hash: u64) -> Option<u32> {
+        self.index.candidates(hash).next().inspect(|position| prefetch_all(self.get(*position)))
+    }
+
+    #[inline]
+    pub(super) fn get(&self, position: u32) -> &Row {
+        &self.rows.chunks[position as usize / CHUNK][position as usize % CHUNK]
+    }
+
+    fn get_mut(&mut self, position: u32) -> &mut Row {
+        &mut Arc::make_mut(&mut self.rows.chunks[position as usize / CHUNK])[position as usize % CHUNK]
+    }
+
+    /// Adds an account whose name is not taken, and returns its position.
+    pub(super) fn push(&mut self, row: Row) -> u32 {
+        let (position, rows) = (self.rows.len, &mut self.rows);
+        self.index.insert(hash_name(row.name.as_bytes()), position);
+        self.worlds += u32::from(row.name.is_world());
+        rows.shares.add(row.share(position));
+        rows.name_bytes += row.name.as_bytes().len() as u64;
+        rows.len += 1;
+        match rows.chunks.back_mut().filter(|last| last.len() < CHUNK) {
+            Some(last) => Arc::make_mut(last).push(row),
+            None => rows.chunks.push_back(Arc::new(vec![row])),
+        }
+        position
+    }
+
+    pub(super) fn add_to_balance(&mut self, position: u32, change: i128) {
+        let row = self.get_mut(position);
+        row.balance += change;
+        let balance = row.balance;
+        assert!(i64::try_from(balance).is_ok() || row.name.is_world(), "L1: a balance fits into 64 bits");
+        self.rows.shares.remove(balance_share(position, balance - change));
+        self.rows.shares.add(balance_share(position, balance));
+    }
+
+    /// Changes the limit or the state of an account.
+    pub(super) fn edit(&mut self, position: u32, change: impl FnOnce(&mut Row)) {
+        self.rows.shares.remove(self.get(position).share(position));
+        change(self.get_mut(position));
+        self.rows.shares.add(self.get(position).share(position));
+    }
+
+    /// Adds the rows of an image, which begin at the position `first`.
+    pub(super) fn restore(&mut self, first: u32, rows: &[Row]) -> Result<(), ImageError> {
+        if first != self.len() {
+            return Err(ImageError::Impossible("its named accounts are out of order"));
+        }
+        for row in rows {
+            if self.find(row.name.as_bytes()).is_some() {
+                return Err(ImageError::Impossible("a named account comes twice"));
+            }
+            self.push(row.clone());
+        }
+        Ok(())
+    }
+}
+
+/// All rows. Only the last chunk may be shorter than [`CHUNK`].
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub struct Rows {
+    chunks: VecDeque<Arc<Vec<Row>>>,
+    len: u32,
+    name_bytes: u64,
+    shares: Shares,
+    /// The number of rows that an image has taken out.
+    taken: u32,
+}
+
+impl Rows {
+    /// The rows from a position on.
+    pub fn iter_from(&self, position: u32) -> impl Iterator<Item = &Row> {
+        let chunks = self.chunks.iter().skip(position as usize / CHUNK);
+        chunks.flat_map(|chunk| chunk.iter()).skip(position as usize % CHUNK)
+    }
+}
+
+impl StateTable for Rows {
+    fn share(&self) -> u64 {
+        self.shares.sum()
+    }
+
+    fn image_bytes(&self, _: usize) -> u64 {
+        let Some(first) = self.chunks.front().map(|chunk| &chunk[0]) else { return 0 };
+        let part = |rows| Part::NamedAccounts(0, Arc::new(rows)).bytes();
+        let row = part(vec![first.clone()]) - part(Vec::new()) - first.name.as_bytes().len() as u64;
+        self.chunks.len() as u64 * part(Vec::new()) + u64::from(self.len) * row + self.name_bytes
+    }
+
+    fn snapshot(&self) -> Box<dyn StateTable> {
+        Box::new(self.clone())
+    }
+
+    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
+        let (first, rows) = (self.taken, self.chunks.pop_front()?);
+        self.taken += rows.len() as u32;
+        write(Part::NamedAccounts(first, rows));
+        Some(())
+    }
+
+    fn free_some(&mut self) -> Option<()> {
+        self.chunks.pop_front().map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_with_the_hash_of_another_one_is_not_that_account() {
+        let mut accounts = Accounts::default();
+        accounts.push(Row::new("y/EUR".parse().expect("a name"), Limit::ZERO, 1));
+        let hash = hash_name(b"y/EUR");
+        assert_eq!([&b"y/EUR"[..], b"x/JPY"].map(|name| accounts.find_hashed(name, hash)), [Some(0), None]);
+    }
+}

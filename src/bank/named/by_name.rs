@@ -1,0 +1,93 @@
+//! The index of named accounts by the hashes of their names.
+//!
+//! It takes eight bytes for an account, in a fixed number of sorted buckets, so it never has to
+//! grow as a whole. Users who choose names for one bucket slow a search down by a few comparisons.
+
+use std::hash::{DefaultHasher, Hasher};
+
+use crate::bank::prefetch::prefetch;
+
+const BUCKETS: usize = 1 << 13;
+/// A search first looks at so many places on either side of the place that an even spread predicts.
+const NEAR: usize = 32;
+
+/// No digest and no image depends on this hash, so it may differ between releases.
+pub(super) fn hash_name(name: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(name);
+    hasher.finish()
+}
+
+/// Each bucket has the upper halves of its hashes, with the positions of their accounts.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct ByName(Vec<Vec<(u32, u32)>>);
+
+fn upper_half(hash: u64) -> u32 {
+    (hash >> u32::BITS) as u32
+}
+
+fn likely_rank(bucket: &[(u32, u32)], half: u32) -> usize {
+    ((bucket.len() as u64 * u64::from(half)) >> u32::BITS) as usize
+}
+
+/// The number of entries in a bucket that are below this half.
+fn rank(bucket: &[(u32, u32)], half: u32) -> usize {
+    if bucket.len() <= NEAR / 4 {
+        return bucket.iter().filter(|(other, _)| *other < half).count();
+    }
+    let likely = likely_rank(bucket, half);
+    let (start, end) = (likely.saturating_sub(NEAR), bucket.len().min(likely + NEAR));
+    let is_near =
+        (start == 0 || bucket[start].0 < half) && (end == bucket.len() || bucket[end - 1].0 >= half);
+    let (start, end) = if is_near { (start, end) } else { (0, bucket.len()) };
+    start + bucket[start..end].partition_point(|(other, _)| *other < half)
+}
+
+impl ByName {
+    fn bucket(&self, hash: u64) -> &[(u32, u32)] {
+        self.0.get(hash as usize % BUCKETS).map_or(&[], Vec::as_slice)
+    }
+
+    /// The positions of the accounts whose names may have this hash.
+    pub(super) fn candidates(&self, hash: u64) -> impl Iterator<Item = u32> + '_ {
+        let (bucket, half) = (self.bucket(hash), upper_half(hash));
+        bucket[rank(bucket, half)..]
+            .iter()
+            .take_while(move |(other, _)| *other == half)
+            .map(|(_, position)| *position)
+    }
+
+    /// Requests the memory that [`ByName::prefetch`] will need.
+    #[inline]
+    pub(super) fn prefetch_bucket(&self, hash: u64) {
+        prefetch(self.0.as_ptr().wrapping_add(hash as usize % BUCKETS));
+    }
+
+    /// Requests the memory in which [`ByName::candidates`] will most likely find its answer.
+    pub(super) fn prefetch(&self, hash: u64) {
+        let bucket = self.bucket(hash);
+        prefetch(bucket.as_ptr().wrapping_add(likely_rank(bucket, upper_half(hash))));
+    }
+
+    pub(super) fn insert(&mut self, hash: u64, position: u32) {
+        self.0.resize(BUCKETS, Vec::new());
+        let (bucket, half) = (&mut self.0[hash as usize % BUCKETS], upper_half(hash));
+        bucket.insert(rank(bucket, half), (half, position));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hashes_that_crowd_one_end_of_one_bucket_are_found() {
+        let hash = |n: u32| u64::from(if n < 300 { n / 2 } else { u32::MAX - n / 2 }) << u32::BITS;
+        let mut index = ByName::default();
+        (0..400).for_each(|n| index.insert(hash(n), n));
+        for n in (0..400).step_by(2) {
+            assert!(index.candidates(hash(n)).eq([n + 1, n]), "{n}");
+        }
+        assert_eq!(index.candidates(200 << u32::BITS).next(), None);
+    }
+}

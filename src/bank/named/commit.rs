@@ -1,0 +1,246 @@
+//! Carries plans out: at once, or by a lock that an outcome settles. Ends reservations.
+
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+use super::accounts::Row;
+use super::events::{Details, Events, Facts, Line};
+use super::keys::{KeyUse, Purpose, end_of, ends_reservation, short_hash};
+use super::plan::{OwnKey, Plan};
+use super::{Known, Ledger, Leg, NamedReservation};
+use crate::bank::command::{LedgerBlock, LedgerEntry};
+use crate::bank::digest::{LEDGER_LOCK, fold, share, share_of};
+use crate::hash::crc32c;
+use crate::ledger::{Account, Kind, Limit, Stamp, State};
+use crate::types::{ShardId, TxnId, Value};
+
+/// The most reservations that end in one block, apart from those whose keys it names.
+const MAX_ENDED: usize = 4096;
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
+
+/// An undecided YES to a transaction of named accounts. It stores its changes, so its outcome finds
+/// no account by name.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct LedgerLock {
+    /// The transaction's stamp is the highest one of its votes (L3).
+    pub vote: Stamp,
+    #[serde(deserialize_with = "crate::types::decode_small")]
+    pub participants: SmallVec<[ShardId; 4]>,
+    #[serde(deserialize_with = "crate::types::decode_small")]
+    pub legs: SmallVec<[Leg; 2]>,
+    pub(super) key: Option<OwnKey>,
+    pub(super) entry: Value,
+}
+
+impl LedgerLock {
+    pub fn entry(&self) -> LedgerEntry<'_> {
+        LedgerEntry::decode(&self.entry.0).expect("P4: a lock keeps a checked entry")
+    }
+
+    pub(in crate::bank) fn share(&self, id: TxnId) -> u64 {
+        let both = |number: u128| fold(number as u64, (number >> u64::BITS) as u64);
+        let vote = fold(self.vote.nanos(), u64::from(self.vote.shard().0) << 32 | self.legs.len() as u64);
+        let key = self.key.map_or(0, |key| fold(fold(both(key.hash), both(key.contents)), key.owner.into()));
+        let shards = self.participants.iter().fold(key, |all, shard| fold(all, shard.0.into()));
+        let leg = |all: u64, leg: &Leg| {
+            let account = u64::from(leg.position) << 16 | u64::from(leg.mention.0);
+            share_of(all, fold(both(leg.change as u128), fold(leg.reserved, account)))
+        };
+        let facts = self.legs.iter().fold(fold(vote, shards), leg);
+        share_of(share(LEDGER_LOCK, id.session.0, id.seq), fold(facts, crc32c::crc32c(&self.entry.0).into()))
+    }
+}
+
+impl Ledger {
+    /// Carries out a transaction of this shard alone, and returns its stamp.
+    pub(in crate::bank) fn commit(
+        &mut self,
+        wall: u64,
+        entry: &LedgerEntry<'_>,
+        Plan { key, mut legs }: Plan,
+        events: &mut Events,
+    ) -> Stamp {
+        let (stamp, mut until) = (self.next_stamp(wall), None);
+        match (entry.kind, key, legs.first().map(|leg| leg.position)) {
+            (Kind::Open(limit), _, Some(own)) => {
+                return self.repeat_lost_opening(stamp, entry, (own, limit), events);
+            }
+            (Kind::Open(limit), ..) => legs.push(Leg::on(self.open(entry.account, limit, stamp))),
+            (Kind::Hold { seconds }, Some(OwnKey { hash, owner, .. }), Some(payer)) => {
+                // Another shard with a wrong clock may have raised the time of this one (L4).
+                let until = *until.insert(wall + seconds * NANOS_PER_SECOND);
+                let entry = Value::from_slice(entry.bytes);
+                self.reserve(NamedReservation { key: hash, owner, payer, until, is_posting: false, entry });
+                legs.remove(0);
+            }
+            (Kind::Limit(limit), _, Some(own)) => self.accounts.edit(own, |row| row.set_limit(limit)),
+            (Kind::Freeze(direction), _, Some(own)) => {
+                self.accounts.edit(own, |row| row.state = row.state.frozen(direction));
+            }
+            (Kind::Unfreeze, _, Some(own)) => self.accounts.edit(own, |row| row.state = State::Open),
+            (Kind::Close, _, Some(own)) => self.accounts.edit(own, |row| row.state = State::Closed),
+            _ => {}
+        }
+        let sets_terms = !entry.kind.needs_key();
+        let own = legs.first().filter(|_| sets_terms).map(|leg| self.accounts.get(leg.position));
+        let details = Details { until, terms: own.map(|row| (row.limit, row.state)), ..Details::default() };
+        self.take_effect((stamp, details), entry, key, &legs, events);
+        stamp
+    }
+
+    /// Opens an account, and this shard's part of `world` if it is the first one of its currency.
+    fn open(&mut self, name: &[u8], limit: Limit, stamp: Stamp) -> u32 {
+        let account = Account::from_bytes(name).expect("P4: the leader has checked the entry");
+        let world = account.world();
+        if self.accounts.find(world.as_bytes()).is_none() {
+            self.accounts.push(Row::new(world, Limit::NONE, 0));
+        }
+        self.accounts.push(Row::new(account, limit, stamp.nanos()))
+    }
+
+    /// Changes the balances, uses the key up, and adds the event to the journal.
+    pub(super) fn take_effect(
+        &mut self,
+        (stamp, details): (Stamp, Details),
+        entry: &LedgerEntry<'_>,
+        key: Option<OwnKey>,
+        legs: &[Leg],
+        events: &mut Events,
+    ) {
+        for leg in legs.iter().filter(|leg| leg.change != 0) {
+            self.accounts.add_to_balance(leg.position, leg.change);
+        }
+        if let Some(OwnKey { mut hash, contents, .. }) = key {
+            if ends_reservation(entry.kind) {
+                self.release(hash);
+                hash = end_of(hash);
+            }
+            let purpose = Purpose::of(entry.kind);
+            self.keys.push(KeyUse::new(hash, contents, purpose, stamp, self.head.position));
+        }
+        let details = Details { key: key.map(|key| short_hash(key.hash)), ..details };
+        self.emit(stamp, details, entry.bytes, legs, events);
+    }
+
+    /// The lock that a plan would get now.
+    pub(in crate::bank) fn lock_for(
+        &self,
+        block: &LedgerBlock<'_>,
+        entry: &LedgerEntry<'_>,
+        Plan { key, legs }: Plan,
+    ) -> LedgerLock {
+        let (vote, participants) = (self.stamp_at(block.wall), block.participants().collect());
+        LedgerLock { vote, participants, legs, key, entry: Value::from_slice(entry.bytes) }
+    }
+
+    /// Claims the money and the key of a lock from [`Ledger::lock_for`].
+    pub(in crate::bank) fn lock(&mut self, lock: &LedgerLock) {
+        self.raise_time(lock.vote.nanos());
+        self.claims.lock(lock.vote.nanos(), &lock.legs);
+        let Some(OwnKey { hash, .. }) = lock.key else { return };
+        match lock.entry().kind {
+            Kind::Post => self.reservations.set_posting(hash, true),
+            _ => _ = self.claims.keys.insert(hash),
+        }
+    }
+
+    /// Adds the claims of a lock from an image. Returns `false` if no log leads to this lock.
+    pub(in crate::bank) fn restore_lock(&mut self, lock: &LedgerLock) -> bool {
+        let Some(entry) = LedgerEntry::decode(&lock.entry.0).filter(LedgerEntry::is_valid) else {
+            return false;
+        };
+        let take_key = |key: OwnKey| match entry.kind {
+            Kind::Post => self.reservations.get(key.hash).is_some_and(|reservation| reservation.is_posting),
+            _ => self.keys.get(key.hash).is_none() && self.claims.keys.insert(key.hash),
+        };
+        let is_possible = (1..=self.time).contains(&lock.vote.nanos())
+            && lock.legs.iter().all(|leg| leg.position < self.accounts.len())
+            && lock.key.is_none_or(take_key);
+        if is_possible {
+            self.claims.lock(lock.vote.nanos(), &lock.legs);
+        }
+        is_possible
+    }
+
+    /// Ends a lock: with a commit if there is a stamp, and otherwise with an abort.
+    pub(in crate::bank) fn settle(&mut self, lock: &LedgerLock, stamp: Option<Stamp>, events: &mut Events) {
+        self.claims.unlock(lock.vote.nanos(), &lock.legs);
+        let entry = lock.entry();
+        if let Some(key) = lock.key {
+            self.claims.keys.remove(&key.hash);
+        }
+        match (stamp, lock.key) {
+            (Some(stamp), key) => {
+                // Otherwise this money could be spent, by the stamps, before it came (L3).
+                self.raise_time(stamp.nanos());
+                self.take_effect((stamp, Details::default()), &entry, key, &lock.legs, events);
+            }
+            (None, Some(key)) if entry.kind == Kind::Post => self.reservations.set_posting(key.hash, false),
+            (None, _) => {}
+        }
+    }
+
+    pub(super) fn reserve(&mut self, reservation: NamedReservation) {
+        self.claims.reserve(reservation.payer, reservation.transfer().amount.into());
+        self.reservations.insert(reservation);
+    }
+
+    fn release(&mut self, key: u128) -> NamedReservation {
+        let reservation = self.reservations.remove(key);
+        self.claims.reserve(reservation.payer, -i128::from(reservation.transfer().amount));
+        reservation
+    }
+
+    /// Ends reservations whose time is over at this wall time (L4).
+    pub(in crate::bank) fn end_overdue(&mut self, wall: u64, events: &mut Events) {
+        for _ in 0..MAX_ENDED {
+            let Some((_, key)) = self.reservations.first_end().filter(|(until, _)| *until <= wall) else {
+                break;
+            };
+            self.expire(wall, key, events);
+        }
+    }
+
+    /// Ends the reservation under a request's key if its time is over. [`Ledger::end_overdue`] may
+    /// have left it for a later block.
+    pub(in crate::bank) fn end_if_overdue(&mut self, wall: u64, known: &Known<'_>, events: &mut Events) {
+        if self.reservations.first_end().is_some_and(|(until, _)| until <= wall)
+            && self.reservations.get(known.key).is_some_and(|held| held.until <= wall && !held.is_posting)
+        {
+            self.expire(wall, known.key, events);
+        }
+    }
+
+    pub(super) fn expire(&mut self, wall: u64, key: u128, events: &mut Events) {
+        // Each end has a stamp of its own, and none is dated back to its deadline (L3).
+        let (reservation, stamp) = (self.release(key), self.next_stamp(wall));
+        let NamedReservation { owner, entry, .. } = reservation;
+        self.keys.push(KeyUse::new(end_of(key), 0, Purpose::Released, stamp, self.head.position));
+        let details = Details { is_expiry: true, key: Some(short_hash(key)), ..Details::default() };
+        self.emit(stamp, details, &entry.0, &[Leg::on(owner)], events);
+    }
+
+    /// Begins a restored bank at a time that all its shards share. The shards of the copy were
+    /// settled up to `backup` (J5).
+    pub(in crate::bank) fn begin_anew(&mut self, time: u64, backup: u64, events: &mut Events) {
+        self.raise_time(time);
+        let details = Details { backup: Some(backup), ..Details::default() };
+        self.emit(Stamp::new(time, ShardId(0)), details, &[], &[], events);
+    }
+
+    pub(super) fn emit(
+        &mut self,
+        stamp: Stamp,
+        details: Details,
+        entry: &[u8],
+        legs: &[Leg],
+        events: &mut Events,
+    ) {
+        let line = |&Leg { mention, position, change, .. }: &Leg| {
+            let (balance, settled) = (self.accounts.get(position).balance, self.settled(position));
+            Line { mention, position, change, balance, settled }
+        };
+        let facts = Facts { stamp, shard_time: self.time, shard_settled: self.all_settled(), details };
+        self.head = self.head.after(events.push(facts, entry, legs.iter().map(line)));
+    }
+}

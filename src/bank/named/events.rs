@@ -1,0 +1,321 @@
+//! The events of a shard: one for everything that happens to named accounts or takes a key.
+//!
+//! A transaction is one event in each participant. Events come in the order of application, which
+//! differs from that of their stamps while a transaction is in doubt. Their bytes, one after the
+//! other, are the shard's *journal*. The level of the rules fixes these bytes, and the state has
+//! their number and a running hash (J1), so every server has the same journal.
+//!
+//! ```text
+//! event   length u32, flags u8, stamp, the shard's time, its settled time, details, entry, lines,
+//!         length u32, CRC-32C u32
+//! line    mention, position of the account, change, balance, the account's settled time
+//! ```
+//!
+//! The numbers between the stamp and the entry, and those of a line, take seven bits to a byte.
+//! Times are stored as distances. The second length lets readers walk backwards.
+
+use serde::{Deserialize, Serialize};
+
+use crate::bank::command::{EntryTransfer, LedgerEntry};
+use crate::bank::varint::{self, Writer, take, take_signed};
+use crate::hash::{crc32c, sha256};
+use crate::ledger::{Account, Amount, Entry, EntryKind, Kind, Limit, Mention, NamedTransfer, Stamp, State};
+use crate::types::ShardId;
+
+/// A place between two events of a journal, with the hash of everything before it.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Anchor {
+    /// The number of bytes before the place.
+    pub position: u64,
+    /// The SHA-256 of the previous hash and the previous event. A journal begins with zeros.
+    pub hash: [u8; 32],
+}
+
+impl Anchor {
+    /// The place behind the event that follows this one.
+    #[must_use]
+    pub fn after(&self, event: &[u8]) -> Anchor {
+        let hash = sha256::of(&[&self.hash, event]);
+        Anchor { position: self.position + event.len() as u64, hash }
+    }
+
+    /// Follows the intact events with which these bytes begin, up to the first place at or behind
+    /// `limit`.
+    #[must_use]
+    pub fn follow(mut self, mut bytes: &[u8], limit: u64) -> Anchor {
+        while let Some(event) = Event::frame(bytes).filter(|_| self.position < limit) {
+            (self, bytes) = (self.after(event), &bytes[event.len()..]);
+        }
+        self
+    }
+}
+
+/// Something that has taken effect in one shard.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Event<'a> {
+    pub stamp: Stamp,
+    /// The time of the shard afterwards, and the time up to which all its accounts were settled.
+    pub shard_time: u64,
+    pub shard_settled: u64,
+    pub details: Details,
+    /// The request, with at least the transfers that concern this shard. For an expiry it is the
+    /// `HOLD`, and a restore has none.
+    pub entry: Option<LedgerEntry<'a>>,
+    lines: &'a [u8],
+    /// The whole encoded event.
+    pub bytes: &'a [u8],
+}
+
+/// The facts that only some events have.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Details {
+    /// Whether a reservation has ended because its time was over.
+    pub is_expiry: bool,
+    /// Whether a recovery has added this `POST`, whose `HOLD` is lost (R2).
+    pub has_lost_hold: bool,
+    /// The upper half of the key's hash, if this shard remembers the key.
+    pub key: Option<u64>,
+    /// The wall time at which the reservation ends, if the event makes one.
+    pub until: Option<u64>,
+    /// The limit and the state of the account afterwards, if the event sets one of them.
+    pub terms: Option<(Limit, State)>,
+    /// For a restore: the time up to which all shards of the copy were settled.
+    pub backup: Option<u64>,
+}
+
+/// The effect of an event on one account of its shard.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Line {
+    /// The first place at which the request names the account.
+    pub mention: Mention,
+    /// The position of the account in its shard.
+    pub position: u32,
+    /// The net change, which is positive for a credit.
+    pub change: i128,
+    /// The balance afterwards, in the order of application.
+    pub balance: i128,
+    /// The time up to which the account was settled afterwards.
+    pub settled: u64,
+}
+
+const LENGTH: usize = size_of::<u32>();
+/// The most bytes before the entry: the length, the flags, four times and hashes, and five numbers.
+const MAX_FACTS_BYTES: usize = LENGTH + 1 + 4 * size_of::<u64>() + 5 * varint::MAX_BYTES;
+/// The mention and the position take eight bytes at most.
+const MAX_LINE_BYTES: usize = 8 + 2 * varint::MAX_WIDE_BYTES + varint::MAX_BYTES;
+const EXPIRY: u8 = 1;
+const KEY: u8 = 2;
+const UNTIL: u8 = 4;
+const TERMS: u8 = 8;
+const BACKUP: u8 = 16;
+const LOST_HOLD: u8 = 32;
+
+impl<'a> Event<'a> {
+    /// The size of the length and the checksum with which an event ends.
+    pub const TRAILER_BYTES: usize = 2 * LENGTH;
+    /// No event is larger: its entry fits into a slot, and each of its lines takes less than 64
+    /// bytes.
+    pub const MAX_BYTES: usize = 512 * 1024;
+
+    /// The size of an event, from its first four bytes or from those of its trailer.
+    pub fn length(bytes: &[u8]) -> Option<usize> {
+        let length = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
+        (LENGTH + Event::TRAILER_BYTES..=Event::MAX_BYTES).contains(&length).then_some(length)
+    }
+
+    /// The bytes of the event with which these begin, if it is whole and has its checksum.
+    pub fn frame(bytes: &[u8]) -> Option<&[u8]> {
+        let event = bytes.get(..Event::length(bytes)?)?;
+        let (covered, checksum) = event.split_last_chunk()?;
+        (crc32c::crc32c(covered) == u32::from_le_bytes(*checksum)).then_some(event)
+    }
+
+    /// Decodes the event with which these bytes begin, if it is intact.
+    #[inline]
+    pub fn decode(bytes: &'a [u8]) -> Option<Event<'a>> {
+        let bytes = Event::frame(bytes)?;
+        let rest = &mut &bytes[LENGTH..bytes.len() - Event::TRAILER_BYTES];
+        let [flags] = take_bytes(rest)?;
+        let stamp = Stamp::new(u64::from_le_bytes(take_bytes(rest)?), ShardId(take(rest)?));
+        let shard_time = stamp.nanos().checked_add(take(rest)?)?;
+        let shard_settled = shard_time.checked_sub(take(rest)?)?;
+        let mut details = Details {
+            is_expiry: flags & EXPIRY != 0,
+            has_lost_hold: flags & LOST_HOLD != 0,
+            ..Details::default()
+        };
+        for (flag, field) in
+            [(KEY, &mut details.key), (UNTIL, &mut details.until), (BACKUP, &mut details.backup)]
+        {
+            if flags & flag != 0 {
+                *field = Some(u64::from_le_bytes(take_bytes(rest)?));
+            }
+        }
+        if flags & TERMS != 0 {
+            let limit = Limit::from_code(take(rest)?)?;
+            details.terms = Some((limit, *State::ALL.get(take::<usize>(rest)?)?));
+        }
+        let entry = if details.backup.is_none() { Some(LedgerEntry::decode(rest)?) } else { None };
+        let lines = &rest[entry.map_or(0, |entry| entry.bytes.len())..];
+        Some(Event { stamp, shard_time, shard_settled, details, entry, lines, bytes })
+    }
+
+    /// The events with which these bytes begin, up to the first one that is not intact.
+    pub fn all(mut bytes: &'a [u8]) -> impl Iterator<Item = Event<'a>> + use<'a> {
+        std::iter::from_fn(move || Event::decode(bytes).inspect(|event| bytes = &bytes[event.bytes.len()..]))
+    }
+
+    /// One line for each account of this shard that the event concerns, in the order of mentions.
+    pub fn lines(&self) -> impl Iterator<Item = Line> + use<'a> {
+        let (mut rest, time) = (self.lines, self.shard_time);
+        std::iter::from_fn(move || {
+            let rest = &mut rest;
+            let (mention, position) = (Mention(take(rest)?), take(rest)?);
+            let (change, balance) = (take_signed(rest)?, take_signed(rest)?);
+            Some(Line { mention, position, change, balance, settled: time.checked_sub(take(rest)?)? })
+        })
+    }
+
+    /// The position of each line's account, which is all that an index needs.
+    #[inline]
+    pub(crate) fn positions(&self) -> impl Iterator<Item = u32> + use<'a> {
+        let mut rest = self.lines;
+        std::iter::from_fn(move || {
+            varint::skip(&mut rest, 1)?;
+            take(&mut rest).filter(|_| varint::skip(&mut rest, 3).is_some())
+        })
+    }
+
+    /// Like [`Event::lines`], with the name of each account.
+    pub fn named_lines(&self) -> impl Iterator<Item = (&'a [u8], Line)> + use<'a> {
+        let owner = self.entry.map(|entry| (Mention::OWNER, entry.account));
+        let sides = |one: EntryTransfer<'a>| {
+            [(Mention::sender(one.place), one.from), (Mention::receiver(one.place), one.to)]
+        };
+        let others = self.entry.into_iter().flat_map(|entry| entry.transfers()).flat_map(sides);
+        let mut names = owner.into_iter().chain(others);
+        self.lines()
+            .map_while(move |line| Some((names.find(|(mention, _)| *mention == line.mention)?.1, line)))
+    }
+
+    pub fn kind(&self) -> EntryKind {
+        match self.entry.map(|entry| entry.kind) {
+            None => EntryKind::Restore,
+            Some(_) if self.details.is_expiry => EntryKind::Expire,
+            Some(Kind::Open(_)) => EntryKind::Open,
+            Some(Kind::Transfer) => EntryKind::Transfer,
+            Some(Kind::Hold { .. }) => EntryKind::Hold,
+            Some(Kind::Post) => EntryKind::Post,
+            Some(Kind::Void) => EntryKind::Void,
+            Some(Kind::Cancel) => EntryKind::Cancel,
+            Some(Kind::Limit(_)) => EntryKind::Limit,
+            Some(Kind::Freeze(_)) => EntryKind::Freeze,
+            Some(Kind::Unfreeze) => EntryKind::Unfreeze,
+            Some(Kind::Close) => EntryKind::Close,
+        }
+    }
+
+    /// The event as readers see it, with the transfers of one account or of all. `None` if no bank
+    /// writes such an event.
+    pub fn to_entry(&self, only: Option<&[u8]>) -> Option<Entry> {
+        let (kind, Details { until, terms, backup, .. }) = (self.kind(), self.details);
+        let mut entry = Entry { until, backup: backup.map(Stamp::last_of), ..Entry::new(self.stamp, kind) };
+        match kind {
+            EntryKind::Open | EntryKind::Limit => entry.limit = terms.map(|(limit, _)| limit),
+            _ => entry.state = terms.map(|(_, state)| state),
+        }
+        let Some(request) = self.entry else { return Some(entry) };
+        let account = |name| Account::from_bytes(name).ok();
+        let text = |bytes| str::from_utf8(bytes).ok().map(String::from);
+        (entry.account, entry.key) = (Some(account(request.account)?), text(request.key)?);
+        // Nobody has asked for an expiry.
+        if kind != EntryKind::Expire {
+            (entry.memo, entry.user) = (text(request.memo)?, text(request.user)?);
+            (entry.date, entry.is_forced) = (request.date, request.is_forced);
+        }
+        for one in
+            request.transfers().filter(|one| only.is_none_or(|name| one.from == name || one.to == name))
+        {
+            let (from, to) = (account(one.from)?, account(one.to)?);
+            entry.transfers.push(NamedTransfer { from, to, amount: Amount(one.amount) });
+            entry.places.push(one.place);
+        }
+        Some(entry)
+    }
+}
+
+/// The parts of an event that precede its entry.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Facts {
+    pub stamp: Stamp,
+    pub shard_time: u64,
+    pub shard_settled: u64,
+    pub details: Details,
+}
+
+/// The encoded events of one slot. The next slot uses their memory again.
+#[derive(Clone, Default, Debug)]
+pub struct Events(Vec<u8>);
+
+impl Events {
+    pub fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = Event<'_>> {
+        Event::all(&self.0)
+    }
+
+    /// Appends an event, and returns its bytes.
+    pub(super) fn push(
+        &mut self,
+        facts: Facts,
+        entry: &[u8],
+        lines: impl ExactSizeIterator<Item = Line>,
+    ) -> &[u8] {
+        let Facts { stamp, shard_time, shard_settled, details } = facts;
+        let Details { is_expiry, has_lost_hold, key, until, terms, backup } = details;
+        let (start, out) = (self.0.len(), &mut self.0);
+        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+        let fields = [(key, KEY), (until, UNTIL), (backup, BACKUP)];
+        let flags = fields.iter().map(|(field, bit)| flag(field.is_some(), *bit)).sum::<u8>();
+        Writer::append(out, MAX_FACTS_BYTES + entry.len() + lines.len() * MAX_LINE_BYTES, |out| {
+            out.bytes(&[0; LENGTH]);
+            out.bytes(&[flags
+                | flag(is_expiry, EXPIRY)
+                | flag(has_lost_hold, LOST_HOLD)
+                | flag(terms.is_some(), TERMS)]);
+            out.bytes(&stamp.nanos().to_le_bytes());
+            out.number(stamp.shard().0);
+            out.number(shard_time - stamp.nanos());
+            out.number(shard_time - shard_settled);
+            fields.iter().filter_map(|(field, _)| *field).for_each(|n| out.bytes(&n.to_le_bytes()));
+            if let Some((limit, state)) = terms {
+                out.number(limit.code());
+                out.number(state as u8);
+            }
+            out.bytes(entry);
+            for Line { mention, position, change, balance, settled } in lines {
+                out.number(mention.0);
+                out.number(position);
+                out.signed(change);
+                out.signed(balance);
+                out.number(shard_time - settled);
+            }
+        });
+        let length = ((out.len() - start + Event::TRAILER_BYTES) as u32).to_le_bytes();
+        out[start..][..LENGTH].copy_from_slice(&length);
+        out.extend_from_slice(&length);
+        let checksum = crc32c::crc32c(&out[start..]);
+        out.extend_from_slice(&checksum.to_le_bytes());
+        &out[start..]
+    }
+
+    pub(in crate::bank) fn clear(&mut self) {
+        self.0.clear();
+    }
+}
+
+fn take_bytes<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+    rest.split_off(..N)?.try_into().ok()
+}

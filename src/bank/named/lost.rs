@@ -1,0 +1,171 @@
+//! Gives a shard its sides of transactions that it has lost, and that other shards have kept (R2).
+//!
+//! These transactions have happened, so no limit or freeze stops them. They keep their stamps.
+
+use std::collections::BTreeMap;
+
+use super::accounts::Opening;
+use super::events::{Details, Events};
+use super::keys::{KeyUse, LOST_HOLD, Purpose, contents_of, end_of, hash_key, short_hash};
+use super::plan::{OwnKey, Plan};
+use super::{Ledger, Leg, NamedReservation};
+use crate::bank::command::{self, LedgerEntry};
+use crate::ledger::{Account, Kind, Limit, Mention, Request, Stamp, State, home_of_name};
+use crate::types::Value;
+
+/// Why a shard cannot take a lost side.
+pub(crate) enum Unadoptable {
+    /// The state has something that cannot precede the transaction.
+    Contradicted,
+    /// This account would have a balance beyond 64 bits.
+    Overflow(Account),
+}
+
+/// The encoded entry of a request without transfers.
+fn encode(request: &Request, user: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    command::put_entry(&mut bytes, request, &String::from_utf8_lossy(user), |_| false);
+    bytes
+}
+
+impl Ledger {
+    /// Keeps the shard unsettled beyond its present time, or ends that. The lost sides lie there.
+    pub(in crate::bank) fn await_lost(&mut self, awaits: bool) {
+        self.claims.lost_vote = awaits.then_some(self.time + 1);
+    }
+
+    fn is_home(&self, name: &[u8]) -> bool {
+        home_of_name(&self.placement, name) == Some(self.shard)
+    }
+
+    /// Opens the accounts of an entry whose opening was lost, with the limit 0, and returns them.
+    /// `is_taken` says whether a lost transaction has a stamp.
+    pub(in crate::bank) fn open_lost(
+        &mut self,
+        entry: &LedgerEntry<'_>,
+        earliest: u64,
+        is_taken: impl Fn(Stamp) -> bool,
+        events: &mut Events,
+    ) -> Vec<Account> {
+        let mut opened = Vec::new();
+        for name in [entry.account].into_iter().chain(entry.transfers().flat_map(|one| [one.from, one.to])) {
+            if !self.is_home(name) || self.accounts.find(name).is_some() {
+                continue;
+            }
+            self.raise_time(earliest);
+            while is_taken(self.stamp_at(0)) {
+                self.time += 1;
+            }
+            let account = Account::from_bytes(name).expect("J1: a verified event");
+            let bytes = encode(&Request::open(&account, Limit::ZERO), b"");
+            let opening = LedgerEntry::decode(&bytes).expect("it was just encoded");
+            self.commit(0, &opening, Plan { key: None, legs: Default::default() }, events);
+            self.accounts.edit(self.accounts.len() - 1, |row| row.opening = Opening::LOST);
+            opened.push(account);
+        }
+        opened
+    }
+
+    /// Gives such an account the limit of a repeated `OPEN`, as a `LIMIT` would. Returns the stamp
+    /// of the opening, which further repetitions get, too.
+    #[cold]
+    pub(super) fn repeat_lost_opening(
+        &mut self,
+        stamp: Stamp,
+        entry: &LedgerEntry<'_>,
+        (position, limit): (u32, Limit),
+        events: &mut Events,
+    ) -> Stamp {
+        self.accounts.edit(position, |row| (row.limit, row.opening) = (limit, Opening::with(limit)));
+        let request = Request { kind: Kind::Limit(limit), ..entry.to_request() };
+        let info = self.info(position);
+        let details = Details { terms: Some((limit, info.state)), ..Details::default() };
+        self.emit(stamp, details, &encode(&request, entry.user), &[Leg::on(position)], events);
+        info.opened
+    }
+
+    /// Lets every later request under the key of a partial transaction find a different one (R4).
+    /// The event gets a stamp from the time `after` on.
+    pub(in crate::bank) fn block_key(
+        &mut self,
+        partial: &LedgerEntry<'_>,
+        memo: &str,
+        after: u64,
+        events: &mut Events,
+    ) {
+        let hash = hash_key(partial.account, partial.key);
+        if self.reservations.get(hash).is_some() {
+            self.expire(after, hash, events);
+        }
+        let owner = self.accounts.find(partial.account).expect("R2: lost accounts are opened first");
+        let request = Request::cancel(&String::from_utf8_lossy(partial.key), &self.accounts.get(owner).name);
+        let stamp = self.next_stamp(after);
+        self.keys.push(KeyUse::new(hash, 0, Purpose::Other, stamp, self.head.position));
+        let details = Details { key: Some(short_hash(hash)), ..Details::default() };
+        self.emit(stamp, details, &encode(&request.memo(memo).force(), b""), &[Leg::on(owner)], events);
+    }
+
+    /// The net changes of this shard's accounts. `world` has its part beside the other account.
+    fn lost_legs(&self, entry: &LedgerEntry<'_>) -> Vec<Leg> {
+        let mut legs: BTreeMap<u32, Leg> = BTreeMap::new();
+        for one in entry.transfers().filter(|one| self.is_home(one.from) || self.is_home(one.to)) {
+            let sides =
+                [(one.from, Mention::sender(one.place), -1), (one.to, Mention::receiver(one.place), 1)];
+            for (name, mention, sign) in sides {
+                let Some(position) = self.accounts.find(name) else { continue };
+                legs.entry(position).or_insert(Leg { mention, ..Leg::on(position) }).change +=
+                    sign * i128::from(one.amount);
+            }
+        }
+        let mut legs: Vec<Leg> = legs.into_values().collect();
+        legs.sort_unstable_by_key(|leg| leg.mention);
+        legs
+    }
+
+    /// Applies a lost side whose accounts are open, or changes nothing.
+    pub(in crate::bank) fn adopt(
+        &mut self,
+        stamp: Stamp,
+        entry: &LedgerEntry<'_>,
+        events: &mut Events,
+    ) -> Result<(), Unadoptable> {
+        let owner = self.accounts.find(entry.account);
+        // A single transfer that another shard has kept has its other account there.
+        let (hash, contents) = (hash_key(entry.account, entry.key), contents_of(entry, None));
+        let key = owner.map(|owner| OwnKey { hash, contents, owner });
+        let used = key.map(|key| if entry.kind == Kind::Post { end_of(key.hash) } else { key.hash });
+        let is_taken = |hash| self.keys.get(hash).is_some() || self.claims.keys.contains(&hash);
+        if stamp.nanos() <= self.all_settled() || used.is_some_and(is_taken) {
+            return Err(Unadoptable::Contradicted);
+        }
+        let legs = self.lost_legs(entry);
+        for leg in &legs {
+            let row = self.accounts.get(leg.position);
+            if row.state == State::Closed {
+                return Err(Unadoptable::Contradicted);
+            }
+            if !row.name.is_world() && i64::try_from(row.balance + leg.change).is_err() {
+                return Err(Unadoptable::Overflow(row.name.clone()));
+            }
+        }
+        let mut details = Details::default();
+        if let Some(OwnKey { hash, owner, .. }) =
+            key.filter(|key| entry.kind == Kind::Post && self.reservations.get(key.hash).is_none())
+        {
+            details.has_lost_hold = true;
+            let entry = Value::from_slice(entry.bytes);
+            self.reserve(NamedReservation {
+                key: hash,
+                owner,
+                payer: owner,
+                until: 0,
+                is_posting: false,
+                entry,
+            });
+            self.keys.push(KeyUse::new(hash, LOST_HOLD, Purpose::Reserved, stamp, self.head.position));
+        }
+        self.raise_time(stamp.nanos());
+        self.take_effect((stamp, details), entry, key, &legs, events);
+        Ok(())
+    }
+}

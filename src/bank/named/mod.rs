@@ -1,0 +1,223 @@
+//! The named accounts of one shard, with their keys, their reservations and the shard's time.
+//!
+//! Transactions of named accounts use the sessions, registers, locks and recovery of all others.
+//! `apply` decides whether one is new, and then takes these steps with the [`Ledger`]:
+//!
+//! 1. [`Ledger::plan`] (`plan.rs`) looks at the key, and turns the transfers into *legs*, the net
+//!    change of each account. It checks them against freezing, limits and the size of a balance.
+//! 2. [`Ledger::commit`] (`commit.rs`) carries the plan out if no other shard takes part. Otherwise
+//!    [`Ledger::lock`] claims the money, and [`Ledger::settle`] applies the outcome.
+//! 3. Whatever takes effect gets a stamp, and becomes an event of the journal (`events.rs`).
+//!
+//! Invariants kept here: **L1** limits, **L2** conserved currencies, **L3** stamps, **L5** keys,
+//! and the part of **L6** that concerns one shard.
+//!
+//! `world` of a currency has a part in each shard that has an account of that currency. The part is
+//! an account like the others, and a transfer uses the one beside its other account. A single
+//! account would make one shard take part in every deposit of the bank.
+
+mod accounts;
+mod by_name;
+mod claims;
+mod commit;
+mod events;
+mod keys;
+mod look_ahead;
+mod lost;
+mod plan;
+mod recent_keys;
+mod reservations;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+pub(super) use accounts::rows_share;
+pub use accounts::{Row, Rows};
+pub(super) use commit::LedgerLock;
+pub use events::{Anchor, Details, Event, Events, Line};
+pub(super) use keys::KeyUse;
+pub(crate) use keys::index_hashes;
+pub use keys::{Finding, index_hash};
+pub(super) use look_ahead::Known;
+pub(crate) use lost::Unadoptable;
+pub(super) use plan::{Leg, Refusal};
+pub(super) use reservations::NamedReservation;
+
+use crate::bank::ImageError;
+use crate::bank::part::{Part, StateTable};
+use crate::config::Placement;
+use crate::ledger::{Account, AccountInfo, Stamp};
+use crate::types::ShardId;
+use accounts::Accounts;
+use claims::Claims;
+use recent_keys::RecentKeys;
+use reservations::Reservations;
+
+/// The named accounts of one shard. See the module documentation.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Ledger {
+    placement: Placement,
+    shard: ShardId,
+    /// The nanoseconds of the latest stamp that this shard has issued or committed (L3).
+    time: u64,
+    /// The end of the journal (J1).
+    head: Anchor,
+    /// The position in the journal before which the uses of keys are only in the index (J3).
+    forgotten: u64,
+    accounts: Accounts,
+    keys: RecentKeys,
+    reservations: Reservations,
+    /// Follows from the locks and the reservations.
+    claims: Claims,
+}
+
+impl Ledger {
+    pub(super) fn new(placement: Placement, shard: ShardId) -> Ledger {
+        let (head, accounts, keys, reservations, claims) = Default::default();
+        Ledger { placement, shard, time: 0, head, forgotten: 0, accounts, keys, reservations, claims }
+    }
+
+    /// The time of the shard, in nanoseconds since 1970. Every later stamp is above it.
+    pub fn time(&self) -> u64 {
+        self.time
+    }
+
+    /// The end of the shard's journal.
+    pub fn head(&self) -> Anchor {
+        self.head
+    }
+
+    /// The position in the journal before which the state remembers no use of a key.
+    pub fn forgotten(&self) -> u64 {
+        self.forgotten
+    }
+
+    /// Leaves the keys of the events before this position to the index (J3).
+    pub(super) fn forget_keys(&mut self, position: u64) {
+        self.forgotten = self.forgotten.max(position.min(self.head.position));
+        self.keys.forget(self.forgotten);
+    }
+
+    /// All accounts and parts of `world` by position. A clone shares their memory.
+    pub fn rows(&self) -> &Rows {
+        self.accounts.rows()
+    }
+
+    /// The number of accounts that were opened here, the closed ones included.
+    pub fn opened_accounts(&self) -> u64 {
+        self.accounts.opened()
+    }
+
+    /// The number of recent keys in the state. One with a reservation that has ended counts twice.
+    pub fn remembered_keys(&self) -> usize {
+        self.keys.len() + self.claims.keys.len()
+    }
+
+    pub fn open_reservations(&self) -> usize {
+        self.reservations.table().len()
+    }
+
+    /// The earliest wall time at which a reservation ends.
+    pub(crate) fn next_deadline(&self) -> Option<u64> {
+        self.reservations.first_end().map(|(until, _)| until)
+    }
+
+    /// The position of an account in this shard, which never changes.
+    pub(crate) fn position(&self, account: &Account) -> Option<u32> {
+        self.accounts.find(account.as_bytes())
+    }
+
+    /// An account of this shard, or this shard's part of `world`. Undecided transactions have not
+    /// changed it yet.
+    pub fn account(&self, account: &Account) -> Option<AccountInfo> {
+        self.position(account).map(|position| self.info(position))
+    }
+
+    /// All accounts and parts of `world`, in the order of their opening.
+    pub fn accounts(&self) -> impl Iterator<Item = (&Account, AccountInfo)> {
+        (0..self.accounts.len()).map(|position| (&self.accounts.get(position).name, self.info(position)))
+    }
+
+    /// The sum of the balances of each currency, `world` included. Over all shards it is zero,
+    /// apart from outcomes that only some of them have applied (L2). This visits every account.
+    pub fn sums(&self) -> BTreeMap<&str, i128> {
+        let mut sums = BTreeMap::new();
+        self.accounts().for_each(|(name, info)| *sums.entry(name.currency()).or_default() += info.balance);
+        sums
+    }
+
+    pub(crate) fn info(&self, position: u32) -> AccountInfo {
+        let Row { ref name, balance, limit, state, opened, .. } = *self.accounts.get(position);
+        let opened = if name.is_world() { Stamp::ZERO } else { Stamp::new(opened, self.shard) };
+        AccountInfo { balance, reserved: self.claims.of(position).reserved, limit, state, opened }
+    }
+
+    /// The number of undecided transactions that lock an account.
+    pub(super) fn locks_on(&self, position: u32) -> u32 {
+        self.claims.of(position).locks
+    }
+
+    /// The time up to which an account is *settled*: the shard's time has reached it, and no lock
+    /// on the account has a vote at or before it. No transaction of the account can get such a
+    /// stamp any more.
+    pub(crate) fn settled(&self, position: u32) -> u64 {
+        self.claims.first_vote_on(position).map_or(self.time, |vote| vote - 1)
+    }
+
+    /// The time up to which all accounts of the shard are settled.
+    pub fn all_settled(&self) -> u64 {
+        self.claims.first_vote().map_or(self.time, |vote| vote - 1)
+    }
+
+    /// The stamp that the next vote or event gets at this wall time (L3).
+    fn stamp_at(&self, wall: u64) -> Stamp {
+        Stamp::new(wall.max(self.time + 1), self.shard)
+    }
+
+    /// Issues that stamp.
+    fn next_stamp(&mut self, wall: u64) -> Stamp {
+        let stamp = self.stamp_at(wall);
+        self.time = stamp.nanos();
+        stamp
+    }
+
+    /// Lets no later stamp be at or before this time.
+    pub(super) fn raise_time(&mut self, time: u64) {
+        self.time = self.time.max(time);
+    }
+
+    /// The tables in the order of an image. All of them precede the locks.
+    pub(super) fn tables(&self) -> [&dyn StateTable; 3] {
+        [self.accounts.rows(), self.keys.table(), self.reservations.table()]
+    }
+
+    pub(super) fn head_part(&self) -> Option<Part> {
+        (self.time > 0).then_some(Part::LedgerHead {
+            time: self.time,
+            head: self.head,
+            forgotten: self.forgotten,
+        })
+    }
+
+    /// Reads a part of an image, if it concerns named accounts and is no lock.
+    pub(super) fn restore(&mut self, part: &Part) -> Result<(), ImageError> {
+        match part {
+            Part::LedgerHead { time, head, forgotten } => {
+                (self.time, self.head, self.forgotten) = (*time, *head, *forgotten)
+            }
+            Part::NamedAccounts(first, rows) => self.accounts.restore(*first, rows)?,
+            Part::LastingKeys(keys) => self.keys.restore(keys)?,
+            Part::NamedReservations(all) => {
+                for reservation in all {
+                    if !reservation.is_possible(self.accounts.len()) {
+                        return Err(ImageError::Impossible("a reservation does not fit its accounts"));
+                    }
+                    self.reserve(reservation.clone());
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,329 @@
+//! Decides what a transaction would do to the named accounts of this shard, and whether it may.
+//! Nothing here changes the state.
+//!
+//! The key comes first, so a repetition gets its first stamp even if an account was frozen or
+//! closed since. Of several causes against a transaction, the first in the order of [`Cause`]
+//! counts.
+
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+use super::Ledger;
+use super::accounts::Opening;
+use super::keys::{Earlier, Finding, Purpose, contents_of, end_of, ends_reservation};
+use super::look_ahead::Known;
+use crate::bank::command::{EntryTransfer, LedgerBlock, LedgerEntry};
+use crate::ledger::{Cause, Decline, Direction, Kind, Limit, Mention, Stamp, State, bucket_of, is_world};
+
+/// Why a transaction changes nothing.
+pub(crate) enum Refusal {
+    /// The same request took effect before, with this stamp.
+    Repeated(Stamp),
+    /// An undecided transaction has the same key, or nobody can tell yet whether the key is used.
+    Pending,
+    /// Undecided transactions are in the way.
+    Contended,
+    Declined(Decline),
+}
+
+impl<T: Into<Decline>> From<T> for Refusal {
+    fn from(decline: T) -> Refusal {
+        Refusal::Declined(decline.into())
+    }
+}
+
+/// The net effect of a transaction on one account of this shard.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Leg {
+    /// Positive for a credit, negative for a debit.
+    pub(super) change: i128,
+    /// The size of the reservation that the transaction spends on this account.
+    pub(super) reserved: u64,
+    pub position: u32,
+    /// The first place at which the request names the account.
+    pub(super) mention: Mention,
+}
+
+impl Leg {
+    /// A leg that moves no money.
+    pub(super) fn on(position: u32) -> Leg {
+        Leg { change: 0, reserved: 0, position, mention: Mention::OWNER }
+    }
+
+    /// The part of a debit that no reservation covers.
+    pub(super) fn unreserved_debit(&self) -> i128 {
+        (-self.change - i128::from(self.reserved)).max(0)
+    }
+}
+
+/// A key that this shard remembers.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub(crate) struct OwnKey {
+    pub hash: u128,
+    /// The [contents](contents_of) of the request.
+    pub contents: u128,
+    /// The position of its account.
+    pub owner: u32,
+}
+
+/// The effect of a transaction that may take place.
+pub(crate) struct Plan {
+    pub(super) key: Option<OwnKey>,
+    /// A new account has none. A reservation has that of its payer, then that of
+    /// its owner.
+    pub(super) legs: SmallVec<[Leg; 2]>,
+}
+
+/// An entry that is being planned.
+struct Planning<'a> {
+    ledger: &'a Ledger,
+    block: &'a LedgerBlock<'a>,
+    entry: &'a LedgerEntry<'a>,
+    known: &'a Known<'a>,
+    finding: &'a Finding,
+    /// Whether an undecided transaction keeps all others away from its accounts.
+    excludes: bool,
+}
+
+impl Ledger {
+    /// Returns the effect of an entry, if it may take place.
+    pub(in crate::bank) fn plan(
+        &self,
+        block: &LedgerBlock<'_>,
+        entry: &LedgerEntry<'_>,
+        (known, finding): (&Known<'_>, &Finding),
+        excludes: bool,
+    ) -> Result<Plan, Refusal> {
+        let planning = Planning { ledger: self, block, entry, known, finding, excludes };
+        if let Kind::Open(limit) = entry.kind {
+            return planning.open(limit).map(|leg| Plan { key: None, legs: leg.into_iter().collect() });
+        }
+        let owner = planning.position(entry.account, entry.account, Mention::OWNER)?;
+        let key = owner.filter(|_| !entry.key.is_empty()).map(|owner| planning.key(owner));
+        let spent = key.map(|key| planning.check_key(key)).transpose()?.flatten();
+        let legs = match (entry.kind, owner) {
+            (Kind::Transfer | Kind::Post, _) => planning.pay(spent)?,
+            (_, None) => return Err(Cause::UnknownAccount.into()),
+            (Kind::Hold { .. }, Some(owner)) => {
+                planning.hold().map(|payer| [Leg::on(payer), Leg::on(owner)].into())?
+            }
+            (Kind::Void, Some(owner)) => [Leg::on(owner)].into_iter().collect(),
+            (_, Some(owner)) => [planning.change(owner)?].into_iter().collect(),
+        };
+        Ok(Plan { key, legs })
+    }
+}
+
+impl Planning<'_> {
+    /// The position of an account, or `None` if it is in another participant. `world` has its part
+    /// beside the `other` account of the transfer.
+    #[inline]
+    fn position(&self, name: &[u8], other: &[u8], mention: Mention) -> Result<Option<u32>, Decline> {
+        // Only `world` is also in shards that are not its home.
+        let known = self.known.accounts.iter().find(|(known, _)| std::ptr::eq(*known, name));
+        match known.and_then(|(_, position)| *position).filter(|_| !is_world(name)) {
+            None => self.search(name, other, mention),
+            position => Ok(position),
+        }
+    }
+
+    /// Like [`Planning::position`], for an account that was not found ahead.
+    fn search(&self, name: &[u8], other: &[u8], mention: Mention) -> Result<Option<u32>, Decline> {
+        let Ledger { placement, shard, accounts, .. } = self.ledger;
+        let unknown = Decline { cause: Cause::UnknownAccount, mention };
+        let home = placement.home_of_bucket(|| bucket_of(if is_world(name) { other } else { name }));
+        if home != *shard {
+            return if self.block.includes(home) { Ok(None) } else { Err(unknown) };
+        }
+        accounts.find(name).map(Some).ok_or(unknown)
+    }
+
+    /// The key of the entry, whose owner is at this position.
+    #[inline]
+    fn key(&self, owner: u32) -> OwnKey {
+        let (other, _) = self.known.accounts[1];
+        let other = self.position(other, self.entry.account, Mention::OWNER).ok().flatten();
+        OwnKey { hash: self.known.key, contents: contents_of(self.entry, other), owner }
+    }
+
+    /// Returns the leg of the account if a recovery has opened it again.
+    fn open(&self, limit: Limit) -> Result<Option<Leg>, Refusal> {
+        let Ledger { accounts, shard, .. } = self.ledger;
+        match self.position(self.entry.account, self.entry.account, Mention::OWNER) {
+            Ok(Some(position)) if accounts.get(position).opening.is_repeated_by(limit) => {
+                Err(Refusal::Repeated(Stamp::new(accounts.get(position).opened, *shard)))
+            }
+            Ok(Some(position)) if accounts.get(position).opening == Opening::LOST => {
+                self.change(position).map(Some)
+            }
+            Ok(Some(_)) => Err(Cause::Exists.into()),
+            _ if self.ledger.placement.home_of_bucket(|| bucket_of(self.entry.account)) != *shard => {
+                Err(Cause::UnknownAccount.into())
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Checks that the request may use its key (L5). Returns the leg of the reservation that the
+    /// request ends, if it is one that does.
+    fn check_key(&self, OwnKey { hash: key, contents, .. }: OwnKey) -> Result<Option<Leg>, Refusal> {
+        let Planning { ledger, block, entry, finding, .. } = self;
+        // The client of an undecided transaction may know its outcome already (T3).
+        if ledger.claims.keys.contains(&key) {
+            return Err(Refusal::Pending);
+        }
+        // The state has the latest uses. It may lack one that has moved to the index after the
+        // leader's search (J3).
+        let is_certain = block.searched >= ledger.forgotten && !finding.is_uncertain();
+        let earlier = |key, found: Option<Earlier>| match ledger.keys.get(key) {
+            Some(recent) => Ok(Some(recent.earlier(entry.kind, contents))),
+            None if is_certain => Ok(found),
+            None => Err(Refusal::Pending),
+        };
+        let ((first, end), ends_reservation) = (finding.uses(), ends_reservation(entry.kind));
+        let Some(first) = earlier(key, first)? else {
+            return if ends_reservation { Err(Cause::NotReserved.into()) } else { Ok(None) };
+        };
+        if !ends_reservation || first.purpose != Purpose::Reserved {
+            return Err(self.compare(first));
+        }
+        let Some(reservation) = ledger.reservations.get(key) else {
+            return Err(earlier(end_of(key), end)?.map_or(Refusal::Pending, |end| self.compare(end)));
+        };
+        if reservation.is_posting {
+            return Err(Refusal::Pending);
+        }
+        let held = reservation.transfer();
+        let is_covered = |posted: EntryTransfer<'_>| {
+            (posted.place, posted.from, posted.to) == (0, held.from, held.to) && posted.amount <= held.amount
+        };
+        if !self.entry.transfers().take(1).all(is_covered) {
+            return Err(Cause::KeyReused.into());
+        }
+        Ok(Some(Leg { reserved: held.amount, mention: Mention::sender(0), ..Leg::on(reservation.payer) }))
+    }
+
+    /// The answer to a request that finds an earlier use of its key.
+    fn compare(&self, earlier: Earlier) -> Refusal {
+        match (earlier.purpose, self.entry.kind) {
+            (Purpose::Released, Kind::Void) => Refusal::Repeated(earlier.stamp),
+            (Purpose::Released, _) => Cause::NotReserved.into(),
+            _ if earlier.is_same => Refusal::Repeated(earlier.stamp),
+            (Purpose::Cancelled, _) => Cause::Cancelled.into(),
+            _ => Cause::KeyReused.into(),
+        }
+    }
+
+    /// The legs of all transfers. `spent` is the leg of the reservation that the first one spends.
+    fn pay(&self, spent: Option<Leg>) -> Result<SmallVec<[Leg; 2]>, Refusal> {
+        let (mut legs, mut first) = (SmallVec::<[Leg; 2]>::new(), None::<Decline>);
+        spent.into_iter().for_each(|leg| legs.push(leg));
+        for transfer in self.entry.transfers() {
+            // Each transfer counts for itself, or a frozen account could serve as a corridor (L6).
+            for direction in [Direction::Out, Direction::In] {
+                match self.leg(&transfer, direction) {
+                    Ok(leg) => leg.into_iter().for_each(|leg| legs.push(leg)),
+                    Err(decline) => first = Some(first.map_or(decline, |first| first.min(decline))),
+                }
+            }
+        }
+        first.map_or(Ok(()), Err)?;
+        if spent.is_some() || self.entry.is_list() {
+            net(&mut legs);
+        }
+        self.check(&legs).map(|()| legs)
+    }
+
+    /// One side of a transfer, if that is in this shard.
+    #[inline(always)]
+    fn leg(&self, transfer: &EntryTransfer<'_>, direction: Direction) -> Result<Option<Leg>, Decline> {
+        let EntryTransfer { place, from, to, amount } = *transfer;
+        let (sender, receiver) = ((from, Mention::sender(place)), (to, Mention::receiver(place)));
+        let (((name, mention), other), change) = match direction {
+            Direction::Out => ((sender, receiver), -i128::from(amount)),
+            _ => ((receiver, sender), i128::from(amount)),
+        };
+        // A part of `world` is missing only if the other account is.
+        let blamed = if is_world(name) { other.1 } else { mention };
+        let Some(position) = self.position(name, other.0, blamed)? else { return Ok(None) };
+        match self.ledger.accounts.get(position).state {
+            State::Closed => Err(Decline { cause: Cause::Closed, mention }),
+            state if state.stops(direction) && !self.entry.is_forced => {
+                Err(Decline { cause: Cause::Frozen, mention })
+            }
+            _ => Ok(Some(Leg { change, reserved: 0, position, mention })),
+        }
+    }
+
+    /// The position of the account that pays. A reservation is checked like a debit, and does not
+    /// look at the receiver.
+    fn hold(&self) -> Result<u32, Refusal> {
+        let transfer = self.entry.transfers().next().expect("P4: the leader has checked the entry");
+        let debit = self.leg(&transfer, Direction::Out)?.ok_or(Cause::UnknownAccount)?;
+        self.check(&[debit]).map(|()| debit.position)
+    }
+
+    /// Checks a request that changes the account itself, or only takes its key.
+    fn change(&self, position: u32) -> Result<Leg, Refusal> {
+        let (row, claim) = (self.ledger.accounts.get(position), self.ledger.claims.of(position));
+        match self.entry.kind {
+            Kind::Cancel => Ok(Leg::on(position)),
+            _ if row.state == State::Closed => Err(Cause::Closed.into()),
+            Kind::Close if claim.locks > 0 => Err(Refusal::Contended),
+            Kind::Close if row.balance != 0 || claim.reserved > 0 => Err(Cause::NotEmpty.into()),
+            _ => Ok(Leg::on(position)),
+        }
+    }
+
+    /// Checks that the accounts allow these legs, whatever becomes of their locks and reservations
+    /// (L1). An outcome cannot be refused.
+    fn check(&self, legs: &[Leg]) -> Result<(), Refusal> {
+        let (mut first, mut is_contended) = (None::<Decline>, false);
+        for leg in legs {
+            let (row, claim) = (self.ledger.accounts.get(leg.position), self.ledger.claims.of(leg.position));
+            if row.name.is_world() {
+                continue;
+            }
+            let limit = if self.entry.is_forced { Limit::NONE } else { row.limit };
+            let available = row.balance - claim.reserved;
+            let at_worst = obstacle(leg, limit, available - claim.debits, row.balance + claim.credits);
+            is_contended |= at_worst.is_some() || self.excludes && claim.locks > 0;
+            let best_available = available + claim.credits + claim.releases;
+            let least_balance = row.balance - claim.debits - if claim.locks > 0 { claim.reserved } else { 0 };
+            if let Some(cause) = at_worst.and(obstacle(leg, limit, best_available, least_balance)) {
+                let decline = Decline { cause, mention: leg.mention };
+                first = Some(first.map_or(decline, |first| first.min(decline)));
+            }
+        }
+        first.map_or(Ok(()), Err)?;
+        if is_contended { Err(Refusal::Contended) } else { Ok(()) }
+    }
+}
+
+/// Leaves one leg for each account, in the order of their first mentions.
+fn net(legs: &mut SmallVec<[Leg; 2]>) {
+    legs.sort_unstable_by_key(|leg| (leg.position, leg.mention));
+    legs.dedup_by(|next, sum| {
+        let is_same = next.position == sum.position;
+        if is_same {
+            (sum.change, sum.reserved) = (sum.change + next.change, sum.reserved + next.reserved);
+        }
+        is_same
+    });
+    legs.sort_unstable_by_key(|leg| leg.mention);
+}
+
+/// Why an account with this much available cannot give a debit, or one with this balance cannot
+/// take a credit. Reserved money is spent whatever the limit is.
+fn obstacle(leg: &Leg, limit: Limit, available: i128, balance: i128) -> Option<Cause> {
+    let debit = leg.unreserved_debit();
+    let left = available - debit;
+    if debit > 0 && limit.amount().is_some_and(|limit| left < -i128::from(limit.0)) {
+        Some(Cause::Insufficient)
+    } else if debit > 0 && left < i64::MIN.into() || leg.change > 0 && balance + leg.change > i64::MAX.into()
+    {
+        Some(Cause::Overflow)
+    } else {
+        None
+    }
+}

@@ -1,0 +1,293 @@
+//! Keeps the recent uses of keys (J3), oldest first, with an index by their hashes.
+//!
+//! Uses come and go in the order of their events, so adding one writes behind the last, and
+//! forgetting drops chunks from the front. A snapshot shares the full chunks. The index follows
+//! from the uses, and is part of no digest and no image.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use super::keys::KeyUse;
+use crate::bank::ImageError;
+use crate::bank::digest::Shares;
+use crate::bank::part::{Part, StateTable};
+use crate::bank::prefetch::prefetch;
+
+/// The number of uses in a chunk, and in a part of an image.
+const CHUNK: usize = 512;
+/// The number of uses that a bucket lists.
+const PLACES: usize = 7;
+/// The index is built again when its buckets have more uses on average, or fewer than a quarter.
+const MAX_LOAD: usize = 3;
+/// Building it requests the buckets of so many keys ahead.
+const PREFETCHED: usize = 16;
+
+/// The uses in order. Each has a *number*, which no other one has had.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Uses {
+    full: VecDeque<Arc<Vec<KeyUse>>>,
+    /// The uses behind the full chunks.
+    open: Vec<KeyUse>,
+    /// The number of the oldest one. Its chunk may begin with forgotten ones.
+    first: u64,
+    len: usize,
+    shares: Shares,
+}
+
+impl Uses {
+    /// The use that has so many older ones.
+    #[inline]
+    fn get(&self, age: usize) -> &KeyUse {
+        let place = self.first as usize % CHUNK + age;
+        &self.full.get(place / CHUNK).map_or(&self.open, |chunk| chunk)[place % CHUNK]
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &KeyUse> {
+        (0..self.len).map(|age| self.get(age))
+    }
+
+    #[inline]
+    fn push(&mut self, used: KeyUse) {
+        self.shares.add(used.share());
+        self.open.push(used);
+        self.len += 1;
+        if self.open.len() == CHUNK {
+            self.full.push_back(Arc::new(std::mem::replace(&mut self.open, Vec::with_capacity(CHUNK))));
+        }
+    }
+
+    /// Drops the oldest uses, but not their shares.
+    fn skip(&mut self, count: usize) {
+        self.full.drain(..(self.first as usize % CHUNK + count) / CHUNK);
+        self.first += count as u64;
+        self.len -= count;
+    }
+
+    /// How many older uses there are than the one whose number ends with these bits, if that is
+    /// still remembered.
+    #[inline]
+    fn age(&self, number: u32) -> Option<usize> {
+        Some(number.wrapping_sub(self.first as u32) as usize).filter(|age| *age < self.len)
+    }
+}
+
+/// One cache line of the index. A place is free once its use is forgotten, so forgetting costs
+/// nothing here.
+#[derive(Clone, Copy, Debug)]
+#[repr(align(64))]
+struct Bucket {
+    /// The lowest bits of each key's hash, and of the number of its use.
+    tags: [u32; PLACES],
+    numbers: [u32; PLACES],
+    /// The number of the latest use that found no place.
+    spilled: u32,
+}
+
+#[derive(Clone, Default, Debug)]
+pub(super) struct RecentKeys {
+    uses: Uses,
+    /// Their number is 0 or a power of two.
+    buckets: Vec<Bucket>,
+    /// The numbers of the uses that found no place. The hash is no secret, so a client can choose
+    /// keys that all belong to one bucket.
+    spilled: BTreeMap<u128, u64>,
+}
+
+/// Numbers and the ends of chunks depend on where a server began, and do not count.
+impl PartialEq for RecentKeys {
+    fn eq(&self, other: &RecentKeys) -> bool {
+        self.uses.iter().eq(other.uses.iter())
+    }
+}
+
+impl Eq for RecentKeys {}
+
+impl Hash for RecentKeys {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.uses.len.hash(state);
+        self.uses.iter().for_each(|used| used.hash(state));
+    }
+}
+
+impl RecentKeys {
+    pub(super) fn len(&self) -> usize {
+        self.uses.len
+    }
+
+    pub(super) fn table(&self) -> &Uses {
+        &self.uses
+    }
+
+    #[inline]
+    fn place_of(&self, key: u128) -> usize {
+        (key >> u64::BITS) as usize & self.buckets.len().wrapping_sub(1)
+    }
+
+    /// Requests the memory that finding or adding this key will need.
+    #[inline]
+    pub(super) fn prefetch(&self, key: u128) {
+        prefetch(self.buckets.as_ptr().wrapping_add(self.place_of(key)));
+    }
+
+    /// The latest use of a key.
+    #[inline]
+    pub(super) fn get(&self, key: u128) -> Option<&KeyUse> {
+        let (bucket, uses) = (self.buckets.get(self.place_of(key))?, &self.uses);
+        // This rules out nearly every new key, without a branch to mispredict.
+        let has_tag = bucket.tags.iter().fold(false, |has_tag, tag| has_tag | (*tag == key as u32));
+        let has_spilled = uses.age(bucket.spilled).is_some();
+        if !(has_tag | has_spilled) {
+            return None;
+        }
+        let tagged = bucket.numbers.into_iter().zip(bucket.tags).filter(|(_, tag)| *tag == key as u32);
+        let spilled = self.spilled.get(&key).map(|number| *number as u32);
+        let ages = tagged.map(|(number, _)| number).chain(spilled).filter_map(|number| uses.age(number));
+        ages.filter(|age| uses.get(*age).key == key).max().map(|age| uses.get(age))
+    }
+
+    /// Adds a use whose event follows those of all others.
+    #[inline]
+    pub(super) fn push(&mut self, used: KeyUse) {
+        self.uses.push(used);
+        if self.len() > MAX_LOAD * self.buckets.len() {
+            self.build_index();
+        } else {
+            self.list(used.key, self.len() - 1);
+        }
+    }
+
+    #[inline]
+    fn list(&mut self, key: u128, age: usize) {
+        let (number, place) = (self.uses.first + age as u64, self.place_of(key));
+        let bucket = &mut self.buckets[place];
+        let is_free = |number: &u32| u32::from(self.uses.age(*number).is_none());
+        let free = bucket.numbers.iter().rfold(0, |free, number| free << 1 | is_free(number));
+        match free.trailing_zeros() as usize {
+            at @ ..PLACES => (bucket.tags[at], bucket.numbers[at]) = (key as u32, number as u32),
+            _ => {
+                bucket.spilled = number as u32;
+                self.spilled.insert(key, number);
+            }
+        }
+    }
+
+    #[cold]
+    fn build_index(&mut self) {
+        let forgotten = self.uses.first.wrapping_sub(1) as u32;
+        let empty = Bucket { tags: [0; PLACES], numbers: [forgotten; PLACES], spilled: forgotten };
+        self.buckets = vec![empty; self.len().div_ceil(MAX_LOAD).next_power_of_two()];
+        self.spilled.clear();
+        for age in 0..self.len() {
+            self.prefetch(self.uses.get((age + PREFETCHED).min(self.len() - 1)).key);
+            self.list(self.uses.get(age).key, age);
+        }
+    }
+
+    /// Forgets the uses whose events lie before this position of the journal.
+    pub(super) fn forget(&mut self, position: u64) {
+        let old = self.uses.iter().take_while(|used| used.event < position);
+        let (mut count, mut shares) = (0, Shares::default());
+        for used in old {
+            shares.add(used.share());
+            count += 1;
+        }
+        self.uses.shares.remove(shares.sum());
+        self.uses.skip(count);
+        self.spilled.retain(|_, number| *number >= self.uses.first);
+        if 4 * self.len() < self.buckets.len() {
+            self.build_index();
+        }
+    }
+
+    /// Adds the uses in a part of an image.
+    pub(super) fn restore(&mut self, uses: &[KeyUse]) -> Result<(), ImageError> {
+        for used in uses {
+            if self.len().checked_sub(1).is_some_and(|last| self.uses.get(last).event > used.event) {
+                return Err(ImageError::Impossible("its keys are out of order"));
+            }
+            self.push(*used);
+        }
+        Ok(())
+    }
+}
+
+impl StateTable for Uses {
+    fn share(&self) -> u64 {
+        self.shares.sum()
+    }
+
+    fn image_bytes(&self, _: usize) -> u64 {
+        let Some(first) = self.iter().next() else { return 0 };
+        let [empty, one] = [Vec::new(), vec![*first]].map(|uses| Part::LastingKeys(uses).bytes());
+        self.len.div_ceil(CHUNK) as u64 * empty + self.len as u64 * (one - empty)
+    }
+
+    fn snapshot(&self) -> Box<dyn StateTable> {
+        Box::new(self.clone())
+    }
+
+    fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
+        let part: Vec<KeyUse> = self.iter().take(CHUNK).copied().collect();
+        self.skip(part.len());
+        (!part.is_empty()).then(|| write(Part::LastingKeys(part)))
+    }
+
+    fn free_some(&mut self) -> Option<()> {
+        self.full.pop_front().map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::super::keys::Purpose;
+    use super::*;
+    use crate::ledger::Stamp;
+
+    fn image(keys: &RecentKeys) -> Vec<Part> {
+        let (mut table, mut parts) = (keys.table().snapshot(), Vec::new());
+        while table.pop_parts(0, &mut |part| parts.push(part)).is_some() {}
+        parts
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(24))]
+
+        /// Keys come twice, crowd a few buckets or share their tags, and the numbers outgrow 32
+        /// bits.
+        #[test]
+        fn the_latest_use_of_every_remembered_key_is_found(
+            steps in prop::collection::vec((0..700_usize, 0..900_usize), 1..6),
+            (buckets, tags) in (prop::sample::select(&[3, u64::MAX][..]), prop::sample::select(&[1, u32::MAX][..])),
+            first in prop::sample::select(&[0, (1 << 32) - CHUNK as u64][..]),
+        ) {
+            let key = |n: u64| {
+                let spread = n.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+                u128::from(spread >> 40 & buckets) << 64 | u128::from(n) << 32 | u128::from(spread as u32 & tags)
+            };
+            let mut keys = RecentKeys { uses: Uses { first, ..Uses::default() }, ..RecentKeys::default() };
+            let (mut model, mut events) = (VecDeque::new(), 0..);
+            for (added, kept) in steps {
+                for event in events.by_ref().take(added) {
+                    model.push_back(KeyUse::new(key(event % 1100), 0, Purpose::Other, Stamp::ZERO, event));
+                    keys.push(model[model.len() - 1]);
+                }
+                model.drain(..model.len().saturating_sub(kept));
+                keys.forget(model.front().map_or(u64::MAX, |used| used.event));
+                let latest: BTreeMap<u128, &KeyUse> = model.iter().map(|used| (used.key, used)).collect();
+                prop_assert!((0..1200).map(key).all(|key| keys.get(key) == latest.get(&key).copied()));
+            }
+            let (parts, mut restored) = (image(&keys), RecentKeys::default());
+            prop_assert_eq!(parts.iter().map(Part::bytes).sum::<u64>(), keys.table().image_bytes(0));
+            prop_assert_eq!(parts.iter().map(Part::share).collect::<Shares>().sum(), keys.table().share());
+            for part in &parts {
+                let Part::LastingKeys(uses) = part else { panic!("{part:?}") };
+                prop_assert!(restored.restore(uses).is_ok());
+            }
+            prop_assert!(restored.uses.iter().eq(&model));
+            prop_assert_eq!(format!("{:?}", image(&restored)), format!("{parts:?}"));
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The reservations of named accounts, which end by the wall clock (L4).
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::bank::command::{EntryTransfer, LedgerEntry, MAX_SINGLE_ENTRY_BYTES};
+use crate::bank::digest::{NAMED_RESERVATION, bytes_share, halves, share_of, stem};
+use crate::bank::part::Part;
+use crate::bank::table::{Entry, Stored, Table};
+use crate::ledger::Kind;
+use crate::types::Value;
+
+/// The money of one `HOLD` request.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct NamedReservation {
+    pub(super) key: u128,
+    /// The positions of the key's account, and of the one that pays. They differ if that is
+    /// `world`.
+    pub(super) owner: u32,
+    pub(super) payer: u32,
+    /// The wall time at which it ends.
+    pub(super) until: u64,
+    /// A transaction in doubt spends it, so only the outcome can end it (B4).
+    pub(super) is_posting: bool,
+    /// The entry of the request.
+    pub(super) entry: Value,
+}
+
+impl NamedReservation {
+    pub(super) fn entry(&self) -> LedgerEntry<'_> {
+        LedgerEntry::decode(&self.entry.0).expect("P4: a reservation keeps a checked entry")
+    }
+
+    pub(super) fn transfer(&self) -> EntryTransfer<'_> {
+        self.entry().transfers().next().expect("P4: a reservation is for one transfer")
+    }
+
+    /// Whether a shard with so many accounts can have this reservation.
+    pub(super) fn is_possible(&self, accounts: u32) -> bool {
+        let is_hold = |entry: LedgerEntry<'_>| matches!(entry.kind, Kind::Hold { .. }) && entry.is_valid();
+        self.owner.max(self.payer) < accounts && LedgerEntry::decode(&self.entry.0).is_some_and(is_hold)
+    }
+}
+
+impl Entry for NamedReservation {
+    fn key(&self) -> u128 {
+        self.key
+    }
+
+    fn share(&self) -> u64 {
+        let [key, rest] = halves(self.key);
+        let fields = [rest, self.owner.into(), self.payer.into(), self.until, self.is_posting.into()];
+        bytes_share(fields.into_iter().fold(stem(NAMED_RESERVATION, key), share_of), &self.entry.0)
+    }
+
+    fn tail_bytes(&self) -> u64 {
+        self.entry.len() as u64
+    }
+}
+
+impl Stored for NamedReservation {
+    const MAX_TAIL_BYTES: u64 = MAX_SINGLE_ENTRY_BYTES as u64;
+
+    fn sample() -> NamedReservation {
+        NamedReservation { key: 0, owner: 0, payer: 0, until: 0, is_posting: false, entry: Value::noop() }
+    }
+
+    fn part(entries: Vec<NamedReservation>) -> Part {
+        Part::NamedReservations(entries)
+    }
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Reservations {
+    table: Table<NamedReservation>,
+    /// Those that no transaction spends, by their ends.
+    ends: BTreeSet<(u64, u128)>,
+}
+
+impl Reservations {
+    pub(super) fn table(&self) -> &Table<NamedReservation> {
+        &self.table
+    }
+
+    pub(super) fn get(&self, key: u128) -> Option<&NamedReservation> {
+        self.table.get(key)
+    }
+
+    /// The end and the key of the reservation that ends first.
+    pub(super) fn first_end(&self) -> Option<(u64, u128)> {
+        self.ends.first().copied()
+    }
+
+    pub(super) fn insert(&mut self, reservation: NamedReservation) {
+        if !reservation.is_posting {
+            self.ends.insert((reservation.until, reservation.key));
+        }
+        self.table.insert(reservation);
+    }
+
+    pub(super) fn remove(&mut self, key: u128) -> NamedReservation {
+        let reservation = self.table.remove(key).expect("L2: reserved money leaves once");
+        self.ends.remove(&(reservation.until, key));
+        reservation
+    }
+
+    pub(super) fn set_posting(&mut self, key: u128, is_posting: bool) {
+        let reservation = self.get(key).expect("L5: a lock keeps its reservation").clone();
+        self.ends.remove(&(reservation.until, key));
+        self.insert(NamedReservation { is_posting, ..reservation });
+    }
+}

@@ -1,0 +1,198 @@
+//! Counts and sums up the undecided transactions on each account.
+//!
+//! [`LockTable`](crate::bank::LockTable) finds a lock by its transaction. Nearly all locked
+//! accounts have one lock only, and the account itself says that it is locked. Among millions of
+//! accounts, each access to a table would be another cache miss, so there is a count only for
+//! accounts with several locks.
+//!
+//! Sums matter when a locked account is read, or when a debit does not fit. They are computed then,
+//! and kept up to date for a while, so that other work does not pay for them.
+//!
+//! All of this follows from the locks, so it is neither part of a digest nor of an image.
+
+use std::collections::hash_map::Entry;
+use std::hash::{Hash, Hasher};
+use std::sync::OnceLock;
+
+use crate::bank::locks::Leg;
+use crate::hash::DenseMap;
+
+type Table<T> = DenseMap<usize, T>;
+
+/// The effect of all undecided transactions on one account.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Sums {
+    locks: u32,
+    /// The money that they take.
+    pub debits: u64,
+    /// The money that they bring. Nobody has checked yet whether the payers have so much, so it may
+    /// exceed all money.
+    pub credits: u128,
+}
+
+/// The sums of each account that has any locks.
+#[derive(Clone, Debug)]
+struct SumTable {
+    accounts: Table<Sums>,
+    changes_left: usize,
+}
+
+impl SumTable {
+    fn add(&mut self, leg: Leg) {
+        let sums = self.accounts.entry(leg.index).or_default();
+        sums.locks += 1;
+        if leg.is_debit() {
+            sums.debits += leg.amount();
+        } else {
+            sums.credits += u128::from(leg.amount());
+        }
+    }
+
+    fn remove(&mut self, leg: Leg) {
+        let Entry::Occupied(mut entry) = self.accounts.entry(leg.index) else {
+            unreachable!("T5: a lock ends once");
+        };
+        let sums = entry.get_mut();
+        sums.locks -= 1;
+        if sums.locks == 0 {
+            entry.remove();
+        } else if leg.is_debit() {
+            sums.debits -= leg.amount();
+        } else {
+            sums.credits -= u128::from(leg.amount());
+        }
+    }
+}
+
+/// The sums are kept for this many changes for each leg that they were computed from, and for
+/// [`MIN_KEPT`] more. Computing them again then costs a small part of what these changes did.
+const KEPT_PER_LEG: usize = 8;
+const MIN_KEPT: usize = 4096;
+
+/// The locked accounts of a shard, by index.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct LockedAccounts {
+    /// The number of locks beyond the first one.
+    more: Table<u32>,
+    /// Empty unless somebody has asked for sums recently.
+    sums: OnceLock<SumTable>,
+}
+
+/// Banks with the same locks have the same table.
+impl PartialEq for LockedAccounts {
+    fn eq(&self, _: &LockedAccounts) -> bool {
+        true
+    }
+}
+
+impl Eq for LockedAccounts {}
+
+impl Hash for LockedAccounts {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
+impl LockedAccounts {
+    /// Adds a leg of a lock. `was_locked` tells whether its account has another one.
+    #[inline]
+    pub(crate) fn add(&mut self, leg: Leg, was_locked: bool) {
+        if was_locked {
+            *self.more.entry(leg.index).or_default() += 1;
+        }
+        if let Some(sums) = self.sums_to_change() {
+            sums.add(leg);
+        }
+    }
+
+    /// Removes a leg of a lock, and returns whether it was the last one on its account.
+    #[inline]
+    pub(crate) fn remove(&mut self, leg: Leg) -> bool {
+        if let Some(sums) = self.sums_to_change() {
+            sums.remove(leg);
+        }
+        if self.more.is_empty() {
+            return true;
+        }
+        let Some(more) = self.more.get_mut(&leg.index) else { return true };
+        *more -= 1;
+        if *more == 0 {
+            self.more.remove(&leg.index);
+        }
+        false
+    }
+
+    #[inline]
+    fn sums_to_change(&mut self) -> Option<&mut SumTable> {
+        if self.sums.get_mut()?.changes_left == 0 {
+            self.sums.take();
+        }
+        let sums = self.sums.get_mut()?;
+        sums.changes_left -= 1;
+        Some(sums)
+    }
+
+    /// The number of locks on an account that is locked.
+    pub(crate) fn count(&self, index: usize) -> u32 {
+        1 + self.more.get(&index).copied().unwrap_or_default()
+    }
+
+    /// The sums of all locks on an account. `all` lists the legs of all locks, and is rarely read.
+    pub(crate) fn sums(&self, index: usize, all: impl Iterator<Item = Leg>) -> Sums {
+        let compute = || {
+            let mut sums = SumTable { accounts: Table::default(), changes_left: MIN_KEPT };
+            for leg in all {
+                sums.add(leg);
+                sums.changes_left += KEPT_PER_LEG;
+            }
+            sums
+        };
+        self.sums.get_or_init(compute).accounts.get(&index).copied().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn leg(index: usize, change: i64) -> Leg {
+        Leg { index, change }
+    }
+
+    /// A list of legs that must not be read.
+    fn unread() -> impl Iterator<Item = Leg> {
+        std::iter::from_fn(|| panic!("this looks at all locks"))
+    }
+
+    #[test]
+    fn an_account_is_locked_until_its_last_transaction_ends() {
+        let most = leg(7, i64::MAX);
+        let legs = [leg(7, -5), most, most, most, leg(8, 1)];
+        for asks in [false, true] {
+            let mut locked = LockedAccounts::default();
+            locked.add(legs[0], false);
+            if asks {
+                assert_eq!(locked.sums(7, legs[..1].iter().copied()).debits, 5);
+            }
+            legs[1..].iter().for_each(|leg| locked.add(*leg, leg.index == 7));
+            let credits = i64::MAX as u128;
+            assert_eq!(locked.sums(7, legs.into_iter()), Sums { locks: 4, debits: 5, credits: 3 * credits });
+            assert!(legs[..3].iter().all(|leg| !locked.remove(*leg)));
+            assert_eq!(locked.sums(7, unread()), Sums { locks: 1, debits: 0, credits });
+            assert!(legs[3..].iter().all(|leg| locked.remove(*leg)));
+            let is_empty = locked.sums.get().is_some_and(|sums| sums.accounts.is_empty());
+            assert!(is_empty && locked.more.is_empty(), "no account stays without a lock");
+        }
+    }
+
+    #[test]
+    fn one_question_does_not_slow_down_locks_for_ever() {
+        let mut locked = LockedAccounts::default();
+        locked.add(leg(7, -5), false);
+        locked.sums(7, [leg(7, -5)].into_iter());
+        for _ in 0..MIN_KEPT {
+            locked.add(leg(8, -1), false);
+            locked.remove(leg(8, -1));
+        }
+        assert!(locked.sums.get().is_none());
+        assert_eq!(locked.sums(7, [leg(7, -5)].into_iter()).debits, 5);
+    }
+}

@@ -1,0 +1,47 @@
+//! The money of a shard, in a form from which an operator can add up that of the whole bank.
+
+use serde::{Deserialize, Serialize};
+
+use crate::bank::{Bank, Status};
+use crate::config::Topology;
+use crate::types::{AccountId, ShardId, Slot, Transfer, TxnId};
+
+/// The most transactions that a question or an answer lists. So many ids fit into a client's frame.
+pub(crate) const MAX_LISTED: usize = 10_000;
+
+/// The money of a shard on one server.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Money {
+    /// The slot after which the shard had this money.
+    pub applied: Slot,
+    /// All balances and reservations. A transaction in doubt has not changed them yet.
+    pub total: u128,
+    /// The part of `total` that is reserved.
+    pub reserved: u128,
+    /// The transactions in doubt, each with the change of `total` if it commits.
+    pub in_doubt: Vec<(TxnId, i128)>,
+    /// The number of further transactions in doubt.
+    pub unlisted: u64,
+    /// Those of the transactions in the question whose commit this shard has applied.
+    pub committed: Vec<TxnId>,
+}
+
+impl Money {
+    /// Counts the money of a shard, and looks up the transactions `about`. This visits every
+    /// account.
+    pub fn count(bank: &Bank, topology: &Topology, shard: ShardId, mut about: Vec<TxnId>) -> Money {
+        let is_here = |account: AccountId| i128::from(topology.placement().home_of(account) == Some(shard));
+        let change = |t: &Transfer| i128::from(t.amount) * (is_here(t.to) - is_here(t.from));
+        let locks = bank.locks().iter().take(MAX_LISTED);
+        let in_doubt = locks.map(|(id, lock)| (id, lock.transfers().iter().map(change).sum())).collect();
+        about.retain(|id| bank.sessions().status(*id) == Some(Status::YesCommitted));
+        Money {
+            applied: bank.applied(),
+            total: bank.total(),
+            reserved: bank.reservations().total(),
+            in_doubt,
+            unlisted: bank.locks().len().saturating_sub(MAX_LISTED) as u64,
+            committed: about,
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Several transfers that take effect together or not at all, as one transaction.
+//!
+//! A shard gets those transfers of a transaction that concern one of its accounts, and the list of
+//! all participants. It adds up the changes of each account first, as if all transfers happened at
+//! one moment: money that comes in with one of them can pay another one.
+
+use crate::bank::validate;
+use crate::config::Topology;
+use crate::types::{AccountId, Reason, ShardId, Transfer};
+
+/// Checks the transfers of a transaction without looking at any state, and returns the shards of
+/// all accounts in ascending order.
+///
+/// # Errors
+///
+/// The first reason, in order of precedence, that [`validate`] gives for any of the transfers.
+pub(crate) fn participants(topology: &Topology, transfers: &[Transfer]) -> Result<Vec<ShardId>, Reason> {
+    let mut shards = Vec::with_capacity(2 * transfers.len());
+    let mut refusal = None;
+    for transfer in transfers {
+        match validate(topology, transfer) {
+            Ok((from, to)) => shards.extend([from, to]),
+            Err(reason) => refusal = Some(refusal.map_or(reason, |first: Reason| first.min(reason))),
+        }
+    }
+    shards.sort_unstable();
+    shards.dedup();
+    refusal.map_or(Ok(shards), Err)
+}
+
+/// The account to which the key of these transfers belongs: of all that pay, the one with the
+/// lowest number.
+pub(crate) fn payer(transfers: &[Transfer]) -> AccountId {
+    transfers.iter().map(|transfer| transfer.from).min().expect("at least one transfer")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn t(from: u64, to: u64, amount: i64) -> Transfer {
+        Transfer { from: AccountId(from), to: AccountId(to), amount }
+    }
+
+    #[test]
+    fn all_shards_of_all_accounts_take_part() {
+        let topology = Topology { clusters: 4, servers_per_cluster: 1, accounts: 8, initial_balance: 1 };
+        let all = participants(&topology, &[t(7, 1, 1), t(2, 1, 1), t(1, 5, 1)]);
+        assert_eq!(all, Ok(vec![ShardId(1), ShardId(3), ShardId(4)]));
+        let refused =
+            |transfers: &[Transfer]| participants(&topology, transfers).expect_err("an invalid one");
+        assert_eq!(refused(&[t(1, 2, 1), t(1, 9, 1), t(3, 3, 1)]), Reason::SameAccount);
+        assert_eq!(refused(&[t(1, 9, 1), t(1, 2, 0), t(3, 3, 1)]), Reason::InvalidAmount);
+    }
+}

@@ -1,0 +1,200 @@
+//! Finds the sides of transactions of named accounts that a shard lacks, and adds them (R2).
+//!
+//! A shard has every transaction up to the time to which it is settled. The journals of the other
+//! shards show its later ones, with their stamps, keys and memos. Below level 6, a journal has only
+//! the transfers that concern its shard, so some may be lost for good (R4).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Irreconcilable, Item, Survivor};
+use crate::bank::command::{self, LedgerEntry};
+use crate::bank::{Bank, Event, Status, StoppedShards, Unadoptable};
+use crate::config::Placement;
+use crate::ledger::{Account, Stamp, home_of_name};
+use crate::types::{ShardId, TxnId, Value};
+
+/// Lost accounts are opened this long before the first lost transaction.
+const OPENING_LEAD_NANOS: u64 = 1_000_000_000;
+
+/// The shards of the accounts in the transfers of an entry. `world` has a part in each of them.
+fn homes<'a>(placement: &'a Placement, entry: &LedgerEntry<'a>) -> impl Iterator<Item = ShardId> + use<'a> {
+    entry.transfers().flat_map(|one| [one.from, one.to]).filter_map(|name| home_of_name(placement, name))
+}
+
+fn decode(side: &Value) -> LedgerEntry<'_> {
+    LedgerEntry::decode(&side.0).expect("J1: the entry of a verified event")
+}
+
+/// The transactions that some shard may lack.
+pub(super) struct Evidence {
+    placement: Placement,
+    /// The time up to which each shard is settled, and the earliest of these.
+    settled: Vec<u64>,
+    all_settled: u64,
+    /// The locks of each [request](LedgerEntry::identity), with their votes.
+    locks: BTreeMap<u128, Vec<(ShardId, Stamp, TxnId)>>,
+    /// The sides in the journals. Those that show no other shard anything new have no entry.
+    sides: BTreeMap<Stamp, BTreeMap<ShardId, Option<Value>>>,
+}
+
+/// A transaction that some participants have not applied.
+struct Unfinished {
+    stamp: Stamp,
+    /// It has all transfers that any shard knows.
+    entry: Value,
+    /// The locks that wait for its outcome.
+    locks: BTreeMap<ShardId, TxnId>,
+    /// The shards that have not even a lock.
+    lacking: BTreeSet<ShardId>,
+    /// The shard of the key, if some transfers are lost.
+    blocked_in: Option<ShardId>,
+}
+
+impl Evidence {
+    pub(super) fn new(placement: Placement, survivors: &[Survivor]) -> Evidence {
+        let mut locks: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (shard, Survivor { bank, .. }) in (1..).map(ShardId).zip(survivors) {
+            for (id, lock) in bank.locks().iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))) {
+                locks.entry(lock.entry().identity()).or_default().push((shard, lock.vote, id));
+            }
+        }
+        let settled: Vec<u64> = survivors.iter().map(|survivor| survivor.settled).collect();
+        let all_settled = settled.iter().copied().min().unwrap_or_default();
+        Evidence { placement, settled, all_settled, locks, sides: BTreeMap::new() }
+    }
+
+    /// Looks at an event in the journal of a shard.
+    pub(super) fn add(&mut self, shard: ShardId, event: &Event<'_>) {
+        let is_recent = event.stamp.nanos() > self.all_settled;
+        let Some(entry) = event.entry.filter(|entry| is_recent && entry.kind.pays()) else { return };
+        let is_open = |shard: ShardId| event.stamp.nanos() > self.settled[shard.index()];
+        let others = || homes(&self.placement, &entry).filter(|home| *home != shard);
+        // Any shard may take part in a list of which this is only a part.
+        if entry.is_whole() && others().next().is_none() {
+            return;
+        }
+        let shows = entry.is_list() || others().any(is_open);
+        if shows || is_open(shard) {
+            self.sides
+                .entry(event.stamp)
+                .or_default()
+                .insert(shard, shows.then(|| Value::from_slice(entry.bytes)));
+        }
+    }
+
+    /// Decides about each transaction, in the order of their stamps.
+    pub(super) fn judge(self, banks: &[Bank]) -> Repairs {
+        let unfinished = self.sides.keys().filter_map(|stamp| self.unfinished(banks, *stamp)).collect();
+        Repairs { unfinished, stamps: self.sides.into_keys().collect() }
+    }
+
+    fn unfinished(&self, banks: &[Bank], stamp: Stamp) -> Option<Unfinished> {
+        let sides = &self.sides[&stamp];
+        let mut entries: Vec<LedgerEntry<'_>> = sides.values().flatten().map(decode).collect();
+        let first = *entries.first()?;
+        let lacks =
+            |shard: &ShardId| !sides.contains_key(shard) && stamp.nanos() > self.settled[shard.index()];
+        let lock_entry =
+            |shard: &ShardId, id: &TxnId| Some(banks[shard.index()].locks().get(id)?.ledger()?.entry());
+        // Repetitions may differ in these fields, and the sides of a transaction do not.
+        let is_same = |other: LedgerEntry<'_>| {
+            (other.memo, other.date, other.user) == (first.memo, first.date, first.user)
+        };
+        let mut locks = self.locks.get(&first.identity()).cloned().unwrap_or_default();
+        locks.retain(|(shard, vote, id)| {
+            lacks(shard) && *vote <= stamp && lock_entry(shard, id).is_some_and(is_same)
+        });
+        // A shard may hold locks of several attempts, and the last one in this order counts. If
+        // the others have forgotten which one committed, any will do, and the rest abort.
+        let has_committed =
+            |id| banks.iter().any(|bank| bank.sessions().status(id) == Some(Status::YesCommitted));
+        locks.sort_unstable_by_key(|(_, vote, id)| (has_committed(*id), *vote));
+        let locks: BTreeMap<ShardId, TxnId> = locks.into_iter().map(|(shard, _, id)| (shard, id)).collect();
+        entries.extend(locks.iter().filter_map(|(shard, id)| lock_entry(shard, id)));
+        let mut bytes = Vec::new();
+        command::put_joined_entry(&mut bytes, &entries);
+        let entry = Value(bytes.into());
+        let joined = decode(&entry);
+        let lacking: BTreeSet<ShardId> = homes(&self.placement, &joined)
+            .filter(|shard| lacks(shard) && !locks.contains_key(shard))
+            .collect();
+        let blocked_in = home_of_name(&self.placement, joined.account).filter(|_| !joined.is_whole());
+        let is_finished = locks.is_empty() && lacking.is_empty() && blocked_in.is_none();
+        (!is_finished).then_some(Unfinished { stamp, entry, locks, lacking, blocked_in })
+    }
+}
+
+/// The changes that make the shards fit.
+pub(super) struct Repairs {
+    unfinished: Vec<Unfinished>,
+    /// Stamps that a shard may have issued in its lost slots.
+    stamps: BTreeSet<Stamp>,
+}
+
+impl Repairs {
+    pub(super) fn lacking_shards(&self) -> impl Iterator<Item = ShardId> + '_ {
+        self.unfinished.iter().flat_map(|txn| &txn.lacking).copied()
+    }
+
+    /// Whether a shard gets events that follow from no lock.
+    pub(super) fn add_events(&self) -> bool {
+        self.unfinished.iter().any(|txn| !txn.lacking.is_empty() || txn.blocked_in.is_some())
+    }
+
+    /// Commits the locks whose transactions another shard has committed.
+    pub(super) fn commit_locks(&self, shards: &mut StoppedShards<'_>, items: &mut Vec<Item>) {
+        shards.await_lost(true);
+        // The openings come first, shortly before all these stamps.
+        let time =
+            self.unfinished.first().map_or(0, |first| first.stamp.nanos().saturating_sub(OPENING_LEAD_NANOS));
+        for Unfinished { entry, lacking, blocked_in, .. } in &self.unfinished {
+            for shard in lacking.iter().chain(blocked_in) {
+                let opened =
+                    shards.open_lost(*shard, &decode(entry), time, |stamp| self.stamps.contains(&stamp));
+                items.extend(opened.iter().map(|account| Item::Opened(account.to_string())));
+            }
+        }
+        for Unfinished { stamp, locks, .. } in &self.unfinished {
+            locks.iter().for_each(|(shard, id)| shards.end_lock(*shard, *id, true, Some(*stamp)));
+        }
+    }
+
+    /// Adds the lost sides once no lock is left, and names the accounts that are beyond their
+    /// limits afterwards.
+    pub(super) fn adopt(
+        self,
+        shards: &mut StoppedShards<'_>,
+        items: &mut Vec<Item>,
+    ) -> Result<(), Irreconcilable> {
+        let mut payers: BTreeSet<(ShardId, Account)> = BTreeSet::new();
+        for Unfinished { stamp, entry, lacking, blocked_in, .. } in &self.unfinished {
+            let entry = decode(entry);
+            let request = entry.to_request();
+            for &shard in lacking {
+                shards.adopt(shard, *stamp, &entry).map_err(|why| match why {
+                    Unadoptable::Contradicted => {
+                        Irreconcilable::Contradicted(shard, format!("{stamp} {request}"))
+                    }
+                    Unadoptable::Overflow(account) => Irreconcilable::Overflow(account),
+                })?;
+                items.extend(
+                    blocked_in.is_none().then(|| Item::Completed(shard, format!("{stamp} {request}"))),
+                );
+                payers.extend(request.transfers().iter().map(|one| (shard, one.from.clone())));
+            }
+        }
+        shards.await_lost(false);
+        for (shard, payer) in payers {
+            let info = shards.banks()[shard.index()].ledger().account(&payer);
+            let beyond = info
+                .filter(|info| info.limit.amount().is_some_and(|limit| info.balance < -i128::from(limit.0)));
+            items.extend(beyond.map(|info| Item::Overdrawn(payer.to_string(), info.balance)));
+        }
+        for Unfinished { stamp, entry, blocked_in, .. } in &self.unfinished {
+            let Some(home) = blocked_in else { continue };
+            shards.block_key(*home, &decode(entry), &format!("{stamp} was recovered in part"));
+            items.push(Item::Partial(*stamp, decode(entry).to_request().into()));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,155 @@
+//! Checks that a run left the bank in the right state: all servers of a shard agree, no money is
+//! missing, and every balance is the result of the committed transfers.
+
+use std::time::{Duration, Instant};
+
+use crate::admin::command::{AdminCommand, Report};
+use crate::admin::status::Status;
+use crate::bench::drive::Finished;
+use crate::exit::CommandError;
+use crate::print::layout::joined;
+use crate::runner::cluster::{Fleet, unexpected};
+use crate::runner::report::ServerState;
+use crate::types::{AccountId, NodeId, ShardId, Slot};
+
+/// Balances that are requested in one command.
+const AT_ONCE: usize = 50_000;
+/// The time that servers get to reach the same state after the load has ended.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Returns the balances of all accounts, read from one running server of each shard.
+///
+/// # Errors
+///
+/// A server does not answer.
+pub(crate) fn balances(fleet: &mut dyn Fleet) -> Result<Vec<u64>, CommandError> {
+    let (roster, mut all) = (fleet.context().roster(), Vec::new());
+    for shard in roster.shards() {
+        let up = roster.servers_of(shard).find(|server| fleet.state(*server) == ServerState::Live);
+        let server = up.ok_or_else(|| CommandError::failure(format!("no server of {shard} is up")))?;
+        all.extend(of_server(fleet, shard, server)?);
+    }
+    Ok(all)
+}
+
+fn of_server(fleet: &mut dyn Fleet, shard: ShardId, server: NodeId) -> Result<Vec<u64>, CommandError> {
+    let (accounts, mut all) = (fleet.context().topology.placement().first_accounts(shard), Vec::new());
+    for first in accounts.clone().step_by(AT_ONCE) {
+        let asked = (first..=*accounts.end()).take(AT_ONCE).map(AccountId);
+        let report = fleet.ask(server, AdminCommand::Balances(asked.collect()))?;
+        let Report::Balances(balances) = report else { return Err(unexpected(server, report)) };
+        for (account, balance) in (first..).zip(balances) {
+            let absent = || CommandError::failure(format!("{server} does not hold account {account}"));
+            all.push(balance.ok_or_else(absent)?);
+        }
+    }
+    Ok(all)
+}
+
+pub(crate) fn status(fleet: &mut dyn Fleet, server: NodeId) -> Result<Status, CommandError> {
+    match fleet.ask(server, AdminCommand::Status)? {
+        Report::Status(status) => Ok(*status),
+        other => Err(unexpected(server, other)),
+    }
+}
+
+/// Waits until the servers of a shard are in the same state, and returns the slot up to which they
+/// have applied its log.
+///
+/// # Errors
+///
+/// The servers do not reach the same state. The message shows the differences.
+pub(crate) fn agreement(fleet: &mut dyn Fleet, shard: ShardId) -> Result<Slot, CommandError> {
+    let (begun, roster) = (Instant::now(), fleet.context().roster());
+    loop {
+        let all: Vec<Status> =
+            roster.servers_of(shard).map(|s| status(fleet, s)).collect::<Result<_, _>>()?;
+        let furthest = all.iter().map(|status| status.applied).max().unwrap_or_default();
+        if all.iter().all(|status| (status.applied, status.digest) == (furthest, all[0].digest)) {
+            return Ok(furthest);
+        }
+        if begun.elapsed() > PATIENCE {
+            let state = |s: &Status| format!("{} slot {} digest {:016x}", s.server, s.applied, s.digest);
+            let what = format!("the servers of {shard} are in different states");
+            return Err(CommandError::failure(joined(all.iter().map(state))).about(what));
+        }
+        // Waits until the servers that lag behind have caught up.
+        for server in roster.servers_of(shard) {
+            if let Report::Behind { applied } = fleet.ask(server, AdminCommand::AwaitApplied(furthest))? {
+                let what = format!("{server} has no space for its log and has stopped at slot {applied}");
+                return Err(CommandError::failure(what));
+            }
+        }
+    }
+}
+
+/// Waits for the [`agreement`] of every shard.
+pub(crate) fn all_agree(fleet: &mut dyn Fleet) -> Result<(), CommandError> {
+    fleet.context().roster().shards().try_for_each(|shard| agreement(fleet, shard).map(drop))
+}
+
+/// Compares the bank with the outcomes that its clients know.
+///
+/// # Errors
+///
+/// The first difference, with the server and the account.
+pub(crate) fn check(fleet: &mut dyn Fleet, before: &[u64], finished: &Finished) -> Result<(), CommandError> {
+    let (topology, wrong) = (fleet.context().topology, |what| Err(CommandError::failure(what)));
+    for (shard, &decided) in topology.roster().shards().zip(&finished.decided) {
+        let applied = agreement(fleet, shard)?;
+        if applied < decided {
+            return wrong(format!(
+                "{shard} has applied only slot {applied}, although slot {decided} was decided"
+            ));
+        }
+        // While the outcome of a transfer is unknown, the balances cannot be predicted.
+        for server in topology.roster().servers_of(shard).filter(|_| finished.unresolved == 0) {
+            let accounts = topology.placement().first_accounts(shard);
+            for (account, balance) in accounts.zip(of_server(fleet, shard, server)?) {
+                let (had, change) = (before[account as usize - 1], finished.changes[account as usize - 1]);
+                if had.checked_add_signed(change) != Some(balance) {
+                    let expected = format!("it had {had}, and its transfers add {change}");
+                    return wrong(format!("account {account} holds {balance} on {server}; {expected}"));
+                }
+            }
+        }
+    }
+    // The states are equal, so the balances of any server will do.
+    let [had, has] = [before, &balances(fleet)?].map(|all| all.iter().map(|b| u128::from(*b)).sum::<u128>());
+    if had == has { Ok(()) } else { wrong(format!("the bank had {had} units and has {has}")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bench::drive::Measured;
+    use crate::config::{Settings, Topology};
+    use crate::runner::cluster::{Cluster, DataDir};
+
+    /// Without this test, a check that never finds anything would go unnoticed.
+    #[test]
+    fn what_is_off_is_named() {
+        let topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 10, initial_balance: 100 };
+        let data = DataDir::temporary().expect("a directory");
+        let mut bank = Cluster::start(topology, Settings::default(), data).expect("a bank");
+        let before = balances(&mut bank).expect("balances");
+        assert_eq!(before, [100; 10]);
+        let finished = |changes: Vec<i64>, unresolved| Finished {
+            measured: Measured::default(),
+            changes,
+            unresolved,
+            decided: vec![Slot::ZERO; 2],
+        };
+        assert_eq!(check(&mut bank, &before, &finished(vec![0; 10], 0)), Ok(()));
+        let mut changes = vec![0; 10];
+        (changes[6], changes[2]) = (5, -5);
+        let off = check(&mut bank, &before, &finished(changes.clone(), 0)).expect_err("it is off");
+        assert!(off.message.starts_with("account 3 holds 100 on S1"), "{off}");
+        // An unresolved transfer may have happened or not, but the total must be right in any case.
+        assert_eq!(check(&mut bank, &before, &finished(changes, 1)), Ok(()));
+        let mut more = before;
+        more[0] += 1;
+        let off = check(&mut bank, &more, &finished(vec![0; 10], 1)).expect_err("money is gone");
+        assert_eq!(off.message, "the bank had 1001 units and has 1000");
+    }
+}

@@ -1,0 +1,575 @@
+//! One thread that runs all clients in one mio loop. Each client has its own coordinator, session
+//! and connections.
+//!
+//! In a *closed loop*, a client has a fixed number of batches under way and submits the next one
+//! when one is answered. In an *open loop*, batches become due at a fixed rate, regardless of
+//! answers, and wait while the client has as many under way as it may. Latency counts from the
+//! moment at which a batch became due, so a stall affects everything that it delays.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use mio::unix::SourceFd;
+use mio::{Events, Interest, Poll, Registry, Token, Waker};
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
+};
+
+use crate::bench::draw::{Asked, Kind, Source};
+use crate::bench::floor::wait;
+use crate::clock::{Clock, until};
+use crate::exit::{CommandError, ResultExt};
+use crate::metrics::Latencies;
+use crate::net::connections::coordinator_io::CoordinatorIo;
+use crate::net::connections::{Conns, Context, Item};
+use crate::two_phase::{self, Answer, Coordinator, Op, Outcome, Output, Reach};
+use crate::types::{Reason, Slot, Time};
+
+const WAKER: Token = Token(0);
+const TIMER: Token = Token(1);
+/// The range of connection tokens of each client, larger than any number of connections that it
+/// opens.
+const STRIDE: usize = 1 << 24;
+/// The bits of a tag that number the operations of a batch.
+const INDEX_BITS: u32 = 20;
+/// The tag of operations that belong to no batch.
+const LAST: u64 = u64::MAX;
+/// The longest sleep, and so the longest delay until an interrupt is noticed.
+pub(crate) const MAX_SLEEP: Duration = Duration::from_millis(100);
+/// The time for finding all leaders at the beginning, and for the last answers at the end.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// The interval of the throughput over time.
+pub(crate) const INTERVAL: Duration = Duration::from_millis(100);
+
+/// The largest batch.
+pub const MAX_BATCH: usize = (1 << INDEX_BITS) - 8;
+
+/// The condition that ends the measurement.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub enum End {
+    After(Duration),
+    /// After this many operations were answered since the warm-up.
+    Operations(u64),
+}
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub struct Load {
+    pub clients: usize,
+    /// The maximum number of batches that one client has under way.
+    pub in_flight: usize,
+    /// Operations in a batch.
+    pub batch: usize,
+    /// Operations per second that become due, for all clients together. `None` selects the closed
+    /// loop.
+    pub rate: Option<f64>,
+    /// Time before the measurement begins.
+    pub warm_up: Duration,
+    pub end: End,
+}
+
+/// The results of the measurement. Latencies are in microseconds.
+#[derive(Clone, Default)]
+pub(crate) struct Measured {
+    pub span: Duration,
+    pub committed: u64,
+    pub reads: u64,
+    pub aborted: BTreeMap<Reason, u64>,
+    pub unknown: u64,
+    /// Reads without a balance as their outcome.
+    pub unread: u64,
+    /// Latencies of operations, from the time at which their batch was due: transfers within a
+    /// shard, transfers across shards, and reads.
+    pub within: Latencies,
+    pub across: Latencies,
+    pub read: Latencies,
+    /// Latencies of batches, up to the last answer.
+    pub batch: Latencies,
+    /// Commits in each [`INTERVAL`] of the measurement.
+    pub course: Vec<u64>,
+    /// All answered transfers, including those of the warm-up and those under way at the end.
+    pub transfers_in_all: u64,
+    /// The committed ones among `transfers_in_all`.
+    pub committed_in_all: u64,
+}
+
+impl Measured {
+    /// The operations that were answered during the measurement.
+    pub(crate) fn answered(&self) -> u64 {
+        self.committed + self.reads + self.unknown + self.unread + self.aborted.values().sum::<u64>()
+    }
+
+    /// Counts operations with one outcome and one latency, at this time of the measurement: so many
+    /// transfers within a shard, transfers across shards, and reads.
+    pub(crate) fn count(&mut self, outcome: &Outcome, at: Duration, latency: Duration, kinds: [u64; 3]) {
+        let ([.., reads], count) = (kinds, kinds.iter().sum::<u64>());
+        match outcome {
+            Outcome::Unknown => self.unknown += count,
+            Outcome::Committed => self.committed += count,
+            Outcome::Balance(_) => self.reads += count,
+            _ if reads > 0 => self.unread += count,
+            Outcome::Aborted(reason) => *self.aborted.entry(*reason).or_default() += count,
+            _ => {}
+        }
+        self.add_to_course(at, if *outcome == Outcome::Committed { count } else { 0 });
+        let all = [&mut self.within, &mut self.across, &mut self.read].into_iter().zip(kinds);
+        all.filter(|(_, count)| *count > 0)
+            .for_each(|(latencies, count)| latencies.record_many(latency, count));
+    }
+
+    /// Counts commits at this time of the measurement.
+    pub(crate) fn add_to_course(&mut self, at: Duration, committed: u64) {
+        let interval = (at.as_micros() / INTERVAL.as_micros()) as usize;
+        if self.course.len() <= interval {
+            self.course.resize(interval + 1, 0);
+        }
+        self.course[interval] += committed;
+    }
+
+    /// The commits per second among the first `count` and among the last, unless those overlap.
+    pub(crate) fn first_and_last_rate(&self, count: u64) -> Option<[f64; 2]> {
+        let before_last = self.committed.checked_sub(count).filter(|before| *before >= count)?;
+        let last = self.seconds_until(self.committed) - self.seconds_until(before_last);
+        Some([self.seconds_until(count), last].map(|seconds| count as f64 / seconds))
+    }
+
+    /// The time that so many commits took, if they are spread evenly within each interval.
+    fn seconds_until(&self, mut count: u64) -> f64 {
+        for (start, &commits) in (0..).map(|n| INTERVAL * n).zip(&self.course) {
+            if count <= commits {
+                let length = INTERVAL.min(self.span.saturating_sub(start));
+                return start.as_secs_f64() + length.as_secs_f64() * count as f64 / commits as f64;
+            }
+            count -= commits;
+        }
+        self.span.as_secs_f64()
+    }
+
+    /// The latencies that were observed, with the names of their kinds.
+    pub(crate) fn kinds(&self) -> impl Iterator<Item = (&'static str, &Latencies)> {
+        let kinds = [
+            ("within a shard", &self.within),
+            ("across shards", &self.across),
+            ("read", &self.read),
+            ("batch", &self.batch),
+        ];
+        kinds.into_iter().filter(|(_, latencies)| latencies.summary().count > 0)
+    }
+}
+
+/// The result of a run.
+pub(crate) struct Finished {
+    pub measured: Measured,
+    /// The change in balance that committed transfers have made, by account.
+    pub changes: Vec<i64>,
+    /// Transfers whose outcome remained unknown.
+    pub unresolved: u64,
+    /// The last decided slot of each shard at the end.
+    pub decided: Vec<Slot>,
+}
+
+struct Batch {
+    due: Time,
+    asked: Vec<Asked>,
+    left: usize,
+    /// Operations that were answered during the measurement.
+    counted: u64,
+    /// Operations with an unknown outcome that is not resolved yet.
+    unknown: BTreeSet<usize>,
+}
+
+struct Client {
+    outlet: CoordinatorIo,
+    out: Output,
+    received: Vec<Item>,
+    /// Batches in the order of submission. Finished ones at the front are removed.
+    batches: VecDeque<Batch>,
+    /// The number of the first batch in `batches`.
+    first: u64,
+    under_way: usize,
+    /// Due times of batches that are not submitted yet.
+    waiting: VecDeque<Time>,
+    deadline: Option<Time>,
+}
+
+struct Driver<'a> {
+    load: Load,
+    clock: Clock,
+    source: Source,
+    clients: Vec<Client>,
+    touched: Vec<usize>,
+    spare: Vec<Vec<Asked>>,
+    changes: Vec<i64>,
+    measured: Measured,
+    unresolved: u64,
+    /// Operations of finished batches that were answered during the measurement.
+    answered: u64,
+    /// The beginning of the warm-up, its end, and the end of the measurement.
+    begun: Time,
+    warm: Time,
+    over: Option<Time>,
+    stop: &'a AtomicBool,
+    progress: &'a dyn Fn(f64),
+}
+
+/// Drives a bank. `progress` receives the completed share of the run.
+///
+/// # Errors
+///
+/// The event loop cannot be created, a shard has no leader, or some operations are not answered
+/// within a minute.
+pub(crate) fn drive(
+    context: &Context,
+    load: Load,
+    source: Source,
+    stop: &AtomicBool,
+    progress: &dyn Fn(f64),
+) -> Result<Finished, CommandError> {
+    let mut poll = Poll::new().or_failure("no event loop")?;
+    let waker = Arc::new(Waker::new(poll.registry(), WAKER).or_failure("no event loop")?);
+    let (mut clients, clock) = (Vec::new(), Clock::start());
+    for n in 0..load.clients {
+        let registry =
+            poll.registry().try_clone().or_failure(format_args!("client {}: no event loop", n + 1))?;
+        let conns = Conns::new(context.clone(), registry, waker.clone(), (n + 1) * STRIDE);
+        let coordinator = Coordinator::new(context.topology, context.timeouts, clock.now());
+        clients.push(Client::new(CoordinatorIo { conns, coordinator }));
+    }
+    let mut driver = Driver {
+        load,
+        clock,
+        source,
+        touched: (0..clients.len()).collect(),
+        clients,
+        spare: Vec::new(),
+        changes: vec![0; context.topology.accounts as usize],
+        measured: Measured::default(),
+        unresolved: 0,
+        answered: 0,
+        begun: Time::default(),
+        warm: Time::default(),
+        over: None,
+        stop,
+        progress,
+    };
+    driver.run(&mut poll)
+}
+
+impl Client {
+    fn new(outlet: CoordinatorIo) -> Client {
+        Client {
+            outlet,
+            out: Output::default(),
+            received: Vec::new(),
+            batches: VecDeque::new(),
+            first: 0,
+            under_way: 0,
+            waiting: VecDeque::new(),
+            deadline: None,
+        }
+    }
+
+    #[inline]
+    fn submit(&mut self, now: Time, tag: u64, op: Op) {
+        self.outlet.coordinator.step(now, two_phase::Input::Submit { tag, op }, &mut self.out);
+    }
+}
+
+/// Adds committed transfers to the changes of their accounts. A loop that does nothing else lets
+/// their cache misses overlap.
+pub(crate) fn add_changes<'a>(changes: &mut [i64], committed: impl Iterator<Item = &'a Asked>) {
+    for Asked { from, to, amount, .. } in committed {
+        changes[from.0 as usize - 1] -= i64::from(*amount);
+        changes[to.0 as usize - 1] += i64::from(*amount);
+    }
+}
+
+/// Whether two answers can be counted together: both are commits of one batch, as nearly all are.
+fn are_alike(one: &Answer, next: &Answer) -> bool {
+    one.tag >> INDEX_BITS == next.tag >> INDEX_BITS
+        && matches!((&one.outcome, &next.outcome), (Outcome::Committed, Outcome::Committed))
+}
+
+/// The answers to an operation that every client's coordinator executes outside of the load.
+struct Question {
+    left: usize,
+    /// The last decided slot of each shard, according to the first answer to a `Confirm`.
+    decided: Option<Vec<Slot>>,
+}
+
+impl Driver<'_> {
+    fn run(&mut self, poll: &mut Poll) -> Result<Finished, CommandError> {
+        let mut events = Events::with_capacity(1024);
+        let timer = Timer::new(poll.registry()).or_failure("no timer")?;
+        // Connects to all servers and finds the leaders before the measurement begins.
+        self.ask_all(poll, &mut events, Op::Confirm { anew: true })?;
+        self.begun = self.clock.now();
+        self.warm = self.begun + self.load.warm_up;
+        let gap = self.load.rate.map(|rate| Duration::from_secs_f64(self.load.batch as f64 / rate));
+        let (mut due, mut next) = (self.begun, 0);
+        self.touched = (0..self.clients.len()).collect();
+        loop {
+            let now = self.clock.now();
+            self.judge_time(now);
+            if self.over.is_some() {
+                break;
+            }
+            if let Some(gap) = gap {
+                while due <= now {
+                    let client = next % self.clients.len();
+                    self.clients[client].waiting.push_back(due);
+                    self.touched.push(client);
+                    (due, next) = (due + gap, next + 1);
+                }
+                timer.set(until(now, due)).or_failure("no timer")?;
+            }
+            self.serve(now, None);
+            self.wait(poll, &mut events)?;
+        }
+        // Batches that are still waiting were never submitted.
+        self.clients.iter_mut().for_each(|client| client.waiting.clear());
+        let since = self.clock.now();
+        while self.clients.iter().any(|client| client.under_way > 0) {
+            self.check_patience(since, "some operations are not answered")?;
+            self.wait(poll, &mut events)?;
+            self.serve(self.clock.now(), None);
+        }
+        self.ask_all(poll, &mut events, Op::Settle)?;
+        Ok(Finished {
+            decided: self.ask_all(poll, &mut events, Op::Confirm { anew: true })?,
+            measured: std::mem::take(&mut self.measured),
+            changes: std::mem::take(&mut self.changes),
+            unresolved: self.unresolved,
+        })
+    }
+
+    fn check_patience(&self, since: Time, what: &str) -> Result<(), CommandError> {
+        let is_over = self.clock.now().since(since) >= PATIENCE;
+        if is_over { Err(CommandError::failure(format!("{what} after {PATIENCE:?}"))) } else { Ok(()) }
+    }
+
+    /// Ends the measurement when its time or its number of operations is reached.
+    fn judge_time(&mut self, now: Time) {
+        let done = match self.load.end {
+            End::After(span) => now.since(self.warm).as_secs_f64() / span.as_secs_f64(),
+            End::Operations(count) => self.answered as f64 / count as f64,
+        };
+        (self.progress)(done.clamp(0.0, 1.0));
+        if done >= 1.0 || self.stop.load(Ordering::Relaxed) {
+            self.over = Some(now);
+            self.measured.span = now.since(self.warm);
+        }
+    }
+
+    fn wait(&mut self, poll: &mut Poll, events: &mut Events) -> Result<(), CommandError> {
+        let now = self.clock.now();
+        let more = |client: &Client| client.outlet.conns.has_more();
+        let busy = !self.touched.is_empty() || self.clients.iter().any(more);
+        let deadline = self.clients.iter().filter_map(|client| client.deadline).min();
+        let patience = deadline.map_or(MAX_SLEEP, |deadline| until(now, deadline)).min(MAX_SLEEP);
+        wait(poll, events, if busy { Duration::ZERO } else { patience })
+            .or_failure("the clients cannot poll")?;
+        for event in events.iter() {
+            match event.token() {
+                WAKER => self.touched.extend(0..self.clients.len()),
+                TIMER => {}
+                Token(token) => {
+                    let n = token / STRIDE - 1;
+                    self.clients[n].outlet.conns.wake(event);
+                    self.touched.push(n);
+                }
+            }
+        }
+        let now = self.clock.now();
+        for (n, client) in self.clients.iter().enumerate() {
+            if more(client) || client.deadline.is_some_and(|deadline| deadline <= now) {
+                self.touched.push(n);
+            }
+        }
+        self.touched.sort_unstable();
+        self.touched.dedup();
+        Ok(())
+    }
+
+    /// Submits an operation to every client's coordinator, and waits for all answers. After a
+    /// `Confirm`, it returns the last decided slot of each shard.
+    fn ask_all(&mut self, poll: &mut Poll, events: &mut Events, op: Op) -> Result<Vec<Slot>, CommandError> {
+        let since = self.clock.now();
+        let mut question = Question { left: self.clients.len(), decided: None };
+        for n in 0..self.clients.len() {
+            self.clients[n].submit(since, LAST, op.clone());
+            self.touched.push(n);
+        }
+        loop {
+            self.serve(self.clock.now(), Some(&mut question));
+            if question.left == 0 {
+                return Ok(question.decided.unwrap_or_default());
+            }
+            self.check_patience(since, "some shard has no leader")?;
+            self.wait(poll, events)?;
+        }
+    }
+
+    /// Runs one turn of each client that has input or a deadline.
+    fn serve(&mut self, now: Time, mut question: Option<&mut Question>) {
+        let mut touched = std::mem::take(&mut self.touched);
+        for n in touched.drain(..) {
+            let client = &mut self.clients[n];
+            client.outlet.conns.dial_resolved(now);
+            let mut received = std::mem::take(&mut client.received);
+            client.outlet.conns.receive(now, &mut received);
+            for item in received.drain(..) {
+                if let Some(why) = client.outlet.take(now, item, &mut client.out) {
+                    log::error!("client {}: {why}", n + 1);
+                }
+            }
+            loop {
+                if question.is_none() && self.over.is_none() {
+                    self.ask_for_more(now, n);
+                }
+                let client = &mut self.clients[n];
+                let answers = client.outlet.end_turn(now, &mut client.out);
+                let is_done = answers.is_empty() && client.out.answers.is_empty();
+                for run in answers.chunk_by(are_alike) {
+                    if run[0].tag == LAST {
+                        self.answer_last(n, &run[0].outcome, question.as_deref_mut());
+                    } else {
+                        self.answer(now, n, run);
+                    }
+                }
+                self.clients[n].out.reuse(answers);
+                if is_done {
+                    break;
+                }
+            }
+            let client = &mut self.clients[n];
+            client.outlet.conns.flush(&mut received);
+            client.received = received;
+            client.deadline = client.outlet.coordinator.next_deadline();
+            if !client.received.is_empty() {
+                // A connection broke during the write.
+                client.deadline = Some(now);
+            }
+        }
+        self.touched = touched;
+    }
+
+    /// Counts an answer to the current question. All shards need a leader, so a client that does
+    /// not know one for each asks again.
+    fn answer_last(&mut self, n: usize, outcome: &Outcome, question: Option<&mut Question>) {
+        let Some(question) = question else { return };
+        if let Outcome::Confirmed(reaches) = outcome {
+            let decided =
+                |reach| if let Reach::Leader { decided, .. } = reach { Some(decided) } else { None };
+            let Some(decided) = reaches.iter().copied().map(decided).collect() else {
+                return self.clients[n].submit(self.clock.now(), LAST, Op::Confirm { anew: true });
+            };
+            question.decided.get_or_insert(decided);
+        }
+        question.left -= 1;
+    }
+
+    fn ask_for_more(&mut self, now: Time, n: usize) {
+        let open = self.load.rate.is_some();
+        while self.clients[n].under_way < self.load.in_flight {
+            let due = if open { self.clients[n].waiting.pop_front() } else { Some(now) };
+            let Some(due) = due else { return };
+            let mut asked = self.spare.pop().unwrap_or_default();
+            let client = &mut self.clients[n];
+            let number = client.first + client.batches.len() as u64;
+            self.source.fill(&mut asked, self.load.batch);
+            for (tag, asked) in (number << INDEX_BITS..).zip(&asked) {
+                match asked.kind {
+                    Kind::Read => client.submit(now, tag, asked.op()),
+                    _ => {
+                        client.outlet.coordinator.submit_transfer(now, tag, asked.transfer(), &mut client.out)
+                    }
+                }
+            }
+            client.under_way += 1;
+            let (left, unknown) = (asked.len(), BTreeSet::new());
+            client.batches.push_back(Batch { due, left, counted: 0, unknown, asked });
+        }
+    }
+
+    /// Counts answers that are [alike](are_alike).
+    fn answer(&mut self, now: Time, n: usize, run: &[Answer]) {
+        let (client, outcome) = (&mut self.clients[n], &run[0].outcome);
+        let place = (run[0].tag >> INDEX_BITS).checked_sub(client.first).map(|place| place as usize);
+        let Some(batch) = place.and_then(|place| client.batches.get_mut(place)) else { return };
+        let (is_committed, is_unknown) = (*outcome == Outcome::Committed, *outcome == Outcome::Unknown);
+        let (mut count, mut across, mut reads) = (0, 0, 0);
+        let indices = run.iter().map(|answer| (answer.tag & ((1 << INDEX_BITS) - 1)) as usize);
+        if is_committed {
+            add_changes(&mut self.changes, indices.clone().map(|index| &batch.asked[index]));
+        }
+        for index in indices {
+            let kind = batch.asked[index].kind;
+            // The second answer to an operation with an unknown outcome resolves it. It does not
+            // count as a result.
+            if !batch.unknown.is_empty() && batch.unknown.remove(&index) {
+                self.unresolved -= 1;
+            } else {
+                count += 1;
+                across += u64::from(kind == Kind::Across);
+                reads += u64::from(kind == Kind::Read);
+            }
+            if is_unknown {
+                batch.unknown.insert(index);
+                self.unresolved += 1;
+            }
+        }
+        let (measured, counts) = (&mut self.measured, self.over.is_none() && now >= self.warm);
+        measured.transfers_in_all += count - reads;
+        measured.committed_in_all += if is_committed { count } else { 0 };
+        batch.left -= count as usize;
+        let is_whole = count > 0 && batch.left == 0;
+        if counts && count > 0 {
+            let latency = now.since(batch.due);
+            measured.count(outcome, now.since(self.warm), latency, [count - across - reads, across, reads]);
+            batch.counted += count;
+            if is_whole {
+                measured.batch.record(latency);
+            }
+        }
+        if is_whole {
+            // Only finished batches count towards the end of the run. Reads are answered before
+            // transfers, so a short run would measure nothing else otherwise.
+            self.answered += batch.counted;
+            client.under_way -= 1;
+        }
+        self.forget_done(n);
+    }
+
+    fn forget_done(&mut self, n: usize) {
+        let client = &mut self.clients[n];
+        while let Some(mut batch) = client.batches.pop_front_if(|b| b.left == 0 && b.unknown.is_empty()) {
+            client.first += 1;
+            batch.asked.clear();
+            self.spare.push(batch.asked);
+        }
+    }
+}
+
+/// Wakes the event loop with a precision of microseconds. The timeout of a poll is counted in
+/// milliseconds.
+struct Timer(rustix::fd::OwnedFd);
+
+impl Timer {
+    fn new(registry: &Registry) -> io::Result<Timer> {
+        let fd = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
+        registry.register(&mut SourceFd(&fd.as_raw_fd()), TIMER, Interest::READABLE)?;
+        Ok(Timer(fd))
+    }
+
+    fn set(&self, after: Duration) -> io::Result<()> {
+        // Zero would disarm the timer.
+        let it_value = after.max(Duration::from_nanos(1)).try_into().map_err(io::Error::other)?;
+        let spec = Itimerspec { it_interval: Timespec::default(), it_value };
+        timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &spec)?;
+        Ok(())
+    }
+}

@@ -1,0 +1,241 @@
+//! The summary of a run: a table for people, and a JSON object for programs.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::bench::drive::{INTERVAL, Measured};
+use crate::bench::floor::Floor;
+use crate::metrics::{Latencies, per_second};
+use crate::print::layout::{joined, plain};
+
+/// The resources used by a server, or by all clients together, during the whole run including the
+/// warm-up.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Cost {
+    pub processor_ns: Option<u64>,
+    /// The number of syncs of the disk.
+    pub syncs: u64,
+    pub wal_bytes: u64,
+    /// The bytes sent on all connections.
+    pub net_bytes: u64,
+    /// The resident bytes at the end and at their peak, for servers in separate processes.
+    pub memory: Option<(u64, u64)>,
+}
+
+pub(crate) struct Figures {
+    pub settings: Value,
+    /// The bank and the load of the run, in sentences.
+    pub description: String,
+    /// The result of the final check, as a sentence.
+    pub checked: String,
+    pub measured: Measured,
+    /// By the name of the server, or [`CLIENTS`].
+    pub costs: BTreeMap<String, Cost>,
+    pub floor: Option<Floor>,
+}
+
+const MILLION: u64 = 1_000_000;
+
+/// The percentiles in the output, with their names.
+const QUANTILES: [(&str, f64); 5] =
+    [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p999", 0.999), ("max", 1.0)];
+
+fn percentiles(latencies: &Latencies) -> Value {
+    let quantiles = QUANTILES.map(|(name, share)| (name, latencies.quantile(share)));
+    [("count", latencies.summary().count)].into_iter().chain(quantiles).collect()
+}
+
+/// Rounds to three significant digits.
+fn rounded(value: f64) -> f64 {
+    if value == 0.0 || !value.is_finite() {
+        return 0.0;
+    }
+    let scale = 10_f64.powi(3 - value.abs().log10().ceil() as i32);
+    (value * scale).round() / scale
+}
+
+impl Figures {
+    /// Committed transfers per second.
+    pub(crate) fn throughput(&self) -> f64 {
+        per_second(self.measured.committed, self.measured.span)
+    }
+
+    /// Answered operations per second, including reads and aborted transfers.
+    pub(crate) fn operations_rate(&self) -> f64 {
+        per_second(self.measured.answered(), self.measured.span)
+    }
+
+    /// The share of transfers that aborted, from 0 to 1.
+    pub(crate) fn aborted_share(&self) -> f64 {
+        let aborted: u64 = self.measured.aborted.values().sum();
+        aborted as f64 / (self.measured.committed + aborted).max(1) as f64
+    }
+
+    pub(crate) fn processor_ns_per_transfer(&self) -> Option<f64> {
+        let all: Option<u64> = self.costs.values().map(|cost| cost.processor_ns).sum();
+        all.map(|ns| self.per_transfer(ns))
+    }
+
+    /// The throughput as a sentence.
+    pub(crate) fn headline(&self) -> String {
+        let reads = match self.measured.reads {
+            0 => String::new(),
+            _ => format!(", {} reads/s", grouped(self.reads_rate() as u64)),
+        };
+        let (rate, seconds) = (grouped(self.throughput().round() as u64), self.measured.span.as_secs_f64());
+        format!("{rate} transfers/s committed{reads}, in {seconds:.1} s")
+    }
+
+    fn reads_rate(&self) -> f64 {
+        per_second(self.measured.reads, self.measured.span)
+    }
+
+    fn transfers(&self) -> Latencies {
+        let mut all = self.measured.within.clone();
+        all.merge(&self.measured.across);
+        all
+    }
+
+    fn per_transfer(&self, total: u64) -> f64 {
+        total as f64 / self.measured.transfers_in_all.max(1) as f64
+    }
+
+    fn total(&self, of: impl Fn(&Cost) -> u64) -> u64 {
+        self.costs.values().map(of).sum()
+    }
+
+    pub(crate) fn json(&self) -> Value {
+        let measured = &self.measured;
+        let aborted: Value = measured.aborted.iter().map(|(why, count)| (why.name(), *count)).collect();
+        let by_name = |of: &dyn Fn(&Cost) -> Option<Value>| -> Value {
+            self.costs.iter().filter_map(|(name, cost)| Some((name.clone(), of(cost)?))).collect()
+        };
+        let mut object = json!({
+            "throughput_tps": self.throughput().round(),
+            "committed": measured.committed,
+            "aborted": aborted,
+            "unknown": measured.unknown,
+            "reads": measured.reads,
+            "reads_per_second": self.reads_rate().round(),
+            "reads_refused": measured.unread,
+            "seconds": measured.span.as_secs_f64(),
+            "latency_us": {
+                "transfer": percentiles(&self.transfers()),
+                "intra": percentiles(&measured.within),
+                "cross": percentiles(&measured.across),
+                "read": percentiles(&measured.read),
+                "batch": percentiles(&measured.batch),
+            },
+            "cpu_ns_per_transfer": self.processor_ns_per_transfer().map(rounded),
+            "cpu_ns_per_transfer_by": by_name(&|cost| Some(json!(rounded(self.per_transfer(cost.processor_ns?))))),
+            "syncs": self.total(|cost| cost.syncs),
+            "wal_bytes_per_transfer": rounded(self.per_transfer(self.total(|cost| cost.wal_bytes))),
+            "net_bytes_per_transfer": rounded(self.per_transfer(self.total(|cost| cost.net_bytes))),
+            "rss_bytes": by_name(&|cost| Some(json!(cost.memory?.0))),
+            "rss_bytes_most": by_name(&|cost| Some(json!(cost.memory?.1))),
+            "course": { "interval_ms": INTERVAL.as_millis() as u64, "committed": measured.course },
+            "settings": self.settings,
+        });
+        if let Some([first, last]) = measured.first_and_last_rate(MILLION) {
+            object["first_million_tps"] = json!(first.round());
+            object["last_million_tps"] = json!(last.round());
+        }
+        if let Some(floor) = &self.floor {
+            object["floor"] = json!({
+                "throughput_tps": floor.rate().round(),
+                "latency_us": percentiles(&floor.latency),
+                "share": rounded(self.throughput() / floor.rate()),
+                "p50_times": rounded(self.times_the_floor(0.5)),
+            });
+        }
+        object
+    }
+
+    /// The ratio of a batch's latency to that of the floor, at this percentile.
+    fn times_the_floor(&self, share: f64) -> f64 {
+        let floor = self.floor.as_ref().map_or(0, |floor| floor.latency.quantile(share));
+        self.measured.batch.quantile(share) as f64 / floor.max(1) as f64
+    }
+
+    /// Everything but the headline.
+    pub(crate) fn table(&self) -> String {
+        let measured = &self.measured;
+        let mut lines = Vec::new();
+        if let Some(rates @ [first, last]) = measured.first_and_last_rate(MILLION) {
+            let (ratio, [first, last]) = (last / first, rates.map(|rate| grouped(rate.round() as u64)));
+            lines.push(format!("the first million: {first}/s; the last: {last}/s, or {ratio:.2} times that"));
+        }
+        let aborted = joined(measured.aborted.iter().map(|(why, n)| format!("{} {why}", grouped(*n))));
+        if !aborted.is_empty() {
+            lines.push(format!("aborted: {aborted}"));
+        }
+        if measured.unknown + measured.unread > 0 {
+            lines.push(format!("unknown: {}; reads refused: {}", measured.unknown, measured.unread));
+        }
+        let row = |name: &str, latencies: &Latencies| {
+            let values = QUANTILES.map(|(_, share)| grouped(latencies.quantile(share)));
+            [vec![name.to_string(), grouped(latencies.summary().count)], values.to_vec()].concat()
+        };
+        let mut rows: Vec<_> = measured.kinds().map(|(name, latencies)| row(name, latencies)).collect();
+        rows.extend(self.floor.as_ref().map(|floor| row("batch on the floor", &floor.latency)));
+        lines.push(plain(&["µs", "count", "p50", "p90", "p99", "p99.9", "max"], rows, 1..7));
+
+        // Only processes have a memory of their own.
+        let columns = 5 + usize::from(self.costs.values().any(|cost| cost.memory.is_some()));
+        let row = |(name, cost): (&String, &Cost)| {
+            let number = |total: u64| format!("{:.1}", self.per_transfer(total));
+            let server = |text: String| if name == CLIENTS { "—".to_string() } else { text };
+            let mut row = vec![
+                name.clone(),
+                cost.processor_ns.map_or("—".into(), |ns| format!("{:.0}", self.per_transfer(ns))),
+                server(number(cost.wal_bytes)),
+                server(number(cost.net_bytes)),
+                server(grouped(cost.syncs)),
+                cost.memory.map_or("—".into(), |(now, _)| format!("{:.0}", now as f64 / 1e6)),
+            ];
+            row.truncate(columns);
+            row
+        };
+        let header = ["per transfer", "processor ns", "log bytes", "sent bytes", "all syncs", "RAM, MB"];
+        lines.push(plain(&header[..columns], self.costs.iter().map(row).collect(), 1..columns));
+        if let Some(floor) = &self.floor {
+            lines.push(format!(
+                "floor: {} transfers/s; this is {:.1} % of it, and a batch takes {:.2} times as long (p50)",
+                grouped(floor.rate().round() as u64),
+                100.0 * self.throughput() / floor.rate(),
+                self.times_the_floor(0.5)
+            ));
+        }
+        lines.join("\n")
+    }
+}
+
+/// The name of the clients in the costs.
+pub(crate) const CLIENTS: &str = "clients";
+
+/// Groups digits by threes.
+pub(super) fn grouped(number: u64) -> String {
+    let digits = number.to_string();
+    let groups = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy);
+    groups.collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_and_the_last_commits_have_rates_of_their_own() {
+        let (course, span) = (vec![200, 0, 50, 25], INTERVAL * 7 / 2);
+        let measured = Measured { committed: 275, course, span, ..Measured::default() };
+        let rates = |count| measured.first_and_last_rate(count).map(|rates| rates.map(f64::round));
+        assert_eq!([rates(50), rates(138)], [Some([2000.0, 500.0]), None]);
+    }
+
+    #[test]
+    fn numbers_are_rounded_to_what_was_measured() {
+        assert_eq!([0.0, 1234.6, 0.012345, 99.96].map(rounded), [0.0, 1230.0, 0.0123, 100.0]);
+        assert_eq!([0, 999, 1000, 1_234_567].map(grouped), ["0", "999", "1,000", "1,234,567"]);
+    }
+}

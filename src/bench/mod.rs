@@ -1,0 +1,380 @@
+//! `bank bench`: puts load on a bank with durable logs and measures its throughput, latency and use
+//! of resources.
+//!
+//! The servers are threads of this process, processes on this machine, or a bank that is already
+//! running. The clients are one thread with real connections, or users of the library if the
+//! accounts are named. A run has a result only if every server ends with the balances that the
+//! committed transfers produce.
+//!
+//! Deliberately absent: any knowledge of how a server works. The benchmark measures what any client
+//! could see. Only the kernel and the servers' own counters add to that.
+
+mod callers;
+mod check;
+mod describe;
+mod draw;
+mod drive;
+mod figures;
+pub mod floor;
+mod machine;
+mod named;
+mod plot;
+mod report;
+mod usage;
+
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal};
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+pub use draw::Mix;
+pub use drive::{End, Load, MAX_BATCH};
+
+use crate::bench::draw::Source;
+use crate::bench::figures::{CLIENTS, Cost, Figures};
+use crate::bench::named::Twins;
+use crate::cli::build;
+use crate::cli::local::{self, InitArgs};
+use crate::client::config_file::{self, ClusterConfig};
+use crate::config::{Locks, Settings, Topology};
+use crate::exit::{CommandError, Exit, ResultExt, cannot_be, deliver};
+use crate::print;
+use crate::print::layout::fold;
+use crate::print::progress;
+use crate::runner::cluster::{Cluster, DataDir, Fleet, Processes};
+use crate::signals;
+use crate::types::NodeId;
+
+/// The answer to `--predict`.
+const NO_FORECAST: &str = "--predict: the forecast for many clusters is gone, because it overestimated them; bank bench \
+                           measures instead, without --predict";
+
+/// The location of the servers.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Place {
+    /// In threads of this process.
+    Threads,
+    /// In processes that are started for the run.
+    Processes,
+    /// In a running bank with this configuration.
+    Elsewhere(PathBuf),
+}
+
+/// Arguments of `bank bench`.
+#[derive(Clone, Debug)]
+pub struct BenchArgs {
+    pub place: Place,
+    /// Whether the user has already agreed that the balances of a running bank change.
+    pub is_confirmed: bool,
+    /// Whether each server thread is pinned to a core, including those of the floor.
+    pub pinned: bool,
+    pub locks: Locks,
+    /// Whether connections with started processes are encrypted.
+    pub tls: bool,
+    /// The topology of a bank that is started for the run.
+    pub topology: Topology,
+    /// The directory in which such a bank keeps its logs. They go into a new subdirectory, which is
+    /// removed at the end.
+    pub data_dir: Option<PathBuf>,
+    pub load: Load,
+    pub mix: Mix,
+    /// Whether the transfers have keys, and go between named accounts.
+    pub named: bool,
+    /// Whether these transfers go through Redis' protocol instead of the library.
+    pub resp: bool,
+    /// From 0 to 1, see [`draw`].
+    pub skew: f64,
+    pub seed: u64,
+    /// Also measure the floor, for this time.
+    pub floor: Option<Duration>,
+    /// Make many runs, and write a page with their results into this directory.
+    pub report: Option<PathBuf>,
+    /// Whether `--predict` asked for a forecast, which this program no longer makes.
+    pub predict: bool,
+    pub json: bool,
+}
+
+/// Runs the benchmark.
+pub fn run(args: &BenchArgs) -> Result<Exit, CommandError> {
+    if args.predict {
+        args.topology.validate().map_err(CommandError::usage)?;
+        args.work_dir()?;
+        return Err(CommandError::usage(NO_FORECAST));
+    }
+    if args.named && args.load.clients * args.load.in_flight > named::MAX_THREADS {
+        return Err(CommandError::usage(format!(
+            "--named needs a thread for each batch under way; --clients times --in-flight may be at most {}",
+            named::MAX_THREADS
+        )));
+    }
+    if let Place::Elsewhere(config) = &args.place {
+        confirm(config, args.is_confirmed)?;
+    }
+    let stop = Arc::new(AtomicBool::new(false));
+    let signalled = stop.clone();
+    signals::on_termination(move || signalled.store(true, Ordering::Relaxed))?;
+    let figures = match &args.report {
+        Some(dir) => {
+            std::fs::create_dir_all(dir).or_usage(cannot_be("created", dir))?;
+            report::write(args, dir, &stop)
+        }
+        None => measure(args, Bank::start(args).map_err(CommandError::usage)?, &stop),
+    };
+    let figures = figures.map_err(CommandError::failure)?;
+    if !build::IS_FAST_BUILD {
+        print::note(format_args!("warning: {}", build::SLOW_BUILD));
+    }
+    let exit = if stop.load(Ordering::Relaxed) { Exit::Interrupted } else { Exit::Success };
+    if args.json {
+        return Ok(deliver(figures.json(), exit));
+    }
+    let (description, checked) = (fold(&figures.description), fold(&figures.checked));
+    Ok(deliver(format!("{description}\n\n{}\n{}\n{checked}", figures.headline(), figures.table()), exit))
+}
+
+fn load(config: &Path) -> Result<ClusterConfig, CommandError> {
+    config_file::load(config).map_err(CommandError::usage)
+}
+
+/// Says that the run changes the balances of a running bank, and asks a user at a terminal.
+fn confirm(config: &Path, is_confirmed: bool) -> Result<(), CommandError> {
+    load(config)?;
+    print::note(format_args!(
+        "warning: the benchmark makes real transfers between random accounts of the bank in {}, and does not \
+         undo them",
+        config.display()
+    ));
+    if is_confirmed || !(io::stdin().is_terminal() && print::notes_are_seen()) {
+        return Ok(());
+    }
+    print::note("Type yes to change these balances:");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).or_usage("standard input cannot be read")?;
+    let refused = "not confirmed, so nothing was changed; without --config the benchmark starts its own bank";
+    let is_yes = matches!(answer.trim().to_lowercase().as_str(), "yes" | "y");
+    if is_yes { Ok(()) } else { Err(CommandError::usage(refused)) }
+}
+
+/// A bank that can be measured.
+struct Bank {
+    // The fields are dropped in this order: the servers stop before their directories are removed.
+    fleet: Box<dyn Fleet>,
+    /// The process of each server, if it was started for the run.
+    pids: BTreeMap<NodeId, u32>,
+    _stops: Option<Stops>,
+    /// The directory of the bank's logs, which the floor uses as well.
+    dir: DataDir,
+}
+
+/// Stops the processes that were started for the run.
+struct Stops(PathBuf);
+
+impl Drop for Stops {
+    fn drop(&mut self) {
+        if let Err(e) = local::down(&self.0, None) {
+            log::error!("{e}");
+        }
+    }
+}
+
+impl BenchArgs {
+    /// Creates a working directory, which is removed with the returned value.
+    fn work_dir(&self) -> Result<DataDir, CommandError> {
+        let Some(place) = &self.data_dir else { return DataDir::temporary() };
+        let made = tempfile::Builder::new().prefix("bench-").tempdir_in(place);
+        made.map(DataDir::Temporary).or_usage(place.display())
+    }
+}
+
+impl Bank {
+    fn start(args: &BenchArgs) -> Result<Bank, CommandError> {
+        let dir = args.work_dir()?;
+        let (place, &BenchArgs { topology, pinned, locks, tls, .. }) = (dir.path().join("bank"), args);
+        let connect = |config: &Path| Processes::connect(&load(config)?.context).map(Box::new);
+        let (mut pids, mut stops) = (BTreeMap::new(), None);
+        let fleet: Box<dyn Fleet> = match &args.place {
+            Place::Threads => {
+                let settings = Settings { pinned, locks, ..Settings::default() };
+                Box::new(Cluster::start(topology, settings, DataDir::Kept(place))?)
+            }
+            Place::Processes => {
+                let (hosts, base_port) = (vec!["127.0.0.1".to_string()], free_ports(&topology)?);
+                let (dir, config) = (place.clone(), place.join("cluster.toml"));
+                local::init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only: false })?;
+                stops = Some(Stops(config.clone()));
+                local::up(&config, None)?;
+                pids = local::pids(&place, &topology);
+                connect(&config)?
+            }
+            Place::Elsewhere(config) => connect(config)?,
+        };
+        let mut bank = Bank { fleet, pids, _stops: stops, dir };
+        let topology = bank.fleet.context().topology;
+        let least = draw::least_accounts(args.mix);
+        if topology.accounts / u64::from(topology.clusters) < least {
+            return Err(CommandError::usage(format!(
+                "each shard needs at least {least} accounts for this load"
+            )));
+        }
+        // The measurement needs the counters of every server.
+        bank.costs()?;
+        Ok(bank)
+    }
+
+    /// Returns the servers' counters, and the processor time used by the servers and the clients.
+    fn costs(&mut self) -> Result<BTreeMap<String, Cost>, CommandError> {
+        let mut costs = BTreeMap::new();
+        let threads = usage::threads()?;
+        for server in self.fleet.context().roster().servers() {
+            let metrics = check::status(&mut *self.fleet, server)?.metrics;
+            let pid = self.pids.get(&server);
+            let processor_ns = match pid {
+                Some(pid) => Some(usage::process(*pid)?),
+                // Servers that run elsewhere have no threads here.
+                None => {
+                    let name = server.to_string();
+                    let own = threads.iter().filter(|(thread, _)| thread.split(' ').next() == Some(&name));
+                    own.map(|(_, ns)| *ns).reduce(|sum, ns| sum + ns)
+                }
+            };
+            let cost = Cost {
+                processor_ns,
+                syncs: metrics.syncs,
+                wal_bytes: metrics.wal_bytes,
+                net_bytes: metrics.bytes_out,
+                memory: pid.map(|pid| usage::memory(*pid)).transpose()?,
+            };
+            costs.insert(server.to_string(), cost);
+        }
+        Ok(costs)
+    }
+}
+
+/// Finds a first port for `bank init` such that the ports of all servers are free.
+fn free_ports(topology: &Topology) -> Result<u16, CommandError> {
+    let servers = topology.roster().server_count() as u16;
+    let stride = local::port_stride(topology) as u16;
+    let free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
+    for _ in 0..100 {
+        let base = rand::random_range(20_000..32_000 - 3 * stride.min(3_000));
+        if (0..3).all(|kind| (1..=servers).all(|n| free(base + kind * stride + n))) {
+            return Ok(base);
+        }
+    }
+    Err(CommandError::usage(format!("no {} ports in a row are free between 20000 and 32000", 3 * stride)))
+}
+
+fn measure(args: &BenchArgs, mut bank: Bank, stop: &AtomicBool) -> Result<Figures, CommandError> {
+    let topology = bank.fleet.context().topology;
+    let twins = args.named.then(|| Twins::open(bank.fleet.context())).transpose()?;
+    check::all_agree(&mut *bank.fleet)?;
+    let before = check::balances(&mut *bank.fleet)?;
+    let costs_before = bank.costs()?;
+    let source = Source::new(&topology, args.mix, args.skew, args.seed);
+    // Writes out dirty pages, which earlier runs or the start of this one have left, so that they
+    // do not count as load.
+    rustix::fs::sync();
+    let (bar, context) = (progress::bar(true, 1000, "{wide_bar} {percent} %"), bank.fleet.context());
+    let clients = || {
+        let progress = |share: f64| bar.set_position((share * 1000.0) as u64);
+        if let Some(twins) = &twins {
+            return twins.drive(args.load, args.resp, source, stop, &progress);
+        }
+        let finished = drive::drive(context, args.load, source, stop, &progress)?;
+        // The kernel keeps the thread's statistics only while the thread exists.
+        Ok((finished, usage::threads()?.get(CLIENTS).copied()))
+    };
+    let (finished, ran) = std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name(CLIENTS.into()).spawn_scoped(scope, clients);
+        let ended = thread.or_failure("the clients' thread cannot be started")?.join();
+        ended.unwrap_or_else(|_| Err(CommandError::failure("the clients' thread panicked")))
+    })?;
+    bar.finish_and_clear();
+    if finished.measured.answered() == 0 && !stop.load(Ordering::Relaxed) {
+        let what = "no operation was answered during the measurement; try a longer one, with --seconds";
+        return Err(CommandError::failure(what));
+    }
+    let mut costs = bank.costs()?;
+    for (name, cost) in &mut costs {
+        let Some(before) = costs_before.get(name) else { continue };
+        cost.processor_ns =
+            cost.processor_ns.zip(before.processor_ns).map(|(now, then)| now.saturating_sub(then));
+        cost.syncs -= before.syncs;
+        cost.wal_bytes -= before.wal_bytes;
+        cost.net_bytes -= before.net_bytes;
+    }
+    costs.insert(CLIENTS.into(), Cost { processor_ns: ran, ..Cost::default() });
+    let checked = match &twins {
+        Some(twins) => twins.check(&finished).and_then(|()| check::all_agree(&mut *bank.fleet)),
+        None => check::check(&mut *bank.fleet, &before, &finished),
+    };
+    checked.or_failure("the bank is in a wrong state")?;
+    let settings = settings(args, &topology);
+    let (description, checked) =
+        (describe::run(args, &topology), describe::check(&topology, args.named, finished.unresolved));
+    let Bank { fleet, _stops: stops, dir, .. } = bank;
+    drop((fleet, stops));
+    let floor = args.floor.map(|span| floor::measure(pattern(args, &topology), span, dir.path()));
+    let floor = floor.transpose().or_failure("the floor cannot be measured")?;
+    Ok(Figures { settings, description, checked, measured: finished.measured, costs, floor })
+}
+
+/// Describes the benchmark's load to the floor, which runs after the servers have stopped.
+fn pattern(args: &BenchArgs, topology: &Topology) -> floor::Pattern {
+    floor::Pattern {
+        followers: topology.roster().cluster_size() - 1,
+        accounts: topology.accounts,
+        connections: args.load.clients,
+        batch: args.load.batch,
+        in_flight: args.load.in_flight,
+        pinned: args.pinned,
+    }
+}
+
+/// The settings of the run, and the properties of the program.
+fn settings(args: &BenchArgs, topology: &Topology) -> Value {
+    let Load { clients, in_flight, batch, rate, warm_up, end } = args.load;
+    let (mix, cross, reads) = match args.mix {
+        Mix::Plain { cross, reads } => ("transfers", cross, reads),
+        Mix::SmallBank { cross } => ("smallbank", cross, 0.0),
+    };
+    let place = match &args.place {
+        Place::Threads => "threads".to_string(),
+        Place::Processes => "processes".to_string(),
+        Place::Elsewhere(path) => path.display().to_string(),
+    };
+    let cores = std::thread::available_parallelism().map_or(0, usize::from);
+    json!({
+        "servers_are": place,
+        "pinned": args.pinned,
+        "tls": args.tls,
+        "clusters": topology.clusters,
+        "servers_per_cluster": topology.servers_per_cluster,
+        "accounts": topology.accounts,
+        "clients": clients,
+        "in_flight": in_flight,
+        "batch": batch,
+        "rate": rate,
+        "mix": mix,
+        "named": args.named,
+        "resp": args.resp,
+        "cross": cross,
+        "reads": reads,
+        "skew": args.skew,
+        "seed": args.seed,
+        "warm_up_seconds": warm_up.as_secs_f64(),
+        "seconds": if let End::After(span) = end { json!(span.as_secs_f64()) } else { Value::Null },
+        "operations": if let End::Operations(count) = end { json!(count) } else { Value::Null },
+        "build": {
+            "version": env!("CARGO_PKG_VERSION"),
+            "optimised": build::IS_FAST_BUILD,
+            "architecture": std::env::consts::ARCH,
+        },
+        "cores": cores,
+    })
+}

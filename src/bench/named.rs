@@ -1,0 +1,271 @@
+//! The load of `--named`: transfers with random keys between named accounts, sent as a program
+//! sends them: through [`Bank::execute_all`], or as a Redis client.
+//!
+//! Each numbered account has a named twin in the same shard, so both loads draw the same transfers.
+//! A call blocks, so each batch under way has a thread.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+use crate::bench::callers::{Caller, Payment};
+use crate::bench::draw::{Asked, Kind, Source};
+use crate::bench::drive::{End, Finished, Load, MAX_SLEEP, Measured, add_changes};
+use crate::bench::figures::CLIENTS;
+use crate::bench::usage;
+use crate::client::{Bank, ClusterConfig};
+use crate::config::{Settings, Topology};
+use crate::exit::{CommandError, ResultExt};
+use crate::ledger::{Account, Amount, Limit, Query, Request};
+use crate::net::connections::Context;
+use crate::two_phase::Outcome;
+
+/// The most batches that all clients together may have under way.
+pub(crate) const MAX_THREADS: usize = 1024;
+const CURRENCY: &str = "EUR";
+/// The number of accounts that one call opens.
+const OPENINGS: usize = 8192;
+/// The name of the library's threads.
+const RELAY: &str = "relay";
+
+/// The named accounts of a bank that was started for the run.
+pub(crate) struct Twins {
+    config: ClusterConfig,
+    /// In the order of their numbers.
+    accounts: Vec<Account>,
+}
+
+impl Twins {
+    /// Opens the accounts, and deposits the initial balance in each.
+    pub(crate) fn open(context: &Context) -> Result<Twins, CommandError> {
+        let config =
+            ClusterConfig { context: context.clone(), settings: Settings::default(), allow_admin: false };
+        let twins = Twins { config, accounts: names(&context.topology) };
+        let (bank, balance) = (twins.connect()?, Amount(context.topology.initial_balance));
+        for accounts in twins.accounts.chunks(OPENINGS) {
+            let openings = accounts.iter().map(|account| Request::open(account, Limit::ZERO));
+            let deposits = accounts.iter().map(|account| Request::deposit("first", account, balance));
+            let mut results = bank.execute_all(openings);
+            results.extend(bank.execute_all(deposits.filter(|_| balance.0 > 0)));
+            let failure = results.into_iter().find_map(Result::err);
+            failure.map_or(Ok(()), Err).or_failure("the accounts cannot be opened")?;
+        }
+        Ok(twins)
+    }
+
+    fn connect(&self) -> Result<Bank, CommandError> {
+        Bank::connect_to(&self.config).or_failure("a client cannot connect")
+    }
+
+    /// A caller for each batch under way. Those of a library share its connection, and Redis
+    /// clients go to all servers in turn.
+    fn callers(&self, load: Load, is_resp: bool) -> Result<Vec<Caller>, CommandError> {
+        if is_resp {
+            let servers = self.config.context.addresses.values().cycle();
+            return servers.take(load.clients * load.in_flight).map(Caller::redis).collect();
+        }
+        let banks: Vec<Bank> = (0..load.clients).map(|_| self.connect()).collect::<Result<_, _>>()?;
+        Ok(banks
+            .into_iter()
+            .flat_map(|bank| std::iter::repeat_n(bank, load.in_flight))
+            .map(Caller::Library)
+            .collect())
+    }
+
+    /// Drives the bank, and also returns the processor time of the clients in nanoseconds.
+    pub(crate) fn drive(
+        &self,
+        load: Load,
+        is_resp: bool,
+        source: Source,
+        stop: &AtomicBool,
+        progress: &(dyn Fn(f64) + Sync),
+    ) -> Result<(Finished, Option<u64>), CommandError> {
+        let mut callers = self.callers(load, is_resp)?;
+        let (changes, begun) = (vec![0; self.accounts.len()], Instant::now());
+        let finished =
+            Finished { measured: Measured::default(), changes, unresolved: 0, decided: Vec::new() };
+        let tally = Mutex::new(Tally { source, drawn: 0, finished, is_over: false });
+        let run = Run { twins: self, load, begun, warm: begun + load.warm_up, tally, stop, progress };
+        let ran = std::thread::scope(|scope| {
+            let spawn = |caller| {
+                let thread = std::thread::Builder::new().name(CLIENTS.into());
+                let run = &run;
+                let spawned = thread.spawn_scoped(scope, move || run.send_batches(caller));
+                spawned.inspect_err(|_| run.tally.lock().is_over = true)
+            };
+            let threads: Result<Vec<_>, _> = callers.iter_mut().map(spawn).collect();
+            let threads = threads.or_failure("the clients' threads cannot be started")?;
+            let panicked = |_| Err(CommandError::failure("a client's thread panicked"));
+            let ended = threads.into_iter().map(|thread| thread.join().unwrap_or_else(panicked));
+            ended.collect::<Result<Vec<Option<u64>>, _>>()
+        })?;
+        let relays = (!is_resp).then_some(usage::threads()?.get(RELAY).copied());
+        let ran = ran.into_iter().chain(relays).sum();
+        Ok((run.tally.into_inner().finished, ran))
+    }
+
+    /// Compares the books and all balances with the outcomes that the clients know.
+    pub(crate) fn check(&self, finished: &Finished) -> Result<(), CommandError> {
+        let (bank, first) = (self.connect()?, i128::from(self.config.context.topology.initial_balance));
+        let books = bank.books().or_failure("the books cannot be read")?;
+        let totals = books.currencies.get(CURRENCY).copied().unwrap_or_default();
+        let deposited = first * self.accounts.len() as i128;
+        if (totals.issued, totals.held) != (deposited, deposited) {
+            return Err(CommandError::failure(format!(
+                "{deposited} units were deposited, but the books have {} as issued and {} as held",
+                totals.issued, totals.held
+            )));
+        }
+        // While the outcome of a transfer is unknown, the balances cannot be predicted.
+        let parts = self.accounts.chunks(Query::MAX_ACCOUNTS).filter(|_| finished.unresolved == 0);
+        for (accounts, changes) in parts.zip(finished.changes.chunks(Query::MAX_ACCOUNTS)) {
+            let read = bank.balances(accounts, None).or_failure("the balances cannot be read")?;
+            for ((account, balance), change) in accounts.iter().zip(read.balances).zip(changes) {
+                if balance != first + i128::from(*change) {
+                    let expected = format!("it had {first}, and its transfers add {change}");
+                    return Err(CommandError::failure(format!("{account} holds {balance}; {expected}")));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Finds a name for each numbered account that belongs to the same shard.
+fn names(topology: &Topology) -> Vec<Account> {
+    let placement = topology.placement();
+    let sizes: Vec<usize> =
+        topology.roster().shards().map(|shard| placement.first_accounts(shard).count()).collect();
+    let (mut shards, mut left) = (vec![Vec::new(); sizes.len()], topology.accounts);
+    let mut names = (0_u64..).filter_map(|n| format!("user:{n:08}/{CURRENCY}").parse::<Account>().ok());
+    while left > 0
+        && let Some(account) = names.next()
+    {
+        let home = account.home(&placement).expect("only world has no home").index();
+        if shards[home].len() < sizes[home] {
+            shards[home].push(account);
+            left -= 1;
+        }
+    }
+    shards.concat()
+}
+
+/// The state that the threads of a run share.
+struct Tally {
+    source: Source,
+    /// The number of batches that were drawn.
+    drawn: u64,
+    finished: Finished,
+    is_over: bool,
+}
+
+struct Run<'a> {
+    twins: &'a Twins,
+    load: Load,
+    /// The beginning of the warm-up, and its end.
+    begun: Instant,
+    warm: Instant,
+    tally: Mutex<Tally>,
+    stop: &'a AtomicBool,
+    progress: &'a (dyn Fn(f64) + Sync),
+}
+
+impl Run<'_> {
+    /// Sends one batch after another until the run is over, and returns the thread's processor
+    /// time.
+    fn send_batches(&self, caller: &mut Caller) -> Result<Option<u64>, CommandError> {
+        let mut keys = SmallRng::seed_from_u64(rand::random());
+        while let Some((due, batch)) = self.next_batch() {
+            let payment = |asked: &Asked| {
+                let [from, to] = [asked.from, asked.to].map(|n| &self.twins.accounts[n.0 as usize - 1]);
+                Payment { key: keys.next_u64(), from: from.clone(), to: to.clone(), amount: asked.amount }
+            };
+            let outcomes = caller.pay(&batch.iter().map(payment).collect::<Vec<_>>());
+            let mut tally = self.tally.lock();
+            let outcomes = outcomes.inspect_err(|_| tally.is_over = true)?;
+            self.record(&mut tally, due, &batch, &outcomes);
+        }
+        Ok(usage::this_thread())
+    }
+
+    /// Draws a batch, and waits until it is due.
+    fn next_batch(&self) -> Option<(Instant, Vec<Asked>)> {
+        let (mut tally, mut batch) = (self.tally.lock(), Vec::with_capacity(self.load.batch));
+        tally.source.fill(&mut batch, self.load.batch);
+        let earlier = (tally.drawn * self.load.batch as u64) as f64;
+        tally.drawn += 1;
+        drop(tally);
+        let due_at = |rate| self.begun + Duration::from_secs_f64(earlier / rate);
+        let due = self.load.rate.map_or_else(Instant::now, due_at);
+        while !self.is_over() {
+            let Some(left) = due.checked_duration_since(Instant::now()) else { return Some((due, batch)) };
+            std::thread::park_timeout(left.min(MAX_SLEEP));
+        }
+        None
+    }
+
+    /// Ends the measurement when its time or its number of operations is reached.
+    fn is_over(&self) -> bool {
+        let mut tally = self.tally.lock();
+        if !tally.is_over {
+            let (measured, span) = (&mut tally.finished.measured, self.warm.elapsed());
+            let done = match self.load.end {
+                End::After(whole) => span.as_secs_f64() / whole.as_secs_f64(),
+                End::Operations(count) => measured.answered() as f64 / count as f64,
+            };
+            measured.span = span;
+            (self.progress)(done.min(1.0));
+            tally.is_over = done >= 1.0 || self.stop.load(Ordering::Relaxed);
+        }
+        tally.is_over
+    }
+
+    /// Counts the outcomes of a batch, which a call returns all at once.
+    fn record(&self, tally: &mut Tally, due: Instant, batch: &[Asked], outcomes: &[Outcome]) {
+        let (Finished { measured, changes, unresolved, .. }, now) = (&mut tally.finished, Instant::now());
+        let (at, mut rest) = (now.checked_duration_since(self.warm).filter(|_| !tally.is_over), batch);
+        for run in
+            outcomes.chunk_by(|one, next| matches!((one, next), (Outcome::Committed, Outcome::Committed)))
+        {
+            let (asked, count) = (rest.split_off(..run.len()).unwrap_or_default(), run.len() as u64);
+            if run[0] == Outcome::Committed {
+                add_changes(changes, asked.iter());
+                measured.committed_in_all += count;
+            }
+            *unresolved += u64::from(run[0] == Outcome::Unknown);
+            measured.transfers_in_all += count;
+            let across = asked.iter().filter(|asked| asked.kind == Kind::Across).count() as u64;
+            at.into_iter().for_each(|at| measured.count(&run[0], at, now - due, [count - across, across, 0]));
+        }
+        at.into_iter().for_each(|_| measured.batch.record(now - due));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runner::cluster::{Cluster, DataDir, Fleet};
+
+    /// Without this test, a check that never finds anything would go unnoticed.
+    #[test]
+    fn a_wrong_balance_and_wrong_books_are_named() {
+        let topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 10, initial_balance: 100 };
+        let data = DataDir::temporary().expect("a directory");
+        let servers = Cluster::start(topology, Settings::default(), data).expect("a bank");
+        let twins = Twins::open(servers.context()).expect("accounts");
+        let (changes, measured) = (vec![0; 10], Measured::default());
+        let mut finished = Finished { measured, changes, unresolved: 0, decided: Vec::new() };
+        assert_eq!(twins.check(&finished), Ok(()));
+        finished.changes[7] = 5;
+        let off = twins.check(&finished).expect_err("it is off");
+        assert!(off.message.starts_with(&format!("{} holds 100", twins.accounts[7])), "{off}");
+        let deposit = Request::deposit("more", &twins.accounts[7], Amount(5));
+        twins.connect().expect("a client").execute(deposit).expect("a deposit");
+        let off = twins.check(&finished).expect_err("there is too much money");
+        assert!(off.message.starts_with("1000 units were deposited, but the books have 1005"), "{off}");
+    }
+}

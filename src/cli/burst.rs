@@ -1,0 +1,49 @@
+//! The second of load with which the tour ends.
+//!
+//! It runs on a bank of its own. The figures of each server are then those of the load alone, and
+//! the tour's logs and trace page stay short enough to read.
+
+use std::time::Duration;
+
+use crossbeam::channel::Receiver;
+use rand::seq::SliceRandom;
+
+use crate::cli::output::performance::Overview;
+use crate::config::{Settings, Topology};
+use crate::exit::CommandError;
+use crate::runner::cluster::{Cluster, DataDir};
+use crate::runner::{Factory, Options, Runner};
+use crate::set_file::{Command, Row, Set, SetFile};
+use crate::types::{AccountId, Transfer};
+
+/// The number of transfers under way.
+pub(super) const IN_FLIGHT: usize = 64;
+const DURATION: Duration = Duration::from_secs(1);
+
+/// Puts a new bank under load, and returns the overview of its figures.
+pub(super) fn measure(topology: Topology, interrupt: Receiver<()>) -> Result<String, CommandError> {
+    let factory: Factory =
+        Box::new(move || Ok(Box::new(Cluster::start(topology, Settings::default(), DataDir::temporary()?)?)));
+    let mut runner =
+        Runner::new(factory, Options { in_flight: IN_FLIGHT, ..Options::default() }, Some(interrupt))?;
+    let mut accounts: Vec<AccountId> = (1..=topology.accounts).map(AccountId).collect();
+    accounts.shuffle(&mut rand::rng());
+    while runner.whole_run().span < DURATION {
+        if runner.run_set_of(&SetFile::default(), &pairs(&topology, &accounts))?.performance.committed == 0 {
+            break;
+        }
+        // The next set pays the money back.
+        accounts.reverse();
+    }
+    let whole_run = runner.whole_run();
+    let servers = &whole_run.servers;
+    Ok(Overview { whole_run, last_set: None, servers, all_commits: whole_run.committed, others: None }
+        .text_of_load())
+}
+
+/// A set in which every other account pays one unit to the next, so that no row waits for another.
+fn pairs(topology: &Topology, accounts: &[AccountId]) -> Set {
+    let transfers = accounts.as_chunks().0.iter().map(|&[from, to]| Transfer { from, to, amount: 1 });
+    let rows = transfers.map(|transfer| Row { line: 0, command: Command::Transfer(transfer) }).collect();
+    Set { number: 0, line: 0, live: topology.roster().servers().collect(), contacts: Vec::new(), rows }
+}

@@ -1,0 +1,217 @@
+//! `bank client`: one request to a bank whose servers run elsewhere.
+
+use std::net::TcpStream;
+use std::path::Path;
+use std::time::Duration;
+
+use crossbeam::channel::RecvTimeoutError;
+
+use crate::admin::command::{AdminCommand, Report};
+use crate::admin::connection;
+use crate::cli::answer::{self, aborted, unknown};
+use crate::cli::prompt::lacks;
+use crate::cli::request::Typed;
+use crate::client::config_file::ClusterConfig;
+use crate::client::relay::{Relay, Reply, is_unreached, may_repeat, shuffled_servers};
+use crate::exit::{CommandError, Exit, ResultExt, deliver};
+use crate::net::connections::Context;
+use crate::operate::configuration::{self, advise_start};
+use crate::print;
+use crate::print::layout::Tone;
+use crate::two_phase::{Op, Outcome};
+use crate::types::{AccountId, NodeId, Reason, ShardId, Transfer};
+
+/// Longer than the bank's own time-outs together.
+const PATIENCE: Duration = Duration::from_secs(60);
+const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
+
+/// A request of `bank client`.
+pub enum ClientRequest {
+    Op(Op),
+    /// A request of the grammar that Redis clients use, too.
+    Typed(Typed),
+    /// Show the balance that each server of the account's cluster has applied, which may be stale.
+    /// This needs `allow_admin`.
+    LocalBalances(AccountId),
+}
+
+/// Executes a request, and prints its result or error.
+pub fn client(path: &Path, request: &ClientRequest) -> Exit {
+    execute(path, request).unwrap_or_else(|error| {
+        print::note(answer::painted(&error));
+        error.exit
+    })
+}
+
+fn execute(path: &Path, request: &ClientRequest) -> Result<Exit, CommandError> {
+    let config = configuration::load(path)?;
+    let (op, made_up) = match request {
+        ClientRequest::Op(op) => (op.clone(), None),
+        ClientRequest::Typed(typed) => match typed
+            .read(|op| ask(&config, path, op, |op, outcome, _| answer::reading(op, outcome)))
+        {
+            Some(text) => {
+                return text
+                    .map(|text| if text.is_empty() { Exit::Success } else { deliver(text, Exit::Success) });
+            }
+            None => typed.operation(),
+        },
+        ClientRequest::LocalBalances(account) => {
+            return Ok(deliver(local_balances(&config, path, *account)?, Exit::Success));
+        }
+    };
+    let (count, max) = (op.transfers().len(), Transfer::MAX_PER_TRANSACTION);
+    if count > max {
+        return Err(CommandError::usage(format!(
+            "error: {count} transfers; a transaction has at most {max}"
+        )));
+    }
+    made_up.into_iter().for_each(print::note);
+    let text = ask(&config, path, &op, |op, outcome, trouble| match request {
+        ClientRequest::Typed(typed) => typed.describe(op, outcome, trouble),
+        _ => answer::describe(op, outcome, trouble),
+    })?;
+    if !op.is_transaction() {
+        return Ok(deliver(text, Exit::Success));
+    }
+    // The exit code reports the transaction. A failure to print must not suggest that it failed.
+    print::remark(Tone::Good.paint(text));
+    Ok(Exit::Success)
+}
+
+/// Whether no server of the first cluster accepts a connection, as before the bank is started.
+pub(crate) fn is_down(context: &Context) -> bool {
+    !context.roster().servers_of(ShardId(1)).any(|server| listens(context, server))
+}
+
+/// Whether anything accepts connections at the address of a server. This needs no login.
+pub(crate) fn listens(context: &Context, server: NodeId) -> bool {
+    let connect = |found| TcpStream::connect_timeout(&found, CONNECT_PATIENCE).map(drop);
+    context.addresses[&server].client.first(connect).is_ok()
+}
+
+/// Executes an operation and lets `judge` interpret its outcome. If no server runs, the error says
+/// so.
+fn ask<T>(
+    config: &ClusterConfig,
+    path: &Path,
+    op: &Op,
+    judge: impl FnOnce(&Op, Outcome, Option<Reason>) -> Result<T, CommandError>,
+) -> Result<T, CommandError> {
+    let reply = submit(config, op.clone())?;
+    let hint = if is_unreached(&reply.outcome) && reply.refusal.is_none() && is_down(&config.context) {
+        format!("\n{}", advise_start(&config.context, path))
+    } else {
+        explain(config, op, &reply.outcome).map_or(String::new(), |why| format!("\n{why}"))
+    };
+    let judged = check_accepted(&reply).and_then(|()| judge(op, reply.outcome, reply.trouble));
+    judged.map_err(|e| CommandError { message: e.message + &hint, ..e })
+}
+
+/// Why a transfer aborted, in numbers.
+fn explain(config: &ClusterConfig, op: &Op, outcome: &Outcome) -> Option<String> {
+    let transfer = match op {
+        Op::Transfer(transfer) | Op::Named { transfer, .. } => transfer,
+        Op::Keyed { transfers, .. } | Op::KeyedBy { transfers, .. } if transfers.len() == 1 => &transfers[0],
+        _ => return None,
+    };
+    match outcome {
+        Outcome::Aborted(Reason::InsufficientBalance) => match submit(config, Op::Read(transfer.from)) {
+            // Money may have arrived meanwhile.
+            Ok(Reply { outcome: Outcome::Balance(held), .. }) => {
+                (i128::from(held) < i128::from(transfer.amount)).then(|| lacks(transfer, held))
+            }
+            _ => None,
+        },
+        Outcome::Aborted(Reason::UnknownAccount) => Some(format!(
+            "the bank began with the accounts 1 to {}, and `bank status` shows whether it has later ones",
+            config.context.topology.accounts
+        )),
+        _ => None,
+    }
+}
+
+/// Executes an operation at one server, and again at another if the first cannot reach a shard.
+fn submit(config: &ClusterConfig, op: Op) -> Result<Reply, CommandError> {
+    let servers = shuffled_servers(&config.context);
+    let reversed = servers.iter().rev().copied().collect();
+    let first = submit_at(config, servers, &op)?;
+    if !is_unreached(&first.outcome) || first.denied.is_some() {
+        return Ok(first);
+    }
+    if first.outcome != Outcome::Unknown {
+        // The abort of a transaction with an id is final.
+        if op.id().is_some() {
+            return Ok(first);
+        }
+        let second = submit_at(config, reversed, &op)?;
+        let earlier = first.refusal.filter(|_| is_unreached(&second.outcome));
+        return Ok(Reply { refusal: second.refusal.or(earlier), ..second });
+    }
+    // After an attempt with an unknown outcome, only a success says how that one ended.
+    let second = may_repeat(&op, &first.outcome).then(|| submit_at(config, reversed, &op).ok());
+    Ok(second.flatten().filter(|second| answer::took_effect(&second.outcome)).unwrap_or(first))
+}
+
+/// Executes an operation at the first of these servers that answers.
+fn submit_at(config: &ClusterConfig, servers: Vec<NodeId>, op: &Op) -> Result<Reply, CommandError> {
+    let relay = Relay::start_at(&config.context, servers).or_failure("error: the client cannot start")?;
+    relay.ask(op.clone(), PATIENCE).map_err(|e| {
+        let what = match e {
+            RecvTimeoutError::Timeout => format!("nothing happened for {} s", PATIENCE.as_secs()),
+            RecvTimeoutError::Disconnected => "the client has stopped; see the log above".into(),
+        };
+        match op.is_transaction() {
+            true => unknown(format!("it may or may not take effect; {what}; {}", answer::next_step(op))),
+            false => CommandError::failure(format!("error: {what}")),
+        }
+    })
+}
+
+/// Fails if the servers have turned this program or its user away.
+fn check_accepted(Reply { outcome, refusal, denied, .. }: &Reply) -> Result<(), CommandError> {
+    if let Some(why) = denied {
+        return Err(CommandError::failure(format!("not allowed: {why}")));
+    }
+    if let Some(why) = refusal {
+        let exit = if *outcome == Outcome::Unknown { Exit::Unknown } else { Exit::Usage };
+        return Err(CommandError::new(exit, format!("error: {why}")));
+    }
+    Ok(())
+}
+
+fn local_balances(config: &ClusterConfig, path: &Path, account: AccountId) -> Result<String, CommandError> {
+    let topology = &config.context.topology;
+    let shard = topology.placement().home_of(account).ok_or_else(|| aborted("unknown-account"))?;
+    let mut lines = Vec::new();
+    let (mut answered, mut absent) = (false, 0);
+    for server in topology.roster().servers_of(shard) {
+        let report = connection::ask(&config.context, server, &AdminCommand::Balances(vec![account]));
+        answered |= report.is_ok();
+        let line = match report {
+            Ok(Report::Balances(balances)) if let [Some(balance), ..] = balances[..] => balance.to_string(),
+            Ok(Report::Balances(_)) => {
+                absent += 1;
+                "unknown".into()
+            }
+            Ok(Report::Failed(why)) => why,
+            Ok(_) => "an answer to another question".into(),
+            Err(e @ connection::AskError::Refused(_)) => {
+                return Err(CommandError::usage(format!("error: {e}")));
+            }
+            Err(e) => e.to_string(),
+        };
+        lines.push(format!("{server}  {line}"));
+    }
+    if absent == lines.len() {
+        return Err(aborted("unknown-account"));
+    }
+    if answered {
+        return Ok(lines.join("\n"));
+    }
+    let hint = match is_down(&config.context) {
+        true => advise_start(&config.context, path),
+        false => format!("no server of {shard} answers"),
+    };
+    Err(CommandError::failure(format!("{}\n{hint}", lines.join("\n"))))
+}

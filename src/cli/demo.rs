@@ -1,0 +1,102 @@
+//! The parts of `bank demo` that run beside its sets: the addresses for a browser and for Redis
+//! clients, and the transfers of `--load`.
+
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use crossbeam::channel::{RecvTimeoutError, Sender, bounded, unbounded};
+use rand::seq::SliceRandom;
+
+use crate::client::relay::Relay;
+use crate::config::Topology;
+use crate::exit::{CommandError, ResultExt};
+use crate::net::connections::Context;
+use crate::print;
+use crate::runner::Runner;
+use crate::set_file::SetFile;
+use crate::two_phase::Op;
+use crate::types::{AccountId, Transfer};
+
+/// The load uses so many accounts at the end of each shard.
+const ACCOUNTS_PER_SHARD: usize = 100;
+/// The pause between two transfers of the load.
+const PAUSE: Duration = Duration::from_millis(5);
+/// The load skips its turns while so many of its transfers have no answer, as in an outage.
+const MAX_UNANSWERED: usize = 256;
+
+/// Prints the addresses of the demo's bank, and starts the load if it is wanted.
+///
+/// # Errors
+///
+/// The system has no threads or file descriptors left.
+pub(super) fn open(
+    runner: &mut Runner,
+    file: &SetFile,
+    has_load: bool,
+) -> Result<Option<Load>, CommandError> {
+    print::note(format_args!("console:        {}", runner.servers.console()?));
+    let context = runner.servers.context();
+    // Any server may be told to fail, so there is one of each cluster.
+    let last_servers =
+        context.roster().shards().filter_map(|shard| context.roster().servers_of(shard).last());
+    for (index, server) in last_servers.enumerate() {
+        let label = if index == 0 { "Redis clients:" } else { "or:" };
+        let command = context.addresses[&server].redis_cli();
+        print::note(format_args!("{label:16}{command} BALANCE 100   # through {server}"));
+    }
+    if !has_load {
+        return Ok(None);
+    }
+    print::note(format_args!(
+        "load:           a transfer every {} ms, among the last {ACCOUNTS_PER_SHARD} accounts of each shard",
+        PAUSE.as_millis()
+    ));
+    Load::start(context, ring(&context.topology, file)).map(Some).or_failure("--load: cannot be started")
+}
+
+/// Returns transfers in which each account pays one unit and receives one, so that they can be
+/// repeated for ever. They leave out the accounts of the set file, whose outcomes so stay the same.
+fn ring(topology: &Topology, file: &SetFile) -> Vec<Transfer> {
+    let (named, shards) = (file.all_accounts(), topology.roster().shards());
+    let last =
+        shards.flat_map(|shard| topology.placement().first_accounts(shard).rev().take(ACCOUNTS_PER_SHARD));
+    let mut accounts: Vec<_> = last.map(AccountId).filter(|account| !named.contains(account)).collect();
+    accounts.shuffle(&mut rand::rng());
+    let receivers = accounts.iter().cycle().skip(1);
+    accounts.iter().zip(receivers).map(|(from, to)| Transfer { from: *from, to: *to, amount: 1 }).collect()
+}
+
+/// A client that sends transfers until it is dropped.
+pub(super) struct Load {
+    stop: Sender<()>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Load {
+    fn start(context: &Context, transfers: Vec<Transfer>) -> std::io::Result<Load> {
+        let relay = Relay::start(context)?;
+        let (stop, stopped) = bounded(1);
+        let thread = std::thread::Builder::new().name("load".into()).spawn(move || {
+            let ((to, replies), mut unanswered) = (unbounded(), 0);
+            let mut transfers = transfers.into_iter().cycle();
+            while stopped.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
+                unanswered -= replies.try_iter().flatten().count();
+                if unanswered < MAX_UNANSWERED
+                    && let Some(transfer) = transfers.next()
+                {
+                    relay.submit(vec![(0, Op::Transfer(transfer))], &to);
+                    unanswered += 1;
+                }
+            }
+        })?;
+        Ok(Load { stop, thread: Some(thread) })
+    }
+}
+
+impl Drop for Load {
+    fn drop(&mut self) {
+        // Both fail only if the thread has panicked, which it has reported.
+        let _ = self.stop.send(());
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}

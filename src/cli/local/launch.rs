@@ -1,0 +1,140 @@
+//! Starts one server as a process, and learns whether it listens or has ended.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{Read, Seek, SeekFrom};
+use std::os::unix::net::UnixDatagram;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use crate::cli::logs;
+use crate::cli::node::{NOTIFY_SOCKET, socket_of};
+use crate::exit::{CommandError, ResultExt};
+use crate::net::connections::Context;
+use crate::runner::cluster::server_dir;
+use crate::security::keep_private;
+use crate::types::NodeId;
+
+pub(super) fn pid_file(data: &Path, server: NodeId) -> PathBuf {
+    data.join(format!("{server}.pid"))
+}
+
+pub(super) fn log_file(data: &Path, server: NodeId) -> PathBuf {
+    data.join(format!("{server}.log"))
+}
+
+/// The socket on which servers report that they listen. Its name is abstract, so a full disk does
+/// not matter.
+pub(super) struct Ready {
+    socket: UnixDatagram,
+    name: String,
+}
+
+impl Ready {
+    fn open() -> Result<Ready, CommandError> {
+        let name = format!("@bank-up-{:032x}", rand::random::<u128>());
+        let socket = socket_of(OsStr::new(&name)).and_then(|address| UnixDatagram::bind_addr(&address));
+        let socket = socket.and_then(|socket| socket.set_nonblocking(true).map(|()| socket));
+        Ok(Ready { socket: socket.or_failure("no socket for messages of servers")?, name })
+    }
+
+    /// The processes that have reported since the last call.
+    pub(super) fn hear(&self) -> BTreeSet<u32> {
+        let mut message = [0; 256];
+        std::iter::from_fn(|| self.socket.recv(&mut message).ok().map(|length| pid_in(&message[..length])))
+            .flatten()
+            .collect()
+    }
+}
+
+/// The process id in a message.
+fn pid_in(message: &[u8]) -> Option<u32> {
+    let text = std::str::from_utf8(message).ok()?;
+    text.lines().find_map(|line| line.strip_prefix("MAINPID="))?.parse().ok()
+}
+
+/// Starts servers with this executable and this environment.
+pub(super) struct Launcher {
+    config: PathBuf,
+    data: PathBuf,
+    is_secured: bool,
+    pub(super) ready: Ready,
+}
+
+impl Launcher {
+    pub(super) fn new(config: &Path, context: &Context, data: &Path) -> Result<Launcher, CommandError> {
+        // The servers inherit the variable, and each of them would refuse a wrong value.
+        logs::Format::requested()?;
+        let is_secured = context.security().is_some();
+        Ok(Launcher { config: config.into(), data: data.into(), is_secured, ready: Ready::open()? })
+    }
+
+    pub(super) fn launch(&self, server: NodeId) -> Result<Started, CommandError> {
+        let Launcher { config, data, is_secured, ready } = self;
+        let program = std::env::current_exe().or_failure("the path of this program cannot be found")?;
+        let shown = log_file(data, server);
+        let named = format!("{server} cannot be started: {}", shown.display());
+        let log = File::options().append(true).create(true).open(&shown).or_failure(&named)?;
+        if *is_secured {
+            keep_private(&shown).or_failure(&named)?;
+        }
+        let logged = log.metadata().or_failure(&named)?.len();
+        let mut command = Command::new(&program);
+        command.arg("node").arg("--config").arg(config).arg("--server").arg(server.to_string());
+        command.arg("--data-dir").arg(server_dir(data, server));
+        command.arg("--pid-file").arg(pid_file(data, server));
+        command.env(NOTIFY_SOCKET, &ready.name).stdin(Stdio::null());
+        command.stdout(log.try_clone().or_failure(&named)?).stderr(log);
+        // Ctrl-C in this terminal must not reach the servers.
+        command.process_group(0);
+        let child = command.spawn().or_failure(format_args!("{server} cannot be started"))?;
+        Ok(Started { server, child, logged, listens: false })
+    }
+}
+
+/// A server process that this command started, and the size of its log file before that.
+pub(super) struct Started {
+    pub(super) server: NodeId,
+    pub(super) child: Child,
+    logged: u64,
+    pub(super) listens: bool,
+}
+
+impl Started {
+    /// How the process ended, if it did.
+    pub(super) fn end(&mut self, data: &Path) -> Option<String> {
+        let status = self.child.try_wait().ok()??;
+        Some(format!("{} has ended ({status}): {}", self.server, self.last_words(data)))
+    }
+
+    pub(super) fn last_words(&self, data: &Path) -> String {
+        last_words(&log_file(data, self.server), self.logged)
+    }
+}
+
+/// The last line that a server wrote to its log file after position `since`.
+fn last_words(path: &Path, since: u64) -> String {
+    let mut text = String::new();
+    let read = File::open(path).and_then(|mut file| {
+        file.seek(SeekFrom::Start(since))?;
+        file.take(1 << 20).read_to_string(&mut text)
+    });
+    match text.lines().rfind(|line| !line.trim().is_empty()) {
+        Some(line) if read.is_ok() => logs::message_of(line),
+        _ => format!("see {}", path.display()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_that_listens_is_told_from_other_messages() {
+        assert_eq!(pid_in(b"READY=1\nMAINPID=42"), Some(42));
+        assert_eq!(pid_in(b"STATUS=hello"), None);
+        assert_eq!(pid_in(&[0xff]), None);
+    }
+}

@@ -1,0 +1,335 @@
+//! Starts the servers of a configuration as processes of this machine, and stops them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::fs;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use crossbeam::channel::RecvTimeoutError;
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+
+use crate::cli::local::launch::{Launcher, Started, log_file, pid_file};
+use crate::cli::local::{cut_off, directions};
+use crate::client::config_file::{self, ClusterConfig};
+use crate::config::Topology;
+use crate::exit::{CommandError, ResultExt};
+use crate::operate::configuration;
+use crate::print;
+use crate::print::layout::joined;
+use crate::runner::cluster::server_dir;
+use crate::runner::coordinator_thread::{self, CoordinatorThread, News};
+use crate::two_phase::{Op, Outcome, Reach};
+use crate::types::{NodeId, ShardId};
+
+/// How long to wait until every cluster has a leader, or until all servers have stopped.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// After this time, the user is told what the command waits for.
+const SILENCE: Duration = Duration::from_secs(2);
+/// How often to check whether the started processes still run.
+const LOOK_AFTER: Duration = Duration::from_millis(50);
+
+/// The parent of the servers' directories: `given`, or else the directory of the configuration. The
+/// result is absolute, so that it does not depend on the working directory.
+pub(super) fn data_dir(config: &Path, given: Option<PathBuf>) -> Result<PathBuf, CommandError> {
+    if let Some(dir) = given.as_ref().filter(|dir| !dir.is_dir()) {
+        return Err(CommandError::usage(format!("--data-dir {}: no such directory", dir.display())));
+    }
+    let dir = given.unwrap_or_else(|| config.parent().map_or_else(PathBuf::new, Path::to_path_buf));
+    let dir = if dir.as_os_str().is_empty() { PathBuf::from(".") } else { dir };
+    fs::canonicalize(&dir).or_failure(dir.display())
+}
+
+// ---- up ----
+
+/// The servers of a configuration while they start.
+struct Starting {
+    launcher: Launcher,
+    topology: Topology,
+    data: PathBuf,
+    /// Processes that were already running.
+    older: BTreeMap<NodeId, OwnedFd>,
+    started: Vec<Started>,
+    /// Servers that listen.
+    running: BTreeSet<NodeId>,
+    /// Why other servers do not run.
+    failed: Vec<String>,
+    /// Clusters without a leader at the last check. All of them at first.
+    leaderless: Vec<ShardId>,
+}
+
+impl Starting {
+    fn launch(&mut self, server: NodeId) {
+        match self.launcher.launch(server) {
+            Ok(started) => self.started.push(started),
+            Err(e) => self.failed.push(e.message),
+        }
+    }
+
+    /// Checks which servers listen, and which have ended.
+    fn look(&mut self) {
+        // A process that was killed a moment ago may have been counted as running.
+        let ended = |process: &OwnedFd| ends_within(process, Duration::ZERO);
+        let gone: Vec<NodeId> =
+            self.older.iter().filter(|(_, process)| ended(process)).map(|(server, _)| *server).collect();
+        for server in gone {
+            self.older.remove(&server);
+            self.running.remove(&server);
+            self.launch(server);
+        }
+        let ready = self.launcher.ready.hear();
+        let (data, failed) = (&self.data, &mut self.failed);
+        for started in &mut self.started {
+            started.listens |= ready.contains(&started.child.id());
+        }
+        self.started.retain_mut(|started| match started.end(data) {
+            Some(end) => {
+                self.running.remove(&started.server);
+                failed.push(end);
+                false
+            }
+            None => true,
+        });
+        self.running.extend(self.started.iter().filter(|s| s.listens).map(|s| s.server));
+    }
+
+    /// Kills the processes that this command started. They bear it like a power failure. Otherwise,
+    /// they would wait for addresses that another bank uses, and take them when it stops.
+    fn stop(&mut self) {
+        for Started { server, child, .. } in &mut self.started {
+            // It may have ended by itself.
+            let _ = child.kill().and_then(|()| child.wait());
+            let _ = fs::remove_file(pid_file(&self.data, *server));
+        }
+    }
+
+    /// The next event to wait for, or `None` if there is nothing left to wait for.
+    fn awaited(&self) -> Option<String> {
+        if let Some(starting) = self.started.iter().find(|s| !s.listens) {
+            return Some(format!("{} to listen: {}", starting.server, starting.last_words(&self.data)));
+        }
+        let cluster = self.leaderless.iter().find(|cluster| self.has_majority(**cluster))?;
+        Some(format!("a leader of {cluster}"))
+    }
+
+    fn has_majority(&self, cluster: ShardId) -> bool {
+        let servers = self.topology.roster().servers_of(cluster);
+        servers.filter(|server| self.running.contains(server)).count() >= self.topology.roster().majority()
+    }
+
+    /// Succeeds if all servers run and all clusters have leaders. Otherwise, the error describes
+    /// each failure.
+    fn outcome(mut self) -> Result<(), CommandError> {
+        for started in self.started.iter().filter(|s| !s.listens) {
+            let (server, said) = (started.server, started.last_words(&self.data));
+            self.failed.push(format!("{server} does not listen after {PATIENCE:?}: {said}"));
+        }
+        for cluster in &self.leaderless {
+            let shown = self.data.display();
+            self.failed.push(match self.has_majority(*cluster) {
+                true => format!(
+                    "{cluster} has no leader after {PATIENCE:?}; see `bank status`, and the logs in {shown}"
+                ),
+                false => format!("{cluster} has no leader: too few of its servers run"),
+            });
+        }
+        if self.failed.is_empty() {
+            return Ok(());
+        }
+        self.failed.push(match self.running.is_empty() {
+            true => "no server runs".into(),
+            false => format!("these servers run: {}", joined(&self.running)),
+        });
+        Err(CommandError::failure(self.failed.join("\n")))
+    }
+}
+
+/// Starts all servers of a configuration that do not run yet, and waits until each cluster has a
+/// leader and each server takes part in its cluster. Returns a message with the addresses, and with
+/// commands to try next.
+///
+/// # Errors
+///
+/// The configuration cannot be used, some servers do not start or are cut off, or some clusters get
+/// no leader in time. The other servers keep running, and the error describes each failure. If
+/// another bank answers at one of the addresses, nothing that this command started keeps running.
+pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
+    let config = configuration::load(path)?;
+    let begun = Instant::now();
+    let directions = directions::text(&config.context, path, data.as_deref());
+    let data = data_dir(path, data)?;
+    let topology = config.context.topology;
+    let older: BTreeMap<NodeId, OwnedFd> =
+        running(&data, &topology).into_iter().map(|(server, (_, process))| (server, process)).collect();
+    let mut all = Starting {
+        launcher: Launcher::new(path, &config.context, &data)?,
+        topology,
+        data,
+        running: older.keys().copied().collect(),
+        older,
+        started: Vec::new(),
+        failed: Vec::new(),
+        leaderless: topology.roster().shards().collect(),
+    };
+    for server in topology.roster().servers() {
+        if !all.older.contains_key(&server) {
+            all.launch(server);
+        }
+    }
+    wait_for_leaders(&config, &mut all, begun).inspect_err(|_| all.stop())?;
+    let there = match all.older.len() {
+        0 => String::new(),
+        older => format!(" ({older} ran already)"),
+    };
+    if all.failed.is_empty() && all.awaited().is_none() {
+        all.failed = cut_off::wait_for_all(&config.context);
+        // A server may have ended meanwhile.
+        all.look();
+    }
+    all.outcome()?;
+    let run = match topology.roster().server_count() {
+        1 => "1 server runs".to_string(),
+        count => format!("{count} servers run"),
+    };
+    let elapsed = begun.elapsed().as_secs_f64();
+    Ok(format!("{run}, and every cluster has a leader, after {elapsed:.1} s{there}\n\n{directions}"))
+}
+
+/// Waits until all started servers listen and all clusters with a majority have a leader, or for
+/// `PATIENCE`.
+fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) -> Result<(), CommandError> {
+    let client = CoordinatorThread::start(config.context.clone())
+        .map_err(|e| CommandError::failure(format!("no coordinator: {e}")))?;
+    let ask = || client.send(coordinator_thread::Command::Op(Op::Confirm { anew: true }));
+    ask();
+    let mut told = false;
+    loop {
+        all.look();
+        let Some(awaited) = all.awaited() else { return Ok(()) };
+        if begun.elapsed() > PATIENCE {
+            return Ok(());
+        }
+        if begun.elapsed() > SILENCE && !std::mem::replace(&mut told, true) {
+            print::note(format_args!("waiting for {awaited}"));
+        }
+        match client.news.recv_timeout(LOOK_AFTER) {
+            Ok(News::Op(Outcome::Confirmed(reaches))) => {
+                let led = |(_, reach): &(ShardId, Reach)| matches!(reach, Reach::Leader { .. });
+                let asked = all.topology.roster().shards().zip(reaches);
+                all.leaderless = asked.filter(|shard| !led(shard)).map(|(shard, _)| shard).collect();
+                if !all.leaderless.is_empty() {
+                    ask();
+                }
+            }
+            Ok(News::TurnedAway(why)) => {
+                return Err(CommandError::failure(format!(
+                    "{why}; the servers started just now are stopped again. If another bank uses these addresses, stop it, \
+                     or create this one with other ports (`bank init --base-port`)"
+                )));
+            }
+            Ok(_) | Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => {
+                return Err(CommandError::failure("the coordinator has stopped"));
+            }
+        }
+    }
+}
+
+// ---- running processes ----
+
+/// The processes that run servers of this data directory and that [`up`] started.
+pub(super) fn running(data: &Path, topology: &Topology) -> BTreeMap<NodeId, (u32, OwnedFd)> {
+    running_among(data, topology.roster().servers())
+}
+
+fn running_among(data: &Path, servers: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, (u32, OwnedFd)> {
+    let place = |server| Some((file_of(&server_dir(data, server))?, server));
+    let places: BTreeMap<(u64, u64), NodeId> = servers.filter_map(place).collect();
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let server = |pid: u32| {
+        // Opened before it is examined. From then on, the descriptor always means this process.
+        let process = pidfd_open(Pid::from_raw(pid.try_into().ok()?)?, PidfdFlags::empty()).ok()?;
+        Some((*places.get(&file_of(&started_on(pid)?)?)?, (pid, process)))
+    };
+    pids.filter_map(server).collect()
+}
+
+/// The process ids of these servers.
+pub(crate) fn pids(data: &Path, topology: &Topology) -> BTreeMap<NodeId, u32> {
+    running(data, topology).into_iter().map(|(server, (pid, _))| (server, pid)).collect()
+}
+
+/// Whether a process ends within `patience`.
+pub(super) fn ends_within(process: &OwnedFd, patience: Duration) -> bool {
+    let mut poll = libc::pollfd { fd: process.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+    // SAFETY: one structure, which lives until the call returns.
+    let ended = unsafe { libc::poll(&raw mut poll, 1, patience.as_millis() as i32) };
+    ended == 1
+}
+
+/// The device and inode, which identify a file under any name.
+fn file_of(path: &Path) -> Option<(u64, u64)> {
+    fs::metadata(path).ok().map(|file| (file.dev(), file.ino()))
+}
+
+/// The data directory of a process, in that process's view, if it is a server that [`up`] started.
+fn started_on(pid: u32) -> Option<PathBuf> {
+    let arguments = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    let words: Vec<&[u8]> = arguments.split(|byte| *byte == 0).collect();
+    let value = |flag: &[u8]| words.get(words.iter().position(|word| *word == flag)? + 1).copied();
+    words.iter().find(|word| **word == b"node")?;
+    value(b"--pid-file")?;
+    let dir = Path::new(OsStr::from_bytes(value(b"--data-dir")?));
+    let from = if dir.is_absolute() { "root" } else { "cwd" };
+    Some(Path::new(&format!("/proc/{pid}/{from}")).join(dir.strip_prefix("/").unwrap_or(dir)))
+}
+
+// ---- down ----
+
+/// The servers that have a directory in `data`.
+fn servers_in(data: &Path) -> impl Iterator<Item = NodeId> {
+    let entries = fs::read_dir(data).into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.strip_prefix('S')?.parse().ok().map(NodeId))
+}
+
+/// Tells all servers that [`up`] started to stop, and waits until they have. It finds them by their
+/// directories, so it also works if the configuration is broken.
+///
+/// # Errors
+///
+/// No server runs and the configuration cannot be used, or a server does not end in time. The error
+/// names it.
+pub fn down(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
+    let broken = config_file::load(path).err();
+    let data = data_dir(path, data).map_err(|e| broken.clone().map_or(e, CommandError::usage))?;
+    let ending = running_among(&data, servers_in(&data));
+    match broken {
+        Some(why) if ending.is_empty() => return Err(CommandError::usage(why)),
+        Some(why) => {
+            print::note(format_args!("{why}; the servers cannot start again until that is corrected"))
+        }
+        None => {}
+    }
+    for (server, (_, process)) in &ending {
+        pidfd_send_signal(process, Signal::TERM)
+            .or_failure(format_args!("{server} cannot be told to stop"))?;
+    }
+    let count = ending.len();
+    let begun = Instant::now();
+    for (server, (_, process)) in ending {
+        if !ends_within(&process, PATIENCE.saturating_sub(begun.elapsed())) {
+            let log = log_file(&data, server);
+            let message = format!("{server} has not ended after {PATIENCE:?}; see {}", log.display());
+            return Err(CommandError::failure(message));
+        }
+        let _ = fs::remove_file(pid_file(&data, server));
+    }
+    Ok(match count {
+        1 => "1 server has stopped".to_string(),
+        _ => format!("{count} servers have stopped"),
+    })
+}

@@ -1,0 +1,65 @@
+//! Asks a server whether it is ready: by an admin command, or else by its page `/readyz`.
+
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use crate::admin::command::{AdminCommand, Report};
+use crate::admin::connection::{self, AskError};
+use crate::net::Address;
+use crate::net::connections::Context;
+use crate::node::http::readiness;
+use crate::types::NodeId;
+
+/// Limits for the page `/readyz`.
+const PAGE_PATIENCE: Duration = Duration::from_secs(2);
+const PAGE_BYTES: u64 = 4096;
+
+/// A server's own report of its readiness.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Readiness {
+    /// It does not answer, or names a reason.
+    Unready(String),
+    /// It turns away everybody who has this configuration.
+    Refuses(String),
+    /// It takes no admin commands, and has no pages.
+    Hidden,
+    Follows,
+    Leads,
+}
+
+pub(super) fn ask(context: &Context, server: NodeId) -> Readiness {
+    match connection::ask(context, server, &AdminCommand::Status) {
+        Ok(Report::Status(status)) => readiness(&status, status.uptime)
+            .map_or_else(|why| Readiness::Unready(why.to_string()), |how| ready(&how)),
+        Err(AskError::Unreachable(why)) => Readiness::Unready(why),
+        // A refusal is only text. Servers compare the configurations before they look at this key.
+        Err(AskError::Refused(why)) if !why.contains("allow_admin") => Readiness::Refuses(why),
+        _ => ask_page(context, server),
+    }
+}
+
+/// Like [`ask`], by the page alone, which a server shows whatever the reader's configuration is.
+pub(super) fn ask_page(context: &Context, server: NodeId) -> Readiness {
+    match context.addresses[&server].admin.as_ref().map(read_readyz) {
+        None => Readiness::Hidden,
+        Some(Ok(page)) if page.starts_with("HTTP/1.1 200") => ready(&page),
+        Some(Ok(page)) => Readiness::Unready(page.lines().last().unwrap_or("its page is empty").into()),
+        Some(Err(e)) => Readiness::Unready(format!("its page /readyz cannot be read: {e}")),
+    }
+}
+
+/// The role in the explanation that a ready server gives.
+fn ready(how: &str) -> Readiness {
+    if how.contains("leads") { Readiness::Leads } else { Readiness::Follows }
+}
+
+/// The response to a request for `/readyz`, which needs neither encryption nor a login.
+fn read_readyz(address: &Address) -> io::Result<String> {
+    let mut stream = address.first(|found| TcpStream::connect_timeout(&found, PAGE_PATIENCE))?;
+    stream.set_read_timeout(Some(PAGE_PATIENCE))?;
+    stream.write_all(format!("GET /readyz HTTP/1.1\r\nHost: {address}\r\n\r\n").as_bytes())?;
+    let mut page = String::new();
+    stream.take(PAGE_BYTES).read_to_string(&mut page)?;
+    Ok(page)
+}

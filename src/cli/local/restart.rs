@@ -1,0 +1,362 @@
+//! `bank restart`: replaces the processes of `bank up` one by one, while the bank works.
+//!
+//! The command stops a server only while the other servers of its cluster are ready and form a
+//! majority. A server that it has stopped is always started again, even after Ctrl-C.
+//!
+//! Deliberately absent: a way back. The earlier executable and configuration are gone, and a server
+//! that has run a later release must not be downgraded.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use crossbeam::channel::Receiver;
+use rustix::process::{Signal, pidfd_send_signal};
+
+use crate::cli::local::launch::{Launcher, Started, log_file, pid_file};
+use crate::cli::local::processes::{data_dir, ends_within, pids, running};
+use crate::cli::local::readiness::{self, Readiness};
+use crate::cli::node;
+use crate::client::config_file::ClusterConfig;
+use crate::exit::{CommandError, Exit, ResultExt};
+use crate::net::Address;
+use crate::net::connections::Context;
+use crate::operate::configuration;
+use crate::print;
+use crate::print::layout::joined;
+use crate::runner::cluster::server_dir;
+use crate::signals;
+use crate::types::{NodeId, ShardId};
+use crate::wal::{Expected, FileDisk, expect_identity};
+
+/// How long a cluster may take to get the ready servers that a restart needs. An election is over
+/// by then, and anything else needs an operator.
+const SETTLING: Duration = Duration::from_secs(10);
+/// After this time, the user is told what the command waits for.
+const SILENCE: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_millis(50);
+
+const WITH_OUTAGE: &str = "`bank down` and `bank up` restart the bank with an outage";
+
+/// Restarts all servers that `bank up` started, and returns a message for the user. Each server has
+/// `patience` to stop, and again to become ready.
+///
+/// # Errors
+///
+/// A server could not start with this configuration, a cluster cannot spare a server, a server does
+/// not come back, or the user interrupts. The error says which servers have been restarted.
+pub fn restart(path: &Path, data: Option<PathBuf>, patience: Duration) -> Result<String, CommandError> {
+    let begun = Instant::now();
+    let config = configuration::load(path)?;
+    let data = data_dir(path, data)?;
+    let _lock = lock(&data)?;
+    let left: Vec<NodeId> = pids(&data, &config.context.topology).into_keys().collect();
+    if left.is_empty() {
+        let (shown, bank) = (data.display(), configuration::argument(path));
+        return Err(CommandError::failure(format!(
+            "no server of `bank up` runs in {shown}; start them with `bank up {bank}`"
+        )));
+    }
+    let mut all = Restart {
+        launcher: Launcher::new(path, &config.context, &data)?,
+        waiter: Waiter(signals::interrupt()?),
+        context: config.context.clone(),
+        data,
+        patience,
+        left,
+        done: Vec::new(),
+    };
+    let ended = all.left.iter().try_for_each(|server| check(path, &config, &all.data, *server));
+    ended.and_then(|()| all.run()).map_err(|e| CommandError::new(e.exit, format!("{e}\n{}", all.state())))?;
+    let count = match all.done.len() {
+        1 => "1 server has".to_string(),
+        count => format!("{count} servers have"),
+    };
+    let summary = format!("{count} been restarted in {:.1} s", begun.elapsed().as_secs_f64());
+    Ok([summary].into_iter().chain(all.absent()).collect::<Vec<_>>().join("\n"))
+}
+
+/// Keeps a second `bank restart` out, which could stop another server of the same cluster.
+fn lock(data: &Path) -> Result<File, CommandError> {
+    let dir = File::open(data).or_usage(data.display())?;
+    match dir.try_lock() {
+        Err(TryLockError::WouldBlock) => {
+            Err(CommandError::usage("another `bank restart` is at work; wait for it").about(data.display()))
+        }
+        locked => locked.map(|()| dir).or_usage(data.display()),
+    }
+}
+
+/// Checks as much of a server's start as can be checked while it still runs.
+fn check(path: &Path, config: &ClusterConfig, data: &Path, server: NodeId) -> Result<(), CommandError> {
+    node::configure(path, &server.to_string())?;
+    let (context, dir) = (&config.context, server_dir(data, server));
+    let expected = Expected { cluster_id: Some(context.cluster_id), topology: context.topology, server };
+    expect_identity(&FileDisk::look(&dir), expected).or_usage(dir.display())?;
+    let endpoints = &context.addresses[&server];
+    if !config.allow_admin && endpoints.admin.is_none() {
+        return Err(CommandError::usage(format!(
+            "{server} could not say when it is ready; set allow_admin in {}, or give it an admin address",
+            path.display()
+        )));
+    }
+    for address in [&endpoints.peer, &endpoints.client].into_iter().chain(&endpoints.admin) {
+        is_free(address).or_usage(format_args!("{server} could not listen on {address}"))?;
+    }
+    Ok(())
+}
+
+/// Whether nobody listens on an address of this machine. A running server holds those of its
+/// addresses that have not changed.
+fn is_free(address: &Address) -> io::Result<bool> {
+    address.first(|found| match TcpListener::bind(found) {
+        Ok(_) => Ok(true),
+        Err(e) if e.kind() == ErrorKind::AddrInUse => Ok(false),
+        Err(e) => Err(e),
+    })
+}
+
+/// Why an attempt has not succeeded.
+enum Obstacle {
+    /// It may go away by itself.
+    Passing(String),
+    Lasting(CommandError),
+}
+
+/// Waits for conditions, and hears Ctrl-C meanwhile.
+struct Waiter(Receiver<()>);
+
+impl Waiter {
+    /// Fails if the user has interrupted the command, or does so within `pause`.
+    fn pause(&self, pause: Duration) -> Result<(), CommandError> {
+        match self.0.recv_timeout(pause) {
+            Ok(()) => Err(CommandError::new(Exit::Interrupted, "interrupted")),
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Repeats an attempt until it succeeds, for at most `patience`.
+    fn until<T>(
+        &self,
+        patience: Duration,
+        mut attempt: impl FnMut() -> Result<T, Obstacle>,
+    ) -> Result<T, CommandError> {
+        let (begun, mut told) = (Instant::now(), false);
+        loop {
+            let why = match attempt() {
+                Ok(result) => return Ok(result),
+                Err(Obstacle::Lasting(e)) => return Err(e),
+                Err(Obstacle::Passing(why)) => why,
+            };
+            if begun.elapsed() > patience {
+                return Err(CommandError::failure(format!("after {} s, {why}", patience.as_secs())));
+            }
+            if begun.elapsed() > SILENCE && !std::mem::replace(&mut told, true) {
+                print::note(format_args!("waiting, because {}", why.lines().next().unwrap_or_default()));
+            }
+            self.pause(PAUSE)?;
+        }
+    }
+}
+
+/// A rolling restart in progress.
+struct Restart {
+    context: Context,
+    data: PathBuf,
+    launcher: Launcher,
+    waiter: Waiter,
+    patience: Duration,
+    /// Servers that have not been told to stop.
+    left: Vec<NodeId>,
+    /// Servers that have been started again.
+    done: Vec<NodeId>,
+}
+
+impl Restart {
+    fn run(&mut self) -> Result<(), CommandError> {
+        let clusters: Vec<ShardId> = self.context.roster().shards().collect();
+        // No server is stopped if it is clear that the restart would end half-way.
+        for cluster in &clusters {
+            self.next_of(*cluster)?;
+        }
+        for cluster in clusters {
+            while let Some(server) = self.next_of(cluster)? {
+                self.waiter.pause(Duration::ZERO)?;
+                let begun = Instant::now();
+                let started = self.replace(server)?;
+                self.await_ready(started)?;
+                let elapsed = begun.elapsed().as_secs_f64();
+                print::remark(format_args!("{server} is ready again after {elapsed:.1} s"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The server of a cluster to stop now; `None` if none is left.
+    fn next_of(&self, cluster: ShardId) -> Result<Option<NodeId>, CommandError> {
+        let roster = self.context.roster();
+        let left: Vec<NodeId> = roster.servers_of(cluster).filter(|s| self.left.contains(s)).collect();
+        if left.is_empty() {
+            return Ok(None);
+        }
+        self.waiter.until(self.patience.min(SETTLING), || {
+            let said = roster.servers_of(cluster).map(|server| (server, self.readiness(server))).collect();
+            order(&said, &left, roster.majority()).map(|order| order.first().copied())
+        })
+    }
+
+    /// A server whose peer address has changed may still be ready, but its peers are about to look
+    /// for it elsewhere.
+    fn readiness(&self, server: NodeId) -> Readiness {
+        let peer = &self.context.addresses[&server].peer;
+        match self.left.contains(&server) && is_free(peer).unwrap_or(false) {
+            true => Readiness::Unready(format!("it does not listen on {peer}, its address from now on")),
+            false => readiness::ask(&self.context, server),
+        }
+    }
+
+    /// Stops the process of a server, and starts a new one.
+    fn replace(&mut self, server: NodeId) -> Result<Started, CommandError> {
+        self.left.retain(|other| *other != server);
+        if let Some((_, process)) = running(&self.data, &self.context.topology).remove(&server) {
+            // This fails if the process has just ended, and the wait reports any other cause.
+            let _ = pidfd_send_signal(&process, Signal::TERM);
+            // A signal cuts a wait short, and Ctrl-C must not leave the server stopped.
+            let begun = Instant::now();
+            while !ends_within(&process, PAUSE) {
+                if begun.elapsed() > self.patience {
+                    return Err(CommandError::failure(format!(
+                        "{server} was told to stop, and has not ended after {} s; see {}. Once it has ended, \
+                         `bank up` starts it",
+                        self.patience.as_secs(),
+                        log_file(&self.data, server).display()
+                    )));
+                }
+            }
+        }
+        let _ = fs::remove_file(pid_file(&self.data, server));
+        let started = self.launcher.launch(server)?;
+        self.done.push(server);
+        Ok(started)
+    }
+
+    fn await_ready(&mut self, mut started: Started) -> Result<(), CommandError> {
+        let server = started.server;
+        let log = log_file(&self.data, server);
+        self.waiter.until(self.patience, || {
+            if let Some(end) = started.end(&self.data) {
+                self.done.retain(|other| *other != server);
+                return Err(Obstacle::Lasting(CommandError::failure(end)));
+            }
+            // Until then, whoever answers at its address is somebody else.
+            started.listens |= self.launcher.ready.hear().contains(&started.child.id());
+            let why = match started.listens.then(|| readiness::ask(&self.context, server)) {
+                Some(Readiness::Follows | Readiness::Leads) => return Ok(()),
+                Some(Readiness::Unready(why) | Readiness::Refuses(why)) => why,
+                Some(Readiness::Hidden) => HIDDEN.into(),
+                None => "it does not listen yet".into(),
+            };
+            Err(Obstacle::Passing(format!("{server} runs, but is not ready ({why}); see {}", log.display())))
+        })
+    }
+
+    /// A line about the servers that have no process of `bank up`, if there are any.
+    fn absent(&self) -> Option<String> {
+        let pids = pids(&self.data, &self.context.topology);
+        let is_absent = |server: &NodeId| !pids.contains_key(server) && !self.done.contains(server);
+        let absent: Vec<NodeId> = self.context.roster().servers().filter(is_absent).collect();
+        (!absent.is_empty())
+            .then(|| format!("not running here: {}; `bank up` starts what is missing", joined(&absent)))
+    }
+
+    /// How far the restart has got.
+    fn state(&self) -> String {
+        let line = |label, servers: &[NodeId]| {
+            (!servers.is_empty()).then(|| format!("{label}: {}", joined(servers)))
+        };
+        let lines = [line("restarted", &self.done), line("running as before", &self.left), self.absent()];
+        lines.into_iter().flatten().collect::<Vec<_>>().join("\n")
+    }
+}
+
+const HIDDEN: &str = "it runs without allow_admin and without an admin address, so it cannot be asked";
+
+/// The order in which the servers in `left` can be restarted, given what all servers of their
+/// cluster have said. Those that are not ready come first, because the cluster misses them least.
+/// The leader comes last, so that it hands over only once.
+fn order(
+    said: &BTreeMap<NodeId, Readiness>,
+    left: &[NodeId],
+    majority: usize,
+) -> Result<Vec<NodeId>, Obstacle> {
+    if said.len() == 1 {
+        let why = format!("{} is the only server of its cluster; {WITH_OUTAGE}", joined(left));
+        return Err(Obstacle::Lasting(CommandError::failure(why)));
+    }
+    let (mut ready, mut reasons) = (Vec::new(), String::new());
+    for (server, readiness) in said {
+        match readiness {
+            Readiness::Follows | Readiness::Leads => ready.push(*server),
+            Readiness::Unready(why) => reasons += &format!("{server} is not ready: {why}\n"),
+            Readiness::Hidden => reasons += &format!("{server} may not be ready: {HIDDEN}\n"),
+            Readiness::Refuses(why) => {
+                return Err(Obstacle::Lasting(CommandError::usage(format!(
+                    "{server} refuses this configuration, so it would refuse restarted servers, too: {why}\n\
+                     undo the change; {WITH_OUTAGE}"
+                ))));
+            }
+        }
+    }
+    let mut order = left.to_vec();
+    order.sort_by_key(|server| (ready.contains(server), said[server] == Readiness::Leads));
+    for server in &order {
+        ready.retain(|other| other != server);
+        if ready.len() < majority {
+            return Err(Obstacle::Passing(format!(
+                "the cluster of {server} would have no ready majority without it\n{reasons}\
+                 `bank status` names the remedy; {WITH_OUTAGE}"
+            )));
+        }
+        ready.push(*server);
+    }
+    Ok(order)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The order for a cluster with one letter for each server: it leads, follows, is not ready,
+    /// hides that, refuses, or is down.
+    fn order_of(cluster: &str) -> Option<Vec<u16>> {
+        let readiness = |letter| match letter {
+            'L' => Readiness::Leads,
+            'F' => Readiness::Follows,
+            'H' => Readiness::Hidden,
+            'R' => Readiness::Refuses("why".into()),
+            _ => Readiness::Unready("why".into()),
+        };
+        let servers = || (1..).map(NodeId).zip(cluster.chars());
+        let said = servers().map(|(server, letter)| (server, readiness(letter))).collect();
+        let left: Vec<NodeId> = servers().filter(|(_, letter)| *letter != '-').map(|(s, _)| s).collect();
+        let order = order(&said, &left, cluster.len() / 2 + 1).ok()?;
+        Some(order.into_iter().map(|server| server.0).collect())
+    }
+
+    #[test]
+    fn unready_servers_come_first_and_the_leader_last() {
+        assert_eq!(order_of("LFF"), Some(vec![2, 3, 1]));
+        assert_eq!(order_of("FLN"), Some(vec![3, 1, 2]));
+        assert_eq!(order_of("LF-NF"), Some(vec![4, 2, 5, 1]));
+    }
+
+    #[test]
+    fn no_order_takes_a_majority_away() {
+        for cluster in ["L", "LF-", "LNN", "HHH", "LFR", "LFF--", "LFNNN"] {
+            assert_eq!(order_of(cluster), None, "{cluster}");
+        }
+    }
+}

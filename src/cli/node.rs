@@ -1,0 +1,294 @@
+//! `bank node`: runs one server as a process.
+
+use std::ffi::OsStr;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr as UnixAddr, UnixDatagram};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crossbeam::channel::Sender;
+use mio::Waker;
+use mio::net::TcpListener;
+use parking_lot::Mutex;
+
+use crate::admin::status::Status;
+use crate::client::config_file::{self, ClusterConfig};
+use crate::client::config_reload::FollowedConfig;
+use crate::clock::Clock;
+use crate::config::{Settings, limits};
+use crate::exit::{CommandError, Exit, ResultExt};
+use crate::net::connections::{Audience, Context, Endpoints};
+use crate::net::{Address, listen};
+use crate::node::config_changes::{ConfigNews, LatestNews};
+use crate::node::event_loop::{self, Control, poll_and_waker};
+use crate::node::http::{self, Pages};
+use crate::print;
+use crate::runner::capacity::affordable;
+use crate::runner::cluster::{Blank, EventLoop, open_log, prepare};
+use crate::security::certificate::Subject;
+use crate::security::keep_private;
+use crate::signals;
+use crate::types::{NodeId, Origin};
+use crate::wal::FileDisk;
+
+/// How long a server waits for an address or a directory that another process uses. A process that
+/// was killed a moment ago may still hold them.
+const PATIENCE: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_millis(20);
+
+/// The environment variable that names the supervisor's socket; see sd_notify(3).
+pub(super) const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
+
+/// Arguments of `bank node`.
+pub struct NodeArgs {
+    pub config: PathBuf,
+    pub server: String,
+    pub data_dir: PathBuf,
+    pub format: bool,
+    pub rejoin: bool,
+    /// The host to listen on, if it differs from the one in the configuration.
+    pub listen: Option<String>,
+    /// The file that receives the process id once the server listens.
+    pub pid_file: Option<PathBuf>,
+    /// A level of rules below the highest one that this release supports.
+    pub highest_level: Option<u32>,
+}
+
+/// Runs one server until it is told to stop.
+///
+/// # Errors
+///
+/// The server cannot start, or it has stopped for good.
+pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
+    let (server, config, file) = configure(&args.config, &args.server)?;
+    let topology = config.context.topology;
+    let named = |e: CommandError| e.about(server);
+    let host = args.listen.as_deref();
+    let (listeners, place) = open_listeners(server, &config, host).map_err(named)?;
+    let id = config.context.cluster_id;
+    let blank = match (args.format, args.rejoin) {
+        (true, _) => Blank::Format(id, Origin::Provisional),
+        (_, true) => Blank::Format(id, Origin::Replacement),
+        _ => Blank::Refuse,
+    };
+    if args.data_dir.is_dir() {
+        // Waits until a process that is about to end has released its lock. `open_log` takes the
+        // lock again.
+        let _ = when_free(|| FileDisk::open(&args.data_dir));
+    }
+    let log = open_log(&args.data_dir, server, topology, Some(id), blank).or_usage("--data-dir")?;
+    protect(&args.data_dir, &config.context);
+    let (control, commands) = crossbeam::channel::unbounded();
+    let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
+    let (stop, wake) = (control.clone(), waker.clone());
+    let mut told = false;
+    signals::on_termination(move || {
+        // A second signal stops the server at once. If the loop has ended, the process is about to
+        // end too.
+        let again = std::mem::replace(&mut told, true);
+        let _ = stop.send(if again { Control::Stop } else { Control::Leave });
+        let _ = wake.wake();
+    })?;
+    let news = LatestNews::default();
+    let tell = teller(news.clone(), control.clone(), waker.clone());
+    let watcher = file.map(|file| file.watch(server, config.clone(), tell)).transpose();
+    let _watcher = watcher.or_usage(format_args!("{server}: no thread"))?;
+    let (status, clock) = (Arc::new(Mutex::new(Status::new(server))), Clock::start());
+    let (admin, reach) = (config.allow_admin, limits::WITNESS_REACH);
+    let event_loop =
+        EventLoop { poll, waker, listeners, control: commands, status: status.clone(), admin, reach };
+    let connections = affordable(config.settings.connections, 1, &topology);
+    let own_level = config.settings.highest_level;
+    let highest_level = args.highest_level.map_or(own_level, |level| level.min(own_level));
+    let settings = Settings { connections, highest_level, ..config.settings };
+    let context = config.context;
+    let setup = prepare(server, context.clone(), settings, clock, log, event_loop)?;
+    // Serves the pages until this function returns.
+    let pages = || Pages::new(status.clone(), context.clone(), clock).with_directory(&args.data_dir);
+    let serve = |address| bind(address, host, |found| http::serve(found, pages().with_news(news.clone())));
+    let _http = context.addresses[&server].admin.as_ref().map(serve).transpose().map_err(named)?;
+    // The lock on the directory guarantees that no running server's file is overwritten.
+    if let Some(path) = &args.pid_file {
+        write_pid(path)?;
+    }
+    tell_supervisor();
+    print::remark(format_args!("{server} listens on {place}"));
+    let thread = std::thread::Builder::new().name(server.to_string()).spawn(move || event_loop::run(setup));
+    let thread = thread.or_usage(format_args!("{server}: no thread"))?;
+    let ended =
+        thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread panicked; see the message above")));
+    // A closed channel would have stopped the loop.
+    drop(control);
+    ended.map(|()| Exit::Success).or_failure("the server has stopped for good")
+}
+
+/// Returns the function that passes news of the configuration to the pages and to the event loop.
+fn teller(latest: LatestNews, control: Sender<Control>, waker: Arc<Waker>) -> impl Fn(Arc<ConfigNews>) {
+    move |news| {
+        *latest.lock() = Some(news.clone());
+        // If the loop has ended, the process is about to end too.
+        let _ = control.send(Control::Configured(news));
+        let _ = waker.wake();
+    }
+}
+
+/// Reads the configuration from the view of the server with this name.
+pub(super) fn configure(
+    path: &Path,
+    name: &str,
+) -> Result<(NodeId, ClusterConfig, Option<FollowedConfig>), CommandError> {
+    let (mut config, file) = FollowedConfig::open(path).map_err(CommandError::usage)?;
+    let server = config_file::parse_server(name, &config.context.topology).or_usage("--server")?;
+    config.context.act_as(Subject::Server(server));
+    if let Some(security) = config.context.security() {
+        security.check().or_usage(server)?;
+        security.users().or_usage(server)?;
+    }
+    Ok((server, config, file))
+}
+
+/// Keeps other users of the machine out of the data directory of a secured bank.
+fn protect(dir: &Path, context: &Context) {
+    if context.security().is_some()
+        && let Err(e) = keep_private(dir)
+    {
+        log::warn!(
+            "{}: every user of this machine can read the log in it, and `chmod 700` fails: {e}",
+            dir.display()
+        );
+    }
+}
+
+// ---- listeners ----
+
+/// Binds the server's addresses. Returns the listeners, and a description of the addresses.
+fn open_listeners(
+    server: NodeId,
+    config: &ClusterConfig,
+    host: Option<&str>,
+) -> Result<(Vec<(TcpListener, Audience)>, String), CommandError> {
+    let endpoints = &config.context.addresses[&server];
+    let (listener, peer) = bind(&endpoints.peer, host, listen)?;
+    if host.is_none() && is_hidden(&endpoints.peer, peer, config.context.addresses.values()) {
+        log::warn!(
+            "{server} listens on {} only, for which {} stands on this machine (see /etc/hosts): other machines cannot reach \
+             it; --listen names another host",
+            peer.ip(),
+            endpoints.peer.host()
+        );
+    }
+    if !peer.ip().is_loopback() && config.context.security().is_none_or(|security| !security.is_required()) {
+        log::warn!(
+            "{server} encrypts nothing and asks nobody for a login: anybody who reaches {peer} can move all the money; \
+             `bank cert create` and tls in the configuration protect it"
+        );
+    }
+    if endpoints.peer == endpoints.client {
+        return Ok((vec![(listener, Audience::Anybody)], peer.to_string()));
+    }
+    let (clients, client) = bind(&endpoints.client, host, listen)?;
+    let place = format!("{client} for clients, and on {peer} for servers");
+    Ok((vec![(listener, Audience::Peers), (clients, Audience::Clients)], place))
+}
+
+/// Whether the server listens only on a loopback address, although its host name suggests that
+/// other machines should reach it.
+fn is_hidden<'a>(address: &Address, found: SocketAddr, mut all: impl Iterator<Item = &'a Endpoints>) -> bool {
+    let names_this_machine = address.host() == "localhost" || address.is_literal();
+    found.ip().is_loopback() && !names_this_machine && all.any(|other| other.peer.host() != address.host())
+}
+
+/// Binds an address, or the same port on another host.
+fn bind<T>(
+    address: &Address,
+    host: Option<&str>,
+    attempt: impl Fn(SocketAddr) -> io::Result<T>,
+) -> Result<T, CommandError> {
+    let address = host.map_or(Ok(address.clone()), |host| address.with_host(host));
+    let address = address.map_err(CommandError::usage)?;
+    when_free(|| address.first(&attempt)).map_err(|e| {
+        let lasting = matches!(e.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied);
+        // Other errors may pass: while a machine starts, names and addresses can be missing.
+        CommandError::new(if lasting { Exit::Usage } else { Exit::NotYet }, e.to_string())
+    })
+}
+
+/// Retries for a while if another process holds the resource.
+fn when_free<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    let begun = Instant::now();
+    let mut told = false;
+    loop {
+        match attempt() {
+            Err(e) if is_taken(&e) && begun.elapsed() < PATIENCE => {
+                if !std::mem::replace(&mut told, true) {
+                    log::info!("waiting up to {PATIENCE:?}: {e}");
+                }
+                // The system does not notify anybody when an address or a lock becomes free.
+                std::thread::park_timeout(RETRY);
+            }
+            done => return done,
+        }
+    }
+}
+
+fn is_taken(e: &io::Error) -> bool {
+    matches!(e.kind(), ErrorKind::AddrInUse | ErrorKind::ResourceBusy)
+}
+
+// ---- notifications ----
+
+/// Writes the process id. A full disk does not keep the server from running.
+fn write_pid(path: &Path) -> Result<(), CommandError> {
+    match std::fs::write(path, format!("{}\n", std::process::id())) {
+        Err(e) if matches!(e.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+            log::warn!("--pid-file {}: {e}", path.display());
+            Ok(())
+        }
+        written => written.or_usage(format_args!("--pid-file {}", path.display())),
+    }
+}
+
+/// Tells the supervisor, such as systemd or `bank up`, that the server listens; see sd_notify(3).
+fn tell_supervisor() {
+    let Some(name) = std::env::var_os(NOTIFY_SOCKET) else { return };
+    let told = socket_of(&name).and_then(|address| {
+        let message = format!("READY=1\nMAINPID={}", std::process::id());
+        UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address)
+    });
+    if let Err(e) = told {
+        log::warn!("{NOTIFY_SOCKET} {}: {e}", name.display());
+    }
+}
+
+/// The address of a socket. A name that begins with `@` belongs to the abstract namespace, not to a
+/// directory.
+pub(super) fn socket_of(name: &OsStr) -> io::Result<UnixAddr> {
+    match name.as_bytes() {
+        [b'@', rest @ ..] => UnixAddr::from_abstract_name(rest),
+        _ => UnixAddr::from_pathname(name),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_that_means_this_machine_by_accident_is_noticed() {
+        let endpoints = |host: &str| Endpoints::from(format!("{host}:7001").parse::<Address>().expect("one"));
+        let is_hidden = |host: &str, found: &str, other: &str| {
+            let (own, other) = (endpoints(host), endpoints(other));
+            is_hidden(&own.peer, format!("{found}:7001").parse().expect("one"), [&own, &other].into_iter())
+        };
+        assert!(is_hidden("bank-1", "127.0.1.1", "bank-2"));
+        assert!(!is_hidden("bank-1", "10.0.0.1", "bank-2"));
+        // Either all servers run on this machine, or loopback was chosen on purpose.
+        assert!(!is_hidden("bank-1", "127.0.1.1", "bank-1"));
+        assert!(!is_hidden("localhost", "127.0.0.1", "bank-2"));
+        assert!(!is_hidden("127.0.0.1", "127.0.0.1", "bank-2"));
+    }
+}

@@ -1,0 +1,81 @@
+//! Describes the blocks in a slot of the log, for `bank wal dump` and the prompt's `slot`.
+
+use crate::bank::command::{self, Command, LedgerEntry};
+use crate::bank::numbered::reservations::Intent;
+use crate::ledger::Stamp;
+use crate::print::layout::{count, joined};
+
+/// One text for each block of a value.
+pub(crate) fn blocks(value: &[u8]) -> Vec<String> {
+    let range = |r: command::Range| match r.count {
+        1 => format!("{}:{}", r.session, r.first),
+        _ => format!("{}:{} to {}", r.session, r.first, r.first + u64::from(r.count) - 1),
+    };
+    let text = |block| match block {
+        Ok(Command::Open { named: false }) => "open".into(),
+        Ok(Command::Open { named: true }) => "open for names".into(),
+        Ok(Command::Touch { session }) => format!("touch {session}"),
+        Ok(Command::Mark { session, mark }) => format!("mark {session}:{mark}"),
+        Ok(Command::Transfers { range: r, .. }) => format!("transfers {}", range(r)),
+        Ok(Command::Prepare { range: r, participants: [a, b], .. }) => {
+            format!("prepare {} for {a} {b}", range(r))
+        }
+        Ok(Command::Transaction { id, transaction, .. }) => {
+            let shards: Vec<String> = transaction.participants().map(|shard| shard.to_string()).collect();
+            let transfers = count(transaction.transfers().len() as u64, "transfer");
+            let what = match transaction.key.map(|key| key.intent) {
+                Some(Intent::Hold(_)) => "hold for ".to_string() + &transfers,
+                Some(Intent::Post) => "post of ".to_string() + &transfers,
+                Some(Intent::Void) => "void".to_string(),
+                Some(Intent::Cancel) => "cancel".to_string(),
+                Some(Intent::Pay) | None => transfers,
+            };
+            format!("{what} of {id} for {}", shards.join(" "))
+        }
+        Ok(Command::Ledger(block)) => {
+            let shards: Vec<String> = block.participants().map(|shard| shard.to_string()).collect();
+            let (ids, wall) = (range(block.range), block.wall / 1_000_000);
+            let requests = joined(block.entries().map(request));
+            format!("named accounts {ids} for {} at wall time {wall} ms: {requests}", shards.join(" "))
+        }
+        Ok(Command::Raise(time)) => format!("time raised to {} ms", time / 1_000_000),
+        Ok(Command::Forget(position)) => {
+            format!("keys before byte {position} of the journal left to the index")
+        }
+        Ok(Command::Users(block)) => format!("changes of users: {:?}", block.records()),
+        Ok(Command::WallTime(wall)) => format!("wall time {} ms", wall / 1_000_000),
+        Ok(Command::Outcome { range: r, stamps: [], .. }) => format!("outcome {}", range(r)),
+        Ok(Command::Outcome { range: r, stamps, .. }) => {
+            let end =
+                |stamp| if stamp == Stamp::ZERO { "abort".into() } else { format!("commit at {stamp}") };
+            format!("outcome {}: {}", range(r), joined(stamps.iter().map(|stamp| end(stamp.get()))))
+        }
+        Ok(Command::Fence { range: r, .. }) => format!("fence {}", range(r)),
+        Ok(Command::Close { session }) => format!("close {session}"),
+        Ok(Command::Expire { session, .. }) => format!("expire {session}"),
+        Ok(Command::MoreSessions) => "more sessions".into(),
+        Ok(Command::Grow { total }) => format!("{total} accounts"),
+        Ok(Command::Clock { now, .. }) => format!("time {now} ms"),
+        Ok(Command::Rejoin { server, incarnation, ballot }) => {
+            format!("rejoin {server} with disk {:032x} in ballot {ballot}", incarnation.0)
+        }
+        Ok(Command::Level { rules, release }) => {
+            format!("level {} with {} locks, by release {release}", rules.level, rules.locks)
+        }
+        Err(what) => format!("malformed: {what}"),
+    };
+    command::blocks(value).map(text).collect()
+}
+
+/// A request of named accounts, with the transfers that concern this shard.
+fn request(entry: LedgerEntry<'_>) -> String {
+    if !entry.is_valid() {
+        return "a malformed request".into();
+    }
+    let mut text = entry.to_request().to_string();
+    for (label, value) in [("memo", entry.memo), ("user", entry.user)] {
+        text.extend((!value.is_empty()).then(|| format!(" {label} {:?}", String::from_utf8_lossy(value))));
+    }
+    text.extend(entry.date.map(|date| format!(" date {date}")));
+    text
+}

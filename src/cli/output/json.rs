@@ -1,0 +1,161 @@
+//! The JSON object that `bank run --json` prints for each set, as defined by
+//! `data/run-output.schema.json`.
+//!
+//! Keys without a value are left out: `reason` of a commit, `scope` of unknown accounts,
+//! `latency_us` without a reply, `reshard` unless the set file asks for it. Only the balance on a
+//! crashed server is `null`.
+
+use std::collections::BTreeMap;
+
+use serde::ser::{Serialize, SerializeMap, Serializer};
+use serde_json::{Map, Value, json};
+
+use crate::metrics::Latencies;
+use crate::runner::report::{Balances, Performance, Resolved, RowOutcome, RowReport, Scope, SetReport};
+use crate::runner::reshard::{Move, Plan};
+use crate::set_file::{Action, Command, Keyed};
+use crate::types::{NodeId, Transfer};
+
+/// Serializes a report row by row. A single tree of values for a long set would take far more
+/// memory than the bank.
+///
+/// # Panics
+///
+/// The outcome of a row does not fit its command, which is a bug in the runner.
+pub struct Json<'a>(pub &'a SetReport);
+
+impl Serialize for Json<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let report = self.0;
+        let mut object = serializer.serialize_map(None)?;
+        object.serialize_entry("set", &report.set)?;
+        object.serialize_entry("live", &report.live.iter().map(NodeId::to_string).collect::<Vec<_>>())?;
+        object.serialize_entry("results", &Each(&report.results, row))?;
+        object.serialize_entry("resolved", &Each(&report.resolved, resolved))?;
+        object.serialize_entry("modified", &modified(&report.modified))?;
+        object.serialize_entry("performance", &performance(&report.performance))?;
+        if let Some(plan) = &report.reshard {
+            object.serialize_entry("reshard", &reshard(plan))?;
+        }
+        object.end()
+    }
+}
+
+/// A list whose elements are converted one at a time.
+struct Each<'a, T>(&'a [T], fn(&T) -> Value);
+
+impl<T> Serialize for Each<'_, T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter().map(self.1))
+    }
+}
+
+/// One row of a set.
+///
+/// # Panics
+///
+/// The outcome does not fit the command, which is a bug in the runner.
+pub(crate) fn row(row: &RowReport) -> Value {
+    use RowOutcome::{Aborted, Balance, Committed, Done, Refused, Unknown};
+    let what = match (row.command, row.outcome) {
+        (Command::Transfer(one), Committed | Unknown | Aborted(_) | Refused(_)) => {
+            transfers(row.transaction.as_deref().unwrap_or(&[one]), row.scope)
+        }
+        (Command::Balance(account), Balance(_) | Aborted(_)) => {
+            json!({"kind": "balance", "account": account.0})
+        }
+        (Command::Fail(server), Done) => json!({"kind": "fail", "server": server.to_string()}),
+        (Command::Recover(server), Done) => json!({"kind": "recover", "server": server.to_string()}),
+        (command, outcome) => panic!("row {}: {command:?} cannot end as {outcome:?}", row.n),
+    };
+    let key = row.keyed.as_ref().map_or(Value::Null, key);
+    let latency = row.latency.filter(|_| row.outcome != Done).map(|latency| latency.as_micros() as u64);
+    merge([json!({"n": row.n}), what, outcome(row.outcome), key, json!({"latency_us": latency})])
+}
+
+fn resolved(late: &Resolved) -> Value {
+    let what = transfers(&late.transfers, late.scope);
+    merge([json!({"set": late.set, "n": late.n}), what, outcome(late.row_outcome())])
+}
+
+/// One object with the fields of several. Later values replace earlier ones, and `null` removes
+/// them.
+fn merge(objects: impl IntoIterator<Item = Value>) -> Value {
+    let mut all = Map::new();
+    for object in objects {
+        if let Value::Object(fields) = object {
+            all.extend(fields);
+        }
+    }
+    all.retain(|_, value| !value.is_null());
+    all.into()
+}
+
+/// A transfer, or a transaction of several.
+fn transfers(transfers: &[Transfer], scope: Option<Scope>) -> Value {
+    let fields = |t: &Transfer| json!({"from": t.from.0, "to": t.to.0, "amount": t.amount});
+    let (kind, fields) = match transfers {
+        [transfer] => ("transfer", fields(transfer)),
+        _ => ("transaction", json!({"transfers": Value::from_iter(transfers.iter().map(fields))})),
+    };
+    merge([json!({"kind": kind}), fields, json!({"scope": scope.map(Scope::name)})])
+}
+
+/// The key of a row. Reservations have kinds of their own.
+fn key(Keyed { key, action }: &Keyed) -> Value {
+    match action {
+        Action::Pay => json!({"key": key}),
+        Action::Hold { seconds } => json!({"kind": "hold", "ttl_s": seconds, "key": key}),
+        Action::Post => json!({"kind": "post", "key": key}),
+        Action::Void => json!({"kind": "void", "to": null, "amount": null, "key": key}),
+    }
+}
+
+fn outcome(outcome: RowOutcome) -> Value {
+    match outcome {
+        RowOutcome::Committed | RowOutcome::Unknown => json!({"outcome": outcome.name()}),
+        RowOutcome::Aborted(_) | RowOutcome::Refused(_) => {
+            json!({"outcome": "aborted", "reason": outcome.name()})
+        }
+        RowOutcome::Balance(balance) => json!({"outcome": "ok", "balance": balance}),
+        RowOutcome::Done => Value::Null,
+    }
+}
+
+fn modified(accounts: &Balances) -> Value {
+    let on_servers = |on: &BTreeMap<NodeId, _>| {
+        Value::from_iter(on.iter().map(|(server, held)| (server.to_string(), *held)))
+    };
+    accounts.iter().map(|(account, on)| (account.to_string(), on_servers(on))).collect()
+}
+
+fn performance(performance: &Performance) -> Value {
+    let aborted: Value = performance.aborted.iter().map(|(why, count)| (why.name(), *count)).collect();
+    let mut object = json!({
+        "committed": performance.committed,
+        "aborted": aborted,
+        "throughput_tps": performance.throughput(),
+        "latency_us": latencies(&performance.latency),
+        "held_back_us": latencies(&performance.held_back),
+        "peak_in_flight": performance.peak_in_flight,
+        "syncs": performance.syncs,
+    });
+    let damaged = performance.servers.iter().filter(|row| !row.metrics.damage.is_empty());
+    let damage: Map<String, Value> =
+        damaged.map(|row| (row.server.to_string(), json!(row.metrics.damage))).collect();
+    if !damage.is_empty() {
+        object["damage"] = damage.into();
+    }
+    object
+}
+
+fn reshard(plan: &Plan) -> Value {
+    let one = |m: &Move| json!({"account": m.account.0, "from": m.from.to_string(), "to": m.to.to_string()});
+    let moves: Value = plan.moves.iter().map(one).collect();
+    json!({"moves": moves, "cross_before": plan.cross_before, "cross_after": plan.cross_after})
+}
+
+fn latencies(latencies: &Latencies) -> Value {
+    let summary = latencies.summary();
+    json!({"p50": summary.p50, "p95": summary.p95, "p99": summary.p99, "max": summary.max})
+}

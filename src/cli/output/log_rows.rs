@@ -1,0 +1,99 @@
+//! Turns a server's log into rows: its commits, the phases around them, and its named payments.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::ledger::NamedTransfer;
+use crate::print::escape_hidden;
+use crate::runner::report::{Log, Scope};
+use crate::set_file::Letters;
+use crate::shard::committed_log::{Phase, PhaseEntry};
+use crate::types::{Slot, TxnId};
+
+/// Where a server keeps a transaction. The journal does not record slots.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Place {
+    Slot(Slot),
+    Journal(u64),
+}
+
+/// One transfer of a transaction.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct LogRow {
+    pub place: Place,
+    /// `None` in the journal.
+    pub id: Option<TxnId>,
+    pub scope: Scope,
+    pub transfer: String,
+    /// The phase of two-phase commit, or an empty text.
+    pub phase: &'static str,
+    /// Whether the row stands for a committed transaction. The others only show phases.
+    pub counts: bool,
+}
+
+impl LogRow {
+    pub(super) fn continues(&self, before: &LogRow) -> bool {
+        (self.place, self.id, self.phase) == (before.place, before.id, before.phase)
+    }
+}
+
+const PREPARE: &str = "prepare";
+const COMMIT: &str = "commit";
+pub(super) const ABORT: &str = "abort";
+
+/// The rows in the order of their places. Inside a slot, prepares come last.
+pub(super) fn rows_of(log: &Log, letters: Letters) -> Vec<LogRow> {
+    let mut rows = phases(log, letters);
+    let prepared: BTreeSet<TxnId> = rows.iter().filter_map(|row| row.id).collect();
+    rows.extend(log.lines.iter().map(|line| LogRow {
+        place: Place::Slot(line.slot),
+        id: Some(line.id),
+        scope: line.scope,
+        transfer: letters.transfer(&line.transfer),
+        phase: if prepared.contains(&line.id) { COMMIT } else { "" },
+        counts: true,
+    }));
+    rows.sort_by_key(|row| (row.place, row.phase == PREPARE));
+    for payment in &log.payments {
+        let place = Place::Journal(payment.position);
+        let row =
+            |transfer| LogRow { place, id: None, scope: payment.scope, transfer, phase: "", counts: true };
+        rows.extend(payment.transfers.iter().map(named).map(row));
+    }
+    rows
+}
+
+/// The first prepare of each transaction, and its first outcome unless the log lists it as a
+/// commit.
+fn phases(log: &Log, letters: Letters) -> Vec<LogRow> {
+    let mut ended: BTreeSet<TxnId> = log.lines.iter().map(|line| line.id).collect();
+    let mut prepared: BTreeMap<TxnId, Vec<String>> = BTreeMap::new();
+    let mut rows = Vec::new();
+    for PhaseEntry { slot, id, phase } in &log.phases {
+        let phase = match (phase, prepared.contains_key(id)) {
+            (Phase::Prepare(transfers), false) => {
+                prepared.insert(*id, transfers.iter().map(|one| letters.transfer(one)).collect());
+                PREPARE
+            }
+            (Phase::PrepareNamed(transfers), false) => {
+                prepared.insert(*id, transfers.iter().map(named).collect());
+                PREPARE
+            }
+            (Phase::Commit, true) if ended.insert(*id) => COMMIT,
+            (Phase::Abort, true) if ended.insert(*id) => ABORT,
+            _ => continue,
+        };
+        rows.extend(prepared[id].iter().cloned().map(|transfer| LogRow {
+            place: Place::Slot(*slot),
+            id: Some(*id),
+            scope: Scope::CrossShard,
+            transfer,
+            phase,
+            counts: false,
+        }));
+    }
+    rows
+}
+
+pub(super) fn named(NamedTransfer { from, to, amount }: &NamedTransfer) -> String {
+    escape_hidden(&format!("({from}, {to}, {amount})"))
+}

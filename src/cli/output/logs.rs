@@ -1,0 +1,246 @@
+//! The committed transactions in the servers' logs: those of one server, or of many side by side.
+//!
+//! The servers of a cluster have the same log, apart from their delays. So a cluster's log is shown
+//! once, after it has been compared with that of each server.
+
+use std::collections::BTreeMap;
+
+use super::log_rows::{ABORT, LogRow, Place, named, rows_of};
+use super::tables::{Rows, Shown, abridge};
+use crate::exit::CommandError;
+use crate::node::health::list;
+use crate::print::layout::{
+    Grid, RULE, Tone, cluster_title, count, fold, joined, key_text, side_by_side, stack,
+};
+use crate::runner::report::{Log, Scope, ServerState};
+use crate::set_file::Letters;
+use crate::types::{NodeId, ShardId, Slot, TxnId};
+
+/// Marks a transfer across shards.
+const ACROSS: &str = "↔";
+
+/// The log of one server, or the reason why it cannot be read.
+pub struct Replica {
+    pub server: NodeId,
+    pub state: ServerState,
+    pub log: Result<Log, CommandError>,
+}
+
+/// The logs of some servers of one cluster.
+pub struct ClusterLog {
+    shard: ShardId,
+    /// The lines that any of the servers has, in log order.
+    lines: Vec<LogRow>,
+    /// A line for each server, which says how much of this it has.
+    shares: Vec<String>,
+    /// Why servers lack lines.
+    notes: Vec<String>,
+}
+
+impl ClusterLog {
+    pub fn new(shard: ShardId, replicas: &[Replica], letters: Letters) -> ClusterLog {
+        let rows = |replica: &Replica| replica.log.as_ref().map_or(Vec::new(), |log| rows_of(log, letters));
+        let each: Vec<Vec<LogRow>> = replicas.iter().map(rows).collect();
+        let mut places: BTreeMap<Place, &[LogRow]> = BTreeMap::new();
+        for rows in each.iter().flat_map(|rows| by_place(rows)) {
+            // A server that lacks the start of the log knows fewer phases.
+            let known = places.entry(rows[0].place).or_insert(rows);
+            if rows.len() > known.len() && commits(rows).eq(commits(known)) {
+                *known = rows;
+            }
+        }
+        let lines: Vec<LogRow> = places.values().copied().flatten().cloned().collect();
+        let share = |(Replica { server, state, log }, own): (&Replica, &Vec<LogRow>)| match (log, state) {
+            (Ok(log), _) if let Some(place) = difference(log, own, &places) => Tone::Bad.paint(match place {
+                Place::Slot(slot) => format!("{server} differs at slot {slot}"),
+                Place::Journal(_) => format!("{server} differs in its journal"),
+            }),
+            (Ok(_), ServerState::Live) => format!("{server} has {}", part(own, &lines)),
+            (Ok(_), _) => Tone::Down.paint(format_args!("{server}* has {}", part(own, &lines))),
+            (Err(_), ServerState::Crashed) => Tone::Down.paint(format_args!("{server} has crashed")),
+            (Err(_), _) => Tone::Unsure.paint(format_args!("{server} cannot tell")),
+        };
+        let shares = replicas.iter().zip(&each).map(share).collect();
+        ClusterLog { shard, lines, shares, notes: notes(replicas) }
+    }
+
+    /// The heading, and a line for each transfer.
+    fn listing(&self, rows: Rows) -> Vec<String> {
+        let [slots, journal] = sections(&self.lines);
+        let width = slots.last().map_or(0, |line| slot_of(line).len()).max("slot".len());
+        let mut listing = vec![cluster_title(self.shard), format!("{:>width$} transfer", "slot")];
+        let mut before = None;
+        let mut text = |part| match part {
+            Shown::<LogRow>::Item(line) => {
+                let continues = before.replace(line).is_some_and(|before| line.continues(before));
+                let slot = if continues { "and".to_string() } else { slot_of(line) };
+                let mark = if line.scope == Scope::CrossShard { ACROSS } else { "" };
+                format!("{slot:>width$} {} {mark} {}", line.transfer, line.phase).trim_end().to_string()
+            }
+            Shown::LeftOut(more) => format!("{:>width$} {more} more", "…"),
+        };
+        listing.extend(abridge(slots, rows).map(&mut text));
+        listing.extend((!journal.is_empty()).then(|| "journal of named accounts".into()));
+        listing.extend(abridge(journal, rows).map(text));
+        listing
+    }
+}
+
+/// The rows from the log, and those from the journal.
+fn sections(rows: &[LogRow]) -> [&[LogRow]; 2] {
+    rows.split_at(rows.partition_point(|row| row.place < Place::Journal(0))).into()
+}
+
+fn slot_of(row: &LogRow) -> String {
+    match row.place {
+        Place::Slot(slot) => slot.to_string(),
+        Place::Journal(_) => String::new(),
+    }
+}
+
+/// Explains the marks in the logs of these servers, and why some of them lack lines.
+fn notes(replicas: &[Replica]) -> Vec<String> {
+    let mut gaps: BTreeMap<(Slot, Slot), Vec<NodeId>> = BTreeMap::new();
+    let mut notes = Vec::new();
+    for Replica { server, state, log } in replicas {
+        match log {
+            Ok(log) => {
+                log.gaps.iter().for_each(|gap| gaps.entry(*gap).or_default().push(*server));
+                notes.extend(omission(*server, log));
+            }
+            Err(why) if *state != ServerState::Crashed => notes.push(why.to_string()),
+            Err(_) => {}
+        }
+    }
+    for ((from, to), servers) in gaps {
+        notes.push(format!("Slots {from} to {to} are not in the log of {} any more.", list(&servers)));
+    }
+    if replicas.iter().any(|replica| replica.state == ServerState::Failed) {
+        notes.push("* failed: what the server last had".into());
+    }
+    notes
+}
+
+fn omission(server: NodeId, log: &Log) -> Option<String> {
+    if log.is_of_older_release {
+        Some(format!("{server} runs an earlier release, which lists neither phases nor named accounts."))
+    } else if log.has_journal_gap {
+        Some(format!("The journal of {server} has missing or damaged events, and is listed from there on."))
+    } else {
+        (log.journal_start > 0)
+            .then(|| "Older payments of named accounts are left out; `xrange journal - +` has all.".into())
+    }
+}
+
+fn by_place(rows: &[LogRow]) -> impl Iterator<Item = &[LogRow]> {
+    rows.chunk_by(|one, other| one.place == other.place)
+}
+
+/// The committed transfers among some rows, in a form that all servers share.
+fn commits(rows: &[LogRow]) -> impl DoubleEndedIterator<Item = (Place, Option<TxnId>, &str)> {
+    rows.iter().filter(|row| row.counts).map(|row| (row.place, row.id, row.transfer.as_str()))
+}
+
+/// The first place that a log covers, and in which its rows have other commits than `all` (P1).
+fn difference(log: &Log, rows: &[LogRow], all: &BTreeMap<Place, &[LogRow]>) -> Option<Place> {
+    let own: BTreeMap<Place, &[LogRow]> = by_place(rows).map(|rows| (rows[0].place, rows)).collect();
+    let is_covered = |place: &Place| match place {
+        Place::Slot(slot) => {
+            log.lines.last().is_some_and(|last| *slot <= last.slot)
+                && !log.gaps.iter().any(|(from, to)| (from..=to).contains(&slot))
+        }
+        Place::Journal(position) => {
+            log.payments.last().is_some_and(|last| (log.journal_start..=last.position).contains(position))
+        }
+    };
+    let differs =
+        |place: &Place| commits(own.get(place).copied().unwrap_or_default()).ne(commits(all[place]));
+    all.keys().copied().filter(is_covered).find(differs)
+}
+
+/// Describes which of `all` transactions a log has, such as `the first 5`.
+fn part(own: &[LogRow], all: &[LogRow]) -> String {
+    let length = commits(own).count();
+    let is_prefix = |(own, all)| commits(all).take(commits(own).count()).eq(commits(own));
+    match transactions(own) {
+        0 => "none".into(),
+        n if length == commits(all).count() => format!("all {n}"),
+        n if sections(own).into_iter().zip(sections(all)).all(is_prefix) => format!("the first {n}"),
+        n if commits(all).rev().take(length).eq(commits(own).rev()) => format!("the last {n}"),
+        n => format!("{n} of {}", transactions(all)),
+    }
+}
+
+/// A committed transaction of several transfers has several rows, and counts once.
+fn transactions(rows: &[LogRow]) -> u64 {
+    rows.chunk_by(|one, next| next.continues(one)).filter(|rows| rows[0].counts).count() as u64
+}
+
+/// The logs of clusters side by side, each above a line for each of its servers.
+pub fn many(clusters: &[ClusterLog], rows: Rows) -> String {
+    let listings: Vec<Vec<String>> = clusters.iter().map(|cluster| cluster.listing(rows)).collect();
+    let height = listings.iter().map(Vec::len).max().unwrap_or(0);
+    let column = |(mut lines, cluster): (Vec<String>, &ClusterLog)| {
+        lines.resize(height + 1, String::new());
+        [lines, cluster.shares.clone()].concat().join("\n")
+    };
+    let columns: Vec<String> = listings.into_iter().zip(clusters).map(column).collect();
+    let mut notes = vec![format!(
+        "A transfer is (from, to, amount). {ACROSS} marks one across shards: both logs have it."
+    )];
+    for note in clusters.iter().flat_map(|cluster| &cluster.notes) {
+        if !notes.contains(note) {
+            notes.push(note.clone());
+        }
+    }
+    if clusters.iter().flat_map(|cluster| &cluster.lines).any(|line| line.phase == ABORT) {
+        notes.push("Each attempt has its own phases. One that meets a lock or a used key aborts. The counts are of commits.".into());
+    }
+    let mut shown =
+        clusters.iter().flat_map(|cluster| sections(&cluster.lines)).flat_map(|lines| abridge(lines, rows));
+    if shown.any(|part| matches!(part, Shown::LeftOut(_))) {
+        notes.push("`log --all` lists every transfer.".into());
+    }
+    stack([side_by_side(&columns, RULE), fold(&notes.join("\n"))])
+}
+
+/// A server's committed transactions in log order.
+pub fn one(server: NodeId, log: &Log, letters: Letters) -> String {
+    let rows = rows_of(log, letters);
+    let mut parts =
+        vec![format!("{server}: {} in log order", count(transactions(&rows), "committed transaction"))];
+    parts.extend(
+        log.gaps.iter().map(|(from, to)| format!("slots {from} to {to} are not in its log any more")),
+    );
+    let is_shown =
+        [true, true, true, true, rows.iter().any(|row| !row.phase.is_empty()), !log.keys.is_empty()];
+    let shown = |cells: [String; 6]| {
+        cells.into_iter().zip(is_shown).filter_map(|(cell, is_shown)| is_shown.then_some(cell))
+    };
+    let header = ["slot", "id", "transaction", "scope", "phase", "key"].map(String::from);
+    let mut table = Grid::new(shown(header)).right([0]).wrapping();
+    for row in &rows {
+        let Some(id) = row.id else { break };
+        let key = log.keys.get(&id).map_or_else(String::new, |key| key_text(key));
+        table.add(shown([
+            slot_of(row),
+            id.to_string(),
+            row.transfer.clone(),
+            row.scope.to_string(),
+            row.phase.into(),
+            key,
+        ]));
+    }
+    if rows.first().is_some_and(|row| row.id.is_some()) {
+        parts.push(table.to_string());
+    }
+    if !log.payments.is_empty() {
+        let mut table = Grid::new(["journal of named accounts", "key"]).wrapping();
+        for payment in &log.payments {
+            table.add([joined(payment.transfers.iter().map(named)), key_text(payment.key.as_bytes())]);
+        }
+        parts.push(table.to_string());
+    }
+    parts.extend(omission(server, log));
+    stack(parts)
+}

@@ -1,0 +1,399 @@
+//! Throughput and latency: an overview that fits one screen, and the details.
+//!
+//! Rates divide by the time in which transactions ran, so neither the time at the prompt nor that
+//! of failovers or of pauses between attempts lowers them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::tables;
+use crate::metrics::{Latencies, per_second};
+use crate::print::layout::{
+    Entry, Grid, NONE, Tone, bytes, cluster, count, duration, fold, joined, micros, stack,
+};
+use crate::runner::report::{Failover, Performance, RowOutcome, ScopeTally, ServerRow, ServerState};
+
+/// The marks of transfers inside a shard and across shards in the histogram.
+const BARS: [&str; 2] = ["█", "░"];
+/// The most rows of the histogram, and the length of its longest bar.
+const RANGES: usize = 4;
+const LONGEST_BAR: u64 = 48;
+/// The most failovers that the overview lists.
+const LISTED_FAILOVERS: usize = 3;
+
+const LEGEND: &str = "\
+p50, p99: half and 99 % took at most this long. Paxos: from a leader's proposal
+to its decision. syncs: writes forced to disk.";
+
+/// The figures of an overview.
+#[derive(Clone, Copy)]
+pub struct Overview<'a> {
+    /// All transactions of this program.
+    pub whole_run: &'a Performance,
+    pub last_set: Option<&'a Performance>,
+    /// The servers as they are now.
+    pub servers: &'a [ServerRow],
+    /// The commits of all clients since the servers started.
+    pub all_commits: u64,
+    /// The commits of the bank and its servers in the last moment, if other clients keep it busy.
+    pub others: Option<&'a Performance>,
+}
+
+impl Overview<'_> {
+    /// At most 22 lines for nine servers, so that they fit 24 rows together with two prompts.
+    pub fn text(&self) -> String {
+        let whole = self.whole_run;
+        let own = match self.has_run() {
+            true => {
+                stack([scopes("your transfers", whole, !self.is_shared()), histogram(whole), retries(whole)])
+            }
+            false => "No transfer has run at this prompt yet.".into(),
+        };
+        stack([
+            fold(&self.headline()),
+            own,
+            failovers(&whole.failovers),
+            self.caption(),
+            self.servers(),
+            format!("{LEGEND} `performance --all` has the rest."),
+        ])
+    }
+
+    /// The overview of a load that has ended together with its bank.
+    pub(crate) fn text_of_load(&self) -> String {
+        let whole = self.whole_run;
+        stack([
+            self.headline(),
+            scopes("transfers", whole, true),
+            histogram(whole),
+            retries(whole),
+            self.caption(),
+            self.servers(),
+            LEGEND.into(),
+        ])
+    }
+
+    fn has_run(&self) -> bool {
+        let whole = self.whole_run;
+        whole.committed + whole.aborted_total() + whole.unknown > 0
+    }
+
+    /// The most commits that the transfers of this program explain.
+    fn own_commits(&self) -> u64 {
+        self.whole_run.committed + self.whole_run.unknown
+    }
+
+    /// Whether other clients are at work, or were during the sets. The time that the sets took is
+    /// then no measure of the bank's rate.
+    fn is_shared(&self) -> bool {
+        self.others.is_some() || self.whole_run.work.values().any(|work| work.commits > self.own_commits())
+    }
+
+    fn has_restarted(&self, row: &ServerRow) -> bool {
+        let in_sets = self.whole_run.work.get(&row.server).map_or(0, |work| work.commits);
+        row.up != ServerState::Crashed && row.metrics.counts.committed < in_sets
+    }
+
+    fn headline(&self) -> String {
+        let title =
+            |commits, span| Tone::Title.paint(format_args!("{} commits a second", rate(commits, span)));
+        let Performance { committed, span, .. } = *self.whole_run;
+        let whose = if self.has_run() { " Latencies are of your own transfers." } else { "" };
+        let all = count(self.all_commits, "commit");
+        match self.others {
+            Some(others) => format!("{} by all clients.{whose}", title(others.committed, others.span)),
+            None if self.is_shared() => {
+                format!("{}{whose}", Tone::Title.paint("The bank commits nothing just now."))
+            }
+            None if !self.has_run() => format!("The bank is idle, after {all} since its servers started."),
+            None if span.is_zero() => Tone::Title.paint("No server has answered a transfer yet."),
+            None if self.all_commits > self.own_commits() => {
+                let (rate, work) = (title(committed, span), duration(span));
+                format!("{rate} (your {committed} in {work} of work); {all} by all clients")
+            }
+            None => {
+                let last = self.last_set.filter(|last| last.span != span && !last.span.is_zero());
+                let last = last.map(|last| format!("; {} in the last set", rate(last.committed, last.span)));
+                let (work, last) = (duration(span), last.unwrap_or_default());
+                format!("{} ({committed} in {work} of work){last}", title(committed, span))
+            }
+        }
+    }
+
+    /// The line above the servers.
+    fn caption(&self) -> String {
+        if self.servers.iter().any(|row| !row.metrics.damage.is_empty()) {
+            Tone::Bad.paint("Servers found damage on their disks; `performance --all` names it.")
+        } else if self.servers.iter().any(|row| self.has_restarted(row)) {
+            "Servers since their last start (* restarted). Paxos times only if one has led:".into()
+        } else {
+            "Servers since their start. Only present and past leaders have Paxos times:".into()
+        }
+    }
+
+    fn servers(&self) -> String {
+        let header = ["server", "role", "commits", "commits/s", "Paxos p50", "p99", "syncs", "sync p99"];
+        let mut table = Grid::new(header.map(title)).right(2..8).bare();
+        for row in self.servers {
+            let role = match row.up {
+                ServerState::Live if row.disk_full => "disk full".into(),
+                ServerState::Live => row.role.to_string(),
+                down => down.to_string(),
+            };
+            let cells = [format!("{} in {}", row.server, cluster(row.shard)), role];
+            table.add(cells.into_iter().chain(self.figures(row)).map(|text| Entry::new(text, row.tone())));
+        }
+        table.to_string()
+    }
+
+    fn figures(&self, row: &ServerRow) -> [String; 6] {
+        if row.up == ServerState::Crashed {
+            return [NONE; 6].map(String::from);
+        }
+        let metrics = &row.metrics;
+        let commits =
+            format!("{}{}", metrics.counts.committed, if self.has_restarted(row) { "*" } else { "" });
+        let period = if self.is_shared() { self.others } else { Some(self.whole_run) };
+        let rate = period.map_or(NONE.into(), |period| {
+            rate(period.work.get(&row.server).map_or(0, |work| work.commits), period.span)
+        });
+        let [paxos_p50, paxos_p99] = percentiles(&metrics.led_latency);
+        let [_, sync_p99] = percentiles(&metrics.sync_latency);
+        [commits, rate, paxos_p50, paxos_p99, metrics.syncs.to_string(), sync_p99]
+    }
+}
+
+fn title(text: &str) -> Entry {
+    Entry::new(text, Tone::Title)
+}
+
+/// Outcomes and latencies inside a shard and across shards, and their rates if wanted.
+fn scopes(whose: &str, run: &Performance, has_rates: bool) -> String {
+    let shown = |cells: [String; 7]| {
+        let is_shown = [true, has_rates, true, true, true, true, run.unknown > 0];
+        cells.into_iter().zip(is_shown).filter_map(|(cell, is_shown)| is_shown.then_some(cell))
+    };
+    let header = [whose, "commits/s", "latency p50", "p99", "commits", "aborts", "unknown"];
+    let header: Vec<Entry> = shown(header.map(String::from)).map(|text| title(&text)).collect();
+    let columns = header.len();
+    let mut table = Grid::new(header).right(1..columns).bare();
+    for (bar, name, tally) in
+        [(BARS[0], "inside a shard", &run.intra), (BARS[1], "across shards", &run.cross)]
+    {
+        let [p50, p99] = percentiles(&tally.latency);
+        let [commits, aborts, unknown] =
+            [tally.committed, tally.aborted, tally.unknown].map(|n| n.to_string());
+        let rate = rate(tally.committed, run.span);
+        table.add(shown([format!("{bar} {name}"), rate, p50, p99, commits, aborts, unknown]));
+    }
+    table.to_string()
+}
+
+/// The number of transfers in a few ranges of latency, as bars.
+fn histogram(run: &Performance) -> String {
+    let mut all = run.intra.latency.clone();
+    all.merge(&run.cross.latency);
+    let mut below = [0, 0];
+    let in_range = |bound: u64| {
+        let up_to = [&run.intra, &run.cross].map(|tally| tally.latency.count_up_to(bound));
+        let counts = [up_to[0] - below[0], up_to[1] - below[1]];
+        below = up_to;
+        (bound, counts)
+    };
+    // The line about retries takes the place of one range.
+    let most_ranges = RANGES - usize::from(run.retries > 0);
+    let ranges: Vec<(u64, [u64; 2])> = bounds(&all, most_ranges).into_iter().map(in_range).collect();
+    let most = ranges.iter().map(|(_, [inside, across])| inside + across).max().unwrap_or(0);
+    stack(ranges.into_iter().map(|(bound, counts)| {
+        // Rounding up keeps a single slow transfer visible.
+        let bar = |n: usize| BARS[n].repeat((counts[n] * LONGEST_BAR).div_ceil(most) as usize);
+        let (number, unit) = match bound {
+            1_000_000.. => (bound / 1_000_000, "s"),
+            1_000.. => (bound / 1_000, "ms"),
+            _ => (bound, "µs"),
+        };
+        let bars = format!("{}{} {}", bar(0), bar(1), counts[0] + counts[1]);
+        format!("latency ≤ {number:>3} {unit:2}  {}", bars.trim_start())
+    }))
+}
+
+/// The upper bounds of the histogram's ranges in microseconds, from the series 1, 2, 5, 10, ….
+/// They divide the bulk of the latencies evenly, and the last one takes in all others.
+fn bounds(latencies: &Latencies, ranges: usize) -> Vec<u64> {
+    let summary = latencies.summary();
+    if summary.count == 0 {
+        return Vec::new();
+    }
+    let bound = |step: u32| [1, 2, 5][step as usize % 3] * 10u64.pow(step / 3);
+    let step_of = |us: u64| (0..).find(|step| bound(*step) >= us).expect("the series has no end");
+    let [low, high, last] = [latencies.quantile(0.05), summary.p95, summary.max].map(step_of);
+    let stride = (high - low).div_ceil(ranges as u32 - 1).max(1);
+    let steps = (low..last).step_by(stride as usize).take(ranges - 1);
+    steps.chain([last]).map(bound).collect()
+}
+
+/// One line about the transfers that met locks.
+fn retries(run: &Performance) -> String {
+    let pauses = run.pauses.summary();
+    if pauses.count == 0 {
+        return String::new();
+    }
+    let transfers = count(pauses.count, "transfer");
+    let attempts = pauses.count + run.retries;
+    format!(
+        "{transfers} took {attempts} attempts. Their pauses, up to {}, are not counted.",
+        micros(pauses.max)
+    )
+}
+
+/// One line with the times of the last failovers.
+fn failovers(all: &[Failover]) -> String {
+    let (earlier, last) = all.split_at(all.len().saturating_sub(LISTED_FAILOVERS));
+    let times = joined(last.iter().map(|one| format!("{} in {}", one.to, duration(one.took))));
+    match earlier.len() {
+        _ if last.is_empty() => String::new(),
+        0 => format!("Failover to a new leader: {times}"),
+        _ => format!("Last of {} failovers: to {times}", all.len()),
+    }
+}
+
+/// Outcomes and latencies of a set, next to those of the whole run if given, and the figures of
+/// each server.
+pub fn details(set: &Performance, whole_run: Option<&Performance>) -> String {
+    let columns: Vec<(&str, &Performance)> =
+        [("this set", set)].into_iter().chain(whole_run.map(|run| ("whole run", run))).collect();
+    let failovers = whole_run.unwrap_or(set).failovers.iter().map(tables::failover);
+    let servers = if set.servers.is_empty() { String::new() } else { servers(&set.servers) };
+    stack([totals(&columns), latencies(&columns), stack(failovers), servers])
+}
+
+/// All figures of each server since it started.
+fn servers(servers: &[ServerRow]) -> String {
+    let damage = servers.iter().flat_map(|row| row.metrics.damage.iter().map(|what| (row.server, what)));
+    let damage: String = damage.map(|(server, what)| format!("\n{server}: {what}")).collect();
+    let title = if damage.is_empty() { "" } else { "\nDamage found on disks since each server started:" };
+    format!(
+        "Servers, with their logs since each one started:\n{}\nRequests proposed as a leader, aborted and repeated ones \
+         included, and syncs:\n{}\nNetwork:\n{}{title}{damage}",
+        logs(servers),
+        proposals(servers),
+        traffic(servers)
+    )
+}
+
+fn totals(columns: &[(&str, &Performance)]) -> String {
+    let header = [""].into_iter().chain(columns.iter().map(|(title, _)| *title));
+    let mut table = Grid::new(header).right(1..=columns.len());
+    let mut line = |name: &str, value: &dyn Fn(&Performance) -> String| {
+        let cells = columns.iter().map(|(_, performance)| value(performance));
+        table.add([name.to_string()].into_iter().chain(cells));
+    };
+    line("committed", &|p| p.committed.to_string());
+    line("aborted", &|p| p.aborted_total().to_string());
+    let reasons: BTreeSet<&RowOutcome> = columns.iter().flat_map(|(_, p)| p.aborted.keys()).collect();
+    for why in reasons {
+        line(&format!("  {}", why.name()), &|p| p.aborted.get(why).unwrap_or(&0).to_string());
+    }
+    line("unknown", &|p| p.unknown.to_string());
+    let outcomes = |t: &ScopeTally| format!("{} / {} / {}", t.committed, t.aborted, t.unknown);
+    line("intra-shard committed / aborted / unknown", &|p| outcomes(&p.intra));
+    line("cross-shard committed / aborted / unknown", &|p| outcomes(&p.cross));
+    line("throughput, commits a second", &|p| rate(p.committed, p.span));
+    line("time", &|p| duration(p.span));
+    line("most rows in progress at once", &|p| p.peak_in_flight.to_string());
+    line("syncs", &|p| p.syncs.to_string());
+    table.to_string()
+}
+
+fn latencies(columns: &[(&str, &Performance)]) -> String {
+    let mut table = Grid::new(["latency", "of", "count", "p50", "p95", "p99", "max"]).right(2..7);
+    type Of = fn(&Performance) -> &Latencies;
+    let kinds: [(&str, Of); 5] = [
+        ("all rows", |p| &p.latency),
+        ("intra-shard", |p| &p.intra.latency),
+        ("cross-shard", |p| &p.cross.latency),
+        ("waiting", |p| &p.held_back),
+        ("pauses", |p| &p.pauses),
+    ];
+    let has_pauses = columns.iter().any(|(_, performance)| performance.retries > 0);
+    for (kind, of) in kinds.into_iter().take(4 + usize::from(has_pauses)) {
+        for (title, performance) in columns {
+            let summary = of(performance).summary();
+            let times = [summary.p50, summary.p95, summary.p99, summary.max]
+                .map(|us| if summary.count > 0 { micros(us) } else { NONE.to_string() });
+            table.add(
+                [kind.to_string(), title.to_string(), summary.count.to_string()].into_iter().chain(times),
+            );
+        }
+    }
+    let pauses = if has_pauses {
+        "\npauses: between the attempts of a transfer; only `all rows` includes them"
+    } else {
+        ""
+    };
+    format!(
+        "{table}\nwaiting: before it was sent, a row waited for earlier rows with the same account{pauses}"
+    )
+}
+
+/// A table with a row for each server. The columns from `numbers` on are aligned to the right.
+fn by_server<const N: usize>(
+    servers: &[ServerRow],
+    header: [&str; N],
+    numbers: usize,
+    cells: impl Fn(&ServerRow) -> [String; N],
+) -> String {
+    let mut table = Grid::new(["server"].into_iter().chain(header)).right(numbers..=N);
+    for row in servers {
+        let cells = [row.server.to_string()].into_iter().chain(cells(row));
+        table.add(cells.map(|text| Entry::new(text, row.tone())));
+    }
+    table.to_string()
+}
+
+fn logs(servers: &[ServerRow]) -> String {
+    by_server(servers, ["state", "role", "ballot", "decided", "applied", "log"], 3, |row| {
+        // A crashed server has no role, and a disconnected server's view of its role is outdated.
+        let role = match (row.up, row.disk_full) {
+            (ServerState::Live, true) => format!("{}, disk full", row.role),
+            (ServerState::Live, false) => row.role.to_string(),
+            _ => NONE.to_string(),
+        };
+        let ballot = row.ballot.leader().map_or(NONE.to_string(), |_| row.ballot.to_string());
+        let [decided, applied] = [row.decided, row.applied].map(|slot| slot.to_string());
+        [row.up.to_string(), role, ballot, decided, applied, bytes(row.metrics.wal_bytes)]
+    })
+}
+
+fn proposals(servers: &[ServerRow]) -> String {
+    let header = ["proposed", "Paxos p50", "Paxos p99", "syncs", "sync p50", "sync p99"];
+    by_server(servers, header, 1, |ServerRow { metrics, .. }| {
+        let [led_p50, led_p99] = percentiles(&metrics.led_latency);
+        let [sync_p50, sync_p99] = percentiles(&metrics.sync_latency);
+        let [led, syncs] = [metrics.led_transactions, metrics.syncs].map(|n| n.to_string());
+        [led, led_p50, led_p99, syncs, sync_p50, sync_p99]
+    })
+}
+
+fn traffic(servers: &[ServerRow]) -> String {
+    by_server(servers, ["msgs in", "msgs out", "dropped", "in", "out"], 1, |ServerRow { metrics, .. }| {
+        let messages = [metrics.messages_in, metrics.messages_out, metrics.dropped_messages];
+        let [received, sent, dropped] = messages.map(|n| n.to_string());
+        [received, sent, dropped, bytes(metrics.bytes_in), bytes(metrics.bytes_out)]
+    })
+}
+
+/// The median and the 99th percentile, if there are any values.
+fn percentiles(latencies: &Latencies) -> [String; 2] {
+    let summary = latencies.summary();
+    [summary.p50, summary.p99].map(|us| if summary.count > 0 { micros(us) } else { NONE.to_string() })
+}
+
+/// A number a second. A small one has a decimal, so that it does not read as none.
+fn rate(count: u64, span: Duration) -> String {
+    match per_second(count, span) {
+        _ if span.is_zero() => NONE.to_string(),
+        rate if count > 0 && rate < 10.0 => format!("{rate:.1}"),
+        rate => format!("{rate:.0}"),
+    }
+}

@@ -1,0 +1,302 @@
+//! Tables for people. All functions return text without a final newline.
+//!
+//! The text is the same on a terminal, in a pipe and in a file, apart from its colours.
+
+use std::time::Duration;
+
+use super::performance;
+use crate::bank::numbered::statement::{End, Statement};
+use crate::print::layout::{
+    Entry, Grid, NONE, RULE, Tone, cluster, cluster_title, count, duration, fold, joined, key_text,
+    side_by_side, stack,
+};
+use crate::runner::report::{
+    Balances, CoordinatorFailure, Election, Failover, Performance, Role, RowOutcome, RowReport, Scope,
+    ServerRow, ServerState, SetReport,
+};
+use crate::set_file::{Command, Letters};
+
+/// How many rows of a long set to show.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Rows {
+    /// If there are more than 60 rows, only the first and last 20, and the number of rows between
+    /// them.
+    Abridged,
+    All,
+}
+
+const LONGEST: usize = 60;
+const AT_EACH_END: usize = 20;
+
+/// The complete report of a set, which `save` writes, without colours.
+pub fn everything(report: &SetReport) -> String {
+    let parts = [
+        summary(report),
+        results(report, Rows::All),
+        resolved(report),
+        modified(report, Rows::All),
+        performance::details(&report.performance, None),
+    ];
+    let parts: Vec<String> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+    anstream::adapter::strip_str(&parts.join("\n\n")).to_string()
+}
+
+/// The summary of a set, the outcomes of its rows, and those of earlier rows that are known now.
+pub(crate) fn outcomes(report: &SetReport) -> String {
+    stack([fold(&summary(report)), results(report, Rows::Abridged), resolved(report)])
+}
+
+/// One line, such as `set 3: 4 committed, 1 aborted (insufficient-balance 1), 2 unknown, 12.0 ms`.
+pub fn summary(report: &SetReport) -> String {
+    let performance = &report.performance;
+    let tone = if performance.committed > 0 { Tone::Good } else { Tone::Plain };
+    let mut parts = vec![tone.paint(format!("{} committed", performance.committed))];
+    let reasons = joined(performance.aborted.iter().map(|(why, count)| format!("{} {count}", why.name())));
+    parts.push(match performance.aborted_total() {
+        0 => "0 aborted".to_string(),
+        total => Tone::Bad.paint(format!("{total} aborted ({reasons})")),
+    });
+    if performance.unknown > 0 {
+        parts.push(Tone::Unsure.paint(format!("{} unknown", performance.unknown)));
+    }
+    let reads = report.results.iter().filter(|row| matches!(row.command, Command::Balance(_))).count();
+    if reads > 0 {
+        parts.push(count(reads as u64, "read"));
+    }
+    let (own, earlier): (Vec<_>, Vec<_>) = report.resolved.iter().partition(|late| late.set == report.set);
+    if !earlier.is_empty() {
+        parts.push(format!("{} resolved from earlier sets", earlier.len()));
+    }
+    if !own.is_empty() {
+        parts.push(format!("{} resolved later", own.len()));
+    }
+    parts.push(duration(performance.span));
+    if !performance.paused.is_zero() {
+        parts.push(format!("plus {} of pauses", duration(performance.paused)));
+    }
+    let failovers = &performance.failovers;
+    if !failovers.is_empty() {
+        let took = duration(failovers.iter().map(|failover| failover.took).sum());
+        parts.push(format!("plus {took} for {}", count(failovers.len() as u64, "failover")));
+    }
+    format!("set {}: {}", report.set, parts.join(", "))
+}
+
+/// One line for each row of the set, and one for each failure of a leader or a coordinator.
+pub fn results(report: &SetReport, rows: Rows) -> String {
+    let Performance { failovers, coordinator_failures, .. } = &report.performance;
+    let mut table = Grid::new(["n", "transaction", "scope", "outcome", "latency"]).right([0, 4]).wrapping();
+    for part in abridge(&report.results, rows) {
+        match part {
+            Shown::Item(row) => {
+                let has_died = coordinator_failures.iter().any(|failure| failure.n == row.n);
+                let what =
+                    format!("{}{}", if has_died { "CF " } else { "" }, transaction(row, report.letters));
+                let latency = row.work().map_or(NONE.to_string(), duration);
+                table.add([
+                    row.n.into(),
+                    what.into(),
+                    scope(row.scope),
+                    outcome(row.outcome),
+                    latency.into(),
+                ]);
+                for (why, time) in waits(row, coordinator_failures) {
+                    table.add(["", "", "", &why, &format!("+{}", duration(time))]);
+                }
+            }
+            Shown::LeftOut(more) => table.add(["…".to_string(), format!("{more} more")]),
+        }
+    }
+    let events = failovers.iter().map(failover).chain(coordinator_failures.iter().map(coordinator_failure));
+    stack([table.to_string()].into_iter().chain(events))
+}
+
+/// The times that a row has taken besides its latency, each with its reason.
+fn waits(row: &RowReport, failures: &[CoordinatorFailure]) -> impl Iterator<Item = (String, Duration)> {
+    let failure = failures.iter().find(|failure| failure.waiting.binary_search(&row.n).is_ok());
+    let locks = failure.map(|failure| ("waiting for locks".to_string(), failure.waited));
+    let attempts = row.retries.count + 1;
+    locks
+        .into_iter()
+        .chain((attempts > 1).then(|| (format!("{attempts} attempts; pauses"), row.retries.paused())))
+}
+
+/// Says who became the leader, and how long that took.
+pub(crate) fn failover(failover: &Failover) -> String {
+    let (name, to, took) = (cluster(failover.shard), failover.to, duration(failover.took));
+    let cause =
+        failover.from.map_or("it got its majority back".into(), |from| format!("the leader {from} failed"));
+    format!("Failover in {name}: {cause}, and {to} was elected {took} later.")
+}
+
+fn coordinator_failure(failure: &CoordinatorFailure) -> String {
+    fold(&format!(
+        "The coordinator of row {} died between the phases. The shards kept their locks for {}, and then \
+         finished the transfer by themselves.",
+        failure.n,
+        duration(failure.locked)
+    ))
+}
+
+fn outcome(outcome: RowOutcome) -> Entry {
+    let tone = match outcome {
+        RowOutcome::Committed => Tone::Good,
+        RowOutcome::Aborted(_) | RowOutcome::Refused(_) => Tone::Bad,
+        RowOutcome::Unknown => Tone::Unsure,
+        RowOutcome::Balance(_) | RowOutcome::Done => Tone::Plain,
+    };
+    Entry::new(outcome, tone)
+}
+
+/// The late outcomes of transfers in earlier sets, or an empty string if there are none.
+pub(crate) fn resolved(report: &SetReport) -> String {
+    if report.resolved.is_empty() {
+        return String::new();
+    }
+    let mut table = Grid::new(["set", "n", "transaction", "scope", "outcome"]).right([0, 1]).wrapping();
+    for late in &report.resolved {
+        let what = report.letters.written(&late.transfers).into();
+        table.add([late.set.into(), late.n.into(), what, scope(late.scope), outcome(late.row_outcome())]);
+    }
+    format!("Unknown before, known now:\n{table}")
+}
+
+/// The balances of the accounts in the set's transfers.
+pub fn modified(report: &SetReport, rows: Rows) -> String {
+    if report.modified.is_empty() {
+        let has_transfers = report.results.iter().any(|row| row.transfers().is_some());
+        let why = if has_transfers { "No transfer names an account of this bank." } else { "No transfers." };
+        return why.to_string();
+    }
+    balances(&report.modified, &report.performance.servers, rows, report.letters)
+}
+
+/// Balances on each server, with the clusters side by side. `servers` has a row for each of these
+/// servers.
+pub fn balances(balances: &Balances, servers: &[ServerRow], rows: Rows, letters: Letters) -> String {
+    let (mut tables, mut states) = (Vec::new(), Vec::new());
+    for cluster in servers.chunk_by(|one, other| one.shard == other.shard) {
+        let accounts: Vec<_> =
+            balances.iter().filter(|(_, on)| on.contains_key(&cluster[0].server)).collect();
+        if accounts.is_empty() {
+            continue;
+        }
+        let names = cluster.iter().map(|row| Entry::new(row.server, row.tone()));
+        let mut table =
+            Grid::new([Entry::from("account")].into_iter().chain(names)).right(0..=cluster.len()).bare();
+        for part in abridge(&accounts, rows) {
+            match part {
+                Shown::Item((account, on)) => {
+                    let cells = cluster.iter().map(|row| balance_cell(row.up, on[&row.server]));
+                    table.add([letters.account(**account).into()].into_iter().chain(cells));
+                }
+                Shown::LeftOut(more) => table.add([format!("… {more}")]),
+            }
+        }
+        tables.push(format!("{}\n{table}", cluster_title(cluster[0].shard)));
+        states.extend(cluster.iter().map(|row| row.up));
+    }
+    stack([side_by_side(&tables, RULE), legend(&states)])
+}
+
+/// A table of the last transfers of an account.
+pub(crate) fn statement(statement: &Statement, letters: Letters) -> String {
+    let mut table = Grid::new(["amount", "account", "balance", "key or id"]).right(0..3);
+    for movement in &statement.movements {
+        let key = movement.key.as_ref().map(|key| key_text(key));
+        let (amount, other) = (format!("{:+}", movement.amount), letters.account(movement.other));
+        let name = key.unwrap_or_else(|| movement.id.to_string());
+        table.add([amount, other, movement.balance.to_string(), name]);
+    }
+    let older = match statement.end {
+        End::Complete if statement.movements.is_empty() => "no transfers",
+        End::Complete => return table.to_string(),
+        End::LogEnds => "older transfers are not in the log any more",
+        End::TimeUp => "older transfers could not be read in time; ask again",
+        End::Unreadable => "the server cannot read its log; its messages say why",
+    };
+    if statement.movements.is_empty() { older.into() } else { format!("{table}\n{older}") }
+}
+
+/// The elections so far.
+pub fn views(elections: &[Election]) -> String {
+    if elections.is_empty() {
+        return "No elections so far.".to_string();
+    }
+    let mut table =
+        Grid::new(["at", "cluster", "shard", "leader", "ballot", "open slots found"]).right([0, 5]);
+    for election in elections {
+        table.add([
+            format!("{:.3} s", election.at.as_secs_f64()),
+            cluster(election.shard),
+            election.shard.to_string(),
+            election.server.to_string(),
+            election.ballot.to_string(),
+            election.phase1_slots.to_string(),
+        ]);
+    }
+    table.to_string()
+}
+
+impl ServerRow {
+    /// Bold for a leader, and dim for a server that is down.
+    pub(crate) fn tone(&self) -> Tone {
+        match (self.up, self.role) {
+            (ServerState::Live, Role::Leader) => Tone::Leader,
+            (ServerState::Live, _) => Tone::Plain,
+            _ => Tone::Down,
+        }
+    }
+}
+
+/// A line of a list that may be abridged.
+pub(super) enum Shown<'a, T> {
+    Item(&'a T),
+    /// Stands for this many items.
+    LeftOut(usize),
+}
+
+/// All items, or those at both ends if there are too many.
+pub(super) fn abridge<T>(items: &[T], rows: Rows) -> impl Iterator<Item = Shown<'_, T>> {
+    let is_whole = rows == Rows::All || items.len() <= LONGEST;
+    let (first, rest) = items.split_at(if is_whole { items.len() } else { AT_EACH_END });
+    let (middle, last) = rest.split_at(rest.len().saturating_sub(AT_EACH_END));
+    let left_out = (!middle.is_empty()).then_some(Shown::LeftOut(middle.len()));
+    first.iter().map(Shown::Item).chain(left_out).chain(last.iter().map(Shown::Item))
+}
+
+fn transaction(row: &RowReport, letters: Letters) -> String {
+    match row.command {
+        Command::Transfer(one) => {
+            let transfers = row.transaction.as_deref().unwrap_or(std::slice::from_ref(&one));
+            row.keyed
+                .as_ref()
+                .map_or_else(|| letters.written(transfers), |keyed| keyed.written(transfers, letters))
+        }
+        Command::Balance(account) => format!("({})", letters.account(account)),
+        Command::Fail(server) => format!("F({server})"),
+        Command::Recover(server) => format!("R({server})"),
+    }
+}
+
+fn balance_cell(state: ServerState, balance: Option<u64>) -> Entry {
+    match (balance, state) {
+        (None, _) => Entry::new(NONE, Tone::Down),
+        (Some(balance), ServerState::Failed) => Entry::new(format_args!("{balance}*"), Tone::Down),
+        (Some(balance), _) => balance.to_string().into(),
+    }
+}
+
+/// Explains the marks of [`balance_cell`] that occur with these states.
+fn legend(states: &[ServerState]) -> String {
+    let marks = [
+        (ServerState::Failed, "* failed: what the server last had".to_string()),
+        (ServerState::Crashed, format!("{NONE} crashed")),
+    ];
+    let used = marks.into_iter().filter(|(state, _)| states.contains(state));
+    used.map(|(_, mark)| mark).collect::<Vec<_>>().join("; ")
+}
+
+fn scope(scope: Option<Scope>) -> Entry {
+    scope.map_or(NONE, Scope::name).into()
+}

@@ -1,0 +1,186 @@
+//! All money of a bank: what each server has, and whether the sum is what the bank began with.
+//!
+//! The shards apply the outcome of a transfer across shards at different moments. In between, one
+//! shard has committed it and another has it in doubt, so the plain sum of the shards is wrong by
+//! its amount. The sum here counts such a transfer as done in both.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::bank::numbered::money::{MAX_LISTED, Money};
+use crate::exit::CommandError;
+use crate::node::health::list;
+use crate::print::layout::{Grid, NONE, Tone, cluster, count, fold, joined, stack};
+use crate::runner::report::ServerState;
+use crate::types::{NodeId, ShardId, TxnId};
+
+const SERVERS_IN_A_LINE: usize = 3;
+
+/// The money on one server, or the reason why it is not known.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Holding {
+    pub server: NodeId,
+    pub state: ServerState,
+    pub money: Result<Money, CommandError>,
+}
+
+/// The money of one shard on the servers of its cluster.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ShardMoney {
+    pub shard: ShardId,
+    /// Without a leader, even the newest server may lack something that is decided.
+    pub has_leader: bool,
+    pub servers: Vec<Holding>,
+}
+
+/// The money of all shards.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Total {
+    /// The money with which the bank began. Nothing may change it (B2).
+    pub expected: u128,
+    pub shards: Vec<ShardMoney>,
+    /// Whether this count [confirms](Total::confirms) the one before it.
+    pub is_simultaneous: bool,
+}
+
+impl ShardMoney {
+    fn answers(&self) -> impl Iterator<Item = &Money> {
+        self.servers.iter().filter_map(|holding| holding.money.as_ref().ok())
+    }
+
+    /// The answer of the server that has applied the most slots.
+    fn newest(&self) -> Option<&Money> {
+        self.answers().max_by_key(|money| money.applied)
+    }
+
+    /// Whether two servers have different money after the same slot (P4).
+    fn is_split(&self) -> bool {
+        let differ = |one: &Money, other: &Money| one.applied == other.applied && one.total != other.total;
+        self.answers().any(|one| self.answers().any(|other| differ(one, other)))
+    }
+
+    fn cell(&self, holding: &Holding) -> String {
+        match &holding.money {
+            Ok(money) if self.is_stale(holding) => format!("{}: {}*", holding.server, money.total),
+            Ok(money) => format!("{}: {}", holding.server, money.total),
+            Err(_) => format!("{}: {NONE}", holding.server),
+        }
+    }
+
+    fn is_stale(&self, holding: &Holding) -> bool {
+        let (Ok(money), Some(newest)) = (&holding.money, self.newest()) else { return false };
+        holding.state == ServerState::Failed
+            || (money.applied < newest.applied && money.total != newest.total)
+    }
+}
+
+impl Total {
+    /// The answer of the newest server of each shard that has one.
+    fn newest(&self) -> impl Iterator<Item = &Money> {
+        self.shards.iter().filter_map(ShardMoney::newest)
+    }
+
+    /// The transactions that the next count has to ask about.
+    pub fn in_doubt(&self) -> Vec<TxnId> {
+        let ids: BTreeSet<TxnId> =
+            self.newest().flat_map(|money| &money.in_doubt).map(|(id, _)| *id).collect();
+        ids.into_iter().take(MAX_LISTED).collect()
+    }
+
+    /// Whether no shard has moved on since the count before this one, and this one has asked about
+    /// all transactions in doubt. Between the two counts, all shards were then as this one says.
+    pub fn confirms(&self, before: &Total) -> bool {
+        let slots =
+            |total: &Total| total.shards.iter().map(|s| Some(s.newest()?.applied)).collect::<Vec<_>>();
+        slots(self) == slots(before) && self.in_doubt().len() < MAX_LISTED
+    }
+
+    /// Whether the sum is wrong, and neither running transfers nor absent servers explain it.
+    pub fn is_alarming(&self) -> bool {
+        self.is_simultaneous
+            && self.shards.iter().all(|shard| shard.has_leader)
+            && self.sum() != self.expected
+    }
+
+    /// The changes that shards still have to apply for transactions that another has committed.
+    fn on_the_way(&self) -> Vec<(TxnId, i128)> {
+        let committed: BTreeSet<&TxnId> = self.newest().flat_map(|money| &money.committed).collect();
+        let in_doubt = self.newest().flat_map(|money| &money.in_doubt);
+        // A transaction of named accounts changes no total.
+        in_doubt.filter(|(id, change)| *change != 0 && committed.contains(id)).copied().collect()
+    }
+
+    fn sum(&self) -> u128 {
+        let applied: u128 = self.newest().map(|money| money.total).sum();
+        applied.saturating_add_signed(self.on_the_way().iter().map(|(_, change)| change).sum())
+    }
+
+    /// The names of the clusters that meet a condition, or `None` if none does.
+    fn clusters(&self, condition: impl Fn(&ShardMoney) -> bool) -> Option<String> {
+        let names = joined(self.shards.iter().filter(|s| condition(s)).map(|s| cluster(s.shard)));
+        (!names.is_empty()).then_some(names)
+    }
+
+    /// The sum, and whether it is right. Money counts as lost only if nothing else explains it.
+    pub fn verdict(&self) -> String {
+        let (sum, expected) = (self.sum(), self.expected);
+        let began = format!("The bank began with {expected} units.");
+        let unsure = |why: String| (Tone::Unsure, format!("The total is not known now: {why}. {began}"));
+        let (tone, text) = if let Some(split) = self.clusters(ShardMoney::is_split) {
+            (Tone::Bad, format!("Servers of {split} have different money after the same slot."))
+        } else if let Some(silent) = self.clusters(|shard| shard.newest().is_none()) {
+            unsure(format!("no server of {silent} tells its money"))
+        } else if !self.is_simultaneous {
+            unsure("the clusters cannot be added up while transfers flow without a pause".into())
+        } else if self.is_alarming() {
+            (Tone::Bad, format!("Total: {sum} units, but the bank began with {expected}."))
+        } else if let Some(stale) = self.clusters(|shard| !shard.has_leader).filter(|_| sum != expected) {
+            unsure(format!("without a leader, the servers of {stale} may lack the last transfers"))
+        } else {
+            (Tone::Good, format!("Total: {sum} units, as when the bank began. No money was made or lost."))
+        };
+        fold(&tone.paint(text))
+    }
+
+    /// The verdict, a row for each cluster, and notes.
+    pub fn text(&self) -> String {
+        let header = ["cluster", "money on each server", "reserved", "in doubt"];
+        let mut table = Grid::new(header).right([2, 3]).wrapping();
+        for shard in &self.shards {
+            let cells: Vec<String> = shard.servers.iter().map(|holding| shard.cell(holding)).collect();
+            let newest = |figure: fn(&Money) -> u128| {
+                shard.newest().map_or(NONE.into(), |money| figure(money).to_string())
+            };
+            let lines = stack(cells.chunks(SERVERS_IN_A_LINE).map(|line| line.join("  ")));
+            let in_doubt = newest(|money| money.in_doubt.len() as u128 + u128::from(money.unlisted));
+            table.add([cluster(shard.shard), lines, newest(|money| money.reserved), in_doubt]);
+        }
+        stack([self.verdict(), table.to_string(), fold(&self.notes().join("\n"))])
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        let on_the_way = self.on_the_way();
+        if self.is_simultaneous && !on_the_way.is_empty() {
+            let change: i128 = on_the_way.iter().map(|(_, change)| change).sum();
+            let ids: BTreeSet<TxnId> = on_the_way.into_iter().map(|(id, _)| id).collect();
+            notes.push(format!(
+                "The total includes {change:+} for {} that one shard has committed and another has in doubt.",
+                count(ids.len() as u64, "transaction")
+            ));
+        }
+        if self.shards.iter().any(|shard| shard.servers.iter().any(|holding| shard.is_stale(holding))) {
+            notes.push("* failed or behind: what the server last had".into());
+        }
+        let holdings = self.shards.iter().flat_map(|shard| &shard.servers);
+        let (crashed, up): (Vec<_>, Vec<_>) =
+            holdings.partition(|holding| holding.state == ServerState::Crashed);
+        notes.extend((!crashed.is_empty()).then(|| format!("{NONE} crashed")));
+        let mut reasons: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
+        for Holding { server, money, .. } in up {
+            let Err(CommandError { message: why, .. }) = money else { continue };
+            reasons.entry(why.strip_prefix(&format!("{server}: ")).unwrap_or(why)).or_default().push(*server);
+        }
+        notes.extend(reasons.into_iter().map(|(why, servers)| format!("{}: {why}", list(&servers))));
+        notes
+    }
+}

@@ -1,0 +1,99 @@
+//! The commands of the prompt that fail, recover, crash and restart servers.
+
+use crate::admin::command::{AdminCommand, Report};
+use crate::cli::output::tables;
+use crate::exit::CommandError;
+use crate::node::health::list;
+use crate::print::layout::{fold, stack};
+use crate::runner::Runner;
+use crate::runner::report::{Change, ServerState};
+use crate::types::{NodeId, ShardId};
+
+/// Changes servers together, and says what came of it. An error of one server does not keep the
+/// others from their change.
+pub(crate) fn apply(runner: &mut Runner, change: Change, servers: &[NodeId]) -> Result<String, CommandError> {
+    let failovers = runner.whole_run().failovers.len();
+    let (mut wanted, mut unchanged) = (Vec::new(), Vec::new());
+    for &server in servers {
+        if is_needless(runner, change, server)? { unchanged.push(server) } else { wanted.push(server) }
+    }
+    let results = runner.change_all(&wanted, change)?;
+    let (mut changed, mut notes) = (Vec::new(), Vec::new());
+    for (server, result) in wanted.into_iter().zip(results) {
+        match result {
+            Err(e) => notes.push(format!("error: {e}")),
+            Ok(_) if change != Change::Crash && runner.servers.state(server) == ServerState::Crashed => {
+                let has_threads = runner.servers.are_threads();
+                let remedy = if has_threads { "`restart` starts it" } else { "start it where it runs" };
+                notes.push(format!("error: {server} is not running; {remedy}"));
+            }
+            Ok(kept) => {
+                changed.push(server);
+                let kept = kept.iter().map(|path| path.display());
+                notes.extend(kept.map(|path| format!("the old directory of {server} is kept as {path}")));
+            }
+        }
+    }
+    let (done, needless) = wording(change);
+    let say = |servers: &[NodeId], [one, several]: [&str; 2]| match servers {
+        [] => String::new(),
+        [server] => format!("{server} {one}"),
+        _ => format!("{} {several}", list(servers)),
+    };
+    let said =
+        if changed.is_empty() && notes.is_empty() { say(&unchanged, needless) } else { say(&changed, done) };
+    Ok(with_consequences(runner, stack([said].into_iter().chain(notes)), failovers))
+}
+
+/// Disconnects the leader of a cluster, and says what came of it.
+pub(crate) fn fail_leader(runner: &mut Runner, cluster: ShardId) -> Result<String, CommandError> {
+    let (failovers, before) =
+        (runner.whole_run().failovers.len(), runner.servers.with_state(ServerState::Live));
+    let server = runner.fail_leader(cluster)?;
+    let said = match before.contains(&server) {
+        true => format!("{server} has failed; it was the leader, and is disconnected"),
+        false => "there is no leader to disconnect".into(),
+    };
+    Ok(with_consequences(runner, said, failovers))
+}
+
+/// Adds the failovers behind the first `known` ones, and the clusters that do not work now.
+fn with_consequences(runner: &mut Runner, said: String, known: usize) -> String {
+    let failovers = stack(runner.whole_run().failovers[known..].iter().map(tables::failover));
+    fold(&stack([said, failovers, stack(runner.servers.health().outages())]))
+}
+
+/// Whether a server is already as the change would leave it.
+fn is_needless(runner: &mut Runner, change: Change, server: NodeId) -> Result<bool, CommandError> {
+    let state = runner.servers.state(server);
+    // Another operator may have changed a server that runs as a process.
+    let mut says = |failed: bool| {
+        let report = runner.servers.ask(server, AdminCommand::Status)?;
+        Ok(matches!(report, Some(Report::Status(status)) if status.failed == failed))
+    };
+    match (change, state) {
+        (Change::Fail, ServerState::Failed) => says(true),
+        (Change::Recover, ServerState::Live) => says(false),
+        (Change::Fail | Change::Recover, _) => Ok(false),
+        (Change::Crash, _) => Ok(state == ServerState::Crashed),
+        (Change::Restart | Change::Rejoin, _) => Ok(state != ServerState::Crashed),
+    }
+}
+
+/// The words for one and for several servers: after the change, and if it was needless.
+fn wording(change: Change) -> ([&'static str; 2], [&'static str; 2]) {
+    let running = ["is running; crash it first", "are running; crash them first"];
+    match change {
+        Change::Fail => (
+            ["has failed; it is disconnected", "have failed; they are disconnected"],
+            ["is disconnected already", "are disconnected already"],
+        ),
+        Change::Recover => (["is back", "are back"], ["is up already", "are up already"]),
+        Change::Crash => (
+            ["has crashed; only its disk is left", "have crashed; only their disks are left"],
+            ["has crashed already", "have crashed already"],
+        ),
+        Change::Restart => (["has restarted from its disk", "have restarted from their disks"], running),
+        Change::Rejoin => (["runs again, on an empty directory", "run again, on empty directories"], running),
+    }
+}

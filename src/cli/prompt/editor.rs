@@ -1,0 +1,245 @@
+//! The line editor of the prompt: reads one command a line, with hints, completion, and a history
+//! that stays from one prompt to the next.
+//!
+//! The editor has a thread of its own, so that a signal can end the prompt while it waits for a
+//! line.
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::env;
+use std::fs::{DirBuilder, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::PathBuf;
+
+use crossbeam::channel::{Receiver, Sender, unbounded};
+use crossbeam::select;
+use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
+use rustyline::completion::{Completer, FilenameCompleter, Pair};
+use rustyline::error::ReadlineError;
+use rustyline::highlight::Highlighter;
+use rustyline::hint::{Hint, Hinter};
+use rustyline::history::FileHistory;
+use rustyline::validate::Validator;
+use rustyline::{
+    Cmd, CompletionType, ConditionalEventHandler, Config, Context, Editor, Event, EventContext, EventHandler,
+    Helper, KeyEvent, Movement, RepeatCount,
+};
+
+use super::language::{Language, PromptCommand, takes_file};
+use crate::print;
+use crate::print::layout::Tone;
+use crate::set_file::Letters;
+
+/// Commands that the history keeps.
+const HISTORY: usize = 1000;
+
+/// Reads commands. If standard input is not a terminal, it reads plain lines and shows no prompt.
+pub(crate) struct Prompt {
+    language: Language,
+    /// The texts that stand before the lines, one for each line that the editor should read.
+    asks: Sender<String>,
+    lines: Receiver<Result<String, ReadlineError>>,
+    /// Pasted lines that wait for the current command.
+    pasted: VecDeque<String>,
+    /// The settings of the terminal, which the editor changes while it reads a line.
+    terminal: Option<Termios>,
+    /// The accounts that commands have written as letters.
+    pub letters: Letters,
+}
+
+impl Prompt {
+    /// With `remembers`, the history is read from a file, and grows there.
+    pub(crate) fn new(language: Language, remembers: bool) -> io::Result<Prompt> {
+        let (asks, asked) = unbounded::<String>();
+        let (send, lines) = unbounded();
+        let terminal = tcgetattr(io::stdin()).ok();
+        let edit = move || {
+            let mut lines = match Lines::new(language, remembers) {
+                Ok(lines) => lines,
+                Err(error) => return drop(send.send(Err(ReadlineError::Io(error)))),
+            };
+            while let Ok(prompt) = asked.recv()
+                && send.send(lines.read(&prompt)).is_ok()
+            {}
+        };
+        std::thread::Builder::new().name("prompt".into()).spawn(edit)?;
+        Ok(Prompt { language, asks, lines, pasted: VecDeque::new(), terminal, letters: Letters::default() })
+    }
+
+    /// Reads lines until one is a valid command, and reports errors on standard error. Returns
+    /// `None` for an empty line. The end of the input, and Ctrl-C on an empty line, mean
+    /// [`PromptCommand::Quit`].
+    ///
+    /// # Errors
+    ///
+    /// The error has the kind `Interrupted` if `interrupt` receives a message.
+    pub(crate) fn read(
+        &mut self,
+        prompt: &str,
+        interrupt: &Receiver<()>,
+    ) -> io::Result<Option<PromptCommand>> {
+        loop {
+            while let Some(line) = self.pasted.pop_front() {
+                match self.language.parse(&line) {
+                    Ok(Some(command)) => {
+                        self.letters.extend(command.letters(&line));
+                        return Ok(Some(command));
+                    }
+                    Ok(None) => {}
+                    Err(why) => print::note(why),
+                }
+            }
+            // If the editor has ended, its last message says why.
+            let _ = self.asks.send(prompt.to_string());
+            let line = select! {
+                recv(self.lines) -> line => line.unwrap_or(Err(ReadlineError::Eof)),
+                recv(interrupt) -> _ => {
+                    if let Some(settings) = &self.terminal {
+                        let _ = tcsetattr(io::stdin(), OptionalActions::Now, settings);
+                    }
+                    return Err(ErrorKind::Interrupted.into());
+                }
+            };
+            match line {
+                Ok(text) if text.trim().is_empty() => return Ok(None),
+                // Some terminals always use bracketed paste, so several lines may arrive as one
+                // text.
+                Ok(text) => self.pasted.extend(text.lines().map(String::from)),
+                Err(ReadlineError::Eof | ReadlineError::Interrupted) => return Ok(Some(PromptCommand::Quit)),
+                // The size of the window changed. Ask for the line again.
+                Err(ReadlineError::Signal(_)) => {}
+                Err(error) => return Err(into_io(error)),
+            }
+        }
+    }
+}
+
+/// The editor, and its history.
+struct Lines {
+    editor: Editor<Words, FileHistory>,
+    /// The file of the history, if there is one.
+    history: Option<PathBuf>,
+}
+
+impl Lines {
+    fn new(language: Language, remembers: bool) -> io::Result<Lines> {
+        // Without bracketed paste, each pasted line runs when its end arrives, like a typed one.
+        let config = Config::builder()
+            .completion_type(CompletionType::List)
+            .auto_add_history(true)
+            .bracketed_paste(false)
+            .max_history_size(HISTORY)
+            .map_err(into_io)?
+            .build();
+        let mut editor = Editor::with_config(config).map_err(into_io)?;
+        let has_colours = print::has_colours();
+        editor.set_helper(Some(Words { language, files: FilenameCompleter::new(), has_colours }));
+        editor.bind_sequence(KeyEvent::ctrl('C'), EventHandler::Conditional(Box::new(ClearFirst)));
+        let history = history_file().filter(|_| remembers);
+        // A history that cannot be read or written is no error.
+        let history = history.filter(|path| editor.load_history(path).is_ok());
+        Ok(Lines { editor, history })
+    }
+
+    fn read(&mut self, prompt: &str) -> Result<String, ReadlineError> {
+        let line = self.editor.readline(prompt)?;
+        if let Some(path) = &self.history {
+            let _ = self.editor.append_history(path);
+        }
+        Ok(line)
+    }
+}
+
+/// Creates the file of the history unless it exists. Only its owner can read it.
+fn history_file() -> Option<PathBuf> {
+    let absolute = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let state = absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")))?;
+    let dir = state.join("shardpaxosbank");
+    DirBuilder::new().recursive(true).mode(0o700).create(&dir).ok()?;
+    let path = dir.join("history");
+    let file = File::options().append(true).create(true).mode(0o600).open(&path).ok()?;
+    file.metadata().ok()?.is_file().then_some(path)
+}
+
+fn into_io(error: ReadlineError) -> io::Error {
+    match error {
+        ReadlineError::Io(error) => error,
+        other => io::Error::other(other),
+    }
+}
+
+/// Ctrl-C clears a line that is not empty, and otherwise ends the prompt.
+struct ClearFirst;
+
+impl ConditionalEventHandler for ClearFirst {
+    fn handle(&self, _: &Event, _: RepeatCount, _: bool, context: &EventContext<'_>) -> Option<Cmd> {
+        (!context.line().is_empty()).then_some(Cmd::Kill(Movement::WholeBuffer))
+    }
+}
+
+struct Words {
+    language: Language,
+    files: FilenameCompleter,
+    has_colours: bool,
+}
+
+impl Helper for Words {}
+impl Validator for Words {}
+
+/// The rest of a command. The key → takes over the part that is no placeholder.
+struct Rest {
+    shown: String,
+    taken: usize,
+}
+
+impl Hint for Rest {
+    fn display(&self) -> &str {
+        &self.shown
+    }
+
+    fn completion(&self) -> Option<&str> {
+        (self.taken > 0).then(|| &self.shown[..self.taken])
+    }
+}
+
+impl Hinter for Words {
+    type Hint = Rest;
+
+    fn hint(&self, line: &str, at: usize, _: &Context<'_>) -> Option<Rest> {
+        // Without colours, a hint would look like typed text.
+        let (shown, taken) = self.language.hint(line).filter(|_| self.has_colours && at == line.len())?;
+        Some(Rest { shown, taken })
+    }
+}
+
+impl Highlighter for Words {
+    fn highlight_prompt<'b, 's: 'b, 'p: 'b>(&'s self, prompt: &'p str, _: bool) -> Cow<'b, str> {
+        match self.has_colours {
+            true => Cow::Owned(Tone::Leader.paint(prompt)),
+            false => Cow::Borrowed(prompt),
+        }
+    }
+
+    fn highlight_hint<'h>(&self, hint: &'h str) -> Cow<'h, str> {
+        Cow::Owned(Tone::Down.paint(hint))
+    }
+}
+
+impl Completer for Words {
+    type Candidate = Pair;
+
+    fn complete(
+        &self,
+        line: &str,
+        at: usize,
+        context: &Context<'_>,
+    ) -> Result<(usize, Vec<Pair>), ReadlineError> {
+        let typed = &line[..at];
+        if takes_file(typed) {
+            return self.files.complete(line, at, context);
+        }
+        let (start, words) = self.language.completions(typed);
+        Ok((start, words.into_iter().map(|word| Pair { display: word.clone(), replacement: word }).collect()))
+    }
+}

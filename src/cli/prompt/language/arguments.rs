@@ -1,0 +1,176 @@
+//! The arguments of commands, as people type them.
+//!
+//! The items of a list may have spaces, commas, semicolons or `and` between them, and any brackets
+//! around them. `1-5`, `1..5` and `1 to 5` are ranges. The name of the command may be repeated, as
+//! in `F(S1) F(S2)`.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use super::PromptError;
+use super::vocabulary::{Spec, Takes};
+use crate::config::Topology;
+use crate::set_file::{Command, cell};
+use crate::types::{AccountId, NodeId, Transfer};
+
+/// The most accounts in one command.
+pub(super) const MAX_ACCOUNTS: u64 = 10_000;
+
+/// The words in `100 501 8` or `(100, 501, 8)`.
+pub(crate) fn words(argument: &str) -> Vec<&str> {
+    let inner = argument.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')).unwrap_or(argument);
+    inner.split(|c: char| c == ',' || c.is_whitespace()).filter(|word| !word.is_empty()).collect()
+}
+
+pub(crate) fn is_separator(c: char) -> bool {
+    c.is_whitespace() || ",;()[]{}'\"".contains(c)
+}
+
+/// The items of a list, with each range as one item such as `1-5`. Each of `prefixes`
+/// belongs to the number behind it, as in `S 3`.
+fn items(argument: &str, prefixes: &[&str]) -> Vec<String> {
+    let text = argument.replace("...", "-").replace("..", "-").replace(['…', '–'], "-");
+    let is_prefix = |item: &str| prefixes.iter().any(|prefix| prefix.eq_ignore_ascii_case(item));
+    let mut items: Vec<String> = Vec::new();
+    for word in text.split(is_separator).filter(|word| !word.is_empty() && !word.eq_ignore_ascii_case("and"))
+    {
+        let word = if word.eq_ignore_ascii_case("to") { "-" } else { word };
+        match items.last_mut() {
+            Some(last) if word == "-" || last.ends_with('-') || is_prefix(last) => *last += word,
+            _ => items.push(word.into()),
+        }
+    }
+    items
+}
+
+/// The first and the last number of an item, which `one` reads whole or on both sides of a dash.
+fn range(item: &str, one: impl Fn(&str) -> Option<(u64, u64)>) -> Option<(u64, u64)> {
+    let across = |(at, _)| Some((one(&item[..at])?.0, one(&item[at + 1..])?.1));
+    one(item).or_else(|| item.match_indices('-').find_map(across)).filter(|(first, last)| first <= last)
+}
+
+/// The numbers in some ranges, in order, and each once.
+fn expand(ranges: Vec<(u64, u64)>) -> impl Iterator<Item = u64> {
+    let mut seen = BTreeSet::new();
+    ranges.into_iter().flat_map(|(first, last)| first..=last).filter(move |number| seen.insert(*number))
+}
+
+/// The account in `100` or `(100)`, or in the negative number that a spreadsheet makes of the
+/// latter.
+pub(crate) fn read_account(argument: &str) -> Option<AccountId> {
+    match cell::command(&words(argument)) {
+        Ok(Some(Command::Balance(account))) => Some(account),
+        _ => cell::negated(argument).ok(),
+    }
+}
+
+/// Accounts that the bank has, or may get while the prompt is open.
+pub(crate) fn accounts(
+    spec: &Spec,
+    argument: &str,
+    topology: &Topology,
+) -> Result<Vec<AccountId>, PromptError> {
+    let is_possible = |account: &AccountId| topology.placement().home_of(*account).is_some();
+    if let Some(account) = read_account(argument).filter(is_possible) {
+        return Ok(vec![account]);
+    }
+    // A leading zero is a sign of a thousands separator: `1,001` is not account 1 twice.
+    let one = |text: &str| cell::account(text).ok().filter(|a| is_possible(a) && !text.starts_with('0'));
+    let wrong =
+        |text: &str| unexpected("A is an account, a whole number from 1, or a range such as 1-10", text);
+    let read = |item: &String| range(item, |text| one(text).map(|a| (a.0, a.0))).ok_or_else(|| wrong(item));
+    let items = items(argument, &[]);
+    let ranges: Vec<(u64, u64)> =
+        items.iter().filter(|item| !spec.is_called(item)).map(read).collect::<Result<_, _>>()?;
+    match ranges.iter().map(|(first, last)| last - first + 1).sum() {
+        0 => Err(wrong(argument)),
+        1..=MAX_ACCOUNTS => Ok(expand(ranges).map(AccountId).collect()),
+        n => Err(PromptError::TooManyAccounts(n)),
+    }
+}
+
+/// Whether a command for both kinds of accounts is meant for named ones: a word before the key has
+/// a currency, or a word in the place of an account is a name without one.
+pub(crate) fn names_account(spec: &Spec, argument: &str) -> bool {
+    if !matches!(spec.takes, Takes::Accounts(_) | Takes::Transfer | Takes::Pending(_)) {
+        return false;
+    }
+    let words = words(argument);
+    let before_key = || words.iter().take_while(|word| !word.eq_ignore_ascii_case("key"));
+    // Single letters are numbered accounts, and lists have the words `to` and `and`.
+    let is_name = |word: &&str| {
+        let is_link = ["to", "and"].iter().any(|link| link.eq_ignore_ascii_case(word));
+        word.starts_with(char::is_alphabetic)
+            && word.chars().count() > 1
+            && !is_link
+            && !word.contains(['-', '.', '('])
+    };
+    before_key().any(|word| word.contains('/')) || before_key().take(2).any(is_name)
+}
+
+/// Servers, each named by itself, by its cluster or shard, or by `all`.
+pub(crate) fn servers(spec: &Spec, argument: &str, topology: &Topology) -> Result<Vec<NodeId>, PromptError> {
+    let (roster, number) = (topology.roster(), |server: NodeId| u64::from(server.0));
+    let one = |text: &str| {
+        if matches!(text, "all" | "*") {
+            return Some((1, roster.server_count() as u64));
+        }
+        if let Some(digits) = text.strip_prefix(['c', 'd']) {
+            let shard = roster.shards().find(|shard| digits.parse() == Ok(shard.0))?;
+            return Some((
+                number(roster.servers_of(shard).next()?),
+                number(roster.servers_of(shard).last()?),
+            ));
+        }
+        let server = cell::server(text, topology).ok()?;
+        Some((number(server), number(server)))
+    };
+    let wrong = |text: &str| {
+        let (servers, clusters) = (roster.server_count(), topology.clusters);
+        unexpected(format!("S is a server, S1 to S{servers}, a cluster, C1 to C{clusters}, or `all`"), text)
+    };
+    let items = items(argument, &["s", "n", "c", "d"]);
+    let read = |item: &String| range(&item.to_lowercase(), one).ok_or_else(|| wrong(item));
+    let ranges: Vec<(u64, u64)> =
+        items.iter().filter(|item| !spec.is_called(item)).map(read).collect::<Result<_, _>>()?;
+    if ranges.is_empty() {
+        return Err(wrong(argument));
+    }
+    Ok(expand(ranges).map(|number| NodeId(number as u16)).collect())
+}
+
+/// Takes an option out of an argument, and returns the rest and whether it was there.
+pub(crate) fn option(argument: &str, option: &str) -> (String, bool) {
+    match argument.to_ascii_lowercase().find(option) {
+        Some(at) => (format!("{} {}", &argument[..at], &argument[at + option.len()..]).trim().into(), true),
+        None => (argument.into(), false),
+    }
+}
+
+pub(crate) fn transfer(argument: &str) -> Result<Transfer, PromptError> {
+    match cell::command(&words(argument))? {
+        Some(Command::Transfer(transfer)) => Ok(transfer),
+        _ => Err(unexpected("three numbers are needed, as in `transfer 100 501 8`", argument)),
+    }
+}
+
+/// The rest of the line as a path, which may contain spaces. Quotes around it are removed.
+pub(crate) fn file(argument: &str) -> Result<PathBuf, PromptError> {
+    let inside = |quote: char| argument.strip_prefix(quote)?.strip_suffix(quote);
+    match inside('"').or(inside('\'')).unwrap_or(argument) {
+        "" => Err(PromptError::NoFile),
+        path => Ok(path.into()),
+    }
+}
+
+pub(super) fn unexpected(expected: impl Into<String>, got: &str) -> PromptError {
+    PromptError::Unexpected { expected: expected.into(), got: got.into() }
+}
+
+/// The input in quotes, shortened, and on one line whatever it contains.
+pub(crate) fn quoted(text: &str) -> String {
+    const LONGEST: usize = 40;
+    let start: String = text.chars().take(LONGEST).collect();
+    let more = if start.len() < text.len() { "…" } else { "" };
+    format!("`{}{more}`", start.escape_debug())
+}

@@ -1,0 +1,332 @@
+//! The language of the prompt.
+//!
+//! Older names such as `PrintBalance(100)` are aliases. Upper and lower case are equal, and
+//! parentheses are optional. Transactions can be typed as in set files, whose parser also reads the
+//! names of accounts and servers. A line with a named account is a request of the grammar instead;
+//! see [`Typed`].
+//!
+//! Deliberately absent: the execution of commands, and the [line editor](super::editor).
+
+mod arguments;
+mod help;
+mod vocabulary;
+
+use std::path::PathBuf;
+
+use arguments::{MAX_ACCOUNTS, is_separator, quoted, read_account, unexpected, words};
+use vocabulary::{ALL, DATASTORE, NAMED, PAST, REJOIN, Spec, Takes, Where, find};
+
+use crate::cli::output::tables::Rows;
+use crate::cli::request::{self, Page, Typed};
+use crate::config::Topology;
+use crate::ledger::Invalid;
+use crate::print::layout::cluster;
+use crate::runner::report::Change;
+use crate::set_file::{Keyed, Letters, Mistake, keyed, transaction};
+use crate::types::{AccountId, NodeId, Slot, Transfer};
+
+/// A command. Each list has at least one item, and none twice.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum PromptCommand {
+    /// Run the next set.
+    Next,
+    /// Skip the next set.
+    Skip,
+    /// Show the balances of accounts on each server of their clusters.
+    Balance(Vec<AccountId>),
+    History(Vec<AccountId>),
+    Log(Vec<NodeId>, Rows),
+    /// Show one slot of the log on each server.
+    Slot(Slot),
+    /// Show all money.
+    Total,
+    Db,
+    /// Show how each cluster is, and what is wrong.
+    Status,
+    /// Show the overview of throughput and latency.
+    Performance,
+    AllPerformance,
+    /// Show the address of the console.
+    Console,
+    Views,
+    /// Show which accounts to move to other shards.
+    Reshard,
+    Change(Change, Vec<NodeId>),
+    /// Fail the leader of the cluster of the last transaction.
+    FailLeader,
+    /// The transfer is not validated; see [`Transfer`].
+    Transfer(Transfer),
+    /// Transfers that take effect together or not at all.
+    Transaction(Vec<Transfer>),
+    /// Transfers with a key, or a pending one.
+    Keyed(Vec<Transfer>, Keyed),
+    /// A request of named accounts, or `transact` or `cancel` for numbered ones.
+    Request(Typed),
+    Save(PathBuf),
+    /// Record all further sets for a page in this directory.
+    Trace(PathBuf),
+    /// Show this explanation.
+    Help(String),
+    Clear,
+    Quit,
+}
+
+impl PromptCommand {
+    /// The accounts that the line of this command writes as letters.
+    pub(crate) fn letters(&self, line: &str) -> Letters {
+        use PromptCommand::{Balance, History, Keyed, Transaction, Transfer};
+        match self {
+            Balance(_) | History(_) | Keyed(..) | Transaction(_) | Transfer(_) => Letters::in_text(line),
+            _ => Letters::default(),
+        }
+    }
+}
+
+/// Why a line is no command. The message is one line that names the fault and the valid input.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum PromptError {
+    #[error("unknown command {}; {advice}", quoted(name))]
+    Unknown { name: String, advice: String },
+    #[error("{name}: these servers are processes; {advice}")]
+    NeedsThreads { name: &'static str, advice: &'static str },
+    #[error("{0}: there are no sets here; `bank run FILE` has some")]
+    NeedsSets(&'static str),
+    /// One of the errors below, behind the usage of its command.
+    #[error("{usage}: {why}")]
+    Argument { usage: String, why: Box<PromptError> },
+    #[error("{expected}, got {}", quoted(got))]
+    Unexpected { expected: String, got: String },
+    #[error("one command takes {MAX_ACCOUNTS} accounts at most, got {0}; `total` adds up all")]
+    TooManyAccounts(u64),
+    #[error("the name of the file to write is missing")]
+    NoFile,
+    #[error(transparent)]
+    Transaction(#[from] Mistake),
+    #[error("{name}: {why}")]
+    Request { name: &'static str, why: Invalid },
+}
+
+/// The bank and the sets to which the commands of a prompt refer.
+#[derive(Clone, Copy, Debug)]
+pub struct Language {
+    pub topology: Topology,
+    pub has_sets: bool,
+    /// Whether the servers are threads of this process.
+    pub has_threads: bool,
+}
+
+impl Language {
+    fn offers(&self, spec: &Spec) -> bool {
+        match spec.works {
+            Where::Everywhere => true,
+            Where::Sets => self.has_sets,
+            Where::Threads(_) => self.has_threads,
+        }
+    }
+
+    fn commands(&self) -> impl Iterator<Item = &'static Spec> {
+        vocabulary::commands().filter(|spec| self.offers(spec))
+    }
+
+    /// Parses one line. Returns `None` if it is empty.
+    pub fn parse(&self, line: &str) -> Result<Option<PromptCommand>, PromptError> {
+        let line = line.trim();
+        if line.is_empty() {
+            return Ok(None);
+        }
+        let (name, argument) = match line.starts_with(['(', '-']) {
+            true => (name_of_bare(line), line),
+            false => split_name(line),
+        };
+        let spec = self.offered(name)?;
+        let argument = argument.trim();
+        if argument == "--help" {
+            return Ok(Some(PromptCommand::Help(help::explain(spec))));
+        }
+        // A line that has a meaning for numbered accounts keeps it.
+        let built = self.build(spec, line, argument).or_else(|why| {
+            let is_request =
+                matches!(spec.takes, Takes::Request(_)) || arguments::names_account(spec, argument);
+            let request = is_request.then(|| request(spec.name, argument)).flatten();
+            request.unwrap_or_else(|| Err(PromptError::Argument { usage: spec.usage(), why: Box::new(why) }))
+        });
+        built.map(Some)
+    }
+
+    /// The command of this name, or the reason why this prompt has none.
+    fn offered(&self, name: &str) -> Result<&'static Spec, PromptError> {
+        let spec = find(name).ok_or_else(|| self.unknown(name))?;
+        match spec.works {
+            _ if self.offers(spec) => Ok(spec),
+            Where::Threads(advice) => Err(PromptError::NeedsThreads { name: spec.name, advice }),
+            _ => Err(PromptError::NeedsSets(spec.name)),
+        }
+    }
+
+    fn build(&self, spec: &Spec, line: &str, argument: &str) -> Result<PromptCommand, PromptError> {
+        let topology = &self.topology;
+        let is_empty = |text: &str| text.chars().all(is_separator);
+        let with_key = |(transfers, keyed)| PromptCommand::Keyed(transfers, keyed);
+        match &spec.takes {
+            Takes::Nothing(command) if is_empty(argument) => Ok(command.clone()),
+            Takes::Nothing(_) => Err(unexpected("nothing may follow it", argument)),
+            Takes::Accounts(make) => arguments::accounts(spec, argument, topology).map(make),
+            Takes::Servers(change) => {
+                let (change, servers) = match (change, arguments::option(argument, REJOIN)) {
+                    (Change::Restart, (servers, true)) => (Change::Rejoin, servers),
+                    _ => (*change, argument.into()),
+                };
+                Ok(PromptCommand::Change(change, arguments::servers(spec, &servers, topology)?))
+            }
+            Takes::Log => {
+                let (servers, is_whole) = arguments::option(argument, ALL);
+                let is_whole = is_whole || starts_with(line, DATASTORE);
+                let servers =
+                    arguments::servers(spec, if is_empty(&servers) { "all" } else { &servers }, topology)?;
+                Ok(PromptCommand::Log(servers, if is_whole { Rows::All } else { Rows::Abridged }))
+            }
+            Takes::Slot => match argument.trim_matches(is_separator).parse() {
+                Ok(slot @ 1..) => Ok(PromptCommand::Slot(Slot(slot))),
+                _ => Err(unexpected("N is the number of a slot, from 1, as `log` lists them", argument)),
+            },
+            Takes::Performance => match words(argument)[..] {
+                [] => Ok(PromptCommand::Performance),
+                [all] if all.trim_start_matches('-').eq_ignore_ascii_case("all") => {
+                    Ok(PromptCommand::AllPerformance)
+                }
+                _ => Err(unexpected(format!("only {ALL} may follow it"), argument)),
+            },
+            Takes::Transfer => match (keyed::parse(argument), transaction::parse(argument)) {
+                (Some(parsed), _) => Ok(with_key(parsed?)),
+                (None, Some(transfers)) => Ok(PromptCommand::Transaction(transfers?)),
+                (None, None) => arguments::transfer(argument).map(PromptCommand::Transfer),
+            },
+            Takes::Pending(_) => match keyed::parse(line) {
+                Some(parsed) => Ok(with_key(parsed?)),
+                None => Err(unexpected("its parts are missing", argument)),
+            },
+            Takes::File(make) => arguments::file(argument).map(make),
+            Takes::Directory(usual, make) => {
+                arguments::file(if argument.is_empty() { usual } else { argument }).map(make)
+            }
+            Takes::Topic => match argument.split(is_separator).find(|word| !word.is_empty()) {
+                Some(name) if name.eq_ignore_ascii_case(NAMED) => Ok(PromptCommand::Help(help::named())),
+                Some(name) if name.eq_ignore_ascii_case(PAST) => Ok(PromptCommand::Help(help::past())),
+                Some(name) => Ok(PromptCommand::Help(help::explain(self.offered(name)?))),
+                None => Ok(PromptCommand::Help(self.help())),
+            },
+            Takes::Request(_) => Err(unexpected("the words of a request are needed", argument)),
+        }
+    }
+
+    /// Suggests the commands that begin with this name, or else one with a similar spelling.
+    fn unknown(&self, name: &str) -> PromptError {
+        let lower = name.to_lowercase();
+        let begun = self.commands().map(|spec| spec.name).filter(|known| starts_with(known, name));
+        let mut meant: Vec<&str> = begun.collect();
+        if meant.is_empty() {
+            let distance = |known: &&str| strsim::damerau_levenshtein(&lower, &known.to_lowercase());
+            let names = self.commands().flat_map(Spec::names).filter(|known| known.len() > 2);
+            let is_near = |known: &&str| distance(known) <= name.chars().count() / 3;
+            meant.extend(names.min_by_key(distance).filter(is_near));
+        }
+        let advice = match meant.is_empty() || name.is_empty() {
+            true => "`help` lists all commands".into(),
+            false => format!("did you mean `{}`?", meant.join("` or `")),
+        };
+        PromptError::Unknown { name: name.into(), advice }
+    }
+
+    /// The rest of the command that `typed` begins, and how much of it can be taken over. There is
+    /// none for an empty line.
+    pub fn hint(&self, typed: &str) -> Option<(String, usize)> {
+        let (name, argument) = split_name(typed);
+        if name.is_empty() {
+            return None;
+        }
+        if argument.is_empty() {
+            let begins = |spec: &&Spec| starts_with(spec.name, name);
+            let spec =
+                find(name).filter(|spec| self.offers(spec)).or_else(|| self.commands().find(begins))?;
+            let rest = if starts_with(spec.name, name) { &spec.name[name.len()..] } else { "" };
+            let arguments: String = spec.arguments().iter().map(|argument| format!(" {argument}")).collect();
+            return Some((format!("{rest}{arguments}"), rest.len())).filter(|(hint, _)| !hint.is_empty());
+        }
+        let spec = find(name).filter(|spec| self.offers(spec))?;
+        let given = words(argument);
+        let left = spec.arguments().get(given.len()..).filter(|left| !left.is_empty());
+        // An option is the last argument.
+        let left = left.filter(|_| !given.iter().any(|word| word.starts_with("--")))?;
+        let space = if typed.ends_with([' ', '(', ',']) { "" } else { " " };
+        Some((format!("{space}{}", left.join(" ")), 0))
+    }
+
+    /// The completions of `typed`, and the start of the word that they replace. Completes no file
+    /// names.
+    pub fn completions(&self, typed: &str) -> (usize, Vec<String>) {
+        let start =
+            typed.char_indices().rfind(|(_, c)| is_separator(*c)).map_or(0, |(at, c)| at + c.len_utf8());
+        let (before, word) = typed.split_at(start);
+        let (name, _) = split_name(before.trim_start());
+        let takes = find(name).filter(|spec| self.offers(spec)).map(|spec| &spec.takes);
+        // Aliases and clusters are offered only after their first letter.
+        let more = if word.is_empty() { 0 } else { usize::MAX };
+        let servers = |option: Option<&str>| {
+            let clusters = self.topology.roster().shards().map(cluster).take(more);
+            let others = ["all"].into_iter().chain(option).map(String::from);
+            let servers = self.topology.roster().servers().map(|server| server.to_string());
+            servers.chain(clusters).chain(others).collect()
+        };
+        let mut offered: Vec<String> = match takes {
+            Some(Takes::Servers(change)) => servers((*change == Change::Restart).then_some(REJOIN)),
+            Some(Takes::Log) => servers(Some(ALL)),
+            Some(Takes::Performance) => vec![ALL.into()],
+            _ if before.trim().is_empty() || matches!(takes, Some(Takes::Topic)) => {
+                let names = self.commands().flat_map(|spec| spec.names().take(more.saturating_add(1)));
+                let names = names.chain(takes.into_iter().flat_map(|_| [NAMED, PAST]));
+                names.filter(|name| name.len() > word.len()).map(String::from).collect()
+            }
+            Some(takes) if matches!(takes, Takes::Request(_)) || before.contains('/') => {
+                let page = Page::of(name).filter(|page| words(before).len() > page.operands.len());
+                let keywords = page.iter().flat_map(|page| &page.keywords).map(|keyword| keyword.word);
+                let json = page.filter(|page| page.has_json).map(|_| "--json");
+                keywords.chain(json).map(String::from).collect()
+            }
+            _ => Vec::new(),
+        };
+        offered.retain(|name| starts_with(name, word));
+        (start, offered)
+    }
+}
+
+/// Parses a request of the grammar. Returns `None` if it is none.
+fn request(name: &'static str, argument: &str) -> Option<Result<PromptCommand, PromptError>> {
+    let parsed = match request::split(&format!("{name} {argument}")) {
+        Ok(words) => Typed::parse(&words)?,
+        Err(why) => Err(why),
+    };
+    Some(parsed.map(PromptCommand::Request).map_err(|why| PromptError::Request { name, why }))
+}
+
+/// Whether a name begins with what was typed, in any case.
+fn starts_with(name: &str, typed: &str) -> bool {
+    name.get(..typed.len()).is_some_and(|head| head.eq_ignore_ascii_case(typed))
+}
+
+/// Whether the argument of the command in `typed` is a file.
+pub(crate) fn takes_file(typed: &str) -> bool {
+    let (name, rest) = split_name(typed.trim_start());
+    !rest.is_empty()
+        && find(name).is_some_and(|spec| matches!(spec.takes, Takes::File(_) | Takes::Directory(..)))
+}
+
+fn split_name(line: &str) -> (&str, &str) {
+    line.split_at(line.find(|c: char| c.is_whitespace() || "([{".contains(c)).unwrap_or(line.len()))
+}
+
+/// The command for transactions as in set files: `(100, 501, 8)`, or reads such as `(100) (200)`.
+fn name_of_bare(transactions: &str) -> &'static str {
+    let mut each = transactions.split_inclusive(')').map(|one| one.trim_start_matches([' ', ',', ';']));
+    let is_read = |one: &str| read_account(one).is_some() || one.contains('/') && words(one).len() == 1;
+    if each.all(|one| one.is_empty() || is_read(one)) { "balance" } else { "transfer" }
+}

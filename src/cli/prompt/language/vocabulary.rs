@@ -1,0 +1,364 @@
+//! The table of all commands. It drives the parser, the help, the hints and the completion.
+
+use std::path::PathBuf;
+use std::sync::LazyLock;
+
+use super::{Change, PromptCommand};
+use crate::cli::request::{MANUAL, Page};
+use crate::types::AccountId;
+
+/// The option of `restart`.
+pub(crate) const REJOIN: &str = "--rejoin";
+/// The option of `log` and `performance`.
+pub(crate) const ALL: &str = "--all";
+/// Another name of `log --all`.
+pub(crate) const DATASTORE: &str = "PrintDatastore";
+
+/// The topics of `help` that list the requests of named accounts, and those about their past.
+pub(crate) const NAMED: &str = "named";
+pub(crate) const PAST: &str = "past";
+
+/// The argument of a command, and how to build the command from it.
+pub(crate) enum Takes {
+    Nothing(PromptCommand),
+    Accounts(fn(Vec<AccountId>) -> PromptCommand),
+    /// The servers to change. A restart also takes [`REJOIN`].
+    Servers(Change),
+    /// Any servers, and [`ALL`].
+    Log,
+    Slot,
+    /// Nothing, or [`ALL`].
+    Performance,
+    Transfer,
+    /// A reservation, as in a set file.
+    Pending(&'static [&'static str]),
+    File(fn(PathBuf) -> PromptCommand),
+    /// A directory, or this one.
+    Directory(&'static str, fn(PathBuf) -> PromptCommand),
+    /// Nothing, or the name of a command.
+    Topic,
+    /// The words of a request that only the grammar has.
+    Request(&'static Page),
+}
+
+/// Where a command works.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Where {
+    Everywhere,
+    /// Only with a set file.
+    Sets,
+    /// Only on servers that are threads of this process. The text says what to do about others.
+    Threads(&'static str),
+}
+
+pub(crate) struct Spec {
+    pub name: &'static str,
+    pub aliases: &'static [&'static str],
+    pub takes: Takes,
+    pub works: Where,
+    /// A few words for the list of all commands.
+    pub brief: &'static str,
+    /// The text of `help COMMAND`.
+    pub about: &'static str,
+    pub examples: &'static [&'static str],
+}
+
+const fn spec(name: &'static str, takes: Takes, brief: &'static str, about: &'static str) -> Spec {
+    Spec { name, aliases: &[], takes, works: Where::Everywhere, brief, about, examples: &[] }
+}
+
+impl Spec {
+    const fn also(mut self, aliases: &'static [&'static str]) -> Spec {
+        self.aliases = aliases;
+        self
+    }
+
+    const fn only(mut self, works: Where) -> Spec {
+        self.works = works;
+        self
+    }
+
+    const fn like(mut self, examples: &'static [&'static str]) -> Spec {
+        self.examples = examples;
+        self
+    }
+
+    pub(crate) fn usage(&self) -> String {
+        match self.takes {
+            Takes::Request(page) => page.usage(),
+            _ => [&[self.name], self.arguments()].concat().join(" "),
+        }
+    }
+
+    /// The placeholders that hints show.
+    pub(crate) fn arguments(&self) -> &'static [&'static str] {
+        match self.takes {
+            Takes::Nothing(_) => &[],
+            Takes::Accounts(_) => &["A…"],
+            Takes::Servers(Change::Restart) => &["S…", "[--rejoin]"],
+            Takes::Servers(_) => &["S…"],
+            Takes::Log => &["[S…]", "[--all]"],
+            Takes::Slot => &["N"],
+            Takes::Performance => &["[--all]"],
+            Takes::Transfer => &["A", "B", "X"],
+            Takes::Pending(arguments) => arguments,
+            Takes::File(_) => &["FILE"],
+            Takes::Directory(..) => &["[DIR]"],
+            Takes::Topic => &["[COMMAND]"],
+            Takes::Request(page) => &page.operands,
+        }
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
+        [self.name].into_iter().chain(self.aliases.iter().copied())
+    }
+
+    pub(crate) fn is_called(&self, name: &str) -> bool {
+        self.names().any(|known| known.eq_ignore_ascii_case(name))
+    }
+}
+
+/// The commands under one heading of the help.
+pub(crate) struct Group {
+    pub title: &'static str,
+    pub commands: &'static [Spec],
+}
+
+/// The two columns of the help.
+pub(crate) static COLUMNS: [[Group; 2]; 2] = [
+    [Group { title: "Look", commands: LOOK }, Group { title: "This prompt", commands: PROMPT }],
+    [Group { title: "Move money", commands: MONEY }, Group { title: "Break and repair", commands: FAULTS }],
+];
+
+/// All commands. Of two that begin alike, a hint shows the earlier one.
+pub(crate) fn commands() -> impl Iterator<Item = &'static Spec> {
+    own_commands().chain(REQUESTS.iter())
+}
+
+fn own_commands() -> impl Iterator<Item = &'static Spec> {
+    [MONEY, FAULTS, LOOK, PROMPT].into_iter().flatten()
+}
+
+/// The requests of the grammar whose names the prompt does not use for numbered accounts.
+pub(crate) static REQUESTS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
+    let new = MANUAL.iter().filter(|page| !own_commands().any(|spec| spec.is_called(page.name)));
+    new.map(|page| spec(page.name, Takes::Request(page), page.about, page.about)).collect()
+});
+
+pub(crate) fn find(name: &str) -> Option<&'static Spec> {
+    commands().find(|spec| spec.is_called(name))
+}
+
+const KILL_THEM: Where = Where::Threads("kill or start them where they run");
+
+static MONEY: &[Spec] = &[
+    spec(
+        "next",
+        Takes::Nothing(PromptCommand::Next),
+        "run the next set",
+        "Runs the next set of the file, with the servers that it names as live. At a terminal, Enter on an empty \
+         line does the same.",
+    )
+    .only(Where::Sets),
+    spec("skip", Takes::Nothing(PromptCommand::Skip), "skip the next set", "Leaves out the next set of the file.")
+        .only(Where::Sets),
+    spec(
+        "transfer",
+        Takes::Transfer,
+        "X units from A to B",
+        "Moves X units from account A to account B, or says why not. Several transfers in one line take effect \
+         together or not at all. A transfer with a KEY takes effect once, however often it is typed.",
+    )
+    .like(&["transfer 1 2 5", "(1, 2, 5)", "(1, 2, 5) (1, 3, 5)", "(1, 2, 5) KEY rent"]),
+    spec(
+        "hold",
+        Takes::Pending(&["A", "B", "X", "KEY", "K", "TTL", "SECONDS"]),
+        "reserve money",
+        "Reserves X units of account A for account B, under the key K. The money returns after so many seconds, \
+         unless `post` spends it or `void` returns it earlier.",
+    )
+    .like(&["hold 1 2 5 KEY table-4 TTL 60"]),
+    spec(
+        "post",
+        Takes::Pending(&["A", "B", "X", "KEY", "K"]),
+        "spend reserved money",
+        "Moves X units of the reservation K to account B, and returns the rest to account A.",
+    )
+    .like(&["post 1 2 4 KEY table-4"]),
+    spec(
+        "void",
+        Takes::Pending(&["A", "KEY", "K"]),
+        "return reserved money",
+        "Returns the money of the reservation K to account A.",
+    )
+    .like(&["void 1 KEY table-4"]),
+];
+
+static FAULTS: &[Spec] = &[
+    spec(
+        "fail",
+        Takes::Servers(Change::Fail),
+        "disconnect servers",
+        "Disconnects servers, all at once. Their memory and disks stay. A cluster works as long as a \
+         majority of its servers is connected.",
+    )
+    .also(&["F"])
+    .like(&["fail S1", "fail S5, S6", "fail C2"]),
+    spec(
+        "LF",
+        Takes::Nothing(PromptCommand::FailLeader),
+        "disconnect a leader",
+        "Disconnects the leader of the cluster in which the last transaction began. The other servers elect a \
+         new one.",
+    ),
+    spec(
+        "recover",
+        Takes::Servers(Change::Recover),
+        "bring servers back",
+        "Reconnects servers that have failed, and starts those that `crash` ended. They catch up with their \
+         clusters.",
+    )
+    .also(&["R"])
+    .like(&["recover S1", "recover all"]),
+    spec(
+        "crash",
+        Takes::Servers(Change::Crash),
+        "kill servers",
+        "Ends the threads of servers, and drops their memory. Only their disks stay.",
+    )
+    .like(&["crash S1", "crash all"])
+    .only(KILL_THEM),
+    spec(
+        "restart",
+        Takes::Servers(Change::Restart),
+        "start crashed servers",
+        "Starts crashed servers from their disks. With --rejoin, a server starts on an empty disk instead, and \
+         votes once the others have readmitted it.",
+    )
+    .like(&["restart S1", "restart all", "restart S1 --rejoin"])
+    .only(KILL_THEM),
+];
+
+static LOOK: &[Spec] = &[
+    spec(
+        "balance",
+        Takes::Accounts(PromptCommand::Balance),
+        "balances on each server",
+        "Shows the balances of accounts on each server of their clusters. A * marks a server that has failed, \
+         whose balance may be old. Reserved money is no part of a balance.",
+    )
+    .also(&["PrintBalance"])
+    .like(&["balance 1", "balance 1, 2, 3", "balance 1-10", "(1)"]),
+    spec(
+        "log",
+        Takes::Log,
+        "committed transactions",
+        "Shows the committed transactions of every server in log order, with the clusters side by side. A slot \
+         is a place in the log, whose content a cluster decides by Paxos. Long logs show both ends, unless --all \
+         follows, which also adds the prepare and the outcome of each transfer across shards. PrintDatastore \
+         includes --all. The log of one server comes with ids and keys.",
+    )
+    .also(&["PrintLog", DATASTORE])
+    .like(&["log", "log S1", "log C1 C2 --all"]),
+    spec(
+        "performance",
+        Takes::Performance,
+        "throughput and latency",
+        "Shows commits a second and latency, inside a shard and across shards, a histogram of latencies, and a \
+         row for each server. Only the time in which your transactions ran counts, unless other clients are at \
+         work: then the rates are those of the whole bank. A transfer across shards commits on \
+         the servers of both clusters. With --all, it shows the reasons of aborts, more percentiles, and the \
+         logs and network traffic of the servers.",
+    )
+    .also(&["PrintPerformance"]),
+    spec(
+        "total",
+        Takes::Nothing(PromptCommand::Total),
+        "all money, on each server",
+        "Adds up the money on every server, reserved money included, and compares the sum over all shards with \
+         the money that the bank began with.",
+    ),
+    spec(
+        "db",
+        Takes::Nothing(PromptCommand::Db),
+        "balances of the last set",
+        "Shows the present balances of all accounts in the last set or transfer, on each of their servers.",
+    )
+    .also(&["PrintDB"]),
+    spec(
+        "history",
+        Takes::Accounts(PromptCommand::History),
+        "an account's transfers",
+        "Lists the last transfers of numbered accounts, newest first, with the balance after each. Named \
+         accounts have `statement`.",
+    )
+    .like(&["history 1", "history 1 2"]),
+    spec(
+        "status",
+        Takes::Nothing(PromptCommand::Status),
+        "leaders and faults",
+        "Says what is wrong, and shows the shard, the accounts and the leader of each cluster. The lag is the \
+         number of decided slots that its slowest server has not applied. A transaction is in doubt between the \
+         two phases of its commit.",
+    ),
+    spec(
+        "slot",
+        Takes::Slot,
+        "one slot, on each server",
+        "Shows slot N of the log on each server: whether it is empty, accepted, decided or applied there, its \
+         ballot, and its content.",
+    )
+    .also(&["PrintStatus"])
+    .like(&["slot 4", "PrintStatus(4)"]),
+    spec(
+        "views",
+        Takes::Nothing(PromptCommand::Views),
+        "the elections so far",
+        "Lists the elections, each with the new leader, its ballot, and the undecided slots that it found in \
+         phase 1 of Paxos.",
+    )
+    .also(&["PrintView", "PrintViews"]),
+    spec(
+        "console",
+        Takes::Nothing(PromptCommand::Console),
+        "a live page of the bank",
+        "Shows the address of a page on which a browser shows the bank live.",
+    ),
+    spec(
+        "trace",
+        Takes::Directory("bank-trace", PromptCommand::Trace),
+        "a page of all messages",
+        "Records the messages of all further sets and transfers, and draws them on the page DIR/index.html. DIR \
+         is bank-trace unless it is given. If a recording is under way, `trace` alone names its page. The page \
+         leaves out named accounts, `transact` and `cancel`.",
+    )
+    .only(Where::Threads("`bank run FILE` and `bank demo` have servers that can be traced")),
+    spec(
+        "reshard",
+        Takes::Nothing(PromptCommand::Reshard),
+        "accounts worth moving",
+        "Proposes accounts to move to other shards, so that fewer transfers of the last set would cross shards. \
+         It moves nothing.",
+    )
+    .also(&["PrintReshard"]),
+    spec(
+        "save",
+        Takes::File(PromptCommand::Save),
+        "the last set, to a file",
+        "Writes the outcomes, balances and figures of the last set to a file, with all of their rows.",
+    ),
+];
+
+static PROMPT: &[Spec] = &[
+    spec("help", Takes::Topic, "explain a command", "Lists all commands, or explains one.")
+        .also(&["?"])
+        .like(&["help log", "help named", "help past"]),
+    spec("clear", Takes::Nothing(PromptCommand::Clear), "clear the screen", "Clears the terminal."),
+    spec(
+        "quit",
+        Takes::Nothing(PromptCommand::Quit),
+        "leave, as Ctrl-D does",
+        "Leaves the prompt. So do Ctrl-D, and Ctrl-C on an empty line.",
+    )
+    .also(&["q", "exit"]),
+];

@@ -1,0 +1,264 @@
+//! The commands of the prompt that ask the servers for balances, logs, money and figures.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use crate::admin::command::{AdminCommand, Report};
+use crate::admin::status::Status;
+use crate::bank::numbered::money::Money;
+use crate::cli::output::logs::{self, ClusterLog, Replica};
+use crate::cli::output::performance::Overview;
+use crate::cli::output::slot::{self, SlotCopy};
+use crate::cli::output::tables::{self, Rows};
+use crate::cli::output::total::{Holding, ShardMoney, Total};
+use crate::exit::CommandError;
+use crate::print::layout::{Tone, fold, stack};
+use crate::runner::cluster::unexpected;
+use crate::runner::report::{Performance, Role, ServerRow, ServerState};
+use crate::runner::{Runner, Servers};
+use crate::set_file::SetFile;
+use crate::types::{AccountId, NodeId, ShardId, Slot, Transfer, TxnId};
+
+/// How long `total` looks for a moment in which no shard changes.
+const QUIET_PATIENCE: Duration = Duration::from_secs(2);
+/// A count takes each server through all of its accounts, and delays its clients. So `total` pauses
+/// this many times as long as it has counted, which leaves a large bank with two tries.
+const QUIET_PAUSE: u32 = 10;
+/// How long `performance` watches the work of other clients.
+const WATCHED: Duration = Duration::from_millis(500);
+/// How long `log` waits for servers that are behind, and how often it looks.
+const LAG_PATIENCE: Duration = Duration::from_secs(1);
+const LAG_POLL: Duration = Duration::from_millis(10);
+
+/// The balances of accounts on each of their servers.
+pub(crate) fn balances(runner: &mut Runner, accounts: &[AccountId]) -> Result<String, CommandError> {
+    runner.catch_up()?;
+    let servers = &mut runner.servers;
+    let last = servers.count_accounts();
+    let mut missing = accounts.iter().filter(|account| servers.shard_of(**account).is_none());
+    let note = missing.next().map(|first| match missing.count() {
+        0 => format!("there is no account {first}; the accounts are 1 to {last}"),
+        n => format!("there is no account {first}, nor {n} more of these; the accounts are 1 to {last}"),
+    });
+    let balances = servers.balances(accounts.iter().copied())?;
+    let table = tables::balances(&balances, &servers.server_rows(), Rows::All, runner.letters);
+    Ok(stack([table, fold(&note.unwrap_or_default())]))
+}
+
+/// The last transfers of accounts. Several of them have a heading each.
+pub(crate) fn histories(runner: &mut Runner, accounts: &[AccountId]) -> Result<String, CommandError> {
+    let mut parts = Vec::new();
+    for account in accounts {
+        parts.extend(
+            (accounts.len() > 1)
+                .then(|| Tone::Title.paint(format_args!("Account {}", runner.letters.account(*account)))),
+        );
+        parts.push(runner.history(*account)?);
+    }
+    Ok(stack(parts))
+}
+
+/// The logs of all servers, without the transfers of accounts that a set file does not use.
+pub(crate) fn logs(runner: &mut Runner, file: &SetFile) -> Result<String, CommandError> {
+    runner.catch_up()?;
+    let used: BTreeSet<AccountId> =
+        file.sets.iter().flat_map(|set| file.all_transfer_accounts(set)).collect();
+    let servers: Vec<NodeId> = runner.topology().roster().servers().collect();
+    let mut has_others = false;
+    let table = side_by_side(runner, &servers, Rows::Abridged, |transfer| {
+        let is_used = used.contains(&transfer.from) || used.contains(&transfer.to);
+        has_others |= !is_used;
+        is_used
+    });
+    let note =
+        has_others.then(|| "Transfers between other accounts than those of the sets are left out.".into());
+    Ok(stack([table, note.unwrap_or_default()]))
+}
+
+/// Says that an answer leaves named accounts out, if the bank has any.
+fn with_scope(runner: &mut Runner, answer: String) -> String {
+    let mut ledgers = runner.servers.statuses().into_iter().filter_map(|(_, status)| status?.ledger);
+    match ledgers.any(|ledger| ledger.accounts > 0) {
+        true => stack([answer, "This covers only numbered accounts. The bank has named ones, too.".into()]),
+        false => answer,
+    }
+}
+
+/// The whole log of one server, or those of several side by side. All rows include the phases of
+/// two-phase commits.
+pub(crate) fn logs_of(runner: &mut Runner, wanted: &[NodeId], rows: Rows) -> Result<String, CommandError> {
+    runner.catch_up()?;
+    if let [server] = *wanted {
+        let log = runner.servers.log_with(server, rows == Rows::All, u64::MAX)?;
+        return Ok(logs::one(server, &log, runner.letters));
+    }
+    Ok(side_by_side(runner, wanted, rows, |_| true))
+}
+
+fn side_by_side(
+    runner: &mut Runner,
+    wanted: &[NodeId],
+    rows: Rows,
+    mut is_shown: impl FnMut(&Transfer) -> bool,
+) -> String {
+    let Runner { servers, letters, .. } = runner;
+    let topology = *servers.topology();
+    // The logs are read one after the other, and other clients extend them meanwhile.
+    let journal_ends = journal_lengths(servers);
+    let ends = present_slots(servers);
+    let mut replica = |server: NodeId| {
+        let shard = topology.roster().shard_of(server);
+        let mut log = servers.log_with(server, rows == Rows::All, journal_ends[&shard]);
+        if let Ok(log) = &mut log {
+            log.lines.retain(|line| line.slot <= ends[&shard] && is_shown(&line.transfer));
+            log.phases.retain(|entry| entry.slot <= ends[&shard]);
+        }
+        Replica { server, state: servers.state(server), log }
+    };
+    let cluster = |shard| {
+        let wanted = topology.roster().servers_of(shard).filter(|server| wanted.contains(server));
+        let replicas: Vec<Replica> = wanted.map(&mut replica).collect();
+        (!replicas.is_empty()).then(|| ClusterLog::new(shard, &replicas, *letters))
+    };
+    logs::many(&topology.roster().shards().filter_map(cluster).collect::<Vec<_>>(), rows)
+}
+
+/// One slot of the log on each server.
+pub(crate) fn slot(runner: &mut Runner, slot: Slot) -> Result<String, CommandError> {
+    runner.catch_up()?;
+    let servers = &mut runner.servers;
+    let topology = *servers.topology();
+    let copy = |server| {
+        let slot = servers.slot(server, slot);
+        SlotCopy { server, shard: topology.roster().shard_of(server), state: servers.state(server), slot }
+    };
+    let copies: Vec<SlotCopy> = topology.roster().servers().map(copy).collect();
+    Ok(slot::table(slot, &copies, runner.letters))
+}
+
+/// The length that each cluster's journal has by now.
+fn journal_lengths(servers: &mut Servers) -> BTreeMap<ShardId, u64> {
+    let mut lengths = BTreeMap::new();
+    for (server, status) in servers.statuses() {
+        let length = status.and_then(|status| status.ledger).map_or(0, |ledger| ledger.journal.length);
+        let longest = lengths.entry(servers.topology().roster().shard_of(server)).or_default();
+        *longest = length.max(*longest);
+    }
+    lengths
+}
+
+/// The last slot that each cluster has applied by now. Live servers get a moment to reach it.
+fn present_slots(servers: &mut Servers) -> BTreeMap<ShardId, Slot> {
+    let (begun, mut rows) = (Instant::now(), servers.server_rows());
+    let ends = highest(&rows, |row| row.applied);
+    let is_behind = |row: &ServerRow| row.up == ServerState::Live && row.applied < ends[&row.shard];
+    while rows.iter().any(is_behind) && begun.elapsed() < LAG_PATIENCE {
+        sleep(LAG_POLL);
+        rows = servers.server_rows();
+    }
+    ends
+}
+
+/// The highest value of a figure in each cluster.
+fn highest<T: Ord + Copy>(rows: &[ServerRow], figure: impl Fn(&ServerRow) -> T) -> BTreeMap<ShardId, T> {
+    let mut highest = BTreeMap::new();
+    for row in rows {
+        let value = figure(row);
+        highest.entry(row.shard).and_modify(|most| *most = value.max(*most)).or_insert(value);
+    }
+    highest
+}
+
+/// The overview of the whole run's throughput and latency.
+pub(crate) fn performance(runner: &mut Runner) -> Result<String, CommandError> {
+    overview(runner, None)
+}
+
+/// The overview of the whole run, which also names the throughput of the last set.
+pub(crate) fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> Result<String, CommandError> {
+    runner.catch_up()?;
+    let commits = |rows: &[ServerRow]| rows.iter().map(|row| row.metrics.counts.committed).sum::<u64>();
+    let mut servers = runner.servers.server_rows();
+    let mut halves = runner.servers.half_commits();
+    let mut others = None;
+    // Commits since the last set come from other clients, or from a server that has caught up.
+    if commits(&servers) != commits(&runner.whole_run().servers) {
+        let (begun, before) = (Instant::now(), runner.servers.count_before_set());
+        let halves_before = runner.servers.half_commits();
+        sleep(WATCHED);
+        // Each server is asked equally late in both rounds, so the span ends before the second.
+        let mut watched = Performance { span: begun.elapsed(), ..Performance::default() };
+        runner.servers.measure(&before, &mut watched);
+        halves = runner.servers.half_commits();
+        servers = std::mem::take(&mut watched.servers);
+        // Only leaders count, because a follower may be catching up.
+        let leaders = servers.iter().filter(|row| row.up == ServerState::Live && row.role == Role::Leader);
+        let grown = leaders.map(|row| halves[&row.server].saturating_sub(halves_before[&row.server]));
+        watched.committed = grown.sum::<u64>().div_ceil(2);
+        others = (watched.committed > 0).then_some(watched);
+    }
+    let all_commits = highest(&servers, |row| halves[&row.server]).values().sum::<u64>().div_ceil(2);
+    let whole_run = runner.whole_run();
+    Ok(Overview { whole_run, last_set, servers: &servers, all_commits, others: others.as_ref() }.text())
+}
+
+/// All money of numbered accounts, on every server.
+pub(crate) fn total(runner: &mut Runner) -> Result<String, CommandError> {
+    numbered_total(runner).map(|total| with_scope(runner, total))
+}
+
+/// The sum holds only if no shard has changed between two counts, so this may try several times.
+fn numbered_total(runner: &mut Runner) -> Result<String, CommandError> {
+    runner.catch_up()?;
+    let (end, statuses) = (Instant::now() + QUIET_PATIENCE, runner.servers.statuses());
+    let mut alarm = None;
+    loop {
+        let begun = Instant::now();
+        let first = count_money(&mut runner.servers, &statuses, &[]);
+        let mut total = count_money(&mut runner.servers, &statuses, &first.in_doubt());
+        total.is_simultaneous = total.confirms(&first);
+        if total.is_alarming() {
+            // A new leader may be about to apply the last slots of one that has crashed.
+            alarm = Some(total.text());
+        } else if total.is_simultaneous {
+            return Ok(total.text());
+        }
+        if begun >= end {
+            return Ok(alarm.unwrap_or_else(|| total.text()));
+        }
+        sleep((begun.elapsed() * QUIET_PAUSE).min(QUIET_PATIENCE));
+    }
+}
+
+fn sleep(time: Duration) {
+    let _ = crossbeam::channel::after(time).recv();
+}
+
+/// Asks each server for its money, and which of the transactions `about` it has committed.
+fn count_money(servers: &mut Servers, statuses: &[(NodeId, Option<Status>)], about: &[TxnId]) -> Total {
+    let topology = *servers.topology();
+    let nothing = |shard| ShardMoney { shard, has_leader: false, servers: Vec::new() };
+    let mut shards: Vec<ShardMoney> = topology.roster().shards().map(nothing).collect();
+    for (server, status) in statuses {
+        let money = match status {
+            Some(status) if status.is_of_older_release() => {
+                Err(CommandError::failure("an older release, which does not add up its money"))
+            }
+            _ => money(servers, *server, about),
+        };
+        let shard = &mut shards[topology.roster().shard_of(*server).index()];
+        let leads = status.as_ref().is_some_and(|status| status.role == Role::Leader && !status.failed);
+        shard.has_leader |= leads && money.is_ok();
+        shard.servers.push(Holding { server: *server, state: servers.state(*server), money });
+    }
+    let expected = u128::from(topology.accounts) * u128::from(topology.initial_balance);
+    Total { expected, shards, is_simultaneous: false }
+}
+
+fn money(servers: &mut Servers, server: NodeId, about: &[TxnId]) -> Result<Money, CommandError> {
+    match servers.ask(server, AdminCommand::Money { about: about.to_vec() })? {
+        Some(Report::Money(money)) => Ok(money),
+        Some(other) => Err(unexpected(server, other)),
+        None => Err(CommandError::failure(format!("{server} has crashed"))),
+    }
+}

@@ -1,0 +1,60 @@
+//! The commands of the prompt that are requests of the grammar.
+
+use crate::cli::answer;
+use crate::cli::request::Typed;
+use crate::exit::{CommandError, Exit};
+use crate::print;
+use crate::print::layout::{Tone, fold, key_text, stack};
+use crate::runner::Runner;
+use crate::two_phase::{Op, Outcome};
+use crate::types::Reason;
+
+/// Executes a request, and says what came of it.
+pub(super) fn execute(runner: &mut Runner, typed: &Typed) -> Result<String, CommandError> {
+    if let Some(said) = typed.read(|op| answer::reading(op, runner.request(op)?)) {
+        return said
+            .or_else(|error| if error.exit == Exit::Interrupted { Err(error) } else { Ok(failed(error)) });
+    }
+    let (mut op, made_up) = typed.operation();
+    // The prompt is its own coordinator, so no gateway names its user.
+    if let (Op::Ledger { user, .. }, Some(security)) = (&mut op, runner.servers.context().security()) {
+        *user = security.user().unwrap_or_default().into();
+    }
+    made_up.into_iter().for_each(print::remark);
+    let outcome = runner.request(&op)?;
+    let outages = match outcome {
+        Outcome::Unknown | Outcome::Aborted(Reason::NoQuorum) => runner.servers.health().outages(),
+        _ => Vec::new(),
+    };
+    let said = shown(&op, &outcome, typed.describe(&op, outcome.clone(), None));
+    Ok(stack([said, fold(&stack(outages))]))
+}
+
+/// Says how requests have ended whose outcome was unknown at first.
+pub(super) fn late_outcomes(runner: &mut Runner) -> String {
+    stack(runner.take_late_outcomes().into_iter().map(|(op, outcome)| {
+        let what = match &op {
+            Op::Ledger { request, .. } => request.to_string(),
+            Op::Keyed { key, .. } | Op::KeyedBy { key, .. } => format!("the key {}", key_text(key)),
+            _ => "an earlier request".into(),
+        };
+        let said = shown(&op, &outcome, answer::describe(&op, outcome.clone(), None));
+        format!("{}\n{said}", fold(&format!("Now known: {what}")))
+    }))
+}
+
+/// The words of `bank client`. There, a stamp stands alone, because scripts read it.
+fn shown(op: &Op, outcome: &Outcome, described: Result<String, CommandError>) -> String {
+    match described {
+        Ok(stamp) if matches!(outcome, Outcome::Stamped(_)) => {
+            format!("{} with the stamp {stamp}", Tone::Good.paint("committed"))
+        }
+        Ok(text) if op.is_transaction() => Tone::Good.paint(text),
+        Ok(text) => text,
+        Err(error) => failed(error),
+    }
+}
+
+fn failed(error: CommandError) -> String {
+    answer::painted(&CommandError { message: fold(&error.message), ..error })
+}

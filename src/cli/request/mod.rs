@@ -1,0 +1,117 @@
+//! The requests of the [grammar](crate::ledger::grammar), as people type them for `bank client` and
+//! at a prompt.
+//!
+//! People may do three things that Redis clients may not. They may write an option as a flag, such
+//! as `--key rent`, in any place. They may leave out the key of a new request for named accounts,
+//! which is then made up and shown. And they may ask for JSON instead of a table.
+//!
+//! Deliberately absent: code for a single request. The grammar has their forms and their help.
+
+mod manual;
+mod reading;
+mod words;
+
+use std::sync::Arc;
+
+pub use manual::{Keyword, MANUAL, NOTES, Page, READING_NOTES};
+pub(crate) use words::split;
+
+use crate::cli::answer;
+use crate::client::ledger::with_made_up_key;
+use crate::exit::CommandError;
+use crate::ledger::grammar::{self, Command};
+use crate::ledger::read::Read;
+use crate::ledger::{Invalid, Reading, Request};
+use crate::print::layout::stack;
+use crate::two_phase::{Op, Outcome};
+use crate::types::Reason;
+
+/// A request that is valid, at least with a made-up key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Typed {
+    command: Command,
+    is_json: bool,
+}
+
+impl Typed {
+    /// Parses and checks a request. Returns `None` if it is not one of the grammar.
+    pub fn parse(words: &[String]) -> Option<Result<Typed, Invalid>> {
+        let (words, is_json) = words::without_flags(words);
+        let parsed = grammar::parse(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())?;
+        let checked =
+            parsed.map(|command| Typed { command, is_json }).and_then(|typed| typed.check().map(|()| typed));
+        Some(checked.map_err(|mistake| punctuated(&words, &mistake).unwrap_or(mistake)))
+    }
+
+    fn check(&self) -> Result<(), Invalid> {
+        match self.with_key().0.check() {
+            // All other requests have got a key by now.
+            Err(Invalid::NoKey) => Err(Invalid::Syntax(
+                "the KEY is missing; add that of the earlier request to which this one refers".into(),
+            )),
+            checked => checked,
+        }
+    }
+
+    /// The command, and its key if that had to be made up.
+    fn with_key(&self) -> (Command, Option<String>) {
+        match &self.command {
+            Command::Write(request) if request.lacks_key() => {
+                let request = with_made_up_key(Request::clone(request));
+                let key = request.key.as_deref().map(String::from);
+                (Command::Write(Arc::new(request)), key)
+            }
+            command => (command.clone(), None),
+        }
+    }
+
+    /// The operation, and a line that names its key if that was made up. Callers show the line
+    /// before they send anything, so that the user has the key however the program ends.
+    pub(super) fn operation(&self) -> (Op, Option<String>) {
+        let (command, key) = self.with_key();
+        (command.into(), key.map(|key| format!("made up the key {key}")))
+    }
+
+    /// Runs the request if it reads the past, and returns its answer. `ask` executes one question.
+    pub(super) fn read(
+        &self,
+        ask: impl FnMut(&Op) -> Result<Reading, CommandError>,
+    ) -> Option<Result<String, CommandError>> {
+        let Command::Read(read) = &self.command else { return None };
+        Some(reading::run(Read::clone(read), self.is_json, ask))
+    }
+
+    /// Like [`answer::describe`], for an operation of this request.
+    pub(super) fn describe(
+        &self,
+        op: &Op,
+        outcome: Outcome,
+        trouble: Option<Reason>,
+    ) -> Result<String, CommandError> {
+        match (&self.command, outcome) {
+            (Command::Account(_), Outcome::Account(info)) if self.is_json => {
+                Ok(serde_json::Value::from_iter(info.fields()).to_string())
+            }
+            (Command::Account(_), Outcome::Account(info)) => {
+                Ok(stack(info.fields().map(|(name, value)| format!("{name:11}{value}"))))
+            }
+            (_, outcome) => answer::describe(op, outcome, trouble),
+        }
+    }
+}
+
+/// A better error for a request that is written like a row of a set file. Names may contain
+/// parentheses and commas, so the grammar takes them for parts of a name.
+fn punctuated(words: &[&str], mistake: &Invalid) -> Option<Invalid> {
+    let is_in_list = |name: &str| name.rsplit('/').next().is_some_and(|end| end.contains([',', ';', ')']));
+    let is_punctuated = match mistake {
+        Invalid::Currency(name) => is_in_list(name),
+        Invalid::NoCurrency(word) | Invalid::Amount(word) => word.starts_with('(') || word.ends_with(')'),
+        Invalid::Syntax(_) => words.get(1).is_some_and(|word| word.contains('/') && is_in_list(word)),
+        _ => false,
+    };
+    let example = Page::of(words[0]).filter(|_| is_punctuated)?.example;
+    Some(Invalid::Syntax(format!(
+        "only spaces separate the words of this request; leave out parentheses and commas, as in `{example}`"
+    )))
+}

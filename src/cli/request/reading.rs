@@ -1,0 +1,146 @@
+//! Runs a request that reads the past of named accounts, and shows its answer as a table or as
+//! JSON.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use serde_json::{Map, json};
+
+use crate::cli::answer;
+use crate::exit::CommandError;
+use crate::ledger::read::Read;
+use crate::ledger::{Account, Balances, Books, Entry, Reading, Stamp};
+use crate::print::layout::{Grid, key_text, stack};
+use crate::two_phase::Op;
+
+/// Asks questions until the answer is whole, and returns its text. `ask` executes one of them.
+pub(super) fn run(
+    mut read: Read,
+    is_json: bool,
+    mut ask: impl FnMut(&Op) -> Result<Reading, CommandError>,
+) -> Result<String, CommandError> {
+    let (began, mut entries) = (Instant::now(), Vec::new());
+    loop {
+        let page = match ask(&Op::Query(Arc::new(read.question(began.elapsed()))))? {
+            Reading::Page(page) => page,
+            Reading::Balances(all) => {
+                return Ok(balances(read.query().accounts().unwrap_or(&[]), &all, is_json));
+            }
+            Reading::Books(all) => return Ok(books(&all, is_json)),
+            Reading::Accounts { .. } => return Err(answer::misplaced()),
+        };
+        let goes_on = read.advance(&page).map_err(|why| CommandError::failure(format!("error: {why}")))?;
+        entries.extend(page.entries);
+        match goes_on {
+            true => {}
+            false if is_json => return Ok(stack(entries.iter().map(|entry| entry.to_json().to_string()))),
+            false => return Ok(entry_table(&entries)),
+        }
+    }
+}
+
+/// A user's text as it is safe to show in a table.
+fn safe(text: &str) -> String {
+    key_text(text.as_bytes())
+}
+
+fn moment(at: Stamp) -> String {
+    format!("at {at}, which is {}", at.to_rfc3339())
+}
+
+fn balances(accounts: &[Account], Balances { at, balances }: &Balances, is_json: bool) -> String {
+    let pairs = accounts.iter().zip(balances.iter().map(i128::to_string));
+    if is_json {
+        let balances: Map<_, _> =
+            pairs.map(|(account, balance)| (account.to_string(), balance.into())).collect();
+        return json!({ "stamp": at.to_string(), "time": at.to_rfc3339(), "balances": balances }).to_string();
+    }
+    let mut table = Grid::new(["account", "balance"]).right([1]).bare();
+    pairs.for_each(|(account, balance)| table.add([safe(account.as_str()), balance]));
+    format!("{table}\n{}", moment(*at))
+}
+
+fn books(Books { at, currencies }: &Books, is_json: bool) -> String {
+    let rows =
+        currencies.iter().map(|(name, all)| [name.clone(), all.issued.to_string(), all.held.to_string()]);
+    if is_json {
+        let all: Map<_, _> =
+            rows.map(|[name, issued, held]| (name, json!({ "issued": issued, "held": held }))).collect();
+        return json!({ "stamp": at.to_string(), "time": at.to_rfc3339(), "currencies": all }).to_string();
+    }
+    let mut table = Grid::new(["currency", "from world", "in accounts"]).right([1, 2]).bare();
+    rows.for_each(|row| table.add(row));
+    format!("{table}\n{}", moment(*at))
+}
+
+/// Each entry takes two rows or more. Only the lines of an account have a change and a balance.
+fn entry_table(entries: &[Entry]) -> String {
+    let Some(first) = entries.first() else { return "no entries".into() };
+    let numbers: &[&str] = if first.balance.is_some() { &["change", "balance"] } else { &[] };
+    let header = ["stamp and time"].iter().chain(numbers).chain(&["entry"]);
+    let mut table = Grid::new(header).right(1..=numbers.len()).wrapping().bare();
+    for entry in entries {
+        let change = entry.change.map(|change| if change == 0 { "0".into() } else { format!("{change:+}") });
+        let mut sums = change.into_iter().chain(entry.balance.map(|balance| balance.to_string()));
+        let mut times = [entry.stamp.to_string(), entry.stamp.to_rfc3339()].into_iter();
+        let mut details = details(entry);
+        details.resize(details.len().max(times.len()), String::new());
+        for detail in details {
+            let sums = numbers.iter().map(|_| sums.next().unwrap_or_default());
+            table.add([times.next().unwrap_or_default()].into_iter().chain(sums).chain([safe(&detail)]));
+        }
+    }
+    table.to_string()
+}
+
+/// The kind of an entry with its account, and then a line for each transfer and each other field.
+fn details(entry: &Entry) -> Vec<String> {
+    let mut lines = vec![entry.kind.to_string()];
+    for (name, text) in entry.fields() {
+        match name {
+            "type" | "change" | "balance" => {}
+            "account" => lines[0] += &format!(" {text}"),
+            "forced" => lines.push(name.into()),
+            "transfers" => {
+                lines.extend(
+                    entry
+                        .transfers
+                        .iter()
+                        .map(|one| format!("{} from {} to {}", one.amount, one.from, one.to)),
+                );
+            }
+            _ => lines.push(format!("{name} {text}")),
+        }
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ledger::{Amount, EntryKind, NamedTransfer};
+
+    #[test]
+    fn an_entry_keeps_the_text_of_its_users_from_the_terminal() {
+        let [a, b] = ["a/EUR", "b/EUR"].map(|name| name.parse::<Account>().expect("a name"));
+        let stamp = "1798236286123-145600000002".parse().expect("a stamp");
+        let line = Entry {
+            transfers: vec![NamedTransfer::new(&a, &b, Amount(5))],
+            account: Some(a),
+            memo: "\u{1b}[31m\nx".into(),
+            change: Some(5),
+            balance: Some(1200),
+            ..Entry::new(stamp, EntryKind::Transfer)
+        };
+        let table = entry_table(std::slice::from_ref(&line));
+        let expected = [
+            r"stamp and time              change  balance  entry",
+            r"1798236286123-145600000002      +5     1200  transfer a/EUR",
+            r"2026-12-25T22:04:46.123Z                     5 from a/EUR to b/EUR",
+            r"                                             memo \x1b[31m\x0ax",
+        ];
+        assert_eq!(table.lines().collect::<Vec<_>>(), expected);
+        let json = line.to_json();
+        assert_eq!((&json["transfers"][0]["amount"], &json["memo"]), (&json!("5"), &json!(line.memo)));
+    }
+}

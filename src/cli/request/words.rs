@@ -1,0 +1,120 @@
+//! Turns what people type into the words of the grammar: quotes and flags.
+
+use super::{MANUAL, Page};
+use crate::ledger::Invalid;
+use crate::set_file::keyed::QUOTES;
+
+/// The flags with a value that only numbered accounts have. Their values are no accounts.
+const OTHER_FLAGS: [&str; 2] = ["--id", "--consistency"];
+
+/// Splits a line at its spaces. A word, or the value in `--memo="a b"`, may stand in quotes. Only a
+/// quote before a space or the end of the line closes it, so apostrophes need no escape.
+pub(crate) fn split(line: &str) -> Result<Vec<String>, Invalid> {
+    let (mut words, mut rest) = (Vec::new(), line.trim());
+    while !rest.is_empty() {
+        let mut end = rest.find(char::is_whitespace).unwrap_or(rest.len());
+        let flag = rest[..end].find('=').filter(|_| rest.starts_with("--")).map_or("", |at| &rest[..=at]);
+        match QUOTES.iter().find(|(open, _)| rest[flag.len()..].starts_with(*open)) {
+            None => words.push(rest[..end].into()),
+            Some((open, close)) => {
+                let start = flag.len() + open.len_utf8();
+                let ends_word = |at: &usize| rest[*at..].chars().next().is_none_or(char::is_whitespace);
+                let mut behind = rest[start..].match_indices(*close).map(|(at, c)| start + at + c.len());
+                end = behind.find(ends_word).ok_or_else(|| {
+                    Invalid::Syntax(format!("the quote {open} is not closed; end the word with {close}"))
+                })?;
+                words.push(format!("{flag}{}", &rest[start..end - close.len_utf8()]));
+            }
+        }
+        rest = rest[end..].trim_start();
+    }
+    Ok(words)
+}
+
+/// The number of values behind this keyword, if some request has it and it can be a flag.
+fn count_values(word: &str) -> Option<usize> {
+    let mut keywords = MANUAL.iter().flat_map(|page| &page.keywords).filter(|keyword| keyword.flag.is_some());
+    keywords.find(|keyword| keyword.word.eq_ignore_ascii_case(word)).map(|keyword| keyword.values.len())
+}
+
+/// Replaces flags by their keywords, and moves them to the end of the request's operands. Values
+/// stay as they are, whatever they look like. So does everything behind `--`. Also returns
+/// whether `--json` was among the flags of a request that has it.
+pub(super) fn without_flags(words: &[String]) -> (Vec<&str>, bool) {
+    let (page, mut is_json) = (words.first().and_then(|name| Page::of(name)), false);
+    let mut rest = words.iter().map(String::as_str).peekable();
+    let (mut plain, mut flags, mut without_value) = (Vec::from_iter(rest.next()), Vec::new(), None);
+    while let Some(word) = rest.next() {
+        if word == "--" {
+            plain.extend(&mut rest);
+        } else if word == "--json" && page.is_some_and(|page| page.has_json) {
+            is_json = true;
+        } else if word.starts_with("--") {
+            let (flag, value) =
+                word.split_once('=').map_or((word, None), |(flag, value)| (flag, Some(value)));
+            let (keyword, takes_value) = match count_values(&flag[2..]) {
+                Some(values) => (&flag[2..], values == 1),
+                None => (flag, OTHER_FLAGS.contains(&flag)),
+            };
+            // In `--key $UNSET --force`, the second flag is no key.
+            match value.or_else(|| rest.next_if(|next| takes_value && !next.starts_with("--"))) {
+                None if takes_value => without_value = Some(keyword),
+                value => flags.extend([keyword].into_iter().chain(value)),
+            }
+        } else {
+            plain.push(word);
+            plain.extend(rest.next_if(|_| count_values(word) == Some(1)));
+        }
+    }
+    // The grammar names a missing operand or value only if no other word stands in its place.
+    let words = match (
+        plain.split_at_checked(page.map_or(plain.len(), |page| 1 + page.operands.len())),
+        without_value,
+    ) {
+        (None, _) => plain,
+        (Some((operands, _)), Some(keyword)) => [operands, &[keyword]].concat(),
+        (Some((operands, options)), None) => [operands, &flags, options].concat(),
+    };
+    (words, is_json)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quotes_keep_a_word_together() {
+        for (line, expected) in [
+            ("  a\u{a0}b\tc ", &["a", "b", "c"][..]),
+            (r#"memo "rent for  May" key ''"#, &["memo", "rent for  May", "key", ""]),
+            (r#"o'neil/EUR 'it's "fine"' “ä ö”"#, &["o'neil/EUR", r#"it's "fine""#, "ä ö"]),
+            (r#"--memo="a b" c="d"#, &["--memo=a b", r#"c="d"#]),
+        ] {
+            assert_eq!(split(line).expect(line), expected);
+        }
+        for line in [r#"memo ""#, r#"memo "a"b"#, "--memo='a b"] {
+            assert!(split(line).expect_err(line).to_string().contains("is not closed"));
+        }
+    }
+
+    #[test]
+    fn flags_become_keywords_behind_the_operands() {
+        for (line, expected) in [
+            ("hold --ttl=9 a --key k=1 b 5", "hold a b 5 ttl 9 key k=1"),
+            ("limit --key limit a 5", "limit a 5 key limit"),
+            ("withdraw --force a 5 MEMO --key", "withdraw a 5 force MEMO --key"),
+            ("withdraw a 5 --key --force", "withdraw a 5 key"),
+            ("deposit a --key k", "deposit a"),
+            ("deposit a memo order 17", "deposit a memo order 17"),
+            ("close a memo --key", "close a memo --key"),
+            ("open --limit 5 -- --a", "open --a limit 5"),
+            ("balances --json a b --at 0", "balances a at 0 b"),
+            ("lookup a key --json", "lookup a key --json"),
+            ("close a --json", "close a --json"),
+            ("xread streams journal $ --block=0", "xread block 0 streams journal $"),
+            ("balance --consistency local --reserved 7", "balance 7 --consistency local --reserved"),
+        ] {
+            assert_eq!(without_flags(&split(line).expect(line)).0.join(" "), expected);
+        }
+    }
+}

@@ -1,0 +1,367 @@
+//! `bank run`, and the start of the prompt of `bank client`.
+
+use std::collections::BTreeSet;
+use std::io::{self, IsTerminal, Write};
+use std::path::{Path, PathBuf};
+
+use crossbeam::channel::Receiver;
+
+use crate::cli::demo;
+use crate::cli::output::json::Json;
+use crate::cli::output::tables;
+use crate::cli::prompt::interact;
+use crate::cli::tour::{self, Figures, PageDir};
+use crate::client::config_file::ClusterConfig;
+use crate::config::{Keep, Locks, Settings, Topology};
+use crate::exit::{CommandError, Exit, ResultExt, after_output};
+use crate::operate::configuration::{self, advise_start};
+use crate::operate::inspect;
+use crate::print;
+use crate::print::layout;
+use crate::runner::capacity::shared_timeouts;
+use crate::runner::cluster::{Cluster, DataDir, Fleet, Processes, remove_server_dirs};
+use crate::runner::report::{RowOutcome, RowReport, ServerState, SetReport};
+use crate::runner::tracing;
+use crate::runner::{Factory, Options, Runner};
+use crate::set_file::{self, Commas, Note, Set, SetFile, parse_with, shape};
+use crate::signals;
+use crate::wal::{FileDisk, read_identity};
+
+/// How many transactions are in progress at the same time by default.
+pub const IN_FLIGHT: u32 = 8192;
+
+/// Arguments of `bank run`.
+#[derive(Default)]
+pub struct RunArgs {
+    /// Run the demo if there is none.
+    pub file: Option<PathBuf>,
+    pub commas: Commas,
+    pub topology: Topology,
+    /// Whether no flag chose the clusters, servers or accounts, so that the data directory or the
+    /// file may.
+    pub is_shape_open: bool,
+    pub options: Options,
+    pub keep: Keep,
+    pub locks: Locks,
+    pub data_dir: Option<PathBuf>,
+    pub fresh: bool,
+    /// Use the servers of this configuration instead of starting some.
+    pub config: Option<PathBuf>,
+    pub interactive: bool,
+    pub json: bool,
+    /// The directory for a page that shows how the transactions travelled.
+    pub trace: Option<PathBuf>,
+    /// Keep transfers flowing beside the tour.
+    pub load: bool,
+}
+
+impl RunArgs {
+    /// Arguments of `bank demo`.
+    pub fn demo(interactive: bool, json: bool) -> RunArgs {
+        let options = Options { in_flight: IN_FLIGHT as usize, progress: !json, ..Options::default() };
+        RunArgs { options, interactive, json, ..RunArgs::default() }
+    }
+}
+
+/// Runs a set file.
+pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
+    let Prepared { mut runner, file, figures, _page_dir } = prepare_run(&args, signals::interrupt()?)?;
+    let has_addresses = args.file.is_none() && args.config.is_none() && (args.interactive || args.load);
+    let _load = has_addresses.then(|| demo::open(&mut runner, &file, args.load)).transpose()?;
+    if args.interactive {
+        let result = interact(&mut runner, &file, figures);
+        return conclude(&runner, result);
+    }
+    let result = run_all(&mut runner, &file, figures, args.json);
+    // After a failure, the page shows the sets before it.
+    let written = runner.write_trace().map_err(Ended::Failed).and_then(|page| match page {
+        Some(page) if result.is_ok() && !args.json => Ok(print::line(tour::ending(page, false))?),
+        page => {
+            page.into_iter().for_each(|page| print::note(format_args!("trace: {}", page.display())));
+            Ok(())
+        }
+    });
+    runner.servers.farewell().into_iter().for_each(print::note);
+    conclude(&runner, result.and(written))
+}
+
+/// Runs a prompt for servers that run elsewhere, and leaves them as they are.
+pub fn prompt(path: &Path) -> Result<Exit, CommandError> {
+    let (config, path) = (configuration::load(path)?, path.to_path_buf());
+    let factory: Factory = Box::new(move || reached(Processes::attach(&config.context)?, &path));
+    let mut runner = begin(factory, Options { in_flight: 1, ..Options::default() }, signals::interrupt()?)?;
+    let result = interact(&mut runner, &SetFile::default(), Figures::OfRun);
+    conclude(&runner, result)
+}
+
+/// Creates a runner. Every failure is a usage error, because nothing has run yet.
+fn begin(factory: Factory, options: Options, interrupt: Receiver<()>) -> Result<Runner, CommandError> {
+    Runner::new(factory, options, Some(interrupt)).map_err(CommandError::usage)
+}
+
+fn conclude(runner: &Runner, result: Result<(), Ended>) -> Result<Exit, CommandError> {
+    let written = match result {
+        Ok(()) => Ok(()),
+        Err(Ended::Output(e)) => Err(e),
+        Err(Ended::Failed(e)) if e.exit == Exit::Interrupted => return Ok(e.exit),
+        // Transactions may have run, so this is no usage error, whatever caused it.
+        Err(Ended::Failed(e)) => return Err(CommandError::failure(e)),
+    };
+    Ok(after_output(written, if runner.has_unknown() { Exit::Unknown } else { Exit::Success }))
+}
+
+/// Why a run ended early.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Ended {
+    #[error(transparent)]
+    Failed(#[from] CommandError),
+    #[error(transparent)]
+    Output(#[from] io::Error),
+}
+
+/// A run whose servers are up.
+struct Prepared {
+    runner: Runner,
+    file: SetFile,
+    figures: Figures,
+    _page_dir: Option<PageDir>,
+}
+
+/// Checks all arguments and the set file before anything is started or changed. The tour is
+/// recorded even without `--trace`, and then has a directory of its own.
+fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<Prepared, CommandError> {
+    let name = args.file.as_ref().map_or("demo".into(), |path| path.display().to_string());
+    let config = args.config.as_deref().map(configuration::load).transpose()?;
+    let bytes = args.file.as_deref().map_or(Ok(tour::FILE.into()), set_file::read);
+    let bytes = bytes.or_usage(format_args!("{name}: cannot be read"))?;
+    let is_tour = bytes == tour::FILE.as_bytes();
+    let needs_page_dir = is_tour && args.trace.is_none() && config.is_none();
+    let (topology, reason) = choose_bank(args, &bytes, config.as_ref().map(|c| c.context.topology))?;
+    let file = if is_tour {
+        tour::parse(&name, &topology)
+    } else {
+        parse_with(&name, &bytes, &topology, args.commas)
+    };
+    let file = file.map_err(|e| {
+        let is_too_small = config.is_none() && e.message.starts_with("unknown server");
+        let advice = if is_too_small { "; --clusters and --servers choose another bank" } else { "" };
+        CommandError::usage(format!("{e}{advice}"))
+    })?;
+    file.warnings.iter().for_each(|warning| print::note(format_args!("warning: {name}:{warning}")));
+    reason.iter().for_each(|why| announce_bank(&name, &topology, why));
+    if matches!(&reason, Some(Reason::Guessed(guess)) if guess.expects_reset())
+        && file.sets.len() > 1
+        && !args.options.reset_each_set
+    {
+        print::note(format_args!(
+            "warning: {name}: balances carry over from set to set; files for this bank often expect each set to \
+             start afresh, which --reset-each-set does"
+        ));
+    }
+    warn_of_absent_clusters(&name, &file, &topology);
+    if args.options.reset_each_set && (args.data_dir.is_some() || args.config.is_some()) {
+        let what =
+            "goes with servers in temporary directories only, neither with --data-dir nor with --config";
+        return Err(CommandError::usage(what).about("--reset-each-set"));
+    }
+    if let Some(dir) = &args.trace {
+        if config.is_some() {
+            return Err(CommandError::usage(tracing::ELSEWHERE).about("--trace"));
+        }
+        tracing::create(dir).map_err(|e| e.about("--trace"))?;
+    }
+    if args.fresh
+        && let Some(dir) = &args.data_dir
+    {
+        remove_server_dirs(dir).map_err(|e| e.about("--data-dir"))?;
+    }
+    args.keep.validate().map_err(|e| CommandError::usage(format!("--{}", e.replacen('_', "-", 1))))?;
+    let mut runner = begin(factory(args, config, topology), args.options, interrupt)?;
+    runner.letters = file.letters;
+    warn_of_unknown(&name, &file, &mut runner);
+    let page_dir = needs_page_dir.then(PageDir::create).transpose()?;
+    if let Some(dir) = args.trace.as_deref().or(page_dir.as_ref().map(PageDir::path)) {
+        runner.trace(dir, &name, &file)?;
+    }
+    // The load runs on the usual bank, so its figures say nothing about any other.
+    let is_usual = args.config.is_none()
+        && args.data_dir.is_none()
+        && args.locks == Locks::default()
+        && topology == Topology::default();
+    let figures = if is_tour && is_usual && !args.load { Figures::UnderLoad } else { Figures::OfRun };
+    Ok(Prepared { runner, file, figures, _page_dir: page_dir })
+}
+
+/// Connects to the servers of a configuration, or else starts some in this process.
+fn factory(args: &RunArgs, config: Option<ClusterConfig>, topology: Topology) -> Factory {
+    if let Some((config, path)) = config.zip(args.config.clone()) {
+        return Box::new(move || reached(Processes::connect(&config.context)?, &path));
+    }
+    let (timeouts, data_dir) = (shared_timeouts(&topology), args.data_dir.clone());
+    let settings = Settings { keep: args.keep, locks: args.locks, timeouts, ..Settings::default() };
+    Box::new(move || {
+        let data = data_dir.clone().map_or_else(DataDir::temporary, |dir| Ok(DataDir::Kept(dir)))?;
+        let place = place_of(&data);
+        let cluster = Cluster::start(topology, settings, data)?;
+        print::note(format_args!("data directory: {place}"));
+        Ok(Box::new(cluster))
+    })
+}
+
+/// Why a run has another bank than the usual one, although no flag chose it.
+enum Reason {
+    Stored,
+    Guessed(shape::Guess),
+}
+
+/// Returns the bank of the configuration or of the flags. If they leave it open, it is that of the
+/// data directory or the one that the file suggests, which comes with the reason.
+fn choose_bank(
+    args: &RunArgs,
+    bytes: &[u8],
+    configured: Option<Topology>,
+) -> Result<(Topology, Option<Reason>), CommandError> {
+    let given = configured.unwrap_or(args.topology);
+    given.validate().map_err(CommandError::usage)?;
+    let found = || match args.data_dir.as_deref().filter(|_| !args.fresh).and_then(kept_topology) {
+        Some(kept) => Some((kept, Reason::Stored)),
+        None => {
+            shape::guess(bytes, &given, args.commas).map(|guess| (guess.topology, Reason::Guessed(guess)))
+        }
+    };
+    let is_open = args.is_shape_open && configured.is_none();
+    let Some((found, why)) = is_open.then(found).flatten() else { return Ok((given, None)) };
+    let found = Topology { initial_balance: given.initial_balance, ..found };
+    found.validate().map_err(CommandError::usage)?;
+    Ok((found, (found != given).then_some(why)))
+}
+
+fn announce_bank(name: &str, topology: &Topology, reason: &Reason) {
+    let why = match reason {
+        Reason::Stored => "the data directory holds it",
+        Reason::Guessed(guess) => &guess.evidence,
+    };
+    let Topology { clusters, servers_per_cluster: servers, accounts, .. } = topology;
+    let flags = format!("--clusters {clusters} --servers {servers} --accounts {accounts}");
+    let bank = layout::shape(topology);
+    print::note(format_args!("{name} runs on {bank} with {accounts} accounts, because {why} ({flags})"));
+}
+
+/// The topology of the bank in a data directory, if it holds one.
+fn kept_topology(data: &Path) -> Option<Topology> {
+    let topology = |dir: &PathBuf| Some(read_identity(&FileDisk::look(dir)).ok()?.0.topology);
+    inspect::servers(data).ok()?.iter().find_map(topology)
+}
+
+/// Names clusters that rows need in vain. The file was probably written for another bank.
+fn warn_of_absent_clusters(name: &str, file: &SetFile, topology: &Topology) {
+    let clusters: Vec<String> = file.clusters_never_live(topology).into_iter().map(layout::cluster).collect();
+    let subject = match &clusters[..] {
+        [] => return,
+        [one] => format!("{one} is never live, although rows need it"),
+        [others @ .., last] => {
+            format!("{} and {last} are never live, although rows need them", others.join(", "))
+        }
+    };
+    print::note(format_args!(
+        "warning: {name}: {subject}; these rows abort with no-quorum. If the file is for another bank, \
+         --accounts and --clusters choose it"
+    ));
+}
+
+/// Names accounts that the bank does not have. It may have more than it began with.
+fn warn_of_unknown(name: &str, file: &SetFile, runner: &mut Runner) {
+    let mut unknown = file.unknown_accounts(runner.topology());
+    if unknown.is_empty() {
+        return;
+    }
+    let accounts = runner.servers.count_accounts();
+    unknown.retain(|account| runner.servers.shard_of(*account).is_none());
+    if let Some(first) = unknown.first() {
+        print::note(format_args!(
+            "warning: {name}: names {} accounts beyond 1 to {accounts}, such as {first}; their transactions \
+             abort with unknown-account (see --accounts)",
+            unknown.len(),
+        ));
+    }
+}
+
+/// Refuses a bank if none of its servers answers.
+fn reached(fleet: Processes, config: &Path) -> Result<Box<dyn Fleet>, CommandError> {
+    let mut servers = fleet.context().roster().servers();
+    match servers.all(|server| fleet.state(server) == ServerState::Crashed) {
+        true => Err(CommandError::usage(advise_start(fleet.context(), config))),
+        false => Ok(Box::new(fleet)),
+    }
+}
+
+fn place_of(data: &DataDir) -> String {
+    let path = data.path().display();
+    match data {
+        DataDir::Kept(_) => path.to_string(),
+        DataDir::Temporary(dir) => {
+            let is_tmpfs =
+                rustix::fs::statfs(dir.path()).is_ok_and(|system| system.f_type == libc::TMPFS_MAGIC);
+            let kind = if is_tmpfs { "a tmpfs, so syncs cost nothing" } else { "on disk" };
+            format!("{path} (temporary, {kind}, removed at the end)")
+        }
+    }
+}
+
+fn run_all(runner: &mut Runner, file: &SetFile, figures: Figures, as_json: bool) -> Result<(), Ended> {
+    for (done, set) in file.sets.iter().enumerate() {
+        if !as_json && done > 0 {
+            print::line("")?;
+        }
+        if !as_json && !file.comment(set).is_empty() {
+            print::line(format_args!("{}\n", comment(file, set)))?;
+        }
+        let mut report = runner.run_set_of(file, set)?;
+        if as_json {
+            report.reshard = file.notes(set).any(|note| note == Note::Reshard).then(|| runner.plan(&report));
+            let mut out = print::buffered();
+            print::json_line(&mut out, &Json(&report))?;
+            out.flush()?;
+            continue;
+        }
+        let has_db = file.notes(set).any(|note| note == Note::Db);
+        print::line(after_set(&report, !has_db))?;
+        let is_last = done + 1 == file.sets.len();
+        for note in file.notes(set).filter(|note| !(is_last && *note == Note::Performance)) {
+            print::line(tour::answer(runner, file, note, &report, figures)?)?;
+        }
+    }
+    if !as_json {
+        print::line(tour::last_figures(runner, figures)?)?;
+    }
+    Ok(())
+}
+
+/// The comment above a set, folded.
+pub(super) fn comment(file: &SetFile, set: &Set) -> String {
+    let is_visible = |c: &char| *c == '\n' || !print::is_hidden(*c);
+    layout::fold(&file.comment(set).chars().filter(is_visible).collect::<String>())
+}
+
+/// The output after each set of a run without a prompt.
+fn after_set(report: &SetReport, with_balances: bool) -> String {
+    let mut parts = vec![tables::outcomes(report)];
+    let may_change = |row: &&RowReport| matches!(row.outcome, RowOutcome::Committed | RowOutcome::Unknown);
+    let mut accounts = BTreeSet::new();
+    for transfers in report.results.iter().filter(may_change).filter_map(RowReport::transfers) {
+        accounts.extend(set_file::accounts_of(&transfers));
+    }
+    let mut changed = report.modified.clone();
+    changed.retain(|account, _| accounts.contains(account));
+    if with_balances && !changed.is_empty() {
+        let table =
+            tables::balances(&changed, &report.performance.servers, tables::Rows::Abridged, report.letters);
+        parts.push(format!("\n{}\n{table}", layout::Tone::Title.paint("Changed balances:")));
+    }
+    layout::stack(parts)
+}
+
+/// Whether standard input and standard output are a terminal.
+pub fn at_terminal() -> bool {
+    io::stdin().is_terminal() && print::out_is_terminal()
+}

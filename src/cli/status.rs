@@ -1,0 +1,202 @@
+//! `bank status`: an overview of all servers of a bank.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use crossbeam::channel::Receiver;
+use serde_json::{Value, json};
+
+use crate::admin::command::{AdminCommand, Report};
+use crate::admin::connection::{self, AskError};
+use crate::admin::status::{Role, Status};
+use crate::cli::output::health::Health;
+use crate::config::rules::EXTENDED;
+use crate::exit::{CommandError, Exit, after_output, deliver};
+use crate::net::connections::Context;
+use crate::node::http;
+use crate::operate::configuration::{self, advise_start};
+use crate::print;
+use crate::print::layout::{Entry, Grid, Tone, fold};
+use crate::signals;
+use crate::types::{NodeId, Slot};
+
+/// The status of a server, or the reason why there is none.
+type Said = Result<Status, AskError>;
+
+/// How long a bank may take to settle, for example after it was started.
+const SETTLING: Duration = Duration::from_secs(1);
+/// The time between two looks at a bank that settles.
+const SETTLING_PAUSE: Duration = Duration::from_millis(50);
+/// The time between two overviews of `--watch`.
+const WATCH_PAUSE: Duration = Duration::from_secs(1);
+
+/// What `bank status` prints.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Form {
+    Text,
+    Json,
+    /// Text again and again, until Ctrl-C.
+    Watch,
+}
+
+/// Asks all servers and prints their answers. Exit code 1 unless the bank is well.
+pub fn status(path: &Path, form: Form) -> Result<Exit, CommandError> {
+    let context = &configuration::load(path)?.context;
+    if form == Form::Watch {
+        return Ok(watch(context, path, &signals::interrupt()?));
+    }
+    let (said, health) = settled(|| look(context));
+    let text = match form {
+        Form::Json => format!("{:#}", to_json(&said, &health, context)),
+        _ => to_text(&said, &health, context, path),
+    };
+    Ok(deliver(text, exit(&health)))
+}
+
+fn exit(health: &Health) -> Exit {
+    if health.is_well() { Exit::Success } else { Exit::Failure }
+}
+
+/// Prints an overview every second. The exit code is that of the last one.
+fn watch(context: &Context, path: &Path, interrupt: &Receiver<()>) -> Exit {
+    loop {
+        let (said, health) = look(context);
+        // Clears the terminal, so that the new overview replaces the old one.
+        let clear = if print::out_is_terminal() { print::CLEAR } else { "" };
+        let written = print::line(format_args!("{clear}{}", to_text(&said, &health, context, path)));
+        if written.is_err() || interrupt.recv_timeout(WATCH_PAUSE).is_ok() {
+            return after_output(written, exit(&health));
+        }
+    }
+}
+
+/// Looks at a bank, and again for a moment while its servers answer but have no leader yet.
+pub(crate) fn settled<T>(mut look: impl FnMut() -> (T, Health)) -> (T, Health) {
+    let begun = Instant::now();
+    loop {
+        let (seen, health) = look();
+        if !health.is_settling() || begun.elapsed() > SETTLING {
+            return (seen, health);
+        }
+        let _ = crossbeam::channel::after(SETTLING_PAUSE).recv();
+    }
+}
+
+/// Asks all servers, and judges their answers.
+pub(crate) fn look(context: &Context) -> (BTreeMap<NodeId, Said>, Health) {
+    let said = ask_all(context);
+    let answers = said.iter().filter_map(|(server, said)| Some((*server, said.as_ref().ok()?)));
+    let health = Health::new(context.topology, &answers.collect());
+    (said, health)
+}
+
+/// Adds the number of accounts, which servers tell only if they are asked for it.
+fn with_accounts(context: &Context, status: Status) -> Status {
+    let question = AdminCommand::Accounts { at_least: 0 };
+    let accounts =
+        match (status.level >= EXTENDED).then(|| connection::ask(context, status.server, &question)) {
+            Some(Ok(Report::Accounts(accounts))) => accounts,
+            _ => context.topology.accounts,
+        };
+    Status { accounts, ..status }
+}
+
+/// Asks all servers at the same time, because it takes a while to find that one is down.
+pub(crate) fn ask_all(context: &Context) -> BTreeMap<NodeId, Said> {
+    std::thread::scope(|scope| {
+        let ask = |server| match connection::ask(context, server, &AdminCommand::Status) {
+            Ok(Report::Status(status)) => Ok(with_accounts(context, *status)),
+            Ok(_) => Err(AskError::Refused(format!("{server} answered another question"))),
+            Err(e) => Err(e),
+        };
+        let asked: Vec<_> =
+            context.roster().servers().map(|server| (server, scope.spawn(move || ask(server)))).collect();
+        let gone = |_| Err(AskError::Unreachable("the request panicked".into()));
+        asked.into_iter().map(|(server, asked)| (server, asked.join().unwrap_or_else(gone))).collect()
+    })
+}
+
+/// The verdict, how each cluster is, and how each server is.
+fn to_text(said: &BTreeMap<NodeId, Said>, health: &Health, context: &Context, path: &Path) -> String {
+    if said.values().all(|said| matches!(said, Err(AskError::Unreachable(_)))) {
+        return Tone::Bad.paint(fold(&advise_start(context, path)));
+    }
+    let servers = to_table(said, |server| context.roster().shard_of(server).0);
+    let parts = [fold(&health.verdict()), health.table()].into_iter().chain(health.ledger_table());
+    parts.chain([servers]).collect::<Vec<_>>().join("\n")
+}
+
+fn to_json(said: &BTreeMap<NodeId, Said>, health: &Health, context: &Context) -> Value {
+    let shard = |server| context.roster().shard_of(server);
+    let one = |(server, said): (&NodeId, &Said)| match said {
+        Ok(status) => {
+            let findings = health.findings().filter(|(reporter, _)| reporter == server);
+            let mut described = http::describe(status, shard(*server), status.uptime);
+            described["findings"] = findings.map(|(_, finding)| http::describe_finding(finding)).collect();
+            described
+        }
+        Err(e) => {
+            json!({"server": server.to_string(), "shard": shard(*server).to_string(), "error": e.to_string()})
+        }
+    };
+    Value::Array(said.iter().map(one).collect())
+}
+
+fn to_table(said: &BTreeMap<NodeId, Said>, cluster: impl Fn(NodeId) -> u16) -> String {
+    let mut newest: BTreeMap<u16, Slot> = BTreeMap::new();
+    for (server, status) in said.iter().filter_map(|(server, said)| Some((*server, said.as_ref().ok()?))) {
+        let known = newest.entry(cluster(server)).or_default();
+        *known = status.decided.max(*known);
+    }
+    let header = ["server", "role", "leader", "ballot", "lag", "in doubt", "log", "up"];
+    let mut states = Grid::new(header).right(4..8);
+    let mut logs = Grid::new(["server", "decided", "applied", "digest"]).right(1..3);
+    let mut notes = Vec::new();
+    for (server, said) in said {
+        match said {
+            Ok(status) => {
+                let lag = newest[&cluster(*server)].0 - status.applied.0;
+                let tone = match status.role {
+                    _ if status.failed || status.stopped.is_some() => Tone::Down,
+                    Role::Leader => Tone::Leader,
+                    _ => Tone::Plain,
+                };
+                states.add(state_of(*server, status, lag).map(|text| Entry::new(text, tone)));
+                let digest = format!("{:016x}", status.digest);
+                logs.add([Entry::from(server), status.decided.into(), status.applied.into(), digest.into()]);
+                notes.extend(status.stopped.iter().map(|why| format!("{server} has stopped: {why}")));
+                notes.extend(status.metrics.damage.iter().map(|what| format!("{server}: {what}")));
+            }
+            Err(e) => {
+                let why = if matches!(e, AskError::Refused(_)) { "refuses" } else { "away" };
+                states.add([Entry::new(server, Tone::Down), Entry::new(why, Tone::Down)]);
+                notes.push(e.to_string());
+            }
+        }
+    }
+    [vec![states.to_string(), logs.to_string()], notes].concat().join("\n")
+}
+
+fn state_of(server: NodeId, status: &Status, lag: u64) -> [String; 8] {
+    let role = match (status.stopped.is_some(), status.failed, status.repairing) {
+        (true, ..) => "stopped".into(),
+        (_, true, _) => "disconnected".into(),
+        (_, _, true) => format!("{}, repairing", status.role),
+        _ => status.role.to_string(),
+    };
+    let log = match status.room {
+        Some(room) => format!("full, {room} B left"),
+        None => format!("{} MiB", status.log_bytes >> 20),
+    };
+    [
+        server.to_string(),
+        role,
+        status.leader.map_or_else(|| "-".into(), |leader| leader.to_string()),
+        status.ballot.to_string(),
+        lag.to_string(),
+        status.in_doubt.to_string(),
+        log,
+        format!("{} s", status.uptime.as_secs()),
+    ]
+}

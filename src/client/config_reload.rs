@@ -1,0 +1,148 @@
+//! A configuration file that is read again while a program runs.
+//!
+//! Only the addresses of other servers take effect at once. A file that cannot be read, is invalid
+//! or describes another bank changes nothing.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crossbeam::channel::{RecvTimeoutError, Sender, bounded};
+
+use crate::admin::findings::{Finding, Kind};
+use crate::client::config_file::{self, ClusterConfig};
+use crate::net::connections::{Context, Endpoints};
+use crate::node::config_changes::ConfigNews;
+use crate::security::reloaded::{Reloaded, TRUSTED};
+use crate::types::NodeId;
+
+/// A configuration file, and its last valid contents.
+pub(crate) struct FollowedConfig {
+    /// Absolute, because a program may change its working directory.
+    path: PathBuf,
+    contents: Reloaded<ClusterConfig>,
+}
+
+/// A handle to the thread that watches the file of a server. The thread ends when the handle is
+/// dropped. Nobody waits for that, because a file system may hang.
+pub(crate) struct Watcher {
+    _alive: Sender<()>,
+}
+
+impl FollowedConfig {
+    /// Reads the configuration. Also returns its file, unless that is a pipe or the like, which
+    /// cannot be read again.
+    pub(crate) fn open(path: &Path) -> Result<(ClusterConfig, Option<FollowedConfig>), String> {
+        let Some(whole) = std::path::absolute(path).ok().filter(|whole| whole.is_file()) else {
+            return Ok((config_file::load(path)?, None));
+        };
+        let contents = Reloaded::new(vec![whole.clone()]);
+        let config = ClusterConfig::clone(&*contents.get(|_| config_file::load(path))?);
+        Ok((config, Some(FollowedConfig { path: whole, contents })))
+    }
+
+    /// The last valid contents. This looks at the file at most once a second.
+    fn present(&self) -> Arc<ClusterConfig> {
+        let read = |earlier: Option<&ClusterConfig>| {
+            let config = config_file::load(&self.path)?;
+            match earlier.and_then(|earlier| other_bank(&earlier.context, &config.context)) {
+                Some(key) => {
+                    Err(format!("{}: describes another bank, its {key} differs", self.path.display()))
+                }
+                None => Ok(config),
+            }
+        };
+        self.contents.get(read).expect("the file was valid when it was opened")
+    }
+
+    /// The present addresses for a program that uses `context`.
+    pub(crate) fn addresses(&self, context: &Context) -> BTreeMap<NodeId, Endpoints> {
+        moved(context, &self.present().context)
+    }
+
+    /// The meaning of the file for the server `me`, which runs with `started`.
+    fn news(&self, me: NodeId, started: &ClusterConfig) -> ConfigNews {
+        let present = self.present();
+        let mut addresses = moved(&started.context, &present.context);
+        addresses.insert(me, started.context.addresses[&me].clone());
+        let (refusal, failed_reloads) = self.contents.refusal();
+        let mut findings: Vec<Finding> = refusal.into_iter().map(Finding::file_refused).collect();
+        let waiting = needs_restart(me, started, &present);
+        if !waiting.is_empty() {
+            let text = format!("the configuration has changed in {}; restart the server", waiting.join(", "));
+            findings.push(Finding::new(Kind::RestartNeeded, text));
+        }
+        ConfigNews { addresses, findings, failed_reloads }
+    }
+
+    /// Starts a thread that looks at the file every second, so that the event loop of the server
+    /// `me` does not have to. It calls `tell` whenever there are news.
+    pub(crate) fn watch(
+        self,
+        me: NodeId,
+        started: ClusterConfig,
+        tell: impl Fn(Arc<ConfigNews>) + Send + 'static,
+    ) -> io::Result<Watcher> {
+        let (_alive, dropped) = bounded(0);
+        let run = move || {
+            let addresses = started.context.addresses.clone();
+            let mut told = Arc::new(ConfigNews { addresses, findings: Vec::new(), failed_reloads: 0 });
+            while dropped.recv_timeout(TRUSTED) == Err(RecvTimeoutError::Timeout) {
+                let news = self.news(me, &started);
+                if news != *told {
+                    log_changes(me, &told, &news);
+                    told = Arc::new(news);
+                    tell(told.clone());
+                }
+            }
+        };
+        std::thread::Builder::new().name(format!("{me} config")).spawn(run)?;
+        Ok(Watcher { _alive })
+    }
+}
+
+/// The first key that shows that two configurations do not describe the same bank.
+fn other_bank(one: &Context, other: &Context) -> Option<&'static str> {
+    let (ours, theirs) = (one.topology, other.topology);
+    let keys = [
+        ("cluster_id", one.cluster_id != other.cluster_id),
+        ("clusters", ours.clusters != theirs.clusters),
+        ("servers_per_cluster", ours.servers_per_cluster != theirs.servers_per_cluster),
+        ("accounts", ours.accounts != theirs.accounts),
+        ("initial_balance", ours.initial_balance != theirs.initial_balance),
+    ];
+    keys.into_iter().find_map(|(key, differs)| differs.then_some(key))
+}
+
+/// The addresses of `present`, with the protection of those in `used`.
+fn moved(used: &Context, present: &Context) -> BTreeMap<NodeId, Endpoints> {
+    used.addresses.iter().map(|(server, at)| (*server, at.moved_to(&present.addresses[server]))).collect()
+}
+
+/// The parts of `present` that the server `me` does not follow until it restarts.
+fn needs_restart(me: NodeId, started: &ClusterConfig, present: &ClusterConfig) -> Vec<&'static str> {
+    let (old, new) = (started.settings, present.settings);
+    let [old_tls, new_tls] = [started, present].map(|config| config.context.security());
+    let [old_dir, new_dir] = [old_tls, new_tls].map(|tls| std::path::absolute(tls?.dir()).ok());
+    let parts = [
+        ("this server's own address", started.context.addresses[&me] != present.context.addresses[&me]),
+        ("allow_admin", started.allow_admin != present.allow_admin),
+        ("locks", old.locks != new.locks),
+        ("tls", old_tls.map(|tls| tls.is_required()) != new_tls.map(|tls| tls.is_required())),
+        ("certificates", old_dir.zip(new_dir).is_some_and(|(old, new)| old != new)),
+        ("[timeouts]", old.timeouts != new.timeouts),
+        ("[keep]", old.keep != new.keep),
+        ("[limits]", old.connections != new.connections),
+        ("[clients]", old.require_id != new.require_id),
+    ];
+    parts.into_iter().filter_map(|(part, differs)| differs.then_some(part)).collect()
+}
+
+fn log_changes(me: NodeId, before: &ConfigNews, news: &ConfigNews) {
+    for (server, at) in news.addresses.iter().filter(|(server, at)| before.addresses[server] != **at) {
+        log::info!("{me} looks for {server} at {} (peers) and {} (clients) from now on", at.peer, at.client);
+    }
+    let is_new = |finding: &&Finding| finding.is(Kind::RestartNeeded) && !before.findings.contains(finding);
+    news.findings.iter().filter(is_new).for_each(|finding| log::warn!("{me}: {}", finding.text));
+}

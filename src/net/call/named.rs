@@ -1,0 +1,138 @@
+//! The short form of the most frequent calls, transactions of named accounts, and of their usual
+//! answers.
+//!
+//! ```text
+//! calls    for each: tag u64, then the request as an entry of the log
+//! stamps   for each: tag u64, nanoseconds u64, shard u16
+//! ```
+//!
+//! A frame has many of them. With a frame and a derived decoder for each, sending a transfer would
+//! cost more than applying it.
+
+use std::sync::Arc;
+
+use zerocopy::little_endian::U64;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::bank::command::{LedgerEntry, StampRecord, entry_bytes, put_entry};
+use crate::ledger::{Request, Stamp};
+
+/// A frame takes no further call or stamp that would make it larger than this.
+const FRAME_BYTES: usize = 32 * 1024;
+
+/// The most stamps in a frame.
+pub(crate) const MAX_STAMPS: usize = FRAME_BYTES / size_of::<Stamped>();
+
+/// The tag of a call, and its request, which has yet to pass [`Request::check`].
+pub(crate) type NamedCall = (u64, Arc<Request>);
+
+/// Appends a call to a payload that begins at `start`. Returns `false` if it needs another frame.
+#[inline]
+pub(crate) fn put_call(out: &mut Vec<u8>, start: usize, tag: u64, request: &Request) -> bool {
+    let fits = out.len() == start || out.len() - start + entry_bytes(request, "") <= FRAME_BYTES;
+    if fits {
+        out.extend_from_slice(&tag.to_le_bytes());
+        put_entry(out, request, "", |_| true);
+    }
+    fits
+}
+
+pub(crate) fn decode_calls(mut payload: &[u8]) -> Option<Vec<NamedCall>> {
+    let mut calls = Vec::new();
+    while !payload.is_empty() {
+        let (tag, rest) = payload.split_first_chunk()?;
+        let entry = LedgerEntry::decode(rest)?;
+        calls.push((u64::from_le_bytes(*tag), Arc::new(entry.read_request()?)));
+        payload = &rest[entry.bytes.len()..];
+    }
+    Some(calls)
+}
+
+/// The answer to a call that has taken effect.
+#[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+pub(crate) struct Stamped {
+    tag: U64,
+    stamp: StampRecord,
+}
+
+impl Stamped {
+    pub(crate) fn new(tag: u64, stamp: Stamp) -> Stamped {
+        Stamped { tag: U64::new(tag), stamp: stamp.into() }
+    }
+
+    pub(crate) fn get(&self) -> (u64, Stamp) {
+        (self.tag.get(), self.stamp.get())
+    }
+}
+
+pub(crate) fn decode_stamps(payload: &[u8]) -> Option<Vec<Stamped>> {
+    <[Stamped]>::ref_from_bytes(payload).ok().map(Vec::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::ledger::{Account, Amount, Date, Direction, Limit};
+
+    fn requests() -> Vec<Request> {
+        let [a, b] = ["a/EUR", "Zoë/EUR"].map(|name| name.parse::<Account>().expect("a name"));
+        let date = Date::new(2026, 11, 30).expect("a day");
+        vec![
+            Request::open(&a, Limit::NONE).memo("first"),
+            Request::transfer("k", &a, &b, Amount::MAX).date(date).force(),
+            Request::deposit("k", &b, Amount(128)),
+            Request::withdraw("k", &b, Amount(1)),
+            Request::transact("k", &b, []).and_transfer(&a, &b, Amount(1)).and_transfer(&b, &a, Amount(2)),
+            Request::hold("k", &a, &b, Amount(5), Duration::from_secs(60)),
+            Request::post("k", &a, &b, Amount(5)),
+            Request::freeze(&a, Direction::In),
+            Request::void("k", &a),
+        ]
+    }
+
+    #[test]
+    fn every_kind_of_request_comes_back() {
+        let (calls, mut bytes): (Vec<NamedCall>, _) =
+            ((7..).zip(requests().into_iter().map(Arc::new)).collect(), vec![0]);
+        assert!(calls.iter().all(|(tag, request)| put_call(&mut bytes, 1, *tag, request)));
+        assert_eq!(decode_calls(&bytes[1..]), Some(calls));
+    }
+
+    /// A program that is not the library could send anything.
+    #[test]
+    fn a_damaged_call_is_refused_or_is_another_call() {
+        for request in requests() {
+            let mut bytes = Vec::new();
+            put_call(&mut bytes, 0, 7, &request);
+            assert!((1..bytes.len()).all(|end| decode_calls(&bytes[..end]).is_none()), "{request}");
+            for bit in 0..8 * bytes.len() {
+                let mut wrong = bytes.clone();
+                wrong[bit / 8] ^= 1 << (bit % 8);
+                // Whatever a gateway lets pass, the leader has to accept as well.
+                for (_, other) in
+                    decode_calls(&wrong).into_iter().flatten().filter(|(_, other)| other.check().is_ok())
+                {
+                    let mut entry = Vec::new();
+                    put_entry(&mut entry, &other, "", |_| true);
+                    assert!(LedgerEntry::decode(&entry).is_some_and(|entry| entry.is_valid()), "{other}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_single_call_may_exceed_the_size_of_a_frame() {
+        let small = &requests()[0];
+        let [from, to] =
+            ["a", "b"].map(|letter| format!("{}/E", letter.repeat(90)).parse::<Account>().expect("a name"));
+        let large = (0..999).fold(Request::transfer("k", &from, &to, Amount(1)), |all, _| {
+            all.and_transfer(&from, &to, Amount(1))
+        });
+        let (mut first, mut second) = (Vec::new(), Vec::new());
+        assert!(put_call(&mut first, 0, 1, small) && !put_call(&mut first, 0, 2, &large));
+        assert!(put_call(&mut second, 0, 2, &large) && !put_call(&mut second, 0, 3, small));
+    }
+}

@@ -1,0 +1,111 @@
+//! The thread of a client, and the part of its event loop that all clients share.
+
+use std::io;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use crossbeam::channel::{Receiver, Sender, unbounded};
+use mio::{Events, Poll, Token, Waker};
+
+use crate::clock::Clock;
+use crate::net::connections::{Conns, Context, Item};
+use crate::types::Time;
+
+const WAKER: Token = Token(0);
+const FIRST_CONN: usize = 1;
+
+/// Waits for the connections of a client, and for the commands to its thread.
+pub(crate) struct Poller {
+    poll: Poll,
+    events: Events,
+    waker: Arc<Waker>,
+    clock: Clock,
+    /// Connections that broke at the end of the last turn. They cause no event.
+    broken: Vec<Item>,
+    /// The number of messages that the last turn received, which predicts that of the next one.
+    last_received: usize,
+}
+
+impl Poller {
+    pub(crate) fn new(context: Context) -> io::Result<(Poller, Conns)> {
+        let poll = Poll::new()?;
+        let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
+        let conns = Conns::new(context, poll.registry().try_clone()?, waker.clone(), FIRST_CONN);
+        let events = Events::with_capacity(256);
+        Ok((
+            Poller { poll, events, waker, clock: Clock::start(), broken: Vec::new(), last_received: 0 },
+            conns,
+        ))
+    }
+
+    pub(crate) fn now(&self) -> Time {
+        self.clock.now()
+    }
+
+    /// Begins a turn: waits for an event or the time-out, and returns the time and what has
+    /// arrived. Returns `None` if the loop cannot go on.
+    pub(crate) fn receive(&mut self, conns: &mut Conns, timeout: Duration) -> Option<(Time, Vec<Item>)> {
+        let mut received = std::mem::take(&mut self.broken);
+        let timeout = if received.is_empty() && !conns.has_more() { timeout } else { Duration::ZERO };
+        if let Err(e) = self.poll.poll(&mut self.events, Some(timeout))
+            && e.kind() != io::ErrorKind::Interrupted
+        {
+            log::error!("a client of the bank cannot poll: {e}");
+            return None;
+        }
+        let now = self.now();
+        self.events.iter().filter(|event| event.token() != WAKER).for_each(|event| conns.wake(event));
+        conns.dial_resolved(now);
+        received.reserve(self.last_received);
+        conns.receive(now, &mut received);
+        self.last_received = received.len();
+        Some((now, received))
+    }
+
+    /// Ends a turn: writes what is queued.
+    pub(crate) fn flush(&mut self, conns: &mut Conns) {
+        conns.flush(&mut self.broken);
+    }
+}
+
+/// A thread that takes commands of the type `C`. Dropping the handle closes their channel, and
+/// waits for the thread to end.
+pub(crate) struct ClientThread<C> {
+    commands: Sender<C>,
+    waker: Arc<Waker>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl<C: Send + 'static> ClientThread<C> {
+    pub(crate) fn spawn(
+        name: &str,
+        context: Context,
+        run: impl FnOnce(Poller, Conns, Receiver<C>) + Send + 'static,
+    ) -> io::Result<ClientThread<C>> {
+        let (poller, conns) = Poller::new(context)?;
+        let waker = poller.waker.clone();
+        let (commands, received) = unbounded();
+        let thread = std::thread::Builder::new().name(name.into()).spawn(|| run(poller, conns, received))?;
+        Ok(ClientThread { commands, waker, thread: Some(thread) })
+    }
+
+    pub(crate) fn send(&self, command: C) {
+        // This fails only if the thread has ended, which closes the channels that it answers on.
+        let _ = self.commands.send(command);
+        let _ = self.waker.wake();
+    }
+
+    /// Whether the thread has ended by itself.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.thread.as_ref().is_none_or(JoinHandle::is_finished)
+    }
+}
+
+impl<C> Drop for ClientThread<C> {
+    fn drop(&mut self) {
+        self.commands = unbounded().0;
+        let _ = self.waker.wake();
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}

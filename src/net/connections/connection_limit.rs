@@ -1,0 +1,105 @@
+//! Limits the number of connections to what the process can afford. Each takes a file descriptor,
+//! and a server without free descriptors can neither write its log nor connect to its peers.
+
+use std::io::{Read, Write};
+use std::net::Shutdown;
+use std::time::Duration;
+
+use mio::net::TcpStream;
+
+use crate::net::connections::{Audience, Conn, Conns, Item, Role};
+use crate::types::NodeId;
+
+/// Connections at a listener for peers only. A cluster has at most eight other servers.
+const PEERS: usize = 32;
+
+/// The reply to a refused connection. Clients that speak RESP show it; others see a closed
+/// connection.
+const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
+
+pub(super) struct ConnectionLimit {
+    /// Accepted connections, at most, not counting peers and witnesses.
+    most: usize,
+    /// Connections refused, and idle connections closed, since the last report.
+    refused: u64,
+    closed: u64,
+}
+
+impl Default for ConnectionLimit {
+    fn default() -> ConnectionLimit {
+        ConnectionLimit { most: usize::MAX, refused: 0, closed: 0 }
+    }
+}
+
+impl Conns {
+    /// Sets the maximum of accepted connections that do not belong to servers of the cluster.
+    pub(crate) fn limit_connections(&mut self, connections: usize) {
+        self.limit.most = connections;
+    }
+
+    /// Exempts the connection on which a server of another cluster testifies. Each server has at
+    /// most one such connection.
+    pub(crate) fn exempt_witness(&mut self, token: usize, server: NodeId) {
+        if self.conns.get(&token).is_some_and(|conn| conn.witness != Some(server)) {
+            for (other, conn) in &mut self.conns {
+                conn.witness =
+                    if *other == token { Some(server) } else { conn.witness.filter(|s| *s != server) };
+            }
+        }
+    }
+
+    /// Whether one more connection for `audience` fits. At the limit, this closes the connection
+    /// that has been idle for longest, except for operators and for clients that wait for a reply.
+    pub(super) fn has_room(&mut self, audience: Audience, received: &mut Vec<Item>) -> bool {
+        let most = if audience == Audience::Peers { PEERS } else { self.limit.most };
+        let counts = |conn: &Conn| match conn.role {
+            Role::Dialled(_) => false,
+            Role::Client if conn.witness.is_some() => false,
+            Role::Peer(_) => audience == Audience::Peers && conn.audience == audience,
+            _ => (conn.audience == Audience::Peers) == (audience == Audience::Peers),
+        };
+        let draining = self.draining.len();
+        if self.conns.len() + draining < most
+            || self.conns.values().filter(|conn| counts(conn)).count() + draining < most
+        {
+            return true;
+        }
+        // After this time, a client repeats an unanswered request.
+        let patience: Duration = 2 * self.context.timeouts.unreachable();
+        let is_idle = |conn: &Conn| match conn.role {
+            Role::Stranger => true,
+            Role::Resp => conn.unanswered == 0 && !conn.connection.wants_write(),
+            Role::Client | Role::Caller => self.now.since(conn.active) > patience,
+            Role::Peer(_) | Role::Admin | Role::Dialled(_) => false,
+        };
+        let idle = self.conns.iter().filter(|(_, conn)| counts(conn) && is_idle(conn));
+        let longest = idle.min_by_key(|(token, conn)| (conn.active, **token)).map(|(token, _)| *token);
+        let Some(token) = longest else { return false };
+        self.limit.closed += 1;
+        self.close(token, "it was idle for longest, and the limit of connections is reached", received);
+        true
+    }
+
+    /// Refuses a connection, and tells the client why.
+    pub(super) fn refuse(&mut self, mut stream: TcpStream) {
+        self.limit.refused += 1;
+        // The buffer of a new socket has room for these few bytes. Reading what has arrived
+        // prevents a reset, which would discard the reply.
+        let _ = stream.write(FULL);
+        let _ = stream.shutdown(Shutdown::Write);
+        let _ = stream.read(&mut [0; 4096]);
+    }
+
+    /// Logs how many connections were refused or closed since the last report.
+    pub(super) fn report_limit(&mut self) {
+        let (refused, closed) =
+            (std::mem::take(&mut self.limit.refused), std::mem::take(&mut self.limit.closed));
+        if refused + closed > 0 {
+            log::warn!(
+                "there are {} connections, as many as there may be: {closed} idle ones were closed for newcomers, and \
+                 {refused} newcomers turned away",
+                self.limit.most
+            );
+        }
+    }
+}

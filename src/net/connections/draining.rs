@@ -1,0 +1,74 @@
+//! Closes connections without losing queued data: sends the data, then the end of the stream.
+//!
+//! If a connection lost its last replies, a client could believe that a committed transfer had
+//! failed. So a connection is closed only once its buffer is empty. After that, incoming data is
+//! read and discarded for a moment, because the system resets a connection that is closed with
+//! unread data, and a reset discards data that is still under way.
+
+use std::io;
+use std::time::Duration;
+
+use crate::net::Connection;
+use crate::net::connections::{Conns, Item};
+use crate::types::Time;
+
+/// How long sending the queued data may take; then, how long and how much incoming data is
+/// discarded.
+const PATIENCE: Duration = Duration::from_secs(5);
+const LINGER: Duration = Duration::from_secs(1);
+const LINGER_BYTES: usize = 1 << 20;
+
+pub(super) struct Draining {
+    connection: Connection,
+    until: Time,
+    /// Bytes discarded since all queued data was sent.
+    behind: Option<usize>,
+}
+
+impl Conns {
+    /// Closes a connection once its queued data is sent. The owner sees it as closed at once.
+    pub(crate) fn drain(&mut self, token: usize, why: &str, received: &mut Vec<Item>) {
+        let Some(conn) = self.forget(token, why, received) else { return };
+        let until = self.now + PATIENCE;
+        self.draining.insert(token, Draining { connection: conn.connection, until, behind: None });
+        self.step_draining(token);
+    }
+
+    /// Continues as far as the socket allows.
+    pub(super) fn step_draining(&mut self, token: usize) {
+        let Some(draining) = self.draining.get_mut(&token) else { return };
+        let (before, now) = (draining.connection.bytes_out(), self.now);
+        let open = draining.step(now);
+        self.bytes_closed.1 += draining.connection.bytes_out() - before;
+        if !open.unwrap_or(false) {
+            self.draining.remove(&token);
+        }
+    }
+
+    /// Whether all closed connections have sent their queued data.
+    pub(crate) fn has_drained(&self) -> bool {
+        self.draining.is_empty()
+    }
+
+    pub(super) fn expire_draining(&mut self, now: Time) {
+        self.draining.retain(|_, draining| now < draining.until);
+    }
+}
+
+impl Draining {
+    /// Returns whether there is more to do.
+    fn step(&mut self, now: Time) -> io::Result<bool> {
+        if !self.connection.flush()? {
+            return Ok(true);
+        }
+        let behind = match &mut self.behind {
+            Some(behind) => behind,
+            None => {
+                self.connection.end()?;
+                self.until = now + LINGER;
+                self.behind.insert(0)
+            }
+        };
+        self.connection.discard(behind, LINGER_BYTES)
+    }
+}

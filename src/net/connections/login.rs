@@ -1,0 +1,259 @@
+//! Identifies the other end of a connection, and decides what it may do.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use thiserror::Error;
+
+use crate::net::connections::{Conn, Conns};
+use crate::security::certificate::{Certificate, Subject};
+use crate::security::rights::{self, Lack};
+use crate::security::users::{User, UserRole, Users};
+use crate::security::{Security, SecurityError};
+use crate::two_phase::Op;
+use crate::types::NodeId;
+
+/// Why a connection is refused, or ends.
+#[derive(Debug, Error)]
+pub(crate) enum LoginError {
+    #[error("this bank takes encrypted connections only: connect with TLS (tls in cluster.toml)")]
+    Unencrypted,
+    #[error("its certificate names {0}, who is no user of this bank")]
+    NoUser(Arc<str>),
+    #[error(
+        "its certificate belongs to an earlier user named {0}; `bank cert renew {0}` makes one for the present user"
+    )]
+    EarlierUser(Arc<str>),
+    #[error("its certificate is revoked; `bank cert renew {0}` makes a new one")]
+    Revoked(Subject),
+    #[error("the rights of its user have changed; connect again")]
+    Outdated,
+    #[error("the connection is closed")]
+    Closed,
+    #[error(transparent)]
+    Users(#[from] Box<SecurityError>),
+}
+
+/// The identity that the other end of a connection has proved.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) enum Login {
+    /// This server asks nobody for a login.
+    #[default]
+    Open,
+    /// The other end has to log in first.
+    Missing,
+    Server(NodeId),
+    User(Arc<str>, Arc<User>),
+}
+
+/// A client that sends a request.
+pub(crate) struct Visitor {
+    pub token: usize,
+    pub remote: Option<SocketAddr>,
+    pub login: Result<Login, LoginError>,
+}
+
+/// Why a login does not allow an operation.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub(crate) enum Denied {
+    #[error("a login is needed")]
+    NotLoggedIn,
+    #[error("the role of {0} does not allow this")]
+    Role(Arc<str>),
+    #[error("{0} {1}")]
+    Right(Arc<str>, Lack),
+}
+
+impl Login {
+    /// Judges the other end by its certificate, if it has shown one.
+    ///
+    /// # Errors
+    ///
+    /// The connection has to be encrypted and is not, or the certificate is of no present user.
+    pub(crate) fn of(
+        security: Option<&Security>,
+        is_encrypted: bool,
+        certificate: Option<&Certificate>,
+    ) -> Result<Login, LoginError> {
+        let Some(security) = security else { return Ok(Login::Open) };
+        match certificate.map(|shown| (&shown.subject, shown)) {
+            Some((Subject::Server(server), shown)) => {
+                security.users().map_or(Ok(()), |users| check_revoked(shown, &users))?;
+                Ok(Login::Server(*server))
+            }
+            _ if !security.is_required() => Ok(Login::Open),
+            _ if !is_encrypted => Err(LoginError::Unencrypted),
+            Some((Subject::User(name), shown)) => {
+                let users = security.users().map_err(Box::new)?;
+                Login::of_user(name, shown, &users).inspect_err(|_| security.count_failed_login())
+            }
+            None => Ok(Login::Missing),
+        }
+    }
+
+    /// Judges the certificate of the user with this name.
+    ///
+    /// # Errors
+    ///
+    /// The certificate is revoked, or of no present user.
+    pub(crate) fn of_user(name: &str, shown: &Certificate, users: &Users) -> Result<Login, LoginError> {
+        check_revoked(shown, users)?;
+        match users.by_name.get(name) {
+            Some(user) if user.generation == shown.generation => {
+                Ok(Login::User(name.into(), user.clone().into()))
+            }
+            Some(_) => Err(LoginError::EarlierUser(name.into())),
+            None => Err(LoginError::NoUser(name.into())),
+        }
+    }
+
+    /// Whether the other end may speak for this server.
+    pub(crate) fn may_speak_for(&self, server: NodeId) -> bool {
+        *self == Login::Open || *self == Login::Server(server)
+    }
+
+    /// Whether the other end may send admin commands to servers, and write to their logs.
+    pub(crate) fn is_operator(&self) -> bool {
+        match self {
+            Login::Open | Login::Server(_) => true,
+            Login::Missing => false,
+            Login::User(_, user) => user.role == UserRole::Operator,
+        }
+    }
+
+    /// Checks whether the other end may submit this operation.
+    ///
+    /// # Errors
+    ///
+    /// The first reason against it.
+    pub(crate) fn check(&self, op: &Op) -> Result<(), Denied> {
+        self.check_with(|user| rights::check(user, op))
+    }
+
+    /// Checks whether the other end may see numbered accounts, where no operation is submitted.
+    ///
+    /// # Errors
+    ///
+    /// It has not logged in, or is bound to names only.
+    pub(crate) fn check_numbered(&self) -> Result<(), Denied> {
+        self.check_with(rights::check_numbered)
+    }
+
+    fn check_with(&self, check: impl FnOnce(&User) -> Result<(), Lack>) -> Result<(), Denied> {
+        match self {
+            Login::Open | Login::Server(_) => Ok(()),
+            Login::Missing => Err(Denied::NotLoggedIn),
+            Login::User(name, user) => check(user).map_err(|lack| match lack {
+                Lack::Role => Denied::Role(name.clone()),
+                lack => Denied::Right(name.clone(), lack),
+            }),
+        }
+    }
+
+    /// Names the user in a transaction of named accounts, which records who made it.
+    pub(crate) fn sign(&self, op: &mut Op) {
+        if let (Login::User(name, _), Op::Ledger { user, .. }) = (self, op) {
+            *user = name.as_ref().into();
+        }
+    }
+
+    /// Whether the rights of the user have changed since the login.
+    pub(crate) fn is_outdated(&self, users: &Users) -> bool {
+        match self {
+            Login::User(name, user) => users.by_name.get(&**name) != Some(&**user),
+            _ => false,
+        }
+    }
+
+    /// For logs.
+    pub(crate) fn name(&self) -> String {
+        match self {
+            Login::Open => "somebody".into(),
+            Login::Missing => "somebody without a login".into(),
+            Login::Server(server) => server.to_string(),
+            Login::User(name, _) => name.to_string(),
+        }
+    }
+}
+
+impl Conns {
+    /// The login of a connection. It is judged by its certificate at first.
+    ///
+    /// # Errors
+    ///
+    /// See [`Login::of`].
+    pub(crate) fn login(&mut self, token: usize) -> Result<&Login, LoginError> {
+        let conn = self.conns.get_mut(&token).ok_or(LoginError::Closed)?;
+        if conn.login.is_none() {
+            let (is_encrypted, certificate) = (conn.connection.is_encrypted(), conn.connection.peer());
+            conn.login = Some(Login::of(self.security.as_deref(), is_encrypted, certificate)?);
+        }
+        Ok(conn.login.get_or_insert(Login::Missing))
+    }
+
+    /// The other end of a connection, as a gateway needs to know it.
+    pub(crate) fn visitor(&mut self, token: usize) -> Visitor {
+        let remote = self.conns.get(&token).map(|conn| conn.remote);
+        let login = self.login(token).cloned();
+        if login.as_ref().is_ok_and(|login| *login != Login::Missing) {
+            self.admit(token);
+        }
+        Visitor { token, remote, login }
+    }
+
+    /// Reads as many requests of this client as of others, because it has logged in.
+    pub(crate) fn admit(&mut self, token: usize) {
+        if let Some(conn) = self.conns.get_mut(&token) {
+            conn.is_admitted = true;
+        }
+    }
+
+    /// Judges the certificate of a connection anew, by the users that are in force now.
+    ///
+    /// # Errors
+    ///
+    /// See [`Login::of`].
+    pub(crate) fn present_login(&self, token: usize) -> Result<Login, LoginError> {
+        let connection = &self.conns.get(&token).ok_or(LoginError::Closed)?.connection;
+        Login::of(self.security.as_deref(), connection.is_encrypted(), connection.peer())
+    }
+
+    pub(crate) fn is_encrypted(&self, token: usize) -> bool {
+        self.conns.get(&token).is_some_and(|conn| conn.connection.is_encrypted())
+    }
+
+    /// Whether a user asks on this connection, and may have been removed unnoticed (U2).
+    pub(crate) fn is_unconfirmed(&mut self, token: usize) -> bool {
+        self.security.as_ref().is_some_and(|security| security.is_unconfirmed())
+            && !matches!(self.login(token), Ok(Login::Server(_)))
+    }
+
+    /// Stops reading the requests of users, or continues to. Those of servers are always read.
+    pub(crate) fn hold_users(&mut self, holds: bool) {
+        if holds {
+            self.held.get_or_insert_default();
+        } else {
+            self.ready.extend(self.held.take().into_iter().flatten());
+        }
+    }
+
+    /// Lets the next flush close the connections whose certificates were revoked since they logged
+    /// in, and those of users whose rights have changed.
+    pub(crate) fn end_outdated_logins(&mut self) {
+        let Some(users) = self.security.as_ref().and_then(|security| security.users().ok()) else { return };
+        let fault = |conn: &Conn| {
+            let login = conn.login.as_ref().filter(|login| **login != Login::Open)?;
+            let revoked = conn.connection.peer().and_then(|shown| check_revoked(shown, &users).err());
+            revoked.or_else(|| login.is_outdated(&users).then_some(LoginError::Outdated))
+        };
+        let faults = self.conns.iter().filter_map(|(token, conn)| Some((*token, fault(conn)?)));
+        self.broken.extend(faults.map(|(token, why)| (token, std::io::Error::other(why))));
+    }
+}
+
+fn check_revoked(shown: &Certificate, users: &Users) -> Result<(), LoginError> {
+    match users.revoked().contains_key(&shown.serial) {
+        true => Err(LoginError::Revoked(shown.subject.clone())),
+        false => Ok(()),
+    }
+}

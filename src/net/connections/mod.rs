@@ -1,0 +1,596 @@
+//! The connections of one event loop, both accepted and dialled, decoded into messages.
+//!
+//! A connection that fails is closed and reported, and never stops the loop. The protocol tolerates
+//! lost messages: a queued frame may be lost with its connection, and messages to a peer are
+//! dropped while its send buffer is full.
+
+pub(crate) mod client_loop;
+mod connection_limit;
+pub(crate) mod coordinator_io;
+mod dials;
+mod draining;
+pub(crate) mod login;
+pub(crate) mod reach;
+mod read;
+mod received;
+pub(crate) mod refusals;
+pub(crate) mod tagged;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mio::event::Event;
+use mio::net::TcpStream;
+use mio::{Registry, Token, Waker};
+use serde::Serialize;
+
+use crate::codec::{self, Capabilities, kind};
+use crate::config::rules::HIGHEST_LEVEL;
+use crate::config::{Timeouts, limits};
+use crate::hash::DenseMap;
+use crate::net::connections::connection_limit::ConnectionLimit;
+use crate::net::connections::login::Login;
+use crate::net::{Connection, Limits, Resolver};
+use crate::security::Security;
+use crate::types::{NodeId, Time};
+
+pub use super::context::{Context, Endpoints};
+pub use received::Role;
+pub(crate) use received::{Item, Received};
+
+/// A connection is given up after four time-outs for unreachable servers without an
+/// acknowledgement, but not before this.
+const SHORTEST_PATIENCE: Duration = Duration::from_secs(5);
+/// The same limit for clients. It is longer because a client that reads nothing for a while, and so
+/// acknowledges nothing, may be healthy.
+const CLIENT_PATIENCE: Duration = Duration::from_secs(60);
+
+/// Unanswered requests of one RESP connection, at most. The connection is not read while it has so
+/// many.
+const PIPELINE: usize = 4096;
+
+/// Unanswered requests of a client that has yet to log in, at most. They wait for its login.
+const UNKNOWN_PIPELINE: usize = 16;
+
+/// Requests and bytes that the loop reads from all clients together in one turn. Clients that have
+/// to wait come first in the next turn. Without these limits, one turn that reads the requests of
+/// thousands of clients would delay consensus for seconds.
+const TURN_REQUESTS: usize = 4096;
+const TURN_BYTES: usize = 4 * 1024 * 1024;
+/// Connections without a hello that are read in one turn. The handshake of an encrypted one takes a
+/// fraction of a millisecond.
+const TURN_STRANGERS: usize = 32;
+/// The minimum for each client that is read in a turn.
+const SHARE_REQUESTS: usize = 64;
+const SHARE_BYTES: usize = 16 * 1024;
+
+/// Connections without traffic for this long free their buffers.
+const QUIET: Duration = Duration::from_secs(1);
+
+/// Limits until the handshake is done: enough for a hello or a rejection, and no more.
+const GREETING: Limits = Limits { frame_bytes: 4096, send_bytes: 64 * 1024 };
+
+/// Who may connect to a listener.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Audience {
+    Peers,
+    Clients,
+    Anybody,
+}
+
+/// How much to read from one connection in one turn.
+#[derive(Clone, Copy)]
+struct Share {
+    requests: usize,
+    bytes: usize,
+    /// Requests that a connection may have without a reply.
+    pipeline: usize,
+}
+
+impl Share {
+    const WHOLE: Share = Share { requests: usize::MAX, bytes: Connection::READ_BUDGET, pipeline: PIPELINE };
+}
+
+struct Conn {
+    connection: Connection,
+    role: Role,
+    established: bool,
+    /// The owner knows that this server can be used.
+    is_announced: bool,
+    /// If this end dialled and the encryption fails, the next attempt does without.
+    may_be_plain: bool,
+    audience: Audience,
+    /// Whether the client has logged in, if it needs to.
+    is_admitted: bool,
+    /// The server of another cluster that testifies on this connection (W4).
+    witness: Option<NodeId>,
+    /// The time-outs in the hello of the other end.
+    timeouts: Option<Timeouts>,
+    /// Requests in RESP without a reply so far.
+    unanswered: usize,
+    /// The connection is not read until it has fewer unanswered requests than this.
+    resumes_below: Option<usize>,
+    /// The address of the other end.
+    remote: SocketAddr,
+    /// The identity of the other end, determined when it is first needed.
+    login: Option<Login>,
+    /// When bytes last arrived or left.
+    active: Time,
+    /// The other end has closed its side, or broken the protocol, and only waits for its last
+    /// replies.
+    ended: bool,
+    /// The system has reported the end of the other side, which may lie behind unread requests.
+    has_hung_up: bool,
+}
+
+impl Conn {
+    /// Gives a client that does not read its replies more time than a peer.
+    fn allow_pauses(&mut self) {
+        if let Err(e) = self.connection.give_up_after(CLIENT_PATIENCE) {
+            log::debug!("{}: {e}", self.remote);
+        }
+    }
+
+    /// The other end, for logs.
+    fn name(&self) -> String {
+        let remote = self.remote;
+        match (&self.login, self.role) {
+            (Some(Login::User(name, _)), _) => format!("{name} at {remote}"),
+            (_, Role::Dialled(server)) => format!("{server} at {remote}"),
+            (_, Role::Peer(server)) => format!("{server} at {remote} (a peer)"),
+            (_, role) => format!("{role:?} at {remote}"),
+        }
+    }
+}
+
+/// The connections of one event loop.
+pub(crate) struct Conns {
+    pub context: Context,
+    /// What this end tells every server that it dials.
+    pub capabilities: Capabilities,
+    /// How connections are encrypted, and who may do what. `None` in an open bank.
+    security: Option<Arc<Security>>,
+    registry: Registry,
+    resolver: Resolver,
+    conns: DenseMap<usize, Conn>,
+    next_token: usize,
+    dials: BTreeMap<NodeId, dials::Dial>,
+    /// Connections that may have unread data.
+    ready: BTreeSet<usize>,
+    /// While users have to wait, their connections that may have unread data.
+    held: Option<BTreeSet<usize>>,
+    /// The client that is read first in the next turn.
+    first_client: usize,
+    /// Connections with data to write.
+    dirty: BTreeSet<usize>,
+    /// When the current turn began.
+    now: Time,
+    /// When to look for quiet connections again.
+    quiet_at: Time,
+    /// Unanswered requests that each Redis client may have.
+    pipeline: usize,
+    /// Closed connections whose queued data is still being sent.
+    draining: BTreeMap<usize, draining::Draining>,
+    /// Connections that broke during [`Conns::flush_quietly`].
+    broken: Vec<(usize, std::io::Error)>,
+    bytes_closed: (u64, u64),
+    limit: ConnectionLimit,
+    pub dropped: u64,
+}
+
+impl Conns {
+    /// Tokens below `first_token` belong to the caller. Tokens are never reused, so a late event
+    /// cannot reach a wrong connection. `waker` wakes the loop when a name has been resolved.
+    pub(crate) fn new(context: Context, registry: Registry, waker: Arc<Waker>, first_token: usize) -> Conns {
+        Conns {
+            security: context.security().cloned(),
+            context,
+            capabilities: Capabilities::up_to_level(HIGHEST_LEVEL),
+            registry,
+            resolver: Resolver::new(waker),
+            conns: DenseMap::default(),
+            next_token: first_token,
+            dials: BTreeMap::new(),
+            ready: BTreeSet::new(),
+            held: None,
+            first_client: 0,
+            now: Time::default(),
+            quiet_at: Time::default(),
+            pipeline: PIPELINE,
+            dirty: BTreeSet::new(),
+            draining: BTreeMap::new(),
+            broken: Vec::new(),
+            bytes_closed: (0, 0),
+            limit: ConnectionLimit::default(),
+            dropped: 0,
+        }
+    }
+
+    /// Creates further connections for the same event loop, with tokens from `first_token` on.
+    pub(crate) fn sibling(&self, first_token: usize) -> std::io::Result<Conns> {
+        Ok(Conns::new(self.context.clone(), self.registry.try_clone()?, self.resolver.waker(), first_token))
+    }
+
+    /// Bytes received and sent on all connections since the start.
+    pub(crate) fn bytes(&self) -> (u64, u64) {
+        self.conns
+            .values()
+            .fold(self.bytes_closed, |(i, o), c| (i + c.connection.bytes_in(), o + c.connection.bytes_out()))
+    }
+
+    /// Whether a dialled connection has completed its handshake.
+    pub(crate) fn is_usable(&self, token: usize) -> bool {
+        self.conns.get(&token).is_some_and(|conn| conn.is_announced)
+    }
+
+    pub(crate) fn role(&self, token: usize) -> Option<Role> {
+        self.conns.get(&token).map(|c| c.role)
+    }
+
+    /// The other end of a connection, for logs.
+    pub(crate) fn name(&self, token: usize) -> String {
+        self.conns.get(&token).map_or_else(|| "somebody".into(), Conn::name)
+    }
+
+    /// The time-outs of the other end of an accepted connection, once it has sent its hello.
+    pub(crate) fn timeouts(&self, token: usize) -> Option<Timeouts> {
+        self.conns.get(&token)?.timeouts
+    }
+
+    /// The audience of the listener that accepted a connection.
+    pub(crate) fn audience(&self, token: usize) -> Option<Audience> {
+        self.conns.get(&token).map(|c| c.audience)
+    }
+
+    /// Adds an accepted connection. It may stay silent for any time, because libraries connect long
+    /// before their first request, and people type slowly. At the connection limit, the connection
+    /// that has been idle for longest is closed.
+    pub(crate) fn accepted(
+        &mut self,
+        now: Time,
+        stream: TcpStream,
+        remote: SocketAddr,
+        audience: Audience,
+        received: &mut Vec<Item>,
+    ) {
+        self.now = now;
+        if !self.has_room(audience, received) {
+            return self.refuse(stream);
+        }
+        match Connection::accepted(stream, GREETING, self.security.as_ref()) {
+            Ok(connection) => _ = self.insert(connection, Role::Stranger, remote, audience),
+            Err(e) => log::warn!("a connection broke while it was accepted: {e}"),
+        }
+    }
+
+    fn insert(
+        &mut self,
+        mut connection: Connection,
+        role: Role,
+        remote: SocketAddr,
+        audience: Audience,
+    ) -> Option<usize> {
+        let token = self.next_token;
+        self.next_token += 1;
+        let patience = (4 * self.context.timeouts.unreachable()).max(SHORTEST_PATIENCE);
+        let watched = connection.give_up_after(patience);
+        if let Err(e) = watched.and_then(|()| connection.register(&self.registry, Token(token))) {
+            log::warn!("a connection could not be watched: {e}");
+            return None;
+        }
+        let is_required = self.security.as_ref().map(|security| security.is_required());
+        let conn = Conn {
+            connection,
+            role,
+            established: role == Role::Stranger,
+            is_announced: false,
+            may_be_plain: is_required == Some(false),
+            audience,
+            is_admitted: is_required != Some(true),
+            witness: None,
+            timeouts: None,
+            unanswered: 0,
+            resumes_below: None,
+            remote,
+            login: None,
+            active: self.now,
+            ended: false,
+            has_hung_up: false,
+        };
+        self.conns.insert(token, conn);
+        self.ready.insert(token);
+        Some(token)
+    }
+
+    /// Assigns a role, and the limits that go with it, to a connection whose handshake is done. A
+    /// peer has only one connection: an older one, which the peer has given up or which belongs to
+    /// another process of its name, is closed.
+    pub(crate) fn greet(&mut self, token: usize, role: Role) {
+        if let Role::Peer(server) = role {
+            self.dials.entry(server).or_default().unheard = None;
+            self.close_peer(server, "a newer one took its place", &mut Vec::new());
+        }
+        let Some(conn) = self.conns.get_mut(&token) else { return };
+        conn.role = role;
+        if matches!(role, Role::Client | Role::Caller) {
+            conn.allow_pauses();
+        }
+        conn.connection.set_limits(match role {
+            Role::Peer(_) => {
+                Limits { frame_bytes: limits::PEER_FRAME_BYTES, send_bytes: GREETING.send_bytes }
+            }
+            _ => Limits { frame_bytes: limits::CLIENT_FRAME_BYTES, send_bytes: limits::CLIENT_BUFFER_BYTES },
+        });
+    }
+
+    /// Queues a message. Returns `false`, and queues nothing, if the connection is closed or its
+    /// buffer is full.
+    pub(crate) fn send<T: Serialize>(&mut self, token: usize, kind: u8, message: &T) -> bool {
+        self.send_with(token, kind, |out| codec::encode(message, out))
+    }
+
+    /// Like [`Conns::send`], with the payload that `write` appends. It is not called if there is no
+    /// room.
+    pub(crate) fn send_with(&mut self, token: usize, kind: u8, write: impl FnOnce(&mut Vec<u8>)) -> bool {
+        let Some(conn) = self.conns.get_mut(&token) else { return false };
+        let queued = conn.connection.queue(kind, write);
+        if queued {
+            self.dirty.insert(token);
+            if let (Role::Dialled(server), kind::PEER) = (conn.role, kind) {
+                self.dials.entry(server).or_default().sent(self.now);
+            }
+        } else {
+            self.dropped += 1;
+        }
+        queued
+    }
+
+    /// Whether a connection can take replies. When its client has read earlier ones, the next turn
+    /// follows at once.
+    pub(crate) fn takes_replies(&self, token: usize) -> bool {
+        self.conns.get(&token).is_none_or(|conn| !conn.connection.is_full())
+    }
+
+    /// The bytes that wait for the socket of a connection.
+    pub(crate) fn unread_bytes(&self, token: usize) -> usize {
+        self.conns.get(&token).map_or(0, |conn| conn.connection.queued_bytes())
+    }
+
+    /// The memory that the buffers of a connection occupy.
+    pub(crate) fn buffer_bytes(&self, token: usize) -> usize {
+        self.conns.get(&token).map_or(0, |conn| conn.connection.buffer_bytes())
+    }
+
+    /// Whether the other end is gone, or has at least closed its side of the connection.
+    pub(crate) fn has_hung_up(&self, token: usize) -> bool {
+        self.conns.get(&token).is_none_or(|conn| conn.ended || conn.has_hung_up)
+    }
+
+    /// Queues `count` replies in RESP, encoded in `bytes`.
+    pub(crate) fn reply(&mut self, token: usize, count: usize, bytes: &[u8]) {
+        let Some(conn) = self.conns.get_mut(&token) else { return };
+        conn.unanswered = conn.unanswered.saturating_sub(count);
+        let resumes = conn.resumes_below.take_if(|count| conn.unanswered < *count).is_some();
+        if conn.connection.queue_encoded(bytes) {
+            self.dirty.insert(token);
+        } else {
+            // The gateway waits for room, so a client that reads slowly does not get here.
+            self.broken.push((token, std::io::Error::other("it does not read its replies")));
+        }
+        if resumes || conn.ended && conn.unanswered == 0 {
+            self.ready.insert(token);
+        }
+    }
+
+    /// Sets how many unanswered requests each Redis client may have, at least one. The server does
+    /// not read more until half of them are answered: reading and refusing them would take time
+    /// from other clients.
+    pub(crate) fn set_pipeline(&mut self, requests: usize) {
+        self.pipeline = requests.clamp(1, PIPELINE);
+    }
+
+    /// Handles an event for one of these connections.
+    pub(crate) fn wake(&mut self, event: &Event) {
+        let Token(token) = event.token();
+        if let Some(conn) = self.conns.get_mut(&token) {
+            conn.connection.announce(event);
+            conn.has_hung_up |= event.is_read_closed() || event.is_error();
+        }
+        self.mark_ready(token);
+    }
+
+    fn mark_ready(&mut self, token: usize) {
+        self.step_draining(token);
+        if self.conns.contains_key(&token) {
+            self.ready.insert(token);
+            self.dirty.insert(token);
+        }
+    }
+
+    /// Whether data can be read without waiting for an event.
+    pub(crate) fn has_more(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Reads and decodes what has arrived. Servers and operators come first, each up to its own
+    /// budget. Clients share the budget of the turn.
+    pub(crate) fn receive(&mut self, now: Time, received: &mut Vec<Item>) {
+        self.now = now;
+        let is_client = |conn: &Conn| conn.role.is_client();
+        let (clients, others): (BTreeSet<usize>, BTreeSet<usize>) = std::mem::take(&mut self.ready)
+            .into_iter()
+            .partition(|token| self.conns.get(token).is_some_and(is_client));
+        let mut strangers = 0;
+        for token in others {
+            let is_stranger = self.role(token) == Some(Role::Stranger);
+            strangers += usize::from(is_stranger);
+            if is_stranger && strangers > TURN_STRANGERS {
+                self.ready.insert(token);
+            } else {
+                self.receive_from(token, Share::WHOLE, received);
+            }
+        }
+        let many = clients.len().max(1);
+        let share = Share {
+            requests: (TURN_REQUESTS / many).max(SHARE_REQUESTS),
+            bytes: (TURN_BYTES / many).clamp(SHARE_BYTES, Connection::READ_BUDGET),
+            pipeline: self.pipeline,
+        };
+        let (mut requests, mut bytes) = (TURN_REQUESTS, TURN_BYTES as u64);
+        let first = self.first_client;
+        let mut waiting = clients.range(first..).chain(clients.range(..first)).copied();
+        while requests > 0 && bytes > 0 {
+            let Some(token) = waiting.next() else { break };
+            let before = (received.len(), self.bytes_in(token));
+            self.receive_from(token, share, received);
+            requests = requests
+                .saturating_sub(received[before.0..].iter().map(|item| item.received.requests()).sum());
+            bytes = bytes.saturating_sub(self.bytes_in(token).saturating_sub(before.1));
+            self.first_client = token + 1;
+        }
+        self.ready.extend(waiting);
+    }
+
+    fn bytes_in(&self, token: usize) -> u64 {
+        self.conns.get(&token).map_or(0, |conn| conn.connection.bytes_in())
+    }
+
+    fn receive_from(&mut self, token: usize, share: Share, received: &mut Vec<Item>) {
+        let Some(conn) = self.conns.get_mut(&token) else { return };
+        if conn.ended {
+            // `reply` marks the connection as ready when all requests are answered.
+            if conn.unanswered == 0 {
+                self.drain(token, "it sends no more", received);
+            }
+            return;
+        }
+        if let Some(held) = &mut self.held
+            && conn.role.is_client()
+            && !matches!(conn.login, Some(Login::Server(_)))
+        {
+            held.insert(token);
+            return;
+        }
+        // Back-pressure: a client that does not read its replies is not read either, until its
+        // buffer drains.
+        if conn.role.is_client() && conn.connection.is_full() {
+            return;
+        }
+        let (before, earlier) = (conn.connection.bytes_in(), received.len());
+        let read = read::read(conn, token, share, received);
+        if let Role::Dialled(server) = conn.role {
+            self.dials.entry(server).or_default().reach.observe(self.now, &received[earlier..]);
+        }
+        if conn.connection.bytes_in() != before {
+            conn.active = self.now;
+            if let Role::Peer(server) = conn.role {
+                self.dials.entry(server).or_default().unheard = None;
+            }
+        }
+        match read {
+            Ok(true) => _ = self.ready.insert(token),
+            Ok(false) => {}
+            Err(why) if conn.role.is_client() => self.drain(token, &why.to_string(), received),
+            Err(why) => self.close(token, &why.to_string(), received),
+        }
+    }
+
+    /// Does periodic work: frees the buffers of quiet connections, since most connections are idle
+    /// most of the time, and reports refused connections.
+    pub(crate) fn tend(&mut self, now: Time) {
+        self.expire_draining(now);
+        if now < self.quiet_at {
+            return;
+        }
+        self.quiet_at = now + QUIET;
+        for conn in self.conns.values_mut().filter(|conn| now.since(conn.active) >= QUIET) {
+            conn.connection.release();
+        }
+        self.end_outdated_logins();
+        self.report_limit();
+    }
+
+    /// Writes queued data as far as the sockets accept it. Writable events trigger the rest.
+    pub(crate) fn flush(&mut self, received: &mut Vec<Item>) {
+        self.flush_quietly();
+        for (token, error) in std::mem::take(&mut self.broken) {
+            self.close(token, &error.to_string(), received);
+        }
+    }
+
+    /// Like [`Conns::flush`], but closes nothing. Broken connections are remembered for the next
+    /// flush, because the system reports a refused connection only once.
+    pub(crate) fn flush_quietly(&mut self) {
+        for token in std::mem::take(&mut self.dirty) {
+            let Some(conn) = self.conns.get_mut(&token) else { continue };
+            let (was_full, before) = (conn.connection.is_full(), conn.connection.bytes_out());
+            let flushed = conn.connection.flush();
+            if conn.connection.bytes_out() != before {
+                conn.active = self.now;
+            }
+            match flushed {
+                Ok(_) if was_full && !conn.connection.is_full() => _ = self.ready.insert(token),
+                Ok(_) => {}
+                Err(e) => self.broken.push((token, e)),
+            }
+        }
+    }
+
+    /// Closes a connection and reports that.
+    pub(crate) fn close(&mut self, token: usize, why: &str, received: &mut Vec<Item>) {
+        let Some(mut conn) = self.forget(token, why, received) else { return };
+        let _ = conn.connection.flush();
+    }
+
+    /// Closes the connection on which a peer sends, with all that was not read yet.
+    pub(crate) fn close_peer(&mut self, peer: NodeId, why: &str, received: &mut Vec<Item>) {
+        let of_peer = self.conns.iter().filter(|(_, conn)| conn.role == Role::Peer(peer));
+        for token in of_peer.map(|(token, _)| *token).collect::<Vec<_>>() {
+            self.close(token, why, received);
+        }
+    }
+
+    /// Removes a connection and reports it as closed.
+    fn forget(&mut self, token: usize, why: &str, received: &mut Vec<Item>) -> Option<Conn> {
+        let conn = self.conns.remove(&token)?;
+        self.put_away(token, &conn);
+        match conn.role {
+            Role::Dialled(server) => {
+                let dial = self.dials.entry(server).or_default();
+                dial.lost(self.now, conn.established);
+                dial.reach.ended(self.now, conn.established, why);
+                // Without this answer, the other end may be a server that encrypts nothing yet.
+                dial.is_plain = conn.established && conn.connection.is_shaking_hands();
+                log::debug!("connection to {server} closed: {why}");
+            }
+            _ => log::debug!("the connection with {} is closed: {why}", conn.name()),
+        }
+        received.push(Item { token, role: conn.role, received: Received::Closed });
+        Some(conn)
+    }
+
+    /// Keeps the byte counts of a removed connection, and removes its token from the queues.
+    fn put_away(&mut self, token: usize, conn: &Conn) {
+        self.bytes_closed.0 += conn.connection.bytes_in();
+        self.bytes_closed.1 += conn.connection.bytes_out();
+        self.ready.remove(&token);
+        self.dirty.remove(&token);
+    }
+
+    /// Closes all connections at once and discards their queued data. The connections of operators
+    /// stay open: an operator who disconnects the server still needs the answer.
+    pub(crate) fn close_all(&mut self, received: &mut Vec<Item>) {
+        self.draining.clear();
+        let closed: Vec<_> = self.conns.extract_if(|_, conn| conn.role != Role::Admin).collect();
+        for (token, conn) in closed {
+            self.put_away(token, &conn);
+            received.push(Item { token, role: conn.role, received: Received::Closed });
+        }
+        self.dials.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,160 @@
+//! Tracks whether the servers that this end dials can be reached.
+//!
+//! Only dialled connections count, so no stranger can cause a trouble. An acceptor never confirms a
+//! hello, so a connection counts as admitted once it has lasted for a while.
+
+use std::time::Duration;
+
+use crate::net::connections::{Conns, Item, Received};
+use crate::types::{NodeId, Time};
+
+/// A connection that has been open for so long was not refused.
+const ADMITTED_AFTER: Duration = Duration::from_secs(1);
+/// A server counts as unreachable when no connection to it has lasted for so long.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
+
+/// Why a server cannot be used.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Trouble<'a> {
+    /// One end refuses the hello or the certificate of the other.
+    Refused(&'a str),
+    Unreachable(&'a str),
+}
+
+/// The attempts to connect to one server since a connection to it lasted.
+#[derive(Default)]
+pub(super) struct Attempts {
+    /// When the first one began.
+    since: Option<Time>,
+    /// When the present one began.
+    present_since: Option<Time>,
+    /// When the present connection completed its handshake.
+    usable_since: Option<Time>,
+    /// The last refusal, unless the server was found to be down afterwards.
+    refusal: Option<String>,
+    /// When and why the last attempt ended.
+    failure: Option<(Time, String)>,
+}
+
+impl Attempts {
+    pub(super) fn begun(&mut self, now: Time) {
+        self.since.get_or_insert(now);
+        self.present_since.get_or_insert(now);
+    }
+
+    /// Notes what was read from the present connection.
+    pub(super) fn observe(&mut self, now: Time, items: &[Item]) {
+        for item in items {
+            match &item.received {
+                Received::Established(_) => self.usable(now),
+                Received::Reject(why) => self.refused(why),
+                _ => {}
+            }
+        }
+    }
+
+    fn usable(&mut self, now: Time) {
+        self.usable_since = Some(now);
+    }
+
+    fn refused(&mut self, why: &str) {
+        // However long the refusal took, the connection was not admitted.
+        self.usable_since = None;
+        self.refusal = Some(why.to_string());
+    }
+
+    /// Notes the end of an attempt. `was_accepted` says whether anybody listened.
+    pub(super) fn ended(&mut self, now: Time, was_accepted: bool, why: &str) {
+        if self.is_admitted(now) {
+            *self = Attempts::default();
+        }
+        self.refusal.take_if(|_| !was_accepted);
+        (self.present_since, self.usable_since) = (None, None);
+        self.failure = Some((now, why.to_string()));
+    }
+
+    fn is_admitted(&self, now: Time) -> bool {
+        self.usable_since.is_some_and(|since| now.since(since) >= ADMITTED_AFTER)
+    }
+
+    fn trouble(&self, now: Time) -> Option<Trouble<'_>> {
+        let is_long = |from: Option<Time>, to: Time| from.is_some_and(|t| to.since(t) >= UNREACHABLE_AFTER);
+        match (&self.refusal, &self.failure) {
+            _ if self.is_admitted(now) => None,
+            (Some(why), _) => Some(Trouble::Refused(why)),
+            _ if self.usable_since.is_some() => None,
+            (_, Some((at, why))) if is_long(self.since, *at) => Some(Trouble::Unreachable(why)),
+            _ => is_long(self.present_since, now).then_some(Trouble::Unreachable("no answer")),
+        }
+    }
+}
+
+impl Conns {
+    /// The servers to which connections fail, and why. A trouble ends only if its server is dialled
+    /// again.
+    pub(crate) fn troubles(&self, now: Time) -> impl Iterator<Item = (NodeId, Trouble<'_>)> {
+        self.dials.iter().filter_map(move |(server, dial)| Some((*server, dial.reach.trouble(now)?)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ms(ms: u64) -> Time {
+        Time(ms * 1000)
+    }
+
+    fn refused_at(now: Time) -> Attempts {
+        let mut attempts = Attempts::default();
+        attempts.begun(ms(0));
+        attempts.usable(ms(0));
+        attempts.refused("no");
+        attempts.ended(now, true, "closed");
+        attempts
+    }
+
+    #[test]
+    fn a_refusal_stands_until_a_connection_lasts() {
+        // The refusal of a slow server counts, too.
+        let mut attempts = refused_at(ms(5000));
+        attempts.usable(ms(5100));
+        assert_eq!(attempts.trouble(ms(6099)), Some(Trouble::Refused("no")));
+        assert_eq!(attempts.trouble(ms(6100)), None);
+        attempts.ended(ms(9000), true, "closed");
+        attempts.begun(ms(9010));
+        assert_eq!(attempts.trouble(ms(9010)), None, "the old refusal does not return");
+    }
+
+    #[test]
+    fn a_server_that_is_down_no_longer_refuses() {
+        let mut attempts = refused_at(ms(1));
+        attempts.ended(ms(100), false, "nobody listens");
+        assert_eq!(attempts.trouble(ms(9000)), None, "one failure says little");
+        attempts.begun(ms(1990));
+        attempts.ended(ms(2000), false, "nobody listens");
+        assert_eq!(attempts.trouble(ms(2000)), Some(Trouble::Unreachable("nobody listens")));
+        attempts.usable(ms(2100));
+        assert_eq!(attempts.trouble(ms(2100)), None);
+    }
+
+    #[test]
+    fn an_attempt_without_an_answer_is_a_trouble() {
+        let mut attempts = Attempts::default();
+        attempts.begun(ms(0));
+        assert_eq!(attempts.trouble(ms(1999)), None);
+        assert_eq!(attempts.trouble(ms(2000)), Some(Trouble::Unreachable("no answer")));
+    }
+
+    #[test]
+    fn connections_that_are_closed_at_once_reach_nobody() {
+        let mut attempts = Attempts::default();
+        assert_eq!(attempts.trouble(ms(9000)), None, "nobody has dialled");
+        for at in (0..=2000).step_by(100) {
+            attempts.begun(ms(at));
+            attempts.usable(ms(at));
+            attempts.ended(ms(at + 1), true, "closed");
+        }
+        assert_eq!(attempts.trouble(ms(2050)), Some(Trouble::Unreachable("closed")));
+    }
+}

@@ -1,0 +1,247 @@
+//! Decodes the bytes of one connection into messages, up to its share of the turn.
+
+use std::fmt::Display;
+use std::io::{self, ErrorKind};
+
+use thiserror::Error;
+
+use crate::admin::users::NOTE_TAG;
+use crate::codec::{self, DecodeError, kind};
+use crate::config::limits;
+use crate::net::call::named;
+use crate::net::connections::{Audience, Conn, Item, Received, Role, Share, UNKNOWN_PIPELINE, refusals};
+use crate::net::frame::FrameError;
+use crate::net::{Frame, Limits, ReadStatus};
+use crate::resp;
+
+/// Why nothing more can be read from a connection.
+#[derive(Debug, Error)]
+pub(super) enum ReadError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Frame(#[from] FrameError),
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    #[error("a frame of kind {0} has no place here")]
+    Misplaced(u8),
+    #[error("a frame of kind {0} is malformed")]
+    Malformed(u8),
+    #[error("closed by the other end")]
+    Closed,
+    #[error("closed in the middle of a frame, after {0} bytes")]
+    Cut(usize),
+}
+
+/// Why decoding stopped.
+#[derive(PartialEq)]
+enum Taken {
+    /// No complete message is left.
+    All,
+    /// The share is used up, or the role has changed. The next turn continues.
+    Enough,
+    /// The connection has as many unanswered requests as it may have.
+    Full,
+}
+
+/// Reads and decodes. Returns whether more data can be read without waiting for an event.
+pub(super) fn read(
+    conn: &mut Conn,
+    token: usize,
+    share: Share,
+    received: &mut Vec<Item>,
+) -> Result<bool, ReadError> {
+    conn.established = conn.established || conn.connection.finish_connect()?;
+    if !conn.established {
+        return Ok(false);
+    }
+    announce(conn, token, received);
+    let mut left = share.requests;
+    // Data from an earlier turn comes first, so that the connection reads no more than it needs.
+    if !conn.connection.pending().is_empty() {
+        let taken = take(conn, token, share.pipeline, &mut left, received)?;
+        if taken != Taken::All {
+            return Ok(taken == Taken::Enough);
+        }
+    }
+    let status = conn.connection.fill_up_to(share.bytes);
+    announce(conn, token, received);
+    let taken = take(conn, token, share.pipeline, &mut left, received)?;
+    match status {
+        _ if taken != Taken::All => Ok(taken == Taken::Enough),
+        Ok(ReadStatus::Drained) => Ok(false),
+        Ok(ReadStatus::More) => Ok(true),
+        Ok(ReadStatus::Eof) if conn.unanswered > 0 => {
+            conn.ended = true;
+            Ok(false)
+        }
+        Ok(ReadStatus::Eof) => match conn.connection.pending().len() {
+            0 => Err(ReadError::Closed),
+            cut => {
+                refusals::CONNECTIONS.log(format_args!(
+                    "{} closed the connection in the middle of a frame ({cut} bytes)",
+                    conn.name()
+                ));
+                Err(ReadError::Cut(cut))
+            }
+        },
+        Err(e) => {
+            if e.kind() == ErrorKind::PermissionDenied {
+                report_refusal(conn, token, &e, received);
+            }
+            Err(e.into())
+        }
+    }
+}
+
+/// Reports once that a dialled server can be used, which is after the handshake.
+fn announce(conn: &mut Conn, token: usize, received: &mut Vec<Item>) {
+    if let Role::Dialled(server) = conn.role
+        && !conn.is_announced
+        && !conn.connection.is_shaking_hands()
+    {
+        conn.is_announced = true;
+        received.push(Item { token, role: conn.role, received: Received::Established(server) });
+    }
+}
+
+/// Reports that one end has refused the certificate of the other.
+fn report_refusal(conn: &Conn, token: usize, why: &io::Error, received: &mut Vec<Item>) {
+    match conn.role {
+        // The other end may be a server that encrypts nothing yet.
+        Role::Dialled(_) if conn.may_be_plain && conn.connection.is_shaking_hands() => {}
+        Role::Dialled(server) => {
+            let why = format!("{server} at {}: {why}", conn.remote);
+            received.push(Item { token, role: conn.role, received: Received::Reject(why) });
+        }
+        _ => log_closing(conn, why),
+    }
+}
+
+fn log_closing(conn: &Conn, why: impl Display) {
+    refusals::CONNECTIONS.log(format_args!("closing the connection with {}: {why}", conn.name()));
+}
+
+/// Decodes complete messages, at most `left`.
+fn take(
+    conn: &mut Conn,
+    token: usize,
+    pipeline: usize,
+    left: &mut usize,
+    received: &mut Vec<Item>,
+) -> Result<Taken, ReadError> {
+    if conn.role == Role::Stranger
+        && conn.audience != Audience::Peers
+        && speaks_resp(conn.connection.pending())
+    {
+        conn.role = Role::Resp;
+        conn.allow_pauses();
+        conn.connection.set_limits(Limits {
+            frame_bytes: resp::codec::MAX_REQUEST_BYTES,
+            send_bytes: limits::CLIENT_BUFFER_BYTES,
+        });
+        // The next turn reads this connection together with the other clients.
+        return Ok(Taken::Enough);
+    }
+    if conn.role == Role::Resp {
+        return Ok(take_requests(conn, token, pipeline, left, received));
+    }
+    while *left > 0 {
+        let Some(message) = next_message(conn).inspect_err(|e| log_closing(conn, e))? else {
+            return Ok(Taken::All);
+        };
+        if let Received::Hello(hello) = &message {
+            conn.timeouts = Some(hello.timeouts);
+        }
+        *left = left.saturating_sub(message.requests());
+        received.push(Item { token, role: conn.role, received: message });
+        // A stranger sends only its hello. The handshake sets new limits before the rest, including
+        // the end of the stream, is read.
+        if conn.role == Role::Stranger {
+            return Ok(Taken::Enough);
+        }
+    }
+    Ok(Taken::Enough)
+}
+
+/// Whether these bytes are RESP. A frame begins with its length, which is far below 65,536 for a
+/// hello, so its third and fourth bytes are zero. Text contains no zeros.
+fn speaks_resp(first: &[u8]) -> bool {
+    matches!(first, [_, _, third, fourth, ..] if third | fourth != 0)
+}
+
+fn take_requests(
+    conn: &mut Conn,
+    token: usize,
+    pipeline: usize,
+    left: &mut usize,
+    received: &mut Vec<Item>,
+) -> Taken {
+    while conn.resumes_below.is_none() {
+        if conn.unanswered >= if conn.is_admitted { pipeline } else { UNKNOWN_PIPELINE } {
+            // Further requests stay with the client until half of the present ones are answered.
+            conn.resumes_below = Some((conn.unanswered / 2).max(1));
+            break;
+        }
+        if *left == 0 {
+            return Taken::Enough;
+        }
+        let request = match resp::decode(conn.connection.pending()) {
+            Ok(None) => return Taken::All,
+            Ok(Some((args, bytes))) => {
+                let command = (!args.is_empty()).then(|| resp::parse(&args));
+                conn.connection.consume(bytes);
+                let Some(command) = command else { continue };
+                Ok(command)
+            }
+            Err(e) => {
+                log_closing(conn, e);
+                // After a protocol error, nobody can tell where the next request begins.
+                conn.ended = true;
+                Err(e)
+            }
+        };
+        conn.unanswered += 1;
+        *left -= 1;
+        received.push(Item { token, role: conn.role, received: Received::Resp(request) });
+        if conn.ended {
+            return Taken::Full;
+        }
+    }
+    Taken::Full
+}
+
+fn next_message(conn: &mut Conn) -> Result<Option<Received>, ReadError> {
+    let Some(Frame { kind, payload }) = conn.connection.next_frame()? else { return Ok(None) };
+    Ok(Some(match (conn.role, kind) {
+        (Role::Stranger, kind::HELLO) => Received::Hello(codec::decode(payload)?),
+        (Role::Peer(_) | Role::Client | Role::Caller | Role::Admin, kind::CAPABILITIES) => {
+            let (capabilities, rest) = codec::decode_prefix(payload)?;
+            match codec::decode_prefix(rest) {
+                Ok((Some(testimony), rest)) => {
+                    Received::Testimony(testimony, codec::decode_prefix(rest).ok().map(|(wall, _)| wall))
+                }
+                Ok((None, rest)) if let Ok((failures, _)) = codec::decode_prefix(rest) => {
+                    Received::Failures(failures)
+                }
+                _ if let [NOTE_TAG, note @ ..] = rest => Received::UsersNote(codec::decode_prefix(note)?.0),
+                _ => Received::Capabilities(capabilities),
+            }
+        }
+        (Role::Peer(_), kind::PEER) => Received::Peer(codec::decode(payload)?),
+        (Role::Client | Role::Caller, kind::REQUEST) => Received::Request(codec::decode(payload)?),
+        (Role::Client | Role::Caller, kind::CALL) => Received::Call(codec::decode(payload)?),
+        (Role::Client | Role::Caller, kind::USERS) => Received::Users(codec::decode(payload)?),
+        (Role::Client | Role::Caller, kind::NAMED_CALLS) => {
+            Received::NamedCalls(named::decode_calls(payload).ok_or(ReadError::Malformed(kind))?)
+        }
+        (Role::Dialled(_), kind::STAMPS) => {
+            Received::Stamps(named::decode_stamps(payload).ok_or(ReadError::Malformed(kind))?)
+        }
+        (Role::Admin, kind::ADMIN) => Received::Admin(codec::decode(payload)?),
+        (Role::Dialled(_), kind::RESPONSE) => Received::Response(codec::decode(payload)?),
+        (Role::Dialled(_), kind::CALL_ANSWER) => Received::CallAnswer(codec::decode(payload)?),
+        (Role::Dialled(_), kind::REJECT) => Received::Reject(codec::decode_rejection(payload)?),
+        _ => return Err(ReadError::Misplaced(kind)),
+    }))
+}

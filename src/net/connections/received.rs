@@ -1,0 +1,79 @@
+//! The messages that arrive on a connection, and the role of their sender.
+
+use crate::admin::command::AdminCommand;
+use crate::admin::failures::Failures;
+use crate::admin::users::{UsersNote, UsersRequest};
+use crate::codec::{Capabilities, Hello};
+use crate::net::call::named::{NamedCall, Stamped};
+use crate::net::call::{Call, CallAnswer};
+use crate::paxos::Message;
+use crate::resp;
+use crate::shard::witness::Testimony;
+use crate::two_phase::message::{Request, Response};
+use crate::types::NodeId;
+
+/// The other end of a connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Role {
+    /// Accepted, and has not sent its hello yet.
+    Stranger,
+    /// A server of this cluster, which sends its messages on this connection.
+    Peer(NodeId),
+    /// A coordinator, which writes to the logs of shards.
+    Client,
+    /// A client that lets this server coordinate for it.
+    Caller,
+    /// A client that speaks RESP instead of frames.
+    Resp,
+    Admin,
+    /// A server that this end dialled.
+    Dialled(NodeId),
+}
+
+impl Role {
+    pub(super) fn is_client(self) -> bool {
+        matches!(self, Role::Client | Role::Caller | Role::Resp)
+    }
+}
+
+/// One decoded message, or a change of the connection.
+#[derive(Debug)]
+pub(crate) enum Received {
+    Hello(Hello),
+    /// Follows the hello.
+    Capabilities(Capabilities),
+    /// With the sender's wall time, unless its release sends none.
+    Testimony(Box<Testimony>, Option<u64>),
+    /// A program reports the transactions that its own coordinator could not commit.
+    Failures(Box<Failures>),
+    UsersNote(UsersNote),
+    Users(UsersRequest),
+    Peer(Message),
+    Request(Request),
+    Response(Response),
+    Call(Call),
+    CallAnswer(CallAnswer),
+    NamedCalls(Vec<NamedCall>),
+    Stamps(Vec<Stamped>),
+    Admin(AdminCommand),
+    Reject(String),
+    Resp(resp::Request),
+    /// A connection that this end dialled is established.
+    Established(NodeId),
+    Closed,
+}
+
+impl Received {
+    /// How much of a turn's budget of requests this takes.
+    pub(super) fn requests(&self) -> usize {
+        if let Received::NamedCalls(calls) = self { calls.len().max(1) } else { 1 }
+    }
+}
+
+/// A message and its connection. The item includes the role because the connection may be closed by
+/// the time the item is handled.
+pub(crate) struct Item {
+    pub token: usize,
+    pub role: Role,
+    pub received: Received,
+}

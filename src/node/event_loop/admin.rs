@@ -1,0 +1,270 @@
+//! Commands of operators, which arrive over the control channel or over the wire.
+//!
+//! A server that an operator disconnects closes its connections and refuses everybody except
+//! operators. Its listener stays open, so others see a connection that is closed at once, where a
+//! pulled cable would show silence.
+
+use std::collections::BTreeMap;
+
+use crossbeam::channel::{Sender, TryRecvError};
+
+use crate::admin::activity::{Activity, LISTED_IN_DOUBT};
+use crate::admin::backup::{BackupAnswer, BackupQuestion};
+use crate::admin::command::{AdminCommand, Report, withheld};
+use crate::codec::{OLDEST_VERSION, kind};
+use crate::journal::AuditQuestion;
+use crate::net::connections::login::Login;
+use crate::net::connections::refusals;
+use crate::node::event_loop::listing::ListingJob;
+use crate::node::event_loop::state::{Reading, State};
+use crate::node::event_loop::{Control, Node};
+use crate::shard::{Input, Shard};
+use crate::trace::What;
+use crate::types::{NodeId, Slot, Time, Transfer, TxnId};
+use crate::wal::SharedDisk;
+
+/// Where the report on a command goes.
+pub(super) enum ReplyTo {
+    Channel(Sender<Report>),
+    Connection(usize),
+}
+
+/// Commands that are answered in a later turn.
+#[derive(Default)]
+pub(super) struct PendingCommands {
+    awaited_slots: Vec<(Slot, ReplyTo)>,
+    /// Carried out one after the other.
+    listings: Vec<(Box<ListingJob>, ReplyTo)>,
+    /// The newest wire version of each operator's connection.
+    pub(super) versions: BTreeMap<usize, u32>,
+}
+
+impl PendingCommands {
+    /// Whether the next turn has work to do without waiting for an event.
+    pub(super) fn has_work(&self) -> bool {
+        !self.listings.is_empty()
+    }
+}
+
+impl<D: SharedDisk> Node<D> {
+    /// Carries out the commands in the control channel. Returns `false` if the server must stop at
+    /// once.
+    pub(super) fn take_commands(&mut self, state: &mut State<D>, now: Time, inputs: &mut Vec<Input>) -> bool {
+        loop {
+            match self.control.try_recv() {
+                Ok(Control::Admin(command, reply)) => {
+                    self.command(state, now, command, ReplyTo::Channel(reply), inputs)
+                }
+                Ok(Control::PauseRecovery(is_paused)) => state.shard.pause_recovery(is_paused),
+                Ok(Control::Configured(news)) => self.follow_config(state, now, news, inputs),
+                Ok(Control::Leave) => self.begin_to_leave(now, inputs),
+                Err(TryRecvError::Empty) => return true,
+                // A closed channel means that the owner of this server is gone.
+                Ok(Control::Stop) | Err(TryRecvError::Disconnected) => return false,
+            }
+        }
+    }
+
+    /// Carries out the commands that have waited for the server to learn who was removed (U2).
+    pub(super) fn resume_commands(&mut self, state: &mut State<D>, now: Time, inputs: &mut Vec<Input>) {
+        for (token, command) in self.users.as_mut().map(|users| users.release(now)).unwrap_or_default() {
+            if self.conns.present_login(token).is_ok_and(|login| login.is_operator()) {
+                self.command_over_the_wire(state, now, command, token, inputs);
+            }
+        }
+    }
+
+    /// Carries out a command if the user who gives it may do that. Notes who gave it.
+    pub(super) fn command_over_the_wire(
+        &mut self,
+        state: &mut State<D>,
+        now: Time,
+        command: AdminCommand,
+        token: usize,
+        inputs: &mut Vec<Input>,
+    ) {
+        let (who, reply) = (self.conns.name(token), ReplyTo::Connection(token));
+        if !command.is_question() && !self.conns.login(token).is_ok_and(Login::is_operator) {
+            refusals::LOGINS.log(format_args!("{}: {who} may not send {command:?}", self.me));
+            let why = format!("{}: this command needs a user with the role operator", self.me);
+            return self.report(reply, Report::Failed(why));
+        }
+        // U2: the operator may have been removed. A disconnected server hears no leader, though.
+        let is_doubted =
+            !(command.is_question() || command == AdminCommand::Recover) && self.conns.is_unconfirmed(token);
+        let command = match self.users.as_mut().filter(|_| is_doubted) {
+            None => command,
+            // Waiting would defeat the purpose of this command.
+            Some(_) if matches!(command, AdminCommand::Absent(_)) => {
+                let why = format!("{}: it does not know yet who its operators are", self.me);
+                return self.report(reply, Report::Failed(why));
+            }
+            Some(users) if let Some(why) = users.refusal(now) => {
+                return self.report(reply, Report::Failed(format!("{}: {why}", self.me)));
+            }
+            Some(users) => match users.hold(now, token, command) {
+                Some(command) => command,
+                None => return,
+            },
+        };
+        // An activity lists the transfers that are in doubt.
+        if matches!(command, AdminCommand::Balances(_) | AdminCommand::Activity { .. })
+            && let Err(denied) = self.conns.login(token).unwrap_or(&Login::Missing).check_numbered()
+        {
+            refusals::LOGINS.log(format_args!("{}: refused {who}: {denied}", self.me));
+            return self.report(reply, Report::Failed(format!("{}: {denied}", self.me)));
+        }
+        if matches!(
+            command,
+            AdminCommand::Fail
+                | AdminCommand::Recover
+                | AdminCommand::Accounts { at_least: 1.. }
+                | AdminCommand::Audit(AuditQuestion::Begin)
+                | AdminCommand::Backup(
+                    BackupQuestion::Freeze | BackupQuestion::Users | BackupQuestion::Done { .. }
+                )
+        ) || matches!(&command, AdminCommand::Absent(peers) if !peers.is_empty())
+        {
+            log::info!("{}: {who} sends {command:?}", self.me);
+        }
+        self.command(state, now, command, reply, inputs);
+    }
+
+    pub(super) fn command(
+        &mut self,
+        state: &mut State<D>,
+        now: Time,
+        command: AdminCommand,
+        reply: ReplyTo,
+        inputs: &mut Vec<Input>,
+    ) {
+        let report = match command {
+            AdminCommand::Fail => {
+                if !self.failed {
+                    log::info!("{} fails: an operator has disconnected it", self.me);
+                    self.failed = true;
+                    self.record_change(What::Down);
+                    // The core does not run while the server is disconnected. `Recover` tells it.
+                    self.conns.close_all(&mut Vec::new());
+                    self.gateway.cut_off(now);
+                    self.probes.iter_mut().for_each(|probes| probes.conns.close_all(&mut Vec::new()));
+                    inputs.clear();
+                }
+                Report::Done
+            }
+            AdminCommand::Recover => {
+                if self.failed {
+                    log::info!("{} recovers", self.me);
+                    self.failed = false;
+                    self.record_change(What::Up);
+                    inputs.push(Input::Resume);
+                }
+                Report::Done
+            }
+            AdminCommand::Absent(peers) => self.note_absent(state, now, peers, inputs),
+            AdminCommand::Balances(_)
+            | AdminCommand::Money { .. }
+            | AdminCommand::Slot(_)
+            | AdminCommand::Log
+            | AdminCommand::KeyedLog
+            | AdminCommand::FullLog { .. } => match state.read(command) {
+                Reading::Done(report) => report,
+                Reading::Listing(job) => return self.pending.listings.push((job, reply)),
+            },
+            AdminCommand::Audit(question) => match withheld(&state.shard) {
+                Some(refusal) => refusal,
+                None => return self.audits.ask(reply, question, &state.shard, state.wal.disk()),
+            },
+            AdminCommand::Backup(question) => {
+                return self.audits.ask_for_backup(reply, question, state.wal.disk());
+            }
+            AdminCommand::AwaitApplied(slot) => return self.pending.awaited_slots.push((slot, reply)),
+            AdminCommand::Status => {
+                self.inspect(state, now);
+                self.publish(state, now);
+                Report::Status(Box::new(self.publisher.status()))
+            }
+            AdminCommand::Accounts { at_least } => {
+                if at_least > 0 {
+                    log::info!("{}: an operator wants {at_least} accounts", self.me);
+                    inputs.push(Input::Grow { total: at_least });
+                }
+                Report::Accounts(state.shard.bank().total_accounts())
+            }
+            AdminCommand::Activity { after } => Report::Activity(Activity {
+                samples: self.publisher.samples(after),
+                in_doubt: in_doubt(&state.shard),
+                named_in_doubt: named_in_doubt(&state.shard),
+            }),
+        };
+        self.report(reply, report);
+    }
+
+    /// Drops what absent peers have sent before they went, which would make them seem alive, and
+    /// dials the others without a pause.
+    fn note_absent(
+        &mut self,
+        state: &mut State<D>,
+        now: Time,
+        absent: Vec<NodeId>,
+        inputs: &mut Vec<Input>,
+    ) -> Report {
+        let mut closed = Vec::new();
+        for peer in &self.peers {
+            match absent.contains(peer) {
+                true => self.conns.close_peer(*peer, "an operator reports that it is down", &mut closed),
+                false => self.conns.end_redial_pause(now, *peer),
+            }
+        }
+        closed.into_iter().for_each(|item| self.take(state, now, item, inputs));
+        inputs.push(Input::Absent(absent));
+        Report::Done
+    }
+
+    fn report(&mut self, reply: ReplyTo, report: Report) {
+        match reply {
+            // The sender of the command may have given up waiting.
+            ReplyTo::Channel(channel) => _ = channel.send(report),
+            ReplyTo::Connection(token) => {
+                let version = self.pending.versions.get(&token).copied().unwrap_or(OLDEST_VERSION);
+                self.conns.send(token, kind::REPORT, &report.packed(version));
+            }
+        }
+    }
+
+    /// Answers the pending commands that this turn has fulfilled.
+    pub(super) fn answer_pending_commands(&mut self, state: &mut State<D>) {
+        let applied = state.shard.bank().applied();
+        // Without space on the disk, the other slots may never be applied.
+        let is_over = |slot: Slot| slot <= applied || !state.shard.replica().has_space();
+        let over: Vec<_> = self.pending.awaited_slots.extract_if(.., |(slot, _)| is_over(*slot)).collect();
+        for (slot, reply) in over {
+            self.report(reply, if slot <= applied { Report::Done } else { Report::Behind { applied } });
+        }
+        while let Some((reply, report)) = self.audits.next_report() {
+            if let Report::Backup(BackupAnswer::Noted(seconds)) = report {
+                self.publisher.publish_backup(seconds);
+            }
+            self.report(reply, report);
+        }
+        if let Some(report) = self.pending.listings.first_mut().and_then(|(job, _)| job.advance(state)) {
+            let (_, reply) = self.pending.listings.remove(0);
+            self.report(reply, report);
+        }
+    }
+}
+
+/// Some transfers that are in doubt, unless this server's state is disputed (P4).
+fn in_doubt(shard: &Shard) -> Vec<(TxnId, Transfer)> {
+    let limit = if shard.is_silent() { 0 } else { LISTED_IN_DOUBT };
+    let locks = shard.bank().locks().iter();
+    let transfers = locks.flat_map(|(id, lock)| lock.transfers().iter().map(move |t| (id, *t)));
+    transfers.take(limit).collect()
+}
+
+/// Like [`in_doubt`], for transactions of named accounts.
+fn named_in_doubt(shard: &Shard) -> Vec<TxnId> {
+    let limit = if shard.is_silent() { 0 } else { LISTED_IN_DOUBT };
+    let locks = shard.bank().locks().iter();
+    locks.filter_map(|(id, lock)| lock.ledger().map(|_| id)).take(limit).collect()
+}

@@ -1,0 +1,67 @@
+//! Answers the questions of `bank backup`, on the thread for audits.
+//!
+//! The time of the last backup is the name of an empty file, so that its metric outlives a restart.
+
+use std::io;
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crate::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupQuestion, fingerprint};
+use crate::journal::Inventory;
+use crate::types::Value;
+use crate::wal::{Disk, freeze, read_frozen};
+
+/// Begins the name of the file.
+const LAST_BACKUP: &str = "backup-";
+/// The number of the journal's files in one answer.
+const PAGE_FILES: usize = 8192;
+
+/// `users` is the path of `users.toml`, in a secured bank.
+pub(super) fn answer(
+    disk: &impl Disk,
+    users: Option<&Path>,
+    question: BackupQuestion,
+) -> io::Result<BackupAnswer> {
+    Ok(match question {
+        BackupQuestion::Freeze => BackupAnswer::Frozen(freeze(disk).map_err(|e| io::Error::other(e.what()))?),
+        BackupQuestion::Read { name, offset, length, unless } => {
+            let bytes = read_frozen(disk, &name, offset, length.min(BLOCK_BYTES) as usize)?;
+            match unless.is_some_and(|known| known == fingerprint(&bytes)) {
+                true => BackupAnswer::Same,
+                false => BackupAnswer::Bytes(Value(bytes.into())),
+            }
+        }
+        BackupQuestion::Journal { from } => {
+            let later = Inventory::of(disk)?.files.into_iter().filter(|file| file.position >= from);
+            BackupAnswer::Journal(later.take(PAGE_FILES).collect())
+        }
+        BackupQuestion::Users => BackupAnswer::Users(match users.map(std::fs::read_to_string) {
+            Some(Err(e)) if e.kind() == io::ErrorKind::NotFound => None,
+            text => text.transpose()?,
+        }),
+        BackupQuestion::Done { age } => BackupAnswer::Noted(note(disk, age)),
+    })
+}
+
+/// When the last backup began, in seconds since 1970, or 0 if the server has heard of none.
+pub(crate) fn last_backup(disk: &impl Disk) -> u64 {
+    disk.list().unwrap_or_default().iter().filter_map(|name| time_in(name)).max().unwrap_or(0)
+}
+
+fn time_in(name: &str) -> Option<u64> {
+    name.strip_prefix(LAST_BACKUP)?.parse().ok()
+}
+
+fn note(disk: &impl Disk, age: Duration) -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let seconds = now.saturating_sub(age).as_secs();
+    let name = format!("{LAST_BACKUP}{seconds}");
+    let stored = disk.list().and_then(|names| match names.iter().find(|name| time_in(name).is_some()) {
+        Some(earlier) => disk.rename(earlier, &name),
+        None => disk.create(&name).map(drop),
+    });
+    if let Err(e) = stored {
+        log::warn!("the time of the last backup is lost at the next restart: {e}");
+    }
+    seconds
+}

@@ -1,0 +1,212 @@
+//! Compares a server's wall clock with those of other servers (L4).
+//!
+//! The shard knows the clocks of its own cluster. Those of other clusters arrive with the
+//! testimonies of witnesses, and serve only to warn: nothing else shows a cluster whose clocks are
+//! all wrong. Each server judges its own clock, so the reporter of a finding is the one to mend.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::admin::findings::{Finding, Kind};
+use crate::admin::status::ClockDifferences;
+use crate::config::{Roster, Timeouts};
+use crate::node::health::list;
+use crate::shard::Shard;
+use crate::types::{NodeId, ShardId, Time};
+
+/// Clocks agree if they are at most so far apart. NTP keeps them within milliseconds.
+const TOLERANCE: Duration = Duration::from_secs(1);
+/// The election time-outs for which a reading from another cluster counts.
+const READING_LIFETIME: u32 = 10;
+/// The election time-outs for which a clock has to differ before that is reported. A reading that
+/// has waited in a socket makes a clock seem slow, but the next one arrives sooner than this.
+const PERSISTENCE: u32 = 5;
+/// The most servers that a finding names.
+const MAX_NAMED: usize = 6;
+/// Stamps may be ahead of the clocks by so much before that is reported.
+const MAX_LEAD: Duration = Duration::from_secs(600);
+
+/// A server's comparison of clocks. Their times are nanoseconds since 1970.
+pub(super) struct Clocks {
+    election: Duration,
+    /// The last reading of each clock of another cluster, and when it arrived.
+    remote: BTreeMap<NodeId, (u64, Time)>,
+    /// Since when this server's clock has been at odds with the others.
+    differs_since: Option<Time>,
+}
+
+impl Clocks {
+    pub(super) fn new(timeouts: &Timeouts) -> Clocks {
+        Clocks { election: timeouts.election(), remote: BTreeMap::new(), differs_since: None }
+    }
+
+    /// Notes what the clock of a server of another cluster shows.
+    pub(super) fn read(&mut self, now: Time, server: NodeId, wall: u64) {
+        self.remote.insert(server, (wall, now));
+    }
+
+    /// Returns how far the clocks are apart, and a finding if this server's own one is wrong.
+    pub(super) fn compare(&mut self, now: Time, shard: &Shard) -> (ClockDifferences, Option<Finding>) {
+        self.remote.retain(|_, (_, at)| now.since(*at) <= self.election * READING_LIFETIME);
+        let advanced = |(wall, at): &(u64, Time)| wall.saturating_add(now.since(*at).as_nanos() as u64);
+        let remote = self.remote.iter().map(|(server, reading)| (*server, advanced(reading)));
+        let clocks: BTreeMap<NodeId, u64> = shard.wall_clocks(now).chain(remote).collect();
+        let differences = ClockDifferences {
+            within_cluster: shard.wall_clocks(now).nth(1).map(|_| shard.clock_difference(now)),
+            between_clusters: between_clusters(shard.topology().roster(), shard.shard(), &clocks),
+        };
+        let finding = judge(shard.id(), &clocks);
+        self.differs_since = finding.as_ref().map(|_| self.differs_since.unwrap_or(now));
+        let persists =
+            self.differs_since.is_some_and(|since| now.since(since) >= self.election * PERSISTENCE);
+        (differences, finding.filter(|_| persists))
+    }
+}
+
+/// Reports a shard whose time is far ahead of its clocks. Stamps never fall, so this outlasts the
+/// wrong clock that caused it.
+pub(super) fn stamps_ahead(now: Time, shard: &Shard) -> Option<Finding> {
+    let lead =
+        Duration::from_nanos(shard.bank().ledger().time().saturating_sub(shard.agreed_wall_time(now)?));
+    (lead > MAX_LEAD).then(|| {
+        let text = format!(
+            "new stamps are {} ahead of the clocks, so transactions get wrong dates; if the clocks are right and the \
+             bank was just restored or recovered, repeat that on a machine with the right time",
+            roughly(lead)
+        );
+        Finding::new(Kind::StampsAhead, text)
+    })
+}
+
+/// The middle one of these times, or the earlier one of the two in the middle.
+fn median(times: impl Iterator<Item = u64>) -> Option<u64> {
+    let mut times: Vec<u64> = times.collect();
+    times.sort_unstable();
+    times.get(times.len().checked_sub(1)? / 2).copied()
+}
+
+/// The largest difference between the time of the cluster of `home` and that of another cluster.
+fn between_clusters(roster: Roster, home: ShardId, clocks: &BTreeMap<NodeId, u64>) -> Option<Duration> {
+    let time_of = |shard| median(roster.servers_of(shard).filter_map(|server| clocks.get(&server).copied()));
+    let own = time_of(home)?;
+    let others = clocks.keys().map(|server| roster.shard_of(*server)).filter(|shard| *shard != home);
+    others.filter_map(time_of).map(|time| Duration::from_nanos(time.abs_diff(own))).max()
+}
+
+/// Reports the clock of `me` unless most clocks agree with it. Of two equal camps, both report.
+fn judge(me: NodeId, clocks: &BTreeMap<NodeId, u64>) -> Option<Finding> {
+    let own = *clocks.get(&me)?;
+    let differs = |wall: u64| Duration::from_nanos(wall.abs_diff(own)) > TOLERANCE;
+    let (earlier, later): (BTreeMap<NodeId, u64>, BTreeMap<NodeId, u64>) =
+        clocks.iter().filter(|(_, wall)| differs(**wall)).partition(|(_, wall)| **wall < own);
+    if 2 * (earlier.len() + later.len()) < clocks.len() {
+        return None;
+    }
+    let (others, side) = if earlier.len() > later.len() { (earlier, "ahead of") } else { (later, "behind") };
+    let by = roughly(Duration::from_nanos(median(others.values().copied())?.abs_diff(own)));
+    let whom = match others.len() {
+        ..=MAX_NAMED => list(&others.into_keys().collect::<Vec<_>>()),
+        many => format!("{many} other servers"),
+    };
+    let text = format!(
+        "its clock is {by} {side} {whom}; synchronise the clocks with NTP, because they date transactions and end \
+         reservations"
+    );
+    Some(Finding::new(Kind::ClockDiffers, text))
+}
+
+/// A rounded duration, so that servers with the same wrong time have the same finding.
+fn roughly(duration: Duration) -> String {
+    let (unit, seconds) = match duration.as_secs() {
+        ..100 => ("s", 1.0),
+        100..6000 => ("min", 60.0),
+        6000..200_000 => ("h", 3600.0),
+        _ => ("days", 86_400.0),
+    };
+    format!("{:.0} {unit}", duration.as_secs_f64() / seconds)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bank::Bank;
+    use crate::config::Topology;
+    use crate::paxos::{DurableState, Message, Replica};
+    use crate::shard::{Input, Output};
+
+    const HOUR: i64 = 3_600_000;
+
+    /// S1 of nine servers.
+    struct Watcher {
+        now: Time,
+        shard: Shard,
+        clocks: Clocks,
+    }
+
+    impl Watcher {
+        fn new() -> Watcher {
+            let (topology, timeouts, now) = (Topology::default(), Timeouts::default(), Time(1_000_000));
+            let (me, cluster) = (NodeId(1), [1, 2, 3].map(NodeId).to_vec());
+            let replica = Replica::new(me, cluster, timeouts, now, 1, DurableState::default());
+            let shard = Shard::new(me, topology, timeouts, now, replica, Bank::new(topology, ShardId(1)));
+            Watcher { now, shard, clocks: Clocks::new(&timeouts) }
+        }
+
+        /// Lets a second pass, after which the first servers report clocks that are off by so many
+        /// milliseconds. Returns both differences in milliseconds, and the cause in the finding.
+        fn second(&mut self, errors: &[i64]) -> ([Option<u128>; 2], Option<String>) {
+            self.now = self.now + Duration::from_secs(1);
+            for (from, error) in (1..).map(NodeId).zip(errors) {
+                let wall =
+                    (1_800_000_000_000_000_000 + self.now.0 * 1000).saturating_add_signed(error * 1_000_000);
+                let input = match from.0 {
+                    1 => Input::WallTime(wall),
+                    2 | 3 => Input::Peer { from, message: Message::WallTime(wall) },
+                    _ => {
+                        self.clocks.read(self.now, from, wall);
+                        continue;
+                    }
+                };
+                self.shard.step(self.now, input, &mut Output::default());
+            }
+            let (apart, finding) = self.clocks.compare(self.now, &self.shard);
+            let cause = finding.and_then(|finding| Some(finding.text.split_once(';')?.0.to_string()));
+            ([apart.within_cluster, apart.between_clusters].map(|by| by.map(|by| by.as_millis())), cause)
+        }
+
+        fn lasting(&mut self, errors: &[i64]) -> ([Option<u128>; 2], Option<String>) {
+            (0..5).for_each(|_| _ = self.second(errors));
+            self.second(errors)
+        }
+    }
+
+    #[test]
+    fn only_the_server_with_the_wrong_clock_reports_it() {
+        let own = Watcher::new().lasting(&[-90_000, 0, 0]);
+        assert_eq!(own, ([Some(90_000), None], Some("its clock is 90 s behind S2 and S3".into())));
+        assert_eq!(Watcher::new().lasting(&[0, 90_000, 0, 5, 5, HOUR]), ([Some(90_000), Some(5)], None));
+        assert_eq!(Watcher::new().lasting(&[900, 0, 0]), ([Some(900), None], None));
+        assert_eq!(Watcher::new().lasting(&[HOUR]), ([None, None], None), "it has nothing to compare");
+    }
+
+    #[test]
+    fn a_cluster_whose_clocks_are_all_wrong_is_found_by_the_others() {
+        let apart = [Some(0), Some(HOUR as u128)];
+        let wrong = Watcher::new().lasting(&[HOUR, HOUR, HOUR, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(wrong, (apart, Some("its clock is 60 min ahead of S4, S5, S6, S7, S8 and S9".into())));
+        assert_eq!(Watcher::new().lasting(&[0, 0, 0, HOUR, HOUR, HOUR, 0, 0, 0]), (apart, None));
+        let (_, tie) = Watcher::new().lasting(&[0, 0, 0, HOUR, HOUR, HOUR]);
+        assert_eq!(tie.as_deref(), Some("its clock is 60 min behind S4, S5 and S6"));
+    }
+
+    #[test]
+    fn late_readings_and_servers_that_are_gone_cause_no_finding() {
+        let mut watcher = Watcher::new();
+        for _ in 0..3 {
+            assert_eq!(watcher.second(&[0, -5000, -5000]).1, None);
+            assert_eq!(watcher.second(&[0, 0, 0]).1, None);
+        }
+        assert!(watcher.lasting(&[0, 0, 0, HOUR, HOUR, HOUR]).1.is_some());
+        assert_eq!(watcher.lasting(&[0, 0, 0]), ([Some(0), None], None));
+    }
+}

@@ -1,0 +1,146 @@
+//! Decides whether a server's journal and index are complete enough for it to be ready (J2, J3).
+//!
+//! The leader's index decides which keys the state forgets, so that of a healthy follower is often
+//! a moment behind. Such a lag is tolerated, but only of an index that has been keeping up.
+
+use std::time::Duration;
+
+use crate::admin::findings::{Finding, Kind};
+use crate::shard::{Progress, Shard};
+use crate::types::Time;
+
+/// A healthy index reaches the keys that the state has forgotten within this time.
+const GRACE: Duration = Duration::from_secs(10);
+
+/// The facts about a journal at one moment.
+#[derive(Clone, Copy)]
+pub(super) struct Facts {
+    progress: Progress,
+    /// The position before which the state has forgotten the keys.
+    forgotten: u64,
+    is_whole: bool,
+}
+
+impl Facts {
+    pub(super) fn of(shard: &Shard) -> Facts {
+        let (progress, forgotten) = (shard.journal_progress(), shard.bank().ledger().forgotten());
+        Facts { progress, forgotten, is_whole: shard.has_whole_journal() }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Completeness {
+    /// Whether the index has been in time since the start, and since the last loss.
+    keeps_up: bool,
+    /// A position that the index has yet to reach, and since when. Under load it may never be
+    /// level.
+    owed: Option<(Time, u64)>,
+    /// How far the index was at the last look.
+    indexed: u64,
+}
+
+impl Completeness {
+    /// Notes that the state has jumped to a snapshot. The files may not show the gap yet.
+    pub(super) fn jumped(&mut self) {
+        *self = Completeness::default();
+    }
+
+    /// The reason for which the server is not ready, if there is one.
+    pub(super) fn judge(&mut self, now: Time, facts: Facts) -> Option<Finding> {
+        let Facts { progress: Progress { written, indexed, lacking, .. }, forgotten, is_whole } = facts;
+        if let Some((since, _)) = self.owed.take_if(|(_, position)| *position <= indexed) {
+            self.keeps_up = now.since(since) <= GRACE;
+        }
+        if indexed < forgotten {
+            self.owed.get_or_insert((now, forgotten));
+        }
+        let is_late = self.owed.is_some_and(|(since, _)| now.since(since) > GRACE);
+        let has_shrunk = indexed < std::mem::replace(&mut self.indexed, indexed);
+        self.keeps_up = is_whole || self.keeps_up && !is_late && !has_shrunk && lacking == 0;
+        let (kind, text) = if self.keeps_up {
+            return None;
+        } else if lacking > 0 {
+            let text = format!(
+                "{lacking} bytes of its journal are missing or damaged, and it asks the other servers of its \
+                 cluster for them; if none of those has them, copy the journal's files from a backup, as \
+                 docs/operations.md describes"
+            );
+            (Kind::JournalIncomplete, text)
+        } else if indexed < forgotten && written > 0 {
+            let text = format!(
+                "its index lacks {} bytes of the journal, so it cannot find old keys; it builds the index by \
+                 itself, as long as its disk has space",
+                forgotten - indexed
+            );
+            (Kind::IndexBehind, text)
+        } else {
+            // After a start, even an intact index covers nothing until then.
+            let text =
+                "it compares the files of its journal with its state, once a majority has confirmed that";
+            (Kind::JournalUnchecked, text.into())
+        };
+        Some(Finding::new(kind, text).unready())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BEHIND: Option<Kind> = Some(Kind::IndexBehind);
+
+    impl Completeness {
+        fn at(&mut self, seconds: u64, indexed: u64, forgotten: u64, lacking: u64) -> Option<Kind> {
+            let progress = Progress { written: 2000, indexed, lacking, ..Progress::default() };
+            let facts = Facts { progress, forgotten, is_whole: lacking == 0 && indexed >= forgotten };
+            let finding = self.judge(Time::default() + Duration::from_secs(seconds), facts)?;
+            assert!(finding.is_unready, "{finding:?}");
+            Kind::ALL.into_iter().find(|kind| finding.is(*kind))
+        }
+    }
+
+    fn whole() -> Completeness {
+        let mut server = Completeness::default();
+        assert_eq!(server.at(0, 10, 10, 0), None);
+        server
+    }
+
+    #[test]
+    fn an_index_that_is_always_a_moment_behind_stays_ready() {
+        let mut server = whole();
+        for second in 1..100 {
+            assert_eq!(server.at(second, 10 * second, 10 * second + 20, 0), None);
+        }
+    }
+
+    #[test]
+    fn an_index_that_is_stuck_is_not_ready_until_it_keeps_up_again() {
+        let mut server = whole();
+        assert_eq!([1, 11, 12].map(|second| server.at(second, 10, 50, 0)), [None, None, BEHIND]);
+        assert_eq!(server.at(13, 50, 90, 0), BEHIND);
+        assert_eq!(server.at(14, 90, 100, 0), None);
+    }
+
+    #[test]
+    fn an_index_that_is_built_again_gets_no_grace() {
+        assert_eq!(Completeness::default().at(0, 0, 10, 0), BEHIND, "it was deleted");
+        assert_eq!(whole().at(1, 5, 10, 0), BEHIND, "it was damaged");
+        let mut replaced = whole();
+        replaced.jumped();
+        assert_eq!(replaced.at(1, 10, 50, 0), BEHIND);
+    }
+
+    #[test]
+    fn a_gap_is_not_ready_until_it_is_fetched_and_indexed() {
+        let mut server = whole();
+        assert_eq!(server.at(1, 10, 10, 7), Some(Kind::JournalIncomplete));
+        assert_eq!([server.at(2, 10, 20, 0), server.at(3, 20, 20, 0)], [BEHIND, None]);
+    }
+
+    #[test]
+    fn files_that_were_not_compared_with_the_state_are_not_ready() {
+        let facts = Facts { progress: Progress::default(), forgotten: 10, is_whole: false };
+        let finding = Completeness::default().judge(Time::default(), facts).expect("a finding");
+        assert!(finding.is(Kind::JournalUnchecked) && finding.is_unready);
+    }
+}

@@ -1,0 +1,233 @@
+//! Finds out what is wrong with a server and around it; see [`crate::admin::findings`].
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crate::admin::findings::{Finding, Kind};
+use crate::codec::Opener;
+use crate::net::connections::reach::Trouble;
+use crate::net::connections::{Conns, Context, Item, Received};
+use crate::node::event_loop::Node;
+use crate::node::event_loop::clocks::stamps_ahead;
+use crate::node::event_loop::completeness::Facts;
+use crate::node::event_loop::state::State;
+use crate::node::health::list;
+use crate::paxos::Standing;
+use crate::security::Condition;
+use crate::shard::Past;
+use crate::types::{NodeId, Time};
+use crate::wal::SharedDisk;
+
+/// The shortest time between two inspections that nobody has asked for.
+const INSPECT_EVERY: Duration = Duration::from_millis(100);
+/// A certificate is reported for so many days before it expires.
+const WARNING_DAYS: i64 = 30;
+const DAY_SECONDS: i64 = 86_400;
+
+/// Idle connections to the client addresses of a server's own cluster. The gateway needs these
+/// addresses, but dials them only when it has requests.
+pub(super) struct Probes {
+    pub conns: Conns,
+    servers: Vec<NodeId>,
+}
+
+impl Probes {
+    /// Returns `None` if each server has one address for all purposes.
+    pub(crate) fn of(
+        me: NodeId,
+        context: &Context,
+        conns: impl FnOnce() -> io::Result<Conns>,
+    ) -> io::Result<Option<Probes>> {
+        let has_two = |server: &NodeId| context.addresses.get(server).is_some_and(|at| at.peer != at.client);
+        let cluster = context.roster().cluster_of(me);
+        let servers: Vec<NodeId> = cluster.filter(has_two).collect();
+        Ok(if servers.is_empty() { None } else { Some(Probes { conns: conns()?, servers }) })
+    }
+
+    /// Dials, reads and writes. Returns the refusals that have arrived.
+    fn turn(&mut self, now: Time) -> Vec<Item> {
+        let mut received = Vec::new();
+        self.conns.receive(now, &mut received);
+        for server in &self.servers {
+            self.conns.dial(now, *server, Opener::Client);
+        }
+        self.conns.flush(&mut received);
+        received.retain(|item| matches!(item.received, Received::Reject(_)));
+        received
+    }
+}
+
+impl<D: SharedDisk> Node<D> {
+    /// Keeps the findings up to date. Called in every turn.
+    pub(super) fn inspect_when_due(&mut self, state: &mut State<D>, now: Time) {
+        // No status may show the server as ready with the gap that a snapshot has left.
+        let is_due = self.inspect_at <= now || self.publisher.turn().has_jumped;
+        // Probes need a turn after an event of theirs, and now and then to dial again.
+        if let Some(probes) = self.probes.as_mut().filter(|p| !self.failed && (is_due || p.conns.has_more()))
+        {
+            probes.turn(now).into_iter().for_each(|refusal| self.take(state, now, refusal, &mut Vec::new()));
+        }
+        if is_due {
+            self.inspect_at = now + INSPECT_EVERY;
+            self.redial(now);
+            self.inspect(state, now);
+        }
+    }
+
+    /// Publishes the present findings, and the differences between clocks.
+    pub(super) fn inspect(&mut self, state: &State<D>, now: Time) {
+        let (clocks, wrong_clock) = self.clocks.compare(now, &state.shard);
+        let mut findings = self.findings(state, now);
+        if std::mem::take(&mut self.publisher.turn().has_jumped) {
+            self.completeness.jumped();
+        }
+        findings.extend(self.completeness.judge(now, Facts::of(&state.shard)));
+        findings.extend(wrong_clock);
+        findings.extend(stamps_ahead(now, &state.shard));
+        findings.extend(self.gateway.finding());
+        self.publisher.publish_inspection(findings, clocks);
+    }
+
+    /// Dials the servers of other clusters with a trouble, so that its end shows.
+    fn redial(&mut self, now: Time) {
+        let troubled = self.conns.troubles(now).map(|(server, _)| server);
+        for server in troubled.filter(|server| !self.peers.contains(server)).collect::<Vec<_>>() {
+            self.conns.dial(now, server, Opener::Client);
+        }
+    }
+
+    fn findings(&self, state: &State<D>, now: Time) -> Vec<Finding> {
+        let mut findings = self.connection_findings(now);
+        findings.extend(self.isolation(state, now, &findings));
+        if state.shard.is_silent() {
+            let text = "other servers of its cluster have another state after the same slot; \
+                        it answers no client until a majority has settled whose is right";
+            findings.push(Finding::new(Kind::StatesDiffer, text));
+        }
+        findings.extend(state.shard.past(now).map(|past| match past {
+            Past::Disk(_) | Past::Founding(_) => Finding::new(Kind::DiskFromThePast, past.to_string()),
+            Past::Shard { .. } => Finding::new(Kind::ShardFromThePast, past.to_string()),
+        }));
+        findings.extend(self.storage_findings(state));
+        findings.extend(self.config_news.iter().flat_map(|news| news.findings.iter().cloned()));
+        findings.extend(self.other_timeouts.finding(state.shard.timeouts()));
+        findings.extend(self.users.iter().flat_map(|users| users.findings(now)));
+        if let Some(security) = self.conns.context.security() {
+            let date = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+            findings.extend(security_findings(security.condition(), date as i64));
+        }
+        findings
+    }
+
+    fn storage_findings(&self, state: &State<D>) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        if state.shard.replica().free_space().is_some() {
+            let text = "the disk is full, and a cluster without space refuses transfers; free some space";
+            findings.push(Finding::new(Kind::DiskFull, text));
+        }
+        // A limit of 0 turns keys off, and only the limit of the leader is in force.
+        let limit = state.shard.key_limit();
+        if state.shard.replica().is_leader() && (1..=state.shard.keys_in_use()).contains(&limit) {
+            let text = format!(
+                "{} remembers its limit of {limit} keys, and refuses new ones; raise `keys` or lower `key_hours` in the configuration",
+                state.shard.shard()
+            );
+            findings.push(Finding::new(Kind::KeysFull, text));
+        }
+        if let Some(slot) = state.wal.foreign_snapshot() {
+            let text = format!(
+                "its log continues from a snapshot, so `bank log` and HISTORY lack transactions up to slot {slot} there"
+            );
+            findings.push(Finding::new(Kind::ShortHistory, text));
+        }
+        findings
+    }
+
+    /// One finding for each server that this one dials in vain.
+    fn connection_findings(&self, now: Time) -> Vec<Finding> {
+        let mut troubles = BTreeMap::new();
+        for (server, trouble) in self.probes.iter().flat_map(|probes| probes.conns.troubles(now)) {
+            troubles.insert(server, (trouble, Opener::Client));
+        }
+        for (server, trouble) in self.conns.troubles(now) {
+            let opener = if self.peers.contains(&server) { self.opener } else { Opener::Client };
+            troubles.insert(server, (trouble, opener));
+        }
+        let finding = |(server, (trouble, opener))| {
+            let (kind, why, remedy) = match trouble {
+                Trouble::Refused(why) => {
+                    (Kind::Refused, why, "compare the configurations and certificates of both servers")
+                }
+                Trouble::Unreachable(why) => (
+                    Kind::Unreachable,
+                    why,
+                    "check that it runs, its address in the configuration, and the network",
+                ),
+            };
+            let address = self.conns.context.address(server, &opener)?;
+            let text = format!("no connection to {server} at {address} ({why}); {remedy}");
+            Some(Finding::new(kind, text).about(server))
+        };
+        troubles.into_iter().filter_map(finding).collect()
+    }
+
+    /// Whether these failing connections keep the server from its leader, or from a majority of its
+    /// cluster. Other clusters do not count, nor does a minority that is down.
+    fn isolation(&self, state: &State<D>, now: Time, connections: &[Finding]) -> Option<Finding> {
+        let is_connected = |peer| self.conns.dialled(peer).is_some_and(|token| self.conns.is_usable(token));
+        let is_lost = |server: &NodeId| {
+            connections.iter().any(|finding| finding.about == Some(*server))
+                || *server != self.me && !is_connected(*server)
+        };
+        let lost: Vec<NodeId> =
+            state.shard.topology().roster().servers_of(state.shard.shard()).filter(is_lost).collect();
+        let reached = self.peers.len() + 1 - lost.len();
+        let (whom, first) = match state.shard.replica().standing(now) {
+            _ if reached < self.conns.context.roster().majority() => (list(&lost), lost[0]),
+            Standing::Following(leader) if lost.contains(&leader) => (format!("its leader {leader}"), leader),
+            Standing::Leading if lost.contains(&self.me) => ("its own client address".into(), self.me),
+            _ => return None,
+        };
+        Some(Finding::new(Kind::Isolated, format!("it cannot connect to {whom}")).about(first).unready())
+    }
+}
+
+/// What is wrong with the secrets of a server at `date`, in seconds since 1970.
+fn security_findings(condition: Condition, date: i64) -> impl Iterator<Item = Finding> {
+    let ends = [
+        (condition.expires, "its certificate", "`bank cert renew` makes a new one"),
+        (condition.authority_expires, "the bank's authority", "replace it as docs/security.md describes"),
+    ];
+    let near_its_end = move |(expires, what, remedy): (Option<i64>, &str, &str)| {
+        let when = match (expires? - date).div_euclid(DAY_SECONDS) {
+            ..0 => "has expired".to_string(),
+            0 => "expires within a day".to_string(),
+            days @ ..WARNING_DAYS => format!("expires within {} days", days + 1),
+            _ => return None,
+        };
+        Some(Finding::new(Kind::CertificateExpires, format!("{what} {when}; {remedy}")))
+    };
+    condition.refused.into_iter().map(Finding::file_refused).chain(ends.into_iter().filter_map(near_its_end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificates_are_reported_in_their_last_thirty_days() {
+        let (expires, authority_expires) = (Some(100 * DAY_SECONDS), Some(110 * DAY_SECONDS));
+        let said = |date: i64| -> Vec<String> {
+            let condition = Condition { expires, authority_expires, ..Condition::default() };
+            let cause = |finding: Finding| finding.text.split(';').next().unwrap_or_default().to_string();
+            security_findings(condition, date).map(cause).collect()
+        };
+        assert_eq!(said(70 * DAY_SECONDS), [""; 0]);
+        assert_eq!(said(70 * DAY_SECONDS + 1), ["its certificate expires within 30 days"]);
+        assert_eq!(
+            said(100 * DAY_SECONDS + 1),
+            ["its certificate has expired", "the bank's authority expires within 10 days"]
+        );
+    }
+}

@@ -1,0 +1,56 @@
+//! Stops a server in good order: no request fails, except on connections to the stopping server.
+//!
+//! The server accepts no more connections, transfers its leadership to another server of its
+//! cluster, finishes the requests in its gateway, and closes client connections once their replies
+//! have left. Each step has a time limit, and a second command to stop takes effect at once.
+
+use std::time::Duration;
+
+use crate::net::connections::Item;
+use crate::node::event_loop::Node;
+use crate::node::event_loop::state::State;
+use crate::shard::Input;
+use crate::types::Time;
+use crate::wal::SharedDisk;
+
+/// How long the server waits for its clients, in total.
+const GRACE: Duration = Duration::from_secs(5);
+/// How long it waits for another leader, in election time-outs. The cluster may have to elect one
+/// without its help.
+const LEADERSHIP_TRANSFER: u32 = 3;
+
+pub(super) struct Leaving {
+    by: Time,
+    transfer_by: Time,
+    /// Client connections are being closed.
+    closing: bool,
+}
+
+impl<D: SharedDisk> Node<D> {
+    pub(super) fn begin_to_leave(&mut self, now: Time, inputs: &mut Vec<Input>) {
+        if self.leaving.is_some() {
+            return;
+        }
+        log::info!("{} is told to stop", self.me);
+        self.listeners.close();
+        inputs.push(Input::Leave);
+        let transfer_by = now + self.conns.context.timeouts.election() * LEADERSHIP_TRANSFER;
+        self.leaving = Some(Leaving { by: now + GRACE, transfer_by, closing: false });
+    }
+
+    /// Whether the server has finished everything that it waits for, or has run out of time.
+    pub(super) fn may_stop(&mut self, state: &State<D>, now: Time, received: &mut Vec<Item>) -> bool {
+        let Some(leaving) = &mut self.leaving else { return false };
+        if self.failed || now >= leaving.by {
+            return true;
+        }
+        if !state.shard.has_left(now) && now < leaving.transfer_by {
+            return false;
+        }
+        if !std::mem::replace(&mut leaving.closing, true) {
+            self.gateway.dismiss();
+        }
+        self.conns.flush(received);
+        !self.gateway.has_clients() && self.conns.has_drained()
+    }
+}

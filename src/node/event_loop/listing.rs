@@ -1,0 +1,79 @@
+//! Lists a server's committed transactions for an operator, one segment of the log at a time.
+
+use super::state::State;
+use crate::admin::command::{AdminCommand, FullLog, Report, withheld};
+use crate::journal::RecentEvents;
+use crate::shard::committed_log::{Listing, Phase, Replay};
+use crate::wal::SharedDisk;
+
+/// The most transactions in one report. So many fit into one frame and into a server's memory.
+const MAX_TRANSACTIONS: usize = 500_000;
+/// A key, or the name of an account, takes the room of so many transactions.
+const TEXT_COUNTS_FOR: usize = 4;
+
+/// A list that is being read from the log.
+pub(super) struct ListingJob {
+    /// One of the three commands that ask for the log.
+    command: AdminCommand,
+    replay: Replay,
+    listing: Listing,
+    /// The size of the list, in transactions.
+    size: usize,
+}
+
+impl ListingJob {
+    pub(super) fn new<D: SharedDisk>(command: AdminCommand, state: &State<D>) -> ListingJob {
+        let with_phases = matches!(command, AdminCommand::FullLog { with_phases: true, .. });
+        let replay = Replay::new(&state.wal, state.shard.bank().applied()).with_phases(with_phases);
+        ListingJob { command, replay, listing: Listing::default(), size: 0 }
+    }
+
+    /// Reads the next part. Returns the report once the list has ended.
+    pub(super) fn advance<D: SharedDisk>(&mut self, state: &mut State<D>) -> Option<Report> {
+        let me = state.shard.id();
+        let (mut part, is_last) = match self.replay.advance(&state.wal, &state.shard) {
+            _ if state.shard.is_silent() => return withheld(&state.shard),
+            Ok(read) => read,
+            // This damage concerns history only. The core finds damage to its own state by itself.
+            Err(e) => {
+                state.damage.push(e.what());
+                return Some(Report::Failed(format!("{me}: {}", e.what())));
+            }
+        };
+        if self.command == AdminCommand::Log {
+            part.keys.clear();
+        }
+        self.size += size_of_part(&part);
+        if self.size > MAX_TRANSACTIONS {
+            return Some(Report::Failed(format!(
+                "{me}: its log has more than {MAX_TRANSACTIONS} transactions; list them where its directory is, with \
+                 `bank log DIR`"
+            )));
+        }
+        self.listing.append(part);
+        is_last.then(|| self.report(state))
+    }
+
+    fn report<D: SharedDisk>(&mut self, state: &State<D>) -> Report {
+        let keys = self.listing.take_keys();
+        let phases = std::mem::take(&mut self.listing.phases);
+        let listing = std::mem::take(&mut self.listing);
+        match self.command {
+            AdminCommand::FullLog { journal_end, .. } => {
+                let events = RecentEvents::read(&state.shard, state.wal.disk(), journal_end);
+                Report::FullLog(Box::new(FullLog { listing, keys, phases, events }))
+            }
+            AdminCommand::KeyedLog => Report::KeyedLog(listing, keys),
+            _ => Report::Log(listing),
+        }
+    }
+}
+
+fn size_of_part(part: &Listing) -> usize {
+    let phases = part.phases.iter().map(|entry| match &entry.phase {
+        Phase::Prepare(transfers) => transfers.len(),
+        Phase::PrepareNamed(transfers) => 2 * TEXT_COUNTS_FOR * transfers.len(),
+        Phase::Commit | Phase::Abort => 1,
+    });
+    part.committed.len() + TEXT_COUNTS_FOR * part.keys.len() + phases.sum::<usize>()
+}

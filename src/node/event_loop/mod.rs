@@ -1,0 +1,569 @@
+//! One server's event loop: poll, read, one turn of the core, write.
+//!
+//! Each turn reads every ready socket up to a budget, passes the messages to the core, and runs
+//! [`drive::turn`]. The loop blocks only in `poll`, in the one sync of a turn, and while another
+//! thread reads its [`State`], which it locks once for each turn. A connection that fails is closed
+//! and logged, and does not affect the others.
+//!
+//! [`admin`] carries out the commands of operators, [`ports`] sends what the core has to say,
+//! [`findings`] and [`clocks`] look for what is wrong, [`settings`] follows changes of addresses
+//! and time-outs, [`users`] those of users, and [`leaving`] stops the server in good order.
+
+mod admin;
+mod audits;
+mod backups;
+mod clocks;
+mod completeness;
+mod findings;
+mod journal;
+mod leaving;
+mod listing;
+mod ports;
+mod settings;
+mod state;
+mod statements;
+mod users;
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crossbeam::channel::{Receiver, Sender};
+use mio::net::TcpListener;
+use mio::{Events, Poll, Token, Waker};
+use parking_lot::Mutex;
+
+use crate::admin::command::{AdminCommand, Report};
+use crate::admin::status::Status;
+use crate::admin::users::{UsersAnswer, UsersNote, UsersRequest};
+use crate::clock::{Clock, until, uptime, wall_time};
+use crate::codec::{Capabilities, Hello, Opener, kind};
+use crate::config::Settings;
+use crate::journal::Journal;
+use crate::net::connections::coordinator_io::Refusals;
+use crate::net::connections::refusals;
+use crate::net::connections::{Audience, Conns, Context, Item, Received, Role};
+use crate::node::config_changes::ConfigNews;
+use crate::node::gateway::Gateway;
+use crate::node::handshake::{Handshake, Rejection};
+use crate::node::listeners::Listeners;
+use crate::node::turn_log::{LoopState, StatusPublisher};
+use crate::shard::Input;
+use crate::shard::drive;
+use crate::shard::witness::Testimony;
+use crate::trace::{Recorder, ServerTap, What};
+use crate::two_phase;
+use crate::two_phase::message::{Refusal, Request, Response};
+use crate::types::{ClientId, NodeId, Time};
+use crate::wal::SharedDisk;
+
+use admin::PendingCommands;
+use audits::Audits;
+pub(crate) use backups::last_backup;
+use clocks::Clocks;
+use completeness::Completeness;
+use findings::Probes;
+use journal::JournalThreads;
+use leaving::Leaving;
+use ports::NodePorts;
+use settings::OtherTimeouts;
+pub use state::State;
+pub(crate) use state::{StateReader, Unreadable};
+use statements::{Asked, Statements};
+use users::UserKeeper;
+
+const LISTENER: Token = Token(0);
+const WAKER: Token = Token(1);
+/// The listener for clients, if peers have a listener of their own.
+const SECOND_LISTENER: Token = Token(2);
+const FIRST_CONN: usize = 3;
+/// Far above the number of connections that any server accepts in its life.
+const GATEWAY_FIRST_CONN: usize = 1 << 48;
+const FIRST_PROBE: usize = 1 << 49;
+
+/// How often the server removes log that is older than the retention allows.
+const RETIRE_EVERY: Duration = Duration::from_secs(3600);
+
+/// A message on the control channel of a server's thread.
+pub enum Control {
+    Admin(AdminCommand, Sender<Report>),
+    /// Pause or resume the recovery of transactions in doubt (T4). This is no [`AdminCommand`],
+    /// because a program that ended during the pause would leave accounts locked in servers that
+    /// outlive it.
+    PauseRecovery(bool),
+    /// The configuration file has changed.
+    Configured(Arc<ConfigNews>),
+    /// Stop in good order; see [`leaving`].
+    Leave,
+    /// Leave the loop at once, as if the process were killed: nothing is flushed or announced.
+    Stop,
+}
+
+/// Everything that a server's loop owns when it starts.
+pub struct Setup<D: SharedDisk> {
+    pub context: Context,
+    pub state: Arc<Mutex<State<D>>>,
+    pub clock: Clock,
+    pub poll: Poll,
+    pub waker: Arc<Waker>,
+    /// At most two.
+    pub listeners: Vec<(TcpListener, Audience)>,
+    /// Its `connections` must not exceed what the process has descriptors for.
+    pub settings: Settings,
+    pub control: Receiver<Control>,
+    pub status: Arc<Mutex<Status>>,
+    /// Whether operators may send admin commands over the wire.
+    pub admin: bool,
+}
+
+/// Creates the poll of a server, and the waker for its control channel.
+pub fn poll_and_waker() -> io::Result<(Poll, Arc<Waker>)> {
+    let poll = Poll::new()?;
+    let waker = Waker::new(poll.registry(), WAKER)?;
+    Ok((poll, Arc::new(waker)))
+}
+
+struct Node<D: SharedDisk> {
+    me: NodeId,
+    peers: Vec<NodeId>,
+    opener: Opener,
+    state: Arc<Mutex<State<D>>>,
+    journal: Journal<D>,
+    _journal_threads: JournalThreads,
+    conns: Conns,
+    gateway: Gateway,
+    clock: Clock,
+    listeners: Listeners,
+    rejections: Refusals,
+    handshake: Handshake,
+    retire_at: Time,
+    control: Receiver<Control>,
+    publisher: StatusPublisher,
+    probes: Option<Probes>,
+    clocks: Clocks,
+    other_timeouts: OtherTimeouts,
+    config_news: Option<Arc<ConfigNews>>,
+    completeness: Completeness,
+    inspect_at: Time,
+    /// An operator has disconnected the server.
+    failed: bool,
+    leaving: Option<Leaving>,
+    pending: PendingCommands,
+    audits: Audits,
+    asked: Asked,
+    statements: Statements<D>,
+    /// Requests to other clusters that could not be sent. The core learns of them in the next turn.
+    unsent: Vec<two_phase::Input>,
+    users: Option<UserKeeper>,
+    tap: Option<ServerTap>,
+}
+
+/// Runs a server until it is stopped.
+///
+/// # Errors
+///
+/// The server has stopped for good: its disk failed, or its state differs from that of a majority.
+pub fn run<D: SharedDisk>(setup: Setup<D>) -> io::Result<()> {
+    run_recorded(setup, None)
+}
+
+/// Like [`run`]. The recorder sees every turn while it is on.
+pub(crate) fn run_recorded<D: SharedDisk>(setup: Setup<D>, recorder: Option<Recorder>) -> io::Result<()> {
+    let (mut node, mut poll) = Node::new(setup)?;
+    node.tap = recorder.map(|recorder| ServerTap::new(node.me, recorder));
+    let result = node.run(&mut poll);
+    if let Err(e) = &result {
+        if drive::divergence(e).is_some() || drive::newer_rules(e).is_some() {
+            log::error!("{} stops for good: {e}", node.me);
+        } else {
+            log::error!("{} stops for good, its disk failed: {e}", node.me);
+        }
+        node.publisher.stopped(e);
+    }
+    result
+}
+
+impl<D: SharedDisk> Node<D> {
+    fn new(setup: Setup<D>) -> io::Result<(Node<D>, Poll)> {
+        let Setup { context, state, clock, poll, waker, listeners, settings, control, status, admin } = setup;
+        let State { shard, wal, .. } = &*state.lock();
+        let now = clock.now();
+        let registry = poll.registry();
+        let listeners = Listeners::open(registry, [LISTENER, SECOND_LISTENER], listeners, now)?;
+        let me = shard.id();
+        let topology = context.topology;
+        let incarnation = wal.identity().incarnation;
+        let (statements, gateway_waker) = (Statements::new(me, waker.clone()), waker.clone());
+        let audits = Audits::new(me, waker.clone(), &context);
+        status.lock().last_backup = last_backup(wal.disk());
+        let (journal, _journal_threads) = journal::start(wal.disk(), shard, clock, &waker)?;
+        let mut conns = Conns::new(context, registry.try_clone()?, waker, FIRST_CONN);
+        let gateway_conns = conns.sibling(GATEWAY_FIRST_CONN)?;
+        let probes = Probes::of(me, &conns.context, || conns.sibling(FIRST_PROBE))?;
+        conns.limit_connections(settings.connections as usize);
+        conns.capabilities = Capabilities::up_to_level(settings.highest_level);
+        let opener = Opener::Peer { server: me, incarnation, process: rand::random() };
+        let node = Node {
+            me,
+            users: UserKeeper::start(now, opener, shard, &mut conns),
+            peers: topology.roster().peers_of(me).collect(),
+            opener,
+            gateway: Gateway::new(gateway_conns, gateway_waker, settings, now),
+            clocks: Clocks::new(&conns.context.timeouts),
+            other_timeouts: OtherTimeouts::default(),
+            config_news: None,
+            conns,
+            state: state.clone(),
+            journal,
+            _journal_threads,
+            clock,
+            listeners,
+            rejections: Refusals::default(),
+            handshake: Handshake::new(me, admin),
+            retire_at: now + RETIRE_EVERY,
+            control,
+            publisher: StatusPublisher::new(status),
+            probes,
+            completeness: Completeness::default(),
+            inspect_at: now,
+            failed: false,
+            leaving: None,
+            pending: PendingCommands::default(),
+            audits,
+            asked: Asked::default(),
+            statements,
+            unsent: Vec::new(),
+            tap: None,
+        };
+        Ok((node, poll))
+    }
+
+    fn run(&mut self, poll: &mut Poll) -> io::Result<()> {
+        let mut events = Events::with_capacity(256);
+        let mut received: Vec<Item> = Vec::new();
+        let mut inputs: Vec<Input> = Vec::new();
+        let guarded = self.state.clone();
+        let mut timeout = Duration::ZERO;
+        loop {
+            if let Err(e) = poll.poll(&mut events, Some(timeout))
+                && e.kind() != io::ErrorKind::Interrupted
+            {
+                return Err(e);
+            }
+            let state = &mut *guarded.lock();
+            state.is_in_turn = true;
+            let now = self.clock.now();
+            for event in &events {
+                match event.token() {
+                    WAKER => {}
+                    token @ (LISTENER | SECOND_LISTENER) => self.listeners.wake(token, now),
+                    Token(token) if token >= FIRST_PROBE => {
+                        self.probes.iter_mut().for_each(|probes| probes.conns.wake(event));
+                    }
+                    Token(token) if token >= GATEWAY_FIRST_CONN => self.gateway.wake(event),
+                    _ => self.conns.wake(event),
+                }
+            }
+            self.listeners.accept(self.me, now, &mut self.conns, &mut received);
+            self.conns.receive(now, &mut received);
+            // L4: after a pause of the process, a request may be younger than the start of the
+            // turn.
+            let now = self.clock.now();
+            inputs.push(Input::WallTime(wall_time()));
+            self.conns.tend(now);
+            for item in received.drain(..) {
+                self.take(state, now, item, &mut inputs);
+            }
+            self.resume_commands(state, now, &mut inputs);
+            if !self.take_commands(state, now, &mut inputs) {
+                return Ok(());
+            }
+            if self.failed {
+                inputs.clear();
+            } else {
+                inputs.extend(
+                    self.users.as_mut().and_then(|users| users.tend(now, &state.shard, &mut self.conns)),
+                );
+                for token in self.gateway.turn(now, &mut self.conns, &state.shard) {
+                    self.conns.drain(token, "the client asked for that", &mut received);
+                }
+                self.conns.close_silent_peers(now, &self.peers, &mut received);
+                self.turn(state, now, &mut inputs)?;
+            }
+            self.answer_pending_commands(state);
+            self.answer_statements(state);
+            self.inspect_when_due(state, now);
+            self.publish(state, now);
+            self.conns.flush(&mut received);
+            if !self.failed {
+                self.tend_log(state, now)?;
+            }
+            if self.may_stop(state, now, &mut received) {
+                log::info!("{} stops", self.me);
+                return Ok(());
+            }
+            timeout = self.timeout(state);
+            state.is_in_turn = false;
+        }
+    }
+
+    /// How long `poll` may wait.
+    fn timeout(&self, state: &State<D>) -> Duration {
+        let now = self.clock.now();
+        let work = state.shard.has_backlog() || state.wal.has_work() || !self.unsent.is_empty();
+        let backlog = !self.failed && (work || self.journal.has_work() || self.gateway.has_more(&self.conns));
+        if backlog || self.pending.has_work() || self.conns.has_more() {
+            return Duration::ZERO;
+        }
+        let shard = (!self.failed).then(|| state.shard.next_deadline());
+        let redial = if self.failed { None } else { self.conns.redial_due(&self.peers) };
+        let gateway = if self.failed { None } else { self.gateway.next_deadline() };
+        let users =
+            self.users.as_ref().filter(|_| !self.failed).and_then(|users| users.next_deadline(&state.shard));
+        let deadline =
+            [shard, redial, gateway, users, self.listeners.next_deadline()].into_iter().flatten().min();
+        // The waker or a socket ends the wait for anything else.
+        let idle = Duration::from_millis(if self.leaving.is_some() { 10 } else { 1_000 });
+        deadline.map_or(idle, |d| until(now, d)).min(idle)
+    }
+
+    /// Runs one turn of the core on these inputs.
+    fn turn(&mut self, state: &mut State<D>, now: Time, inputs: &mut Vec<Input>) -> io::Result<()> {
+        self.conns.dial_resolved(now);
+        for peer in self.peers.clone() {
+            self.conns.dial(now, peer, self.opener);
+        }
+        inputs.extend(self.other_timeouts.take_change());
+        if state.shard.next_deadline() <= now {
+            inputs.push(Input::Timer { random: rand::random() });
+        }
+        inputs.extend(self.unsent.drain(..).map(Input::Remote));
+        let mut ports = NodePorts {
+            now,
+            opener: self.opener,
+            conns: &mut self.conns,
+            turn: self.publisher.turn(),
+            unsent: &mut self.unsent,
+            asked: &mut self.asked,
+            me: self.me,
+            clock: self.clock,
+            flushed: Instant::now(),
+        };
+        let (shard, wal) = (&mut state.shard, &mut state.wal);
+        match self.tap.as_mut().filter(|tap| tap.is_on()) {
+            None => drive::turn(now, shard, wal, inputs.drain(..), &mut ports),
+            Some(tap) => {
+                let recorder = tap.recorder().clone();
+                tap.turn(now, shard, wal, std::mem::take(inputs), &mut ports, |_| recorder.now())
+            }
+        }?;
+        self.journal.tend(shard, &mut ports)
+    }
+
+    /// Lets the thread read the statements that the core has answered, and sends those that are
+    /// ready.
+    fn answer_statements(&mut self, state: &State<D>) {
+        self.statements.begin(&mut self.asked, &state.wal);
+        for (client, response) in self.statements.answers() {
+            self.conns.send(client.0 as usize, kind::RESPONSE, &response);
+        }
+    }
+
+    /// Work on the log that no reply has to wait for.
+    fn tend_log(&mut self, state: &mut State<D>, now: Time) -> io::Result<()> {
+        drive::remember(&mut state.shard, &mut state.wal)?;
+        if self.retire_at <= now {
+            self.retire_at = now + RETIRE_EVERY;
+            state.wal.retire_audit()?;
+        }
+        state.wal.prepare_ahead().map(drop)
+    }
+
+    /// Records that an operator has disconnected this server, or connected it again.
+    fn record_change(&self, what: What) {
+        if let Some(tap) = self.tap.as_ref().filter(|tap| tap.is_on()) {
+            tap.changed(tap.recorder().now(), what);
+        }
+    }
+
+    fn publish(&mut self, state: &mut State<D>, now: Time) {
+        let ((bytes_in, bytes_out), (own_in, own_out)) = (self.conns.bytes(), self.gateway.bytes());
+        self.publisher.turn().damage.append(&mut state.damage);
+        let figures = LoopState {
+            uptime: uptime(self.clock.now()),
+            failed: self.failed,
+            leaving: self.leaving.is_some(),
+            bytes: (bytes_in + own_in, bytes_out + own_out),
+            dropped: self.conns.dropped,
+            served: self.gateway.served(),
+            error_replies: self.gateway.error_replies(),
+            failures: self.gateway.failures,
+        };
+        self.publisher.publish(now, &state.shard, &state.wal, figures);
+    }
+
+    // ---- connections ----
+
+    /// Handles one message, or the end of a connection.
+    fn take(&mut self, state: &mut State<D>, now: Time, item: Item, inputs: &mut Vec<Input>) {
+        let Item { token, role, received } = item;
+        match received {
+            Received::Hello(hello) => return self.greet(now, token, &hello),
+            Received::Capabilities(capabilities) if role == Role::Admin => {
+                self.pending.versions.insert(token, capabilities.newest_version);
+                return;
+            }
+            Received::Capabilities(Capabilities { highest_level: level, .. }) => {
+                let Role::Peer(server) = role else { return };
+                self.note_timeouts(server, token);
+                return inputs.push(Input::Supports { server, level });
+            }
+            Received::Testimony(testimony, wall) => {
+                return self.take_testimony(state, now, token, role, (testimony, wall), inputs);
+            }
+            Received::Failures(failures) if role == Role::Client => {
+                return self.gateway.failures.add(&failures);
+            }
+            Received::UsersNote(note) => return self.take_users_note(state, now, token, note),
+            Received::Users(request) => return self.answer_about_users(state, now, token, request),
+            Received::Admin(command) => {
+                return self.command_over_the_wire(state, now, command, token, inputs);
+            }
+            Received::Closed => return self.closed(token, role, inputs),
+            Received::Established(server) if self.peers.contains(&server) => return,
+            Received::Established(server) => {
+                inputs.push(Input::Remote(two_phase::Input::Connected(server)));
+            }
+            Received::Reject(why) => {
+                let Role::Dialled(from) = role else { return };
+                if self.rejections.is_news(from, &why) {
+                    log::error!("{}: {why}", self.me);
+                }
+                return;
+            }
+            Received::Peer(message) => {
+                let Role::Peer(from) = role else { return };
+                self.handshake.heard_from(from, now);
+                if let Some(decided) = message.decided() {
+                    self.publisher.note_decided(decided);
+                    self.users.iter_mut().for_each(|users| users.note_decided(decided));
+                }
+                inputs.push(Input::Peer { from, message });
+            }
+            Received::Request(_) if role == Role::Caller => {
+                let why = "only operators write to the logs of shards; this user has another role";
+                return self.turn_away(token, why);
+            }
+            Received::Request(request) => self.take_request(token, request, inputs),
+            Received::Response(response) => {
+                let Role::Dialled(from) = role else { return };
+                inputs.push(Input::Remote(two_phase::Input::Response { from, response }));
+            }
+            Received::Resp(_) if self.failed => {
+                return self.conns.close(token, "the server is disconnected", &mut Vec::new());
+            }
+            Received::Resp(request) => {
+                let visitor = self.conns.visitor(token);
+                self.gateway.request(now, visitor, request, &state.shard);
+            }
+            Received::Call(_) | Received::NamedCalls(_) if self.failed => return,
+            Received::Call(call) => self.gateway.call(now, &mut self.conns, token, call),
+            Received::NamedCalls(calls) => self.gateway.call_named(now, &mut self.conns, token, calls),
+            Received::CallAnswer(_) | Received::Stamps(_) | Received::Failures(_) => return,
+        }
+        self.publisher.turn().messages_in += 1;
+    }
+
+    fn take_request(&mut self, token: usize, request: Request, inputs: &mut Vec<Input>) {
+        // U2: a probe only asks who leads, and may start the election that this server waits for.
+        if self.conns.is_unconfirmed(token) && !matches!(request, Request::Probe { .. }) {
+            let refusal = Response::Refused { request: request.number(), why: Refusal::NoQuorum };
+            self.conns.send(token, kind::RESPONSE, &refusal);
+            return;
+        }
+        let client = ClientId(token as u64);
+        self.asked.note(client, &request);
+        inputs.push(Input::Request { client, request });
+    }
+
+    fn take_users_note(&mut self, state: &State<D>, now: Time, token: usize, note: UsersNote) {
+        if let Some(users) = &mut self.users {
+            users.hear(now, token, note, &state.shard, &mut self.conns);
+        }
+    }
+
+    fn answer_about_users(&mut self, state: &State<D>, now: Time, token: usize, request: UsersRequest) {
+        let answer =
+            self.users.as_mut().map(|users| users.answer(now, token, request, &state.shard, &mut self.conns));
+        self.conns.send(token, kind::USERS_ANSWER, &answer.unwrap_or(UsersAnswer::OnlyFile));
+    }
+
+    fn take_testimony(
+        &mut self,
+        state: &mut State<D>,
+        now: Time,
+        token: usize,
+        role: Role,
+        (m, wall): (Box<Testimony>, Option<u64>),
+        inputs: &mut Vec<Input>,
+    ) {
+        // A server of another cluster connects as a client.
+        let is_remote = self.conns.context.roster().has_server(m.from) && !self.peers.contains(&m.from);
+        if role == Role::Client && is_remote && self.conns.login(token).is_ok_and(|l| l.may_speak_for(m.from))
+        {
+            self.conns.exempt_witness(token, m.from);
+            self.note_timeouts(m.from, token);
+            wall.into_iter().for_each(|wall| self.clocks.read(now, m.from, wall));
+        } else if role != Role::Peer(m.from) {
+            return;
+        }
+        let mut closed = Vec::new();
+        if let Some(process) = m.asks {
+            self.conns.has_started(now, m.from, process, &mut closed);
+        }
+        closed.into_iter().for_each(|item| self.take(state, now, item, inputs));
+        inputs.push(Input::Testimony(m));
+    }
+
+    fn closed(&mut self, token: usize, role: Role, inputs: &mut Vec<Input>) {
+        self.other_timeouts.closed(token);
+        match role {
+            Role::Resp | Role::Caller => self.gateway.disconnected(token),
+            Role::Peer(from) => self.handshake.peer_closed(from, token),
+            Role::Admin => {
+                self.pending.versions.remove(&token);
+                self.audits.forget(token);
+            }
+            Role::Client => {
+                self.gateway.disconnected(token);
+                self.asked.forget(ClientId(token as u64));
+                inputs.push(Input::ClientGone(ClientId(token as u64)));
+            }
+            Role::Dialled(server) if !self.peers.contains(&server) => {
+                inputs.push(Input::Remote(two_phase::Input::Disconnected(server)));
+            }
+            _ => {}
+        }
+    }
+
+    /// Closes a connection, and tells the other end why.
+    fn turn_away(&mut self, token: usize, why: &str) {
+        refusals::LOGINS.log(format_args!("{} rejects {}: {why}", self.me, self.conns.name(token)));
+        self.conns.send(token, kind::REJECT, &format!("{} turned it away: {why}", self.me));
+        self.conns.drain(token, why, &mut Vec::new());
+    }
+
+    /// Admits or rejects the other end of a connection, which has sent its hello.
+    fn greet(&mut self, now: Time, token: usize, hello: &Hello) {
+        let audience = self.conns.audience(token);
+        let login = self.conns.login(token).cloned().map_err(Rejection::from);
+        let admitted = login.and_then(|login| {
+            self.handshake.admit(now, &self.conns.context, token, (audience, &login), hello)
+        });
+        match admitted {
+            Err(why) => self.turn_away(token, &why.to_string()),
+            Ok(role) if !self.failed || role == Role::Admin => self.conns.greet(token, role),
+            Ok(_) => self.conns.close(token, "the server is disconnected", &mut Vec::new()),
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! What the core sends, and where its events are logged and counted.
+
+use std::time::Instant;
+
+use crate::admin::status::{Won, lost};
+use crate::clock::{Clock, uptime, wall_time};
+use crate::codec::{Opener, kind};
+use crate::config::Rules;
+use crate::net::connections::Conns;
+use crate::node::event_loop::statements::Asked;
+use crate::node::turn_log::TurnLog;
+use crate::paxos::{self, Message};
+use crate::shard::drive::Ports;
+use crate::shard::witness::Testimony;
+use crate::shard::{self, Notice, Past, Shard};
+use crate::two_phase::{self, message};
+use crate::types::{ClientId, NodeId, Time};
+use crate::wal::CommitStats;
+
+/// The output of the core during one turn.
+pub(super) struct NodePorts<'a> {
+    pub now: Time,
+    pub me: NodeId,
+    pub clock: Clock,
+    pub opener: Opener,
+    pub conns: &'a mut Conns,
+    pub turn: &'a mut TurnLog,
+    /// Receives the news of requests to other clusters that could not be sent.
+    pub unsent: &'a mut Vec<two_phase::Input>,
+    pub asked: &'a mut Asked,
+    /// When the sockets were last flushed, which is when the sync of this turn began.
+    pub flushed: Instant,
+}
+
+impl Ports for NodePorts<'_> {
+    fn peer(&mut self, to: NodeId, message: &Message) {
+        if let Some(token) = self.conns.dial(self.now, to, self.opener)
+            && self.conns.send(token, kind::PEER, message)
+        {
+            self.turn.messages_out += 1;
+        }
+    }
+
+    fn client(&mut self, to: ClientId, response: message::Response) {
+        let Some(response) = self.asked.complete(to, response) else { return };
+        if self.conns.send(to.0 as usize, kind::RESPONSE, &response) {
+            self.turn.messages_out += 1;
+        }
+    }
+
+    fn stepped(&mut self, shard: &Shard) {
+        self.asked.stepped(shard);
+    }
+
+    fn remote(&mut self, to: NodeId, request: message::Request) {
+        match self.conns.send_request(to, &request) {
+            Ok(()) => self.turn.messages_out += 1,
+            Err(failure) => self.unsent.push(failure),
+        }
+    }
+
+    fn testimony(&mut self, to: NodeId, testimony: Testimony) {
+        let topology = self.conns.context.topology;
+        let is_peer = topology.roster().same_cluster(to, self.me);
+        let opener = if is_peer { self.opener } else { Opener::Client };
+        if let Some(token) = self.conns.dial(self.now, to, opener) {
+            let capabilities = self.conns.capabilities;
+            self.conns.send(token, kind::CAPABILITIES, &(capabilities, Some(testimony), wall_time()));
+        }
+    }
+
+    fn connect(&mut self, to: NodeId) {
+        self.conns.dial(self.now, to, Opener::Client);
+    }
+
+    fn flush(&mut self) {
+        // The flush at the end of the loop reports connections that break here.
+        self.conns.flush_quietly();
+        self.flushed = Instant::now();
+    }
+
+    fn synced(&mut self, stats: &CommitStats) {
+        self.turn.commits.push(self.flushed.elapsed());
+        self.turn.wal_bytes += stats.bytes;
+    }
+
+    fn paxos_event(&mut self, event: paxos::Event) {
+        use paxos::Event::*;
+        let me = self.me;
+        self.turn.count_paxos(&event);
+        match &event {
+            Leading { ballot, decided, phase1_end } => {
+                let reproposed = phase1_end.0 - decided.0;
+                log::info!("{me} leads in ballot {ballot} and proposes {reproposed} open slots again");
+                let at_us = uptime(self.now).as_micros() as u64;
+                self.turn.won.push(Won { ballot: *ballot, at_us, reproposed });
+            }
+            LostLeadership { ballot, why } => log::info!("{me} no longer leads in ballot {ballot}: {why}"),
+            SpaceShort { room } => log::warn!(
+                "{me}: the disk is full; the log has room for {room} more bytes, and new requests are refused before they run out"
+            ),
+            SpaceBack => log::info!("{me}: the disk has space again"),
+            LogRepaired => log::info!("{me}: the damage to its log is repaired"),
+            Rewritten { slot } => {
+                log::info!(
+                    "{me}: slot {slot} was damaged; its value came from another server and is stored again"
+                )
+            }
+            Lost { slots, decided } => self.turn.lost = Some(lost(slots, *decided)),
+            Ignored { from, what } => log::warn!("{me}: ignored {what} from {from}"),
+            _ => log::debug!("{me}: {event:?}"),
+        }
+    }
+
+    fn shard_event(&mut self, event: shard::Event) {
+        use shard::Event::*;
+        let me = self.me;
+        self.turn.count_shard(&event);
+        match &event {
+            Led { transactions, latency, .. } => {
+                // The core's time stands still during a turn, and a server without peers proposes
+                // and decides in the same turn.
+                let latency = *latency + self.clock.now().since(self.now);
+                self.turn.led.push((*transactions, latency));
+            }
+            Applied { .. } => {}
+            RulesProposed(Rules { level, locks }) => {
+                log::info!("{me} proposes rules of level {level} with {locks} locks to its cluster")
+            }
+            TooSlow => {
+                log::warn!("{me} is too slow to lead; it transfers its leadership if another server can lead")
+            }
+            DiskFromThePast { witness } => log::error!("{me}: {witness} reports that {}", Past::Disk(me)),
+            Recovering { id } => log::info!("{me} finishes {id}, which has been in doubt for too long"),
+            SnapshotBegun { from, slot } => {
+                log::info!("{me} lags: {from} sends it the snapshot of slot {slot}")
+            }
+            SnapshotInstalled { slot } => log::info!("{me} goes on from the snapshot of slot {slot}"),
+            SnapshotRefused { from, slot, why } => {
+                log::error!("{me} refuses the snapshot of slot {slot} from {from}: {why}")
+            }
+            SnapshotDamaged { slot, why } => {
+                log::warn!("{me} cannot send the snapshot of slot {slot}: {why}");
+                self.turn.damage.push(why.clone());
+            }
+            LogDamaged { slot, why } => {
+                log::debug!("{me} cannot read slot {slot} back: {why}");
+                self.turn.damage.push(format!("slot {slot} is decided and cannot be read back (W2): {why}"));
+            }
+            Journal(Notice::Damaged(why)) => self.turn.damage.push(why.clone()),
+            Journal(Notice::Fetched { from, start, end }) => {
+                log::info!("{me} has fetched bytes {start} to {end} of its journal from {from}")
+            }
+            Journal(Notice::Blocked(why)) => log::warn!(
+                "{me}: a file of its journal or index cannot be written for now ({why}); it keeps trying, so free some space"
+            ),
+            DigestsDiffer { slot } => {
+                log::warn!("{me}: another server reports another state after slot {slot}")
+            }
+            Malformed { client, what } => log::warn!("{me}: {client} sent a malformed request: {what}"),
+            _ => log::debug!("{me}: {event:?}"),
+        }
+    }
+}

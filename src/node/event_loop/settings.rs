@@ -1,0 +1,91 @@
+//! How a running server follows its configuration file, and the time-outs of other servers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::admin::findings::{Finding, Kind};
+use crate::config::Timeouts;
+use crate::node::config_changes::ConfigNews;
+use crate::node::event_loop::findings::Probes;
+use crate::node::event_loop::state::State;
+use crate::node::event_loop::{FIRST_PROBE, Node};
+use crate::node::health::list;
+use crate::shard::Input;
+use crate::types::{NodeId, Time};
+use crate::wal::SharedDisk;
+
+/// The most servers that a finding names.
+const MAX_NAMED: usize = 6;
+
+/// The time-outs of the servers that are connected to this one: its peers and its witnesses.
+#[derive(Default)]
+pub(super) struct OtherTimeouts {
+    /// Each with the connection whose hello named them.
+    servers: BTreeMap<NodeId, (usize, Timeouts)>,
+    /// The core has yet to hear of a change.
+    has_changed: bool,
+}
+
+impl OtherTimeouts {
+    pub(super) fn closed(&mut self, token: usize) {
+        let before = self.servers.len();
+        self.servers.retain(|_, (on, _)| *on != token);
+        self.has_changed |= self.servers.len() != before;
+    }
+
+    /// Returns the input for the core, once after each change.
+    pub(super) fn take_change(&mut self) -> Option<Input> {
+        let all = || Input::Timeouts(self.servers.values().map(|(_, timeouts)| *timeouts).collect());
+        std::mem::take(&mut self.has_changed).then(all)
+    }
+
+    /// Names one time-out that differs from `own`, and the servers that have the same other value.
+    pub(super) fn finding(&self, own: &Timeouts) -> Option<Finding> {
+        let differences = self.servers.iter().map(|(server, (_, theirs))| (*server, own.difference(theirs)));
+        let first = differences.clone().find_map(|(_, difference)| difference)?;
+        let servers: Vec<NodeId> = differences
+            .filter(|(_, difference)| *difference == Some(first))
+            .map(|(server, _)| server)
+            .collect();
+        let whom = match servers.len() {
+            ..=MAX_NAMED => list(&servers),
+            many => format!("{many} other servers"),
+        };
+        let (name, ours, theirs) = first;
+        let text = format!("[timeouts] {name} is {ours} here, and {theirs} at {whom}");
+        Some(Finding::new(Kind::TimeoutsDiffer, text))
+    }
+}
+
+impl<D: SharedDisk> Node<D> {
+    /// Notes the time-outs of a server that has proved its name on this connection.
+    pub(super) fn note_timeouts(&mut self, server: NodeId, token: usize) {
+        let Some(timeouts) = self.conns.timeouts(token) else { return };
+        let before = self.other_timeouts.servers.insert(server, (token, timeouts));
+        self.other_timeouts.has_changed |= before.is_none_or(|(_, before)| before != timeouts);
+    }
+
+    /// Uses the addresses in the configuration file, and reports what is wrong with it.
+    pub(super) fn follow_config(
+        &mut self,
+        state: &mut State<D>,
+        now: Time,
+        news: Arc<ConfigNews>,
+        inputs: &mut Vec<Input>,
+    ) {
+        if news.addresses != self.conns.context.addresses {
+            let mut closed = Vec::new();
+            self.conns.move_to(&news.addresses, &mut closed);
+            closed.into_iter().for_each(|item| self.take(state, now, item, inputs));
+            self.gateway.move_to(now, &news.addresses);
+            let mut probing = self.probes.take().map(|probes| probes.conns);
+            probing.iter_mut().for_each(|conns| conns.move_to(&news.addresses, &mut Vec::new()));
+            let conns = || probing.map_or_else(|| self.conns.sibling(FIRST_PROBE), Ok);
+            self.probes = Probes::of(self.me, &self.conns.context, conns).unwrap_or_else(|e| {
+                log::warn!("{} cannot check the client addresses of its cluster: {e}", self.me);
+                None
+            });
+        }
+        self.config_news = Some(news);
+    }
+}

@@ -1,0 +1,145 @@
+//! A server's core and its log, behind one lock.
+//!
+//! The event loop takes the lock once for each turn, and never holds it while it polls. Other
+//! threads of the process [read](StateReader) between two turns, with the functions that also
+//! answer operators over TCP.
+//!
+//! A turn includes a sync, so a frozen disk keeps the lock taken. The health pages therefore read a
+//! published copy of the status instead.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::listing::ListingJob;
+use crate::admin::command::{AdminCommand, Report, withheld};
+use crate::bank::numbered::money::Money;
+use crate::shard::Shard;
+use crate::shard::committed_log::SlotState;
+use crate::wal::{SharedDisk, Wal};
+
+/// The replicated state of one server, and the log that makes it durable.
+pub struct State<D: SharedDisk> {
+    pub(super) shard: Shard,
+    pub(super) wal: Wal<D>,
+    /// Damage that readers of the log have found, until the loop publishes it.
+    pub(super) damage: Vec<String>,
+    /// A turn that fails or panics leaves this set. Memory may then be ahead of the disk (P1), or
+    /// differ from that of the other servers (P4), so nobody reads it.
+    pub(super) is_in_turn: bool,
+}
+
+/// The progress of a command that only reads the state.
+pub(super) enum Reading {
+    Done(Report),
+    /// A log is read one segment at a time, so that turns can run in between.
+    Listing(Box<ListingJob>),
+}
+
+impl<D: SharedDisk> State<D> {
+    pub fn guarded(shard: Shard, wal: Wal<D>) -> Arc<Mutex<State<D>>> {
+        Arc::new(Mutex::new(State { shard, wal, damage: Vec::new(), is_in_turn: false }))
+    }
+
+    /// Begins to answer a command that [reads the state](AdminCommand::reads_state).
+    pub(super) fn read(&self, command: AdminCommand) -> Reading {
+        let shard = &self.shard;
+        Reading::Done(match command {
+            _ if let Some(refusal) = withheld(shard) => refusal,
+            AdminCommand::Balances(accounts) => {
+                Report::Balances(accounts.into_iter().map(|account| shard.bank().balance(account)).collect())
+            }
+            AdminCommand::Money { about } => {
+                Report::Money(Money::count(shard.bank(), shard.topology(), shard.shard(), about))
+            }
+            AdminCommand::Slot(slot) => match SlotState::read(slot, shard, &self.wal) {
+                Ok(state) => Report::Slot(state),
+                Err(e) => Report::Failed(format!("{} cannot read slot {slot}: {e}", shard.id())),
+            },
+            log => return Reading::Listing(Box::new(ListingJob::new(log, self))),
+        })
+    }
+}
+
+/// Why another thread could not read a server's state.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum Unreadable {
+    /// The server has not finished its turn in time.
+    TimedOut,
+    Stopped,
+}
+
+/// Reads the state of a server from another thread. It does not keep the files of a stopped server
+/// open.
+pub(crate) struct StateReader<D: SharedDisk>(Weak<Mutex<State<D>>>);
+
+impl<D: SharedDisk> StateReader<D> {
+    pub(crate) fn new(state: &Arc<Mutex<State<D>>>) -> StateReader<D> {
+        StateReader(Arc::downgrade(state))
+    }
+
+    /// Answers a command that [reads the state](AdminCommand::reads_state). `timeout` limits each
+    /// wait for the lock.
+    pub(crate) fn read(&self, command: AdminCommand, timeout: Duration) -> Result<Report, Unreadable> {
+        match self.between_turns(timeout, |state| state.read(command))? {
+            Reading::Done(report) => Ok(report),
+            Reading::Listing(mut job) => loop {
+                if let Some(report) = self.between_turns(timeout, |state| job.advance(state))? {
+                    return Ok(report);
+                }
+            },
+        }
+    }
+
+    fn between_turns<T>(
+        &self,
+        timeout: Duration,
+        read: impl FnOnce(&mut State<D>) -> T,
+    ) -> Result<T, Unreadable> {
+        let guarded = self.0.upgrade().ok_or(Unreadable::Stopped)?;
+        let mut state = guarded.try_lock_for(timeout).ok_or(Unreadable::TimedOut)?;
+        if state.is_in_turn {
+            return Err(Unreadable::Stopped);
+        }
+        let result = read(&mut state);
+        // A waiting loop goes first, so that a long listing cannot delay its heartbeats.
+        MutexGuard::unlock_fair(state);
+        Ok(result)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::command::tests::disputed;
+    use crate::config::Topology;
+    use crate::runner::cluster::{Blank, open_log};
+    use crate::shard::drive::{self, ServerConfig};
+    use crate::types::{AccountId, NodeId, Origin, Time};
+
+    #[test]
+    fn another_thread_reads_only_a_sound_state_between_two_turns() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let config = ServerConfig::new(NodeId(1), Topology::default());
+        let blank = Blank::Format(1, Origin::Founder);
+        let (mut wal, recovered) =
+            open_log(dir.path(), config.server, config.topology, None, blank).expect("a log");
+        let shard = drive::restore(config, Time::default(), 0, &mut wal, recovered).expect("a core");
+        let state = State::guarded(shard, wal);
+        let reader = StateReader::new(&state);
+        let read = || reader.read(AdminCommand::Balances(vec![AccountId(1)]), Duration::from_millis(1));
+        // No event loop runs, so these answers come through the lock.
+        assert!(matches!(read(), Ok(Report::Balances(balances)) if balances == [Some(10)]));
+        assert!(matches!(reader.read(AdminCommand::Log, Duration::ZERO), Ok(Report::Log(_))));
+        state.lock().shard = disputed();
+        assert!(matches!(read(), Ok(Report::Failed(_))), "P4: a disputed state is shown");
+        let mut turn = state.lock();
+        turn.is_in_turn = true;
+        assert_eq!(read().err(), Some(Unreadable::TimedOut));
+        drop(turn);
+        assert_eq!(read().err(), Some(Unreadable::Stopped), "P1: the state of a failed turn is shown");
+        drop(state);
+        open_log(dir.path(), NodeId(1), Topology::default(), None, Blank::Refuse).expect("a free directory");
+    }
+}

@@ -1,0 +1,363 @@
+//! Keeps the users of a server equal to those of the whole bank (U1, U2).
+//!
+//! A server merges what it learns from its shard's state, its file, its neighbours and operators,
+//! and puts the result in force at once. Neighbours compare digests every second, and send their
+//! records if these differ. A leader proposes what its shard has not stored yet. No shard orders
+//! the changes, so a user can be removed whichever clusters are down.
+
+mod gate;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::admin::command::AdminCommand;
+use crate::admin::findings::{Finding, Kind};
+use crate::admin::users::{NOTE_TAG, UsersAnswer, UsersNote, UsersRequest};
+use crate::bank::UserRecords;
+use crate::codec::{Opener, kind};
+use crate::config::limits::WITNESS_REACH;
+use crate::config::rules::LEDGER;
+use crate::net::connections::Conns;
+use crate::net::connections::login::Login;
+use crate::net::connections::refusals;
+use crate::paxos::Standing;
+use crate::security::Security;
+use crate::security::users::{self, Users};
+use crate::shard::witness::witnesses;
+use crate::shard::{Input, Shard};
+use crate::types::records::Records;
+use crate::types::{NodeId, Slot, Time};
+
+use gate::{Entry, Gate};
+
+/// The shortest time between two looks at the state and the file, and between two notes.
+const TEND_EVERY: Duration = Duration::from_millis(20);
+const COMPARE_EVERY: Duration = Duration::from_secs(1);
+/// How often a server that has just started asks its neighbours, and a leader repeats a proposal.
+const REPEAT_EVERY: Duration = Duration::from_millis(200);
+/// A finding names at most so many users.
+const NAMED: usize = 3;
+
+const UNCONFIRMED: &str = "it has heard from no leader since it started, so it cannot tell who was \
+                           removed meanwhile, and serves no user; start a majority of a cluster";
+
+pub(super) struct UserKeeper {
+    me: NodeId,
+    /// How this server opens connections to its peers.
+    as_peer: Opener,
+    security: Arc<Security>,
+    neighbours: Vec<NodeId>,
+    known: UserRecords,
+    /// The users in `known`. They are in force once they [live in the
+    /// bank](Users::live_in_the_bank).
+    users: Arc<Users>,
+    /// The digest of the state's records when they were last merged.
+    merged_state: u64,
+    /// The file, and the digest of `known`, when they were last compared.
+    compared: Option<(Arc<Users>, u64)>,
+    about_the_file: Option<Finding>,
+    /// `None` once users are served.
+    gate: Option<Gate>,
+    held_commands: BTreeMap<usize, AdminCommand>,
+    /// The highest slot that a leader has reported as decided.
+    leader_decided: Slot,
+    /// The neighbours that get a note soon, and whether it includes the records.
+    owed: BTreeMap<NodeId, bool>,
+    /// The digest and the leadership that all neighbours were last told.
+    announced: (u64, bool),
+    tend_at: Time,
+    announce_at: Time,
+    propose_at: Time,
+}
+
+impl UserKeeper {
+    /// Returns `None` in an open bank, and for a server that supports only older rules.
+    pub(super) fn start(now: Time, as_peer: Opener, shard: &Shard, conns: &mut Conns) -> Option<UserKeeper> {
+        let security =
+            conns.context.security().filter(|_| conns.capabilities.highest_level >= LEDGER)?.clone();
+        let (me, roster) = (shard.id(), shard.topology().roster());
+        let neighbours: Vec<NodeId> = witnesses(shard.topology(), me, WITNESS_REACH).collect();
+        let awaited = neighbours.iter().chain([&me]).map(|server| roster.shard_of(*server)).collect();
+        let had_older_rules = shard.bank().applied() > Slot::ZERO && !has_rules(shard);
+        let mut keeper = UserKeeper {
+            me,
+            as_peer,
+            gate: security.is_required().then(|| Gate::new(now, awaited, had_older_rules)),
+            held_commands: BTreeMap::new(),
+            security,
+            neighbours,
+            known: UserRecords::default(),
+            users: Arc::default(),
+            merged_state: 0,
+            compared: None,
+            about_the_file: None,
+            leader_decided: Slot::ZERO,
+            owed: BTreeMap::new(),
+            announced: (0, false),
+            tend_at: now,
+            announce_at: now,
+            propose_at: now,
+        };
+        keeper.merge_state(shard, conns);
+        keeper.follow_gate(now, shard, conns);
+        Some(keeper)
+    }
+
+    /// When [`UserKeeper::tend`] has work that no event announces.
+    pub(super) fn next_deadline(&self, shard: &Shard) -> Option<Time> {
+        let is_unstored = leads(shard) && !self.is_stored(shard);
+        (self.gate.is_some() || !self.owed.is_empty() || is_unstored).then_some(self.tend_at)
+    }
+
+    pub(super) fn note_decided(&mut self, decided: Slot) {
+        self.leader_decided = self.leader_decided.max(decided);
+    }
+
+    /// Why no user is served, if the server has waited for a leader in vain.
+    pub(super) fn refusal(&self, now: Time) -> Option<&'static str> {
+        self.gate.as_ref().filter(|gate| gate.entry(now) == Entry::Refused).map(|_| UNCONFIRMED)
+    }
+
+    /// Keeps the command of an operator while requests are held, and otherwise returns it.
+    pub(super) fn hold(&mut self, now: Time, token: usize, command: AdminCommand) -> Option<AdminCommand> {
+        if !self.holds(now) {
+            return Some(command);
+        }
+        // An operator waits for each answer, so one command for each connection is enough.
+        self.held_commands.insert(token, command);
+        None
+    }
+
+    /// The kept commands with their connections, once requests are no longer held.
+    pub(super) fn release(&mut self, now: Time) -> BTreeMap<usize, AdminCommand> {
+        if self.holds(now) { BTreeMap::new() } else { std::mem::take(&mut self.held_commands) }
+    }
+
+    fn holds(&self, now: Time) -> bool {
+        self.gate.as_ref().is_some_and(|gate| gate.entry(now) != Entry::Refused)
+    }
+
+    pub(super) fn findings(&self, now: Time) -> impl Iterator<Item = Finding> {
+        let unconfirmed = self.refusal(now).map(|why| Finding::new(Kind::UsersUnconfirmed, why).unready());
+        unconfirmed.into_iter().chain(self.about_the_file.clone())
+    }
+
+    /// Does the periodic work. A leader gets the input that stores new records.
+    pub(super) fn tend(&mut self, now: Time, shard: &Shard, conns: &mut Conns) -> Option<Input> {
+        if now < self.tend_at {
+            return None;
+        }
+        self.tend_at = now + TEND_EVERY;
+        self.merge_state(shard, conns);
+        self.merge_file(conns);
+        self.follow_gate(now, shard, conns);
+        self.send_notes(now, shard, conns);
+        let proposes = self.propose_at <= now && leads(shard) && !self.is_stored(shard);
+        proposes.then(|| {
+            self.propose_at = now + REPEAT_EVERY;
+            Input::Users(self.known.records().clone())
+        })
+    }
+
+    fn is_stored(&self, shard: &Shard) -> bool {
+        shard.bank().users().digest() == self.known.digest()
+    }
+
+    /// Puts the newer ones of these records in force, and ends the connections that they outdate.
+    fn merge(&mut self, records: &Records, conns: &mut Conns) {
+        if !self.known.merge(records) {
+            return;
+        }
+        self.users = Arc::new(Users::from_records(self.known.records()));
+        self.propose_at = Time::default();
+        if self.users.live_in_the_bank() {
+            let (users, revoked) = (self.users.by_name.len(), self.users.revoked().len());
+            log::info!("{}: the bank's users are in force; users: {users}, revocations: {revoked}", self.me);
+            self.security.follow_the_bank(self.users.clone());
+            conns.end_outdated_logins();
+        }
+    }
+
+    fn merge_state(&mut self, shard: &Shard, conns: &mut Conns) {
+        let stored = shard.bank().users();
+        if stored.digest() != self.merged_state && !shard.is_silent() {
+            self.merged_state = stored.digest();
+            self.merge(stored.records(), conns);
+        }
+    }
+
+    /// Checks that the bank may take these records.
+    fn check_merge(&self, records: &Records) -> Result<(), &'static str> {
+        let mut merged = Records::clone(self.known.records());
+        merged.merge(records);
+        let users = Users::from_records(&merged);
+        if !Users::are_plausible(records) {
+            Err("a change is dated more than a day ahead of this server's clock")
+        } else if !records.newer_than(&merged).is_empty() {
+            Err("the bank has no room for more users and revocations")
+        } else if !users.live_in_the_bank() || !users.has_operator() {
+            Err("no operator would be left")
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Takes what commands have changed in the file, and reports the other differences.
+    fn merge_file(&mut self, conns: &mut Conns) {
+        let Some(file) = self.security.users_of_file().ok().filter(|_| self.users.live_in_the_bank()) else {
+            return;
+        };
+        let digest = self.known.digest();
+        if self.compared.as_ref().is_some_and(|last| Arc::ptr_eq(&last.0, &file) && last.1 == digest) {
+            return;
+        }
+        let news = file.news_for(&self.users);
+        self.about_the_file = match if news.is_empty() { Ok(()) } else { self.check_merge(&news) } {
+            Ok(()) => {
+                self.merge(&news, conns);
+                describe_file(&file, &self.users)
+            }
+            Err(why) => {
+                let text = format!("it ignores the changes in its {}, because {why}", users::FILE);
+                Some(Finding::new(Kind::UsersFileIgnored, text))
+            }
+        };
+        self.compared = Some((file, self.known.digest()));
+    }
+
+    fn follow_gate(&mut self, now: Time, shard: &Shard, conns: &mut Conns) {
+        let Some(gate) = &mut self.gate else { return };
+        let has_caught_up = (Slot(1)..=shard.bank().applied()).contains(&self.leader_decided);
+        if leads(shard) {
+            gate.heard_leader(now, shard.shard());
+        } else if !has_rules(shard) && (has_caught_up || shard.leads_up_to_date()) {
+            gate.caught_up_with_older_rules(now);
+        }
+        let entry = gate.entry(now);
+        conns.hold_users(entry == Entry::Held);
+        self.security.set_unconfirmed(entry != Entry::Served);
+        if entry == Entry::Served {
+            self.gate = None;
+        }
+    }
+
+    // ---- neighbours ----
+
+    fn send_notes(&mut self, now: Time, shard: &Shard, conns: &mut Conns) {
+        let (digest, leads, asks) = (self.known.digest(), leads(shard), self.gate.is_some());
+        let has_changed = std::mem::replace(&mut self.announced, (digest, leads)) != (digest, leads);
+        // Under older rules a server only answers, because its neighbours may run release 0.2.0.
+        if has_rules(shard) && (has_changed || self.announce_at <= now) {
+            self.announce_at = now + if asks { REPEAT_EVERY } else { COMPARE_EVERY };
+            self.neighbours.iter().for_each(|server| _ = self.owed.entry(*server).or_default());
+        }
+        for (server, with_records) in std::mem::take(&mut self.owed) {
+            let is_peer = shard.topology().roster().same_cluster(server, self.me);
+            let token = conns.dial(now, server, if is_peer { self.as_peer } else { Opener::Client });
+            let Some(token) = token.filter(|token| conns.is_encrypted(*token)) else { continue };
+            let records = with_records.then(|| self.known.records().clone());
+            let note = UsersNote { from: self.me, digest, leads, asks, records };
+            let capabilities = conns.capabilities;
+            conns.send(token, kind::CAPABILITIES, &(capabilities, NOTE_TAG, note));
+        }
+    }
+
+    /// Takes a note, if the certificate of its connection names its sender.
+    pub(super) fn hear(
+        &mut self,
+        now: Time,
+        token: usize,
+        note: UsersNote,
+        shard: &Shard,
+        conns: &mut Conns,
+    ) {
+        let UsersNote { from, digest, leads, asks, records } = note;
+        let is_proved = conns.login(token).is_ok_and(|login| *login == Login::Server(from));
+        if !is_proved || !self.neighbours.contains(&from) {
+            return;
+        }
+        records.iter().for_each(|records| self.merge(records, conns));
+        let differs = digest != self.known.digest();
+        if let Some(gate) = self.gate.as_mut().filter(|_| leads && (records.is_some() || !differs)) {
+            gate.heard_leader(now, shard.topology().roster().shard_of(from));
+        }
+        // Two servers that both ask would otherwise answer each other without a pause.
+        if differs || asks && shard.leads_up_to_date() {
+            *self.owed.entry(from).or_default() |= differs;
+        }
+    }
+
+    // ---- operators ----
+
+    pub(super) fn answer(
+        &mut self,
+        now: Time,
+        token: usize,
+        request: UsersRequest,
+        shard: &Shard,
+        conns: &mut Conns,
+    ) -> UsersAnswer {
+        let refuse = |me: NodeId, why: &str| UsersAnswer::Refused(format!("{me}: {why}"));
+        if self.gate.is_some() {
+            return refuse(self.me, UNCONFIRMED);
+        }
+        if !self.security.is_required() || !has_rules(shard) {
+            return UsersAnswer::OnlyFile;
+        }
+        // The login of the connection may be older than the last change.
+        if !conns.present_login(token).is_ok_and(|login| login.is_operator()) {
+            refusals::LOGINS.log(format_args!(
+                "{}: {} may not see or change users",
+                self.me,
+                conns.name(token)
+            ));
+            return refuse(self.me, "this command needs a user with the role operator");
+        }
+        let UsersRequest::Write(records) = request else {
+            let serial = self.security.own_serial();
+            return UsersAnswer::Known { records: self.known.records().clone(), serial };
+        };
+        let newer = records.newer_than(self.known.records());
+        if !newer.is_empty() {
+            if let Err(why) = self.check_merge(&newer) {
+                return refuse(self.me, why);
+            }
+            let keys: Vec<&String> = newer.iter().map(|(key, _)| key).collect();
+            log::info!("{}: {} changes {keys:?}", self.me, conns.name(token));
+            self.merge(&newer, conns);
+        }
+        match self.is_stored(shard) {
+            true => UsersAnswer::Stored,
+            false => {
+                UsersAnswer::InForce { has_majority: shard.replica().standing(now) != Standing::NoQuorum }
+            }
+        }
+    }
+}
+
+/// Whether the shard has rules by which it stores users.
+fn has_rules(shard: &Shard) -> bool {
+    shard.bank().rules().level >= LEDGER
+}
+
+/// Whether this server leads such a shard, and knows all users that it has stored.
+fn leads(shard: &Shard) -> bool {
+    has_rules(shard) && shard.leads_up_to_date()
+}
+
+/// Says how the file differs from the users in force, if it does.
+fn describe_file(file: &Users, bank: &Users) -> Option<Finding> {
+    let (difference, name) = (file.difference_from(bank), users::FILE);
+    if difference.ignored.is_empty() {
+        let text = format!("its {name} lacks later changes; the users that the bank holds are in force");
+        return difference.is_behind.then(|| Finding::new(Kind::UsersFileBehind, text));
+    }
+    let more = if difference.ignored.len() > NAMED { " and others" } else { "" };
+    let users = difference.ignored[..difference.ignored.len().min(NAMED)].join(", ");
+    let text = format!(
+        "it ignores what its {name} says about {users}{more}, because the bank holds the users; change them \
+         with `bank user`, and replace the file with the one that this command writes"
+    );
+    Some(Finding::new(Kind::UsersFileIgnored, text))
+}

@@ -1,0 +1,69 @@
+//! Answers every admitted request in time, whatever holds its coordinator up, and reports a gateway
+//! that makes no progress (Q2).
+
+use std::time::Duration;
+
+use crate::admin::findings::{Finding, Kind};
+use crate::net::connections::Conns;
+use crate::node::gateway::{Gateway, Requester};
+use crate::two_phase::{Input, Op, Outcome};
+use crate::types::{Reason, Time};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Default)]
+pub(super) struct Progress {
+    /// When the coordinator last answered a request in time.
+    pub last: Time,
+    next_check: Time,
+    is_stalled: bool,
+}
+
+/// The answer to an operation whose time is over.
+fn timed_out(op: &Op) -> Outcome {
+    match op {
+        Op::Lookup(_) => Outcome::NoAnswer,
+        Op::Ledger { .. } => Outcome::Unknown,
+        _ if op.transfers().is_empty() => Outcome::Aborted(Reason::NoQuorum),
+        _ => Outcome::Unknown,
+    }
+}
+
+impl Gateway {
+    /// Answers the requests whose time is over. They keep their places until the coordinator is
+    /// done with them.
+    pub(super) fn answer_overdue(&mut self, now: Time, conns: &mut Conns) {
+        if now < self.progress.next_check {
+            return;
+        }
+        self.progress.next_check = now + CHECK_INTERVAL;
+        let limit = self.settings.timeouts.answer();
+        let (mut overdue, mut oldest, mut last_tag) = (Vec::new(), now, None);
+        for (tag, pending) in self.pending.iter_mut() {
+            oldest = oldest.min(pending.since);
+            if now.since(pending.since) >= limit && !matches!(pending.from, Requester::Nobody) {
+                last_tag = last_tag.max(Some(tag));
+                overdue.push((
+                    std::mem::replace(&mut pending.from, Requester::Nobody),
+                    pending.op.clone(),
+                    pending.form,
+                ));
+            }
+        }
+        self.progress.is_stalled = now.since(oldest.max(self.progress.last)) >= limit / 2;
+        let Some(last_tag) = last_tag else { return };
+        log::warn!("gateway: gives up {} requests that have had no answer for {limit:?}", overdue.len());
+        self.io.coordinator.step(now, Input::GiveUp { last_tag }, &mut self.out);
+        for (from, op, form) in overdue {
+            self.deliver(now, conns, from, (&op, form), timed_out(&op));
+        }
+    }
+
+    pub(crate) fn finding(&self) -> Option<Finding> {
+        self.progress.is_stalled.then(|| {
+            let text = "its gateway has requests, and has long completed none; check the leaders and the connections to \
+                        them, and restart this server if the others work";
+            Finding::new(Kind::GatewayStalled, text).unready()
+        })
+    }
+}

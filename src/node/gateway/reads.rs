@@ -1,0 +1,282 @@
+//! Runs the requests of RESP clients that read the past of named accounts.
+//!
+//! Such a read begins when all earlier replies of its connection have left. So it sees the writes
+//! before it in a pipeline, and a connection has one question and one long reply at most. A blocked
+//! `XREAD` is a series of short waits, between which the gateway looks at its client again.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::ledger::read::Read;
+use crate::ledger::{Query, Reading};
+use crate::net::connections::Conns;
+use crate::net::connections::login::{Login, LoginError};
+use crate::node::gateway::client::RespClient;
+use crate::node::gateway::{Form, Gateway, RequestId, Requester};
+use crate::resp::reading::{self, Listing};
+use crate::resp::{Reply, outcome};
+use crate::two_phase::{Op, Outcome};
+use crate::types::Time;
+
+/// The accounts in the reads that wait on one connection, at most.
+const MAX_QUEUED_ACCOUNTS: usize = 16 * Query::MAX_ACCOUNTS;
+/// The size of the unsent entries and the buffers of all connections. Above it, replies of several
+/// pages are refused with `BUSY`, and so are all reads of clients that do not read (Q4).
+const MAX_LISTED_BYTES: usize = 256 * 1024 * 1024;
+
+/// The questions that are in progress, over all connections and programs. Those that wait for an
+/// entry have places of their own, so that consumers keep no statement out. So have those about
+/// single accounts, which may wait for a lock (Q3).
+#[derive(Default)]
+pub(super) struct Questions {
+    prompt: usize,
+    waiting: usize,
+    of_accounts: usize,
+}
+
+impl Questions {
+    /// Each may hold a page of every shard.
+    const MAX_PROMPT: usize = 256;
+    const MAX_WAITING: usize = 1024;
+    const MAX_OF_ACCOUNTS: usize = 4096;
+
+    /// The number of questions of this kind, if the operation is one.
+    pub(super) fn count_of(&mut self, op: &Op) -> Option<&mut usize> {
+        match op {
+            Op::Query(query) if query.accounts().is_some() => Some(&mut self.of_accounts),
+            Op::Query(_) => Some(if waits(op) { &mut self.waiting } else { &mut self.prompt }),
+            _ => None,
+        }
+    }
+
+    pub(super) fn have_room_for(&self, op: &Op) -> bool {
+        match op {
+            Op::Query(query) if query.accounts().is_some() => self.of_accounts < Questions::MAX_OF_ACCOUNTS,
+            Op::Query(_) if waits(op) => self.waiting < Questions::MAX_WAITING,
+            Op::Query(_) => self.prompt < Questions::MAX_PROMPT,
+            _ => true,
+        }
+    }
+}
+
+/// Whether an operation waits for entries of the journal.
+pub(super) fn waits(op: &Op) -> bool {
+    matches!(op, Op::Query(query) if matches!(**query, Query::Stream { wait_ms: 1.., .. }))
+}
+
+/// The unanswered reads of one connection, oldest first.
+#[derive(Default)]
+pub(super) struct Reads {
+    jobs: VecDeque<Job>,
+    accounts: usize,
+    /// The entries of the first one so far.
+    listing: Listing,
+}
+
+struct Job {
+    number: u64,
+    read: Read,
+    /// The rights under which it was accepted.
+    login: Login,
+    /// When its first question left.
+    began: Option<Time>,
+    /// Whether the coordinator has a question of it.
+    is_asking: bool,
+}
+
+impl Job {
+    fn accounts(&self) -> usize {
+        self.read.query().accounts().map_or(0, <[_]>::len)
+    }
+}
+
+impl Reads {
+    /// Whether this request is a read that is ready for its next question.
+    pub(super) fn is_due(&self, number: u64) -> bool {
+        self.jobs.front().is_some_and(|job| job.number == number && !job.is_asking)
+    }
+
+    /// Adds a read, unless too much waits already.
+    fn push(&mut self, job: Job) -> bool {
+        let has_room = self.accounts + job.accounts() <= MAX_QUEUED_ACCOUNTS;
+        if has_room {
+            self.accounts += job.accounts();
+            self.jobs.push_back(job);
+        }
+        has_room
+    }
+
+    /// Removes the first read, and returns it with its entries.
+    fn pop(&mut self) -> Option<(Job, Listing)> {
+        let job = self.jobs.pop_front()?;
+        self.accounts -= job.accounts();
+        if self.jobs.is_empty() {
+            self.jobs.shrink_to_fit();
+        }
+        Some((job, std::mem::take(&mut self.listing)))
+    }
+}
+
+impl Gateway {
+    /// Accepts a read, or returns the reply that refuses it.
+    pub(super) fn queue_read(&mut self, from: RequestId, read: Read) -> Option<Reply> {
+        if let Some(refusal) = self.forbid(from.token, &Op::Query(Arc::new(read.query().clone()))) {
+            return Some(refusal);
+        }
+        let client = self.clients.entry(from.token).or_default();
+        let job =
+            Job { number: from.number, read, login: client.login.clone(), began: None, is_asking: false };
+        if !client.reads.push(job) {
+            self.served.refused += 1;
+            return Some(outcome::overloaded(None));
+        }
+        self.reading.push(from.token);
+        None
+    }
+
+    /// Passes the next question of each read that is ready for one to the coordinator.
+    pub(super) fn ask_questions(&mut self, now: Time, conns: &Conns) {
+        for token in std::mem::take(&mut self.reading) {
+            let Some(client) = self.clients.get_mut(&token).filter(|client| client.has_due_read()) else {
+                continue;
+            };
+            let Some(job) = client.reads.jobs.front_mut() else { continue };
+            let is_first = job.began.is_none();
+            let waited = now.since(*job.began.get_or_insert(now));
+            // A read does not block for a client that is closing its connection or has hung up.
+            let is_leaving = client.is_closing || conns.has_hung_up(token);
+            let op = Op::Query(Arc::new(job.read.question(if is_leaving { Duration::MAX } else { waited })));
+            job.is_asking = true;
+            let from = Requester::Reader(RequestId { token, number: job.number });
+            // A further page takes the place of the one before it.
+            if self.questions.have_room_for(&op) && self.has_room_for_names(&op) || !is_first && !waits(&op) {
+                self.begin(now, from, op, Form::One);
+            } else {
+                self.served.refused += 1;
+                self.end_read(token, outcome::overloaded(None));
+            }
+        }
+    }
+
+    /// Handles the answer to a question of a read.
+    pub(super) fn take_reading(
+        &mut self,
+        conns: &Conns,
+        RequestId { token, number }: RequestId,
+        outcome: Outcome,
+    ) {
+        let Some(client) = self.clients.get_mut(&token) else { return };
+        let Some(job) = client.reads.jobs.front_mut().filter(|job| job.number == number) else { return };
+        job.is_asking = false;
+        let users = self.security.as_ref().and_then(|security| security.users().ok());
+        if users.is_some_and(|users| job.login.is_outdated(&users)) {
+            client.is_closing = true;
+            return self.end_read(token, Reply::Error(format!("ERR {}", LoginError::Outdated)));
+        }
+        let page = match outcome {
+            Outcome::Read(result) => match *result {
+                Ok(Reading::Page(page)) => Ok(page),
+                Ok(Reading::Balances(all)) => {
+                    Err(reading::balances(job.read.query().accounts().unwrap_or(&[]), &all))
+                }
+                Ok(Reading::Books(books)) => Err(reading::books(&books)),
+                Ok(Reading::Accounts { .. }) => unreachable!("no request asks for a list of accounts"),
+                Err(why) => Err(reading::unread(&why)),
+            },
+            Outcome::Unsupported => Err(outcome::unsupported()),
+            _ => Err(reading::unreached()),
+        };
+        let page = match page {
+            Ok(page) => page,
+            Err(reply) => return self.end_read(token, reply),
+        };
+        client.reads.listing.add(&page.entries);
+        match job.read.advance(&page) {
+            Err(why) => self.end_read(token, Reply::Error(format!("ERR {why}"))),
+            Ok(_)
+                if (page.is_cut || conns.unread_bytes(token) > 0)
+                    && self.listed_bytes(conns) > MAX_LISTED_BYTES =>
+            {
+                self.served.refused += 1;
+                self.end_read(token, outcome::overloaded(None));
+            }
+            Ok(true) => self.reading.push(token),
+            Ok(false) => self.send_listing(token),
+        }
+    }
+
+    /// Ends all waits for entries, because the server stops.
+    pub(super) fn end_waits(&mut self) {
+        let is_blocked = |job: &Job| job.began.is_some() && job.read.may_block();
+        let blocked =
+            self.clients.iter().filter(|(_, client)| client.reads.jobs.front().is_some_and(is_blocked));
+        for token in blocked.map(|(token, _)| *token).collect::<Vec<_>>() {
+            self.end_read(token, reading::stopping());
+        }
+    }
+
+    fn listed_bytes(&self, conns: &Conns) -> usize {
+        let own = |(token, client): (&usize, &RespClient)| {
+            client.reads.listing.bytes() + client.unsent_bytes() + conns.buffer_bytes(*token)
+        };
+        self.clients.iter().map(own).sum()
+    }
+
+    /// Answers the first read of a connection with its entries.
+    fn send_listing(&mut self, token: usize) {
+        let Some(client) = self.clients.get_mut(&token) else { return };
+        let Some((job, listing)) = client.reads.pop() else { return };
+        client.answer_in_parts(|protocol| listing.finish(job.read.follows(), protocol));
+        self.ready.push(token);
+    }
+
+    /// Answers the first read of a connection without entries.
+    fn end_read(&mut self, token: usize, reply: Reply) {
+        if let Some((job, _)) = self.clients.get_mut(&token).and_then(|client| client.reads.pop()) {
+            self.answer(token, job.number, reply);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ledger::grammar::{self, Command};
+
+    fn read(line: &str) -> Read {
+        match grammar::parse(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>()) {
+            Some(Ok(Command::Read(read))) => *read,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn consumers_and_other_readers_have_places_of_their_own() {
+        let op = |line| Op::Query(Arc::new(read(line).question(Duration::ZERO)));
+        let (blocked, prompt) = (op("XREAD BLOCK 0 STREAMS journal 0"), op("XREAD STREAMS journal 0"));
+        let mut questions = Questions::default();
+        for (op, most) in [
+            (&blocked, Questions::MAX_WAITING),
+            (&prompt, Questions::MAX_PROMPT),
+            (&op("STATEMENT a/EUR"), Questions::MAX_OF_ACCOUNTS),
+        ] {
+            for _ in 0..most {
+                assert!(questions.have_room_for(op));
+                *questions.count_of(op).expect("a question") += 1;
+            }
+            assert!(!questions.have_room_for(op));
+        }
+        assert!(questions.have_room_for(&Op::Open) && questions.count_of(&Op::Open).is_none());
+    }
+
+    #[test]
+    fn a_connection_queues_a_limited_number_of_names() {
+        let (long, mut reads) = (read(&format!("BALANCES{}", " a/EUR".repeat(1000))), Reads::default());
+        let job =
+            |number| Job { number, read: long.clone(), login: Login::Open, began: None, is_asking: false };
+        assert_eq!((0..20).filter(|number| reads.push(job(*number))).count(), 16);
+        assert!(reads.is_due(0) && !reads.is_due(1));
+        assert!(reads.pop().is_some() && reads.is_due(1) && reads.push(job(20)));
+    }
+}

@@ -1,0 +1,58 @@
+//! Decides in which statistics the duration of a request counts.
+
+use crate::bank::validate;
+use crate::config::{Scope, Topology};
+use crate::metrics::{Durations, Served};
+use crate::node::gateway::reads;
+use crate::two_phase::Op;
+
+#[derive(Clone, Copy)]
+pub(super) enum Timing {
+    Within,
+    Across,
+    Read,
+}
+
+impl Timing {
+    /// `None` if there are no statistics for such an operation.
+    pub(super) fn of(topology: &Topology, op: &Op) -> Option<Timing> {
+        let is_within = match op {
+            Op::Transfer(transfer) | Op::Named { transfer, .. } => {
+                Scope::of(transfer, topology)? == Scope::IntraShard
+            }
+            Op::Transaction { transfers, .. }
+            | Op::Keyed { transfers, .. }
+            | Op::KeyedBy { transfers, .. } => {
+                let (home, mut is_within) = (topology.placement().home_of(transfers.first()?.from)?, true);
+                for transfer in transfers.iter() {
+                    is_within &= validate(topology, transfer).ok()? == (home, home);
+                }
+                is_within
+            }
+            Op::Ledger { request, .. } if !request.kind().pays() => return None,
+            Op::Ledger { .. } if topology.clusters == 1 => true,
+            Op::Ledger { request, .. } => {
+                let placement = topology.placement();
+                let accounts = request.transfers().iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
+                let mut homes = accounts.filter_map(|account| account.home(&placement));
+                let first = homes.next()?;
+                homes.all(|home| home == first)
+            }
+            // The time of a wait says nothing about the bank.
+            Op::Query(_) if reads::waits(op) => return None,
+            Op::Read(_) | Op::ReadFull(_) | Op::Statement(..) | Op::Account(_) | Op::Query(_) => {
+                return Some(Timing::Read);
+            }
+            Op::Open | Op::Lookup(_) | Op::Confirm { .. } | Op::Settle => return None,
+        };
+        Some(if is_within { Timing::Within } else { Timing::Across })
+    }
+
+    pub(super) fn durations(self, served: &mut Served) -> &mut Durations {
+        match self {
+            Timing::Within => &mut served.within,
+            Timing::Across => &mut served.across,
+            Timing::Read => &mut served.reads,
+        }
+    }
+}

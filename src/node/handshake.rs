@@ -1,0 +1,162 @@
+//! Decides who may talk to a server, from the hello that opens each connection, and from what the
+//! other end has proved.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::codec::{Hello, Mismatch, Opener};
+use crate::net::connections::login::{Login, LoginError};
+use crate::net::connections::{Audience, Context, Role};
+use crate::types::{NodeId, Time};
+
+/// While a peer has been silent for less than this, a second server with its name is refused.
+const TWIN_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Why a connection is turned away, in words that make sense in the logs of both ends.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Rejection {
+    #[error(transparent)]
+    Mismatch(#[from] Mismatch),
+    #[error(transparent)]
+    Login(#[from] LoginError),
+    #[error("{who} are expected at its {address} address")]
+    WrongListener { who: &'static str, address: &'static str },
+    #[error("it claims to be {claimed}, and has proved to be {}", .proved.name())]
+    Impostor { claimed: NodeId, proved: Login },
+    #[error("another {server} runs, with {} data directory", if *.is_copy { "a copy of this" } else { "another" })]
+    Twin { server: NodeId, is_copy: bool },
+    #[error("admin commands over the wire are not allowed here (allow_admin in the configuration)")]
+    NoAdminCommands,
+    #[error("it shows no certificate; every user of this bank needs one")]
+    NoCertificate,
+}
+
+/// Checks each hello against the configuration, and against the peers that are connected already.
+pub(crate) struct Handshake {
+    me: NodeId,
+    /// Whether operators may send admin commands over the wire.
+    admin: bool,
+    heard: BTreeMap<NodeId, Heard>,
+}
+
+/// The last process that connected under the name of a peer.
+struct Heard {
+    /// The incarnation of its disk.
+    disk: u128,
+    /// The process and its connection. `None` once that connection is closed, so that a restarted
+    /// process need not wait.
+    from: Option<(u64, usize)>,
+    at: Time,
+}
+
+impl Handshake {
+    pub(crate) fn new(me: NodeId, admin: bool) -> Handshake {
+        Handshake { me, admin, heard: BTreeMap::new() }
+    }
+
+    /// Notes that an admitted peer sent a message.
+    pub(crate) fn heard_from(&mut self, peer: NodeId, now: Time) {
+        self.heard.entry(peer).and_modify(|heard| heard.at = now);
+    }
+
+    /// Notes that the connection of an admitted peer is closed.
+    pub(crate) fn peer_closed(&mut self, peer: NodeId, token: usize) {
+        self.heard.entry(peer).and_modify(|heard| _ = heard.from.take_if(|(_, on)| *on == token));
+    }
+
+    /// The role of the other end of connection `token`, which came in at a listener for `audience`.
+    pub(crate) fn admit(
+        &mut self,
+        now: Time,
+        context: &Context,
+        token: usize,
+        (audience, login): (Option<Audience>, &Login),
+        hello: &Hello,
+    ) -> Result<Role, Rejection> {
+        hello.check(&context.hello(self.me, hello.opener))?;
+        match (hello.opener, audience) {
+            (Opener::Peer { .. }, Some(Audience::Clients)) => {
+                Err(Rejection::WrongListener { who: "servers of its cluster", address: "peer" })
+            }
+            (Opener::Client | Opener::Admin, Some(Audience::Peers)) => {
+                Err(Rejection::WrongListener { who: "clients and operators", address: "client" })
+            }
+            (Opener::Peer { server, .. }, _) if !login.may_speak_for(server) => {
+                Err(Rejection::Impostor { claimed: server, proved: login.clone() })
+            }
+            (Opener::Peer { server, incarnation: disk, process }, _) => {
+                // A peer is refused while another server of the same name is connected.
+                let recent = self.heard.get(&server).filter(|heard| now.since(heard.at) < TWIN_PATIENCE);
+                if let Some(heard) = recent
+                    && (heard.disk != disk || heard.from.is_some_and(|(other, _)| other != process))
+                {
+                    return Err(Rejection::Twin { server, is_copy: heard.disk == disk });
+                }
+                self.heard.insert(server, Heard { disk, from: Some((process, token)), at: now });
+                Ok(Role::Peer(server))
+            }
+            (Opener::Admin, _) if !self.admin => Err(Rejection::NoAdminCommands),
+            _ if *login == Login::Missing => Err(Rejection::NoCertificate),
+            (Opener::Admin, _) => Ok(Role::Admin),
+            (Opener::Client, _) if login.is_operator() => Ok(Role::Client),
+            (Opener::Client, _) => Ok(Role::Caller),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Timeouts, Topology};
+
+    const S1: NodeId = NodeId(1);
+    const S2: NodeId = NodeId(2);
+
+    fn ms(ms: u64) -> Time {
+        Time(ms * 1000)
+    }
+
+    /// S1's answer to an S2 with this disk, run by this process.
+    fn greet(
+        handshake: &mut Handshake,
+        now: Time,
+        token: usize,
+        disk: u128,
+        process: u64,
+    ) -> Result<Role, String> {
+        let (topology, timeouts) = (Topology::default(), Timeouts::default());
+        let context = Context { cluster_id: 7, topology, timeouts, addresses: BTreeMap::new() };
+        let hello = context.hello(S1, Opener::Peer { server: S2, incarnation: disk, process });
+        handshake
+            .admit(now, &context, token, (Some(Audience::Anybody), &Login::Open), &hello)
+            .map_err(|e| e.to_string())
+    }
+
+    /// Two servers that start from copies of one disk would give conflicting promises.
+    #[test]
+    fn of_two_servers_of_one_name_one_is_heard() {
+        let mut handshake = Handshake::new(S1, false);
+        let admitted = Ok(Role::Peer(S2));
+        assert_eq!(greet(&mut handshake, ms(0), 10, 5, 1), admitted);
+        let refused = |answer: Result<Role, String>, part: &str| answer.is_err_and(|why| why.ends_with(part));
+        assert!(refused(
+            greet(&mut handshake, ms(1), 11, 6, 2),
+            "another S2 runs, with another data directory"
+        ));
+        let copy = "another S2 runs, with a copy of this data directory";
+        assert!(refused(greet(&mut handshake, ms(1), 11, 5, 2), copy));
+        // The copy stays refused while the first process sends messages.
+        handshake.heard_from(S2, ms(1_500));
+        assert!(refused(greet(&mut handshake, ms(3_499), 12, 5, 2), copy));
+        // The first process may reconnect before its old connection closes.
+        assert_eq!(greet(&mut handshake, ms(1_600), 13, 5, 1), admitted);
+        handshake.peer_closed(S2, 10);
+        assert!(refused(greet(&mut handshake, ms(1_700), 14, 5, 2), copy));
+        // A restarted process is admitted once the old connection is closed, or silent for long
+        // enough.
+        handshake.peer_closed(S2, 13);
+        assert_eq!(greet(&mut handshake, ms(1_701), 15, 5, 2), admitted);
+        assert_eq!(greet(&mut handshake, ms(3_701), 16, 5, 3), admitted);
+        assert_eq!(greet(&mut handshake, ms(5_701), 17, 6, 4), admitted);
+    }
+}

@@ -1,0 +1,199 @@
+//! How the clusters of a bank are, and what is wrong: one verdict for `bank status`, the prompt and
+//! the console.
+//!
+//! A bank is well if every server is ready, as its page `/readyz` says, and none reports a fault.
+
+use std::collections::BTreeMap;
+
+use crate::admin::findings::{Finding, Kind, Severity};
+use crate::admin::status::{LedgerStatus, Role, Status};
+use crate::config::Topology;
+use crate::node::http::{Unready, readiness};
+use crate::types::{NodeId, ShardId};
+
+/// A verdict has at most so many lines for one kind of finding.
+const LINES_OF_A_KIND: usize = 3;
+
+/// The servers that answer, with their status. All others are down.
+pub(crate) type Answers<'a> = BTreeMap<NodeId, &'a Status>;
+
+/// How one cluster is.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Cluster {
+    pub shard: ShardId,
+    pub leader: Option<NodeId>,
+    /// Decided slots that the slowest server has not applied.
+    pub lag: u64,
+    pub in_doubt: u64,
+    /// The accounts that this cluster got after the bank began.
+    pub later_accounts: u64,
+    /// The figures of the server that has applied the most slots, among those that send any.
+    pub ledger: Option<LedgerStatus>,
+    /// Servers that do not answer or have stopped.
+    down: Vec<NodeId>,
+    /// Servers that an operator, or the list of a set, disconnected.
+    pub disconnected: Vec<NodeId>,
+    /// Why other servers are not ready.
+    troubles: Vec<(NodeId, Unready)>,
+    /// What its connected servers report, apart from what absent servers explain, and what a
+    /// comparison of their states shows.
+    pub findings: Vec<(NodeId, Finding)>,
+    has_majority: bool,
+    /// The level of the rules by which the cluster applies its log.
+    level: u32,
+}
+
+impl Cluster {
+    pub(crate) fn new(shard: ShardId, topology: &Topology, answers: &Answers<'_>) -> Cluster {
+        let (mut down, mut disconnected, mut connected) = (Vec::new(), Vec::new(), Vec::new());
+        for server in topology.roster().servers_of(shard) {
+            match answers.get(&server).filter(|status| status.stopped.is_none()) {
+                None => down.push(server),
+                Some(status) if status.failed => disconnected.push(server),
+                Some(status) => connected.push(*status),
+            }
+        }
+        let (mut leader, mut troubles, mut findings) = (None, Vec::new(), Vec::new());
+        let is_up = |server| answers.get(&server).is_some_and(|s| s.stopped.is_none() && !s.failed);
+        for status in &connected {
+            match readiness(status, status.uptime) {
+                Ok(_) if status.role == Role::Leader => leader = Some(status.server),
+                Ok(_) => {}
+                Err(why) => {
+                    if status.role == Role::Leader && Kind::is_repair(&why.kind) {
+                        leader = Some(status.server);
+                    }
+                    troubles.push((status.server, why));
+                }
+            }
+            let reported = status.findings.iter().filter(|finding| finding.about.is_none_or(is_up));
+            let all = reported.cloned().chain(difference(status, &connected));
+            findings.extend(all.map(|finding| (status.server, finding)));
+        }
+        let highest = |of: fn(&Status) -> u64| connected.iter().copied().map(of).max().unwrap_or(0);
+        let slowest = connected.iter().map(|status| status.applied.0).min().unwrap_or(0);
+        let newest =
+            connected.iter().filter(|status| status.ledger.is_some()).max_by_key(|status| status.applied);
+        Cluster {
+            ledger: newest.and_then(|status| status.ledger),
+            shard,
+            leader,
+            lag: highest(|status| status.decided.0).saturating_sub(slowest),
+            in_doubt: highest(|status| status.in_doubt),
+            later_accounts: topology.placement().later_accounts(shard, highest(|status| status.accounts)),
+            down,
+            disconnected,
+            troubles,
+            findings,
+            has_majority: connected.len() >= topology.roster().majority(),
+            level: connected.iter().map(|status| status.level).max().unwrap_or(0),
+        }
+    }
+
+    /// Whether the cluster has a leader and a majority.
+    pub(crate) fn works(&self) -> bool {
+        self.has_majority && self.leader.is_some()
+    }
+
+    /// Whether every server is ready, and none reports a fault.
+    pub(crate) fn is_well(&self) -> bool {
+        let has_fault = self.findings.iter().any(|(_, finding)| finding.severity == Severity::Fault);
+        self.works() && self.absent().is_empty() && self.troubles.is_empty() && !has_fault
+    }
+
+    /// The servers that are down or disconnected.
+    pub(crate) fn absent(&self) -> Vec<NodeId> {
+        let mut absent = [&self.down[..], &self.disconnected].concat();
+        absent.sort_unstable();
+        absent
+    }
+
+    /// What is wrong, in one line, or `None` if nothing is.
+    pub(crate) fn complaint(&self) -> Option<String> {
+        let name = format!("C{}", self.shard.0);
+        let absent = self.absent();
+        if !self.has_majority {
+            return Some(format!("{name} has no majority: {}", are(&absent, "down")));
+        }
+        let troubles = self.troubles.iter().map(|(server, why)| format!("{server}: {why}"));
+        let absent = (!absent.is_empty()).then(|| are(&absent, "down"));
+        let all: Vec<String> = absent.into_iter().chain(troubles).collect();
+        if self.leader.is_none() {
+            let why = if all.is_empty() { String::new() } else { format!(" ({})", all.join("; ")) };
+            return Some(format!("{name} has no leader{why}"));
+        }
+        (!all.is_empty()).then(|| format!("{name} works, but {}", all.join("; ")))
+    }
+
+    /// Names the features that a working cluster lacks until all of its servers have been up.
+    pub(crate) fn restriction(&self) -> Option<String> {
+        (self.works() && self.level == 0 && !self.absent().is_empty()).then(|| {
+            let name = format!("C{}", self.shard.0);
+            format!("{name} has exclusive locks, no keys and no MULTI until all of its servers have been up")
+        })
+    }
+}
+
+/// Reports that other servers have another state than this one after the same slot (P4).
+fn difference(status: &Status, cluster: &[&Status]) -> Option<Finding> {
+    let differs = |other: &&Status| other.applied == status.applied && other.digest != status.digest;
+    cluster.iter().any(differs).then(|| {
+        let remedy = "replace the disk of the server that disagrees with the majority (`bank node --rejoin`)";
+        Finding::new(
+            Kind::StatesDiffer,
+            format!("the digests after slot {} differ; {remedy}", status.applied),
+        )
+    })
+}
+
+/// The findings of these clusters as lines of a verdict, faults first. Servers with the same
+/// finding share a line. What [`Cluster::complaint`] says is not repeated.
+pub(crate) fn finding_lines(clusters: &[Cluster]) -> Vec<(Severity, String)> {
+    let mut kinds: BTreeMap<(Severity, &str), BTreeMap<&str, Vec<NodeId>>> = BTreeMap::new();
+    for cluster in clusters {
+        for (server, finding) in &cluster.findings {
+            if !cluster.troubles.iter().any(|(at, why)| at == server && why.text == finding.text) {
+                let texts = kinds.entry((finding.severity, &finding.kind)).or_default();
+                texts.entry(&finding.text).or_default().push(*server);
+            }
+        }
+    }
+    let mut lines = Vec::new();
+    for ((severity, kind), texts) in kinds {
+        let label = match severity {
+            Severity::Fault => "Fault",
+            Severity::Warning => "Warning",
+            Severity::Note => "Note",
+        };
+        let shown = texts.iter().take(LINES_OF_A_KIND);
+        lines
+            .extend(shown.map(|(text, servers)| (severity, format!("{label} at {}: {text}", list(servers)))));
+        if let more @ 1.. = texts.len().saturating_sub(LINES_OF_A_KIND) {
+            lines.push((severity, format!("`bank status --json` lists {more} more of the kind \"{kind}\"")));
+        }
+    }
+    lines
+}
+
+/// Says that nothing is wrong with any of `count` clusters.
+pub(crate) fn all_work(count: usize) -> String {
+    match count {
+        1 => "The cluster works, and all of its servers are up".to_string(),
+        count => format!("All {count} clusters work, and all of their servers are up"),
+    }
+}
+
+/// A list such as `S5 and S6 are down`.
+pub(crate) fn are(servers: &[NodeId], what: &str) -> String {
+    format!("{} {} {what}", list(servers), if servers.len() > 1 { "are" } else { "is" })
+}
+
+/// A list such as `S4, S5 and S6`.
+pub(crate) fn list(servers: &[NodeId]) -> String {
+    let names: Vec<String> = servers.iter().map(NodeId::to_string).collect();
+    match &names[..] {
+        [] => "no server".to_string(),
+        [one] => one.clone(),
+        [others @ .., last] => format!("{} and {last}", others.join(", ")),
+    }
+}

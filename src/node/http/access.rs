@@ -1,0 +1,62 @@
+//! Decides who may see a page of a secured bank.
+//!
+//! Health checks need neither encryption nor a login: load balancers have no password.
+
+use std::sync::Arc;
+
+use crate::net::Connection;
+use crate::net::connections::login::{Login, LoginError};
+use crate::node::http::pages::Answer;
+use crate::node::http::request::Request;
+use crate::resp::command::Credentials;
+use crate::security::Security;
+
+const UNGUARDED: [&str; 2] = ["/livez", "/readyz"];
+
+/// The result of a look at a request.
+pub(super) enum Entry {
+    Granted(Login),
+    Refused(Answer),
+    /// If this password is right.
+    Asked(Credentials),
+}
+
+/// Judges a request by its connection and its login.
+pub(super) fn judge(security: Option<&Arc<Security>>, connection: &Connection, request: &Request) -> Entry {
+    if UNGUARDED.contains(&path_of(request)) {
+        return Entry::Granted(Login::Missing);
+    }
+    match Login::of(security.map(|security| &**security), connection.is_encrypted(), connection.peer()) {
+        Ok(Login::Missing) => {}
+        Ok(login) => return Entry::Granted(login),
+        Err(LoginError::Unencrypted) => {
+            return Entry::Refused(Answer::new(403, "this bank encrypts its pages: use https"));
+        }
+        Err(why) => return Entry::Refused(Answer::new(403, &why.to_string())),
+    }
+    match &request.credentials {
+        Some(credentials) => Entry::Asked(credentials.clone()),
+        None => Entry::Refused(no_login()),
+    }
+}
+
+fn path_of(request: &Request) -> &str {
+    request.target.split('?').next().unwrap_or_default()
+}
+
+/// The login of a user whose password fits `hash`, unless the password has changed meanwhile.
+pub(super) fn login_of(security: Option<&Arc<Security>>, name: &str, hash: Option<&str>) -> Option<Login> {
+    let users = security?.users().ok()?;
+    let user = users.by_name.get(name).filter(|user| user.password.as_deref() == hash)?;
+    Some(Login::User(name.into(), user.clone().into()))
+}
+
+/// The hash that the password of a user has to fit at present.
+pub(super) fn hash_of(security: Option<&Arc<Security>>, user: &str) -> Option<String> {
+    security?.users().ok()?.by_name.get(user)?.password.clone()
+}
+
+/// The answer to a request without a login, or with a wrong one. Browsers then ask for a password.
+pub(super) fn no_login() -> Answer {
+    Answer::new(401, "log in with the name and password of a user, or with a certificate")
+}

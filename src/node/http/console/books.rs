@@ -1,0 +1,133 @@
+//! The console's questions about the past of named accounts, and their answers as JSON.
+//!
+//! Amounts stay text, because the page would round large numbers.
+
+use std::sync::Arc;
+
+use serde_json::{Map, Value, json};
+
+use super::ask::Found;
+use crate::admin::connection::AskError;
+use crate::ledger::{Account, Query, Selection, Stamp};
+use crate::two_phase::Op;
+
+/// The lines on a page of a statement.
+const LINES: usize = 10;
+const LATEST: usize = 10;
+/// The transfers of an entry that a list shows.
+const LISTED_TRANSFERS: usize = 3;
+/// The steps of the curve of a balance.
+const STEPS: u64 = 60;
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Question {
+    /// The newest lines up to a stamp.
+    Statement(Account, Stamp),
+    /// The balance at equal intervals, from the first line to the last one.
+    Curve(Account),
+    Key(Account, String),
+    Stamp(Stamp),
+    Books,
+    Latest,
+}
+
+impl Question {
+    /// The field of `/console.json` that holds the answer.
+    pub(super) fn field(&self) -> &'static str {
+        match self {
+            Question::Statement(..) => "statement",
+            Question::Curve(_) => "curve",
+            Question::Key(..) => "key",
+            Question::Stamp(_) => "stamp",
+            Question::Books => "books",
+            Question::Latest => "latest",
+        }
+    }
+
+    /// An operation that needs the same rights.
+    pub(super) fn op(&self) -> Op {
+        let selection = Selection::ALL;
+        Op::Query(Arc::new(match self.clone() {
+            Question::Statement(account, _) | Question::Curve(account) => {
+                Query::Statement { account, selection }
+            }
+            Question::Key(account, key) => Query::Lookup { account, key },
+            Question::Stamp(_) | Question::Latest => Query::Stream { selection, wait_ms: 0 },
+            Question::Books => Query::Books,
+        }))
+    }
+
+    /// Gets the answer through `request`, which sends words to a gateway and returns its reply.
+    pub(super) fn ask(&self, mut request: impl FnMut(&[&str]) -> Found) -> Found {
+        let whole = |reply: Value| json!({"entries": entries(&reply, usize::MAX)});
+        match self {
+            Question::Statement(account, to) => {
+                // One more line tells whether another page follows.
+                let (to, count) = (to.to_string(), (LINES + 1).to_string());
+                let reply = request(&["STATEMENT", account.as_str(), "TO", &to, "COUNT", &count, "REV"])?;
+                let mut lines = entries(&reply, LISTED_TRANSFERS);
+                let older = lines.get(LINES).map(|line| line["stamp"].clone());
+                lines.truncate(LINES);
+                Ok(json!({"entries": lines, "older": older}))
+            }
+            Question::Curve(account) => curve(account.as_str(), request),
+            Question::Key(account, key) => request(&["LOOKUP", account.as_str(), "KEY", key]).map(whole),
+            Question::Stamp(stamp) => {
+                let stamp = stamp.to_string();
+                request(&["XRANGE", "journal", &stamp, &stamp]).map(whole)
+            }
+            Question::Books => {
+                let reply = request(&["BOOKS"])?;
+                let row = |row: &Value| json!({"currency": row[0], "issued": row[1], "held": row[2]});
+                Ok(json!({"at": reply[0], "currencies": items(&reply[1]).iter().map(row).collect::<Value>()}))
+            }
+            Question::Latest => {
+                let reply = request(&["XREVRANGE", "journal", "+", "-", "COUNT", &LATEST.to_string()])?;
+                Ok(json!({"entries": entries(&reply, LISTED_TRANSFERS)}))
+            }
+        }
+    }
+}
+
+/// Reads past balances instead of all lines, so a busy account costs no more than a quiet one.
+fn curve(account: &str, mut request: impl FnMut(&[&str]) -> Found) -> Found {
+    let mut end = |order: &[&str]| {
+        let reply = request(&[&["STATEMENT", account, "COUNT", "1"], order].concat())?;
+        let stamp = reply[0][0].as_str().and_then(|stamp| stamp.parse::<Stamp>().ok());
+        stamp.ok_or_else(|| AskError::Refused(format!("{account} has no line yet")))
+    };
+    let (first, last) = (end(&[])?, end(&["REV"])?);
+    let step = last.nanos().saturating_sub(first.nanos()) / STEPS;
+    let earlier = (0..STEPS).map(|steps| Stamp::last_of(first.nanos() + steps * step).min(last));
+    let point = |at: Stamp| {
+        let at = at.to_string();
+        Ok(json!([at, request(&["BALANCES", account, "AT", &at])?[1][1]]))
+    };
+    let points = earlier.chain([last]).map(point).collect::<Result<Vec<_>, AskError>>()?;
+    Ok(json!({"points": points}))
+}
+
+fn items(array: &Value) -> &[Value] {
+    array.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Turns an array of names, each followed by its value, into an object.
+pub(super) fn fields(array: &Value) -> Map<String, Value> {
+    let field = |[name, value]: &[Value; 2]| Some((name.as_str()?.to_string(), value.clone()));
+    items(array).as_chunks().0.iter().filter_map(field).collect()
+}
+
+/// The entries of a reply as objects. Each has at most so many `transfers`, and counts the `more`
+/// that it has.
+fn entries(reply: &Value, max_transfers: usize) -> Vec<Value> {
+    let entry = |entry: &Value| {
+        let mut object = Value::from(fields(&entry[1]));
+        let mut transfers: Vec<Value> =
+            object["transfers"].as_str().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        object["more"] = transfers.len().saturating_sub(max_transfers).into();
+        transfers.truncate(max_transfers);
+        (object["stamp"], object["transfers"]) = (entry[0].clone(), transfers.into());
+        object
+    };
+    items(reply).iter().map(entry).collect()
+}

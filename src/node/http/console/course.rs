@@ -1,0 +1,213 @@
+//! The course of a server's counters over the last minutes, and the rates and latencies that follow
+//! from it.
+//!
+//! Servers take their samples at different times. Counters are therefore interpolated at the edges
+//! of steps that are common to all servers.
+
+use std::time::Duration;
+
+use crate::admin::activity::{Sample, WINDOW};
+use crate::admin::failures::Failures;
+use crate::metrics::Durations;
+
+/// The most steps of a curve.
+const STEPS: f64 = 60.0;
+/// The lengths of a step. Curves use the shortest one with which they cover all samples.
+const STEP_LENGTHS: [Seconds; 3] = [1.0, 2.0, LONGEST_STEP];
+const LONGEST_STEP: Seconds = WINDOW.as_secs() as f64 / STEPS;
+/// Ranges of durations, including the one without an upper bound.
+const RANGES: usize = Durations::BOUNDS_US.len() + 1;
+
+/// Seconds on the clock of the gatherer. Earlier times are negative.
+pub(super) type Seconds = f64;
+
+/// Returns the length of a step, and the edges of the steps that fit between two times.
+pub(super) fn steps(first: Seconds, last: Seconds) -> (Seconds, Vec<Seconds>) {
+    let step = STEP_LENGTHS.into_iter().find(|step| last - first <= step * STEPS).unwrap_or(LONGEST_STEP);
+    let end = (last / step).floor() * step;
+    let count = ((end - first) / step).clamp(1.0, STEPS) as u32;
+    (step, (0..=count).rev().map(|back| end - f64::from(back) * step).collect())
+}
+
+/// The samples of one server, oldest first.
+#[derive(Default)]
+pub(super) struct Course {
+    points: Vec<Point>,
+}
+
+#[derive(Clone, Copy)]
+struct Point {
+    at: Seconds,
+    /// Counts the restarts of the server, at which its counters begin again.
+    process: u32,
+    sample: Sample,
+}
+
+/// The change of the counters in one step.
+#[derive(Clone, Copy, Default, PartialEq, Debug)]
+pub(super) struct Change {
+    /// This shard's part in the committed transactions of the whole bank.
+    pub committed: f64,
+    /// Numbers of transfers of RESP clients in each range of durations.
+    pub transfers: [f64; RANGES],
+    /// The same for the decisions of a leader.
+    pub decisions: [f64; RANGES],
+}
+
+/// The transactions that ended between the first and the last sample.
+#[derive(Default, PartialEq, Debug)]
+pub(super) struct Totals {
+    pub half_commits: u64,
+    pub failures: Failures,
+}
+
+/// Returns the totals between two samples, or `None` if the server has restarted between them.
+/// Threads of one process keep its uptime, so only their counters show a restart.
+fn growth(earlier: &Sample, later: &Sample) -> Option<Totals> {
+    later.uptime.checked_sub(earlier.uptime)?;
+    later.counts.committed.checked_sub(earlier.counts.committed)?;
+    let (before, after) = (earlier.tally.unwrap_or_default(), later.tally.unwrap_or_default());
+    after.syncs.count().checked_sub(before.syncs.count())?;
+    Some(Totals {
+        half_commits: later.half_commits().checked_sub(earlier.half_commits())?,
+        failures: after.failures.since(&before.failures)?,
+    })
+}
+
+impl Course {
+    /// Adds the samples that arrived at `now`. The last one shows the present.
+    pub(crate) fn add(&mut self, now: Seconds, samples: &[Sample]) {
+        let Some(latest) = samples.last() else { return };
+        for sample in samples {
+            let at = now - latest.uptime.saturating_sub(sample.uptime).as_secs_f64();
+            let (at, process) = self.points.last().map_or((at, 0), |last| {
+                (at.max(last.at), last.process + u32::from(growth(&last.sample, sample).is_none()))
+            });
+            self.points.push(Point { at, process, sample: *sample });
+        }
+        self.forget(now);
+    }
+
+    /// Drops the samples that the first step of a curve no longer needs.
+    pub(crate) fn forget(&mut self, now: Seconds) {
+        let old = self.points.partition_point(|point| point.at < now - (STEPS + 1.0) * LONGEST_STEP);
+        self.points.drain(..old.saturating_sub(1));
+    }
+
+    /// The time of the first sample.
+    pub(crate) fn begin(&self) -> Option<Seconds> {
+        Some(self.points.first()?.at)
+    }
+
+    /// Whether all samples come from one process, and begin at about this time or earlier.
+    pub(crate) fn is_unbroken_since(&self, begin: Seconds) -> bool {
+        let ends = self.points.first().zip(self.points.last());
+        ends.is_some_and(|(first, last)| first.process == last.process && first.at <= begin + LONGEST_STEP)
+    }
+
+    /// The uptime of the last sample, after which the server has to be asked for more.
+    pub(crate) fn last_uptime(&self) -> Option<Duration> {
+        Some(self.points.last()?.sample.uptime)
+    }
+
+    /// Whether the server sends tallies, which release 0.2.0 does not.
+    pub(crate) fn has_tallies(&self) -> bool {
+        self.points.last().is_some_and(|point| point.sample.tally.is_some())
+    }
+
+    /// Returns the change between two times, or `None` if the server did not run all the time.
+    pub(crate) fn between(&self, from: Seconds, to: Seconds) -> Option<Change> {
+        let ((before, first), (after, last)) = (self.at(from)?, self.at(to)?);
+        let ranges = |first: [f64; RANGES], last: [f64; RANGES]| std::array::from_fn(|i| last[i] - first[i]);
+        (before == after).then(|| Change {
+            committed: last.committed - first.committed,
+            transfers: ranges(first.transfers, last.transfers),
+            decisions: ranges(first.decisions, last.decisions),
+        })
+    }
+
+    /// The process that ran at a time, and its counters.
+    fn at(&self, time: Seconds) -> Option<(u32, Change)> {
+        let before = self.points[..self.points.partition_point(|point| point.at <= time)].last()?;
+        let after = self.points.get(self.points.partition_point(|point| point.at < time))?;
+        if before.process != after.process {
+            return None;
+        }
+        let span = after.at - before.at;
+        let share = if span > 0.0 { (time - before.at) / span } else { 0.0 };
+        let mix = |before: u64, after: u64| before as f64 + share * (after as f64 - before as f64);
+        let ranges = |before: &Durations, after: &Durations| {
+            std::array::from_fn(|i| mix(before.counts()[i], after.counts()[i]))
+        };
+        let (first, last) = (&before.sample, &after.sample);
+        let change = Change {
+            committed: mix(first.half_commits(), last.half_commits()) / 2.0,
+            transfers: ranges(&first.transfers, &last.transfers),
+            decisions: ranges(&first.decisions, &last.decisions),
+        };
+        Some((before.process, change))
+    }
+
+    /// The totals of all processes that the samples have seen.
+    pub(crate) fn totals(&self) -> Totals {
+        let mut totals = Totals::default();
+        for run in self.points.chunk_by(|one, next| one.process == next.process) {
+            let grown = growth(&run[0].sample, &run[run.len() - 1].sample).unwrap_or_default();
+            totals.half_commits += grown.half_commits;
+            totals.failures.add(&grown.failures);
+        }
+        totals
+    }
+
+    /// The last sample, and the earlier ones of the same process from the newest on, if they are at
+    /// least `age` older.
+    fn looking_back(&self, age: Seconds) -> Option<(&Point, impl Iterator<Item = &Point>)> {
+        let last = self.points.last()?;
+        let same = self.points.iter().rev().take_while(|point| point.process == last.process);
+        Some((last, same.filter(move |point| last.at - point.at >= age)))
+    }
+
+    /// The transactions per second that this server has applied in the last seconds.
+    pub(crate) fn rate(&self, seconds: Seconds) -> Option<f64> {
+        let (last, mut earlier) = self.looking_back(seconds)?;
+        let first = earlier.next()?;
+        Some((last.sample.counts.committed - first.sample.counts.committed) as f64 / (last.at - first.at))
+    }
+
+    /// The mean of some durations in the last seconds, in milliseconds. If there were none, this
+    /// looks back until it finds some.
+    pub(crate) fn mean(&self, seconds: Seconds, of: impl Fn(&Sample) -> Option<Durations>) -> Option<f64> {
+        let (last, earlier) = self.looking_back(seconds)?;
+        let last = of(&last.sample)?;
+        let first =
+            earlier.filter_map(|point| of(&point.sample)).find(|first| first.count() < last.count())?;
+        let sum = last.sum().saturating_sub(first.sum());
+        Some(sum.as_secs_f64() * 1e3 / (last.count() - first.count()) as f64)
+    }
+}
+
+impl Change {
+    pub(crate) fn add(&mut self, other: &Change) {
+        self.committed += other.committed;
+        self.transfers.iter_mut().zip(other.transfers).for_each(|(mine, theirs)| *mine += theirs);
+        self.decisions.iter_mut().zip(other.decisions).for_each(|(mine, theirs)| *mine += theirs);
+    }
+}
+
+/// The latency in milliseconds that a share of all durations does not exceed, estimated within its
+/// range. `None` if there was less than half a duration, which interpolation leaves over.
+pub(super) fn quantile(counts: &[f64; RANGES], share: f64) -> Option<f64> {
+    let total: f64 = counts.iter().sum();
+    if total < 0.5 {
+        return None;
+    }
+    let (mut left, mut lower) = (share * total, 0.0);
+    for (bound, count) in Durations::BOUNDS_US.iter().zip(counts) {
+        let upper = *bound as f64 / 1e3;
+        if left <= *count && *count > 0.0 {
+            return Some(lower + (upper - lower) * left / count);
+        }
+        (left, lower) = (left - count, upper);
+    }
+    Some(lower)
+}

@@ -1,0 +1,404 @@
+//! The thread that gathers what the console shows.
+//!
+//! It is a loop on one channel. While somebody looks at the page, it asks every server once a
+//! second, each on a thread of its own, and publishes what it knows as soon as all have answered or
+//! [`GRACE`] is over. A server that does not answer in time appears in a later publication. While
+//! nobody looks, the thread sleeps and has forgotten everything.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::thread::{Builder, JoinHandle};
+use std::time::{Duration, Instant};
+
+use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, unbounded};
+use parking_lot::Mutex;
+use serde_json::json;
+
+use super::ask::{Answers, Found, look_up};
+use super::books::Question;
+use super::course::{Course, Seconds};
+use super::{Rights, Search, Sought, overview};
+use crate::admin::connection::AskError;
+use crate::admin::status::{Status, Won};
+use crate::net::connections::Context;
+use crate::node::config_changes::ConfigNews;
+use crate::types::{AccountId, NodeId, ShardId, Transfer, TxnId};
+
+/// The time between two questions to a server.
+const PERIOD: Duration = Duration::from_secs(1);
+/// The same time after a server did not answer.
+const RETRY: Duration = Duration::from_secs(3);
+/// The books add up all accounts, so the pause after them is this many times as long as they took.
+const BOOKS_PAUSE: u32 = 10;
+/// How long the answers of a round are awaited before the others are published.
+const GRACE: Duration = Duration::from_millis(300);
+/// How long the thread goes on after the last visit.
+const WATCHED: Duration = Duration::from_secs(10);
+/// How long an account or a transaction is remembered after somebody looked for it.
+const REMEMBERED: Duration = Duration::from_secs(5);
+/// Numbered accounts, and look-ups, that are remembered at the same time.
+const SEARCHES: usize = 48;
+/// Look-ups that run at the same time. The page of a named account needs five.
+const LOOKUPS: usize = 8;
+/// The maximum number of servers that the console asks. In a larger bank, it shows the clusters of
+/// the first servers, and the cluster of the server that serves the page.
+pub(super) const SERVERS: usize = 60;
+
+/// Asks one server; see [`ask`](super::ask::ask). Tests replace it.
+pub(super) type Ask =
+    dyn Fn(&Context, NodeId, &[AccountId], Option<Duration>) -> Result<Answers, AskError> + Send + Sync;
+
+enum Event {
+    /// With the number of accounts in the bank.
+    Visit(Search, u64),
+    Answered(NodeId, Result<Answers, AskError>),
+    Found(Sought, Found),
+    Configured(Arc<ConfigNews>),
+    End,
+}
+
+/// What visitors see, as JSON.
+#[derive(Default)]
+struct Published {
+    bank: Option<String>,
+    accounts: BTreeMap<AccountId, String>,
+    found: BTreeMap<Sought, String>,
+}
+
+/// A handle to the thread, which ends when the handle is dropped.
+pub(super) struct Gatherer {
+    events: Sender<Event>,
+    published: Arc<Mutex<Published>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Gatherer {
+    /// Starts the thread for the console of the server `me`.
+    pub(crate) fn start(me: NodeId, context: Context, ask: Arc<Ask>) -> io::Result<Gatherer> {
+        let (events, received) = unbounded();
+        let (published, now) = (Arc::<Mutex<Published>>::default(), Instant::now());
+        let worker = Worker {
+            me,
+            shown: shown(me, &context),
+            context: Arc::new(context),
+            ask,
+            events: received,
+            sender: events.clone(),
+            published: published.clone(),
+            begun: now,
+            watched_until: now,
+            round_at: now,
+            publish_at: None,
+            servers: BTreeMap::new(),
+            total: 0,
+            accounts: BTreeMap::new(),
+            lookups: BTreeMap::new(),
+        };
+        let thread = Builder::new().name(format!("{me} console")).spawn(move || worker.run())?;
+        Ok(Gatherer { events, published, thread: Some(thread) })
+    }
+
+    /// Asks the servers at these addresses from now on.
+    pub(crate) fn follow(&self, news: Arc<ConfigNews>) {
+        // This fails only if the thread has panicked.
+        let _ = self.events.send(Event::Configured(news));
+    }
+
+    /// Notes a visit, and returns what is known so far. The bank has at least so many `accounts`.
+    pub(crate) fn show(
+        &self,
+        search: &Search,
+        accounts: u64,
+        Rights { overview, journal }: Rights,
+    ) -> String {
+        // This fails only if the thread has panicked.
+        let _ = self.events.send(Event::Visit(search.clone(), accounts));
+        let published = self.published.lock();
+        let or_null = |text: Option<&String>| text.map_or("null", String::as_str).to_string();
+        let account = or_null(search.account.and_then(|account| published.accounts.get(&account)));
+        let bank = or_null(published.bank.as_ref().filter(|_| overview));
+        let mut found = BTreeMap::from([("txn", None), ("named", None)]);
+        found.extend(search.sought.iter().map(|sought| (sought.field(), published.found.get(sought))));
+        let field = |(name, text)| format!("\"{name}\":{}", or_null(text));
+        let found = found.into_iter().map(field).collect::<Vec<_>>().join(",");
+        let may = json!({"overview": overview, "journal": journal});
+        format!("{{\"bank\":{bank},\"account\":{account},{found},\"may\":{may}}}\n")
+    }
+}
+
+impl Drop for Gatherer {
+    fn drop(&mut self) {
+        let _ = self.events.send(Event::End);
+        if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
+            log::error!("the thread of the console has panicked; see its message above");
+        }
+    }
+}
+
+/// The clusters that the console shows, in order.
+fn shown(me: NodeId, context: &Context) -> Vec<ShardId> {
+    let topology = &context.topology;
+    let (own, count) = (topology.roster().shard_of(me), SERVERS / topology.roster().cluster_size());
+    let mut shown: Vec<ShardId> = topology.roster().shards().take(count.max(1)).collect();
+    if !shown.contains(&own) {
+        shown.pop();
+        shown.push(own);
+    }
+    shown
+}
+
+/// What the console knows about one server.
+#[derive(Default)]
+pub(super) struct Known {
+    /// A thread waits for its answers.
+    is_asked: bool,
+    /// When to ask again after it did not answer.
+    retry_at: Option<Instant>,
+    /// `None` before its first answer.
+    pub said: Option<Result<Status, AskError>>,
+    /// When it gave its last answer.
+    pub heard: Seconds,
+    /// The last election that it won.
+    pub won: Option<Won>,
+    pub course: Course,
+    pub in_doubt: BTreeMap<TxnId, Doubt>,
+    pub balances: BTreeMap<AccountId, Result<u64, AskError>>,
+}
+
+/// A transaction in doubt.
+pub(super) struct Doubt {
+    /// `None` for a transaction of named accounts.
+    pub first: Option<Transfer>,
+    pub transfers: usize,
+    /// When it was first seen.
+    pub since: Seconds,
+}
+
+struct Lookup {
+    wanted_until: Instant,
+    is_running: bool,
+    /// When to ask again, because the answer may have changed. While it runs: when it began.
+    ask_at: Instant,
+}
+
+struct Worker {
+    me: NodeId,
+    context: Arc<Context>,
+    ask: Arc<Ask>,
+    shown: Vec<ShardId>,
+    events: Receiver<Event>,
+    /// For the threads that ask.
+    sender: Sender<Event>,
+    published: Arc<Mutex<Published>>,
+    /// The origin of all [`Seconds`].
+    begun: Instant,
+    watched_until: Instant,
+    round_at: Instant,
+    /// When to publish at the latest, after a round has begun.
+    publish_at: Option<Instant>,
+    servers: BTreeMap<NodeId, Known>,
+    /// The number of accounts in the bank.
+    total: u64,
+    /// Accounts that somebody looks for, and how long to remember them.
+    accounts: BTreeMap<AccountId, Instant>,
+    lookups: BTreeMap<Sought, Lookup>,
+}
+
+impl Worker {
+    fn run(mut self) {
+        loop {
+            let now = Instant::now();
+            let is_watched = now < self.watched_until;
+            if !is_watched {
+                self.forget();
+            } else if self.round_at <= now {
+                self.begin_round(now);
+            }
+            if self.publish_at.is_some_and(|at| at <= now || !self.servers.values().any(|s| s.is_asked)) {
+                self.publish_at = None;
+                self.publish(now);
+            }
+            let round = is_watched.then_some(self.round_at.min(self.watched_until));
+            let event = match round.into_iter().chain(self.publish_at).min() {
+                Some(due) => self.events.recv_deadline(due),
+                None => self.events.recv().map_err(|_| RecvTimeoutError::Disconnected),
+            };
+            match event {
+                Ok(Event::Visit(search, accounts)) => {
+                    self.total = self.total.max(accounts);
+                    self.visit(search);
+                }
+                Ok(Event::Answered(server, answers)) => self.answered(server, answers),
+                Ok(Event::Found(sought, found)) => self.found(sought, found),
+                Ok(Event::Configured(news)) if news.addresses != self.context.addresses => {
+                    Arc::make_mut(&mut self.context).addresses.clone_from(&news.addresses);
+                }
+                Ok(Event::End) | Err(RecvTimeoutError::Disconnected) => return,
+                Ok(Event::Configured(_)) | Err(RecvTimeoutError::Timeout) => {}
+            }
+        }
+    }
+
+    /// Drops everything, which would be out of date at the next visit.
+    fn forget(&mut self) {
+        self.publish_at = None;
+        self.servers.clear();
+        self.accounts.clear();
+        self.lookups.clear();
+        *self.published.lock() = Published::default();
+    }
+
+    fn visit(&mut self, search: Search) {
+        let now = Instant::now();
+        self.watched_until = now + WATCHED;
+        let until = now + REMEMBERED;
+        if let Some(account) = search.account
+            && (self.accounts.len() < SEARCHES || self.accounts.contains_key(&account))
+        {
+            self.accounts.insert(account, until);
+        }
+        for sought in search.sought {
+            if self.lookups.len() < SEARCHES || self.lookups.contains_key(&sought) {
+                let new = Lookup { wanted_until: until, is_running: false, ask_at: now };
+                self.lookups.entry(sought).or_insert(new).wanted_until = until;
+                self.look_up(now);
+            }
+        }
+    }
+
+    /// Asks every server that is due.
+    fn begin_round(&mut self, now: Instant) {
+        self.round_at = now + PERIOD;
+        self.publish_at = Some(now + GRACE);
+        self.accounts.retain(|_, until| now < *until);
+        self.lookups.retain(|_, lookup| lookup.is_running || now < lookup.wanted_until);
+        self.look_up(now);
+        let topology = self.context.topology;
+        let searched = self.accounts.keys().filter_map(|account| topology.placement().home_of(*account));
+        let mut shards: Vec<ShardId> = self.shown.iter().copied().chain(searched).collect();
+        shards.sort_unstable();
+        shards.dedup();
+        for shard in shards {
+            let of_shard = |account: &&AccountId| topology.placement().home_of(**account) == Some(shard);
+            let accounts: Vec<AccountId> = self.accounts.keys().filter(of_shard).copied().collect();
+            for server in topology.roster().servers_of(shard) {
+                self.ask(now, server, accounts.clone());
+            }
+        }
+    }
+
+    /// Asks a server on another thread, unless one asks it already.
+    fn ask(&mut self, now: Instant, server: NodeId, accounts: Vec<AccountId>) {
+        let known = self.servers.entry(server).or_default();
+        if known.is_asked || known.retry_at.is_some_and(|at| now < at) {
+            return;
+        }
+        let (ask, context, sender) = (self.ask.clone(), self.context.clone(), self.sender.clone());
+        let after = known.course.last_uptime();
+        let asks = move || {
+            let answers = ask(&context, server, &accounts, after);
+            // The console may have ended meanwhile.
+            let _ = sender.send(Event::Answered(server, answers));
+        };
+        match Builder::new().name(format!("{} console", self.me)).spawn(asks) {
+            Ok(_) => known.is_asked = true,
+            Err(e) => {
+                known.said = Some(Err(AskError::Unreachable(format!("no thread to ask {server}: {e}"))))
+            }
+        }
+    }
+
+    fn answered(&mut self, server: NodeId, answers: Result<Answers, AskError>) {
+        let now = Instant::now();
+        let heard = self.seconds(now);
+        // Without an entry, nobody has looked at the page since the question.
+        let Some(known) = self.servers.get_mut(&server) else { return };
+        known.is_asked = false;
+        known.balances.clear();
+        match answers {
+            Ok(Answers { status, activity, balances }) => {
+                known.heard = heard;
+                known.won = status.elections.last().copied();
+                known.course.add(heard, &activity.samples);
+                let seen = std::mem::take(&mut known.in_doubt);
+                let numbered = activity.in_doubt.into_iter().map(|(id, transfer)| (id, Some(transfer)));
+                for (id, transfer) in numbered.chain(activity.named_in_doubt.into_iter().map(|id| (id, None)))
+                {
+                    let since = seen.get(&id).map_or(heard, |doubt| doubt.since);
+                    let doubt =
+                        known.in_doubt.entry(id).or_insert(Doubt { first: transfer, transfers: 0, since });
+                    doubt.transfers += 1;
+                }
+                known.balances.extend(balances);
+                known.said = Some(Ok(status.brief()));
+            }
+            Err(e) => {
+                known.retry_at = Some(now + RETRY);
+                known.course.forget(heard);
+                known.in_doubt.clear();
+                known.said = Some(Err(e));
+            }
+        }
+    }
+
+    /// Begins the look-ups that are due, on other threads.
+    fn look_up(&mut self, now: Instant) {
+        let mut free = LOOKUPS.saturating_sub(self.lookups.values().filter(|l| l.is_running).count());
+        let ready = |known: &Known| matches!(&known.said, Some(Ok(status)) if !status.failed);
+        let others = self.servers.iter().filter(|(server, known)| **server != self.me && ready(known));
+        let servers: Vec<NodeId> =
+            [self.me].into_iter().chain(others.map(|(server, _)| *server).take(2)).collect();
+        for (sought, lookup) in &mut self.lookups {
+            if free == 0 || lookup.is_running || now < lookup.ask_at {
+                continue;
+            }
+            let (context, sender, servers, sought) =
+                (self.context.clone(), self.sender.clone(), servers.clone(), sought.clone());
+            let asks =
+                move || _ = sender.send(Event::Found(sought.clone(), look_up(&context, &servers, &sought)));
+            if Builder::new().name(format!("{} console", self.me)).spawn(asks).is_ok() {
+                (lookup.is_running, lookup.ask_at) = (true, now);
+                free -= 1;
+            }
+        }
+    }
+
+    fn found(&mut self, sought: Sought, found: Found) {
+        let Some(lookup) = self.lookups.get_mut(&sought) else { return };
+        lookup.is_running = false;
+        let is_costly = sought == Sought::Past(Question::Books) && found.is_ok();
+        let pause = if is_costly { lookup.ask_at.elapsed() * BOOKS_PAUSE } else { Duration::ZERO };
+        lookup.ask_at = Instant::now() + pause.max(RETRY);
+        let shown = match &sought {
+            Sought::Txn(id) => overview::transaction(*id, &found),
+            Sought::Named(account) => overview::named_account(&self.context, account, &found),
+            Sought::Past(_) => found.unwrap_or_else(|why| json!({"trouble": why.to_string()})),
+        };
+        self.published.lock().found.insert(sought, shown.to_string());
+    }
+
+    fn publish(&mut self, now: Instant) {
+        let bank =
+            overview::bank(self.me, &self.context, &self.shown, &self.servers, self.total, self.seconds(now));
+        let accounts = self.accounts.keys().filter_map(|account| {
+            let said = overview::account(&self.context, *account, &self.servers)?;
+            Some((*account, said.to_string()))
+        });
+        let (bank, accounts) = (Some(bank.to_string()), accounts.collect());
+        let mut published = self.published.lock();
+        (published.bank, published.accounts) = (bank, accounts);
+        published.found.retain(|sought, _| self.lookups.contains_key(sought));
+    }
+
+    fn seconds(&self, now: Instant) -> Seconds {
+        now.duration_since(self.begun).as_secs_f64()
+    }
+}
+
+impl Known {
+    /// The status, if the server answers.
+    pub(crate) fn status(&self) -> Option<&Status> {
+        self.said.as_ref()?.as_ref().ok()
+    }
+}

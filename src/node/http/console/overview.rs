@@ -1,0 +1,333 @@
+//! What the console shows, as JSON for the page. The page makes sentences of it.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::ask::Found;
+use super::books;
+use super::course::{self, Change, Seconds, quantile};
+use super::gatherer::{Doubt, Known};
+use crate::admin::activity::{Sample, WINDOW};
+use crate::admin::connection::AskError;
+use crate::admin::failures::Failures;
+use crate::admin::findings::Severity;
+use crate::admin::status::{Role, Status};
+use crate::ledger::Account;
+use crate::net::connections::Context;
+use crate::node::health::{self, Cluster};
+use crate::node::http::pages::{VERSION, describe_clocks, describe_named, readiness};
+use crate::types::{AccountId, NodeId, ShardId, TxnId};
+
+/// Transfers in doubt that the page lists, the oldest first.
+const LISTED: usize = 20;
+/// The page lists a transfer after this time in doubt. Most are in doubt for milliseconds.
+const NOTEWORTHY: Seconds = 2.0;
+/// The time over which the rate and the latency of a server are taken.
+const LATELY: Seconds = 2.0;
+/// Curves end this long ago, so that the answers of the last round cover their last step.
+const DELAY: Seconds = 0.5;
+
+type Servers = BTreeMap<NodeId, Known>;
+
+/// The servers of a shard that the console knows.
+fn members<'a>(
+    context: &Context,
+    shard: ShardId,
+    servers: &'a Servers,
+) -> impl Iterator<Item = (NodeId, &'a Known)> {
+    context.roster().servers_of(shard).filter_map(|server| Some((server, servers.get(&server)?)))
+}
+
+/// The whole bank, as far as it is known.
+pub(super) fn bank(
+    me: NodeId,
+    context: &Context,
+    shown: &[ShardId],
+    servers: &Servers,
+    accounts: u64,
+    now: Seconds,
+) -> Value {
+    let topology = &context.topology;
+    let answers: health::Answers<'_> =
+        servers.iter().filter_map(|(server, known)| Some((*server, known.status()?))).collect();
+    let clusters: Vec<Cluster> = shown.iter().map(|shard| Cluster::new(*shard, topology, &answers)).collect();
+    let first = servers.values().filter_map(|known| known.course.begin()).fold(now, f64::min);
+    let (step, steps) = course::steps(first, now - DELAY);
+    let boxes = clusters.iter().map(|cluster| describe(context, cluster, servers, accounts, now));
+    json!({
+        "server": me.to_string(),
+        "version": VERSION,
+        "verdict": verdict(&clusters, servers),
+        "other_clusters": usize::from(topology.clusters) - shown.len(),
+        "clusters": boxes.collect::<Vec<_>>(),
+        "step_seconds": step,
+        "rate": rates(context, &clusters, servers, &steps),
+        "latency": latencies(servers, &steps),
+        "outcomes": outcomes(context, &clusters, servers, now - first),
+        "in_doubt": in_doubt(context, &clusters, servers, now),
+    })
+}
+
+/// One line for everything that is wrong, or one that nothing is.
+fn verdict(clusters: &[Cluster], servers: &Servers) -> Value {
+    let refusal = servers.values().find_map(|known| match &known.said {
+        Some(Err(AskError::Refused(why))) => Some(why),
+        _ => None,
+    });
+    let silent = servers.iter().filter(|(_, known)| known.said.is_none());
+    let silent: Vec<String> = silent.map(|(server, _)| server.to_string()).collect();
+    if let Some(why) = refusal {
+        return json!({"state": "bad", "lines": [format!("The console cannot ask every server. {why}")]});
+    }
+    if !silent.is_empty() {
+        return json!({"state": "unsure", "lines": [format!("Waiting for the answer of {}", silent.join(", "))]});
+    }
+    let (is_well, findings) = (clusters.iter().all(Cluster::is_well), health::finding_lines(clusters));
+    let state = match findings.first() {
+        _ if !clusters.iter().all(Cluster::works) => "bad",
+        Some((Severity::Fault, _)) => "bad",
+        Some((Severity::Note, _)) | None if is_well => "good",
+        _ => "unsure",
+    };
+    // The first line is the headline, so outages come first.
+    let (working, out): (Vec<&Cluster>, Vec<&Cluster>) = clusters.iter().partition(|cluster| cluster.works());
+    let mut lines: Vec<String> = out.into_iter().chain(working).filter_map(Cluster::complaint).collect();
+    lines.extend(is_well.then(|| health::all_work(clusters.len())));
+    lines.extend(findings.into_iter().map(|(_, line)| line));
+    json!({"state": state, "lines": lines})
+}
+
+/// One cluster with its servers.
+fn describe(context: &Context, cluster: &Cluster, servers: &Servers, total: u64, now: Seconds) -> Value {
+    let topology = &context.topology;
+    let accounts = topology.placement().first_accounts(cluster.shard);
+    let members = || members(context, cluster.shard, servers);
+    let newest = members().filter_map(|(_, known)| known.status()).map(|status| status.decided.0).max();
+    // Ballots grow with each election.
+    let won = members().filter_map(|(server, known)| Some((known.won?, server, known)));
+    let election = won.max_by_key(|(won, ..)| won.ballot).and_then(|(won, server, known)| {
+        let age = known.status()?.uptime.as_secs_f64() - won.at_us as f64 / 1e6 + now - known.heard;
+        Some(json!({"server": server.to_string(), "seconds_ago": age}))
+    });
+    let one = |(server, known): (NodeId, &Known)| describe_server(server, known, newest.unwrap_or(0));
+    json!({
+        "name": format!("C{}", cluster.shard.0),
+        "accounts": [accounts.start(), accounts.end()],
+        "later_accounts": topology.placement().later_accounts(cluster.shard, total),
+        "named": cluster.ledger.as_ref().map(describe_named),
+        "clock_difference_s": cluster.ledger.as_ref().map(describe_clocks),
+        "works": cluster.works(),
+        "leader": cluster.leader.map(|leader| leader.to_string()),
+        "election": election,
+        "servers": members().map(one).collect::<Vec<_>>(),
+    })
+}
+
+fn describe_server(server: NodeId, known: &Known, newest: u64) -> Value {
+    let status: &Status = match &known.said {
+        Some(Ok(status)) => status,
+        Some(Err(why)) => {
+            return json!({"name": server.to_string(), "role": "down", "trouble": why.to_string()});
+        }
+        None => return json!({"name": server.to_string(), "role": "unknown", "trouble": null}),
+    };
+    // A leader waits for a majority, and a follower only for its own disk.
+    let (latency_of, durations): (_, fn(&Sample) -> _) = match status.role {
+        Role::Leader => ("decision", |sample| Some(sample.decisions)),
+        _ => ("sync", |sample| Some(sample.tally?.syncs)),
+    };
+    json!({
+        "name": server.to_string(),
+        "role": role(status),
+        "trouble": readiness(status, status.uptime).err().map(|why| why.to_string()),
+        "rate": known.course.rate(LATELY),
+        "latency_ms": known.course.mean(LATELY, durations),
+        "latency_of": latency_of,
+        "lag": newest.saturating_sub(status.applied.0),
+        "log_bytes": status.log_bytes,
+        "room_bytes": status.room,
+        "uptime_seconds": status.uptime.as_secs(),
+    })
+}
+
+fn role(status: &Status) -> &'static str {
+    match status.role {
+        _ if status.stopped.is_some() => "stopped",
+        _ if status.failed => "disconnected",
+        role => role.name(),
+    }
+}
+
+/// The servers of a cluster, with the one that knows the most about its transactions first. Every
+/// server counts them all, but one that catches up counts them late. Servers of release 0.2.0 are
+/// left out if there are others.
+fn best<'a>(context: &Context, cluster: &Cluster, servers: &'a Servers) -> Vec<&'a Known> {
+    let mut members: Vec<(NodeId, &Known)> = members(context, cluster.shard, servers).collect();
+    if members.iter().any(|(_, known)| known.course.has_tallies()) {
+        members.retain(|(_, known)| known.course.has_tallies());
+    }
+    members.sort_by_key(|(server, known)| {
+        (cluster.leader != Some(*server), known.status().map_or(u64::MAX, |status| status.lag))
+    });
+    members.into_iter().map(|(_, known)| known).collect()
+}
+
+/// Transactions that committed per second in each step, over all clusters.
+fn rates(context: &Context, clusters: &[Cluster], servers: &Servers, steps: &[Seconds]) -> Vec<Option<f64>> {
+    let members: Vec<Vec<&Known>> = clusters.iter().map(|cluster| best(context, cluster, servers)).collect();
+    let rate = |step: &[Seconds]| {
+        let in_step = |known: &&Known| known.course.between(step[0], step[1]).map(|change| change.committed);
+        let each: Vec<f64> = members.iter().filter_map(|members| members.iter().find_map(in_step)).collect();
+        (!each.is_empty()).then(|| each.iter().sum::<f64>().max(0.0) / (step[1] - step[0]))
+    };
+    steps.windows(2).map(rate).collect()
+}
+
+/// Whether Redis clients were at work in at least half as many steps as the leaders. Otherwise
+/// their curve would leave most of the bank's work out.
+pub(super) fn is_mostly_redis(changes: &[Change]) -> bool {
+    let steps = |of: fn(&Change) -> _| changes.iter().filter_map(|change| quantile(&of(change), 0.5)).count();
+    2 * steps(|change| change.transfers) >= steps(|change| change.decisions).max(1)
+}
+
+/// The latency in each step: that of Redis clients' transfers, or else that of decisions.
+fn latencies(servers: &Servers, steps: &[Seconds]) -> Value {
+    let in_step = |step: &[Seconds]| {
+        let mut sum = Change::default();
+        servers.values().filter_map(|known| known.course.between(step[0], step[1])).for_each(|c| sum.add(&c));
+        sum
+    };
+    let changes: Vec<Change> = steps.windows(2).map(in_step).collect();
+    let has_clients = is_mostly_redis(&changes);
+    let curve = |share: f64| -> Vec<Option<f64>> {
+        let of = |change: &Change| if has_clients { change.transfers } else { change.decisions };
+        changes.iter().map(|change| quantile(&of(change), share)).collect()
+    };
+    json!({"of": if has_clients { "clients" } else { "decisions" }, "p50_ms": curve(0.5), "p99_ms": curve(0.99)})
+}
+
+/// The transactions of the last `seconds`: the commits in the logs, and the failures that clients
+/// saw.
+fn outcomes(context: &Context, clusters: &[Cluster], servers: &Servers, seconds: Seconds) -> Value {
+    // A server that restarts may miss commits, or apply them again if it has lost its disk.
+    let of_cluster = |cluster| {
+        let members = best(context, cluster, servers);
+        let begin = members.iter().filter_map(|known| known.course.begin()).reduce(f64::min)?;
+        let saw_all = |known: &&&Known| {
+            known.status().is_some_and(|status| !status.failed) && known.course.is_unbroken_since(begin)
+        };
+        let count = |known: &&Known| known.course.totals().half_commits;
+        members.iter().find(saw_all).map(count).or_else(|| members.iter().map(count).max())
+    };
+    let mut failures = Failures::default();
+    servers.values().for_each(|known| failures.add(&known.course.totals().failures));
+    let mut aborted: Vec<(&str, u64)> = failures.aborted().collect();
+    aborted.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+    let older = servers.iter().filter(|(_, known)| known.status().is_some() && !known.course.has_tallies());
+    json!({
+        "seconds": seconds.min(WINDOW.as_secs_f64()),
+        "committed": clusters.iter().filter_map(of_cluster).sum::<u64>().div_ceil(2),
+        "aborted": aborted,
+        "unknown": failures.unknown,
+        "older_servers": older.map(|(server, _)| server.to_string()).collect::<Vec<_>>(),
+    })
+}
+
+/// Transfers between clusters that are not decided.
+fn in_doubt(context: &Context, clusters: &[Cluster], servers: &Servers, now: Seconds) -> Value {
+    // A server that is behind has doubts that its cluster has resolved.
+    let newest = |cluster: &Cluster| {
+        let answering =
+            || members(context, cluster.shard, servers).filter_map(|(_, k)| Some((k, k.status()?)));
+        let leader = answering().find(|(_, status)| Some(status.server) == cluster.leader);
+        leader.or_else(|| answering().max_by_key(|(_, status)| status.applied))
+    };
+    let newest: Vec<(&Known, &Status)> = clusters.iter().filter_map(newest).collect();
+    let mut seen: BTreeMap<TxnId, (Value, Seconds)> = BTreeMap::new();
+    for (id, Doubt { first, transfers, since }) in newest.iter().flat_map(|(known, _)| &known.in_doubt) {
+        let what = json!(
+            first.map(|t| json!({"from": t.from.0, "to": t.to.0, "amount": t.amount, "more": transfers - 1}))
+        );
+        let entry = seen.entry(*id).or_insert((what, *since));
+        entry.1 = entry.1.min(*since);
+    }
+    // A transfer is usually in doubt at both of its clusters.
+    let most = newest.iter().map(|(_, status)| status.in_doubt).max().unwrap_or(0);
+    let mut old: Vec<(TxnId, Value, Seconds)> = seen
+        .into_iter()
+        .map(|(id, (what, since))| (id, what, now - since))
+        .filter(|(.., age)| *age >= NOTEWORTHY)
+        .collect();
+    old.sort_by(|a, b| b.2.total_cmp(&a.2));
+    let listed: Vec<Value> = old
+        .iter()
+        .take(LISTED)
+        .map(|(id, what, age)| json!({"id": id.to_string(), "transfer": what, "seconds": age}))
+        .collect();
+    json!({"count": most.max(old.len() as u64), "old": old.len(), "listed": listed})
+}
+
+/// The balance of an account on every server of its shard. `None` before the first answer.
+pub(super) fn account(context: &Context, account: AccountId, servers: &Servers) -> Option<Value> {
+    let shard = context.placement().home_of(account)?;
+    let members = || members(context, shard, servers);
+    let is_answered =
+        |known: &Known| known.balances.contains_key(&account) || matches!(known.said, Some(Err(_)));
+    members().any(|(_, known)| is_answered(known)).then_some(())?;
+    let answers = members().filter_map(|(server, known)| Some((server, known.status()?))).collect();
+    let cluster = Cluster::new(shard, &context.topology, &answers);
+    let leader = cluster.leader.filter(|_| cluster.works()).and_then(|leader| servers.get(&leader));
+    let current = leader.and_then(|leader| Some((leader.status()?, balance(leader, account)?)));
+    let one = |(server, known): (NodeId, &Known)| {
+        let held = known.status().zip(balance(known, account));
+        let stale = held.and_then(|held| staleness(held, current));
+        let (balance, why) = match (known.balances.get(&account), &known.said) {
+            (Some(Ok(balance)), _) => (Some(*balance), None),
+            (Some(Err(why)), _) | (None, Some(Err(why))) => (None, Some(why.to_string())),
+            (None, _) => (None, Some("has not answered yet".into())),
+        };
+        json!({"name": server.to_string(), "balance": balance, "trouble": why, "stale": stale})
+    };
+    let balances: Vec<Value> = members().map(one).collect();
+    Some(json!({
+        "account": account.0,
+        "cluster": format!("C{}", shard.0),
+        "balance": current.map(|(_, balance)| balance),
+        "servers": balances,
+    }))
+}
+
+fn balance(known: &Known, account: AccountId) -> Option<u64> {
+    known.balances.get(&account)?.as_ref().ok().copied()
+}
+
+/// Why the balance on a server may be out of date, given that of a leader with a majority.
+fn staleness((status, balance): (&Status, u64), current: Option<(&Status, u64)>) -> Option<String> {
+    match current {
+        _ if status.failed || status.role == Role::NoQuorum => Some(role(status).into()),
+        None => Some("no leader confirms it".into()),
+        Some(_) if readiness(status, status.uptime).is_err() => Some("not ready".into()),
+        // Servers answer at different times, so a follower may also be ahead of its leader.
+        Some((leader, current)) => {
+            (balance != current && status.applied < leader.applied).then(|| "behind its leader".into())
+        }
+    }
+}
+
+/// What became of a transaction.
+pub(super) fn transaction(id: TxnId, found: &Found) -> Value {
+    let end = found.as_ref().ok();
+    json!({"id": id.to_string(), "found": end, "trouble": found.as_ref().err().map(AskError::to_string)})
+}
+
+/// The reply to `ACCOUNT`. Amounts stay text, because the page would round large numbers.
+pub(super) fn named_account(context: &Context, account: &Account, found: &Found) -> Value {
+    let fields = found.as_ref().ok().map(books::fields);
+    json!({
+        "account": account.as_str(),
+        "cluster": account.home(&context.placement()).map(|shard| format!("C{}", shard.0)),
+        "fields": fields,
+        "trouble": found.as_ref().err().map(AskError::to_string),
+    })
+}

@@ -1,0 +1,322 @@
+//! Serves a server's pages over HTTP/1.1: `/metrics`, `/livez`, `/readyz` and `/status` for
+//! monitoring, and the [`console`] for people.
+//!
+//! One thread serves them, with an event loop of its own. It shares only the published status with
+//! the server's loop, and copies it for each page. So slow or numerous clients cannot delay the
+//! server, and the lock is never held across a system call.
+//!
+//! Everything is bounded. Each connection serves one request and then closes. The request must fit
+//! into [`HEAD_BYTES`] and finish within a deadline. When [`CONNECTIONS`] are open and another
+//! client connects, the oldest connection closes, so idle connections keep nobody out.
+//!
+//! In a secured bank, [`access`] decides who may see a page.
+//!
+//! Deliberately absent: request bodies, and persistent connections.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use mio::net::{TcpListener, TcpStream};
+use mio::{Events, Interest, Poll, Registry, Token, Waker};
+
+use crate::net::{Accepted, Connection, Limits, ReadStatus, accept, listen};
+use crate::node::passwords::{LONGEST_PAUSE, Passwords, UNCHECKED, Verdict};
+
+mod access;
+mod console;
+mod exposition;
+mod pages;
+pub mod request;
+
+use access::Entry;
+use pages::Answer;
+pub(crate) use pages::{Pages, Unready, describe, describe_finding, readiness};
+use request::{HEAD_BYTES, Request};
+
+const LISTENER: Token = Token(0);
+const WAKER: Token = Token(1);
+const FIRST_CONN: usize = 2;
+
+/// The maximum number of open connections.
+const CONNECTIONS: usize = 16;
+/// A response may be larger, because the buffer takes anything while it is empty.
+const LIMITS: Limits = Limits { frame_bytes: HEAD_BYTES, send_bytes: 1 };
+/// How long a request may take to arrive, and its response to be sent.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// How long, and how much, incoming data is discarded after the response. Closing at once could
+/// reset the connection and lose the response if the client is still sending.
+const LINGER: Duration = Duration::from_secs(1);
+const LINGER_BYTES: usize = 1 << 20;
+/// Pause before accepting again after the process ran out of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The HTTP server of one bank server. Dropping it ends the thread and frees the port.
+pub(crate) struct Http {
+    address: SocketAddr,
+    stop: Arc<AtomicBool>,
+    waker: Arc<Waker>,
+    thread: Option<JoinHandle<()>>,
+}
+
+/// Serves the pages of a server at `address`. With port 0, the system chooses a port.
+///
+/// # Errors
+///
+/// The address cannot be used (the error names it), or the system has no event loop or thread left.
+pub(crate) fn serve(address: SocketAddr, pages: Pages) -> io::Result<Http> {
+    serve_within(address, pages, PATIENCE)
+}
+
+fn serve_within(address: SocketAddr, pages: Pages, patience: Duration) -> io::Result<Http> {
+    let (mut listener, address) = listen(address)?;
+    let poll = Poll::new()?;
+    let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
+    poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
+    let stop = Arc::new(AtomicBool::new(false));
+    let name = format!("{} http", pages.server());
+    let server = Server {
+        pages,
+        patience,
+        listener,
+        registry: poll.registry().try_clone()?,
+        stop: stop.clone(),
+        conns: BTreeMap::new(),
+        next_token: FIRST_CONN,
+        accept_at: None,
+        passwords: Passwords::new(waker.clone()),
+    };
+    let thread = std::thread::Builder::new().name(name).spawn(move || server.run(poll))?;
+    Ok(Http { address, stop, waker, thread: Some(thread) })
+}
+
+impl Http {
+    /// The address of the pages.
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+}
+
+impl Drop for Http {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Release);
+        if let Err(e) = self.waker.wake() {
+            return log::error!("the thread of the pages at {} cannot be woken: {e}", self.address);
+        }
+        if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
+            log::error!("the thread of the pages at {} has panicked; see its message above", self.address);
+        }
+    }
+}
+
+struct Server {
+    pages: Pages,
+    patience: Duration,
+    listener: TcpListener,
+    registry: Registry,
+    stop: Arc<AtomicBool>,
+    /// In the order of arrival.
+    conns: BTreeMap<usize, Conn>,
+    next_token: usize,
+    accept_at: Option<Instant>,
+    passwords: Passwords,
+}
+
+struct Conn {
+    connection: Connection,
+    remote: SocketAddr,
+    deadline: Instant,
+    stage: Stage,
+}
+
+enum Stage {
+    /// The request arrives.
+    Asking,
+    /// Its password is being compared with this hash.
+    LoggingIn(Request, Option<String>),
+    /// The response leaves.
+    Answering,
+    /// Bytes discarded since the response was sent.
+    Leaving(usize),
+}
+
+impl Server {
+    fn run(mut self, mut poll: Poll) {
+        let mut events = Events::with_capacity(64);
+        loop {
+            let due = self.conns.values().map(|c| c.deadline).chain(self.accept_at).min();
+            let timeout = due.map(|due| due.saturating_duration_since(Instant::now()));
+            match poll.poll(&mut events, timeout) {
+                Ok(()) => {}
+                Err(e) if e.kind() == ErrorKind::Interrupted => continue,
+                Err(e) => return log::error!("the pages of {} end: {e}", self.pages.server()),
+            }
+            if self.stop.load(Ordering::Acquire) {
+                return;
+            }
+            let now = Instant::now();
+            self.conns.retain(|_, conn| now < conn.deadline);
+            for event in &events {
+                match event.token() {
+                    LISTENER => self.accept_at = Some(now),
+                    WAKER => {}
+                    Token(token) => {
+                        if let Some(conn) = self.conns.get_mut(&token) {
+                            conn.connection.announce(event);
+                        }
+                        self.step(token, now);
+                    }
+                }
+            }
+            self.finish_logins(now);
+            if self.accept_at.is_some_and(|at| at <= now) {
+                self.accept_at = self.accept(now);
+            }
+        }
+    }
+
+    /// Accepts waiting connections. Returns when to continue if more may be waiting.
+    fn accept(&mut self, now: Instant) -> Option<Instant> {
+        for _ in 0..CONNECTIONS {
+            match accept(&self.listener) {
+                Accepted::Stream(stream, remote) => {
+                    self.insert(stream, remote, now)
+                        .unwrap_or_else(|e| log::debug!("a connection could not be watched: {e}"));
+                }
+                Accepted::Lost(e) => log::debug!("a connection was lost before it was accepted: {e}"),
+                Accepted::Drained => return None,
+                Accepted::Pause(e) => {
+                    log::debug!("out of file descriptors, accepting pauses: {e}");
+                    return Some(now + ACCEPT_PAUSE);
+                }
+            }
+        }
+        // More connections may be waiting. Serve those that are open first.
+        Some(now)
+    }
+
+    fn insert(&mut self, stream: TcpStream, remote: SocketAddr, now: Instant) -> io::Result<()> {
+        let token = self.next_token;
+        self.next_token += 1;
+        let mut connection = Connection::accepted(stream, LIMITS, self.pages.security())?;
+        connection.register(&self.registry, Token(token))?;
+        if self.conns.len() >= CONNECTIONS {
+            self.conns.pop_first();
+        }
+        let deadline = now + self.patience;
+        self.conns.insert(token, Conn { connection, remote, deadline, stage: Stage::Asking });
+        self.step(token, now);
+        Ok(())
+    }
+
+    /// Continues one connection as far as its socket allows, and closes it when it is done or
+    /// broken.
+    fn step(&mut self, token: usize, now: Instant) {
+        if !self.advance(token, now).unwrap_or(false) {
+            self.conns.remove(&token);
+        }
+    }
+
+    /// Returns whether the connection stays open.
+    fn advance(&mut self, token: usize, now: Instant) -> io::Result<bool> {
+        let Some(conn) = self.conns.get_mut(&token) else { return Ok(false) };
+        if let Stage::Asking = conn.stage {
+            let status = conn.connection.fill()?;
+            match request::parse(conn.connection.pending()) {
+                Ok(None) if status == ReadStatus::Eof => return Ok(false),
+                Ok(None) => {}
+                Ok(Some(request)) => self.admit(token, now, request)?,
+                Err(refused) => conn.answer(&refused, false, now + self.patience),
+            }
+        }
+        let Some(conn) = self.conns.get_mut(&token) else { return Ok(false) };
+        if let Stage::Answering = conn.stage {
+            if !conn.connection.flush()? {
+                return Ok(true);
+            }
+            conn.connection.end()?;
+            (conn.stage, conn.deadline) = (Stage::Leaving(0), now + LINGER.min(self.patience));
+        }
+        match &mut conn.stage {
+            Stage::Leaving(behind) => conn.connection.discard(behind, LINGER_BYTES),
+            _ => Ok(true),
+        }
+    }
+
+    /// Answers a request, or begins to check its password.
+    fn admit(&mut self, token: usize, now: Instant, request: Request) -> io::Result<()> {
+        let Some(conn) = self.conns.get_mut(&token) else { return Ok(()) };
+        let security = self.pages.security();
+        let answer = match access::judge(security, &conn.connection, &request) {
+            Entry::Granted(login) => self.pages.answer(&request.method, &request.target, &login),
+            Entry::Refused(answer) => answer,
+            Entry::Asked(credentials) => {
+                let hash = access::hash_of(security, &credentials.user);
+                self.passwords.check(token, conn.remote.ip(), credentials, hash.clone())?;
+                (conn.stage, conn.deadline) =
+                    (Stage::LoggingIn(request, hash), now + LONGEST_PAUSE + self.patience);
+                return Ok(());
+            }
+        };
+        conn.answer(&answer, request.method == "HEAD", now + self.patience);
+        Ok(())
+    }
+
+    /// Answers the requests whose passwords are checked.
+    fn finish_logins(&mut self, now: Instant) {
+        for (token, verdict) in self.passwords.results() {
+            let Some(conn) = self.conns.get_mut(&token) else { continue };
+            let Stage::LoggingIn(request, hash) = &conn.stage else { continue };
+            let user = request.credentials.as_ref().map_or("", |credentials| &credentials.user);
+            let login = access::login_of(self.pages.security(), user, hash.as_deref());
+            let login = login.filter(|_| verdict == Verdict::Right);
+            if let Some(security) = self.pages.security().filter(|_| login.is_none()) {
+                security.count_failed_login();
+            }
+            let answer = match (login, verdict) {
+                (Some(login), _) => self.pages.answer(&request.method, &request.target, &login),
+                (None, Verdict::Right | Verdict::Wrong) => access::no_login(),
+                (None, Verdict::Unchecked) => Answer::new(429, UNCHECKED),
+            };
+            conn.answer(&answer, request.method == "HEAD", now + self.patience);
+            self.step(token, now);
+        }
+    }
+}
+
+impl Conn {
+    fn answer(&mut self, answer: &Answer, head_only: bool, deadline: Instant) {
+        // The buffer is empty, and takes one answer of any size.
+        let _ = self.connection.queue_encoded(&encode(answer, head_only));
+        (self.stage, self.deadline) = (Stage::Answering, deadline);
+    }
+}
+
+fn encode(answer: &Answer, head_only: bool) -> Vec<u8> {
+    let Answer { code, content_type, body } = answer;
+    let (reason, more) = match code {
+        200 => ("OK", ""),
+        400 => ("Bad Request", ""),
+        401 => ("Unauthorized", "WWW-Authenticate: Basic realm=\"bank\", charset=\"UTF-8\"\r\n"),
+        403 => ("Forbidden", ""),
+        404 => ("Not Found", ""),
+        405 => ("Method Not Allowed", "Allow: GET, HEAD\r\n"),
+        429 => ("Too Many Requests", ""),
+        431 => ("Request Header Fields Too Large", ""),
+        _ => ("Service Unavailable", ""),
+    };
+    let length = body.len();
+    let shown = if head_only { "" } else { body };
+    format!(
+        "HTTP/1.1 {code} {reason}\r\nContent-Type: {content_type}\r\nContent-Length: {length}\r\n{more}\
+         Cache-Control: no-store\r\nConnection: close\r\n\r\n{shown}"
+    )
+    .into_bytes()
+}
+
+#[cfg(test)]
+mod tests;

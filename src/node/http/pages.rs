@@ -1,0 +1,273 @@
+//! The contents of the pages, derived from the published status and its age.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use parking_lot::Mutex;
+use prometheus_client::encoding::prometheus_text::CONTENT_TYPE as METRICS;
+use serde_json::{Value, json};
+
+use crate::admin::findings::Finding;
+use crate::admin::status::Role;
+use crate::admin::status::{LedgerStatus, Status, awaits};
+use crate::clock::{Clock, uptime, wall_time};
+use crate::config::Roster;
+use crate::net::connections::Context;
+use crate::net::connections::login::Login;
+use crate::node::config_changes::LatestNews;
+use crate::node::http::console::{self, Console};
+use crate::node::http::exposition;
+use crate::security::Security;
+use crate::types::{NodeId, ShardId};
+
+pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// A healthy loop turns at least once a second. One that has not turned for this long has stalled.
+const STALLED: Duration = Duration::from_secs(5);
+
+const TEXT: &str = "text/plain; charset=utf-8";
+const JSON: &str = "application/json";
+const HTML: &str = "text/html; charset=utf-8";
+
+/// The source of one server's pages.
+pub(crate) struct Pages {
+    server: NodeId,
+    roster: Roster,
+    status: Arc<Mutex<Status>>,
+    clock: Clock,
+    /// The start of the process, in seconds since 1970.
+    started: f64,
+    console: Console,
+    security: Option<Arc<Security>>,
+    /// The server's data directory, if the metrics show its free space.
+    dir: Option<PathBuf>,
+    news: LatestNews,
+}
+
+/// One response.
+#[derive(Debug)]
+pub struct Answer {
+    pub code: u16,
+    pub content_type: &'static str,
+    pub body: String,
+}
+
+/// Why a server should get no clients.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{kind}: {text}")]
+pub(crate) struct Unready {
+    /// One word for programs, such as the kind of a finding.
+    pub kind: String,
+    pub text: String,
+}
+
+fn unready(kind: &str, text: impl Into<String>) -> Result<String, Unready> {
+    Err(Unready { kind: kind.into(), text: text.into() })
+}
+
+impl Pages {
+    /// `status` is published by the server's loop, which must use the same `clock`. Before the
+    /// first turn, the age of the status counts from the start of the clock, so a server that reads
+    /// a long log may appear stalled.
+    ///
+    /// The console finds the other servers through `context`.
+    pub(crate) fn new(status: Arc<Mutex<Status>>, context: Context, clock: Clock) -> Pages {
+        let server = status.lock().server;
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let started = now.saturating_sub(uptime(clock.now())).as_secs_f64();
+        let (roster, security) = (context.roster(), context.security().cloned());
+        let console = Console::new(server, context);
+        Pages {
+            server,
+            roster,
+            status,
+            clock,
+            started,
+            console,
+            security,
+            dir: None,
+            news: LatestNews::default(),
+        }
+    }
+
+    /// Lets the metrics show the space on the file system of this directory.
+    pub(crate) fn with_directory(self, dir: &Path) -> Pages {
+        Pages { dir: Some(dir.into()), ..self }
+    }
+
+    /// Lets the console and the metrics follow the configuration file.
+    pub(crate) fn with_news(self, news: LatestNews) -> Pages {
+        Pages { console: self.console.with_news(news.clone()), news, ..self }
+    }
+
+    fn surroundings(&self) -> exposition::Surroundings {
+        let found = self.dir.as_ref().and_then(|dir| rustix::fs::statvfs(dir).ok());
+        let refused_configs = self.news.lock().as_ref().map_or(0, |news| news.failed_reloads);
+        exposition::Surroundings {
+            refused_configs,
+            roster: self.roster,
+            started: self.started,
+            wall: Duration::from_nanos(wall_time()).as_secs_f64(),
+            security: self.security.as_ref().map(|security| security.condition()),
+            space: found.map(|fs| (fs.f_bavail * fs.f_frsize, fs.f_blocks * fs.f_frsize)),
+        }
+    }
+
+    /// Who may see the pages; `None` if everybody may.
+    pub(super) fn security(&self) -> Option<&Arc<Security>> {
+        self.security.as_ref()
+    }
+
+    pub(super) fn server(&self) -> NodeId {
+        self.server
+    }
+
+    pub(super) fn answer(&self, method: &str, target: &str, login: &Login) -> Answer {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        if !matches!(path, "/" | "/console.json" | "/metrics" | "/livez" | "/readyz" | "/status") {
+            return Answer::new(404, "no such page; there are /, /metrics, /livez, /readyz and /status");
+        }
+        if !matches!(method, "GET" | "HEAD") {
+            return Answer::new(405, "these pages can only be read: GET or HEAD");
+        }
+        let status = self.status.lock().brief();
+        // Read after the status, so that the status is never newer than `now`.
+        let now = uptime(self.clock.now());
+        let (content_type, body) = match path {
+            "/livez" => return Answer::verdict(liveness(&status, now)),
+            "/readyz" => return Answer::verdict(readiness(&status, now)),
+            "/" => (HTML, console::PAGE.to_string()),
+            "/console.json" => match self.console.answer(query, status.accounts, login) {
+                Ok(body) => (JSON, body),
+                Err(refusal) => return refusal,
+            },
+            "/status" => (JSON, format!("{:#}\n", describe(&status, self.roster.shard_of(self.server), now))),
+            _ => (METRICS, exposition::page(status, now, self.surroundings())),
+        };
+        Answer { code: 200, content_type, body }
+    }
+}
+
+impl Answer {
+    /// A response with one line of text.
+    pub fn new(code: u16, line: &str) -> Answer {
+        // Messages of the system may have several lines.
+        Answer { code, content_type: TEXT, body: line.replace(['\r', '\n'], " ") + "\n" }
+    }
+
+    fn verdict(verdict: Result<String, Unready>) -> Answer {
+        match verdict {
+            Ok(how) => Answer::new(200, &format!("ok: {how}")),
+            Err(why) => Answer::new(503, &why.to_string()),
+        }
+    }
+}
+
+/// Whether the server's loop runs, with an explanation.
+pub(super) fn liveness(status: &Status, now: Duration) -> Result<String, Unready> {
+    let age = now.saturating_sub(status.uptime);
+    match &status.stopped {
+        Some(why) => unready("stopped", why),
+        None if age < STALLED => Ok(format!("the loop turned {} ms ago", age.as_millis())),
+        None => unready("stalled", format!("the loop has not turned for {} s", age.as_secs())),
+    }
+}
+
+/// Whether the server has a leader and can reach its own cluster, with an explanation.
+pub(crate) fn readiness(status: &Status, now: Duration) -> Result<String, Unready> {
+    liveness(status, now)?;
+    let led = now < status.led_until;
+    let finding = status.findings.iter().find(|finding| finding.is_unready);
+    let (kind, text) = match status.role {
+        _ if status.leaving => ("leaving", "it is about to stop"),
+        _ if status.failed => ("failed", "an operator has disconnected it"),
+        _ if !status.awaited.is_empty() => return unready("founding", awaits(&status.awaited)),
+        Role::Learner if finding.is_none() => {
+            ("learner", "its disk is new or from the past, and it does not vote until the others readmit it")
+        }
+        _ if status.repairing && finding.is_none() => {
+            ("repairing", "damage destroyed some of its votes, and the others do not all count")
+        }
+        _ if status.disputed => {
+            ("disputed", "other servers report a different state, and no majority has settled whose is right")
+        }
+        Role::NoQuorum => ("no-quorum", "no majority of its cluster answers"),
+        Role::Searching => ("no-leader", "it knows no leader"),
+        Role::Leader if !led => ("unconfirmed", "it leads, but no majority has confirmed that lately"),
+        Role::Follower if !led => ("leader-silent", "its leader has been silent for an election time-out"),
+        _ if let Some(Finding { kind, text, .. }) = finding => return unready(kind, text),
+        Role::Leader => return Ok(format!("leads in ballot {}", status.ballot)),
+        _ if let Some(leader) = status.leader => return Ok(format!("follows {leader}")),
+        Role::Follower | Role::Learner => return Ok("follows its leader".into()),
+    };
+    unready(kind, text)
+}
+
+/// The server as JSON, when its process has been running for `now`.
+pub(crate) fn describe(status: &Status, shard: ShardId, now: Duration) -> Value {
+    json!({
+        "server": status.server.to_string(),
+        "shard": shard.to_string(),
+        "version": VERSION,
+        "uptime_s": now.as_millis() as f64 / 1e3,
+        "turned_ms_ago": now.saturating_sub(status.uptime).as_millis() as u64,
+        "stopped": status.stopped,
+        "failed": status.failed,
+        "role": name(status.role),
+        "ballot": status.ballot.to_string(),
+        "leader": status.leader.map(|leader| leader.to_string()),
+        "decided": status.decided.0,
+        "applied": status.applied.0,
+        "lag": status.lag,
+        "digest": format!("{:016x}", status.digest),
+        "level": status.level,
+        "accounts": status.accounts,
+        "named": status.ledger.as_ref().map(describe_named),
+        "journal": status.ledger.as_ref().map(describe_journal),
+        "clock_difference_s": status.ledger.as_ref().map(describe_clocks),
+        "disputed": status.disputed,
+        "in_doubt": status.in_doubt,
+        "queued": status.queued,
+        "in_flight": status.in_flight,
+        "disk": { "log_bytes": status.log_bytes, "room_bytes": status.room },
+        "awaited": status.awaited.iter().map(NodeId::to_string).collect::<Vec<_>>(),
+        "repairing": status.repairing,
+        "damage_found": status.metrics.damage_found,
+        "damage": status.metrics.damage,
+        "ready": readiness(status, now).is_ok(),
+        "findings": status.findings.iter().map(describe_finding).collect::<Vec<_>>(),
+    })
+}
+
+pub(super) fn describe_named(ledger: &LedgerStatus) -> Value {
+    json!({"accounts": ledger.accounts, "keys": ledger.keys, "reservations": ledger.reservations})
+}
+
+fn describe_journal(LedgerStatus { journal, .. }: &LedgerStatus) -> Value {
+    json!({
+        "bytes": journal.length,
+        "unwritten_bytes": journal.unwritten,
+        "unindexed_bytes": journal.unindexed,
+        "lacking_bytes": journal.lacking,
+    })
+}
+
+pub(super) fn describe_clocks(LedgerStatus { clocks, .. }: &LedgerStatus) -> Value {
+    let seconds = |by: Option<Duration>| by.map(|by| by.as_micros() as f64 / 1e6);
+    json!({"servers": seconds(clocks.within_cluster), "clusters": seconds(clocks.between_clusters)})
+}
+
+pub(crate) fn describe_finding(finding: &Finding) -> Value {
+    json!({
+        "kind": finding.kind,
+        "severity": finding.severity.name(),
+        "about": finding.about.map(|server| server.to_string()),
+        "text": finding.text,
+    })
+}
+
+/// A role as one word.
+pub(super) fn name(role: Role) -> String {
+    role.name().replace(' ', "-")
+}

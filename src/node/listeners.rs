@@ -1,0 +1,141 @@
+//! Accepts connections: at one listener for everybody, or at one for the servers of the cluster and
+//! another one for clients.
+
+use std::io;
+use std::time::Duration;
+
+use mio::net::TcpListener;
+use mio::{Interest, Registry, Token};
+use rustix::net::{Shutdown, shutdown};
+
+use crate::net::connections::{Audience, Conns, Item};
+use crate::net::{Accepted, SpareFd, accept};
+use crate::types::{NodeId, Time};
+
+/// Pause before accepting again after the process ran out of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The maximum number of connections that one listener accepts in one turn.
+const ACCEPTED_IN_A_TURN: usize = 64;
+
+struct Listener {
+    token: Token,
+    socket: TcpListener,
+    audience: Audience,
+    /// When to accept again; `None` while nobody is waiting.
+    accept_at: Option<Time>,
+}
+
+/// The listeners of one server.
+pub(crate) struct Listeners {
+    all: Vec<Listener>,
+    spare: SpareFd,
+    /// The process is out of file descriptors, and a warning has been logged.
+    is_short: bool,
+}
+
+impl Listeners {
+    /// Registers each socket under one of `tokens`.
+    ///
+    /// # Errors
+    ///
+    /// No file descriptor is left, or a socket cannot be registered.
+    pub(crate) fn open(
+        registry: &Registry,
+        tokens: impl IntoIterator<Item = Token>,
+        sockets: Vec<(TcpListener, Audience)>,
+        now: Time,
+    ) -> io::Result<Listeners> {
+        let mut all = Vec::new();
+        for (token, (mut socket, audience)) in tokens.into_iter().zip(sockets) {
+            registry.register(&mut socket, token, Interest::READABLE)?;
+            all.push(Listener { token, socket, audience, accept_at: Some(now) });
+        }
+        Ok(Listeners { all, spare: SpareFd::reserve()?, is_short: false })
+    }
+
+    /// Stops listening. The system refuses connections that were not accepted yet.
+    pub(crate) fn close(&mut self) {
+        self.all.clear();
+    }
+
+    /// Handles a readiness event of the listener with this token.
+    pub(crate) fn wake(&mut self, token: Token, now: Time) {
+        for listener in self.all.iter_mut().filter(|listener| listener.token == token) {
+            listener.accept_at = Some(now);
+        }
+    }
+
+    /// When [`Listeners::accept`] should be called next; `None` to wait for an event.
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
+        self.all.iter().filter_map(|listener| listener.accept_at).min()
+    }
+
+    /// Accepts waiting connections and hands them to `conns`.
+    pub(crate) fn accept(&mut self, me: NodeId, now: Time, conns: &mut Conns, received: &mut Vec<Item>) {
+        for listener in self.all.iter_mut().filter(|listener| listener.accept_at.is_some_and(|at| at <= now))
+        {
+            listener.accept_at = listener.accept(now, conns, received).unwrap_or_else(|e| {
+                if !std::mem::replace(&mut self.is_short, true) {
+                    log::warn!("{me} is out of file descriptors and refuses new connections: {e}");
+                }
+                for _ in 0..ACCEPTED_IN_A_TURN {
+                    let refused = self.spare.turn_away(&listener.socket);
+                    let refused =
+                        refused.inspect_err(|e| log::debug!("{me} could not refuse a connection: {e}"));
+                    let Ok(Some(_)) = refused else { break };
+                }
+                Some(now + ACCEPT_PAUSE)
+            });
+        }
+        self.is_short &= self.all.iter().any(|listener| listener.accept_at.is_some());
+    }
+}
+
+impl Drop for Listener {
+    /// Frees the address at once. A child that this process is starting has a copy of the socket
+    /// until it executes its program, so closing the socket is not enough.
+    fn drop(&mut self) {
+        let _ = shutdown(&self.socket, Shutdown::Read);
+    }
+}
+
+impl Listener {
+    /// Returns when to continue if more connections may be waiting.
+    ///
+    /// # Errors
+    ///
+    /// The process is out of file descriptors.
+    fn accept(&self, now: Time, conns: &mut Conns, received: &mut Vec<Item>) -> io::Result<Option<Time>> {
+        for _ in 0..ACCEPTED_IN_A_TURN {
+            match accept(&self.socket) {
+                Accepted::Stream(stream, remote) => {
+                    conns.accepted(now, stream, remote, self.audience, received)
+                }
+                Accepted::Lost(e) => log::debug!("a connection was lost before it was accepted: {e}"),
+                Accepted::Drained => return Ok(None),
+                Accepted::Pause(e) => return Err(e),
+            }
+        }
+        Ok(Some(now))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::AsFd;
+
+    use super::*;
+    use crate::net::listen;
+
+    #[test]
+    fn a_copy_of_a_closed_listener_does_not_occupy_its_address() {
+        let (socket, address) = listen(([127, 0, 0, 1], 0).into()).expect("a port");
+        // This keeps the port from other tests.
+        let _connection = std::net::TcpStream::connect(address).expect("it listens");
+        let _accepted = std::iter::repeat_with(|| socket.accept()).find_map(Result::ok);
+        let _copy = socket.as_fd().try_clone_to_owned().expect("a descriptor");
+        drop(Listener { token: Token(0), socket, audience: Audience::Anybody, accept_at: None });
+        listen(address).expect("the address is free");
+    }
+}

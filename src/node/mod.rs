@@ -1,0 +1,19 @@
+//! One server: its event loop, and what it offers to clients and operators.
+//!
+//! [`node`] is the event loop, on a thread of its own. [`listeners`] accepts connections, and
+//! [`handshake`] finds out who is at the other end. [`gateway`] serves clients that speak Redis'
+//! protocol, and [`http`] shows the server's state to monitoring and people. [`passwords`] checks
+//! logins. [`health`] judges all servers of a bank.
+//!
+//! Deliberately absent: protocol decisions. What a message means is decided in [`crate::protocol`].
+
+pub mod config_changes;
+pub mod event_loop;
+pub(crate) mod gateway;
+pub(crate) mod handshake;
+pub(crate) mod health;
+pub mod http;
+pub(crate) mod listeners;
+pub(crate) mod passwords;
+pub(crate) mod turn_log;
+pub(crate) mod usage;

@@ -1,0 +1,288 @@
+//! Collects what happens in each turn of a server's event loop, and publishes the server's status.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::admin::activity::{Sample, Samples, Tally};
+use crate::admin::failures::Failures;
+use crate::admin::findings::{Finding, Kind};
+use crate::admin::status::{ClockDifferences, JournalStatus, Role, Status, Won, awaits};
+use crate::bank::LockTable;
+use crate::clock::uptime;
+use crate::metrics::{Counts, Served, ServerMetrics};
+use crate::paxos::{self, Standing};
+use crate::resp::ErrorCounts;
+use crate::shard::drive;
+use crate::shard::{self, Notice, Shard};
+use crate::types::{NodeId, Slot, Time, TxnId};
+use crate::wal::{Disk, Wal};
+
+/// The maximum number of distinct disk faults that a server reports.
+const REPORTED_FAULTS: usize = 1000;
+/// The time between two looks at the transactions in doubt.
+const DOUBTS_EVERY: Duration = Duration::from_secs(1);
+
+/// What the event loop reports. Counters run from the start of the server, and each publication
+/// empties the lists.
+#[derive(Default)]
+pub(crate) struct TurnLog {
+    pub messages_in: u64,
+    pub messages_out: u64,
+    /// For each slot that this server proposed and that was decided: its transactions, and the time
+    /// from proposal to application.
+    pub led: Vec<(u64, Duration)>,
+    /// The duration of each commit to the log.
+    pub commits: Vec<Duration>,
+    pub damage: Vec<String>,
+    /// The loss of data that stops the cluster (W2), if there is one.
+    pub lost: Option<String>,
+    /// Whether a snapshot has replaced the state since the last inspection.
+    pub has_jumped: bool,
+    pub wal_bytes: u64,
+    pub won: Vec<Won>,
+    /// Whether a part of the journal has arrived from a peer.
+    has_fetched: bool,
+    counts: Counts,
+    half_commits: u64,
+}
+
+impl TurnLog {
+    pub(crate) fn count_paxos(&mut self, event: &paxos::Event) {
+        match event {
+            paxos::Event::Leading { .. } => self.counts.elections_won += 1,
+            paxos::Event::LostLeadership { .. } => self.counts.leadership_losses += 1,
+            paxos::Event::Rewritten { .. } => self.counts.values_rewritten += 1,
+            _ => {}
+        }
+    }
+
+    pub(crate) fn count_shard(&mut self, event: &shard::Event) {
+        match event {
+            shard::Event::Applied { committed, half_commits, aborted } => {
+                self.counts.committed += committed;
+                self.half_commits += half_commits;
+                aborted.iter().for_each(|why| self.counts.abort(*why));
+            }
+            shard::Event::SnapshotInstalled { .. } => {
+                self.counts.snapshots_installed += 1;
+                self.has_jumped = true;
+            }
+            shard::Event::Journal(Notice::Fetched { .. }) => self.has_fetched = true,
+            shard::Event::DigestsDiffer { .. } => self.counts.digest_mismatches += 1,
+            _ => {}
+        }
+    }
+
+    fn publish(&mut self, metrics: &mut ServerMetrics, now: Time) {
+        metrics.counts = self.counts;
+        (metrics.messages_in, metrics.messages_out) = (self.messages_in, self.messages_out);
+        metrics.wal_bytes = self.wal_bytes;
+        self.damage.drain(..).for_each(|what| metrics.record_damage(&what));
+        self.commits.drain(..).for_each(|took| metrics.record_sync(took));
+        for (transactions, latency) in self.led.drain(..) {
+            metrics.record_led(transactions, now.since(Time::default()), latency);
+        }
+    }
+}
+
+/// The part of a server's status that only its event loop knows.
+pub(crate) struct LoopState {
+    /// At the end of the turn.
+    pub uptime: Duration,
+    /// An operator has disconnected the server.
+    pub failed: bool,
+    /// The server is about to stop.
+    pub leaving: bool,
+    /// Bytes of frames received and sent.
+    pub bytes: (u64, u64),
+    pub dropped: u64,
+    pub served: Served,
+    pub error_replies: ErrorCounts,
+    pub failures: Failures,
+}
+
+/// Measures how long transactions stay in doubt. A busy shard always has some, so this follows
+/// those of one moment until all of them are decided.
+#[derive(Default)]
+struct Doubts {
+    followed: Vec<TxnId>,
+    since: Time,
+    looked: Time,
+}
+
+impl Doubts {
+    /// Returns a lower bound of the time for which the oldest transaction has been in doubt.
+    fn age(&mut self, now: Time, locks: &LockTable) -> Duration {
+        if now.since(self.looked) >= DOUBTS_EVERY {
+            self.looked = now;
+            self.followed.retain(|id| locks.get(id).is_some());
+            if self.followed.is_empty() {
+                self.followed = locks.iter().map(|(id, _)| id).collect();
+                self.since = now;
+            }
+        }
+        self.looked.since(self.since)
+    }
+}
+
+/// Publishes a server's status at the end of each turn.
+#[derive(Default)]
+pub(crate) struct StatusPublisher {
+    status: Arc<Mutex<Status>>,
+    turn: TurnLog,
+    /// The highest slot that a leader has reported as decided.
+    known_decided: Slot,
+    /// Every fault of the disk that was reported since the start. Those of the journal are left out
+    /// once they are repaired, so that they count again if they return.
+    damage: BTreeSet<String>,
+    samples: Samples,
+    failures: Failures,
+    doubts: Doubts,
+}
+
+impl StatusPublisher {
+    pub(crate) fn new(status: Arc<Mutex<Status>>) -> StatusPublisher {
+        StatusPublisher { status, ..StatusPublisher::default() }
+    }
+
+    /// The log to which the current turn adds.
+    pub(crate) fn turn(&mut self) -> &mut TurnLog {
+        &mut self.turn
+    }
+
+    /// Notes that a leader reported all slots up to `decided` as decided.
+    pub(crate) fn note_decided(&mut self, decided: Slot) {
+        self.known_decided = self.known_decided.max(decided);
+    }
+
+    /// A copy of the status that was published last.
+    pub(crate) fn status(&self) -> Status {
+        self.status.lock().clone()
+    }
+
+    /// The samples of the status that were taken after this uptime, and one of the present.
+    pub(crate) fn samples(&self, after: Option<Duration>) -> Vec<Sample> {
+        let mut samples = self.samples.after(after);
+        samples.push(sample(&self.status.lock(), self.turn.half_commits, self.failures));
+        samples
+    }
+
+    /// Publishes what takes too long to find out in every turn.
+    pub(crate) fn publish_inspection(&mut self, findings: Vec<Finding>, clocks: ClockDifferences) {
+        let repair = |all: &[Finding]| all.iter().find(|finding| Kind::is_repair(&finding.kind)).cloned();
+        let (present, mut status) = (repair(&findings), self.status.lock());
+        let (server, earlier) = (status.server, repair(&status.findings));
+        status.findings = findings;
+        status.ledger.get_or_insert_default().clocks = clocks;
+        drop(status);
+        match (earlier, present) {
+            (None, Some(finding)) => log::warn!("{server} is not ready: {}", finding.text),
+            (Some(_), None) => log::info!("{server}: its journal and its index are complete again"),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn publish_backup(&self, seconds: u64) {
+        self.status.lock().last_backup = seconds;
+    }
+
+    /// Publishes the reason why the server has stopped for good.
+    pub(crate) fn stopped(&self, error: &io::Error) {
+        let mut status = self.status.lock();
+        status.metrics.counts.digest_mismatches += u64::from(drive::divergence(error).is_some());
+        status.stopped = Some(error.to_string());
+    }
+
+    /// Logs the faults of this turn that are new. Every campaign and every read of the log finds
+    /// the same ones again.
+    fn report_damage(&mut self, server: NodeId) {
+        let damage = &mut self.turn.damage;
+        damage.extend(self.turn.lost.take());
+        damage.retain(|what| self.damage.len() < REPORTED_FAULTS && self.damage.insert(what.clone()));
+        damage.iter().for_each(|what| log::error!("{server}: {what}"));
+        if std::mem::take(&mut self.turn.has_fetched) {
+            self.damage.retain(|what| !what.starts_with("journal-"));
+        }
+    }
+
+    /// Publishes the server as it is at the end of this turn.
+    pub(crate) fn publish<D: Disk>(&mut self, now: Time, shard: &Shard, wal: &Wal<D>, state: LoopState) {
+        self.report_damage(shard.id());
+        let (replica, bank) = (shard.replica(), shard.bank());
+        let standing = replica.standing(now);
+        let leader = match standing {
+            Standing::Leading => Some(shard.id()),
+            Standing::Following(leader) => Some(leader),
+            Standing::Searching | Standing::NoQuorum => None,
+        };
+        let awaited = replica.awaited(now);
+        let led_until = replica.led_until(now).map_or(Duration::ZERO, uptime);
+        let in_flight = if replica.is_leader() { replica.position().0 - replica.decided().0 } else { 0 };
+        let known_decided = self.known_decided.max(replica.known());
+        let (queued, queued_bytes) = shard.queue();
+        let (log_bytes, syncs) = (wal.segments_bytes(), wal.disk().syncs());
+        let in_doubt_for = self.doubts.age(now, bank.locks());
+
+        let mut status = self.status.lock();
+        status.uptime = state.uptime;
+        status.role = role(standing, replica.votes());
+        status.leader = leader;
+        status.led_until = led_until;
+        if status.awaited != awaited && !awaited.is_empty() {
+            log::warn!("{}: {}", shard.id(), awaits(&awaited));
+        }
+        status.awaited = awaited;
+        status.failed = state.failed;
+        status.leaving = state.leaving;
+        status.repairing = replica.lacks_votes();
+        status.disputed = shard.is_silent();
+        status.ballot = replica.promised();
+        status.decided = replica.decided();
+        status.applied = bank.applied();
+        status.lag = known_decided.0.saturating_sub(bank.applied().0);
+        status.digest = bank.digest();
+        status.level = bank.rules().level;
+        status.room = replica.free_space();
+        status.log_bytes = log_bytes;
+        status.in_doubt = bank.locks().len() as u64;
+        status.in_doubt_for = in_doubt_for;
+        (status.keys, status.key_limit) = (shard.keys_in_use() as u64, shard.key_limit() as u64);
+        status.error_replies = state.error_replies;
+        (status.accounts, status.own_accounts) = (bank.total_accounts(), bank.own_accounts());
+        let figures = status.ledger.get_or_insert_default();
+        figures.accounts = bank.ledger().opened_accounts();
+        figures.keys = bank.ledger().remembered_keys() as u64;
+        figures.reservations = bank.ledger().open_reservations() as u64;
+        figures.journal = JournalStatus::of(shard);
+        status.queued = queued as u64;
+        status.queued_bytes = queued_bytes as u64;
+        status.in_flight = in_flight;
+        status.elections.append(&mut self.turn.won);
+        let metrics = &mut status.metrics;
+        (metrics.bytes_in, metrics.bytes_out) = state.bytes;
+        metrics.dropped_messages = state.dropped;
+        metrics.served = state.served;
+        metrics.syncs = syncs;
+        self.failures = state.failures;
+        self.turn.publish(metrics, now);
+        self.samples.observe(state.uptime, || sample(&status, self.turn.half_commits, self.failures));
+    }
+}
+
+fn sample(status: &Status, half_commits: u64, failures: Failures) -> Sample {
+    Sample::of(status, Some(Tally { half_commits, failures, syncs: status.metrics.sync_durations }))
+}
+
+fn role(standing: Standing, votes: bool) -> Role {
+    match standing {
+        _ if !votes => Role::Learner,
+        Standing::Leading => Role::Leader,
+        Standing::Following(_) => Role::Follower,
+        Standing::Searching => Role::Searching,
+        Standing::NoQuorum => Role::NoQuorum,
+    }
+}

@@ -1,0 +1,272 @@
+//! One change of the users: it begins with those of the bank and the file, and ends in both.
+
+use std::path::Path;
+
+use super::Bank;
+use super::servers::Servers;
+use crate::exit::CommandError;
+use crate::net::connections::Context;
+use crate::net::connections::login::Login;
+use crate::operate::inspect;
+use crate::print;
+use crate::print::layout::count;
+use crate::security::Lock;
+use crate::security::certificate::{self, Subject};
+use crate::security::users::{FILE, Users};
+use crate::types::NodeId;
+use crate::wal::{FileDisk, read_identity};
+
+/// The size of all records up to which a command may add users, and revoke certificates. The rest
+/// of what servers take is for commands that run at the same time.
+pub(super) const USERS_BYTES: usize = 192 * 1024;
+pub(super) const REVOCATIONS_BYTES: usize = 224 * 1024;
+
+/// The place where the systemd unit keeps the directories of servers.
+const SERVICE_DIRECTORIES: &str = "/var/lib/bank";
+
+/// Whether a command talks to the servers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reach {
+    Servers,
+    FileOnly,
+}
+
+pub(super) struct Change<'a> {
+    bank: &'a Bank,
+    /// The configuration from the view of the operator who makes the change.
+    context: Context,
+    /// `None` if no server was asked.
+    servers: Option<Servers>,
+    /// Whether the servers get the change. Otherwise only the file does.
+    is_for_servers: bool,
+    reach: Reach,
+    before: Users,
+    pub users: Users,
+    _lock: Lock,
+}
+
+impl Bank {
+    /// Asks the servers for their users. Returns `None` if the bank asks for no logins.
+    ///
+    /// # Errors
+    ///
+    /// This machine has no certificate to show.
+    fn ask_servers(&self) -> Result<Option<Servers>, CommandError> {
+        let context = &self.config.context;
+        let Some(security) = context.security().filter(|security| security.is_required()) else {
+            return Ok(None);
+        };
+        security.check().map_err(|e| CommandError::usage(format!("no server can be asked: {e}")))?;
+        Ok(Some(Servers::ask(context)))
+    }
+
+    /// Whether a server of the bank has its directory here, so that it reads this file of users
+    /// when it starts.
+    fn has_server_here(&self) -> bool {
+        let beside =
+            [&self.path, &self.dir].into_iter().filter_map(|path| path.parent()).map(|dir| dir.join("."));
+        let places = beside.chain([Path::new(SERVICE_DIRECTORIES).into()]);
+        places.filter_map(|place| inspect::servers(&place).ok()).flatten().any(|dir| {
+            read_identity(&FileDisk::look(dir))
+                .is_ok_and(|(identity, _)| identity.cluster_id == self.config.context.cluster_id)
+        })
+    }
+
+    /// The users that the bank holds, or else those of the file.
+    pub(super) fn present_users(&self) -> Result<Users, CommandError> {
+        let servers = self.ask_servers().ok().flatten().unwrap_or_default();
+        let held = Users::from_records(&servers.records);
+        if !held.live_in_the_bank() {
+            let file = self.users()?;
+            if file.live_in_the_bank() && !servers.are_up() {
+                let why = servers.refusal().unwrap_or("no server answers");
+                print::note(format_args!("{FILE} stands in for the bank, and may lack later changes: {why}"));
+            }
+            return Ok(file);
+        }
+        if self.users().is_ok_and(|file| !file.news_for(&held).is_empty()) {
+            print::note(format_args!("{FILE} has changes that the bank lacks; `bank user sync` sends them"));
+        }
+        Ok(held)
+    }
+}
+
+impl<'a> Change<'a> {
+    /// Waits for other commands on this machine, and finds the present users.
+    pub(super) fn begin(bank: &'a Bank, reach: Reach) -> Result<Change<'a>, CommandError> {
+        let (_lock, file) = (bank.lock()?, bank.users());
+        let servers = match if reach == Reach::Servers { bank.ask_servers() } else { Ok(None) } {
+            Err(e) if file.as_ref().is_ok_and(Users::live_in_the_bank) => {
+                return Err(CommandError::usage(format!("{e}; --offline changes only {FILE}")));
+            }
+            Err(e) => {
+                print::note(format_args!("Only {FILE} gets the change, because {e}"));
+                None
+            }
+            Ok(None) if file.as_ref().is_ok_and(Users::live_in_the_bank) => {
+                print::note(format_args!(
+                    "Only {FILE} gets the change; `bank user sync` gives it to the servers"
+                ));
+                None
+            }
+            Ok(servers) => servers,
+        };
+        let mut records = servers.as_ref().map(|servers| servers.records.clone()).unwrap_or_default();
+        let held = Users::from_records(&records);
+        let (users, is_for_servers) = if held.live_in_the_bank() {
+            // An operator's machine needs no file.
+            let file = if bank.dir.join(FILE).exists() { file? } else { held.clone() };
+            records.merge(&file.news_for(&held));
+            let users = Users::from_records(&records);
+            let ignored = file.difference_from(&users).ignored.join(", ");
+            if !ignored.is_empty() {
+                print::note(format_args!(
+                    "The bank holds the users, and ignores what {FILE} says about {ignored}"
+                ));
+            }
+            (users, true)
+        } else {
+            let refusal =
+                servers.as_ref().and_then(Servers::refusal).filter(|_| !bank.dir.join(FILE).exists());
+            let mut users = file.map_err(|e| refusal.map_or(e, CommandError::failure))?;
+            let fits = users.to_records().bytes() <= USERS_BYTES && users.has_operator();
+            let takes_over = fits && servers.as_ref().is_some_and(Servers::can_take_over);
+            if takes_over {
+                users.hand_over();
+                let (count, file) = (count(users.by_name.len() as u64, "user"), bank.dir.join(FILE));
+                print::note(format_args!(
+                    "The bank takes over the {count} of {}, in place of those in the servers' files",
+                    file.display()
+                ));
+            }
+            (users, takes_over)
+        };
+        let context = bank.config.context.clone();
+        Ok(Change { bank, context, servers, is_for_servers, reach, before: users.clone(), users, _lock })
+    }
+
+    /// Whether the servers still have a user.
+    pub(super) fn is_in_force(&self, name: &str) -> bool {
+        self.servers
+            .as_ref()
+            .is_some_and(|servers| Users::from_records(&servers.records).by_name.contains_key(name))
+    }
+
+    /// The running server that shows the certificate with this serial number.
+    pub(super) fn server_with(&self, serial: &str) -> Option<NodeId> {
+        self.servers.as_ref()?.serials.get(serial).copied()
+    }
+
+    /// Checks that the change can take effect, and that the users, which may grow to so many bytes,
+    /// fit and lock no operator out.
+    pub(super) fn check(&mut self, limit: usize) -> Result<(), CommandError> {
+        if self.is_in_vain() {
+            let why = self.refusal().unwrap_or("no server can be reached");
+            return Err(CommandError::usage(format!(
+                "nothing was changed: {why}, and this machine has no directory of a server; run the command where it \
+                 reaches the servers, or change only {FILE} with --offline and give that file to them"
+            )));
+        }
+        if !self.users.live_in_the_bank() {
+            return Ok(());
+        }
+        let bytes = self.users.to_records().bytes();
+        if bytes > limit.max(self.before.to_records().bytes()) {
+            return Err(CommandError::usage(format!(
+                "users and revocations would take {bytes} bytes, and the bank has room for {limit}; remove \
+                 users, or shorten their lists of accounts"
+            )));
+        }
+        if !self.users.has_operator() {
+            let remedy = "add another one first, with `bank user add NAME --role operator`";
+            return Err(CommandError::usage(format!("the bank would have no operator left; {remedy}")));
+        }
+        let me = self.context.security().and_then(|security| security.user()).unwrap_or_default();
+        if !self.is_for_servers || self.is_operator(me) {
+            return Ok(());
+        }
+        // Only an operator who remains can see the change through.
+        let Some(other) = self.users.by_name.keys().find(|name| self.is_operator(name)) else {
+            return Err(CommandError::usage(format!(
+                "this would lock out {me}, and no other operator has a certificate in {}; let another operator \
+                 make the change, or run `bank cert renew {me}` before you revoke the old certificate",
+                self.bank.dir.display()
+            )));
+        };
+        print::note(format_args!("{me} loses its rights, so the operator {other} makes this change"));
+        self.context.act_as(Subject::User(other.clone()));
+        self.servers = Some(Servers::ask(&self.context));
+        Ok(())
+    }
+
+    /// Whether a user is an operator after the change, and can prove that with the files here.
+    fn is_operator(&self, name: &str) -> bool {
+        let subject = Subject::User(name.into());
+        let has_files = certificate::files(&self.bank.dir, &subject).iter().all(|file| file.exists());
+        let login = self.bank.certificate(&subject).map(|shown| Login::of_user(name, &shown, &self.users));
+        has_files && login.is_some_and(|login| login.is_ok_and(|login| login.is_operator()))
+    }
+
+    /// Whether any server has answered.
+    pub(super) fn reaches_servers(&self) -> bool {
+        self.servers.as_ref().is_some_and(Servers::are_up)
+    }
+
+    /// Why a server refused this command, if one did.
+    pub(super) fn refusal(&self) -> Option<&str> {
+        self.servers.as_ref()?.refusal()
+    }
+
+    /// Whether no server would hear of the change. A bank that has not started yet may get new
+    /// users in this way.
+    fn is_in_vain(&self) -> bool {
+        let (before, after) = (&self.before, &self.users);
+        let only_adds = before.revoked() == after.revoked()
+            && before.by_name.iter().all(|(name, user)| after.by_name.get(name) == Some(user));
+        let has_logins = self.context.security().is_some_and(|security| security.is_required());
+        let is_preparation = only_adds && !before.live_in_the_bank();
+        self.reach == Reach::Servers
+            && has_logins
+            && !is_preparation
+            && !self.reaches_servers()
+            && !self.bank.has_server_here()
+    }
+
+    /// Writes the file. It comes first, so that no change is lost if the command dies.
+    pub(super) fn store(&self) -> Result<(), CommandError> {
+        self.users.store(&self.bank.dir).map_err(CommandError::usage)
+    }
+
+    /// Gives the stored change to the servers. Returns `done`, and how far the change has got.
+    ///
+    /// # Errors
+    ///
+    /// Some server lacks the change.
+    pub(super) fn spread(self, done: &str) -> Result<String, CommandError> {
+        let (Some(servers), file) = (self.servers, self.bank.dir.join(FILE)) else { return Ok(done.into()) };
+        let file = file.display();
+        if self.is_for_servers {
+            let all = match self.context.roster().server_count() {
+                1 => "The server has".into(),
+                count => format!("All {count} servers have"),
+            };
+            return match servers.tell(&self.context, &self.users.to_records()) {
+                Ok(()) => Ok(format!("{done}\n{all} the change")),
+                Err(lacks) => Err(CommandError::failure(format!(
+                    "{done}, but not every server has the change:{lacks}\n`bank user sync` checks again"
+                ))),
+            };
+        }
+        match servers.refusal() {
+            _ if servers.are_up() => Ok(format!(
+                "{done}\nThe servers read their users from files, so copy {file} to other machines"
+            )),
+            None => Ok(format!(
+                "{done}\nNo server answers; the change takes effect when servers start with {file}"
+            )),
+            Some(why) => {
+                Err(CommandError::failure(format!("{done} in {file}, but no server took the change: {why}")))
+            }
+        }
+    }
+}

@@ -1,0 +1,555 @@
+//! `bank cert` and `bank user`: certificates, and what users may do.
+
+mod change;
+mod servers;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, BufRead, IsTerminal};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+
+use crate::client::config_file::{self, ClusterConfig};
+use crate::exit::{CommandError, ResultExt};
+use crate::net::connections::Context;
+use crate::net::connections::login::Login;
+use crate::operate::configuration::advise_start;
+use crate::print;
+use crate::print::layout::{Entry, Grid, Tone, count};
+use crate::security::authority::{self, Authority};
+use crate::security::certificate::{self, AUTHORITY, Certificate, Subject};
+use crate::security::names::Names;
+use crate::security::users::{
+    self, Accounts, PASSWORD_BYTES, User, UserRole, Users, check_name, hash_password,
+};
+use crate::security::{self, Lock, OPERATOR};
+use crate::types::NodeId;
+
+pub use change::Reach;
+use change::{Change, REVOCATIONS_BYTES, USERS_BYTES};
+
+/// Certificates that expire sooner are pointed out.
+const SOON_SECONDS: i64 = 30 * 24 * 3600;
+
+/// A secured bank, from the view of the machine that keeps its authority.
+struct Bank {
+    config: ClusterConfig,
+    /// The file of the configuration, and the directory of the certificates.
+    path: PathBuf,
+    dir: PathBuf,
+}
+
+impl Bank {
+    fn open(path: &Path) -> Result<Bank, CommandError> {
+        let (config, dir) = config_file::load_with_certificates(path).map_err(CommandError::usage)?;
+        Ok(Bank { config, path: path.into(), dir })
+    }
+
+    fn lock(&self) -> Result<Lock, CommandError> {
+        security::lock(&self.dir).map_err(CommandError::usage)
+    }
+
+    fn authority(&self) -> Result<Authority, CommandError> {
+        Authority::open(&self.dir).map_err(CommandError::usage)
+    }
+
+    fn users(&self) -> Result<Users, CommandError> {
+        Users::load(&self.dir).map_err(CommandError::usage)
+    }
+
+    /// The present certificate of a server or user, if it is here and can be read.
+    fn certificate(&self, subject: &Subject) -> Option<Certificate> {
+        let [file, _] = certificate::files(&self.dir, subject);
+        certificate::read(&file).ok().filter(|found| found.subject == *subject)
+    }
+
+    /// Whether a certificate is here with which this user can log in.
+    fn has_certificate(&self, name: &str, users: &Users) -> bool {
+        let found = self.certificate(&Subject::User(name.into()));
+        found.is_some_and(|found| Login::of_user(name, &found, users).is_ok())
+    }
+
+    /// Issues a certificate. That of a server names its hosts in the configuration, and `further`
+    /// ones. If there are none, it keeps those of its present certificate.
+    fn issue(
+        &self,
+        authority: &Authority,
+        subject: Subject,
+        users: &Users,
+        further: &[String],
+    ) -> Result<(), CommandError> {
+        let (mut hosts, generation) = match &subject {
+            Subject::Server(server) => {
+                let kept = self.certificate(&subject).filter(|_| further.is_empty());
+                let further = kept.map_or(further.to_vec(), |present| present.hosts);
+                ([hosts(&self.config.context, *server), further].concat(), None)
+            }
+            Subject::User(name) => {
+                (Vec::new(), users.by_name.get(name).and_then(|user| user.generation.clone()))
+            }
+        };
+        hosts.sort();
+        hosts.dedup();
+        let wanted = Certificate {
+            subject,
+            hosts,
+            generation,
+            expires: authority::usual_expiry(),
+            serial: String::new(),
+        };
+        authority.issue(&self.dir, &wanted).map_err(CommandError::usage)
+    }
+
+    fn remove_certificate(&self, name: &str) {
+        for file in certificate::files(&self.dir, &Subject::User(name.into())) {
+            // A user with a password has none.
+            let _ = fs::remove_file(file);
+        }
+    }
+}
+
+/// The names and numbers under which a server can be reached.
+fn hosts(context: &Context, server: NodeId) -> Vec<String> {
+    let Some(endpoints) = context.addresses.get(&server) else { return Vec::new() };
+    let addresses = [Some(&endpoints.peer), Some(&endpoints.client), endpoints.admin.as_ref()];
+    let hosts = addresses.into_iter().flatten().map(|address| address.host().trim_matches(['[', ']']));
+    let has_loopback = hosts.clone().any(|host| matches!(host, "127.0.0.1" | "::1"));
+    hosts.chain(has_loopback.then_some("localhost")).map(String::from).collect()
+}
+
+// ---- certificates ----
+
+/// Creates the authority of a bank, a certificate for each server, and the user `operator`. It
+/// keeps files that exist already. Returns a message for the user.
+///
+/// # Errors
+///
+/// The configuration cannot be read, or a file cannot be written.
+pub fn create_certificates(path: &Path) -> Result<String, CommandError> {
+    let bank = Bank::open(path)?;
+    let context = &bank.config.context;
+    authority::create_dir(&bank.dir).map_err(CommandError::usage)?;
+    let _lock = bank.lock()?;
+    let authority = Authority::open_or_create(&bank.dir, context.cluster_id).map_err(CommandError::usage)?;
+    let first = Subject::User(OPERATOR.into());
+    if !bank.dir.join(users::FILE).exists() {
+        let generation = bank.certificate(&first).and_then(|found| found.generation);
+        let operator = User { generation, ..User::new(UserRole::Operator) };
+        let users = Users::from(BTreeMap::from([(OPERATOR.to_string(), operator)]));
+        users.store(&bank.dir).map_err(CommandError::usage)?;
+    }
+    let (users, mut created) = (bank.users()?, 0);
+    for subject in context.roster().servers().map(Subject::Server).chain([first]) {
+        if !certificate::files(&bank.dir, &subject).iter().all(|file| file.exists()) {
+            bank.issue(&authority, subject, &users, &[])?;
+            created += 1;
+        }
+    }
+    let shown = bank.dir.display();
+    let next = match context.security() {
+        Some(_) => String::new(),
+        None => format!("; tls = \"optional\" in {} puts them to use, see docs/security.md", path.display()),
+    };
+    Ok(format!(
+        "Created {} for servers and the user {OPERATOR} in {shown}; keep {shown}/ca.key off the servers' machines{next}",
+        count(created, "certificate")
+    ))
+}
+
+/// Issues new certificates with new keys for these servers and users, or for all. `hosts` replace
+/// the further names of servers; with them, "all" means the servers only.
+///
+/// # Errors
+///
+/// A name has no certificate yet, a host is invalid, or the authority's key is not here.
+pub fn renew_certificates(path: &Path, names: &[String], hosts: &[String]) -> Result<String, CommandError> {
+    hosts.iter().try_for_each(|host| authority::check_host(host)).or_usage("--host")?;
+    let bank = Bank::open(path)?;
+    let _lock = bank.lock()?;
+    let (authority, file) = (bank.authority()?, bank.users()?);
+    // Another machine may have replaced a user since this file was written.
+    let users = if file.live_in_the_bank() || !names.is_empty() { bank.present_users()? } else { file };
+    let held = certificates(&bank.dir)?.into_iter().filter_map(|(subject, ..)| subject);
+    let is_wanted = |subject: &Subject| match subject {
+        Subject::Server(_) => true,
+        Subject::User(name) => hosts.is_empty() && users.by_name.contains_key(name),
+    };
+    let mut chosen: Vec<Subject> = held.filter(is_wanted).collect();
+    if !names.is_empty() {
+        // A user who has only a password can get a certificate as well.
+        chosen.extend(users.by_name.keys().cloned().map(Subject::User));
+        let find = |name: &String| {
+            let found = chosen.iter().find(|subject| subject.to_string().eq_ignore_ascii_case(name));
+            let unknown = || format!("{name}: has no certificate in {}", bank.dir.display());
+            found.cloned().ok_or_else(|| CommandError::usage(unknown()))
+        };
+        chosen = names.iter().map(find).collect::<Result<_, _>>()?;
+    }
+    for subject in &chosen {
+        bank.issue(&authority, subject.clone(), &users, hosts)?;
+    }
+    Ok(format!("Renewed {}; running servers notice it", count(chosen.len() as u64, "certificate")))
+}
+
+/// All certificates in a directory, each with the seconds until it expires and its serial number.
+/// Authorities have no subject.
+fn certificates(dir: &Path) -> Result<Vec<(Option<Subject>, i64, String)>, CommandError> {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as i64;
+    let mut found = Vec::new();
+    for entry in fs::read_dir(dir).or_usage(dir.display())? {
+        let path = entry.or_usage(dir.display())?.path();
+        if path.extension().is_none_or(|kind| kind != "crt") {
+            continue;
+        }
+        let chain = certificate::read_chain(&path).map_err(CommandError::usage)?;
+        let is_authority = path.file_name().is_some_and(|name| name == AUTHORITY);
+        for der in chain.iter().take(if is_authority { chain.len() } else { 1 }) {
+            let parsed = certificate::parse(der).or_usage(path.display())?;
+            found.push(((!is_authority).then_some(parsed.subject), parsed.expires - now, parsed.serial));
+        }
+    }
+    found.sort();
+    Ok(found)
+}
+
+/// Revokes the certificate in a file, or the one with a serial number.
+///
+/// # Errors
+///
+/// `which` is neither, the bank needs the certificate, or some server lacks the change.
+pub fn revoke_certificate(path: &Path, which: &str, reach: Reach) -> Result<String, CommandError> {
+    let bank = Bank::open(path)?;
+    let here = certificates(&bank.dir)?;
+    let (serial, subject) = match certificate::parse_serial(which) {
+        Some(serial) => (serial, None),
+        None if Path::new(which).is_file() => {
+            let found = certificate::read(Path::new(which)).map_err(CommandError::usage)?;
+            (found.serial, Some(found.subject))
+        }
+        None => {
+            let what =
+                "is neither a certificate's file nor a serial number of 40 digits, as `bank cert` shows";
+            return Err(CommandError::usage(format!("{which:?} {what}")));
+        }
+    };
+    let listed = here.into_iter().find(|(_, _, listed)| *listed == serial).map(|(subject, ..)| subject);
+    let is_foreign = matches!(&subject, Some(Subject::User(name)) if check_name(name).is_err());
+    if listed == Some(None) || is_foreign || certificate::parse_serial(&serial).is_none() {
+        let why =
+            "is the certificate of no server or user; docs/security.md says how to replace an authority";
+        return Err(CommandError::usage(format!("{which} {why}")));
+    }
+    let mut change = Change::begin(&bank, reach)?;
+    let present = if let Some(Some(Subject::Server(server))) = listed { Some(server) } else { None };
+    if let Some(server) = change.server_with(&serial).or(present) {
+        return Err(CommandError::usage(format!(
+            "{server} still uses this certificate; run `bank cert renew {server}`, give it the new files, and \
+             then revoke {serial}"
+        )));
+    }
+    let holder = subject.or(listed.flatten()).map(|subject| subject.to_string());
+    if holder.is_none() {
+        crate::print::note("No certificate here has this serial number, so check that it is whole and right");
+    }
+    change.users.revoke(&serial, holder.as_deref().unwrap_or("?"));
+    change.check(REVOCATIONS_BYTES)?;
+    change.store()?;
+    let whose = holder.map_or(String::new(), |holder| format!(" of {holder}"));
+    change.spread(&format!("Revoked the certificate {serial}{whose}"))
+}
+
+/// Lists the certificates, when each expires, and those that are revoked.
+///
+/// # Errors
+///
+/// The configuration or a certificate cannot be read.
+pub fn list_certificates(path: &Path) -> Result<String, CommandError> {
+    let bank = Bank::open(path)?;
+    let mut grid = Grid::new(["certificate", "of", "expires", "left", "serial number"]).right([3]);
+    let here = certificates(&bank.dir)?;
+    // The machine of a user has no file of users, and may not ask for them.
+    let revoked = bank.present_users().map(|users| users.revoked().clone()).unwrap_or_default();
+    for (subject, left, serial) in here {
+        let (name, kind) = match &subject {
+            None => ("ca".to_string(), "the authority"),
+            Some(subject @ Subject::Server(_)) => (subject.to_string(), "a server"),
+            Some(Subject::User(name)) => (name.clone(), "a user"),
+        };
+        let expires = SystemTime::now() + Duration::from_secs(left.max(0) as u64);
+        let date = humantime::format_rfc3339_seconds(expires).to_string();
+        let date = date.split('T').next().unwrap_or_default();
+        let (date, tone) = match left {
+            _ if revoked.contains_key(&serial) => ("is revoked", Tone::Bad),
+            ..=0 => ("has expired", Tone::Bad),
+            left if left < SOON_SECONDS => (date, Tone::Unsure),
+            _ => (date, Tone::Plain),
+        };
+        let left = count(left.max(0) as u64 / 86_400, "day");
+        grid.add([name.into(), kind.into(), Entry::new(date, tone), left.into(), serial.into()]);
+    }
+    let lines = revoked.iter().map(|(serial, holder)| format!("\nRevoked: {serial} of {holder}"));
+    Ok(grid.to_string() + &lines.collect::<String>())
+}
+
+// ---- users ----
+
+/// The accounts of one kind that the command line gives to a user.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Choice<T> {
+    All,
+    Nothing,
+    Listed(T),
+}
+
+impl<T: FromStr> FromStr for Choice<T> {
+    type Err = T::Err;
+
+    fn from_str(text: &str) -> Result<Choice<T>, T::Err> {
+        match text.trim().to_ascii_lowercase().as_str() {
+            "all" => Ok(Choice::All),
+            "none" => Ok(Choice::Nothing),
+            _ => text.parse().map(Choice::Listed),
+        }
+    }
+}
+
+impl<T> Choice<T> {
+    fn into_list(self, all: T) -> Option<T> {
+        match self {
+            Choice::All => Some(all),
+            Choice::Nothing => None,
+            Choice::Listed(list) => Some(list),
+        }
+    }
+}
+
+/// A new or changed user, as the command line describes it. A right that is `None` stays as it is.
+pub struct NewUser {
+    pub name: String,
+    pub role: UserRole,
+    pub accounts: Option<Choice<Accounts>>,
+    pub names: Option<Choice<Names>>,
+    pub treasury: Option<bool>,
+    /// Ask for a password, instead of issuing a certificate.
+    pub has_password: bool,
+}
+
+/// Adds a user, or changes its rights and password.
+///
+/// # Errors
+///
+/// The name is invalid, the files of the bank's secrets cannot be read or written, or some server
+/// lacks the change.
+pub fn add_user(path: &Path, new: NewUser, reach: Reach) -> Result<String, CommandError> {
+    let (name, role) = (new.name.clone(), new.role);
+    check_name(&name).map_err(CommandError::usage)?;
+    let bank = Bank::open(path)?;
+    // Others need not wait for the lock while somebody types.
+    let password = match new.has_password {
+        true => Some(hash_password(&ask_password(&name)?)),
+        false => None,
+    };
+    let mut change = Change::begin(&bank, reach)?;
+    let before = change.users.by_name.get(&name).cloned();
+    let generation = before.as_ref().map_or(Some(User::new_generation()), |user| user.generation.clone());
+    let user = User {
+        password: password.or_else(|| before.as_ref()?.password.clone()),
+        generation,
+        ..choose_rights(new, before.as_ref())?
+    };
+    change.users.set(&name, user.clone());
+    change.check(USERS_BYTES)?;
+    let subject = Subject::User(name.clone());
+    let [file, _] = certificate::files(&bank.dir, &subject);
+    let mut how = String::new();
+    if user.password.is_none() && !bank.has_certificate(&name, &change.users) {
+        bank.issue(&bank.authority()?, subject, &change.users, &[])?;
+        how = format!("; its certificate is {}", file.display());
+    } else if before.is_none() {
+        // That of an earlier user, who was removed elsewhere or by hand.
+        bank.remove_certificate(&name);
+    }
+    change.store()?;
+    let done = if before.is_none() { "Added" } else { "Changed" };
+    change.spread(&format!("{done} the user {name} with the role {role}{}{how}", describe_rights(&user)))
+}
+
+/// The rights of a user beyond its role, to follow the name of the role in a sentence.
+fn describe_rights(user: &User) -> String {
+    let treasury = if user.treasury && user.has_treasury() { " and the right treasury" } else { "" };
+    let numbered = match (&user.accounts, user.role) {
+        (Some(accounts), _) if *accounts == Accounts::all() => "; it has all numbered accounts".into(),
+        (Some(accounts), UserRole::Read) => {
+            format!("; with the role transfer, it may debit {accounts} again")
+        }
+        (Some(accounts), _) => format!(", which may debit {accounts}"),
+        (None, _) if user.has_numbers() => String::new(),
+        (None, _) => "; it has no numbered accounts".into(),
+    };
+    let named = user.names.as_ref().map(|names| format!("; its named accounts are {names}"));
+    format!("{treasury}{numbered}{}", named.unwrap_or_default())
+}
+
+/// The role and rights of a user after a change. Only a flag lifts a limit or takes a right away.
+fn choose_rights(new: NewUser, before: Option<&User>) -> Result<User, CommandError> {
+    let NewUser { name, role, accounts, names, treasury, .. } = new;
+    let refuse = |why: String| Err(CommandError::usage(why));
+    if matches!(&accounts, Some(Choice::Listed(list)) if *list != Accounts::all())
+        && role != UserRole::Transfer
+    {
+        return refuse(format!(
+            "a list of accounts limits what a user with the role transfer may debit; the role {role} has none"
+        ));
+    }
+    let mut user = User { role, ..before.cloned().unwrap_or(User::new(role)) };
+    user.treasury = treasury.unwrap_or(user.treasury);
+    match treasury {
+        Some(true) if role == UserRole::Read => {
+            return refuse("the right treasury moves money, so it needs `--role transfer`".into());
+        }
+        Some(false) if role == UserRole::Operator => {
+            return refuse("an operator always has the right treasury; choose `--role transfer`".into());
+        }
+        _ => {}
+    }
+    if bind(&mut user, accounts, names).is_none() {
+        return refuse(format!(
+            "{name} would have no account at all; give it some with --accounts or --names"
+        ));
+    }
+    let (kept, flags) = match (&user.accounts, &user.names) {
+        _ if role != UserRole::Operator => return Ok(user),
+        (None, None) => return Ok(user),
+        (Some(accounts), None) => (accounts.to_string(), "--accounts all"),
+        (_, Some(names)) => (names.to_string(), "--accounts all --names all"),
+    };
+    refuse(format!(
+        "{name} is bound to {kept}, but an operator may debit all accounts; `{flags}` lifts the limit"
+    ))
+}
+
+/// Changes the two lists of a user. Returns `None` if the user would be left without accounts.
+fn bind(user: &mut User, accounts: Option<Choice<Accounts>>, names: Option<Choice<Names>>) -> Option<()> {
+    let was_bound = user.is_bound();
+    match (accounts, names) {
+        (None, None) => return Some(()),
+        // These lift the only limit.
+        (Some(Choice::All), None) if user.names.is_none() => user.accounts = None,
+        (None, Some(Choice::All)) if !was_bound => {}
+        // These take one kind from a user who has everything.
+        (Some(Choice::Nothing), None) if !was_bound => user.names = Some(Names::all()),
+        (None, Some(Choice::Nothing)) if !was_bound => user.accounts = Some(Accounts::all()),
+        (accounts, names) => {
+            user.accounts = accounts.map_or(user.accounts.take(), |given| given.into_list(Accounts::all()));
+            user.names = names.map_or(user.names.take(), |given| given.into_list(Names::all()));
+            user.is_bound().then_some(())?;
+        }
+    }
+    if user.accounts == Some(Accounts::all()) && user.names == Some(Names::all()) {
+        (user.accounts, user.names) = (None, None);
+    }
+    Some(())
+}
+
+/// Removes a user, and its certificate if that is here.
+///
+/// # Errors
+///
+/// There is no such user, the files cannot be read or written, or some server lacks the change.
+pub fn remove_user(path: &Path, name: &str, reach: Reach) -> Result<String, CommandError> {
+    let bank = Bank::open(path)?;
+    let mut change = Change::begin(&bank, reach)?;
+    // An earlier attempt may have reached only the file.
+    if change.users.remove(name).is_none() && !change.is_in_force(name) {
+        return Err(CommandError::usage(format!("there is no user {name:?}; `bank user list` shows all")));
+    }
+    change.check(USERS_BYTES)?;
+    change.store()?;
+    bank.remove_certificate(name);
+    change.spread(&format!("Removed the user {name}"))
+}
+
+/// Gives the changes in the file to the bank, and those of the bank to the file and all servers.
+///
+/// # Errors
+///
+/// The files cannot be read or written, or some server lacks a change.
+pub fn sync_users(path: &Path) -> Result<String, CommandError> {
+    let bank = Bank::open(path)?;
+    let mut change = Change::begin(&bank, Reach::Servers)?;
+    if !change.reaches_servers() {
+        let context = &bank.config.context;
+        return Err(CommandError::failure(match (change.refusal(), context.security()) {
+            (Some(why), _) => why.into(),
+            (None, Some(security)) if security.is_required() => {
+                security.check().map_or_else(|e| e.to_string(), |()| advise_start(context, path))
+            }
+            (None, _) => "only a bank with tls = \"required\" holds its users".into(),
+        }));
+    }
+    change.check(USERS_BYTES)?;
+    change.store()?;
+    let users = count(change.users.by_name.len() as u64, "user");
+    change.spread(&format!("Wrote {users} to {}", bank.dir.join(users::FILE).display()))
+}
+
+/// Lists the users and their rights.
+///
+/// # Errors
+///
+/// The files cannot be read.
+pub fn list_users(path: &Path) -> Result<String, CommandError> {
+    let bank = Bank::open(path)?;
+    let users = bank.present_users()?;
+    let mut grid = Grid::new(["user", "role", "may debit", "logs in with", "names", "treasury"]);
+    for (name, user) in &users.by_name {
+        let accounts = match (&user.accounts, user.role) {
+            (_, UserRole::Read) => "—".to_string(),
+            (None, _) if user.has_numbers() => "all accounts".into(),
+            (None, _) => "names only".into(),
+            (Some(accounts), _) => accounts.to_string(),
+        };
+        let names = match &user.names {
+            Some(names) => names.to_string(),
+            None => if user.has_names() { "all" } else { "none" }.into(),
+        };
+        let treasury = if user.has_treasury() { "yes" } else { "no" };
+        let login = match (user.password.is_some(), bank.has_certificate(name, &users)) {
+            (true, true) => "certificate or password",
+            (true, false) => "password",
+            (false, _) => "certificate",
+        };
+        grid.add([name.clone(), user.role.to_string(), accounts, login.into(), names, treasury.into()]);
+    }
+    Ok(grid.to_string())
+}
+
+/// Reads a password from standard input. A terminal does not show it.
+fn ask_password(name: &str) -> Result<String, CommandError> {
+    let input = io::stdin();
+    let hidden = input.is_terminal().then(|| tcgetattr(input.as_fd()).ok()).flatten();
+    if let Some(shown) = &hidden {
+        print::note(format_args!("Password for {name}:"));
+        let mut silent = shown.clone();
+        silent.local_modes.remove(LocalModes::ECHO);
+        let _ = tcsetattr(input.as_fd(), OptionalActions::Now, &silent);
+    }
+    let mut line = String::new();
+    let read = input.lock().read_line(&mut line);
+    if let Some(shown) = &hidden {
+        let _ = tcsetattr(input.as_fd(), OptionalActions::Now, shown);
+    }
+    read.or_usage("the password cannot be read")?;
+    let password = line.trim_end_matches(['\r', '\n']);
+    match password.len() {
+        0 => Err(CommandError::usage("an empty password protects nothing; type one, or pipe it in")),
+        1..=PASSWORD_BYTES => Ok(password.to_string()),
+        bytes => Err(CommandError::usage(format!(
+            "the password has {bytes} bytes, and AUTH takes at most {PASSWORD_BYTES}; choose a shorter one"
+        ))),
+    }
+}

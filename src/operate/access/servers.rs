@@ -1,0 +1,166 @@
+//! Reads the users from the servers of a bank, and gives them changes.
+
+use std::collections::BTreeMap;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::admin::connection::AskError;
+use crate::admin::users::{UsersAnswer, UsersConnection, UsersRequest};
+use crate::net::connections::Context;
+use crate::node::health::{are, list};
+use crate::security::users::FILE;
+use crate::types::NodeId;
+use crate::types::records::Records;
+
+/// How long a server may take to answer, and its cluster to store a change. One that has just
+/// started lets users wait for some seconds.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a server may report that its cluster has no majority. One that has stalled does so for
+/// a moment.
+const WITHOUT_MAJORITY: Duration = Duration::from_secs(3);
+/// The time between two looks at a cluster that stores a change.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// Why a server does not have a change for good.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Lack {
+    Down,
+    Refused(String),
+    OnlyFile,
+    Unstored,
+}
+
+impl From<AskError> for Lack {
+    fn from(error: AskError) -> Lack {
+        match error {
+            AskError::Unreachable(_) => Lack::Down,
+            AskError::Refused(why) => Lack::Refused(why),
+        }
+    }
+}
+
+/// The servers of a bank, after each was asked for its users.
+#[derive(Default)]
+pub(super) struct Servers {
+    /// Those that can keep users.
+    connections: BTreeMap<NodeId, UsersConnection>,
+    others: BTreeMap<NodeId, Lack>,
+    /// All that they know, merged.
+    pub records: Records,
+    /// The running servers, by the serial numbers of their certificates.
+    pub serials: BTreeMap<String, NodeId>,
+}
+
+/// Works on all items at the same time, because it takes a while to find that a server is down.
+fn at_once<I: Send, T: Send>(items: impl IntoIterator<Item = I>, work: impl Fn(I) -> T + Sync) -> Vec<T> {
+    let work = &work;
+    thread::scope(|scope| {
+        let threads: Vec<_> = items.into_iter().map(|item| scope.spawn(move || work(item))).collect();
+        threads.into_iter().map(|thread| thread.join().expect("a request does not panic")).collect()
+    })
+}
+
+impl Servers {
+    pub(super) fn ask(context: &Context) -> Servers {
+        let read = |server| -> Result<_, AskError> {
+            let mut connection = UsersConnection::open(context, server, PATIENCE)?;
+            Ok((connection.ask(&UsersRequest::Read)?, connection))
+        };
+        let mut servers = Servers::default();
+        for (server, answer) in at_once(context.roster().servers(), |server| (server, read(server))) {
+            match answer {
+                Ok((UsersAnswer::Known { records, serial }, connection)) => {
+                    servers.records.merge(&records);
+                    servers.serials.extend(serial.map(|serial| (serial, server)));
+                    servers.connections.insert(server, connection);
+                }
+                Ok(_) => _ = servers.others.insert(server, Lack::OnlyFile),
+                Err(e) => _ = servers.others.insert(server, e.into()),
+            }
+        }
+        servers
+    }
+
+    /// Whether some server can keep users, and none is known to depend on its file.
+    pub(super) fn can_take_over(&self) -> bool {
+        !self.connections.is_empty() && !self.others.values().any(|lack| *lack == Lack::OnlyFile)
+    }
+
+    /// Whether any server has answered.
+    pub(super) fn are_up(&self) -> bool {
+        !self.connections.is_empty() || self.others.values().any(|lack| *lack == Lack::OnlyFile)
+    }
+
+    /// Why the first server that refused this command did so.
+    pub(super) fn refusal(&self) -> Option<&str> {
+        self.others.values().find_map(|lack| if let Lack::Refused(why) = lack { Some(&**why) } else { None })
+    }
+
+    /// Gives the records to all servers, and waits until their shards have stored them.
+    ///
+    /// # Errors
+    ///
+    /// Some servers do not have them for good. The text names these servers, each with the cause.
+    pub(super) fn tell(self, context: &Context, records: &Records) -> Result<(), String> {
+        let tell = |(server, connection)| {
+            // A server ends the connection of an operator whose own rights change.
+            let stored = store(connection, records).or_else(|lack| match lack {
+                Lack::Down => store(UsersConnection::open(context, server, PATIENCE)?, records),
+                lack => Err(lack),
+            });
+            stored.err().map(|lack| (server, lack))
+        };
+        let mut lacks = self.others;
+        lacks.extend(at_once(self.connections, tell).into_iter().flatten());
+        if lacks.is_empty() { Ok(()) } else { Err(describe(&lacks)) }
+    }
+}
+
+/// Gives the records to one server, and waits until its shard has stored them.
+fn store(mut connection: UsersConnection, records: &Records) -> Result<(), Lack> {
+    let (begun, mut news) = (Instant::now(), records.clone());
+    let mut with_majority = begun;
+    loop {
+        match connection.ask(&UsersRequest::Write(std::mem::take(&mut news)))? {
+            UsersAnswer::Stored => return Ok(()),
+            UsersAnswer::InForce { has_majority } => {
+                if has_majority {
+                    with_majority = Instant::now();
+                }
+                if begun.elapsed() > PATIENCE || with_majority.elapsed() > WITHOUT_MAJORITY {
+                    return Err(Lack::Unstored);
+                }
+                let _ = crossbeam::channel::after(PAUSE).recv();
+            }
+            _ => return Err(Lack::OnlyFile),
+        }
+    }
+}
+
+/// One line for each kind of lack.
+fn describe(lacks: &BTreeMap<NodeId, Lack>) -> String {
+    let mut groups: Vec<(&Lack, Vec<NodeId>)> = Vec::new();
+    for (server, lack) in lacks {
+        match groups
+            .iter_mut()
+            .find(|(kind, _)| std::mem::discriminant(*kind) == std::mem::discriminant(lack))
+        {
+            Some((_, servers)) => servers.push(*server),
+            None => groups.push((lack, vec![*server])),
+        }
+    }
+    let line = |(lack, servers): &(&Lack, Vec<NodeId>)| match lack {
+        Lack::Down => {
+            format!("{}; a server that returns gets it from the others", are(servers, "not reached"))
+        }
+        Lack::Refused(why) => format!("{} refused it ({why})", list(servers)),
+        Lack::OnlyFile => {
+            format!("{} on files, as before the upgrade; copy {FILE} there", are(servers, "relying"))
+        }
+        Lack::Unstored => format!(
+            "it is in force at {}, but only in memory, until the cluster has a majority and space on its disks",
+            list(servers)
+        ),
+    };
+    groups.iter().map(|group| format!("\n  {}", line(group))).collect()
+}

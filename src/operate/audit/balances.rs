@@ -1,0 +1,109 @@
+//! Computes the balances of one shard anew, from nothing but the transfers in its journal.
+
+use std::collections::{BTreeMap, HashMap};
+
+use crate::bank::Event;
+use crate::config::Placement;
+use crate::ledger::{Account, EntryKind, bucket_of, is_world};
+use crate::types::ShardId;
+
+/// The shard that has the account `name` in a transfer with `other`.
+pub(super) fn home(placement: &Placement, name: &[u8], other: &[u8]) -> ShardId {
+    placement.home_of_bucket(|| bucket_of(if is_world(name) { other } else { name }))
+}
+
+fn text(name: &[u8]) -> std::borrow::Cow<'_, str> {
+    String::from_utf8_lossy(name)
+}
+
+/// The accounts of a shard, and its parts of `world`.
+#[derive(Default)]
+pub(super) struct Balances {
+    positions: HashMap<Box<[u8]>, u32>,
+    /// By position.
+    balances: Vec<i128>,
+    opened: u64,
+}
+
+impl Balances {
+    /// The number of accounts that were opened.
+    pub(super) fn opened(&self) -> u64 {
+        self.opened
+    }
+
+    /// Returns whether the account is new.
+    fn open(&mut self, name: &[u8]) -> bool {
+        let is_new = !self.positions.contains_key(name);
+        if is_new {
+            self.positions.insert(name.into(), self.balances.len() as u32);
+            self.balances.push(0);
+        }
+        is_new
+    }
+
+    /// Carries an event out, and says how its lines differ from the result.
+    pub(super) fn apply(
+        &mut self,
+        shard: ShardId,
+        placement: &Placement,
+        event: &Event<'_>,
+    ) -> Option<String> {
+        let (entry, mut problem) = (event.entry?, None);
+        if event.kind() == EntryKind::Open {
+            self.open(Account::from_bytes(entry.account).ok()?.world().as_bytes());
+            self.opened += 1;
+            if !self.open(entry.account) {
+                return Some(format!("{} is opened a second time", text(entry.account)));
+            }
+        }
+        let mut changes: BTreeMap<&[u8], i128> = BTreeMap::new();
+        for one in entry.transfers().filter(|_| entry.kind.pays()) {
+            for (name, other, sign) in [(one.from, one.to, -1), (one.to, one.from, 1)] {
+                if home(placement, name, other) == shard {
+                    *changes.entry(name).or_default() += sign * i128::from(one.amount);
+                }
+            }
+        }
+        for (name, line) in event.named_lines() {
+            let change = changes.remove(name).unwrap_or_default();
+            let Some(&position) = self.positions.get(name).filter(|position| **position == line.position)
+            else {
+                problem.get_or_insert_with(|| format!("{} has a line, but was not opened there", text(name)));
+                continue;
+            };
+            // Going on from the line keeps one wrong amount from spoiling all later lines.
+            let before = std::mem::replace(&mut self.balances[position as usize], line.balance);
+            let (name, balance) = (text(name), before.saturating_add(change));
+            if line.change != change {
+                let said = line.change;
+                problem.get_or_insert(format!(
+                    "the transfers change {name} by {change}, but its line says {said}"
+                ));
+            } else if line.balance != balance {
+                let said = line.balance;
+                problem.get_or_insert(format!(
+                    "the transfers leave {name} with {balance}, but its line says {said}"
+                ));
+            }
+        }
+        problem.or_else(|| {
+            changes.keys().next().map(|name| format!("{} has a transfer, but no line", text(name)))
+        })
+    }
+
+    /// Says how the accounts of a state differ from the computed ones.
+    pub(super) fn compare(&self, live: &[(Account, i128)]) -> Vec<String> {
+        let differs = |(name, live): &(Account, i128)| match self.positions.get(name.as_bytes()) {
+            None => Some(format!("its state has {name}, which the journal never opens")),
+            Some(position) => {
+                Some(self.balances[*position as usize]).filter(|computed| computed != live).map(|computed| {
+                    format!("its state gives {name} a balance of {live}, but the journal {computed}")
+                })
+            }
+        };
+        let lacking = self.balances.len().saturating_sub(live.len());
+        let lacks =
+            (lacking > 0).then(|| format!("its state lacks {lacking} of the accounts in the journal"));
+        live.iter().filter_map(differs).chain(lacks).collect()
+    }
+}

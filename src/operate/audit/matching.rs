@@ -1,0 +1,165 @@
+//! Joins the events that the participants of a transaction have under one stamp.
+//!
+//! A transaction is whole when every transfer has both of its sides, and all transfers together
+//! give the hash of the request. Only that hash shows a participant that trades with no other one.
+//!
+//! A shard commits only after all participants have voted. So a later state of any other
+//! participant has the event or the lock, and a side without either is lost (J7).
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use super::balances::home;
+use super::report::{Differences, Spot};
+use super::walk::Walk;
+use crate::bank::Event;
+use crate::bank::command::{self, LedgerEntry};
+use crate::bank::reconcile::{SETTLES, settling_advice};
+use crate::config::Placement;
+use crate::ledger::{NamedTransfer, Request, Stamp};
+use crate::types::ShardId;
+
+/// The parts of a request that all participants have.
+#[derive(PartialEq, Eq)]
+struct Common {
+    /// It has no transfers.
+    request: Request,
+    user: Vec<u8>,
+    hash: u128,
+    identity: u128,
+}
+
+/// A transaction of which some side is missing.
+struct Incomplete {
+    common: Common,
+    sides: Vec<Spot>,
+    /// By their places, each with the shards whose sides are missing.
+    transfers: BTreeMap<u16, (NamedTransfer, [Option<ShardId>; 2])>,
+    is_reported: bool,
+}
+
+impl Incomplete {
+    fn awaited(&self) -> impl Iterator<Item = ShardId> + '_ {
+        self.transfers.values().flat_map(|(_, awaited)| *awaited).flatten()
+    }
+
+    fn has_side(&self, shard: ShardId) -> bool {
+        self.sides.iter().any(|side| side.shard == shard)
+    }
+
+    fn is_whole(&self) -> bool {
+        if self.awaited().next().is_some() {
+            return false;
+        }
+        let transfers = self.transfers.values().map(|(transfer, _)| transfer.clone()).collect();
+        let mut entry = Vec::new();
+        command::put_entry(&mut entry, &Request { transfers, ..self.common.request.clone() }, "", |_| false);
+        LedgerEntry::decode(&entry).is_some_and(|entry| entry.contents() == self.common.hash)
+    }
+}
+
+pub(super) struct Matching {
+    placement: Placement,
+    incomplete: BTreeMap<Stamp, Incomplete>,
+    /// The stamps that each restore or recovery may have lost.
+    gaps: Vec<Range<Stamp>>,
+    /// The stamps of partial transactions, each with that of one that settles it.
+    settling: BTreeSet<(Stamp, Stamp)>,
+}
+
+/// The transactions that are not whole, and no difference either.
+#[derive(Default)]
+pub(super) struct Unmatched {
+    pub in_doubt: u64,
+    pub settlements: Vec<(Stamp, Stamp)>,
+}
+
+impl Matching {
+    pub(super) fn new(placement: Placement) -> Matching {
+        Matching { placement, incomplete: BTreeMap::new(), gaps: Vec::new(), settling: BTreeSet::new() }
+    }
+
+    /// Adds one side of a transaction, and says how it contradicts the others.
+    pub(super) fn add(&mut self, spot: Spot, event: &Event<'_>) -> Option<String> {
+        self.gaps.extend(event.details.backup.map(|kept| Stamp::last_of(kept)..event.stamp));
+        let entry = event.entry.filter(|entry| entry.kind.pays())?;
+        let mut request = entry.to_request();
+        let settles = request.key.as_ref().and_then(|key| key.strip_prefix(SETTLES)?.parse::<Stamp>().ok());
+        self.settling.extend(settles.filter(|_| entry.is_forced).map(|partial| (partial, event.stamp)));
+        let transfers = std::mem::take(&mut request.transfers);
+        let (common, mut agrees) = (
+            Common { request, user: entry.user.into(), hash: entry.contents(), identity: entry.identity() },
+            true,
+        );
+        let known = match self.incomplete.entry(spot.stamp) {
+            Entry::Occupied(known) => {
+                agrees = known.get().common == common && !known.get().has_side(spot.shard);
+                known.into_mut()
+            }
+            Entry::Vacant(place) => {
+                let (sides, transfers) = Default::default();
+                place.insert(Incomplete { common, sides, transfers, is_reported: false })
+            }
+        };
+        known.sides.push(spot);
+        for (one, transfer) in entry.transfers().zip(transfers) {
+            let homes = [home(&self.placement, one.from, one.to), home(&self.placement, one.to, one.from)];
+            let (other, awaited) =
+                known.transfers.entry(one.place).or_insert_with(|| (transfer.clone(), homes.map(Some)));
+            agrees &= *other == transfer;
+            *awaited = awaited.map(|home| home.filter(|home| *home != spot.shard));
+        }
+        if !agrees {
+            let Spot { shard, position, .. } = known.sides[0];
+            let is_first = !std::mem::replace(&mut known.is_reported, true);
+            return is_first.then(|| {
+                format!("{shard} has another transaction under this stamp, at its byte {position}")
+            });
+        }
+        if !known.is_whole() {
+            return None;
+        }
+        // This makes a stamp unique in the bank if it is unique in the journal of its shard (L3).
+        let issuer = spot.stamp.shard();
+        let has_issuer = self.incomplete.remove(&spot.stamp).is_some_and(|whole| whole.has_side(issuer));
+        (!has_issuer).then(|| format!("the stamp is one of {issuer}, which takes no part in the transaction"))
+    }
+
+    /// Reports the sides and transfers that can no longer come.
+    pub(super) fn finish(self, walks: &[Walk], differences: &mut Differences) -> Unmatched {
+        let mut unmatched = Unmatched::default();
+        for (stamp, known) in self.incomplete.into_iter().filter(|(_, known)| !known.is_reported) {
+            let have_voted =
+                known.sides.iter().any(|side| walks[side.shard.index()].precedes_audit(side.position));
+            let may_come = |shard: ShardId| {
+                let walk = &walks[shard.index()];
+                !known.has_side(shard)
+                    && walk.may_get(stamp)
+                    && (!have_voted || walk.may_hold(known.common.identity))
+            };
+            let mut settling = self.settling.range((stamp, Stamp::ZERO)..=(stamp, Stamp::MAX)).peekable();
+            let problem = if let Some(shard) = known.awaited().find(|shard| !may_come(*shard)) {
+                match walks[shard.index()].may_get(stamp) {
+                    true => format!(
+                        "{shard} lacks its side of this transaction, and holds no lock for it; \
+                         its copies here are from the past"
+                    ),
+                    false => format!("{shard} lacks its side of this transaction"),
+                }
+            } else if (1..=walks.len() as u16).map(ShardId).any(may_come) {
+                unmatched.in_doubt += 1;
+                continue;
+            } else if !self.gaps.iter().any(|gap| gap.contains(&stamp)) {
+                "the transfers under this stamp do not give the hash of their request".into()
+            } else if settling.peek().is_some() {
+                unmatched.settlements.extend(settling);
+                continue;
+            } else {
+                format!("a recovery has kept only a part of this transaction; {}", settling_advice(stamp))
+            };
+            differences.add(known.sides[0].differs(problem));
+        }
+        unmatched
+    }
+}

@@ -1,0 +1,133 @@
+//! `bank audit`: proves from the journals that the books of named accounts add up.
+//!
+//! | module | job |
+//! |---|---|
+//! | `sources` | takes a state and a copy of the journal from each server, or from a backup |
+//! | `walk` | verifies the hashes of one shard, and compares its copies byte by byte |
+//! | `balances` | computes every balance anew from the transfers |
+//! | `matching` | joins the sides of each transaction |
+//! | `unique` | looks for stamps and keys that come twice |
+//! | `proof`, `report` | the hashes that an auditor keeps, and the output |
+//!
+//! The audit walks through all journals side by side, in the order of their times. So it holds one
+//! file of each shard, and only those transactions of which it has not met all sides yet.
+
+mod balances;
+mod matching;
+mod proof;
+mod report;
+mod sources;
+#[cfg(test)]
+mod tests;
+mod unique;
+mod walk;
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::path::PathBuf;
+
+use crate::config::Topology;
+use crate::config::limits::JOURNAL_FILE_BYTES;
+use crate::exit::{CommandError, Exit, deliver};
+use crate::print::progress;
+use matching::{Matching, Unmatched};
+use proof::Proof;
+use report::{Differences, Report};
+use sources::Sources;
+use unique::Keys;
+use walk::Walk;
+
+/// The arguments of `bank audit`.
+pub struct AuditArgs {
+    pub subject: Subject,
+    /// The hashes of earlier audits, or the names of files that have some.
+    pub since: Vec<String>,
+    pub json: bool,
+}
+
+/// The place where an audit finds the journals.
+pub enum Subject {
+    /// The running servers of this configuration.
+    Servers(PathBuf),
+    /// The directories of servers, or directories that contain them.
+    Directories(Vec<PathBuf>),
+    Backup(PathBuf),
+}
+
+/// Audits a bank. The exit code is [`Exit::Failure`] if anything differs, or cannot be read.
+///
+/// # Errors
+///
+/// The audit cannot begin.
+pub fn audit(args: &AuditArgs) -> Result<Exit, CommandError> {
+    let proofs: Vec<_> = args.since.iter().map(|since| Proof::read(since)).collect::<Result<_, _>>()?;
+    let (proofs, sources) = (proofs.concat(), Sources::of(&args.subject)?);
+    if let Some(proof) = proofs.iter().find(|proof| !sources.topology.roster().has_shard(proof.shard)) {
+        let shard = proof.shard;
+        return Err(CommandError::usage(format!(
+            "--since names {shard}, which this bank lacks; use its own hashes"
+        )));
+    }
+    let report = examine(sources, &proofs);
+    let text = if args.json { format!("{:#}", report.to_json()) } else { report.to_text() };
+    Ok(deliver(text, if report.differences.is_empty() { Exit::Success } else { Exit::Failure }))
+}
+
+/// The differences that an audit finds in stopped shards with these whole journals.
+#[cfg(test)]
+pub(crate) fn differences_in(
+    topology: Topology,
+    banks: &[crate::bank::Bank],
+    journals: &[Vec<u8>],
+) -> Vec<String> {
+    let mut sources = Sources::new(topology);
+    for ((bank, journal), shard) in banks.iter().zip(journals).zip(&mut sources.shards) {
+        let state = crate::journal::Disclosure::of_bank(bank);
+        let mut source =
+            sources::Source::on_disk("S".into(), state, crate::wal::MemDisk::new()).expect("a disk");
+        let (end, bytes) = (bank.ledger().head(), crate::types::Value::from_slice(journal));
+        source.copy.tail.push(crate::shard::Piece { start: Default::default(), end, bytes });
+        shard.push(source);
+    }
+    examine(sources, &[]).differences.listed().iter().map(ToString::to_string).collect()
+}
+
+/// The checks to which all shards contribute.
+struct Books {
+    topology: Topology,
+    matching: Matching,
+    keys: Keys,
+    differences: Differences,
+    /// Whether some shard's events cannot be read, so that the others have nothing to match.
+    has_gap: bool,
+}
+
+fn examine(Sources { topology, shards, differences }: Sources, proofs: &[Proof]) -> Report {
+    let (matching, keys) = (Matching::new(topology.placement()), Keys::default());
+    let mut books =
+        Books { topology, matching, keys, differences, has_gap: shards.iter().any(Vec::is_empty) };
+    let walks =
+        topology.roster().shards().zip(shards).map(|(shard, sources)| Walk::new(shard, sources, proofs));
+    let mut walks: Vec<Walk> = walks.collect();
+    // Each journal is read backwards, and then forwards.
+    let bytes = 2 * walks.iter().map(|walk| walk.head().position).sum::<u64>();
+    let bar = progress::bar(bytes > JOURNAL_FILE_BYTES, bytes, "auditing {wide_bar} {percent} %, {eta} left");
+    walks.iter_mut().for_each(|walk| walk.begin(&bar));
+    let mut turns: BinaryHeap<_> = (0..walks.len()).map(|index| Reverse((0, index))).collect();
+    while let Some(Reverse((_, index))) = turns.pop() {
+        turns.extend(walks[index].step(&mut books, &bar).map(|time| Reverse((time, index))));
+    }
+    bar.finish_and_clear();
+    let Books { matching, keys, mut differences, has_gap, .. } = books;
+    let Unmatched { in_doubt, settlements } =
+        if has_gap { Unmatched::default() } else { matching.finish(&walks, &mut differences) };
+    let shards = walks.into_iter().map(|walk| walk.finish(&mut differences)).collect();
+    Report {
+        shards,
+        in_doubt,
+        settlements,
+        key_sample: keys.sample(),
+        proofs: proofs.len() as u64,
+        differences,
+    }
+}

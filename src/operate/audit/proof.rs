@@ -1,0 +1,67 @@
+//! The hashes that an auditor keeps to prove later that the past is unchanged.
+
+use std::fmt;
+use std::path::Path;
+
+use crate::bank::Anchor;
+use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::types::{ShardId, digits};
+
+const FORM: &str = "a hash has the form D1:BYTES:HASH, with 64 hexadecimal digits, as `bank audit` prints it";
+
+/// The length and the running hash of a shard's journal, written as `D1:4711:` and 64 digits.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Proof {
+    pub shard: ShardId,
+    pub anchor: Anchor,
+}
+
+impl fmt::Display for Proof {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}:", self.shard, self.anchor.position)?;
+        self.anchor.hash.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+
+impl Proof {
+    /// The proofs in an argument, or else in the file that it names.
+    pub(super) fn read(argument: &str) -> Result<Vec<Proof>, CommandError> {
+        let path = Path::new(argument);
+        let found = match path.exists() || words(argument).next().is_none() {
+            true => {
+                Proof::find(&String::from_utf8_lossy(&std::fs::read(path).or_usage(cannot_be("read", path))?))
+            }
+            false => Proof::find(argument),
+        };
+        found.map_err(|e| e.about(format_args!("--since {argument}")))
+    }
+
+    /// The proofs in any text, such as the whole output of an audit. A mutilated one is an error,
+    /// because the audit would prove less than its user believes.
+    pub(super) fn find(text: &str) -> Result<Vec<Proof>, CommandError> {
+        let parse = |word| {
+            Proof::parse(word).ok_or_else(|| CommandError::usage(format!("{word} is no hash; {FORM}")))
+        };
+        let proofs: Vec<Proof> = words(text).map(parse).collect::<Result<_, _>>()?;
+        if proofs.is_empty() {
+            Err(CommandError::usage(format!("there is no hash; {FORM}")))
+        } else {
+            Ok(proofs)
+        }
+    }
+
+    fn parse(word: &str) -> Option<Proof> {
+        let [shard, position, hex] = word.get(1..)?.split(':').collect::<Vec<_>>()[..] else { return None };
+        let byte = |n: usize| u8::from_str_radix(hex.get(2 * n..2 * n + 2)?, 16).ok();
+        let hash = (0..hex.len().div_ceil(2)).map(byte).collect::<Option<Vec<u8>>>()?.try_into().ok()?;
+        Some(Proof { shard: ShardId(digits(shard)?), anchor: Anchor { position: digits(position)?, hash } })
+    }
+}
+
+/// The words that begin like a proof.
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_ascii_alphanumeric() && c != ':').filter(|word| {
+        let parts = word.strip_prefix(['D', 'd']).and_then(|rest| rest.split_once(':'));
+        parts.is_some_and(|(shard, rest)| digits::<u64>(shard).is_some() && !rest.is_empty())
+    })
+}

@@ -1,0 +1,211 @@
+//! The result of an audit, as text and as JSON.
+
+use std::fmt::{self, Display};
+
+use serde_json::{Value, json};
+
+use super::proof::Proof;
+use crate::journal::JournalCopy;
+use crate::ledger::Stamp;
+use crate::print::layout::{count, joined};
+use crate::types::ShardId;
+
+/// The number of differences that a report lists. It counts all.
+const MAX_LISTED: usize = 100;
+
+/// An event in the journal of a shard.
+#[derive(Clone, Copy)]
+pub(super) struct Spot {
+    pub shard: ShardId,
+    pub position: u64,
+    pub stamp: Stamp,
+}
+
+impl Spot {
+    pub(super) fn differs(self, problem: impl Display) -> Difference {
+        Difference { stamp: Some(self.stamp), ..Difference::new(self.shard, problem).at(self.position) }
+    }
+}
+
+/// Something that is not as it must be, with as much of its place as is known.
+pub(super) struct Difference {
+    shard: ShardId,
+    /// The server, or its directory.
+    server: Option<String>,
+    file: Option<String>,
+    offset: Option<u64>,
+    /// The position in the journal.
+    position: Option<u64>,
+    stamp: Option<Stamp>,
+    problem: String,
+}
+
+impl Difference {
+    pub(super) fn new(shard: ShardId, problem: impl Display) -> Difference {
+        let (server, file, offset, position, stamp) = Default::default();
+        Difference { shard, server, file, offset, position, stamp, problem: problem.to_string() }
+    }
+
+    pub(super) fn of(self, server: &str) -> Difference {
+        Difference { server: Some(server.into()), ..self }
+    }
+
+    pub(super) fn at(self, position: u64) -> Difference {
+        Difference { position: Some(position), ..self }
+    }
+
+    pub(super) fn in_file(self, file: String) -> Difference {
+        Difference { file: Some(file), ..self }
+    }
+
+    fn to_json(&self) -> Value {
+        json!({
+            "shard": self.shard.to_string(),
+            "server": self.server,
+            "file": self.file,
+            "offset": self.offset,
+            "position": self.position,
+            "stamp": self.stamp.map(|stamp| stamp.to_string()),
+            "problem": self.problem,
+        })
+    }
+}
+
+impl Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.shard)?;
+        self.server.iter().try_for_each(|server| write!(f, ", {server}"))?;
+        self.file.iter().try_for_each(|file| write!(f, "/{file}"))?;
+        match (self.offset, self.position) {
+            (Some(offset), _) => write!(f, " at offset {offset}")?,
+            (None, Some(position)) => write!(f, " at byte {position}")?,
+            (None, None) => {}
+        }
+        self.stamp.iter().try_for_each(|stamp| write!(f, ", stamp {stamp}"))?;
+        write!(f, ": {}", self.problem)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Differences {
+    listed: Vec<Difference>,
+    count: u64,
+}
+
+impl Differences {
+    pub(super) fn add(&mut self, difference: Difference) {
+        self.count += 1;
+        if self.listed.len() < MAX_LISTED {
+            self.listed.push(difference);
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    pub(super) fn listed(&self) -> &[Difference] {
+        &self.listed
+    }
+
+    /// Turns the positions in a shard's journal into files and offsets. A difference that concerns
+    /// all servers gets the file of the first one.
+    pub(super) fn locate(&mut self, shard: ShardId, copies: &[JournalCopy]) {
+        for difference in self.listed.iter_mut().filter(|difference| difference.shard == shard) {
+            let Some(position) = difference.position else { continue };
+            let mut own =
+                copies.iter().filter(|copy| difference.server.as_ref().is_none_or(|name| *name == copy.name));
+            if let Some((copy, file)) = own.find_map(|copy| Some((copy, copy.file_at(position)?))) {
+                (difference.server, difference.file) = (Some(copy.name.clone()), Some(file.name()));
+                difference.offset = Some(file.offset_of(position));
+            }
+        }
+    }
+}
+
+pub(super) struct ShardSummary {
+    pub proof: Proof,
+    pub events: u64,
+    pub accounts: u64,
+    /// The servers or directories that were read.
+    pub copies: Vec<String>,
+}
+
+pub(super) struct Report {
+    pub shards: Vec<ShardSummary>,
+    /// The number of transactions that have not reached all of their shards yet.
+    pub in_doubt: u64,
+    /// The stamps of partial transactions, each with that of the one that settles it (R4).
+    pub settlements: Vec<(Stamp, Stamp)>,
+    /// One key in so many was compared with the others.
+    pub key_sample: u64,
+    /// The number of earlier hashes.
+    pub proofs: u64,
+    pub differences: Differences,
+}
+
+impl Report {
+    /// The shards whose journal has a known end.
+    fn audited(&self) -> impl Iterator<Item = &ShardSummary> {
+        self.shards.iter().filter(|shard| !shard.copies.is_empty())
+    }
+
+    pub(super) fn to_text(&self) -> String {
+        let Differences { listed, count: differences } = &self.differences;
+        let mut lines: Vec<String> = listed.iter().map(Difference::to_string).collect();
+        for ShardSummary { proof, events, accounts, copies } in self.audited() {
+            let (events, accounts) = (count(*events, "event"), count(*accounts, "account"));
+            let (shard, bytes) = (proof.shard, count(proof.anchor.position, "byte"));
+            lines.push(format!("{shard}: {events} in {bytes}, {accounts}; read from {}", joined(copies)));
+        }
+        if self.in_doubt > 0 {
+            lines.push(format!("{} had not reached all shards yet", count(self.in_doubt, "transaction")));
+        }
+        for (partial, settling) in &self.settlements {
+            lines.push(format!("{partial} was recovered in part, and {settling} settles it"));
+        }
+        if self.key_sample > 1 {
+            lines
+                .push(format!("a random one in {} of the keys was checked for repetitions", self.key_sample));
+        }
+        lines.push(match (*differences, self.proofs) {
+            (0, 0) => "the books add up; keep these hashes for --since:".into(),
+            (0, _) => "the books add up, and their past is unchanged; keep these hashes for --since:".into(),
+            (all, _) if all > listed.len() as u64 => {
+                format!(
+                    "the audit fails with {all} differences, of which {} are listed; the hashes are:",
+                    listed.len()
+                )
+            }
+            (all, _) => format!("the audit fails with {}; the hashes are:", count(all, "difference")),
+        });
+        lines.extend(self.audited().map(|shard| shard.proof.to_string()));
+        lines.join("\n")
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        let shard = |ShardSummary { proof, events, accounts, copies }: &ShardSummary| {
+            json!({
+                "shard": proof.shard.to_string(),
+                "bytes": proof.anchor.position,
+                "hash": proof.to_string(),
+                "events": events,
+                "accounts": accounts,
+                "copies": copies,
+            })
+        };
+        let stamps = self.settlements.iter().map(|(partial, by)| (partial.to_string(), by.to_string()));
+        let settlements: Vec<_> =
+            stamps.map(|(partial, by)| json!({ "partial": partial, "settled_by": by })).collect();
+        json!({
+            "ok": self.differences.is_empty(),
+            "shards": self.audited().map(shard).collect::<Vec<_>>(),
+            "in_doubt": self.in_doubt,
+            "settlements": settlements,
+            "key_sample": self.key_sample,
+            "earlier_hashes": self.proofs,
+            "difference_count": self.differences.count,
+            "differences": self.differences.listed.iter().map(Difference::to_json).collect::<Vec<_>>(),
+        })
+    }
+}

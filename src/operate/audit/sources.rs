@@ -1,0 +1,212 @@
+//! Takes a state and a copy of the journal from each server, or from a backup.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::Subject;
+use super::report::{Difference, Differences};
+use crate::admin::command::{AdminCommand, Report, SLOTS_VERSION};
+use crate::admin::connection::{AdminConnection, AskError};
+use crate::admin::status::Status;
+use crate::bank::Anchor;
+use crate::cli::status::ask_all;
+use crate::config::Topology;
+use crate::config::rules::LEDGER;
+use crate::exit::{CommandError, ResultExt};
+use crate::journal::{AuditAnswer, AuditQuestion, Disclosure, JournalCopy};
+use crate::ledger::Account;
+use crate::net::connections::Context;
+use crate::operate::backup::{Stored, find_manifest, journal_dir, journal_disk, read_backup};
+use crate::operate::configuration::{self, advise_start};
+use crate::operate::inspect::{look_at_server, servers};
+use crate::shard::Piece;
+use crate::types::{NodeId, ShardId};
+use crate::wal::{Disk, FileDisk, read_identity};
+
+/// How long a server may take for one answer.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The facts that the state of one server claims.
+#[derive(Default)]
+pub(super) struct Claim {
+    pub head: Anchor,
+    /// The journal has every event of the shard whose stamp is up to this time.
+    pub settled: u64,
+    pub balances: Vec<(Account, i128)>,
+    /// See [`AuditAnswer::Votes`].
+    pub votes: BTreeSet<u128>,
+    /// A server of release 0.3.0 does not list its votes.
+    pub hides_votes: bool,
+    /// The length of the journal before the audit took any state, if the server may be running. All
+    /// participants had voted on the transactions up to there.
+    pub earlier_length: Option<u64>,
+}
+
+pub(super) struct Source {
+    pub claim: Claim,
+    pub copy: JournalCopy,
+}
+
+impl Source {
+    fn add(&mut self, page: AuditAnswer) {
+        let Source { claim, copy } = self;
+        match page {
+            AuditAnswer::Head(head, settled) => (claim.head, claim.settled) = (head, settled),
+            AuditAnswer::Balances(balances) => claim.balances.extend(balances),
+            AuditAnswer::Tail(pieces) => {
+                copy.tail.extend(pieces.into_iter().map(|(start, end, bytes)| Piece { start, end, bytes }))
+            }
+            AuditAnswer::Files(files) => copy.inventory.files.extend(files),
+            AuditAnswer::Rejected(names) => copy.inventory.rejected.extend(names),
+            AuditAnswer::Votes(votes) => claim.votes.extend(votes),
+            AuditAnswer::End | AuditAnswer::Bytes(_) => {}
+        }
+    }
+
+    pub(super) fn on_disk(name: String, state: Disclosure, disk: impl Disk + 'static) -> io::Result<Source> {
+        let pages = state.pages(&disk)?;
+        let copy = JournalCopy::new(name, move |extent| extent.read(&disk));
+        let mut source = Source { claim: Claim::default(), copy };
+        pages.for_each(|page| source.add(page));
+        Ok(source)
+    }
+
+    /// Asks a running server. Below the level of named accounts, it has no journal, and may be of a
+    /// release that knows no audits.
+    fn of_server(context: &Context, server: NodeId, status: &Status) -> io::Result<Source> {
+        let mut connection = AdminConnection::open(context, server, PATIENCE).map_err(io::Error::other)?;
+        let hides_votes = !status.speaks(SLOTS_VERSION);
+        let mut question = if hides_votes { AuditQuestion::Begin } else { AuditQuestion::BeginWithVotes };
+        let mut pages = Vec::new();
+        while status.level >= LEDGER && !matches!(pages.last(), Some(AuditAnswer::End)) {
+            pages.push(ask(&mut connection, question)?);
+            question = AuditQuestion::Continue;
+        }
+        let read = move |extent| match ask(&mut connection, AuditQuestion::Read(extent))? {
+            AuditAnswer::Bytes(bytes) => Ok(bytes.0.to_vec()),
+            _ => Err(io::Error::other("the server answered another question")),
+        };
+        let earlier_length = Some(status.ledger.as_ref().map_or(0, |ledger| ledger.journal.length));
+        let claim = Claim { hides_votes, earlier_length, ..Claim::default() };
+        let mut source = Source { claim, copy: JournalCopy::new(server.to_string(), read) };
+        pages.into_iter().for_each(|page| source.add(page));
+        Ok(source)
+    }
+}
+
+fn ask(connection: &mut AdminConnection, question: AuditQuestion) -> io::Result<AuditAnswer> {
+    match connection.ask(&AdminCommand::Audit(question)).map_err(io::Error::other)? {
+        Report::Audit(answer) => Ok(answer),
+        Report::Failed(why) => Err(io::Error::other(why)),
+        _ => Err(io::Error::other("the server answered another question")),
+    }
+}
+
+fn is_backup(dir: &Path) -> CommandError {
+    CommandError::usage(format!("{0} is a backup; audit it with --backup {0}", configuration::quoted(dir)))
+}
+
+/// Everything that an audit reads.
+pub(super) struct Sources {
+    pub topology: Topology,
+    /// The sources of each shard, in order.
+    pub shards: Vec<Vec<Source>>,
+    /// The servers that cannot be audited.
+    pub differences: Differences,
+}
+
+impl Sources {
+    pub(super) fn new(topology: Topology) -> Sources {
+        let shards = topology.roster().shards().map(|_| Vec::new()).collect();
+        Sources { topology, shards, differences: Differences::default() }
+    }
+
+    pub(super) fn of(subject: &Subject) -> Result<Sources, CommandError> {
+        let sources = match subject {
+            // The configuration in a backup leads to the running bank, which the user does not
+            // mean.
+            Subject::Servers(path)
+                if let Some(dir) = path.parent()
+                    && find_manifest(dir).is_ok() =>
+            {
+                Err(is_backup(dir))
+            }
+            Subject::Directories(dirs)
+                if let Some(dir) = dirs.iter().find(|dir| find_manifest(dir).is_ok()) =>
+            {
+                Err(is_backup(dir))
+            }
+            Subject::Servers(config) => Sources::of_servers(config),
+            Subject::Directories(dirs) => Sources::of_directories(dirs),
+            Subject::Backup(dir) => Sources::of_backup(dir),
+        }?;
+        match sources.differences.listed().first() {
+            Some(first) if sources.shards.iter().all(Vec::is_empty) => Err(CommandError::usage(first)),
+            _ => Ok(sources),
+        }
+    }
+
+    fn add(&mut self, shard: ShardId, name: &str, source: io::Result<Source>) {
+        match source {
+            Ok(source) => self.shards[shard.index()].push(source),
+            Err(e) => self.differences.add(Difference::new(shard, format!("not audited: {e}")).of(name)),
+        }
+    }
+
+    fn of_servers(config: &Path) -> Result<Sources, CommandError> {
+        let context = &configuration::load(config)?.context;
+        let (said, mut sources) = (ask_all(context), Sources::new(context.topology));
+        if said.values().all(|said| matches!(said, Err(AskError::Unreachable(_)))) {
+            let advice = advise_start(context, config);
+            return Err(CommandError::usage(format!("{advice}, or audit their directories with --dirs")));
+        }
+        for (server, status) in said {
+            let source = status
+                .map_err(io::Error::other)
+                .and_then(|status| Source::of_server(context, server, &status));
+            sources.add(context.roster().shard_of(server), &server.to_string(), source);
+        }
+        Ok(sources)
+    }
+
+    fn of_directories(dirs: &[PathBuf]) -> Result<Sources, CommandError> {
+        let dirs = dirs.iter().map(|dir| servers(dir)).collect::<Result<Vec<_>, _>>()?.concat();
+        let identify = |dir: &PathBuf| read_identity(&FileDisk::look(dir)).map(|(identity, _)| identity);
+        let identities = dirs.iter().map(|dir| identify(dir).map_err(|e| e.what()).or_failure(dir.display()));
+        let identities: Vec<_> = identities.collect::<Result<_, _>>()?;
+        let first = *identities.first().ok_or_else(|| CommandError::usage("name a directory to audit"))?;
+        let mut sources = Sources::new(first.topology);
+        let length =
+            |dir: &PathBuf| look_at_server(dir).map_or(0, |shard| shard.bank().ledger().head().position);
+        let lengths: Vec<_> =
+            dirs.iter().map(|dir| (first.topology.clusters > 1).then(|| length(dir))).collect();
+        for ((dir, identity), earlier_length) in dirs.iter().zip(identities).zip(lengths) {
+            let name = dir.display().to_string();
+            if (identity.cluster_id, identity.topology) != (first.cluster_id, first.topology) {
+                let other = dirs[0].display();
+                return Err(CommandError::usage(format!("{name} and {other} belong to different banks")));
+            }
+            let state = look_at_server(dir).map_err(|e| io::Error::other(e.what()));
+            let mut source = state
+                .and_then(|shard| Source::on_disk(name.clone(), Disclosure::of(&shard), FileDisk::look(dir)));
+            source.iter_mut().for_each(|source| source.claim.earlier_length = earlier_length);
+            sources.add(first.topology.roster().shard_of(identity.server), &name, source);
+        }
+        Ok(sources)
+    }
+
+    fn of_backup(backup: &Path) -> Result<Sources, CommandError> {
+        find_manifest(backup)?;
+        let Stored { topology, banks, .. } = read_backup(backup)?;
+        let mut sources = Sources::new(topology);
+        for (shard, bank) in topology.roster().shards().zip(banks) {
+            let name = journal_dir(backup, shard).display().to_string();
+            let source =
+                Source::on_disk(name.clone(), Disclosure::of_bank(&bank), journal_disk(backup, shard));
+            sources.add(shard, &name, source);
+        }
+        Ok(sources)
+    }
+}

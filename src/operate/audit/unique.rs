@@ -1,0 +1,91 @@
+//! Looks for stamps (L3) and keys (L5) that come twice, in bounded memory.
+
+use std::collections::{BTreeSet, HashSet};
+use std::hash::{BuildHasher, RandomState};
+
+use crate::bank::{Event, index_hash};
+use crate::ledger::{EntryKind, Stamp};
+use crate::types::ShardId;
+
+/// The number of stamps that one shard keeps while a transaction in doubt holds it unsettled.
+const MAX_STAMPS: usize = 1_000_000;
+/// The number of keys that fit into a table of 140 MB.
+const MAX_KEYS: usize = 7_000_000;
+
+/// The stamps of one shard. No later event may have a settled one, so only the others are kept.
+#[derive(Default)]
+pub(super) struct Stamps {
+    settled: u64,
+    unsettled: BTreeSet<Stamp>,
+}
+
+impl Stamps {
+    pub(super) fn check(&mut self, shard: ShardId, event: &Event<'_>) -> Option<String> {
+        let is_own = event.entry.is_none_or(|entry| entry.kind.pays()) || event.stamp.shard() == shard;
+        let is_late = event.stamp.nanos() <= self.settled;
+        let is_new = self.unsettled.insert(event.stamp);
+        self.settled = self.settled.max(event.shard_settled);
+        while let Some(first) = self.unsettled.first()
+            && (first.nanos() <= self.settled || self.unsettled.len() > MAX_STAMPS)
+        {
+            self.unsettled.pop_first();
+        }
+        let problem = match () {
+            () if is_late => "an earlier event says that the shard was settled beyond this stamp",
+            () if !is_new => "an earlier event has the same stamp",
+            () if !is_own => "the stamp is one of another shard",
+            () => return None,
+        };
+        Some(problem.into())
+    }
+}
+
+/// The uses of keys. If they are too many, this keeps a random sample of the keys, so each audit
+/// compares other ones.
+pub(super) struct Keys {
+    hashers: [RandomState; 2],
+    seen: HashSet<u128>,
+    capacity: usize,
+    /// A key is in the sample if its hash ends with so many zeros.
+    zeros: u32,
+}
+
+impl Default for Keys {
+    fn default() -> Keys {
+        Keys::with_capacity(MAX_KEYS)
+    }
+}
+
+impl Keys {
+    pub(super) fn with_capacity(capacity: usize) -> Keys {
+        Keys { hashers: Default::default(), seen: HashSet::new(), capacity, zeros: 0 }
+    }
+
+    /// One key in so many is compared.
+    pub(super) fn sample(&self) -> u64 {
+        1 << self.zeros
+    }
+
+    pub(super) fn check(&mut self, event: &Event<'_>) -> Option<String> {
+        let (entry, indexed) = event.entry.zip(event.details.key)?;
+        // The end of a reservation uses its key a second time.
+        let is_end = matches!(event.kind(), EntryKind::Post | EntryKind::Void | EntryKind::Expire);
+        let [high, low] = self.hashers.each_ref().map(|one| one.hash_one((entry.account, entry.key, is_end)));
+        let hash = u128::from(high) << u64::BITS | u128::from(low);
+        let is_repeated =
+            hash.trailing_zeros() >= self.zeros && !self.seen.insert(hash) && !entry.blocks_key();
+        while self.seen.len() > self.capacity {
+            self.zeros += 1;
+            self.seen.retain(|hash| hash.trailing_zeros() >= self.zeros);
+        }
+        let problem = match is_repeated {
+            true => "has taken effect before",
+            false if indexed != index_hash(entry.account, entry.key) => {
+                "does not give the hash under which it is found"
+            }
+            false => return None,
+        };
+        let [account, key] = [entry.account, entry.key].map(String::from_utf8_lossy);
+        Some(format!("the key {key:?} of {account} {problem}"))
+    }
+}

@@ -1,0 +1,273 @@
+//! Walks through the journal of one shard: verifies its hashes (J1), compares all copies with it,
+//! and passes each event to the checks of its content.
+
+use std::collections::BTreeSet;
+
+use indicatif::ProgressBar;
+
+use super::Books;
+use super::balances::Balances;
+use super::proof::Proof;
+use super::report::{Difference, Differences, ShardSummary, Spot};
+use super::sources::{Claim, Source};
+use super::unique::Stamps;
+use crate::bank::{Anchor, Event};
+use crate::journal::{JournalCopy, Part, Stretch, trace};
+use crate::ledger::Stamp;
+use crate::types::ShardId;
+
+/// A disk writes a sector as a whole or not at all.
+const SECTOR_BYTES: u64 = 512;
+
+pub(super) struct Walk {
+    shard: ShardId,
+    copies: Vec<JournalCopy>,
+    /// One for each copy.
+    claims: Vec<Claim>,
+    /// The hashes of earlier audits that the walk has not reached yet.
+    proofs: Vec<Anchor>,
+    parts: std::vec::IntoIter<Part>,
+    /// The events of the present part, and the number of their bytes that are checked.
+    events: Vec<u8>,
+    taken: usize,
+    /// The position of the next event, or `None` behind one that cannot be read.
+    position: Option<u64>,
+    /// The files that differ, by copy and position. `None` stands for all missing ones.
+    named: BTreeSet<(usize, Option<u64>)>,
+    balances: Balances,
+    stamps: Stamps,
+    count: u64,
+}
+
+impl Walk {
+    pub(super) fn new(shard: ShardId, sources: Vec<Source>, proofs: &[Proof]) -> Walk {
+        let (claims, copies) = sources.into_iter().map(|Source { claim, copy }| (claim, copy)).unzip();
+        let own = proofs.iter().filter(|proof| proof.shard == shard && proof.anchor != Anchor::default());
+        let (parts, events, named, balances, stamps) = Default::default();
+        let proofs = own.map(|proof| proof.anchor).collect();
+        Walk {
+            shard,
+            copies,
+            claims,
+            proofs,
+            parts,
+            events,
+            taken: 0,
+            position: Some(0),
+            named,
+            balances,
+            stamps,
+            count: 0,
+        }
+    }
+
+    /// The end of the longest journal that a state vouches for.
+    pub(super) fn head(&self) -> Anchor {
+        let heads = || self.claims.iter().map(|claim| claim.head);
+        heads()
+            .max_by_key(|head| (head.position, heads().filter(|other| other == head).count()))
+            .unwrap_or_default()
+    }
+
+    /// Whether the shard may still get an event with this stamp.
+    pub(super) fn may_get(&self, stamp: Stamp) -> bool {
+        self.claims.iter().all(|claim| claim.settled < stamp.nanos())
+    }
+
+    /// Whether the shard may hold a lock for a
+    /// [request](crate::bank::command::LedgerEntry::identity).
+    pub(super) fn may_hold(&self, request: u128) -> bool {
+        self.claims.iter().any(|claim| claim.hides_votes || claim.votes.contains(&request))
+    }
+
+    /// Whether the event at this position is older than all states of the audit.
+    pub(super) fn precedes_audit(&self, position: u64) -> bool {
+        self.claims.iter().any(|claim| claim.earlier_length.is_none_or(|length| position < length))
+    }
+
+    /// Finds the parts that lead to the head.
+    pub(super) fn begin(&mut self, bar: &ProgressBar) {
+        let head = self.head();
+        self.parts = trace(&mut self.copies, head, |bytes| bar.inc(bytes)).into_iter();
+    }
+
+    /// Checks the next event. Returns the time that the shard has reached, or `None` at the end.
+    pub(super) fn step(&mut self, books: &mut Books, bar: &ProgressBar) -> Option<u64> {
+        self.compare_balances(&mut books.differences);
+        while self.taken == self.events.len() {
+            let part = self.parts.next()?;
+            if self.position != Some(part.start.position) {
+                self.position = None;
+            }
+            let events = self.read(part, &mut books.differences);
+            books.has_gap |= events.len() as u64 != part.bytes();
+            (self.events, self.taken) = (if self.position.is_some() { events } else { Vec::new() }, 0);
+            bar.inc(part.bytes());
+        }
+        let (shard, position) = (self.shard, self.position?);
+        let Some(event) = Event::decode(&self.events[self.taken..]).filter(is_possible) else {
+            books.differences.add(Difference::new(shard, "no bank writes such an event").at(position));
+            (self.position, self.taken, books.has_gap) = (None, self.events.len(), true);
+            return Some(0);
+        };
+        let spot = Spot { shard, position, stamp: event.stamp };
+        let problems = [
+            self.stamps.check(shard, &event),
+            self.balances.apply(shard, &books.topology.placement(), &event),
+            books.keys.check(&event),
+            if books.has_gap { None } else { books.matching.add(spot, &event) },
+        ];
+        problems.into_iter().flatten().for_each(|problem| books.differences.add(spot.differs(problem)));
+        self.position = Some(position + event.bytes.len() as u64);
+        self.taken += event.bytes.len();
+        self.count += 1;
+        Some(event.shard_time)
+    }
+
+    /// Compares the computed balances with those of the states that end here.
+    fn compare_balances(&mut self, differences: &mut Differences) {
+        for (claim, copy) in self.claims.iter_mut().zip(&self.copies) {
+            if Some(claim.head.position) == self.position {
+                for problem in self.balances.compare(&std::mem::take(&mut claim.balances)) {
+                    differences.add(Difference::new(self.shard, problem).of(&copy.name));
+                }
+            }
+        }
+    }
+
+    /// Reads a part from all copies. If none leads to its hash, this returns the events that can be
+    /// read all the same, because their content may show where they were changed.
+    fn read(&mut self, part: Part, differences: &mut Differences) -> Vec<u8> {
+        let (shard, mut stretch) = (self.shard, Stretch::new(&mut self.copies, part));
+        let verified = stretch.verified();
+        let is_intact = verified.is_some();
+        let events = verified.unwrap_or_else(|| stretch.assemble(0));
+        let is_inside = |anchor: &Anchor| anchor.position <= part.end.position;
+        let is_reached = |anchor: Anchor| anchor == part.start.follow(&events, anchor.position);
+        for (index, claim) in self.claims.iter().enumerate() {
+            let (copy, stored) = stretch.stored(index);
+            if copy.failure.is_some() {
+                continue;
+            }
+            let mut is_new = |file: Option<u64>| self.named.insert((index, file));
+            let found = match is_intact {
+                true => compare(shard, (copy, stored, claim.head), part, &events, &mut is_new),
+                false => vec![lost(shard, copy, part, &events)],
+            };
+            found.into_iter().for_each(|difference| differences.add(difference.of(&copy.name)));
+            let head = claim.head;
+            if is_intact && head.position > part.start.position && is_inside(&head) && !is_reached(head) {
+                let problem =
+                    format!("its state has another hash for byte {} than the other servers", head.position);
+                differences.add(Difference::new(shard, problem).of(&copy.name));
+            }
+        }
+        for proof in self.proofs.extract_if(.., |proof| is_inside(proof)).filter(|proof| !is_reached(*proof))
+        {
+            let problem = format!(
+                "the first {} bytes of the journal have another hash than at the earlier audit",
+                proof.position
+            );
+            differences.add(Difference::new(shard, problem));
+        }
+        events
+    }
+
+    /// Reports what has become of each copy, and gives the differences of this shard their files.
+    pub(super) fn finish(self, differences: &mut Differences) -> ShardSummary {
+        let (shard, head) = (self.shard, self.head());
+        if self.copies.is_empty() {
+            differences.add(Difference::new(shard, "not audited: no copy of its journal can be read"));
+        }
+        for proof in self.proofs.iter().filter(|_| !self.copies.is_empty()) {
+            let (now, before) = (head.position, proof.position);
+            let problem = format!("the journal has {now} bytes, but had {before} at the earlier audit");
+            differences.add(Difference::new(shard, problem));
+        }
+        for copy in &self.copies {
+            if let Some(failure) = &copy.failure {
+                differences
+                    .add(Difference::new(shard, format!("not audited to its end: {failure}")).of(&copy.name));
+            }
+            for name in &copy.inventory.rejected {
+                let problem = "the server has set this file aside, because its events do not lead to the hash of the \
+                    journal; find out who changed it, and then remove it";
+                differences.add(Difference::new(shard, problem).of(&copy.name).in_file(name.clone()));
+            }
+        }
+        differences.locate(shard, &self.copies);
+        let copies = self.copies.into_iter().map(|copy| copy.name).collect();
+        ShardSummary {
+            proof: Proof { shard, anchor: head },
+            events: self.count,
+            accounts: self.balances.opened(),
+            copies,
+        }
+    }
+}
+
+fn is_possible(event: &Event<'_>) -> bool {
+    event.entry.is_none_or(|entry| entry.is_valid())
+}
+
+/// The difference of one copy in a part that no copy has intact.
+fn lost(shard: ShardId, copy: &JournalCopy, part: Part, events: &[u8]) -> Difference {
+    let (first, end) = (part.start.position, part.end.position);
+    if events.len() as u64 == part.bytes() {
+        let problem = format!("the events from here to byte {end} do not lead to their hash, in any copy");
+        return Difference::new(shard, problem).at(first);
+    }
+    let position = first + events.len() as u64;
+    let problem = match copy.file_at(position) {
+        Some(_) => "no copy has this event intact; mend the journal from a backup".into(),
+        None => format!("no copy has the bytes {position} to {end} intact; mend the journal from a backup"),
+    };
+    Difference::new(shard, problem).at(position)
+}
+
+/// Compares the files of a copy, whose state ends at `head`, with the verified events of a part.
+/// `is_new` says whether a file has not been named yet.
+fn compare(
+    shard: ShardId,
+    (copy, stored, head): (&JournalCopy, &[u8], Anchor),
+    part: Part,
+    events: &[u8],
+    is_new: &mut impl FnMut(Option<u64>) -> bool,
+) -> Vec<Difference> {
+    let (mut found, mut next) = (Vec::new(), 0);
+    for event in Event::all(if stored == events { &[] } else { events }) {
+        let (position, own) = (part.start.position + next as u64, &stored[next..][..event.bytes.len()]);
+        next += own.len();
+        let Some(first) = own.iter().zip(event.bytes).position(|(own, right)| own != right) else { continue };
+        let file = copy.file_at(position);
+        // The log has this event, so a file may lack it, or end in a write that was interrupted.
+        let is_due = position < head.position && copy.tail_within(&(position..position + 1)).is_empty();
+        let in_sector = |offset: u64| (SECTOR_BYTES - offset % SECTOR_BYTES) as usize;
+        let is_unwritten = file.is_none_or(|file| {
+            own[first..]
+                .iter()
+                .take(in_sector(file.offset_of(position) + first as u64))
+                .all(|byte| *byte == 0)
+        });
+        if (is_due || !is_unwritten) && is_new(file.map(|file| file.position)) {
+            let problem = match (file, Event::frame(own)) {
+                (None, _) => format!("no file has the event at byte {position} of the journal"),
+                (_, None) => "this event is damaged".into(),
+                (_, Some(_)) => "this event was changed, and its checksum was made to fit".into(),
+            };
+            found.push(Spot { shard, position, stamp: event.stamp }.differs(problem));
+        }
+    }
+    // Every true place in a header is the end of a part.
+    let positions = part.start.position + 1..part.end.position + 1;
+    for file in copy.files_near(&positions) {
+        let is_wrong = |anchor: Anchor| positions.contains(&anchor.position) && anchor != part.end;
+        let is_unreadable = file.start.is_none() && file.bytes > 0;
+        if (is_unreadable || file.start.into_iter().chain(file.end).any(is_wrong))
+            && is_new(Some(file.position))
+        {
+            found.push(Difference::new(shard, "its header is damaged or was changed").in_file(file.name()));
+        }
+    }
+    found
+}

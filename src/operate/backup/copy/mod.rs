@@ -1,0 +1,442 @@
+//! Reads a consistent state of a whole bank from the disks of its servers, whether they run or not.
+//!
+//! Every prefix of a shard's log is a state that the shard was in. Prefixes of several shards form
+//! a state of the bank only if none of them contains an effect whose cause is missing elsewhere: a
+//! credit without its debit is money from nowhere. The disks of running servers are read one after
+//! the other, so the logs that are read last may be too long. They are shortened until no
+//! contradiction is left. This finds a consistent cut as in Chandy and Lamport's snapshots, but
+//! afterwards instead of by messages. In-doubt transactions are part of the state, and the servers
+//! that start from it finish them (T4).
+//!
+//! The copy contains everything that clients were told before the reading began, because a majority
+//! of the shard's disks holds each decided slot (see `cluster`). Everything that is cut off was
+//! decided after the reading began. That fails if damage destroyed a slot on too many disks, or if
+//! the disks of a shard are from the past. So a reading that cuts something off is repeated: it
+//! must then keep all that the reading before it found, or the copy is incomplete and says so.
+//!
+//! Snapshots cannot be shortened. So the newest snapshot of each shard is determined first, and
+//! newer ones are not used: the state in an accepted snapshot precedes the reading of every log.
+
+mod cluster;
+pub(crate) mod remains;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use self::cluster::{Cluster, Directory, enough};
+use crate::bank::command::{self, Command};
+use crate::bank::{Anchor, Bank, Effects, Status, validate};
+use crate::config::Topology;
+use crate::exit::CommandError;
+use crate::operate::backup::currencies;
+use crate::shard::Piece;
+use crate::shard::witness::Memory;
+use crate::types::{Session, ShardId, Slot, TxnId, Value};
+use crate::wal::{Disk, Identity, newest_snapshot, read_identity};
+
+/// How often to start again if the servers advance too fast.
+const ATTEMPTS: usize = 10;
+
+/// The disk of one server, which can be opened repeatedly. Writes to an opened disk are discarded.
+pub struct Source<F> {
+    /// The name of the disk in messages.
+    pub name: String,
+    pub open: F,
+}
+
+/// The state of all shards in order, and the identity of their bank.
+#[derive(Debug)]
+pub struct Backup {
+    pub cluster_id: u128,
+    pub topology: Topology,
+    pub banks: Vec<Bank>,
+    /// The events that each shard's log adds between its snapshot and that state.
+    pub events: Vec<Vec<Piece>>,
+    /// The last slot of each state that a disk knows as decided, and the end of the journal there.
+    pub decided: Vec<(Slot, Anchor)>,
+    /// Names the slots that the state lacks although clients may have been told of them. The copy
+    /// is complete only if this is empty.
+    pub left_out: Vec<String>,
+    /// The faults of single disks.
+    pub faults: Vec<String>,
+}
+
+/// Reads a consistent state of the whole bank.
+///
+/// # Errors
+///
+/// The directories belong to different banks or contradict each other, a majority of a shard's
+/// servers is missing or unreadable, or the servers advance faster than they can be read.
+pub fn read<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Backup, CommandError> {
+    let Sorted { identity: Identity { cluster_id, topology, .. }, shards, nameless } = sort(sources)?;
+    for shard in topology.roster().shards() {
+        enough(&topology, shard, shards.get(&shard).map_or(0, Vec::len), &nameless)?;
+    }
+    // The ends of the logs and the faults in the previous reading.
+    let mut before: Option<(Vec<Slot>, Vec<String>)> = None;
+    // Witnesses may be ahead of a log that is read with them, but not of one that is read later.
+    let (mut attempt, mut earlier_marks) = (0, None);
+    loop {
+        attempt += 1;
+        let read = read_logs(topology, &shards);
+        let read = read.and_then(|(logs, faults)| Ok((state_of(&topology, &logs)?, logs, faults)));
+        let (banks, logs, mut faults) = match read {
+            Ok(read) => read,
+            Err(e) if attempt == ATTEMPTS => return Err(e),
+            Err(_) => continue,
+        };
+        let ends: Vec<Slot> = logs.iter().map(ShardLog::last).collect();
+        let marks: &Vec<Slot> =
+            earlier_marks.get_or_insert_with(|| logs.iter().map(|log| log.remembered).collect());
+        let mut left_out = left_out(&logs, &banks, before.as_ref().map_or(&ends, |(ends, _)| ends));
+        left_out.extend(logs.iter().zip(marks).filter_map(|(log, mark)| log.behind(*mark)));
+        let is_final = match &before {
+            None => left_out.is_empty() && faults.is_empty(),
+            Some((earlier, _)) => left_out.is_empty() || *earlier == ends,
+        };
+        if is_final || attempt == ATTEMPTS {
+            // A write that overtakes the reading looks like damage, but only once.
+            faults.retain(|fault| before.as_ref().is_none_or(|(_, earlier)| earlier.contains(fault)));
+            let (events, decided) = logs.iter().zip(&banks).map(|(log, bank)| log.events(bank)).unzip();
+            return Ok(Backup {
+                cluster_id,
+                topology,
+                banks,
+                events,
+                decided,
+                left_out,
+                faults: [nameless, faults].concat(),
+            });
+        }
+        before = Some((ends, faults));
+    }
+}
+
+/// Compares the disks of each cluster, of whichever bank, and describes those that contradict each
+/// other.
+pub(crate) fn contradictions<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Vec<CommandError> {
+    let mut clusters: BTreeMap<_, Vec<Directory<'_, F>>> = BTreeMap::new();
+    for source in sources {
+        if let Ok((identity, _)) = read_identity(&(source.open)()) {
+            let shard = identity.topology.roster().shard_of(identity.server);
+            let dirs = clusters.entry((identity.cluster_id, shard)).or_default();
+            if dirs.first().is_none_or(|(first, _)| first.topology == identity.topology) {
+                dirs.push((identity, source));
+            }
+        }
+    }
+    let several = clusters.iter().filter(|(_, dirs)| dirs.len() > 1);
+    let opened = several.map(|((_, shard), dirs)| Cluster::open(dirs[0].0.topology, *shard, dirs));
+    opened.filter_map(|mut cluster| cluster.compare(Slot(u64::MAX)).err()).collect()
+}
+
+type Shards<'a, F> = BTreeMap<ShardId, Vec<Directory<'a, F>>>;
+
+/// The directories of one bank.
+struct Sorted<'a, F> {
+    /// The identity of any of them.
+    identity: Identity,
+    shards: Shards<'a, F>,
+    /// Why other directories do not say whose they are.
+    nameless: Vec<String>,
+}
+
+/// Groups the directories by shard, and checks that they belong to one bank.
+fn sort<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Sorted<'_, F>, CommandError> {
+    let mut first: Option<(Identity, &str)> = None;
+    let (mut shards, mut nameless) = (Shards::new(), Vec::new());
+    for source in sources {
+        let identity = match read_identity(&(source.open)()) {
+            Ok((identity, _)) => identity,
+            Err(e) => {
+                nameless.push(format!("{}/{}", source.name, e.what()));
+                continue;
+            }
+        };
+        let (known, whose) = *first.get_or_insert((identity, &source.name));
+        if (known.cluster_id, known.topology) != (identity.cluster_id, identity.topology) {
+            let message = format!("{} and {whose} belong to different banks", source.name);
+            return Err(CommandError::failure(message));
+        }
+        let servers = shards.entry(identity.topology.roster().shard_of(identity.server)).or_default();
+        if let Some((_, other)) = servers.iter().find(|(known, _)| known.server == identity.server) {
+            let message = format!("{} and {} are both of {}", source.name, other.name, identity.server);
+            return Err(CommandError::failure(message));
+        }
+        servers.push((identity, source));
+    }
+    let none = || format!("no directory of a server can be read ({})", nameless.join("; "));
+    let (identity, _) = first.ok_or_else(|| CommandError::failure(none()))?;
+    Ok(Sorted { identity, shards, nameless })
+}
+
+/// Reads the log of each shard, and returns the faults of single disks, too.
+fn read_logs<D: Disk, F: Fn() -> D>(
+    topology: Topology,
+    shards: &Shards<'_, F>,
+) -> Result<(Vec<ShardLog>, Vec<String>), CommandError> {
+    // A directory that cannot be listed is named when it is opened.
+    let snapshot = |(_, source): &Directory<'_, F>| newest_snapshot(&(source.open)()).ok();
+    let newest: Vec<Slot> =
+        shards.values().map(|dirs| dirs.iter().filter_map(snapshot).max().unwrap_or_default()).collect();
+    let (mut logs, mut faults, mut memories) = (Vec::new(), Vec::new(), Vec::new());
+    // A remote disk stays as it is opened, so the logs end at nearly the same moment.
+    let open = |dirs: &Vec<Directory<'_, F>>| dirs.iter().map(|(_, source)| (source.open)()).collect();
+    let opened: Vec<Vec<D>> = shards.values().map(open).collect();
+    for (((shard, dirs), newest), disks) in shards.iter().zip(newest).zip(opened) {
+        let mut cluster = Cluster::on_disks(topology, *shard, dirs, disks);
+        logs.push(cluster.read(newest)?);
+        faults.append(&mut cluster.faults);
+        memories.extend(cluster.memories());
+    }
+    logs.iter_mut().for_each(|log| log.remembered = remembered(log.shard, &memories));
+    Ok((logs, faults))
+}
+
+/// The last slot of a shard that a witness remembers as decided (W4).
+fn remembered(shard: ShardId, memories: &[Memory]) -> Slot {
+    memories.iter().map(|memory| memory.shard(shard).decided).max().unwrap_or_default()
+}
+
+/// Checks that no log is from before a restoration of the others.
+fn check_origins<'a>(logs: impl Iterator<Item = &'a ShardLog> + Clone) -> Result<(), CommandError> {
+    for (log, other) in logs.clone().flat_map(|log| logs.clone().map(move |other| (log, other))) {
+        // A restoration tells all shards where the session numbers of each continue.
+        if other.base.sessions().floor(log.shard) < log.base.sessions().floor(log.shard) {
+            return Err(CommandError::failure(format!(
+                "the directories of {} stem from a `bank restore` of which those of {} know nothing; use the \
+                 directories of one bank",
+                log.shard, other.shard
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The latest consistent state that the logs lead to.
+fn state_of(topology: &Topology, logs: &[ShardLog]) -> Result<Vec<Bank>, CommandError> {
+    check_origins(logs.iter())?;
+    let lost: Vec<&str> = logs.iter().filter_map(|log| log.lost.as_deref()).collect();
+    consistent(topology, logs).map_err(|e| match lost.is_empty() {
+        true => e,
+        false => CommandError::failure(format!(
+            "{}; nothing can be salvaged, because snapshots of other shards depend on these slots; restore an \
+             earlier copy",
+            lost.join("; ")
+        )),
+    })
+}
+
+/// Names the slots that `banks` lack although they were in the logs when those ended at `ends`, or
+/// should have been.
+fn left_out(logs: &[ShardLog], banks: &[Bank], ends: &[Slot]) -> Vec<String> {
+    let lost = logs.iter().filter_map(|log| log.lost.clone());
+    let cut = logs.iter().zip(banks).zip(ends).filter_map(|((log, bank), end)| {
+        let (first, last) = (bank.applied().next(), log.last());
+        (first <= last.min(*end)).then(|| {
+            format!(
+                "{}: a copy lacks {}, because the directories of another shard lack their part in these \
+                 transfers: they are damaged, or from an earlier moment",
+                log.shard,
+                slots(first, last)
+            )
+        })
+    });
+    lost.chain(cut).collect()
+}
+
+/// A run of slots in words.
+pub(crate) fn slots(first: Slot, last: Slot) -> String {
+    if first == last { format!("slot {first}") } else { format!("slots {first} to {last}") }
+}
+
+/// The decided values of one shard since its snapshot.
+#[derive(Debug)]
+struct ShardLog {
+    shard: ShardId,
+    base: Bank,
+    /// The values of the slots after the snapshot.
+    values: Vec<Value>,
+    /// The last slot that a disk knows as decided. The values of later ones are votes.
+    known: Slot,
+    /// Why the values end too early, if damage is the cause.
+    lost: Option<String>,
+    /// The last slot that a witness remembers as decided (W4).
+    remembered: Slot,
+}
+
+impl ShardLog {
+    /// A log without values behind its snapshot.
+    fn of(shard: ShardId, base: Bank, known: Slot) -> ShardLog {
+        ShardLog { shard, base, values: Vec::new(), known, lost: None, remembered: Slot::ZERO }
+    }
+
+    /// Says so if the log ends before a decided slot, and damage is not the cause.
+    fn behind(&self, decided: Slot) -> Option<String> {
+        (self.lost.is_none() && self.last() < decided).then(|| {
+            let (shard, lacking) = (self.shard, slots(self.last().next(), decided));
+            format!("{shard}: a copy lacks {lacking}, which other servers remember; its directories are from the past (W4)")
+        })
+    }
+
+    fn last(&self) -> Slot {
+        Slot(self.base.applied().0 + self.values.len() as u64)
+    }
+
+    fn behind_base(&self, upto: Slot) -> impl Iterator<Item = (Slot, &Value)> {
+        let slots = (self.base.applied().0 + 1..=upto.0).map(Slot);
+        slots.zip(&self.values)
+    }
+
+    /// The state after `slot`, and the transactions across shards that committed between the
+    /// snapshot and that slot, each with every other participant.
+    ///
+    /// # Errors
+    ///
+    /// The log needs a later release.
+    fn at(&self, topology: &Topology, slot: Slot) -> Result<State, CommandError> {
+        let mut bank = self.base.clone();
+        let mut across = Vec::new();
+        let mut effects = Effects::default();
+        for (slot, value) in self.behind_base(slot) {
+            bank.apply(slot, value, &mut effects);
+            if let Some(newer_rules) = &effects.newer_rules {
+                return Err(CommandError::failure(newer_rules).about(self.shard));
+            }
+            for committed in effects.committed(slot, value) {
+                if let Ok((from, to)) = validate(topology, &committed.transfer)
+                    && from != to
+                {
+                    let other = if from == self.shard { to } else { from };
+                    across.push((other, slot, committed.id));
+                }
+            }
+            // The transfers that concern this shard do not name all participants of a payroll.
+            // Transactions of named accounts are in this list, too.
+            for (id, participants) in &effects.transactions {
+                let others = participants.iter().filter(|shard| **shard != self.shard);
+                across.extend(others.map(|shard| (*shard, slot, *id)));
+            }
+        }
+        Ok((bank, across))
+    }
+
+    /// The events from the snapshot up to a state that the log leads to (J5). Also returns the last
+    /// slot of that state that is known as decided, and the end of the journal there.
+    fn events(&self, state: &Bank) -> (Vec<Piece>, (Slot, Anchor)) {
+        let (known, mut known_head) = (self.known.min(state.applied()), self.base.ledger().head());
+        let (mut bank, mut effects, mut pieces) = (self.base.clone(), Effects::default(), Vec::new());
+        for (slot, value) in self.behind_base(state.applied()) {
+            let start = bank.ledger().head();
+            if start == state.ledger().head() {
+                break;
+            }
+            bank.apply(slot, value, &mut effects);
+            let (end, bytes) = (bank.ledger().head(), effects.events.bytes());
+            pieces.extend((end != start).then(|| Piece { start, end, bytes: Value::from_slice(bytes) }));
+            known_head = if slot <= known { end } else { known_head };
+        }
+        (pieces, (known, known_head))
+    }
+
+    /// The slot before the first one, up to `upto`, that holds a matching command, if there is one.
+    fn before(&self, upto: Slot, found: impl Fn(&Command<'_>) -> bool) -> Option<Slot> {
+        let holds = |value: &Value| command::blocks(&value.0).flatten().any(|command| found(&command));
+        let mut slots = self.behind_base(upto);
+        slots.find(|(_, value)| holds(value)).map(|(slot, _)| Slot(slot.0 - 1))
+    }
+}
+
+/// Shortens logs until none contains an effect without its cause.
+fn consistent(topology: &Topology, logs: &[ShardLog]) -> Result<Vec<Bank>, CommandError> {
+    let states: Result<Vec<_>, CommandError> = logs.iter().map(|log| log.at(topology, log.last())).collect();
+    let mut states = states?;
+    while let Some((index, upto)) = contradiction(logs, &states) {
+        states[index] = logs[index].at(topology, upto)?;
+    }
+    let banks: Vec<Bank> = states.into_iter().map(|(bank, _)| bank).collect();
+    check_money(topology, &banks)?;
+    currencies::check(topology, &banks).map_err(from_different_moments)?;
+    Ok(banks)
+}
+
+/// Checks B2: the sum of all balances is right once transfers that only one shard has applied are
+/// included.
+fn check_money(topology: &Topology, banks: &[Bank]) -> Result<(), CommandError> {
+    let mut sum: i128 = banks.iter().map(|bank| bank.total() as i128).sum();
+    for (shard, bank) in topology.roster().shards().zip(banks) {
+        let is_here = |account| topology.placement().home_of(account) == Some(shard);
+        for (id, lock) in bank.locks().iter() {
+            let mut others = lock.participants().iter().map(|shard| &banks[shard.index()]);
+            // The other shard's register may belong to another transfer to which a client gave the
+            // same id.
+            let done = |other: &Bank| {
+                other.sessions().status(id) == Some(Status::YesCommitted)
+                    && other.sessions().name(id) == lock.name()
+            };
+            if others.any(done) {
+                for transfer in lock.transfers() {
+                    let amount = i128::from(transfer.amount);
+                    sum -= if is_here(transfer.from) { amount } else { 0 };
+                    sum += if is_here(transfer.to) { amount } else { 0 };
+                }
+            }
+        }
+    }
+    let opened = i128::from(topology.accounts) * i128::from(topology.initial_balance);
+    if sum == opened {
+        return Ok(());
+    }
+    Err(from_different_moments(format!("B2: {sum} units instead of {opened}")))
+}
+
+fn from_different_moments(sign: impl Display) -> CommandError {
+    CommandError::failure(format!(
+        "{sign}: these directories are copies from different moments; copy them again"
+    ))
+}
+
+type State = (Bank, Vec<(ShardId, Slot, TxnId)>);
+
+/// Finds a log that is too long, and the last slot that it may keep.
+fn contradiction(logs: &[ShardLog], states: &[State]) -> Option<(usize, Slot)> {
+    for (index, (bank, across)) in states.iter().enumerate() {
+        // B2, T2: the other half of a committed transfer is missing. If the issuing shard has not
+        // opened a session, it would treat it as expired. It is no contradiction that another shard
+        // knows such a session, because a restored bank drops it.
+        let missing = |other: &ShardId, id: TxnId| {
+            let there = &states[other.index()].0;
+            let unopened = id.session.shard() == *other && !there.sessions().has_opened(id.session);
+            unopened || there.sessions().status(id).is_none()
+        };
+        if let Some((_, slot, _)) = across.iter().find(|(other, _, id)| missing(other, *id)) {
+            return Some((index, Slot(slot.0 - 1)));
+        }
+        // T4: if one shard still holds a transfer in doubt, it would read *finished* in another
+        // shard as a NO.
+        let mut passed: BTreeMap<usize, BTreeMap<Session, u64>> = BTreeMap::new();
+        for (id, lock) in bank.locks().iter() {
+            for other in lock.participants().iter().map(|shard| shard.index()) {
+                let status = states[other].0.sessions().status(id);
+                if other != index && matches!(status, Some(Status::Finished | Status::Expired)) {
+                    let lowest = passed.entry(other).or_default().entry(id.session).or_insert(id.seq);
+                    *lowest = id.seq.min(*lowest);
+                }
+            }
+        }
+        for (other, lowest) in passed {
+            let passes = |command: &Command<'_>| match command {
+                Command::Mark { session, mark } => lowest.get(session).is_some_and(|seq| mark > seq),
+                Command::Expire { session, .. } => lowest.contains_key(session),
+                _ => false,
+            };
+            if let Some(upto) = logs[other].before(states[other].0.applied(), passes) {
+                return Some((other, upto));
+            }
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests;

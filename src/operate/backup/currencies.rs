@@ -1,0 +1,60 @@
+//! Checks that each currency of a copy adds up to zero (L2), and describes its named accounts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::bank::{Bank, Status};
+use crate::config::Topology;
+use crate::ledger::NamedTransfer;
+use crate::print::layout::{count, joined};
+
+/// The most currencies that a report names.
+const MAX_NAMED: usize = 20;
+
+/// A currency whose balances, `world` included, do not add up to zero.
+#[derive(PartialEq, Eq, Debug, thiserror::Error)]
+#[error("L2: the accounts in {currency} add up to {sum} instead of 0")]
+pub(crate) struct Imbalance {
+    currency: String,
+    sum: i128,
+}
+
+/// Adds up all shards in order. A transaction in doubt counts if another shard has committed it.
+pub(crate) fn check(topology: &Topology, banks: &[Bank]) -> Result<(), Imbalance> {
+    let (mut sums, placement) = (BTreeMap::<String, i128>::new(), topology.placement());
+    let mut add = |currency: &str, amount| *sums.entry(currency.into()).or_default() += amount;
+    for (shard, bank) in topology.roster().shards().zip(banks) {
+        bank.ledger().sums().into_iter().for_each(|(currency, sum)| add(currency, sum));
+        for (id, lock) in bank.locks().iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))) {
+            let mut statuses =
+                lock.participants.iter().map(|other| banks[other.index()].sessions().status(id));
+            if !statuses.any(|status| status == Some(Status::YesCommitted)) {
+                continue;
+            }
+            for NamedTransfer { from, to, amount } in lock.entry().to_request().transfers() {
+                // A transfer with `world` stays inside one shard.
+                if let Some((payer, payee)) = from.home(&placement).zip(to.home(&placement)) {
+                    let sign = i128::from(payee == shard) - i128::from(payer == shard);
+                    add(from.currency(), sign * i128::from(amount.0));
+                }
+            }
+        }
+    }
+    sums.into_iter()
+        .find(|(_, sum)| *sum != 0)
+        .map_or(Ok(()), |(currency, sum)| Err(Imbalance { currency, sum }))
+}
+
+/// A line about the named accounts of shards that have passed [`check`], if they have any.
+pub(crate) fn describe(banks: &[Bank]) -> String {
+    let ledgers = || banks.iter().map(Bank::ledger);
+    let currencies: BTreeSet<&str> = ledgers().flat_map(|ledger| ledger.sums().into_keys()).collect();
+    let named = match currencies.len() {
+        0 => return String::new(),
+        1..=MAX_NAMED => joined(currencies),
+        many => format!("{many} currencies"),
+    };
+    let accounts = count(ledgers().map(|ledger| ledger.opened_accounts()).sum(), "named account");
+    let keys = count(ledgers().map(|ledger| ledger.remembered_keys() as u64).sum(), "key");
+    let reservations = count(ledgers().map(|ledger| ledger.open_reservations() as u64).sum(), "reservation");
+    format!("{accounts} in {named}, {keys}, {reservations}; each currency adds up to zero\n")
+}

@@ -1,0 +1,374 @@
+//! Carries the journal of a shard from servers into a backup, and from there into new servers (J5).
+//!
+//! A backup has one file for each fixed range of the journal, whatever files the servers have. So
+//! all backups of a bank have the same files, apart from the last one.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use indicatif::ProgressBar;
+
+use super::manifest::History;
+use super::place::Layers;
+use crate::bank::{Anchor, Event};
+use crate::config::limits::JOURNAL_FILE_BYTES;
+use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::journal::{Files, JournalCopy, Part, Span, Stretch, trace, trace_back};
+use crate::operate::inspect::look_at_server;
+use crate::print::progress;
+use crate::shard::{Piece, Shard};
+use crate::types::{ShardId, Value};
+use crate::wal::{Disk, FileDisk};
+
+/// The directory of a shard's journal in a backup.
+pub(crate) fn journal_dir(backup: &Path, shard: ShardId) -> PathBuf {
+    backup.join(journal_name(shard))
+}
+
+/// Opens the directory of a shard's journal in a backup for reading.
+pub(crate) fn journal_disk(backup: &Path, shard: ShardId) -> Layers {
+    Layers::of(backup, &journal_name(shard))
+}
+
+fn journal_name(shard: ShardId) -> String {
+    format!("shard-{}.journal", shard.0)
+}
+
+/// A journal whose parts all lead to the hash in a state.
+pub(crate) struct Verified {
+    copies: Vec<JournalCopy>,
+    parts: Vec<Part>,
+    head: Anchor,
+}
+
+/// A part of a journal that no copy has intact.
+#[derive(Debug, thiserror::Error)]
+#[error("the bytes {} to {} of the journal are missing, damaged or changed (J1){places}", .part.start.position, .part.end.position)]
+pub(crate) struct Lost {
+    part: Part,
+    /// Names the files that should have them.
+    places: String,
+}
+
+impl Lost {
+    fn new(part: Part, copies: &[JournalCopy]) -> Lost {
+        let place = |copy: &JournalCopy| match (&copy.failure, copy.file_at(part.start.position)) {
+            (Some(failure), _) => Some(format!("; {failure}")),
+            (None, file) => Some(format!("; see {}/{}", copy.name, file?.name())),
+        };
+        Lost { part, places: copies.iter().filter_map(place).collect() }
+    }
+}
+
+/// The last events of a journal, which follow from a log.
+pub(super) fn in_log(events: Vec<Piece>) -> JournalCopy {
+    let mut log = JournalCopy::new("the log".into(), |_| Ok(Vec::new()));
+    log.tail = events;
+    log
+}
+
+pub(super) fn files_in(dir: &Path) -> JournalCopy {
+    JournalCopy::on_disk(dir.display().to_string(), FileDisk::look(dir))
+}
+
+pub(super) fn in_backup(backup: &Path, shard: ShardId) -> JournalCopy {
+    JournalCopy::on_disk(journal_dir(backup, shard).display().to_string(), journal_disk(backup, shard))
+}
+
+fn bar(head: Anchor, what: &'static str) -> ProgressBar {
+    let template = "{msg} {wide_bar} {decimal_bytes}/{decimal_total_bytes}";
+    progress::bar(head.position > JOURNAL_FILE_BYTES, head.position, template).with_message(what)
+}
+
+impl Verified {
+    pub(super) fn new(mut copies: Vec<JournalCopy>, head: Anchor) -> Result<Verified, Lost> {
+        let bar = bar(head, "verifying a journal");
+        let parts = trace(&mut copies, head, |bytes| bar.inc(bytes));
+        bar.finish_and_clear();
+        match parts.iter().find(|part| !part.is_intact) {
+            Some(part) => Err(Lost::new(*part, &copies)),
+            None => Ok(Verified { copies, parts, head }),
+        }
+    }
+
+    /// The journal in the files of one directory.
+    pub(super) fn in_directory(dir: &Path, head: Anchor) -> Result<Verified, Lost> {
+        Verified::new(vec![files_in(dir)], head)
+    }
+
+    pub(super) fn in_backup(backup: &Path, shard: ShardId, head: Anchor) -> Result<Verified, Lost> {
+        Verified::new(vec![in_backup(backup, shard)], head)
+    }
+
+    /// The journal of the servers with these directories, of which there may be `further` copies.
+    /// `logged` are its last events.
+    pub(super) fn of_servers(
+        dirs: &[&Path],
+        further: impl Fn() -> Vec<JournalCopy>,
+        logged: Vec<Piece>,
+        head: Anchor,
+    ) -> Result<Verified, Lost> {
+        let verify = |copy_of: fn(&Path) -> JournalCopy| {
+            let log = in_log(logged.clone());
+            Verified::new(
+                [log].into_iter().chain(dirs.iter().map(|dir| copy_of(dir))).chain(further()).collect(),
+                head,
+            )
+        };
+        // The newest snapshot may have come from a server that has not written its events yet.
+        // They then follow from the log behind an older snapshot.
+        verify(files_in).or_else(|_| {
+            verify(|dir| {
+                let shard = look_at_server(dir).ok();
+                let mut copy = files_in(dir);
+                copy.tail = shard.iter().flat_map(Shard::unwritten_events).cloned().collect();
+                copy
+            })
+        })
+    }
+
+    /// Passes each part with its events to `take`, in order. `what` names the work.
+    pub(crate) fn read(
+        &mut self,
+        what: &'static str,
+        mut take: impl FnMut(Part, &[u8]) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
+        let bar = bar(self.head, what);
+        for part in &self.parts {
+            let events = Stretch::new(&mut self.copies, *part).verified();
+            let events = events.ok_or_else(|| Lost::new(*part, &self.copies));
+            take(*part, &events.or_failure("a file changed while it was read")?)?;
+            bar.inc(part.bytes());
+        }
+        bar.finish_and_clear();
+        Ok(())
+    }
+
+    /// Writes the journal, and the events that follow it, to each of these directories.
+    pub(super) fn write_to(&mut self, dirs: &[PathBuf], following: &[u8]) -> Result<(), CommandError> {
+        let open = |dir: &PathBuf| {
+            let files = FileDisk::open(dir).and_then(|disk| Files::open(disk, JOURNAL_FILE_BYTES));
+            files.or_failure(cannot_be("written", dir))
+        };
+        self.write(&mut dirs.iter().map(open).collect::<Result<Vec<_>, _>>()?, following)
+    }
+
+    pub(super) fn write<D: Disk>(
+        &mut self,
+        targets: &mut [Files<D>],
+        following: &[u8],
+    ) -> Result<(), CommandError> {
+        const FAILED: &str = "the journal cannot be written";
+        let mut write = |start, end, bytes: &[u8]| {
+            let piece = Piece { start, end, bytes: Value::from_slice(bytes) };
+            targets.iter_mut().try_for_each(|files| files.write(&piece)).or_failure(FAILED)
+        };
+        self.read("copying a journal", |part, events| write(part.start, part.end, events))?;
+        write(self.head, self.head.follow(following, u64::MAX), following)?;
+        targets.iter_mut().try_for_each(Files::seal).or_failure(FAILED)
+    }
+
+    /// Adds the journal to a backup, unless it is empty.
+    pub(super) fn store(&mut self, backup: &Path, shard: ShardId) -> Result<(), CommandError> {
+        if self.head.position == 0 {
+            return Ok(());
+        }
+        let dir = journal_dir(backup, shard);
+        self.write_to(std::slice::from_ref(&dir), &[])?;
+        // Nobody may copy this into the directory of a server.
+        let lock = dir.join(FileDisk::LOCK);
+        fs::remove_file(&lock).or_failure(cannot_be("removed", &lock))
+    }
+}
+
+#[derive(Debug)]
+pub(super) enum FetchError {
+    Lost(Box<Lost>),
+    /// The journal does not continue the earlier one.
+    OtherHistory,
+    Unwritable(io::Error),
+}
+
+/// Verifies a journal, and passes each file of its backup to `store`, the last one first. Unlike
+/// [`Verified`], this reads each event only once, from the first copy that has it.
+pub(super) fn fetch(
+    copies: &mut [JournalCopy],
+    head: Anchor,
+    earlier: Option<&History>,
+    file_bytes: u64,
+    mut store: impl FnMut(Span, &[u8]) -> io::Result<()>,
+) -> Result<(), FetchError> {
+    if earlier.is_some_and(|earlier| earlier.journal_bytes > head.position) {
+        return Err(FetchError::OtherHistory);
+    }
+    // The end of the next file, and those of its events that are known.
+    let (bar, mut end, mut later) = (bar(head, "fetching a journal"), head, Vec::new());
+    let mut lost = None;
+    for (part, events) in trace_back(copies, head) {
+        let Some(mut events) = events else {
+            lost = Some(part);
+            break;
+        };
+        let within = part.start.position + 1..=part.end.position;
+        if let Some(earlier) = earlier.filter(|earlier| within.contains(&earlier.journal_bytes))
+            && !earlier.has_journal_up_to(part.start.follow(&events, earlier.journal_bytes))
+        {
+            return Err(FetchError::OtherHistory);
+        }
+        for start in file_starts(part, &events, file_bytes) {
+            let mut bytes = events.split_off((start.position - part.start.position) as usize);
+            bytes.append(&mut later);
+            if start != end {
+                store(Span { start, end, is_damaged: false }, &bytes).map_err(FetchError::Unwritable)?;
+            }
+            end = start;
+        }
+        events.append(&mut later);
+        later = events;
+        bar.inc(part.bytes());
+    }
+    bar.finish_and_clear();
+    lost.map_or(Ok(()), |part| Err(FetchError::Lost(Lost::new(part, copies).into())))
+}
+
+/// The places at which a part shows that a file of a backup begins, the last one first. A file ends
+/// with the first event that reaches a multiple of its size.
+fn file_starts(Part { start, end, .. }: Part, events: &[u8], file_bytes: u64) -> Vec<Anchor> {
+    let last_event = Event::length(&events[events.len() - Event::TRAILER_BYTES..]).unwrap_or(0) as u64;
+    // Nearly all parts are whole files, and need no hashing.
+    let behind = |limit| if end.position - limit < last_event { end } else { start.follow(events, limit) };
+    let multiples = (start.position / file_bytes + 1..=end.position / file_bytes).rev();
+    multiples.map(|n| behind(n * file_bytes)).chain((start.position == 0).then_some(start)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::journal::Inventory;
+    use crate::wal::MemDisk;
+
+    const EVENT_BYTES: u64 = 100;
+    const FILE_BYTES: u64 = 450;
+    const HEADER_BYTES: usize = 128;
+
+    /// The frame of an event, filled with one byte.
+    fn event(filling: u8) -> Vec<u8> {
+        let length = (EVENT_BYTES as u32).to_le_bytes();
+        let covered = [&length[..], &[filling; EVENT_BYTES as usize - 12], &length].concat();
+        [&covered[..], &crc32c::crc32c(&covered).to_le_bytes()].concat()
+    }
+
+    /// The events with these numbers.
+    fn piece(numbers: std::ops::Range<u8>) -> Piece {
+        let [start, end] = [numbers.start, numbers.end]
+            .map(|count| (0..count).fold(Anchor::default(), |at, n| at.after(&event(n))));
+        Piece { start, end, bytes: Value::from_slice(&numbers.flat_map(event).collect::<Vec<_>>()) }
+    }
+
+    /// The disk of a server that has begun a file at each of these events, up to the last.
+    fn disk(restarts: &[u8]) -> MemDisk {
+        let disk = MemDisk::new();
+        let mut files = Files::open(disk.clone(), FILE_BYTES).expect("a disk");
+        for pair in restarts.windows(2) {
+            files.write(&piece(pair[0]..pair[1])).and_then(|()| files.seal()).expect("space");
+        }
+        disk
+    }
+
+    fn name(first_event: u64) -> String {
+        format!("journal-{:016x}", first_event * EVENT_BYTES)
+    }
+
+    /// Overwrites bytes behind the header of the first file.
+    fn overwrite(disk: &MemDisk, position: usize, new: &[u8]) {
+        let mut bytes = disk.contents(&name(0)).expect("a file");
+        bytes[HEADER_BYTES + position..][..new.len()].copy_from_slice(new);
+        disk.overwrite(&name(0), bytes);
+    }
+
+    fn contents(disk: &MemDisk) -> Vec<(Option<Vec<u8>>, String)> {
+        disk.list().expect("names").into_iter().map(|name| (disk.contents(&name), name)).collect()
+    }
+
+    /// A backup of the first twelve events. The log has the last two.
+    fn backup(disks: &[&MemDisk]) -> Result<MemDisk, Lost> {
+        let copy = |disk: &&MemDisk| JournalCopy::on_disk("S".into(), disk.copy());
+        let (mut copies, target): (Vec<_>, _) = (disks.iter().map(copy).collect(), MemDisk::new());
+        copies[0].tail.push(piece(10..12));
+        let mut verified = Verified::new(copies, piece(0..12).end)?;
+        verified.write(&mut [Files::open(target.clone(), FILE_BYTES).expect("a disk")], &[]).expect("space");
+        Ok(target)
+    }
+
+    #[test]
+    fn a_backup_has_the_same_files_whatever_the_servers_have() {
+        let expected = contents(&disk(&[0, 12]));
+        let (one, other, ahead) = (disk(&[0, 3, 7, 10]), disk(&[0, 4, 6]), disk(&[0, 20]));
+        assert_eq!(contents(&backup(&[&ahead]).expect("it has more than enough")), expected);
+        overwrite(&one, 150, b"damage");
+        overwrite(&other, 250, b"damage");
+        assert_eq!(contents(&backup(&[&one, &other]).expect("each event is intact somewhere")), expected);
+    }
+
+    /// Fetches the first twelve events after a backup of this history.
+    fn fetched(disks: &[&MemDisk], earlier: Anchor) -> Result<MemDisk, FetchError> {
+        let copy = |disk: &&MemDisk| JournalCopy::on_disk("S".into(), disk.copy());
+        let (mut copies, target): (Vec<_>, _) = (disks.iter().map(copy).collect(), MemDisk::new());
+        let mut files = Files::open(target.clone(), FILE_BYTES).expect("a disk");
+        let (journal_bytes, journal_hash) = (earlier.position, super::super::manifest::hex(&earlier.hash));
+        let earlier = History { restoration: 0, decided_slot: 0, journal_bytes, journal_hash };
+        fetch(&mut copies, piece(0..12).end, Some(&earlier), FILE_BYTES, |span, bytes| {
+            files.store(span, bytes)
+        })?;
+        Ok(target)
+    }
+
+    #[test]
+    fn a_fetched_journal_has_the_same_files_and_continues_the_earlier_one() {
+        let (expected, earlier) = (contents(&disk(&[0, 12])), piece(0..7).end);
+        for restarts in [&[0, 12][..], &[0, 1, 2, 7, 11, 20]] {
+            let files = fetched(&[&disk(&[0, 7]), &disk(restarts)], earlier).expect("the same history");
+            assert_eq!(contents(&files), expected);
+        }
+        // The earlier backup ends with a vote that was never decided.
+        let overruled = disk(&[0, 7]);
+        let (start, bytes) = (piece(0..7).end, Value::from_slice(&event(77)));
+        let mut files = Files::open(overruled.clone(), FILE_BYTES).expect("a disk");
+        files
+            .write(&Piece { start, end: start.after(&event(77)), bytes })
+            .and_then(|()| files.seal())
+            .expect("space");
+        let server = disk(&[0, 12]);
+        assert_eq!(contents(&fetched(&[&overruled, &server], earlier).expect("the same history")), expected);
+        for other in [earlier.after(&event(77)), piece(0..13).end] {
+            assert!(matches!(fetched(&[&overruled, &server], other), Err(FetchError::OtherHistory)));
+        }
+        assert!(matches!(fetched(&[&disk(&[0, 7])], earlier), Err(FetchError::Lost(_))));
+    }
+
+    #[test]
+    fn a_backup_takes_no_event_that_does_not_lead_to_the_hash() {
+        let (forged, honest) = (disk(&[0, 10]), disk(&[0, 10]));
+        overwrite(&forged, 100, &event(77));
+        assert_eq!(contents(&backup(&[&forged, &honest]).expect("one is honest")), contents(&disk(&[0, 12])));
+        honest.remove(&name(0)).expect("a file");
+        let Err(lost) = backup(&[&forged, &honest]) else { panic!("the copy has a forged event") };
+        let expected = format!(
+            "the bytes 0 to 500 of the journal are missing, damaged or changed (J1); see S/{}",
+            name(0)
+        );
+        assert_eq!(lost.to_string(), expected);
+    }
+
+    #[test]
+    fn a_file_of_a_backup_fills_a_gap_between_the_smaller_files_of_a_server() {
+        let (server, copy) = (disk(&[0, 1, 2, 3, 12]), disk(&[0, 7]));
+        server.remove(&name(2)).expect("a file");
+        server.overwrite(&name(0), copy.contents(&name(0)).expect("a file"));
+        let mut files = Files::open(server.clone(), FILE_BYTES).expect("a disk");
+        files.write(&piece(12..12)).expect("space");
+        assert_eq!(files.lacking(), []);
+        assert_eq!(Inventory::of(&server).expect("a disk").files.len(), 3);
+    }
+}

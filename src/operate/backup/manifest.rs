@@ -1,0 +1,155 @@
+//! `backup.json`, which names and guards the other files of a backup.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::Path;
+use std::time::SystemTime;
+
+use serde::{Deserialize, Serialize};
+
+use super::place::Layers;
+use super::{read_file, unusable};
+use crate::bank::Anchor;
+use crate::config::Topology;
+use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::hash::crc32c;
+use crate::types::ShardId;
+use crate::wal::Disk;
+
+pub(super) const MANIFEST: &str = "backup.json";
+/// The format of new copies that have a journal.
+pub(super) const FORMAT: u32 = 3;
+/// The format of other new copies, which release 0.2.0 reads. Their states may have parts that
+/// earlier releases do not know.
+pub(super) const FORMAT_WITHOUT_JOURNAL: u32 = 2;
+/// The oldest format that this release reads.
+const OLDEST_FORMAT: u32 = 1;
+
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    /// The CRC-32C of the content as compact JSON.
+    crc32c: u32,
+    pub content: Content,
+    /// Release 0.2.0 skips these two. It would find the checksum wrong if the content had them.
+    details_crc32c: Option<u32>,
+    pub details: Option<Details>,
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) struct Content {
+    pub format: u32,
+    /// The id of the original bank.
+    pub cluster_id: String,
+    pub topology: Topology,
+    pub shards: Vec<ShardFile>,
+    /// The gaps in a salvaged copy. Releases that do not know this field find the checksum wrong.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<String>,
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) struct ShardFile {
+    pub shard: u16,
+    pub slot: u64,
+    pub digest: String,
+    pub bytes: u64,
+    pub file: String,
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) struct Details {
+    /// When the backup began, in the form of RFC 3339.
+    pub made_at: String,
+    /// The backup has every transaction of named accounts up to this stamp.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub up_to: Option<String>,
+    /// The CRC-32C of `cluster.toml` and `users.toml`, if the backup has them.
+    pub files: BTreeMap<String, u32>,
+    /// One for each shard.
+    pub histories: Vec<History>,
+}
+
+/// The facts that all later states of a shard share with the one in a backup.
+///
+/// They end with the last slot that a disk knew as decided. The state may include later votes,
+/// which a new leader can replace if no client was told of them.
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) struct History {
+    /// The session number with which the bank's last restoration began, or 0.
+    pub restoration: u64,
+    pub decided_slot: u64,
+    pub journal_bytes: u64,
+    pub journal_hash: String,
+}
+
+impl History {
+    pub(super) fn has_journal_up_to(&self, place: Anchor) -> bool {
+        (self.journal_bytes, &self.journal_hash) == (place.position, &hex(&place.hash))
+    }
+}
+
+pub(super) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn crc(part: &impl Serialize) -> u32 {
+    crc32c::crc32c(&serde_json::to_vec(part).expect("a manifest has only numbers, texts and lists"))
+}
+
+/// Checks that a directory is meant as a copy.
+pub(crate) fn find_manifest(dir: &Path) -> Result<(), CommandError> {
+    let path = dir.join(MANIFEST);
+    // The second attempt gives the system's own words for the failure.
+    let found = Layers::of(dir, "").open(MANIFEST).map(drop).or_else(|_| File::open(&path).map(drop));
+    found.or_usage(cannot_be("read", &path))
+}
+
+impl Manifest {
+    pub(super) fn new(content: Content, details: Details) -> Manifest {
+        Manifest {
+            crc32c: crc(&content),
+            content,
+            details_crc32c: Some(crc(&details)),
+            details: Some(details),
+        }
+    }
+
+    /// Reads and verifies the manifest of the backup in a directory.
+    pub(super) fn read(dir: &Path) -> Result<Manifest, CommandError> {
+        let path = dir.join(MANIFEST);
+        let manifest: Manifest = serde_json::from_slice(&read_file(dir, MANIFEST)?)
+            .map_err(|e| unusable(&path, format_args!("damaged, or no copy of a bank: {e}")))?;
+        let Content { format, topology, shards, .. } = &manifest.content;
+        if !(OLDEST_FORMAT..=FORMAT).contains(format) {
+            return Err(CommandError::failure(format!(
+                "{}: written in format {format}, release {} reads formats {OLDEST_FORMAT} to {FORMAT}; use a release that \
+                 reads format {format}",
+                path.display(),
+                env!("CARGO_PKG_VERSION")
+            )));
+        }
+        let details = manifest.details.as_ref();
+        if (crc(&manifest.content), details.map(crc)) != (manifest.crc32c, manifest.details_crc32c) {
+            return Err(unusable(&path, "damaged: bad checksum"));
+        }
+        topology.validate().map_err(|e| unusable(&path, e))?;
+        if !shards.iter().map(|s| ShardId(s.shard)).eq(topology.roster().shards())
+            || details.is_some_and(|details| details.histories.len() != shards.len())
+        {
+            return Err(unusable(&path, "it does not name every shard once"));
+        }
+        Ok(manifest)
+    }
+
+    /// When the backup began, if its release has recorded that.
+    pub(super) fn made_at(&self) -> Option<SystemTime> {
+        humantime::parse_rfc3339(&self.details.as_ref()?.made_at).ok()
+    }
+
+    /// A line that says how recent the backup is, if its release has recorded that.
+    pub(super) fn describe(&self) -> String {
+        let Some(Details { made_at, up_to, .. }) = &self.details else { return String::new() };
+        let up_to = up_to.as_ref().map(|stamp| format!(", with every transaction up to the stamp {stamp}"));
+        crate::print::escape_hidden(&format!("made at {made_at}{}\n", up_to.unwrap_or_default()))
+    }
+}

@@ -1,0 +1,318 @@
+//! `bank backup` and `bank restore`: write a consistent copy of a bank to files, and create a bank
+//! from a copy.
+//!
+//! ```text
+//! backup.json       the bank's identity; the slot, digest and file of each shard; checksums
+//! shard-1.image     the state of shard 1 (`protocol::bank::image`). Its digest covers every byte.
+//! shard-1.journal/  the files of its journal, if it has one. They lead to the hash in the state.
+//! cluster.toml      the configuration and the users, where they are known
+//! users.toml
+//! ```
+
+pub mod copy;
+pub(crate) mod currencies;
+pub(crate) mod journal;
+mod manifest;
+mod network;
+mod place;
+mod remote;
+pub(crate) mod restore;
+pub(crate) mod settings;
+pub(crate) mod target;
+mod update;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use self::copy::{Backup, Source};
+use self::journal::{Lost, Verified};
+pub(crate) use self::journal::{journal_dir, journal_disk};
+pub(crate) use self::manifest::find_manifest;
+use self::manifest::{
+    Content, Details, FORMAT, FORMAT_WITHOUT_JOURNAL, History, MANIFEST, Manifest, ShardFile, hex,
+};
+pub use self::network::backup_servers;
+use self::place::Layers;
+pub use self::restore::{restore, verify};
+use self::settings::OldSettings;
+use self::target::fill;
+use crate::bank::{Anchor, Bank, ImageError, Incoming};
+use crate::client::config_file;
+use crate::config::{Topology, limits};
+use crate::exit::{CommandError, Exit, ResultExt, cannot_be};
+use crate::hash::crc32c;
+use crate::ledger::Stamp;
+use crate::operate::configuration;
+use crate::operate::inspect::servers;
+use crate::print;
+use crate::security::users::{self, Users};
+use crate::shard::Piece;
+use crate::types::records::Records;
+use crate::types::{ShardId, Slot, SnapshotInfo};
+use crate::wal::{Disk, DiskFile, FileDisk, Overlay, read_identity};
+
+/// `bank backup`: copies a bank to a new directory. `dirs` are the servers' directories, or contain
+/// them. A copy that lacks decided slots is written only with `salvage`, and is still a failure.
+pub fn backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, CommandError> {
+    let dirs: Vec<_> = dirs.iter().map(|dir| servers(dir)).collect::<Result<_, _>>()?;
+    Ok(write_backup(&dirs.concat(), to, salvage).unwrap_or_else(|e| e.report_plain()))
+}
+
+/// Prints what was done. It is a failure if the copy has gaps.
+fn finish(text: &str, left_out: &[String]) -> Exit {
+    print::remark(text.trim_end());
+    if left_out.is_empty() {
+        return Exit::Success;
+    }
+    print::note(left_out.join("\n"));
+    print::note("the copy is incomplete: it may lack transfers that were acknowledged to clients");
+    Exit::Failure
+}
+
+/// Writes a new file that only its owner can read, and syncs it.
+fn create(path: &Path, write: impl FnOnce(&File) -> io::Result<()>) -> Result<(), CommandError> {
+    let written = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)
+        .and_then(|file| write(&file).and_then(|()| file.sync_all()));
+    written.or_failure(cannot_be("written", path))
+}
+
+/// The error for a file of a copy with wrong content.
+fn unusable(path: &Path, what: impl Display) -> CommandError {
+    CommandError::failure(format!("{}: {what}; use another copy", path.display()))
+}
+
+/// The disks in these directories.
+pub(crate) fn sources(dirs: &[PathBuf]) -> Vec<Source<impl Fn() -> Overlay>> {
+    let source = |dir: &PathBuf| {
+        let dir = dir.clone();
+        Source { name: dir.display().to_string(), open: move || Overlay::new(FileDisk::look(&dir)) }
+    };
+    dirs.iter().map(source).collect()
+}
+
+fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, CommandError> {
+    let (made_at, mut backup) = (SystemTime::now(), copy::read(&sources(dirs))?);
+    check_complete(&backup, salvage, "name the directories of all servers")?;
+    let is_own = |path: &PathBuf| {
+        config_file::load(path).is_ok_and(|config| config.context.cluster_id == backup.cluster_id)
+    };
+    let beside = dirs.iter().map(|dir| dir.with_file_name(configuration::DEFAULT)).find(is_own);
+    let settings = beside.map(|path| OldSettings::read(&path)).transpose()?.unwrap_or_default();
+    let text = fill(to, |to| {
+        write_files(to, &mut backup, made_at, &settings, |shard, head, events| {
+            let journal = find_journal(dirs, &[], shard, head, events).map_err(|lost| {
+                CommandError::failure(format!(
+                    "{shard}: in every directory, {lost}\nno copy was made, because it would lack a part of the history; \
+                     name the directories of all servers, or mend the journal with the files of an earlier backup"
+                ))
+            });
+            journal?.store(to, shard)
+        })
+    })?;
+    Ok(finish(&text, &backup.left_out))
+}
+
+/// Warns of the faults of single disks, and refuses a copy with gaps unless it is to be salvaged.
+fn check_complete(backup: &Backup, salvage: bool, remedy: &str) -> Result<(), CommandError> {
+    backup.faults.iter().for_each(|fault| print::note(format_args!("warning: {fault}")));
+    if backup.left_out.is_empty() || salvage {
+        return Ok(());
+    }
+    Err(CommandError::failure(format!(
+        "{}\nno copy was made, because it could lack transfers that were acknowledged to clients; {remedy}, or copy \
+         what is left with --salvage to a new directory",
+        backup.left_out.join("\n")
+    )))
+}
+
+/// Writes the files of a copy, and returns its description. `store_journal` gets the end and the
+/// last events of each journal.
+fn write_files(
+    to: &Path,
+    backup: &mut Backup,
+    made_at: SystemTime,
+    settings: &OldSettings,
+    mut store_journal: impl FnMut(ShardId, Anchor, Vec<Piece>) -> Result<(), CommandError>,
+) -> Result<String, CommandError> {
+    let Backup { cluster_id, topology, banks, events, decided, left_out, .. } = backup;
+    let (mut shards, mut histories, mut files) = (Vec::new(), Vec::new(), BTreeMap::new());
+    for (shard, bank) in topology.roster().shards().zip(&*banks) {
+        store_journal(shard, bank.ledger().head(), std::mem::take(&mut events[shard.index()]))?;
+        let mut image = bank.image(limits::PIECE_BYTES);
+        let SnapshotInfo { slot, digest, bytes, .. } = image.info();
+        let (name, mut pieces) = (format!("shard-{}.image", shard.0), 0..image.info().pieces());
+        create(&to.join(&name), |mut file| pieces.try_for_each(|_| file.write_all(&image.next_piece())))?;
+        shards.push(ShardFile {
+            shard: shard.0,
+            slot: slot.0,
+            digest: format!("{digest:016x}"),
+            bytes,
+            file: name,
+        });
+        let (Slot(decided_slot), Anchor { position, hash }) = decided[shard.index()];
+        let restoration = bank.sessions().floor(shard);
+        histories.push(History {
+            restoration,
+            decided_slot,
+            journal_bytes: position,
+            journal_hash: hex(&hash),
+        });
+    }
+    let users = users_in(banks).or_else(|| settings.users.clone());
+    for (name, text) in [(configuration::DEFAULT, &settings.configuration), (users::FILE, &users)] {
+        let Some(text) = text else { continue };
+        create(&to.join(name), |mut file| file.write_all(text.as_bytes()))?;
+        files.insert(name.into(), crc32c::crc32c(text.as_bytes()));
+    }
+    let has_journal = banks.iter().any(|bank| bank.ledger().head().position > 0);
+    let format = if has_journal { FORMAT } else { FORMAT_WITHOUT_JOURNAL };
+    let settled = banks.iter().map(|bank| bank.ledger().all_settled()).min().filter(|time| *time > 0);
+    let up_to = settled.map(|time| Stamp::last_of(time).to_string());
+    let made_at = humantime::format_rfc3339_seconds(made_at).to_string();
+    let (cluster_id, topology, left_out) = (format!("{cluster_id:032x}"), *topology, left_out.clone());
+    let content = Content { format, cluster_id, topology, shards, left_out };
+    let manifest = Manifest::new(content, Details { made_at, up_to, files, histories });
+    create(&to.join(MANIFEST), |mut file| writeln!(file, "{}", serde_json::to_string_pretty(&manifest)?))?;
+    Ok(describe(&manifest, banks))
+}
+
+/// The text of `users.toml`, if the bank holds its users. Any file may be out of date then (U1).
+fn users_in(banks: &[Bank]) -> Option<String> {
+    let mut records = Records::default();
+    banks.iter().for_each(|bank| _ = records.merge(bank.users().records()));
+    Some(Users::from_records(&records)).filter(Users::live_in_the_bank).map(|users| users.to_text())
+}
+
+/// The lines that describe a copy.
+fn describe(manifest: &Manifest, banks: &[Bank]) -> String {
+    let mut text = String::new();
+    for (ShardFile { shard, slot, digest, bytes, .. }, bank) in manifest.content.shards.iter().zip(banks) {
+        text += &format!(
+            "{}: slot {slot}, digest {digest}, {bytes} bytes, {} units",
+            ShardId(*shard),
+            bank.total()
+        );
+        text += &match bank.ledger().head().position {
+            0 => "\n".into(),
+            journal => format!(", a journal of {journal} bytes\n"),
+        };
+    }
+    text + &currencies::describe(banks) + &manifest.describe()
+}
+
+/// Finds the journal of a shard up to `head` in the servers' directories and in backups. `events`
+/// are the last ones.
+pub(crate) fn find_journal(
+    dirs: &[PathBuf],
+    backups: &[GivenBackup],
+    shard: ShardId,
+    head: Anchor,
+    events: Vec<Piece>,
+) -> Result<Verified, Lost> {
+    let is_own = |dir: &&Path| {
+        read_identity(&FileDisk::look(dir))
+            .is_ok_and(|(own, _)| own.topology.roster().shard_of(own.server) == shard)
+    };
+    let own: Vec<&Path> = dirs.iter().map(PathBuf::as_path).filter(is_own).collect();
+    let in_backups = || backups.iter().map(|backup| journal::in_backup(&backup.dir, shard)).collect();
+    Verified::of_servers(&own, in_backups, events, head)
+}
+
+/// A backup that a recovery may use.
+pub(crate) struct GivenBackup {
+    pub dir: PathBuf,
+    pub cluster_id: String,
+    pub made_at: Option<SystemTime>,
+    pub banks: Vec<Bank>,
+}
+
+impl GivenBackup {
+    pub(crate) fn read(dir: &Path) -> Result<GivenBackup, CommandError> {
+        let Stored { manifest, banks, .. } = read_backup(dir)?;
+        Ok(GivenBackup {
+            dir: dir.into(),
+            made_at: manifest.made_at(),
+            cluster_id: manifest.content.cluster_id,
+            banks,
+        })
+    }
+}
+
+/// Everything in a copy but its journals.
+pub(crate) struct Stored {
+    manifest: Manifest,
+    pub topology: Topology,
+    pub banks: Vec<Bank>,
+    settings: OldSettings,
+}
+
+/// Reads a copy and verifies its checksums and digests (P4).
+pub(crate) fn read_backup(from: &Path) -> Result<Stored, CommandError> {
+    loop {
+        let manifest = Manifest::read(from)?;
+        match read_states(from, &manifest).and_then(|banks| Ok((banks, read_settings(from, &manifest)?))) {
+            Ok((banks, settings)) => {
+                return Ok(Stored { topology: manifest.content.topology, manifest, banks, settings });
+            }
+            // The next backup has replaced this one meanwhile.
+            Err(_) if Manifest::read(from)? != manifest => {}
+            Err(e) => return Err(e),
+        }
+    }
+}
+
+fn read_file(backup: &Path, name: &str) -> Result<Vec<u8>, CommandError> {
+    let read = Layers::of(backup, "").open(name).and_then(|file| {
+        let mut bytes = vec![0; file.len()? as usize];
+        file.read_at(&mut bytes, 0).map(|()| bytes)
+    });
+    // The error names the file.
+    read.map_err(|e| CommandError::failure(format!("{e}; use another copy")))
+}
+
+fn read_settings(from: &Path, manifest: &Manifest) -> Result<OldSettings, CommandError> {
+    let read = |name: &str| {
+        let Some(crc) = manifest.details.as_ref().and_then(|details| details.files.get(name)) else {
+            return Ok(None);
+        };
+        let text = String::from_utf8(read_file(from, name)?).ok();
+        let intact = text.filter(|text| crc32c::crc32c(text.as_bytes()) == *crc);
+        intact.map(Some).ok_or_else(|| unusable(&from.join(name), "damaged or edited: bad checksum"))
+    };
+    Ok(OldSettings {
+        configuration: read(configuration::DEFAULT)?,
+        users: read(users::FILE)?,
+        certificates: None,
+    })
+}
+
+fn read_states(from: &Path, manifest: &Manifest) -> Result<Vec<Bank>, CommandError> {
+    let mut banks = Vec::new();
+    for ShardFile { shard, slot, digest, bytes, file } in &manifest.content.shards {
+        let path = from.join(file);
+        let wrong = |what: String| unusable(&path, what);
+        let digest = u64::from_str_radix(digest, 16).map_err(|e| wrong(format!("digest: {e}")))?;
+        let cut = SnapshotInfo { slot: Slot(*slot), digest, bytes: *bytes, piece_bytes: limits::PIECE_BYTES };
+        let content = read_file(from, file)?;
+        if content.len() as u64 != *bytes {
+            return Err(wrong(format!("{} bytes long instead of {bytes}", content.len())));
+        }
+        let incoming = Incoming::new(cut, &manifest.content.topology, ShardId(*shard));
+        let mut incoming = incoming.map_err(|e| unusable(&path, e))?;
+        content.chunks(limits::PIECE_BYTES as usize).for_each(|piece| _ = incoming.push(piece));
+        banks.push(incoming.finish().map_err(|e| match e {
+            ImageError::NewerRules(newer_rules) => CommandError::failure(newer_rules).about(path.display()),
+            _ => unusable(&path, e),
+        })?);
+    }
+    Ok(banks)
+}

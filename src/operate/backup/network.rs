@@ -1,0 +1,246 @@
+//! `bank backup --config`: copies a running bank over the network, in place of its previous backup.
+
+use std::path::Path;
+use std::rc::Rc;
+use std::time::{Duration, Instant, SystemTime};
+
+use super::copy::{self, Backup, Source};
+use super::journal::{self, FetchError, files_in, journal_dir};
+use super::manifest::{History, Manifest, find_manifest};
+use super::place::Place;
+use super::remote::{RemoteDisk, Server, Spool};
+use super::settings::OldSettings;
+use super::update::Update;
+use super::{check_complete, create, finish, write_files};
+use crate::admin::backup::{BackupAnswer, BackupQuestion};
+use crate::admin::connection::AskError;
+use crate::admin::status::{Role, Status};
+use crate::bank::Anchor;
+use crate::cli::status::ask_all;
+use crate::client::{self, ClusterConfig};
+use crate::config::limits::JOURNAL_FILE_BYTES;
+use crate::exit::{CommandError, Exit, ResultExt, cannot_be};
+use crate::journal::JournalCopy;
+use crate::operate::configuration::{self, advise_start};
+use crate::print;
+use crate::print::layout::bytes;
+use crate::print::progress;
+use crate::security::users;
+use crate::shard::Piece;
+use crate::types::ShardId;
+use crate::wal::Overlay;
+
+/// How long the shards may take to settle up to the present.
+const SETTLING: Duration = Duration::from_secs(5);
+/// How often a journal is fetched if servers fail meanwhile. Each attempt keeps what it has got.
+const JOURNAL_ATTEMPTS: usize = 3;
+
+/// Copies the bank of a configuration into a new or empty directory, or into that of its previous
+/// backup. A copy that lacks decided slots is written only with `salvage`, and is still a failure.
+pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, CommandError> {
+    let (made_at, begun, config) = (SystemTime::now(), Instant::now(), configuration::load(path)?);
+    let mut settings = OldSettings::read(path)?;
+    let statuses = usable_servers(&config, path)?;
+    let context = Rc::new(config.context.clone());
+    let servers: Vec<_> =
+        statuses.iter().map(|status| Rc::new(Server::new(context.clone(), status.server))).collect();
+    settings.users = fetch_users(&servers)?;
+    // Looking first leaves no lock in the backup of another bank.
+    previous(&config, to)?;
+    let fetch = Fetch { servers, place: Place::open(to)?, histories: previous(&config, to)? };
+    if statuses.iter().any(|status| status.ledger.is_some_and(|ledger| ledger.journal.length > 0)) {
+        settle(&config);
+    }
+    let mut backup = fetch.states()?;
+    fetch.check_history(&backup)?;
+    // An incomplete copy never replaces an earlier one.
+    check_complete(&backup, salvage && fetch.histories.is_none(), "start all servers")?;
+    let journal = |shard, head, events: Vec<Piece>| fetch.journal(shard, head, &events);
+    let text = write_files(&fetch.place.partial, &mut backup, made_at, &settings, journal)?;
+    let new_users = fetch.place.partial.join(users::FILE);
+    if to.join(users::FILE).exists() && !new_users.exists() {
+        create(&new_users, |_| Ok(()))?;
+    }
+    fetch.place.commit()?;
+    if backup.left_out.is_empty() {
+        fetch.announce(begun.elapsed());
+    }
+    Ok(finish(&(text + &fetch.describe()), &backup.left_out))
+}
+
+/// The servers that can be read, with the leaders last, because they have the most to do.
+fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<Vec<Status>, CommandError> {
+    let (said, roster) = (ask_all(&config.context), config.context.roster());
+    if said.values().all(|said| matches!(said, Err(AskError::Unreachable(_)))) {
+        let advice = advise_start(&config.context, path);
+        return Err(CommandError::usage(format!("{advice}, or name their directories instead of --config")));
+    }
+    if said.values().all(Result::is_err)
+        && let Some(refusal) =
+            said.values().find_map(|said| said.as_ref().err().filter(|e| matches!(e, AskError::Refused(_))))
+    {
+        return Err(CommandError::usage(refusal));
+    }
+    let (mut usable, mut absent) = (Vec::new(), Vec::new());
+    for (server, said) in said {
+        match said {
+            Ok(status) if !status.is_of_older_release() => usable.push(status),
+            Ok(_) => absent.push((
+                server,
+                format!("{server} runs release 0.2.0, which cannot be copied over the network"),
+            )),
+            Err(e) => absent.push((server, e.to_string())),
+        }
+    }
+    for shard in roster.shards() {
+        let own = absent.iter().filter(|(server, _)| roster.shard_of(*server) == shard);
+        let why: Vec<&str> = own.map(|(_, why)| why.as_str()).collect();
+        if roster.cluster_size() - why.len() < roster.majority() {
+            return Err(CommandError::failure(format!(
+                "{shard}: a backup needs a majority of its servers ({}); start or upgrade them, or name their \
+                 directories instead of --config",
+                why.join("; ")
+            )));
+        }
+    }
+    absent.iter().for_each(|(_, why)| print::note(format_args!("warning: {why}")));
+    usable.sort_by_key(|status| status.role == Role::Leader);
+    Ok(usable)
+}
+
+/// The users of any server. This also finds out whether the user may make backups.
+fn fetch_users(servers: &[Rc<Server>]) -> Result<Option<String>, CommandError> {
+    let mut failure = String::new();
+    for server in servers {
+        match server.ask(BackupQuestion::Users) {
+            Ok(BackupAnswer::Users(text)) => return Ok(text.filter(|text| !text.is_empty())),
+            Ok(_) => failure = format!("{} answered another question", server.id),
+            Err(e) => failure = e.to_string(),
+        }
+    }
+    Err(CommandError::failure(failure))
+}
+
+/// Raises the time of idle shards, so that the backup's stamp follows all that was acknowledged.
+fn settle(config: &ClusterConfig) {
+    let Ok(bank) = client::Bank::connect_to(config) else { return };
+    if let Err(e) = bank.with_timeout(SETTLING).present() {
+        print::note(format_args!("warning: the backup names an earlier stamp than it could: {e}"));
+    }
+}
+
+/// The refusal to replace the backup in a directory.
+fn keep(dir: &Path, why: impl std::fmt::Display) -> CommandError {
+    CommandError::usage(format!("{why}; it stays as it is, so name another directory")).about(dir.display())
+}
+
+/// The histories in the backup that a directory holds, if it holds one.
+fn previous(config: &ClusterConfig, dir: &Path) -> Result<Option<Vec<History>>, CommandError> {
+    if find_manifest(dir).is_err() {
+        return Ok(None);
+    }
+    let Manifest { content, details, .. } = Manifest::read(dir)?;
+    let own = format!("{:032x}", config.context.cluster_id);
+    if (&content.cluster_id, content.topology) != (&own, config.context.topology) {
+        let other = print::escape_hidden(&content.cluster_id);
+        return Err(keep(dir, format_args!("holds a backup of another bank, with the cluster id {other}")));
+    }
+    let details = details.ok_or_else(|| keep(dir, "holds a backup of an earlier release"))?;
+    Ok(Some(details.histories))
+}
+
+/// The servers of a bank, and the place that they are copied to.
+struct Fetch {
+    servers: Vec<Rc<Server>>,
+    place: Place,
+    /// Those of the previous backup.
+    histories: Option<Vec<History>>,
+}
+
+impl Fetch {
+    fn states(&self) -> Result<Backup, CommandError> {
+        let dir = &self.place.partial;
+        let file = tempfile::tempfile_in(dir).or_failure(cannot_be("written", dir))?;
+        let bar = progress::bar(true, u64::MAX, "reading the states and their logs: {decimal_bytes}");
+        let spool = Rc::new(Spool::new(file, bar.clone()));
+        let source = |server: &Rc<Server>| {
+            let (server, spool) = (server.clone(), spool.clone());
+            Source {
+                name: server.id.to_string(),
+                open: move || Overlay::new(RemoteDisk::open(&server, &spool)),
+            }
+        };
+        let backup = copy::read(&self.servers.iter().map(source).collect::<Vec<_>>());
+        bar.finish_and_clear();
+        spool.failure.take().map_or(Ok(()), Err).or_failure(cannot_be("written", dir))?;
+        backup
+    }
+
+    /// Checks that the states follow those of the previous backup. [`Fetch::journal`] compares the
+    /// journals.
+    fn check_history(&self, backup: &Backup) -> Result<(), CommandError> {
+        let shards = backup.topology.roster().shards().zip(&backup.banks);
+        for ((shard, bank), earlier) in shards.zip(self.histories.iter().flatten()) {
+            if bank.sessions().floor(shard) != earlier.restoration {
+                return Err(self.other_history(shard, "one of the two was restored or recovered since"));
+            }
+            if bank.applied().0 < earlier.decided_slot && backup.left_out.is_empty() {
+                let why = format!(
+                    "the backup reaches slot {}, and the bank only {}",
+                    earlier.decided_slot,
+                    bank.applied()
+                );
+                return Err(self.other_history(shard, &why));
+            }
+        }
+        Ok(())
+    }
+
+    fn other_history(&self, shard: ShardId, why: &str) -> CommandError {
+        self.place.discard();
+        keep(&self.place.dir, format_args!("holds a backup of another history of this bank ({shard}: {why})"))
+    }
+
+    /// Prepares the files of a journal that the place lacks. `events` are the last ones.
+    fn journal(&self, shard: ShardId, head: Anchor, events: &[Piece]) -> Result<(), CommandError> {
+        let [old, new] = [&self.place.dir, &self.place.partial].map(|dir| journal_dir(dir, shard));
+        let earlier = self.histories.as_ref().map(|histories| &histories[shard.index()]);
+        let mut attempts = 1..JOURNAL_ATTEMPTS;
+        loop {
+            let mut copies = vec![journal::in_log(events.to_vec()), files_in(&old), files_in(&new)];
+            copies.extend(self.servers.iter().filter(|server| server.shard == shard).map(Server::journal));
+            let mut update = Update::begin(&old, &new).or_failure(cannot_be("written", &new))?;
+            let store = |span, bytes: &[u8]| update.store(span, bytes);
+            let has_failed = |copy: &JournalCopy| copy.failure.is_some();
+            return match journal::fetch(&mut copies, head, earlier, JOURNAL_FILE_BYTES, store) {
+                Ok(()) => update.finish().or_failure(cannot_be("written", &new)),
+                Err(FetchError::Lost(_)) if copies.iter().any(has_failed) && attempts.next().is_some() => {
+                    continue;
+                }
+                Err(FetchError::Lost(lost)) => Err(CommandError::failure(format!(
+                    "{shard}: at every server, {lost}\nno copy was made, because it would lack a part of the history; \
+                     start all servers, or mend the journal with the files of an earlier backup"
+                ))),
+                Err(FetchError::OtherHistory) => Err(self.other_history(shard, "their journals differ")),
+                Err(FetchError::Unwritable(e)) => Err(e).or_failure(cannot_be("written", &new)),
+            };
+        }
+    }
+
+    /// Tells the servers, whose metrics show the time of the last backup.
+    fn announce(&self, age: Duration) {
+        let told = self.servers.iter().filter(|server| server.ask(BackupQuestion::Done { age }).is_ok());
+        if told.count() == 0 {
+            print::note("warning: no server has heard of this backup, so their metrics do not show it");
+        }
+    }
+
+    fn describe(&self) -> String {
+        let logs: u64 = self.servers.iter().map(|server| server.log_bytes.get()).sum();
+        let journals: u64 = self.servers.iter().map(|server| server.journal_bytes.get()).sum();
+        format!(
+            "fetched {}: {logs} bytes of states and logs, {journals} bytes of journals",
+            bytes(logs + journals)
+        )
+    }
+}

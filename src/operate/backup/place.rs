@@ -1,0 +1,164 @@
+//! The directory in which one backup after the other replaces the previous one (J6).
+//!
+//! ```text
+//! .partial/   the files that differ, while they are written. Readers ignore it.
+//! next/       the same directory once it is complete. Its files hide those of the same name.
+//! ```
+//!
+//! So one rename replaces the backup. The files of `next` then move to their places, and whoever
+//! is interrupted at that leaves the rest to the following backup. An empty file in `next` stands
+//! for one that is removed.
+
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use super::manifest::MANIFEST;
+use super::target::{LOST_AND_FOUND, PARTIAL, names, seal, sync};
+use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::wal::{Disk, FileDisk, RealFile};
+
+const NEXT: &str = "next";
+
+/// A directory that this process alone may write.
+pub(super) struct Place {
+    pub dir: PathBuf,
+    /// The directory for new files. Its subdirectories may have files of an interrupted attempt.
+    pub partial: PathBuf,
+    _lock: FileDisk,
+}
+
+impl Place {
+    /// Locks a directory that is new or empty, or has a backup.
+    pub(super) fn open(dir: &Path) -> Result<Place, CommandError> {
+        let is_ours =
+            |name: &PathBuf| [LOST_AND_FOUND, PARTIAL, FileDisk::LOCK].map(Path::new).contains(&&**name);
+        let is_used = || names(dir).map(|names| !names.iter().all(is_ours)).or_usage(cannot_be("read", dir));
+        if dir.exists()
+            && is_used()?
+            && let Err(e) = Layers::of(dir, "").open(MANIFEST)
+        {
+            if e.kind() == io::ErrorKind::PermissionDenied {
+                let remedy = format!(
+                    "if another user made the last backup, give it to this one with `chown -R USER {}`",
+                    dir.display()
+                );
+                return Err(CommandError::usage(format!("{e}; {remedy}")));
+            }
+            if !is_missing(&e) {
+                return Err(CommandError::usage(e));
+            }
+            let what = "holds something else; name a new or empty directory, or that of an earlier backup";
+            return Err(CommandError::usage(what).about(dir.display()));
+        }
+        let private = |dir: &Path| DirBuilder::new().recursive(true).mode(0o700).create(dir);
+        private(dir).or_usage(cannot_be("made", dir))?;
+        let lock = FileDisk::open(dir).map_err(|e| match e.kind() {
+            io::ErrorKind::ResourceBusy => {
+                CommandError::usage("another backup is being written there; wait for its end")
+                    .about(dir.display())
+            }
+            _ => CommandError::usage(e),
+        })?;
+        let place = Place { dir: dir.into(), partial: dir.join(PARTIAL), _lock: lock };
+        let prepare = || {
+            seal(&dir.join(FileDisk::LOCK))?;
+            place.move_next()?;
+            private(&place.partial)?;
+            let paths = names(&place.partial)?.into_iter().map(|name| place.partial.join(name));
+            paths.filter(|path| !path.is_dir()).try_for_each(fs::remove_file)
+        };
+        prepare().or_usage(cannot_be("written", dir))?;
+        Ok(place)
+    }
+
+    /// Replaces the backup by the new files.
+    pub(super) fn commit(&self) -> Result<(), CommandError> {
+        let renamed = seal(&self.partial).and_then(|()| fs::rename(&self.partial, self.dir.join(NEXT)));
+        // The directory itself may be new.
+        let parent = self.dir.join("..");
+        let synced = renamed.and_then(|()| sync(&self.dir)).map(|()| _ = sync(&parent));
+        synced.and_then(|()| self.move_next()).or_failure(cannot_be("written", &self.dir))
+    }
+
+    /// Removes the new files.
+    pub(super) fn discard(&self) {
+        // The error that led here matters more, and the next backup tries again.
+        let _ = fs::remove_dir_all(&self.partial);
+    }
+
+    fn move_next(&self) -> io::Result<()> {
+        let next = self.dir.join(NEXT);
+        if next.exists() { merge(&next, &self.dir) } else { Ok(()) }
+    }
+}
+
+/// Moves the content of a directory into another one, and removes it.
+fn merge(from: &Path, to: &Path) -> io::Result<()> {
+    for name in names(from)? {
+        let (from, to) = (from.join(&name), to.join(&name));
+        if from.is_dir() && to.is_dir() {
+            merge(&from, &to)?;
+        } else if from.is_file() && from.metadata()?.len() == 0 {
+            fs::remove_file(to).or_else(|e| if is_missing(&e) { Ok(()) } else { Err(e) })?;
+            fs::remove_file(from)?;
+        } else {
+            fs::rename(from, to)?;
+        }
+    }
+    sync(to)?;
+    fs::remove_dir(from)
+}
+
+fn is_missing(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::NotFound
+}
+
+/// One directory of a backup for reading, with the files that still wait in `next`.
+pub(crate) struct Layers {
+    next: FileDisk,
+    settled: FileDisk,
+}
+
+impl Layers {
+    pub(super) fn of(backup: &Path, subdirectory: &str) -> Layers {
+        let [next, settled] = [&backup.join(NEXT), backup].map(|dir| FileDisk::look(dir.join(subdirectory)));
+        Layers { next, settled }
+    }
+}
+
+/// `next` is asked first, so a file that moves meanwhile is found.
+impl Disk for Layers {
+    type File = RealFile;
+
+    fn open(&self, name: &str) -> io::Result<RealFile> {
+        self.next.open(name).or_else(|e| if is_missing(&e) { self.settled.open(name) } else { Err(e) })
+    }
+
+    fn list(&self) -> io::Result<Vec<String>> {
+        let mut names = match (self.next.list(), self.settled.list()) {
+            (Err(e), other) | (other, Err(e)) if is_missing(&e) => other?,
+            (next, settled) => [next?, settled?].concat(),
+        };
+        names.sort();
+        names.dedup();
+        Ok(names)
+    }
+
+    fn create(&self, name: &str) -> io::Result<RealFile> {
+        self.settled.create(name)
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.settled.remove(name)
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.settled.rename(from, to)
+    }
+
+    fn sync_dir(&self) -> io::Result<()> {
+        self.settled.sync_dir()
+    }
+}

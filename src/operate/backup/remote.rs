@@ -1,0 +1,278 @@
+//! The disk of a running server, read over the network.
+//!
+//! Each opening sees the log of one moment (`storage::freeze`). Its files are fetched block by
+//! block when they are read, and kept in a temporary file. A block that any opening has fetched
+//! before, also from another server of the cluster, is only compared by its fingerprint.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use indicatif::ProgressBar;
+
+use crate::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupQuestion, fingerprint};
+use crate::admin::command::{AdminCommand, Report};
+use crate::admin::connection::{AdminConnection, AskError};
+use crate::journal::{AuditAnswer, AuditQuestion, JournalCopy};
+use crate::net::connections::Context;
+use crate::types::{NodeId, ShardId};
+use crate::wal::{Disk, DiskFile, FrozenContent, FrozenFile};
+
+/// How long a server may take for one answer.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// A server that takes so long to fail is not asked again. One that fails at once may be
+/// restarting.
+const SLOW_FAILURE: Duration = Duration::from_secs(1);
+/// The first block of a file is its header, which differs from server to server.
+const HEADER_BYTES: u64 = 4096;
+
+/// A server, and the connection to it.
+pub(super) struct Server {
+    pub id: NodeId,
+    pub shard: ShardId,
+    context: Rc<Context>,
+    connection: RefCell<Option<AdminConnection>>,
+    /// Why the server is not asked any more.
+    given_up: RefCell<Option<AskError>>,
+    /// The bytes of logs and snapshots that it has sent, and those of the journal.
+    pub log_bytes: Cell<u64>,
+    pub journal_bytes: Cell<u64>,
+}
+
+fn another_answer() -> io::Error {
+    io::Error::other("the server answered another question")
+}
+
+impl Server {
+    pub(super) fn new(context: Rc<Context>, id: NodeId) -> Server {
+        let (connection, given_up, log_bytes, journal_bytes) = Default::default();
+        Server {
+            id,
+            shard: context.roster().shard_of(id),
+            context,
+            connection,
+            given_up,
+            log_bytes,
+            journal_bytes,
+        }
+    }
+
+    /// A connection that has worked before is replaced once if it breaks.
+    fn command(&self, command: &AdminCommand) -> io::Result<Report> {
+        if let Some(why) = self.given_up.borrow().clone() {
+            return Err(io::Error::other(why));
+        }
+        let (begun, kept) = (Instant::now(), self.connection.take());
+        let is_new = kept.is_none();
+        let connection = kept.map_or_else(|| AdminConnection::open(&self.context, self.id, PATIENCE), Ok);
+        match connection.and_then(|mut connection| Ok((connection.ask(command)?, connection))) {
+            Ok((report, connection)) => {
+                self.connection.replace(Some(connection));
+                if let Report::Failed(why) = report { Err(io::Error::other(why)) } else { Ok(report) }
+            }
+            Err(e) if begun.elapsed() >= SLOW_FAILURE => {
+                self.given_up.replace(Some(e.clone()));
+                Err(io::Error::other(e))
+            }
+            Err(e) if is_new => Err(io::Error::other(e)),
+            Err(_) => self.command(command),
+        }
+    }
+
+    pub(super) fn ask(&self, question: BackupQuestion) -> io::Result<BackupAnswer> {
+        match self.command(&AdminCommand::Backup(question))? {
+            Report::Backup(answer) => Ok(answer),
+            _ => Err(another_answer()),
+        }
+    }
+
+    /// The files of the server's journal as they are now.
+    pub(super) fn journal(self: &Rc<Server>) -> JournalCopy {
+        let server = self.clone();
+        let read = move |extent| match server.command(&AdminCommand::Audit(AuditQuestion::Read(extent)))? {
+            Report::Audit(AuditAnswer::Bytes(bytes)) => {
+                server.journal_bytes.update(|sum| sum + bytes.len() as u64);
+                Ok(bytes.0.to_vec())
+            }
+            _ => Err(another_answer()),
+        };
+        let mut copy = JournalCopy::new(self.id.to_string(), read);
+        while copy.failure.is_none() {
+            let from = copy.inventory.files.last().map_or(0, |file| file.position + 1);
+            match self.ask(BackupQuestion::Journal { from }) {
+                Ok(BackupAnswer::Journal(files)) if files.is_empty() => break,
+                Ok(BackupAnswer::Journal(files)) => copy.inventory.files.extend(files),
+                other => copy.failure = Some(other.err().unwrap_or_else(another_answer)),
+            }
+        }
+        copy
+    }
+}
+
+/// A block in the temporary file.
+#[derive(Clone, Copy)]
+struct Block {
+    at: u64,
+    fingerprint: [u8; 32],
+}
+
+/// The shard, the server unless all of them have the same bytes, the file, and the offset.
+type BlockName = (ShardId, Option<NodeId>, String, u64);
+
+/// The blocks that were fetched. Memory would have to hold each log once for every server.
+pub(super) struct Spool {
+    file: File,
+    length: Cell<u64>,
+    latest: RefCell<BTreeMap<BlockName, Block>>,
+    progress: ProgressBar,
+    /// Why the file cannot be written. To readers, that looks like a fault of a server.
+    pub failure: RefCell<Option<io::Error>>,
+}
+
+impl Spool {
+    pub(super) fn new(file: File, progress: ProgressBar) -> Spool {
+        let (length, latest, failure) = Default::default();
+        Spool { file, length, latest, progress, failure }
+    }
+
+    fn fetch(&self, server: &Server, file: &FrozenFile, range: Range<u64>) -> io::Result<Block> {
+        let (offset, length) = (range.start, (range.end - range.start) as u32);
+        let owner = (!file.is_shared() || offset == 0).then_some(server.id);
+        let name = (server.shard, owner, file.name.clone(), offset);
+        let known = self.latest.borrow().get(&name).copied();
+        let unless = known.map(|block| block.fingerprint);
+        let bytes =
+            match server.ask(BackupQuestion::Read { name: file.name.clone(), offset, length, unless })? {
+                BackupAnswer::Same => return known.ok_or_else(another_answer),
+                BackupAnswer::Bytes(bytes) if bytes.len() == length as usize => bytes.0,
+                _ => return Err(another_answer()),
+            };
+        let block = Block { at: self.length.get(), fingerprint: fingerprint(&bytes) };
+        if let Err(e) = self.file.write_all_at(&bytes, block.at) {
+            return Err(self.failure.borrow_mut().insert(e).kind().into());
+        }
+        self.length.set(block.at + u64::from(length));
+        self.latest.borrow_mut().insert(name, block);
+        server.log_bytes.update(|sum| sum + u64::from(length));
+        self.progress.inc(length.into());
+        Ok(block)
+    }
+}
+
+/// The log of a server at one moment, or the reason why the server does not show it.
+pub(super) struct RemoteDisk(Result<BTreeMap<String, RemoteFile>, String>);
+
+#[derive(Clone)]
+pub(super) struct RemoteFile {
+    server: Rc<Server>,
+    spool: Rc<Spool>,
+    frozen: Rc<FrozenFile>,
+    /// The blocks that were read through this opening, by offset. A failure is not tried again,
+    /// because recovery would repeat it for every sector.
+    blocks: Rc<RefCell<BTreeMap<u64, Result<Block, String>>>>,
+}
+
+impl RemoteDisk {
+    pub(super) fn open(server: &Rc<Server>, spool: &Rc<Spool>) -> RemoteDisk {
+        let file = |frozen: FrozenFile| {
+            let (name, server, spool) = (frozen.name.clone(), server.clone(), spool.clone());
+            (name, RemoteFile { server, spool, frozen: Rc::new(frozen), blocks: Rc::default() })
+        };
+        RemoteDisk(match server.ask(BackupQuestion::Freeze) {
+            Ok(BackupAnswer::Frozen(files)) => Ok(files.into_iter().map(file).collect()),
+            other => Err(other.err().unwrap_or_else(another_answer).to_string()),
+        })
+    }
+
+    fn files(&self) -> io::Result<&BTreeMap<String, RemoteFile>> {
+        self.0.as_ref().map_err(|why| io::Error::other(why.clone()))
+    }
+}
+
+impl Disk for RemoteDisk {
+    type File = RemoteFile;
+
+    fn open(&self, name: &str) -> io::Result<RemoteFile> {
+        self.files()?
+            .get(name)
+            .cloned()
+            .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no such file"))
+    }
+
+    fn list(&self) -> io::Result<Vec<String>> {
+        Ok(self.files()?.keys().cloned().collect())
+    }
+
+    fn create(&self, _name: &str) -> io::Result<RemoteFile> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn remove(&self, _name: &str) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn rename(&self, _from: &str, _to: &str) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn sync_dir(&self) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+}
+
+/// The block that has this offset.
+fn block_around(offset: u64) -> Range<u64> {
+    let Some(behind) = offset.checked_sub(HEADER_BYTES) else { return 0..HEADER_BYTES };
+    let start = offset - behind % u64::from(BLOCK_BYTES);
+    start..start + u64::from(BLOCK_BYTES)
+}
+
+impl RemoteFile {
+    /// Fills a buffer from the first `stored` bytes of the file, as far as they reach.
+    fn read_stored(&self, mut buf: &mut [u8], mut offset: u64, stored: u64) -> io::Result<()> {
+        while !buf.is_empty() && offset < stored {
+            let Range { start, end } = block_around(offset);
+            let end = end.min(stored);
+            let fetch =
+                || self.spool.fetch(&self.server, &self.frozen, start..end).map_err(|e| e.to_string());
+            let block = self.blocks.borrow_mut().entry(start).or_insert_with(fetch).clone();
+            let (part, rest) = buf.split_at_mut(buf.len().min((end - offset) as usize));
+            self.spool.file.read_exact_at(part, block.map_err(io::Error::other)?.at + offset - start)?;
+            (offset, buf) = (offset + part.len() as u64, rest);
+        }
+        Ok(())
+    }
+}
+
+impl DiskFile for RemoteFile {
+    fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        if offset.saturating_add(buf.len() as u64) > self.frozen.length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        buf.fill(0);
+        match &self.frozen.content {
+            FrozenContent::Stored(stored) => self.read_stored(buf, offset, *stored),
+            FrozenContent::Given(bytes) => {
+                buf.iter_mut().zip(bytes.iter().skip(offset as usize)).for_each(|(to, from)| *to = *from);
+                Ok(())
+            }
+        }
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.frozen.length)
+    }
+
+    fn write_at(&mut self, _buf: &[u8], _offset: u64) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn sync_data(&mut self) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+}

@@ -1,0 +1,187 @@
+//! `bank restore` and `bank backup verify`, and the directories of a bank that begins with the
+//! states of another one.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use super::journal::{Verified, journal_dir};
+use super::settings::OldSettings;
+use super::target::fill;
+use super::{Stored, currencies, describe, find_manifest, finish, read_backup, unusable};
+use crate::bank::{self, Bank};
+use crate::config::{Topology, limits};
+use crate::exit::{CommandError, Exit, ResultExt};
+use crate::ledger::Stamp;
+use crate::print::layout::joined;
+use crate::runner::cluster::server_dir;
+use crate::shard::drive::{self, Checked, ServerConfig};
+use crate::shard::witness::Memory;
+use crate::types::{Origin, ShardId, Slot, Time};
+use crate::wal::{Expected, FileDisk, Identity, Wal};
+
+/// `bank restore`: creates directories for all servers of the bank whose copy is in `from`, and
+/// their configuration. `certificates` are those of the copied bank.
+pub fn restore(
+    from: &Path,
+    to: &Path,
+    cluster_id: Option<u128>,
+    certificates: Option<PathBuf>,
+) -> Result<Exit, CommandError> {
+    find_manifest(from)?;
+    let written = write_servers(from, to, cluster_id.unwrap_or_else(rand::random), certificates);
+    Ok(written.unwrap_or_else(|e| e.report_plain()))
+}
+
+/// `bank backup verify`: makes all checks of a restoration, and writes nothing.
+pub fn verify(from: &Path) -> Result<Exit, CommandError> {
+    find_manifest(from)?;
+    let checked = read_backup(from).and_then(|Stored { manifest, topology, mut banks, .. }| {
+        let text = describe(&manifest, &banks);
+        begin_anew(from, &topology, &mut banks)?;
+        Ok(finish(&format!("{text}all files are intact"), &manifest.content.left_out))
+    });
+    Ok(checked.unwrap_or_else(|e| e.report_plain()))
+}
+
+/// Verifies the journals of a copy, and turns its states into those of a new bank. Returns the
+/// journals, and the events that follow them.
+fn begin_anew(
+    from: &Path,
+    topology: &Topology,
+    banks: &mut [Bank],
+) -> Result<(Vec<Verified>, Vec<Vec<u8>>), CommandError> {
+    let verify = |(shard, bank): (ShardId, &Bank)| {
+        let journal = Verified::in_backup(from, shard, bank.ledger().head());
+        journal.map_err(|lost| unusable(&journal_dir(from, shard), lost))
+    };
+    let journals = topology.roster().shards().zip(&*banks).map(verify).collect::<Result<_, _>>()?;
+    let events = bank::begin_anew(banks, seconds_now()).or_failure(from.display())?;
+    currencies::check(topology, banks).map_err(|e| unusable(from, e))?;
+    Ok((journals, events))
+}
+
+fn write_servers(
+    from: &Path,
+    to: &Path,
+    cluster_id: u128,
+    certificates: Option<PathBuf>,
+) -> Result<Exit, CommandError> {
+    let Stored { manifest, topology, mut banks, settings } = read_backup(from)?;
+    let copied: Vec<(Slot, u64)> = banks.iter().map(|bank| (bank.applied(), bank.digest())).collect();
+    let (journals, events) = begin_anew(from, &topology, &mut banks)?;
+    let settings = OldSettings { certificates, ..settings };
+    let directions = NewBank { cluster_id, topology, settings, banks: &banks, journals, events }.write(to)?;
+    let mut text = String::new();
+    for ((shard, bank), (slot, before)) in topology.roster().shards().zip(&banks).zip(copied) {
+        let (now, servers) = (bank.digest(), joined(topology.roster().servers_of(shard)));
+        let digests = format!("digest {before:016x}, with new session numbers {now:016x}");
+        text += &format!("{shard}: slot {slot}, {digests}, equal at {servers}\n");
+    }
+    let (named, made) = (currencies::describe(&banks), manifest.describe());
+    Ok(finish(&format!("{text}{named}{made}{directions}"), &manifest.content.left_out))
+}
+
+/// The time for [`bank::begin_anew`]. It only has to advance between two banks of the same origin.
+pub(crate) fn seconds_now() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+}
+
+/// A bank that has begun anew, and has no directories yet. Each list has one item for each shard.
+pub(crate) struct NewBank<'a> {
+    pub cluster_id: u128,
+    pub topology: Topology,
+    pub settings: OldSettings,
+    pub banks: &'a [Bank],
+    /// The journals of the earlier bank, and the events that follow them.
+    pub journals: Vec<Verified>,
+    pub events: Vec<Vec<u8>>,
+}
+
+impl NewBank<'_> {
+    /// Fills a new or empty directory with those of all servers, and reads them back. Adds the
+    /// configuration, and returns the directions for the operator.
+    pub(crate) fn write(self, destination: &Path) -> Result<String, CommandError> {
+        let NewBank { cluster_id, topology, settings, banks, journals, events } = self;
+        fill(destination, |to| {
+            let directions = settings.write(to, destination, cluster_id, topology)?;
+            let shards = topology.roster().shards().zip(banks);
+            for ((shard, bank), (mut journal, events)) in shards.zip(journals.into_iter().zip(events)) {
+                let servers = || topology.roster().servers_of(shard);
+                for server in servers() {
+                    // W3: if the server was readmitted with a new disk, only that disk's
+                    // incarnation counts.
+                    let known = bank.members().get(&server);
+                    let incarnation = known.map_or_else(rand::random, |known| known.incarnation.0);
+                    let identity =
+                        Identity { cluster_id, topology, server, incarnation, origin: Origin::Founder };
+                    write_server(&server_dir(to, server), identity, bank)?;
+                }
+                journal
+                    .write_to(&servers().map(|server| server_dir(to, server)).collect::<Vec<_>>(), &events)?;
+                for server in servers() {
+                    let expected = Expected { cluster_id: Some(cluster_id), topology, server };
+                    verify_server(&server_dir(to, server), expected, bank)?;
+                }
+            }
+            Ok(format!("{}cluster id {cluster_id:032x}\n{directions}", describe_time(banks)))
+        })
+    }
+}
+
+/// A line with the time at which a new bank begins. Only the operator can tell whether it is right.
+pub(crate) fn describe_time(banks: &[Bank]) -> String {
+    let Some(time) = banks.iter().map(|bank| bank.ledger().time()).max().filter(|time| *time > 0) else {
+        return String::new();
+    };
+    let time = Stamp::last_of(time).to_rfc3339();
+    format!(
+        "new stamps begin at {time}; if that is in the future, check this machine's clock and begin again\n"
+    )
+}
+
+/// Opens a directory as its server will, and compares it with the state that was written.
+fn verify_server(dir: &Path, expected: Expected, bank: &Bank) -> Result<(), CommandError> {
+    let digest = restored_digest(dir, expected)?;
+    let journal = Verified::in_directory(dir, bank.ledger().head());
+    journal.map_err(|lost| format!("{lost}; check the disk")).or_failure(dir.display())?;
+    if digest != bank.digest() {
+        let digests = format!("{digest:016x} instead of {:016x}", bank.digest());
+        return Err(CommandError::failure(format!("{}: digest {digests}; check the disk", dir.display())));
+    }
+    Ok(())
+}
+
+/// The error for a file in a server's directory. `what` begins with its name.
+fn in_directory(dir: &Path, what: impl Display) -> CommandError {
+    CommandError::failure(format!("{}/{what}", dir.display()))
+}
+
+fn write_server(dir: &Path, identity: Identity, bank: &Bank) -> Result<(), CommandError> {
+    let Identity { topology, server, .. } = identity;
+    let disk = FileDisk::open(dir).map_err(CommandError::failure)?;
+    let mut wal = Wal::format(disk, identity, limits::SEGMENT_BYTES).map_err(|e| in_directory(dir, e))?;
+    let image = bank.image(limits::PIECE_BYTES);
+    let cut = image.info();
+    let checked = Checked::new(image, &topology, topology.roster().shard_of(server));
+    wal.begin_snapshot(Box::new(checked), true).map_err(|e| in_directory(dir, e))?;
+    while wal.has_work() {
+        wal.prepare_ahead().map_err(|e| in_directory(dir, e))?;
+    }
+    // W4: the founding tells this directory from those of the copied bank.
+    let founding = Memory::founded(cut.digest).encode();
+    if wal.snapshot() != Some(cut) || !wal.store_memory(None, &founding).map_err(|e| in_directory(dir, e))? {
+        return Err(in_directory(dir, "no space is left for the state; free some and begin again"));
+    }
+    Ok(())
+}
+
+/// Restores a server from its directory, and returns the digest of its state.
+fn restored_digest(dir: &Path, expected: Expected) -> Result<u64, CommandError> {
+    let disk = FileDisk::open(dir).map_err(CommandError::failure)?;
+    let (mut wal, recovered) = Wal::open(disk, expected).map_err(|e| in_directory(dir, e))?;
+    let config = ServerConfig::new(expected.server, expected.topology);
+    let shard =
+        drive::restore(config, Time::default(), 0, &mut wal, recovered).map_err(|e| in_directory(dir, e))?;
+    Ok(shard.bank().digest())
+}

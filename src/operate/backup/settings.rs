@@ -1,0 +1,172 @@
+//! The configuration and the certificates of a bank that begins with the states of another one.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+use toml::Spanned;
+
+use crate::cli::local::{self, InitArgs};
+use crate::client::config_file;
+use crate::config::{Locks, Topology};
+use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::operate::access::create_certificates;
+use crate::operate::configuration::{self, argument};
+use crate::security::certificate::AUTHORITY;
+use crate::security::{OPERATOR, users};
+
+/// The directory of certificates beside the new configuration.
+const CERTIFICATES: &str = "certificates";
+/// The `--base-port` of a bank whose configuration is unknown.
+const BASE_PORT: u16 = 7000;
+
+/// The known parts of the earlier bank's configuration.
+#[derive(Clone, Default)]
+pub(crate) struct OldSettings {
+    /// The text of `cluster.toml`.
+    pub configuration: Option<String>,
+    /// The text of `users.toml`.
+    pub users: Option<String>,
+    /// The directory of its certificates. Without one, a secured bank gets a new authority.
+    pub certificates: Option<PathBuf>,
+}
+
+/// The values that differ in the new configuration, with their places in the text.
+#[derive(Deserialize)]
+struct Changing {
+    cluster_id: Spanned<String>,
+    certificates: Option<Spanned<PathBuf>>,
+}
+
+impl OldSettings {
+    /// Reads a configuration file, and the users beside it if they are there.
+    pub(crate) fn read(path: &Path) -> Result<OldSettings, CommandError> {
+        let (config, dir) = config_file::load_with_certificates(path).map_err(CommandError::usage)?;
+        let configuration = Some(fs::read_to_string(path).or_usage(cannot_be("read", path))?);
+        let certificates = config.context.security().map(|_| dir);
+        let users = certificates.as_ref().and_then(|dir| fs::read_to_string(dir.join(users::FILE)).ok());
+        Ok(OldSettings { configuration, users, certificates })
+    }
+
+    /// Writes all that `bank up` needs beside the servers' directories in `dir`, which will then be
+    /// renamed to `to`. Returns the directions for the operator.
+    pub(super) fn write(
+        &self,
+        dir: &Path,
+        to: &Path,
+        cluster_id: u128,
+        topology: Topology,
+    ) -> Result<String, CommandError> {
+        let (path, shown) = (dir.join(configuration::DEFAULT), to.join(configuration::DEFAULT));
+        let (text, keeps_path) = match &self.configuration {
+            Some(old) => self.rewrite(old, cluster_id).or_failure("the old configuration")?,
+            None => (default_configuration(cluster_id, topology)?, false),
+        };
+        let is_secured =
+            config_file::check(&shown, &text).map_err(CommandError::failure)?.context.security().is_some();
+        fs::write(&path, text).or_failure(cannot_be("written", &path))?;
+        let (file, bank) = (shown.display(), argument(&shown));
+        let mut said = match self.configuration {
+            Some(_) => format!("{file} is the old configuration with this id; all clients need it.\n"),
+            None => format!(
+                "The backup has no configuration, so {file} describes an open bank on this machine.\nTo use \
+                 the old one instead, enter this id there.\n"
+            ),
+        };
+        if is_secured && !keeps_path {
+            self.write_certificates(&dir.join(CERTIFICATES), &path)?;
+            said += &self.describe_certificates(&to.join(CERTIFICATES), &bank);
+        }
+        if is_secured {
+            said += "Users who were removed lately may be back. Once the bank runs, `bank user sync` on the machine that \
+                     removed them settles that.\n";
+        }
+        Ok(format!(
+            "{said}Stop the servers of the old bank, or give the new ones other addresses. On several hosts, start \
+             each server with its new directory,\nthis configuration and its own certificate. On one machine, type:\n  \
+             bank up {bank}\n  bank audit {bank}"
+        ))
+    }
+
+    /// Returns the new text, and whether it still names the old certificates by an absolute path.
+    fn rewrite(&self, old: &str, cluster_id: u128) -> Result<(String, bool), toml::de::Error> {
+        let Changing { cluster_id: id, certificates } = toml::from_str(old)?;
+        let is_kept = |path: &PathBuf| path.is_absolute() && self.certificates.as_ref() == Some(path);
+        let keeps_path = certificates.as_ref().is_some_and(|named| is_kept(named.get_ref()));
+        let mut changes = vec![(id.span(), format!("{cluster_id:032x}"))];
+        changes.extend(certificates.filter(|_| !keeps_path).map(|named| (named.span(), CERTIFICATES.into())));
+        changes.sort_by_key(|(span, _)| std::cmp::Reverse(span.start));
+        let mut text = old.to_string();
+        changes.into_iter().for_each(|(span, value)| text.replace_range(span, &format!("\"{value}\"")));
+        Ok((text, keeps_path))
+    }
+
+    /// The old certificates are copied, because their directory may go with the old bank.
+    fn write_certificates(&self, dir: &Path, config: &Path) -> Result<(), CommandError> {
+        fs::create_dir(dir).or_failure(cannot_be("made", dir))?;
+        if let Some(old) = &self.certificates {
+            if !old.join(AUTHORITY).is_file() {
+                let what = format!("has no {AUTHORITY}; name the directory of the old bank's certificates");
+                return Err(CommandError::usage(what).about(old.display()));
+            }
+            copy_files(old, dir).or_failure(cannot_be("copied", old))?;
+        }
+        // The users beside the old certificates are at least as recent as those of a backup.
+        let path = dir.join(users::FILE);
+        if let Some(users) = self.users.as_ref().filter(|_| !path.exists()) {
+            super::create(&path, |mut file| io::Write::write_all(&mut file, users.as_bytes()))?;
+        }
+        if self.certificates.is_none() {
+            create_certificates(config)?;
+        }
+        Ok(())
+    }
+
+    fn describe_certificates(&self, dir: &Path, bank: &str) -> String {
+        let dir = dir.display();
+        match &self.certificates {
+            Some(old) => {
+                format!("{dir} is a copy of {}, so existing certificates stay valid.\n", old.display())
+            }
+            None => format!(
+                "{dir} has a new authority, and certificates for the servers and the user {OPERATOR}.\nAll \
+                 clients need its {AUTHORITY}. Passwords stay valid. Once the bank runs, other users get new ones with\n  \
+                 bank cert renew --config {bank} NAME\n"
+            ),
+        }
+    }
+}
+
+fn default_configuration(cluster_id: u128, topology: Topology) -> Result<String, CommandError> {
+    let (dir, hosts, locks) = (PathBuf::new(), Vec::new(), Locks::default());
+    let args = InitArgs { dir, topology, hosts, base_port: BASE_PORT, locks, tls: false, config_only: true };
+    local::example(&args, cluster_id)
+}
+
+fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        if entry.path().is_file() {
+            fs::copy(entry.path(), to.join(entry.file_name()))?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_id_and_the_path_of_the_certificates_change() {
+        let text = |path: &str, id: u128| {
+            format!("certificates = {path} # here\n# cluster_id = \"a\"\n  cluster_id=\"{id:032x}\" # ours\n")
+        };
+        let at = |dir: &str| OldSettings { certificates: Some(dir.into()), ..OldSettings::default() };
+        let moved = Ok((text("\"certificates\"", 2), false));
+        assert_eq!(at("../keys").rewrite(&text("'../keys'", 1), 2), moved);
+        assert_eq!(at("/media/keys").rewrite(&text("'/etc/keys'", 1), 2), moved);
+        assert_eq!(at("/etc/keys").rewrite(&text("'/etc/keys'", 1), 2), Ok((text("'/etc/keys'", 2), true)));
+    }
+}

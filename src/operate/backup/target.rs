@@ -1,0 +1,91 @@
+//! The directory that `bank backup` or `bank restore` writes: it appears only when it is complete,
+//! and only its owner can read it.
+
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use super::manifest::MANIFEST;
+use crate::exit::{CommandError, ResultExt, cannot_be};
+
+/// Ends the name of a directory that is being filled.
+pub(super) const PARTIAL: &str = ".partial";
+/// The directory that an empty file system has in its root.
+pub(super) const LOST_AND_FOUND: &str = "lost+found";
+
+/// Fills a new or empty directory.
+///
+/// A new one is filled under another name, and then renamed. An existing one may be the root of a
+/// volume, which nothing can replace, so its content is prepared inside it and then moved up.
+pub(super) fn fill<T>(
+    to: &Path,
+    fill: impl FnOnce(&Path) -> Result<T, CommandError>,
+) -> Result<T, CommandError> {
+    let (exists, partial) = (to.is_dir(), check(to)?);
+    let parent = partial.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let made = fs::create_dir_all(parent).and_then(|()| DirBuilder::new().mode(0o700).create(&partial));
+    made.or_failure(cannot_be("made", &partial))?;
+    let done = fill(&partial).and_then(|done| {
+        seal(&partial).or_failure(cannot_be("synced", &partial))?;
+        let moved = if exists { move_up(&partial, to) } else { fs::rename(&partial, to) };
+        moved.or_failure(cannot_be("renamed", to))?;
+        sync(parent).or_failure(cannot_be("synced", parent))?;
+        Ok(done)
+    });
+    if done.is_err() {
+        // The original error matters more than a failure to clean up.
+        let _ = fs::remove_dir_all(&partial);
+    }
+    done
+}
+
+/// Checks that [`fill`] may use a directory. Returns the one in which it prepares the content.
+pub(crate) fn check(to: &Path) -> Result<PathBuf, CommandError> {
+    let exists = to.is_dir();
+    let partial = if exists {
+        to.join(PARTIAL)
+    } else {
+        // The components have no slash at their end.
+        let mut name = to.components().collect::<PathBuf>().into_os_string();
+        name.push(PARTIAL);
+        name.into()
+    };
+    if partial.exists() {
+        let what = if exists { "remove it and what stands beside it" } else { "remove it first" };
+        let message = format!("left by an attempt that was interrupted; {what}");
+        return Err(CommandError::failure(message).about(partial.display()));
+    }
+    let is_used = || names(to).map(|names| names.iter().any(|name| name != Path::new(LOST_AND_FOUND)));
+    if to.is_file() || exists && is_used().or_failure(cannot_be("read", to))? {
+        return Err(CommandError::failure("already there; name a new or empty directory").about(to.display()));
+    }
+    Ok(partial)
+}
+
+pub(super) fn names(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().into())).collect()
+}
+
+pub(super) fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+/// Makes a file, or a directory with all that is in it, private and durable.
+pub(super) fn seal(path: &Path) -> io::Result<()> {
+    let is_dir = path.is_dir();
+    if is_dir {
+        names(path)?.iter().try_for_each(|name| seal(&path.join(name)))?;
+    }
+    fs::set_permissions(path, Permissions::from_mode(if is_dir { 0o700 } else { 0o600 }))?;
+    sync(path)
+}
+
+/// Moves the content of `partial` to its parent. The manifest comes last, because it makes a copy
+/// usable.
+fn move_up(partial: &Path, to: &Path) -> io::Result<()> {
+    let mut names = names(partial)?;
+    names.sort_by_key(|name| name == Path::new(MANIFEST));
+    names.iter().try_for_each(|name| fs::rename(partial.join(name), to.join(name)))?;
+    fs::remove_dir(partial)
+}

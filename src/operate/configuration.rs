@@ -1,0 +1,86 @@
+//! The configuration that a command uses, and advice for users who have none or whose bank is down.
+
+use std::path::{Path, PathBuf};
+
+use crate::client::config_file::{self, ClusterConfig};
+use crate::exit::CommandError;
+use crate::net::connections::Context;
+use crate::print::layout::joined;
+
+/// The environment variable that names the configuration.
+pub const VARIABLE: &str = "BANK_CONFIG";
+/// The configuration if neither a flag nor the variable names one.
+pub const DEFAULT: &str = "cluster.toml";
+
+/// Addresses that an error shows.
+const SHOWN: usize = 3;
+
+/// The configuration file that a user means by `path`, which may name the bank's directory.
+pub fn locate(path: PathBuf) -> PathBuf {
+    if path.is_dir() { path.join(DEFAULT) } else { path }
+}
+
+/// The shortest argument that names this configuration file, quoted for a shell.
+pub(crate) fn argument(config: &Path) -> String {
+    let dir = config.parent().filter(|dir| config.ends_with(DEFAULT) && !dir.as_os_str().is_empty());
+    quoted(dir.unwrap_or(config))
+}
+
+/// A path as one word of a shell.
+pub fn quoted(path: &Path) -> String {
+    let text = path.display().to_string();
+    shell_word(if text.starts_with('-') { format!("./{text}") } else { text })
+}
+
+/// A text as one would type it in a shell.
+pub(crate) fn shell_word(text: String) -> String {
+    match !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/._-+,:@=%".contains(c)) {
+        true => text,
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
+/// Reads and checks a configuration file. If there is none, the error says how to get one.
+pub fn load(path: &Path) -> Result<ClusterConfig, CommandError> {
+    let config = config_file::load(path).map_err(|what| {
+        let advice = match (path.exists(), path.extension()) {
+            (true, _) => String::new(),
+            (false, None) => format!("; `bank init {}` creates a bank there", quoted(path)),
+            (false, Some(_)) => format!(
+                "; `bank init DIR` creates a bank, and --config or {VARIABLE} names its directory or its \
+                 configuration"
+            ),
+        };
+        CommandError::usage(what + &advice)
+    })?;
+    if let Some(security) = config.context.security() {
+        security.check().map_err(CommandError::usage)?;
+    }
+    Ok(config)
+}
+
+/// Advice for a user whose bank does not answer at all.
+pub(crate) fn advise_start(context: &Context, config: &Path) -> String {
+    let shown = joined(context.addresses.values().take(SHOWN).map(|endpoints| &endpoints.client));
+    let more = if context.addresses.len() > SHOWN { ", …" } else { "" };
+    let command = match config == Path::new(DEFAULT) {
+        true => "bank up".to_string(),
+        false => format!("bank up {}", argument(config)),
+    };
+    format!("no server answers at {shown}{more}; start them with `{command}`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_can_be_pasted_into_a_shell() {
+        let paths =
+            ["my/cluster.toml", "cluster.toml", "my/a.toml", "Bob's bank/cluster.toml", "-x/cluster.toml"];
+        let expected = ["my", "cluster.toml", "my/a.toml", r"'Bob'\''s bank'", "./-x"];
+        assert_eq!(paths.map(|path| argument(Path::new(path))), expected);
+        let typed = ["--cross=0.5", "my dir", ""].map(|word| shell_word(word.into()));
+        assert_eq!(typed, ["--cross=0.5", "'my dir'", "''"]);
+    }
+}

@@ -1,0 +1,284 @@
+//! Cells of CSV files that are safe to open in a spreadsheet, and read back unchanged.
+//!
+//! [`cell`] puts a *mark*, an apostrophe, before a text that a spreadsheet would execute or turn
+//! into another number, and [`Rows`] removes it. A spreadsheet that expects another separator than
+//! the comma ignores the quotes of a cell, so a formula behind a semicolon, tab or line break gets
+//! a mark, too.
+//!
+//! The csv crate does not tell whether a cell had quotes, which decides whether its blanks count.
+
+use std::io::{self, BufRead};
+
+use crate::set_file::cell::is_formula_error;
+
+const MARK: char = '\'';
+/// A formula begins with one of these. East Asian spreadsheets also take the full-width forms.
+const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+/// A spreadsheet may begin a new cell behind these, even within quotes.
+const BREAKS: [char; 4] = [';', '\t', '\r', '\n'];
+/// The separators that files may have.
+pub(crate) const SEPARATORS: [u8; 4] = *b",;\t|";
+/// The digits of a number that spreadsheets keep. They replace further ones with zeros.
+pub(crate) const EXACT_DIGITS: usize = 15;
+/// The size of the longest row, which bounds the memory that a missing quote takes.
+const MAX_ROW_BYTES: usize = 1 << 20;
+
+/// Returns the cell for a user's text, such as a name, a key or a memo. Amounts and times need no
+/// such care, and a negative number would become text.
+pub(crate) fn cell(text: &str) -> String {
+    let is_inexact =
+        is_digits(text) && (text.len() > EXACT_DIGITS || text.len() > 1 && text.starts_with('0'));
+    let needs_mark = is_inexact || is_spreadsheet_value(text) || text.starts_with(is_blank);
+    let mut marked = String::with_capacity(text.len());
+    for (index, part) in text.split_inclusive(BREAKS).enumerate() {
+        if is_formula_or_marked(part) || index == 0 && needs_mark {
+            marked.push(MARK);
+        }
+        marked += part;
+    }
+    let is_special = |byte: u8| SEPARATORS.contains(&byte) || b"\"\r\n".contains(&byte);
+    if text.bytes().any(is_special) || text.ends_with(is_blank) {
+        return format!("\"{}\"", marked.replace('"', "\"\""));
+    }
+    marked
+}
+
+/// Whether a text looks like a spreadsheet's rendering of something else: `1.2E+15`, `17.0`,
+/// `1,234` or `#REF!`.
+pub(crate) fn is_spreadsheet_value(text: &str) -> bool {
+    let groups: Vec<&str> = text.split(['.', ',']).collect();
+    let is_rounded = ["E+", "e+"]
+        .iter()
+        .filter_map(|e| text.split_once(e))
+        .any(|(mantissa, exponent)| is_digits(exponent) && mantissa.splitn(2, ['.', ',']).all(is_digits));
+    let is_formatted = match groups[..] {
+        [whole, "0" | "00"] => is_digits(whole),
+        _ => groups.len() > 1 && are_thousands(&groups),
+    };
+    is_rounded || is_formatted || is_formula_error(text)
+}
+
+/// Whether these are the groups of a number with separators of thousands.
+pub(crate) fn are_thousands(groups: &[&str]) -> bool {
+    let Some((first, others)) = groups.split_first() else { return false };
+    let is_first = is_digits(first) && first.len() <= 3 && !first.starts_with('0');
+    is_first && others.iter().all(|group| group.len() == 3 && is_digits(group))
+}
+
+pub(crate) fn is_digits(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// Files that were joined have a byte-order mark at the start of a row.
+fn is_blank(c: char) -> bool {
+    c.is_whitespace() || c == '\u{feff}'
+}
+
+fn is_formula_or_marked(part: &str) -> bool {
+    let start = part.trim_start_matches(|c: char| is_blank(c) || c.is_control() || c == '"');
+    start.starts_with(FORMULA_STARTS) || start.starts_with(MARK)
+}
+
+/// A cell that was read.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Cell {
+    /// The text without quotes and marks.
+    pub text: String,
+    /// Whether it began with a mark, so that no spreadsheet has taken it for a number.
+    pub is_marked: bool,
+}
+
+impl Cell {
+    /// An apostrophe before a letter is no mark, so `'s-Hertogenbosch` needs none in a typed file.
+    fn unmarked(written: &str) -> Cell {
+        let is_marked =
+            written.strip_prefix(MARK).is_some_and(|rest| rest.starts_with(|c: char| !c.is_alphabetic()));
+        let mut parts = written.split_inclusive(BREAKS);
+        let mut text = parts.next().unwrap_or_default()[usize::from(is_marked)..].to_string();
+        text.extend(
+            parts.map(|part| {
+                part.strip_prefix(MARK).filter(|rest| is_formula_or_marked(rest)).unwrap_or(part)
+            }),
+        );
+        Cell { text, is_marked }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Row {
+    /// The line on which the row begins, counted from 1.
+    pub line: usize,
+    pub cells: Vec<Cell>,
+    /// Whether a line break follows.
+    pub is_ended: bool,
+}
+
+/// Why a row cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RowError {
+    #[error("line {0}: a quote is never closed; close it, and write a quote within quotes twice")]
+    OpenQuote(usize),
+    #[error(
+        "line {0}: a cell goes on behind its closing quote; put it all in quotes, and write a quote within quotes twice"
+    )]
+    BehindQuote(usize),
+    #[error("line {0}: the row does not end within {MAX_ROW_BYTES} bytes; shorten it, or close its quotes")]
+    TooLong(usize),
+    #[error("cannot be read: {0}")]
+    Io(#[from] io::Error),
+}
+
+/// The rows of a text in UTF-8, with any kind of line ends. Blanks around a cell count only within
+/// its quotes.
+pub(crate) struct Rows<R> {
+    input: R,
+    separator: u8,
+    /// The line of the next byte.
+    line: usize,
+    row_line: usize,
+    row_bytes: usize,
+}
+
+impl<R: BufRead> Rows<R> {
+    pub(crate) fn new(input: R, separator: u8) -> Rows<R> {
+        Rows { input, separator, line: 1, row_line: 1, row_bytes: 0 }
+    }
+
+    fn peek(&mut self) -> io::Result<Option<u8>> {
+        Ok(self.input.fill_buf()?.first().copied())
+    }
+
+    fn byte(&mut self) -> Result<Option<u8>, RowError> {
+        let Some(byte) = self.peek()? else { return Ok(None) };
+        self.input.consume(1);
+        if byte == b'\n' || byte == b'\r' && self.peek()? != Some(b'\n') {
+            self.line += 1;
+        }
+        self.row_bytes += 1;
+        if self.row_bytes > MAX_ROW_BYTES { Err(RowError::TooLong(self.row_line)) } else { Ok(Some(byte)) }
+    }
+
+    /// Reads from behind an opening quote to behind the closing one.
+    fn quoted(&mut self) -> Result<Vec<u8>, RowError> {
+        let mut bytes = Vec::new();
+        loop {
+            let byte = self.byte()?.ok_or(RowError::OpenQuote(self.row_line))?;
+            if byte == b'"' {
+                if self.peek()? != Some(b'"') {
+                    return Ok(bytes);
+                }
+                self.byte()?;
+            }
+            bytes.push(byte);
+        }
+    }
+
+    /// Reads a cell, and the byte that ends it.
+    fn cell(&mut self) -> Result<(Cell, Option<u8>), RowError> {
+        let (mut bare, mut quoted, mut may_open) = (Vec::new(), None, true);
+        let end = loop {
+            match self.byte()? {
+                Some(b'"')
+                    if std::mem::take(&mut may_open)
+                        && String::from_utf8_lossy(&bare).chars().all(is_blank) =>
+                {
+                    quoted = Some(self.quoted()?);
+                }
+                Some(b'\r') if self.peek()? == Some(b'\n') => {}
+                Some(byte) if ![self.separator, b'\r', b'\n'].contains(&byte) => bare.push(byte),
+                end => break end,
+            }
+        };
+        match (quoted, String::from_utf8_lossy(&bare).trim_matches(is_blank)) {
+            (None, bare) => Ok((Cell::unmarked(bare), end)),
+            (Some(quoted), "") => Ok((Cell::unmarked(&String::from_utf8_lossy(&quoted)), end)),
+            (Some(_), _) => Err(RowError::BehindQuote(self.row_line)),
+        }
+    }
+
+    /// Returns the next row, or `None` at the end.
+    ///
+    /// # Errors
+    ///
+    /// The row is malformed. The next call continues behind the mistake.
+    pub(crate) fn read(&mut self) -> Result<Option<Row>, RowError> {
+        if self.peek()?.is_none() {
+            return Ok(None);
+        }
+        (self.row_line, self.row_bytes) = (self.line, 0);
+        let mut cells = Vec::new();
+        loop {
+            let (cell, end) = self.cell()?;
+            cells.push(cell);
+            if end != Some(self.separator) {
+                return Ok(Some(Row { line: self.row_line, cells, is_ended: end.is_some() }));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::sample::select;
+
+    use super::*;
+
+    fn read(file: &str) -> Result<Vec<Row>, RowError> {
+        let mut rows = Rows::new(file.as_bytes(), b',');
+        std::iter::from_fn(|| rows.read().transpose()).collect()
+    }
+
+    fn texts(row: &Row) -> Vec<String> {
+        row.cells.iter().map(|cell| cell.text.clone()).collect()
+    }
+
+    fn awkward_text() -> impl Strategy<Value = String> {
+        let awkward = select("=+-@＝'''\"\",;|\t\r\n  \u{a0}\u{feff}\0aE01.#!".chars().collect::<Vec<_>>());
+        prop::collection::vec(prop_oneof![9 => awkward, 1 => any::<char>()], 0..8).prop_map(String::from_iter)
+    }
+
+    proptest! {
+        #[test]
+        fn texts_come_back_unchanged(
+            table in prop::collection::vec(prop::collection::vec(awkward_text(), 1..5), 1..5),
+            end in select(vec!["\n", "\r\n", "\r"]),
+        ) {
+            let line = |row: &Vec<String>| row.iter().map(|text| cell(text)).collect::<Vec<_>>().join(",") + end;
+            let rows = read(&table.iter().map(line).collect::<String>()).expect("well formed");
+            prop_assert_eq!(rows.iter().map(texts).collect::<Vec<_>>(), table);
+        }
+
+        #[test]
+        fn no_separator_lays_a_formula_bare(text in awkward_text()) {
+            let written = cell(&text);
+            for part in written.split([';', '\t', '\r', '\n']) {
+                let start = part.trim_start_matches([' ', '"', '\0']);
+                prop_assert!(!start.starts_with(['=', '+', '-', '@', '＝']), "{written:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_texts_in_danger_get_marks_and_quotes() {
+        for text in ["", "alice/EUR", "rent for May", "1081327", "0", "12e45678", "it's", "17.1"] {
+            assert_eq!(cell(text), text);
+        }
+        for text in ["=1+1", "'a", "007", "1234567890123456", "1E+15", "17.0", "1.500", "#REF!", " a"] {
+            assert_eq!(cell(text), format!("'{text}"));
+        }
+        assert_eq!(["\ta", "a ", "a;=\"b\""].map(cell), ["\"'\ta\"", "\"a \"", "\"a;'=\"\"b\"\"\""]);
+    }
+
+    #[test]
+    fn typed_rows_know_their_lines() {
+        let rows =
+            read("\u{feff}\"a\r\nb\" , 5\" nails \r\n\r's-Gravenhage, \" c\"\n'7").expect("well formed");
+        let found: Vec<_> = rows.iter().map(|row| (row.line, texts(row).join("|"))).collect();
+        let expected = [(1, "a\r\nb|5\" nails"), (3, ""), (4, "'s-Gravenhage| c"), (5, "7")];
+        assert_eq!(found, expected.map(|(line, text)| (line, text.to_string())));
+        assert!(matches!(read("a\n\"b\nc"), Err(RowError::OpenQuote(2))));
+        assert!(matches!(read("a\n\"b\nc,\"d\""), Err(RowError::BehindQuote(2))));
+        assert!(matches!(read(&"a".repeat(MAX_ROW_BYTES + 1)), Err(RowError::TooLong(1))));
+    }
+}

@@ -1,0 +1,66 @@
+//! The rows of an export.
+
+use serde_json::{Value, json};
+
+use super::Subject;
+use crate::ledger::{Account, Entry, ListedAccount, NamedTransfer};
+use crate::operate::csv::cell;
+use crate::print;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Format {
+    /// A row for each transfer that has moved money.
+    Csv,
+    /// A line for each entry. Amounts are strings, because JavaScript rounds large numbers.
+    Json,
+}
+
+impl Format {
+    pub(super) fn header(self, subject: &Subject) -> &'static str {
+        match (self, subject) {
+            (Format::Csv, Subject::Journal(_)) => {
+                "stamp,time,type,account,key,from,to,amount,date,memo,user\n"
+            }
+            (Format::Csv, Subject::Accounts { .. }) => "account,balance,limit,state\n",
+            (Format::Json, _) => "",
+        }
+    }
+
+    /// The rows of an entry, each with its line end.
+    pub(super) fn entry(self, entry: &Entry) -> String {
+        match self {
+            Format::Csv if entry.kind.moves_money() => transfer_rows(entry),
+            Format::Csv => String::new(),
+            Format::Json => json_line(&entry.to_json()),
+        }
+    }
+
+    pub(super) fn account(self, listed: &ListedAccount) -> String {
+        let ListedAccount { account, balance, limit, state } = listed;
+        match self {
+            Format::Csv => format!("{},{balance},{limit},{state}\n", cell(account.as_str())),
+            Format::Json => json_line(&json!({
+                "account": account,
+                "balance": balance.to_string(),
+                "limit": limit.to_string(),
+                "state": state.to_string(),
+            })),
+        }
+    }
+}
+
+fn transfer_rows(entry: &Entry) -> String {
+    let (stamp, time, kind) = (entry.stamp, entry.stamp.to_rfc3339(), entry.kind);
+    let account = entry.account.as_ref().map_or("", Account::as_str);
+    let [account, key, memo, user] = [account, &entry.key, &entry.memo, &entry.user].map(cell);
+    let date = entry.date.map(|date| date.to_string()).unwrap_or_default();
+    let row = |NamedTransfer { from, to, amount }: &NamedTransfer| {
+        let [from, to] = [from, to].map(|account| cell(account.as_str()));
+        format!("{stamp},{time},{kind},{account},{key},{from},{to},{amount},{date},{memo},{user}\n")
+    };
+    entry.transfers.iter().map(row).collect()
+}
+
+fn json_line(value: &Value) -> String {
+    print::escape_hidden(&value.to_string()) + "\n"
+}

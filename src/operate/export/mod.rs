@@ -1,0 +1,89 @@
+//! `bank export`: writes the journal, or all named accounts, to standard output.
+//!
+//! A thread `read`s one page after the other from the bank, and `format`s it. The command's own
+//! thread `write`s these pieces, and so notices Ctrl-C while the bank keeps the reader waiting. At
+//! most three pages are in memory.
+
+mod format;
+mod read;
+mod write;
+
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use crossbeam::channel::bounded;
+
+use crate::cli::client::is_down;
+use crate::client::Bank;
+use crate::exit::{CommandError, Exit, ResultExt};
+use crate::ledger::{Invalid, Moment, Stamp};
+use crate::operate::configuration::{self, advise_start};
+pub use format::Format;
+use read::Reader;
+
+/// The arguments of `bank export`.
+pub struct ExportArgs {
+    pub config: PathBuf,
+    pub subject: Subject,
+    pub format: Format,
+}
+
+/// The data that an export lists.
+#[derive(Clone, Copy)]
+pub enum Subject {
+    Journal(Range),
+    Accounts { at: Option<Stamp> },
+}
+
+/// A part of the journal, with both of its ends.
+#[derive(Clone, Copy)]
+pub struct Range {
+    pub from: Start,
+    pub to: Stamp,
+    /// Whether the export waits for entries beyond the present.
+    pub is_followed: bool,
+}
+
+/// The time at which an export begins.
+#[derive(Clone, Copy)]
+pub struct Start {
+    stamp: Stamp,
+    /// Whether the time was excluded with `(`. The user then has the entries up to it.
+    is_continued: bool,
+}
+
+impl Start {
+    /// The beginning of the journal.
+    pub const FIRST: Start = Start { stamp: Stamp::ZERO, is_continued: false };
+}
+
+impl FromStr for Start {
+    type Err = Invalid;
+
+    fn from_str(text: &str) -> Result<Start, Invalid> {
+        Ok(Start { stamp: text.parse::<Moment>()?.start(), is_continued: text.starts_with('(') })
+    }
+}
+
+/// Writes the export.
+///
+/// # Errors
+///
+/// [`Exit::Usage`] if it cannot begin, [`Exit::Failure`] if it is incomplete, and
+/// [`Exit::Interrupted`] after a signal.
+pub fn export(args: &ExportArgs) -> Result<Exit, CommandError> {
+    let ExportArgs { subject, format, .. } = *args;
+    let range = if let Subject::Journal(range) = subject { Some(range) } else { None };
+    if range.is_some_and(|range| range.from.stamp > range.to) {
+        return Err(CommandError::usage("--from lies behind --to; give the earlier time to --from"));
+    }
+    let config = configuration::load(&args.config)?;
+    if !range.is_some_and(|range| range.is_followed) && is_down(&config.context) {
+        return Err(CommandError::usage(advise_start(&config.context, &args.config)));
+    }
+    let bank = Bank::connect_to(&config).map_err(CommandError::usage)?;
+    let (send, events) = bounded(1);
+    let read = move || Reader::new(bank, format, send).run(subject);
+    std::thread::Builder::new().spawn(read).or_usage("no thread can read from the bank")?;
+    write::write(&events, format.header(&subject))
+}

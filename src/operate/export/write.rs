@@ -1,0 +1,149 @@
+//! Writes the pieces of an export, shows its progress, and says where an incomplete one ends.
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, ErrorKind, Seek, SeekFrom, Write};
+use std::os::fd::{AsFd, AsRawFd};
+use std::time::{Duration, Instant};
+
+use crossbeam::channel::{Receiver, select_biased};
+use indicatif::{HumanCount, ProgressBar};
+
+use super::read::{Event, Piece, Stop};
+use crate::exit::{CommandError, Exit, ResultExt};
+use crate::ledger::Stamp;
+use crate::print;
+use crate::print::progress::bar;
+use crate::signals::interrupt_or_exit;
+
+/// The bar appears after this time. A closed pipe is noticed as often while nothing is written.
+const MOMENT: Duration = Duration::from_millis(500);
+const BAR_STEPS: u64 = 1000;
+
+/// Writes what the reader sends, until the export ends in one way or another.
+pub(super) fn write(events: &Receiver<Event>, header: &str) -> Result<Exit, CommandError> {
+    let interrupt = interrupt_or_exit()?;
+    let mut output = Output::open().or_failure("standard output cannot be written")?;
+    loop {
+        let event = select_biased! {
+            recv(interrupt) -> _ => return Err(output.incomplete(Exit::Interrupted, "interrupted")),
+            recv(events) -> event => event.or_failure("the thread that reads from the bank has failed")?,
+            default(MOMENT) => match output.is_closed() {
+                true => return Ok(Exit::Success),
+                false => continue,
+            },
+        };
+        let written = match event {
+            Event::Begun => output.begin(header),
+            Event::Piece(piece) => output.add(&piece),
+            Event::CaughtUp => {
+                output.bar.finish_and_clear();
+                continue;
+            }
+            Event::Note(note) => {
+                output.bar.suspend(|| print::note(format_args!("note: {note}")));
+                continue;
+            }
+            Event::End(Ok(())) => return Ok(Exit::Success),
+            Event::End(Err(stop @ Stop::Restored { .. })) => return Err(CommandError::failure(stop)),
+            Event::End(Err(stop)) => return Err(output.incomplete(Exit::Failure, stop)),
+        };
+        match written {
+            Ok(()) => {}
+            Err(e) if e.kind() == ErrorKind::BrokenPipe => return Ok(Exit::Success),
+            Err(e) => {
+                let cause = format!("standard output cannot be written: {e}");
+                return Err(output.incomplete(Exit::Failure, cause));
+            }
+        }
+    }
+}
+
+struct Output {
+    /// Standard output without a buffer, so that it is known what has been written.
+    file: File,
+    is_terminal: bool,
+    opened: Instant,
+    bar: ProgressBar,
+    /// The number of entries or accounts that are written, and the stamp of the last entry.
+    count: usize,
+    last: Option<Stamp>,
+}
+
+impl Output {
+    fn open() -> io::Result<Output> {
+        let file = print::buffered().get_ref().as_fd().try_clone_to_owned()?.into();
+        let (is_terminal, opened) = (print::out_is_terminal(), Instant::now());
+        Ok(Output { file, is_terminal, opened, bar: ProgressBar::hidden(), count: 0, last: None })
+    }
+
+    /// The size of the output, if it is a regular file.
+    fn size(&self) -> Option<u64> {
+        self.file.metadata().ok().filter(|found| found.is_file()).map(|found| found.len())
+    }
+
+    /// Writes the header, unless the export continues a file.
+    fn begin(&mut self, header: &str) -> io::Result<()> {
+        if self.size().is_some_and(|size| size > 0) { Ok(()) } else { self.put(header) }
+    }
+
+    fn add(&mut self, piece: &Piece) -> io::Result<()> {
+        self.put(&piece.text)?;
+        (self.count, self.last) = (self.count + piece.count, piece.last);
+        if self.bar.is_hidden() && !self.bar.is_finished() && self.opened.elapsed() > MOMENT {
+            let template = piece.share.map_or("exporting: {msg}", |_| "exporting {wide_bar} {msg}");
+            self.bar = bar(!self.is_terminal, BAR_STEPS, template);
+        }
+        if !self.bar.is_finished() {
+            let count = HumanCount(self.count as u64);
+            self.bar.set_position((piece.share.unwrap_or_default() * BAR_STEPS as f64) as u64);
+            self.bar.set_message(match self.last {
+                Some(last) => format!("{count} entries, up to {}", last.to_rfc3339()),
+                None => format!("{count} accounts"),
+            });
+        }
+        Ok(())
+    }
+
+    /// Writes a text. A file gets all of it or nothing, so it never ends within a transaction.
+    fn put(&mut self, text: &str) -> io::Result<()> {
+        if self.is_terminal {
+            // A colour in a memo must not reach the terminal either.
+            return self.file.write_all(print::escape_hidden(text).replace('\x1b', r"\u001b").as_bytes());
+        }
+        let size = self.size();
+        self.file.write_all(text.as_bytes()).map_err(|error| {
+            let Some(size) = size.filter(|size| self.size() > Some(*size)) else { return error };
+            match self.file.set_len(size).and_then(|()| self.file.seek(SeekFrom::Start(size))) {
+                Ok(_) => error,
+                Err(_) => io::Error::other(format!("{error}; cut the file to its first {size} bytes")),
+            }
+        })
+    }
+
+    /// Whether the reader of a pipe has gone.
+    fn is_closed(&self) -> bool {
+        let mut polled = libc::pollfd { fd: self.file.as_raw_fd(), events: 0, revents: 0 };
+        // SAFETY: the call gets one valid structure, and does not wait.
+        let ready = unsafe { libc::poll(&raw mut polled, 1, 0) };
+        ready > 0 && polled.revents & (libc::POLLERR | libc::POLLHUP) != 0
+    }
+
+    /// The error for an early end, which says how to get the rest.
+    fn incomplete(&self, exit: Exit, cause: impl Display) -> CommandError {
+        let rest = match (self.last, self.count) {
+            (Some(last), _) => {
+                format!("the output is complete up to the stamp {last}; continue with --from '({last}'")
+            }
+            (None, 0) => "nothing was exported".into(),
+            (None, _) => "the list of accounts is incomplete; export it again".into(),
+        };
+        CommandError::new(exit, format!("{cause}\n{rest}"))
+    }
+}
+
+impl Drop for Output {
+    fn drop(&mut self) {
+        self.bar.finish_and_clear();
+    }
+}

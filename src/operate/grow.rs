@@ -1,0 +1,154 @@
+//! `bank grow`: more accounts for a bank that runs.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use crossbeam::channel::unbounded;
+
+use crate::admin::command::{AdminCommand, Report};
+use crate::admin::connection::{self, AskError};
+use crate::cli::status;
+use crate::config::Topology;
+use crate::config::rules::EXTENDED;
+use crate::exit::CommandError;
+use crate::net::connections::Context;
+use crate::node::health::are;
+use crate::operate::configuration::{self, advise_start};
+use crate::types::{NodeId, ShardId};
+
+/// How long a cluster may take to add accounts, or to elect a leader first.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The time between two looks at a cluster that adds accounts, or is about to follow new rules.
+const PAUSE: Duration = Duration::from_millis(20);
+/// The wish for more accounts is repeated every so many looks, because leaders may change.
+const ROUNDS: u32 = 25;
+/// A cluster follows new rules soon after the last of its servers was started. One that runs for
+/// longer with old rules keeps them.
+const NEW_RULES: Duration = Duration::from_secs(10);
+
+/// The most accounts that one command adds. A mistyped number could otherwise take all memory of
+/// the servers, for good.
+const MAX_NEW_ACCOUNTS: u64 = 100_000_000;
+
+/// Adds accounts without money, until the bank has `accounts`.
+///
+/// # Errors
+///
+/// The number is out of range, or a cluster cannot add accounts now. Other clusters may have added
+/// theirs, and the command can be repeated.
+pub fn grow(path: &Path, accounts: u64) -> Result<String, CommandError> {
+    let config = configuration::load(path)?;
+    let context = &config.context;
+    let before = check_rules(context, path)?;
+    if accounts < before {
+        let what = format!("--accounts {accounts}: the bank has {before}, and accounts stay for good");
+        return Err(CommandError::usage(what));
+    }
+    let most = Topology::MAX_ACCOUNTS.min(before + MAX_NEW_ACCOUNTS);
+    if accounts > most {
+        return Err(CommandError::usage(format!(
+            "--accounts {accounts}: at most {most} now; each server of a cluster keeps 8 bytes for each of its \
+             accounts in memory, and accounts stay for good"
+        )));
+    }
+    if accounts > before {
+        let (_, health) = status::settled(|| status::look(context));
+        if let Some(outage) = health.outages().first() {
+            return Err(CommandError::failure(format!("no cluster got more accounts: {outage}")));
+        }
+    }
+    for shard in context.roster().shards() {
+        add(context, shard, accounts)?;
+    }
+    Ok(match accounts - before {
+        0 => format!("the bank has {accounts} accounts"),
+        new => format!("the bank has {accounts} accounts now; the {new} new ones have no money yet"),
+    })
+}
+
+/// Waits until every shard has rules that allow more accounts. Returns their present number.
+fn check_rules(context: &Context, path: &Path) -> Result<u64, CommandError> {
+    let begun = Instant::now();
+    loop {
+        let (mut most, said) = (context.topology.accounts, status::ask_all(context));
+        let (mut older, mut is_new) = (None, false);
+        for shard in context.roster().shards() {
+            let (mut level, mut down) = (None, Vec::new());
+            for server in context.roster().servers_of(shard) {
+                match &said[&server] {
+                    Ok(status) => {
+                        level = level.max(Some(status.level));
+                        most = most.max(status.accounts);
+                        is_new |= status.uptime < NEW_RULES;
+                    }
+                    Err(e @ AskError::Refused(_)) => return Err(CommandError::usage(e)),
+                    Err(AskError::Unreachable(_)) => down.push(server),
+                }
+            }
+            let level = level.ok_or_else(|| CommandError::failure(advise_start(context, path)))?;
+            older = older.or((level < EXTENDED).then_some((shard, down)));
+        }
+        match older {
+            None => return Ok(most),
+            Some(_) if is_new && begun.elapsed() < PATIENCE => _ = crossbeam::channel::after(PAUSE).recv(),
+            Some((shard, down)) => return Err(CommandError::failure(advise_new_rules(shard, &down))),
+        }
+    }
+}
+
+/// Says why a cluster still has rules without new accounts.
+fn advise_new_rules(ShardId(cluster): ShardId, down: &[NodeId]) -> String {
+    let remedy = match down {
+        [] => "upgrade all of its servers first".to_string(),
+        down => format!("all of its servers must be up first, but {}", are(down, "down")),
+    };
+    format!("C{cluster} still follows the rules of an older release, which has no new accounts; {remedy}")
+}
+
+/// Lets the leader of a cluster add accounts, and waits until a server has as many.
+fn add(context: &Context, shard: ShardId, accounts: u64) -> Result<(), CommandError> {
+    let (send, answers) = unbounded();
+    for server in context.roster().servers_of(shard) {
+        let (context, send) = (context.clone(), send.clone());
+        // A server that hangs keeps its thread for a while. The others are enough.
+        std::thread::spawn(move || {
+            // The server logs each wish, so most rounds only ask for the number.
+            for round in 0.. {
+                let wish = if round % ROUNDS == 0 { accounts } else { 0 };
+                if send.send(ask(&context, server, wish)).is_err() {
+                    break;
+                }
+                let _ = crossbeam::channel::after(PAUSE).recv();
+            }
+        });
+    }
+    let (mut since, mut most, mut why) = (Instant::now(), 0, "no server answers".to_string());
+    while let Ok(answer) = answers.recv_deadline(since + PATIENCE)
+        && since.elapsed() < PATIENCE
+    {
+        match answer {
+            Ok(known) if known >= accounts => return Ok(()),
+            Ok(known) if known > most => {
+                (since, most) = (Instant::now(), known);
+                why = format!("it has heard of {known} accounts");
+            }
+            Ok(_) => {}
+            Err(AskError::Refused(why)) => return Err(CommandError::usage(why)),
+            Err(e) => why = e.to_string(),
+        }
+    }
+    Err(CommandError::failure(format!(
+        "C{} adds no accounts: {why}; it needs a leader, and space on its disks; repeat the command later",
+        shard.0
+    )))
+}
+
+/// Asks a server for the number of accounts. If it leads and has fewer than `at_least`, it adds
+/// some.
+fn ask(context: &Context, server: NodeId, at_least: u64) -> Result<u64, AskError> {
+    match connection::ask(context, server, &AdminCommand::Accounts { at_least })? {
+        Report::Accounts(accounts) => Ok(accounts),
+        Report::Failed(why) => Err(AskError::Refused(why)),
+        _ => Err(AskError::Refused(format!("{server} answered another question"))),
+    }
+}

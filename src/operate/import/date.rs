@@ -1,0 +1,199 @@
+//! Dates in the spellings of spreadsheets, which must have exactly one meaning.
+
+use crate::ledger::Date;
+use crate::operate::csv::is_digits;
+use crate::set_file::text::plain;
+use crate::types::digits;
+
+const MONTHS: [&str; 12] = [
+    "january",
+    "february",
+    "march",
+    "april",
+    "may",
+    "june",
+    "july",
+    "august",
+    "september",
+    "october",
+    "november",
+    "december",
+];
+
+/// The meaning of a date such as `03/04/2026`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DateOrder {
+    DayFirst,
+    MonthFirst,
+}
+
+/// Why a cell is no date. The messages continue a sentence about the cell.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(super) enum DateError {
+    #[error("may begin with the day or the month, and no other date tells; add --day-first or --month-first")]
+    Ambiguous,
+    #[error(
+        "has no certain order, because line {day_first} begins with the day and line {month_first} with the month; \
+         write all dates as in 2026-11-30"
+    )]
+    Mixed { day_first: usize, month_first: usize },
+    #[error("contradicts --day-first or --month-first; correct the flag or the date")]
+    Contradicts,
+    #[error("may be a spreadsheet's count of days, from 1900 or 1904; format the column as in 2026-11-30")]
+    Serial,
+    #[error("has a time zone, so its day depends on the place; write only the day, as in 2026-11-30")]
+    Zone,
+    #[error("is no day of the calendar with a year of four digits; write it as in 2026-11-30")]
+    NoDate,
+}
+
+/// The days that a cell may mean.
+enum Meaning {
+    Certain(Date),
+    ByOrder { day_first: Option<Date>, month_first: Option<Date> },
+}
+
+/// The order of day and month, as the user or a column gives it.
+#[derive(Default)]
+pub(super) struct Dates {
+    given: Option<DateOrder>,
+    /// The first line whose date can only begin with the day.
+    day_first: Option<usize>,
+    month_first: Option<usize>,
+}
+
+impl Dates {
+    pub(super) fn new(given: Option<DateOrder>) -> Dates {
+        Dates { given, ..Dates::default() }
+    }
+
+    pub(super) fn observe(&mut self, text: &str, line: usize) {
+        match meaning(text) {
+            Ok(Meaning::ByOrder { month_first: None, .. }) => _ = self.day_first.get_or_insert(line),
+            Ok(Meaning::ByOrder { day_first: None, .. }) => _ = self.month_first.get_or_insert(line),
+            _ => {}
+        }
+    }
+
+    pub(super) fn parse(&self, text: &str) -> Result<Date, DateError> {
+        match meaning(text)? {
+            Meaning::Certain(date) => Ok(date),
+            Meaning::ByOrder { day_first, month_first } => {
+                let date = if self.order()? == DateOrder::DayFirst { day_first } else { month_first };
+                date.ok_or(DateError::Contradicts)
+            }
+        }
+    }
+
+    fn order(&self) -> Result<DateOrder, DateError> {
+        match (self.given, self.day_first, self.month_first) {
+            (Some(order), ..) => Ok(order),
+            (None, Some(_), None) => Ok(DateOrder::DayFirst),
+            (None, None, Some(_)) => Ok(DateOrder::MonthFirst),
+            (None, Some(day_first), Some(month_first)) => Err(DateError::Mixed { day_first, month_first }),
+            (None, None, None) => Err(DateError::Ambiguous),
+        }
+    }
+}
+
+fn meaning(text: &str) -> Result<Meaning, DateError> {
+    let text = plain(text).to_ascii_lowercase();
+    let parts = without_time(text.trim())?.split([' ', '-', '/', '.', ',', '年', '月', '日']);
+    let parts: Vec<&str> = parts.filter(|part| !part.is_empty()).collect();
+    let date = |year: &str, month: &str, day: &str| {
+        let day = digits(day).filter(|_| day.len() <= 2)?;
+        Date::new(digits(year).filter(|_| year.len() == 4)?, month_of(month)?, day)
+    };
+    let certain = match parts[..] {
+        // With the year at the end, the month would be 19 or 20.
+        [all] if all.len() == 8 && is_digits(all) && matches!(&all[..2], "19" | "20") => {
+            date(&all[..4], &all[4..6], &all[6..])
+        }
+        [days] | [days, _] if days.len() == 5 && is_digits(days) => return Err(DateError::Serial),
+        [year, month, day] if year.len() == 4 && is_digits(year) => date(year, month, day),
+        [first, second, year] => match (date(year, second, first), date(year, first, second)) {
+            (day_first, month_first) if day_first != month_first && is_digits(first) && is_digits(second) => {
+                return Ok(Meaning::ByOrder { day_first, month_first });
+            }
+            (day_first, month_first) => day_first.or(month_first),
+        },
+        _ => None,
+    };
+    certain.map(Meaning::Certain).ok_or(DateError::NoDate)
+}
+
+/// The number of a month, from its digits or from at least three letters of its English name.
+fn month_of(text: &str) -> Option<u32> {
+    let is_named = |name: &&str| text.len() >= 3 && name.starts_with(text);
+    digits(text).or_else(|| Some(MONTHS.iter().position(is_named)? as u32 + 1))
+}
+
+/// Cuts a time of day off. With a zone, only midnight shows which day its writer meant.
+fn without_time(text: &str) -> Result<&str, DateError> {
+    let Some(colon) = text.find(':') else { return Ok(text) };
+    let (day, time) = text.split_at(text[..colon].rfind([' ', 't']).ok_or(DateError::NoDate)?);
+    let rest = time[1..].trim_start_matches(|c: char| c.is_ascii_digit() || c == ':' || c == '.');
+    let is_midnight = !time[..time.len() - rest.len()].contains(|c| matches!(c, '1'..='9'));
+    if is_midnight || matches!(rest.trim(), "" | "am" | "pm") { Ok(day) } else { Err(DateError::Zone) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DateError::*;
+    use super::*;
+
+    fn parse(text: &str, column: &[&str], given: Option<DateOrder>) -> Result<String, DateError> {
+        let mut dates = Dates::new(given);
+        column.iter().chain([&text]).zip(1..).for_each(|(cell, line)| dates.observe(cell, line));
+        dates.parse(text).map(|date| date.to_string())
+    }
+
+    #[test]
+    fn a_date_has_one_meaning_or_none() {
+        for text in [
+            "2026-04-03",
+            "2026/4/3",
+            "20260403",
+            "2026年4月3日",
+            "3 Apr 2026",
+            "03-APR-2026",
+            "April 3, 2026",
+            "2026-04-03 17:05:00",
+            "2026-04-03T00:00:00.000Z",
+            "Apr 3 2026 5:05 PM",
+        ] {
+            assert_eq!(parse(text, &[], None).as_deref(), Ok("2026-04-03"), "{text}");
+        }
+        for (texts, error) in [
+            (&["03/04/2026", "3.4.2026", "03-04-2026"][..], Ambiguous),
+            (&["46115", "46115.5"], Serial),
+            (&["2026-04-02T22:00:00Z", "2026-04-03 01:00+02:00"], Zone),
+            (
+                &[
+                    "30/11/26",
+                    "2026-02-30",
+                    "2026-30-11",
+                    "31/31/2026",
+                    "03042026",
+                    "2026-11",
+                    "today",
+                    "12:00",
+                ],
+                NoDate,
+            ),
+        ] {
+            texts.iter().for_each(|text| assert_eq!(parse(text, &[], None), Err(error), "{text}"));
+        }
+    }
+
+    #[test]
+    fn the_column_or_the_user_gives_the_order() {
+        let read = |column, given| parse("03/04/2026", column, given);
+        assert_eq!(read(&["13/04/2026"], None).as_deref(), Ok("2026-04-03"));
+        assert_eq!(read(&["04/13/2026"], None).as_deref(), Ok("2026-03-04"));
+        assert_eq!(read(&["13 Apr 2026", "2026-04-13", "04/04/2026", "31/04/2026"], None), Err(Ambiguous));
+        assert_eq!(read(&["13/04/2026", "04/13/2026"], None), Err(Mixed { day_first: 1, month_first: 2 }));
+        assert_eq!(read(&[], Some(DateOrder::MonthFirst)).as_deref(), Ok("2026-03-04"));
+        assert_eq!(parse("13/04/2026", &[], Some(DateOrder::MonthFirst)), Err(Contradicts));
+    }
+}

@@ -1,0 +1,401 @@
+//! `bank wal verify`, `bank wal dump` and `bank log`: read data directories, whether their servers
+//! run or not.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use serde_json::json;
+
+use crate::bank::Committed;
+use crate::cli::output::blocks::blocks;
+use crate::config::Scope;
+use crate::exit::{CommandError, Exit, ResultExt, after_output, cannot_be};
+use crate::journal;
+use crate::operate::backup::copy::{contradictions, slots};
+use crate::operate::backup::sources;
+use crate::print;
+use crate::print::layout::{count, joined, key_text};
+use crate::runner::cluster::is_server_dir;
+use crate::shard::Shard;
+use crate::shard::committed_log::{self, Listing, Replay};
+use crate::shard::drive::{self, ServerConfig};
+use crate::types::{AccountId, Loss, Slot, Time, Transfer, TxnId};
+use crate::wal::{
+    Audit, Expected, FileDisk, Identity, Overlay, Seen, StorageError, Survey, Wal, holds_log, read_identity,
+    survey,
+};
+
+/// A command that reads data directories.
+pub enum Look {
+    Verify,
+    /// Print the records of these slots, or of all slots, as JSON lines or as text.
+    Dump {
+        slots: Option<(u64, u64)>,
+        json: bool,
+    },
+    /// List the committed transactions of numbered accounts, or those of one account.
+    Log {
+        json: bool,
+        account: Option<AccountId>,
+    },
+}
+
+/// Reads a server's directory, or the directories of all servers in `dir`, and prints to standard
+/// output.
+pub fn command(dir: &Path, look: &Look) -> Exit {
+    let dirs = match servers(dir) {
+        Ok(dirs) => dirs,
+        Err(e) => return e.report_plain(),
+    };
+    let mut out = print::buffered();
+    let mut exit = Exit::Success;
+    for dir in &dirs {
+        let disk = FileDisk::look(dir);
+        let place = print::escape_hidden(&dir.display().to_string());
+        let done = match look {
+            Look::Verify => verify(&disk, &place, &mut out)
+                .and_then(|sound| Ok(verify_journal(&disk, &place, &mut out)? && sound)),
+            Look::Dump { slots, json } => dump(&disk, &place, *slots, *json, &mut out),
+            Look::Log { json, account } => {
+                let form = Form { json: *json, names: dirs.len() > 1, account: *account };
+                log(&disk, &place, form, &mut out)
+            }
+        };
+        match done.and_then(|sound| out.flush().map(|()| sound).map_err(Problem::from)) {
+            Ok(true) => {}
+            Ok(false) => exit = Exit::Failure,
+            Err(Problem::Output(e)) => return after_output(Err(e), exit),
+            Err(Problem::Storage(e)) => {
+                print::note(format_args!("{place}/{}", e.what()));
+                exit = Exit::Failure;
+            }
+        }
+    }
+    if matches!(look, Look::Verify) {
+        for contradiction in contradictions(&sources(&dirs)) {
+            exit = Exit::Failure;
+            print::remark(contradiction);
+        }
+    }
+    exit
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Problem {
+    #[error(transparent)]
+    Output(#[from] io::Error),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+/// Returns `dir` if it belongs to a server, or else the servers' directories in it, in order of
+/// their names.
+pub(crate) fn servers(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
+    if holds_log(&FileDisk::look(dir)).unwrap_or(false) {
+        return Ok(vec![dir.to_path_buf()]);
+    }
+    let entries = std::fs::read_dir(dir).or_usage(cannot_be("read", dir))?;
+    // A directory with a server's name that cannot be read is a fault, which must not go unnoticed.
+    let is_one = |dir: &Path| holds_log(&FileDisk::look(dir)).unwrap_or_else(|_| is_server_dir(dir));
+    let mut dirs: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).filter(|p| is_one(p)).collect();
+    dirs.sort_by_key(|dir| (dir.as_os_str().len(), dir.clone()));
+    if dirs.is_empty() {
+        let what = "neither a server's data directory nor one that holds some";
+        return Err(CommandError::usage(what).about(dir.display()));
+    }
+    Ok(dirs)
+}
+
+/// The state with which the server of a directory would start. Nothing is written.
+pub(crate) fn look_at_server(dir: &Path) -> Result<Shard, StorageError> {
+    let disk = Overlay::new(FileDisk::look(dir));
+    let (Identity { cluster_id, topology, server, .. }, _) = read_identity(&disk)?;
+    let (mut wal, recovered) = Wal::open(disk, Expected { cluster_id: Some(cluster_id), topology, server })?;
+    drive::restore(ServerConfig::new(server, topology), Time::default(), 0, &mut wal, recovered)
+}
+
+/// Prints all faults. Returns whether there are none.
+fn verify(disk: &FileDisk, place: &str, out: &mut impl Write) -> Result<bool, Problem> {
+    let mut survey = survey(disk, |_| {})?;
+    if let Some(identity) = survey.identity {
+        for cut in &survey.snapshots {
+            survey.faults.extend(committed_log::check_snapshot(disk, &identity, *cut).err().map(Into::into));
+        }
+        // The history is only meaningful if the log and the snapshots are sound.
+        if survey.faults.is_empty() && survey.torn.is_none() {
+            survey.faults.extend(check_history(disk).err().map(Into::into));
+        }
+    }
+    let Survey { segments, records, groups, bytes, snapshots, torn, faults, .. } = survey;
+    for fault in &faults {
+        writeln!(out, "{place}/{fault}")?;
+    }
+    if let Some(torn) = torn {
+        writeln!(out, "{place}/{torn} (a write that was interrupted; the next start cuts it off)")?;
+    }
+    let snapshots = match &snapshots[..] {
+        [] => "no snapshot".to_string(),
+        [cut] => format!("a snapshot of slot {}", cut.slot),
+        cuts => format!("snapshots of slots {}", joined(cuts.iter().map(|cut| cut.slot))),
+    };
+    let (segments, records, groups) =
+        (count(segments.into(), "segment"), count(records, "record"), count(groups, "group"));
+    let verdict = verdict(faults.len());
+    writeln!(out, "{place}: {segments} with {records} in {groups}, {bytes} bytes; {snapshots}: {verdict}")?;
+    Ok(faults.is_empty())
+}
+
+fn verdict(faults: usize) -> String {
+    if faults == 0 { "sound".into() } else { count(faults as u64, "fault") }
+}
+
+/// Like [`verify`], for the files of the journal and of its index, if there are any.
+fn verify_journal(disk: &FileDisk, place: &str, out: &mut impl Write) -> Result<bool, Problem> {
+    let unreadable = |source| StorageError::Io { file: "journal-*".into(), doing: "read", source };
+    let journal::Survey { inventory, index_files, faults } = journal::Survey::of(disk).map_err(unreadable)?;
+    for fault in &faults {
+        writeln!(out, "{place}/{fault}")?;
+    }
+    for name in &inventory.rejected {
+        writeln!(out, "{place}/{name} (set aside by the server, because its events were changed)")?;
+    }
+    if !inventory.files.is_empty() || index_files > 0 {
+        let bytes: u64 = inventory.files.iter().map(|file| file.bytes).sum();
+        let (files, index) = (count(inventory.files.len() as u64, "file"), count(index_files, "file"));
+        writeln!(
+            out,
+            "{place}: a journal of {bytes} bytes in {files}, an index in {index}: {}",
+            verdict(faults.len())
+        )?;
+    }
+    Ok(faults.is_empty())
+}
+
+fn check_history(disk: &FileDisk) -> Result<(), StorageError> {
+    let (mut audit, _) = Audit::open(disk)?;
+    while let Some(entries) = audit.advance(disk)? {
+        Listing::default().extend(entries)?;
+    }
+    Ok(())
+}
+
+fn dump(
+    disk: &FileDisk,
+    place: &str,
+    slots: Option<(u64, u64)>,
+    json: bool,
+    out: &mut impl Write,
+) -> Result<bool, Problem> {
+    let mut written = Ok(());
+    let survey = survey(disk, |seen| {
+        if written.is_ok() && slots.is_none_or(|(from, to)| (from..=to).contains(&seen.slot.0)) {
+            written = print(&seen, json, out);
+        }
+    })?;
+    written?;
+    // Faults go to standard error after the complete records on standard output.
+    out.flush()?;
+    survey.faults.iter().chain(&survey.torn).for_each(|fault| print::note(format_args!("{place}/{fault}")));
+    Ok(survey.faults.is_empty())
+}
+
+fn print(seen: &Seen<'_>, json: bool, out: &mut impl Write) -> io::Result<()> {
+    let value = matches!(seen.kind, "accept" | "learn");
+    let blocks: Vec<String> = if value { blocks(seen.payload) } else { Vec::new() };
+    if json {
+        let record = json!({
+            "file": seen.segment,
+            "offset": seen.offset,
+            "kind": seen.kind,
+            "group": seen.group,
+            "last": seen.last,
+            "slot": seen.slot.0,
+            "ballot": seen.ballot.to_string(),
+            "promised": seen.promised.to_string(),
+            "decided": seen.decided.map(|slot| slot.0),
+            "bytes": seen.payload.len(),
+            "blocks": blocks,
+        });
+        return print::json_line(out, &record);
+    }
+    write!(out, "{}:{} group {} {}", seen.segment, seen.offset, seen.group, seen.kind)?;
+    match seen.kind {
+        "promise" => write!(out, " {}", seen.ballot)?,
+        "history" => write!(out, " slots {} to {}", seen.ballot.round, seen.slot)?,
+        "accept" | "learn" => write!(out, " slot {} ballot {}", seen.slot, seen.ballot)?,
+        "decided" => write!(out, " slot {}", seen.slot)?,
+        _ => {}
+    }
+    if !seen.payload.is_empty() {
+        write!(out, " {}", count(seen.payload.len() as u64, "byte"))?;
+    }
+    for block in &blocks {
+        write!(out, "; {}", print::escape_hidden(block))?;
+    }
+    writeln!(out)
+}
+
+/// How to list transactions.
+#[derive(Clone, Copy)]
+struct Form {
+    json: bool,
+    /// Whether to name the server, because others follow.
+    names: bool,
+    /// Leave out what does not concern this account.
+    account: Option<AccountId>,
+}
+
+#[derive(Serialize)]
+struct Line {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    server: Option<String>,
+    slot: u64,
+    id: String,
+    from: u64,
+    to: u64,
+    amount: i64,
+    scope: String,
+    /// The key itself if it is UTF-8, and otherwise its form for people.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    /// The bytes of a key that is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_hex: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Missing {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    server: Option<String>,
+    missing_from: u64,
+    missing_to: u64,
+}
+
+/// Prints the committed transactions that the server would list if it were started. Returns whether
+/// damage has cost the list nothing.
+fn log(disk: &FileDisk, place: &str, form: Form, out: &mut impl Write) -> Result<bool, Problem> {
+    let (mut audit, identity) = Audit::open(disk)?;
+    let Identity { cluster_id, topology, server, .. } = identity;
+    if form.names && !form.json {
+        writeln!(out, "{server}:")?;
+    }
+    let expected = Expected { cluster_id: Some(cluster_id), topology, server };
+    let started = Wal::open(Overlay::new(disk.clone()), expected).and_then(|(mut wal, recovered)| {
+        recovered.damaged.iter().for_each(|damaged| print::note(format_args!("{place}/{damaged}")));
+        let (config, loss) = (ServerConfig::new(server, topology), recovered.loss.clone());
+        let is_damaged = !recovered.damaged.is_empty();
+        let shard = drive::restore(config, Time::default(), 0, &mut wal, recovered)?;
+        Ok((wal, shard, loss, is_damaged))
+    });
+    let mut keys = BTreeMap::new();
+    match started {
+        Ok((wal, shard, loss, is_damaged)) => {
+            let applied = shard.bank().applied();
+            let mut replay = Replay::new(&wal, applied);
+            let mut missing = Listing::default();
+            let mut is_last = false;
+            while !is_last {
+                let part;
+                (part, is_last) = replay.advance(&wal, &shard)?;
+                missing.append(Listing { gaps: part.gaps.clone(), ..Listing::default() });
+                list(part, &mut keys, &identity, form, out)?;
+            }
+            let lost =
+                loss.as_ref().filter(|loss| loss.known > applied).map(|loss| (applied.next(), loss.known));
+            let lost = Listing { gaps: lost.into_iter().collect(), ..Listing::default() };
+            list(lost, &mut keys, &identity, form, out)?;
+            out.flush()?;
+            let damage = replay.damage().filter(|_| !is_damaged);
+            damage.iter().for_each(|damage| print::note(format_args!("{place}/{damage}")));
+            if shard.bank().ledger().opened_accounts() > 0 {
+                let what = "the list covers only numbered accounts; `bank wal dump` shows the requests of named ones";
+                print::note(format_args!("{place}: {what}"));
+            }
+            Ok(explain(place, &missing.gaps, replay.damage().is_some(), loss.as_ref(), applied))
+        }
+        // The server could not start from this log, but the intact part of its history can still be
+        // listed.
+        Err(e) => {
+            while let Ok(Some(entries)) = audit.advance(disk) {
+                let mut part = Listing::default();
+                part.extend(entries)?;
+                list(part, &mut keys, &identity, form, out)?;
+            }
+            out.flush()?;
+            print::note(format_args!("{place}: the list ends with slot {}, for:", audit.covered()));
+            Err(e.into())
+        }
+    }
+}
+
+/// Says on standard error why a list that ends with the slot `last` is not whole. Returns whether
+/// damage has no part in that.
+fn explain(place: &str, gaps: &[(Slot, Slot)], met_damage: bool, loss: Option<&Loss>, last: Slot) -> bool {
+    let say = |what: String| print::note(format_args!("{place}: {what}"));
+    let others = "the other servers of the cluster may list";
+    for (from, to) in gaps {
+        let lacks = format!("the list lacks {}", slots(*from, *to));
+        say(match (met_damage, from.0) {
+            (true, _) => format!("{lacks}, and the log is damaged (W2); {others} more"),
+            (false, 1) => format!(
+                "the list reaches back only to slot {}: the older log was removed, or the directory began with a \
+                 snapshot because it replaces a lost one or was restored",
+                to.next()
+            ),
+            (false, _) => format!("{lacks}, which the server got as a snapshot; {others} more"),
+        });
+    }
+    if let Some(loss) = loss {
+        let lacks = match loss.known > last {
+            true => format!("what follows up to slot {} needs the other servers", loss.known),
+            false => format!("later slots may have been decided, which {others}"),
+        };
+        say(format!("the list ends with slot {last}, because the log is damaged (W2); {lacks}"));
+    }
+    loss.is_none() && (gaps.is_empty() || !met_damage)
+}
+
+/// Prints a part of the list. `keys` has those of transactions that began in earlier parts.
+fn list(
+    mut part: Listing,
+    keys: &mut BTreeMap<TxnId, Vec<u8>>,
+    identity: &Identity,
+    form: Form,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    let Form { json, names, account } = form;
+    keys.append(&mut part.keys);
+    let server = || names.then(|| identity.server.to_string());
+    for (from, to) in &part.gaps {
+        if json {
+            let missing = Missing { server: server(), missing_from: from.0, missing_to: to.0 };
+            print::json_line(out, &missing)?;
+        } else {
+            writeln!(out, "slots {from} to {to} are not in this log any more")?;
+        }
+    }
+    let concerns = |t: &Transfer| account.is_none_or(|account| [t.from, t.to].contains(&account));
+    for Committed { slot, id, transfer: t } in part.committed.iter().filter(|c| concerns(&c.transfer)) {
+        let scope = Scope::of(t, &identity.topology).map(|scope| scope.to_string()).unwrap_or_default();
+        let key = keys.get(id);
+        if json {
+            let (slot, id, from, to) = (slot.0, id.to_string(), t.from.0, t.to.0);
+            let (key, key_hex) = match key.map(|key| (key, std::str::from_utf8(key))) {
+                None => (None, None),
+                Some((_, Ok(text))) => (Some(text.to_string()), None),
+                Some((key, Err(_))) => {
+                    (Some(key_text(key)), Some(key.iter().map(|byte| format!("{byte:02x}")).collect()))
+                }
+            };
+            let line = Line { server: server(), slot, id, from, to, amount: t.amount, scope, key, key_hex };
+            print::json_line(out, &line)?;
+        } else {
+            let key = key.map_or(String::new(), |key| format!("  KEY {}", key_text(key)));
+            writeln!(out, "slot {slot}  {id}  {t}  {scope}{key}")?;
+        }
+    }
+    part.committed.iter().for_each(|committed| _ = keys.remove(&committed.id));
+    Ok(())
+}

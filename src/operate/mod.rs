@@ -1,0 +1,13 @@
+//! The operator's tools for a bank's data: backup, restore, recovery, audit, import and export.
+//! They also manage users and certificates, and add accounts.
+
+pub mod access;
+pub mod audit;
+pub mod backup;
+pub mod configuration;
+pub(crate) mod csv;
+pub mod export;
+pub mod grow;
+pub mod import;
+pub mod inspect;
+pub mod recover;

@@ -1,0 +1,194 @@
+//! `bank recover`: makes a bank anew from what is left of it, when a cluster has lost a majority of
+//! its disks or has come back from the past.
+//!
+//! The result is a new bank, like a restored one, so no disk, server or vote of the old bank counts
+//! in it (R1). A shard with a majority of its directories loses nothing. Any other shard continues
+//! from the last state that a disk or a backup has, and `protocol::reconcile` settles the
+//! transactions that it shares with other shards. The old directories are only read.
+
+mod report;
+#[cfg(test)]
+mod tests;
+
+use std::io::{self, BufRead};
+use std::path::PathBuf;
+
+use crate::bank::Bank;
+use crate::bank::reconcile::{Item, Reconciled, Reconciliation};
+use crate::cli::client::listens;
+use crate::client::config_file;
+use crate::exit::{CommandError, Exit, ResultExt, deliver};
+use crate::operate::backup::copy::Source;
+use crate::operate::backup::copy::remains::{self, Remains};
+use crate::operate::backup::journal::Verified;
+use crate::operate::backup::restore::{NewBank, describe_time, seconds_now};
+use crate::operate::backup::settings::OldSettings;
+use crate::operate::backup::{GivenBackup, find_journal, find_manifest, sources, target};
+use crate::operate::inspect::servers;
+use crate::print;
+use crate::print::layout::joined;
+use crate::shard::Piece;
+use crate::types::{AccountId, ShardId};
+use crate::wal::{Disk, FileDisk, Identity};
+
+/// The arguments of `bank recover`.
+pub struct RecoverArgs {
+    pub config: PathBuf,
+    /// The servers' directories that are left, directories that contain them, and backups.
+    pub dirs: Vec<PathBuf>,
+    pub to: PathBuf,
+    /// The numbered accounts that take a difference in the sum of all balances, in turn.
+    pub difference_to: Vec<u64>,
+    pub is_confirmed: bool,
+}
+
+/// A recovered bank that exists only in memory.
+struct Recovered {
+    banks: Vec<Bank>,
+    journals: Vec<Verified>,
+    events: Vec<Vec<u8>>,
+    /// One line for each shard.
+    summary: Vec<String>,
+    items: Vec<Item>,
+}
+
+/// Says what a recovery loses, asks for confirmation, and writes the directories of all servers.
+///
+/// # Errors
+///
+/// A server still runs, the directories do not suffice, or the operator does not confirm.
+pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
+    // The surviving host has no certificate of an operator.
+    let config = config_file::load(&args.config).map_err(CommandError::usage)?;
+    let (dirs, backups) = sort_arguments(&args.dirs)?;
+    target::check(&args.to).map_err(CommandError::usage)?;
+    let running: Vec<_> =
+        config.context.roster().servers().filter(|server| listens(&config.context, *server)).collect();
+    if !running.is_empty() {
+        return Err(CommandError::usage(format!(
+            "still running: {}; stop all servers of the bank, because the recovered bank would lack whatever they do now",
+            joined(running)
+        )));
+    }
+    // A disk that has failed may be mounted read-only, and then has no lock.
+    let lock = |dir: &PathBuf| match FileDisk::open(dir) {
+        Err(e) if e.kind() == io::ErrorKind::ResourceBusy => Err(CommandError::usage(e)),
+        locked => Ok(locked.ok()),
+    };
+    let _locks: Vec<_> = dirs.iter().map(lock).collect::<Result<_, _>>()?;
+    let sources = sources(&dirs);
+    let newer_backup = report::newer_backup(&dirs, &backups);
+    let (identity, mut remains, faults) =
+        remains::read(&sources, &backups).inspect_err(|_| newer_backup.iter().for_each(print::note))?;
+    if (identity.cluster_id, identity.topology) != (config.context.cluster_id, config.context.topology) {
+        return Err(CommandError::usage("it is the configuration of another bank than these directories")
+            .about(args.config.display()));
+    }
+    faults.iter().for_each(|fault| print::note(format_args!("warning: {fault}")));
+    let journal = |shard, bank: &Bank, events| {
+        let journal = find_journal(&dirs, &backups, shard, bank.ledger().head(), events);
+        journal
+            .map_err(|lost| format!("in every directory, {lost}; name a backup that has them, too"))
+            .or_failure(shard)
+    };
+    let difference_to: Vec<_> = args.difference_to.iter().copied().map(AccountId).collect();
+    let Recovered { banks, journals, events, summary, items } =
+        plan(&identity, &sources, &mut remains, &journal, &difference_to)?;
+    let newer_backup = newer_backup.filter(|_| remains.iter().any(|shard| !shard.is_whole));
+    let lines = summary.into_iter().chain(items.iter().map(Item::to_string)).chain(newer_backup);
+    if deliver(print::escape_hidden(&lines.collect::<Vec<_>>().join("\n")), Exit::Success) != Exit::Success {
+        return Ok(Exit::Failure);
+    }
+    if !args.is_confirmed {
+        confirm(&banks)?;
+    }
+    let (cluster_id, topology, settings) =
+        (rand::random(), identity.topology, OldSettings::read(&args.config)?);
+    print::remark(
+        NewBank { cluster_id, topology, settings, banks: &banks, journals, events }.write(&args.to)?,
+    );
+    Ok(Exit::Success)
+}
+
+/// Returns the directories of servers among these, and the backups.
+fn sort_arguments(given: &[PathBuf]) -> Result<(Vec<PathBuf>, Vec<GivenBackup>), CommandError> {
+    let (backups, dirs): (Vec<_>, Vec<_>) = given.iter().partition(|dir| find_manifest(dir).is_ok());
+    if dirs.is_empty() {
+        return Err(CommandError::usage(
+            "name the directories that are left, too; if there are none, use `bank restore`",
+        ));
+    }
+    let dirs = dirs.into_iter().map(|dir| servers(dir)).collect::<Result<Vec<_>, _>>()?.concat();
+    Ok((dirs, backups.into_iter().map(|dir| GivenBackup::read(dir)).collect::<Result<_, _>>()?))
+}
+
+fn confirm(banks: &[Bank]) -> Result<(), CommandError> {
+    print::note(describe_time(banks) + "Type yes to make a new bank with these losses and changes:");
+    let answer = io::stdin().lock().lines().next().and_then(Result::ok).unwrap_or_default();
+    match answer.trim().eq_ignore_ascii_case("yes") {
+        true => Ok(()),
+        false => Err(CommandError::usage("nothing was written; answer yes, or add --yes")),
+    }
+}
+
+/// Finds the journal of a shard up to a state, given its last events.
+type FindJournal<'a> = &'a dyn Fn(ShardId, &Bank, Vec<Piece>) -> Result<Verified, CommandError>;
+
+/// Recovers the bank in memory.
+fn plan<D: Disk, F: Fn() -> D>(
+    identity: &Identity,
+    sources: &[Source<F>],
+    remains: &mut [Remains],
+    journal: FindJournal<'_>,
+    difference_to: &[AccountId],
+) -> Result<Recovered, CommandError> {
+    let (mut survivors, mut journals) = (Vec::new(), Vec::new());
+    for shard in remains.iter() {
+        let (survivor, events) = shard.state(identity)?;
+        journals.push(journal(shard.shard(), &survivor.bank, events)?);
+        survivors.push(survivor);
+    }
+    let times: Vec<u64> = survivors.iter().map(|survivor| survivor.bank.ledger().time()).collect();
+    let has_keys: Vec<bool> =
+        survivors.iter().map(|survivor| !survivor.bank.keys().table.is_empty()).collect();
+    let mut short_logs = Vec::new();
+    let mut reconciliation = Reconciliation::new(identity.topology, survivors);
+    for (shard, journal) in remains.iter().zip(&mut journals).filter(|_| identity.topology.clusters > 1) {
+        let id = shard.shard();
+        let first = shard.list(sources, |values, committed| reconciliation.add_slots(id, values, committed));
+        short_logs.extend((first.0 > 1 && has_keys[id.index()]).then_some((id, first)));
+        journal.read("comparing a journal", |_, events| {
+            reconciliation.add_events(id, events);
+            Ok(())
+        })?;
+    }
+    let Reconciled { banks, events, are_whole, mut items, surplus } =
+        match reconciliation.finish(seconds_now(), difference_to) {
+            Ok(reconciled) => reconciled,
+            // The last votes of a lone disk may be for values that were never decided.
+            Err(_) if remains.iter_mut().filter_map(|shard| shard.drop_votes().then_some(())).count() > 0 => {
+                return plan(identity, sources, remains, journal, difference_to);
+            }
+            Err(e) => return Err(CommandError::failure(format!("{e}; restore a backup"))),
+        };
+    if surplus != 0 {
+        return Err(unbalanced(surplus, &items));
+    }
+    remains.iter_mut().zip(are_whole).for_each(|(shard, is_whole)| shard.is_whole = is_whole);
+    short_logs.retain(|(id, _)| remains.iter().any(|other| other.shard() != *id && !other.is_whole));
+    items.extend(short_logs.into_iter().map(|(id, first)| Item::Unchecked(id, first)));
+    let summary = remains.iter().zip(times).map(|(shard, time)| report::describe(shard, time)).collect();
+    Ok(Recovered { banks, journals, events, summary, items })
+}
+
+/// The refusal of a bank whose numbered accounts have `surplus` units too many (B2).
+fn unbalanced(surplus: i128, items: &[Item]) -> CommandError {
+    let debts = items.iter().filter(|item| matches!(item, Item::Owes(..) | Item::Absorbs(..)));
+    let debts: String = debts.map(|item| format!("\n{item}")).collect();
+    let (amount, sign, verb) =
+        if surplus > 0 { (surplus, "many", "pays") } else { (-surplus, "few", "gets") };
+    CommandError::usage(format!(
+        "the numbered accounts would have {amount} units too {sign}, because no log has the transactions that explain them, \
+         or because they are spent{debts}\nnothing was written; name an account that {verb} the difference with --difference-to"
+    ))
+}

@@ -1,0 +1,52 @@
+//! Says how much is left of each shard, and whether a backup may have more.
+
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use crate::ledger::Stamp;
+use crate::node::event_loop::last_backup;
+use crate::operate::backup::GivenBackup;
+use crate::operate::backup::copy::remains::Remains;
+use crate::operate::backup::copy::slots;
+use crate::print::layout::joined;
+use crate::wal::FileDisk;
+
+/// Servers date a backup by their own clocks, in whole seconds.
+const DATING_ERROR: Duration = Duration::from_secs(1);
+
+/// Says how much is left of a shard, whose named accounts have reached this time.
+pub(super) fn describe(remains: &Remains, time: u64) -> String {
+    let (shard, last) = (remains.shard(), remains.last());
+    let servers =
+        remains.backup.as_ref().map_or_else(|| joined(&remains.servers), |name| format!("the backup {name}"));
+    if remains.is_whole {
+        return format!("{shard}: whole up to slot {last}, from {servers}");
+    }
+    let lost = match remains.remembered > last {
+        true => format!("{} and any later ones are lost", slots(last.next(), remains.remembered)),
+        false => "any later slots are lost".into(),
+    };
+    let mut text =
+        format!("{shard}: reaches slot {last}, from {servers}; {lost}, with their acknowledged transactions");
+    if remains.known < last {
+        let votes = slots(remains.known.next(), last);
+        text += &format!("; for {votes} it has only votes, and clients may have heard of other outcomes");
+    }
+    if time > 0 {
+        text += &format!("; its named accounts end at {}", Stamp::last_of(time));
+    }
+    text
+}
+
+/// Names the last backup that these servers have heard of, if it is newer than all that were given.
+pub(super) fn newer_backup(dirs: &[PathBuf], given: &[GivenBackup]) -> Option<String> {
+    let seconds =
+        dirs.iter().map(|dir| last_backup(&FileDisk::look(dir))).max().filter(|seconds| *seconds > 0)?;
+    let last = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?;
+    let is_given =
+        given.iter().filter_map(|backup| backup.made_at).any(|made_at| made_at + DATING_ERROR >= last);
+    (!is_given).then(|| {
+        let time = humantime::format_rfc3339_seconds(last);
+        format!("not given: the backup made at {time} may have more; name it among the directories")
+    })
+}

@@ -1,0 +1,482 @@
+//! How a server becomes leader: pre-vote, phase 1 with state synchronisation, the takeover, and
+//! stepping down.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::config::limits::RECORD_BYTES;
+use crate::paxos::disk_space::record_bytes;
+use crate::paxos::leader::{Leader, Progress};
+use crate::paxos::message::*;
+use crate::paxos::output::{Event, Output};
+use crate::paxos::repair::choose;
+use crate::paxos::replica::{Replica, Role};
+use crate::types::{Ballot, NodeId, Record, Slot, Time, Value};
+
+/// What a server knows about the leadership of its cluster, and when it acts if it hears nothing.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Election {
+    /// The server that was last heard leading in the promised ballot.
+    leader: Option<NodeId>,
+    leader_heard: Time,
+    /// When this server acts if no message arrives. Unused while it leads.
+    deadline: Time,
+    /// Until this time, another server may be about to lead: one whose ballot this server promised,
+    /// or the one to which it transferred leadership. This server does not campaign meanwhile.
+    yields_until: Option<Time>,
+    /// Since when this server has asked the others for a leader, if it knows none. Silence from
+    /// servers that nobody asked says nothing.
+    search_since: Option<Time>,
+    /// An operator has reported that the present search is in vain, because a majority is down.
+    is_hopeless: bool,
+    /// The number of the last pre-vote.
+    attempt: u64,
+    /// The highest ballot that this server has heard of. Its next campaign uses a higher one.
+    highest: Ballot,
+    /// The last random number from the driver, from which jitter is drawn.
+    random: u64,
+}
+
+impl Election {
+    pub(crate) fn new(now: Time, promised: Ballot, random: u64) -> Election {
+        Election {
+            leader: None,
+            leader_heard: Time::default(),
+            deadline: now,
+            yields_until: None,
+            search_since: None,
+            is_hopeless: false,
+            attempt: 0,
+            highest: promised,
+            random,
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Time {
+        self.deadline
+    }
+
+    /// Sets the deadline to between one and two times `pause` from now.
+    pub(crate) fn wait(&mut self, now: Time, pause: Duration) {
+        self.deadline = now + pause + self.jitter(pause);
+    }
+
+    pub(crate) fn postpone(&mut self, by: Duration) {
+        self.deadline = self.deadline + by;
+    }
+
+    pub(crate) fn set_random(&mut self, random: u64) {
+        self.random = random;
+    }
+
+    /// A pseudo-random duration up to `most`, derived from the driver's last random number.
+    fn jitter(&mut self, most: Duration) -> Duration {
+        if most.is_zero() {
+            // Drawing nothing keeps `random` unchanged: where time stands still, equal histories
+            // lead to equal states.
+            return most;
+        }
+        self.random = self.random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
+        most.mul_f64((self.random >> 40) as f64 / (1u64 << 24) as f64)
+    }
+
+    /// Notes a message from the leader of the promised ballot.
+    pub(crate) fn hear_leader(&mut self, now: Time, leader: NodeId) {
+        self.leader = Some(leader);
+        self.leader_heard = now;
+        self.end_search();
+    }
+
+    pub(crate) fn forget_leader(&mut self) {
+        self.leader = None;
+    }
+
+    /// Waits no longer for a leader, or for a server that was about to lead.
+    pub(crate) fn miss_leader(&mut self) {
+        (self.leader, self.yields_until) = (None, None);
+    }
+
+    /// Counts the search for a leader as long enough. The server still asks the others, at once.
+    pub(crate) fn miss_majority(&mut self, now: Time) {
+        self.miss_leader();
+        (self.is_hopeless, self.deadline) = (true, now);
+    }
+
+    /// The number of the last pre-vote.
+    pub(crate) fn attempt(&self) -> u64 {
+        self.attempt
+    }
+
+    /// Starts to search for a leader, unless this server already does.
+    pub(crate) fn search(&mut self, now: Time) {
+        self.search_since.get_or_insert(now);
+    }
+
+    pub(crate) fn end_search(&mut self) {
+        (self.search_since, self.is_hopeless) = (None, false);
+    }
+
+    /// Whether this server has searched for a leader for at least this long, or need not.
+    pub(crate) fn has_searched(&self, now: Time, timeout: Duration) -> bool {
+        self.is_hopeless || self.search_since.is_some_and(|since| now.since(since) >= timeout)
+    }
+
+    /// Lets another server campaign until this time.
+    pub(crate) fn yield_until(&mut self, until: Time) {
+        self.yields_until = self.yields_until.max(Some(until));
+    }
+
+    /// Notes a ballot that this server has heard of.
+    pub(crate) fn hear_ballot(&mut self, ballot: Ballot) {
+        self.highest = self.highest.max(ballot);
+    }
+}
+
+/// The vote of the highest ballot for each slot above `decided`. Slots that the candidate meanwhile
+/// knows as decided do not count: later entries may have invalidated votes for them.
+pub(super) fn highest_votes<'a>(
+    decided: Slot,
+    promises: impl Iterator<Item = &'a Promise>,
+) -> BTreeMap<Slot, (Ballot, &'a Value)> {
+    let mut votes: BTreeMap<Slot, (Ballot, &Value)> = BTreeMap::new();
+    for (slot, ballot, value) in promises.flat_map(Promise::cast).filter(|(slot, ..)| *slot > decided) {
+        let vote = votes.entry(slot).or_insert((ballot, value));
+        if vote.0 < ballot {
+            *vote = (ballot, value);
+        }
+    }
+    votes
+}
+
+impl Replica {
+    /// Campaigns now instead of at the next time-out if no leader is known. The server that clients
+    /// ask first calls this.
+    ///
+    /// It does nothing while another server may be about to lead. Otherwise two servers that hear
+    /// from their clients after each other's prepare would depose each other for ever.
+    pub(crate) fn campaign_if_leaderless(&mut self, now: Time, out: &mut Output) {
+        let yields = self.election.yields_until.is_some_and(|until| now < until);
+        let free = matches!(self.role, Role::Follower) && (self.votes() || self.may_found());
+        if free && self.live_leader(now).is_none() && !yields {
+            self.begin_pre_vote(now, out);
+        }
+    }
+
+    /// Continues after a disconnection. Any leadership of this server has ended long ago, and the
+    /// silence of others counts from now.
+    pub(crate) fn resume(&mut self, now: Time, out: &mut Output) {
+        self.step_down(now, "the server was disconnected", out);
+        self.election.miss_leader();
+        self.election.end_search();
+        self.reset_deadline(now);
+    }
+
+    /// The leader, if this server heard from it within an election time-out.
+    pub(super) fn live_leader(&self, now: Time) -> Option<NodeId> {
+        match self.role {
+            Role::Leader(_) => Some(self.me),
+            Role::Follower if now.since(self.election.leader_heard) < self.timeouts.election() => {
+                self.election.leader
+            }
+            _ => None,
+        }
+    }
+
+    /// Until when the evidence at this server shows that its cluster has a leader: one election
+    /// time-out after the latest evidence.
+    ///
+    /// A leader's evidence is that a majority confirms its ballot, provided that every slot which
+    /// phase 1 found is decided. A follower's evidence is a message from its leader. Without
+    /// evidence, this returns `None`.
+    pub(crate) fn led_until(&self, now: Time) -> Option<Time> {
+        let heard = match &self.role {
+            Role::Leader(leader) if self.confirmed_round() > 0 && self.phase1_decided() => {
+                leader.majority_heard(self.me, self.majority(), now)
+            }
+            Role::Follower if self.election.leader.is_some() => self.election.leader_heard,
+            _ => return None,
+        };
+        Some(heard + self.timeouts.election())
+    }
+
+    pub(super) fn begin_pre_vote(&mut self, now: Time, out: &mut Output) {
+        self.report_loss(out);
+        self.election.attempt += 1;
+        self.election.search(now);
+        // Where a round trip takes longer than the pause between attempts, every answer belongs to
+        // an earlier attempt, so those count as well. Answers to an old attempt do not: a leader
+        // may have been elected since.
+        let timeout = self.timeouts.election();
+        if !matches!(self.role, Role::PreCandidate { .. }) {
+            self.role = Role::PreCandidate { asked: BTreeMap::new(), grants: BTreeMap::new() };
+        }
+        if let Role::PreCandidate { asked, .. } = &mut self.role {
+            asked.retain(|_, at| now.since(*at) <= timeout);
+            asked.insert(self.election.attempt(), now);
+        }
+        // A repeated pre-vote changes nothing anywhere, so it need not wait for a whole time-out.
+        // One that is known to be in vain does, or it would race with the server that clients ask
+        // first when the majority returns.
+        let pause = if self.election.is_hopeless { timeout } else { self.timeouts.heartbeat() * 2 };
+        self.election.wait(now, pause);
+        out.events.push(Event::PreVoteBegun);
+        let ask =
+            PreVote { attempt: self.election.attempt(), has_space: self.has_space(), voter: self.votes() };
+        out.now.extend(self.peers().into_iter().map(|peer| (peer, Message::PreVote(ask.clone()))));
+        self.campaign_if_granted(now, out);
+    }
+
+    pub(super) fn on_pre_vote(&mut self, now: Time, from: NodeId, m: PreVote, out: &mut Output) {
+        let voter = self.votes();
+        if !voter && !self.may_found() {
+            return;
+        }
+        // A leader that was refused because of a higher ballot asks its own followers, and they
+        // agree.
+        let granted = self.live_leader(now).is_none_or(|leader| leader == from)
+            && (m.has_space || !self.has_space())
+            && (m.voter || self.log.last() == Slot::ZERO);
+        let reply = PreVoteReply { attempt: m.attempt, granted, promised: self.promised, voter };
+        out.now.push((from, Message::PreVoteReply(reply)));
+    }
+
+    pub(super) fn on_pre_vote_reply(&mut self, now: Time, from: NodeId, m: PreVoteReply, out: &mut Output) {
+        self.election.hear_ballot(m.promised);
+        let Role::PreCandidate { asked, grants } = &mut self.role else { return };
+        let Some(at) = asked.get(&m.attempt) else { return };
+        if m.granted {
+            grants.insert(from, (*at, m.voter));
+            self.campaign_if_granted(now, out);
+        } else {
+            grants.remove(&from);
+            out.events.push(Event::PreVoteRefused { by: from });
+        }
+    }
+
+    fn campaign_if_granted(&mut self, now: Time, out: &mut Output) {
+        let Role::PreCandidate { grants, .. } = &self.role else { return };
+        let timeout = self.timeouts.election();
+        let fresh = || grants.values().filter(|(at, _)| now.since(*at) <= timeout);
+        // The candidate's own vote and those of others. A new bank needs every server instead (W3).
+        let voters = 1 + fresh().filter(|(_, voter)| *voter).count();
+        let may_found = !self.membership.is_founded && 1 + fresh().count() == self.servers.len();
+        if self.votes() && voters >= self.majority() || may_found {
+            self.campaign(now, out);
+        }
+    }
+
+    /// Starts phase 1.
+    pub(super) fn campaign(&mut self, now: Time, out: &mut Output) {
+        if !self.can_promise(out) {
+            out.events.push(Event::NoSpace { what: "a promise to itself" });
+            return;
+        }
+        let ballot = Ballot::new(self.election.highest.max(self.promised).round + 1, self.me);
+        self.election.hear_ballot(ballot);
+        self.promise(now, ballot, out);
+        self.role = Role::Candidate { promises: BTreeMap::new(), fetching: false };
+        self.decided_before_campaign =
+            self.reported_decided.max(self.repair.as_ref().map_or(Slot::ZERO, |_| self.known()));
+        out.events.push(Event::Campaigning { ballot });
+        // P1: nobody receives the prepare before this server's own promise is durable, the server
+        // itself included.
+        for server in self.servers.clone() {
+            let prepare = Prepare { ballot, decided: self.decided };
+            out.after.push((server, Message::Prepare(prepare)));
+        }
+    }
+
+    pub(super) fn on_promise(&mut self, now: Time, from: NodeId, m: Promise, out: &mut Output) {
+        let ballot = self.promised;
+        let Role::Candidate { promises, fetching } = &mut self.role else { return };
+        if m.ballot != ballot {
+            return;
+        }
+        if m.loss.is_some() {
+            self.reported_decided = self.reported_decided.max(m.known());
+        }
+        promises.insert(from, m);
+        // W2: a server that answers late may have what all others lack.
+        *fetching &= promises.values().all(|promise| promise.loss.is_none());
+        self.lead_if_prepared(now, out);
+    }
+
+    /// Takes over once a majority has promised and this server has every slot that they know as
+    /// decided.
+    fn lead_if_prepared(&mut self, now: Time, out: &mut Output) {
+        let (me, majority, decided) = (self.me, self.majority(), self.decided);
+        let Role::Candidate { promises, fetching } = &mut self.role else { return };
+        if promises.len() < majority || !promises.contains_key(&me) {
+            return;
+        }
+        let (ahead, known) = promises
+            .iter()
+            .map(|(server, promise)| (*server, promise.decided))
+            .max_by_key(|(_, decided)| *decided)
+            .expect("a majority is at least one");
+        if known > decided {
+            if !*fetching {
+                *fetching = true;
+                out.now.push((ahead, Message::Fetch(Fetch { from: decided.next() })));
+            }
+            return;
+        }
+        // W3: promises of replaced or provisional disks may not count.
+        let counting = self.counted_promises(out);
+        if counting.len() < majority || !counting.contains_key(&me) {
+            // A decided value may replace the vote that keeps a promise from counting.
+            self.ask_all(out);
+        }
+        if counting.len() < majority {
+            return self.found_bank(now, out);
+        }
+        if !counting.contains_key(&me) {
+            return;
+        }
+        let (votes, doubtful) = choose(&counting, decided, majority);
+        if let Some(doubtful) = doubtful {
+            if !self.learn_chosen(now, &votes, doubtful, out) {
+                self.ask_all(out);
+            }
+            return;
+        }
+        self.lead(now, &counting, votes, out);
+    }
+
+    pub(super) fn on_entries(&mut self, now: Time, from: NodeId, m: Entries, out: &mut Output) {
+        self.restore_entry(&m, out);
+        if !matches!(self.role, Role::Candidate { .. }) && self.votes() {
+            return;
+        }
+        let before = self.decided;
+        let mut slot = m.first;
+        for (ballot, value) in m.entries {
+            if slot == self.decided.next() {
+                if !self.fits(&value, out) {
+                    out.events.push(Event::NoSpace { what: "decided slots of other servers" });
+                    break;
+                }
+                // The value is decided, so any vote of a higher ballot for this slot has the same
+                // value.
+                let ballot = ballot.min(self.promised);
+                out.records.push(Record::Learn { slot, ballot, value: value.clone() });
+                self.log.put(slot, ballot, value);
+                self.set_decided(now, slot, out);
+                self.position = self.position.max(slot);
+            }
+            slot = slot.next();
+        }
+        // Only an answer with new entries leads to another request. If repeated answers did as
+        // well, a network that duplicates messages would double the requests again and again.
+        if self.decided == before {
+            out.events.push(Event::Ignored { from, what: "entries that add nothing" });
+            return;
+        }
+        out.events.push(Event::CaughtUp { from, decided: self.decided });
+        if !self.votes() && self.decided < self.membership.known {
+            out.now.push((from, Message::Fetch(Fetch { from: self.decided.next() })));
+        }
+        self.caught_up(now, out);
+    }
+
+    /// Continues a campaign after this server has learned of more decided slots, which may have
+    /// been all it lacked.
+    pub(super) fn caught_up(&mut self, now: Time, out: &mut Output) {
+        if let Role::Candidate { fetching, .. } = &mut self.role {
+            *fetching = false;
+        }
+        self.catching_up(now);
+        self.lead_if_prepared(now, out);
+    }
+
+    /// Restarts the time-out of a campaign, because the transfer that it waits for makes progress.
+    pub(crate) fn catching_up(&mut self, now: Time) {
+        if matches!(self.role, Role::Candidate { .. }) {
+            self.reset_deadline(now);
+        }
+    }
+
+    pub(super) fn lead(
+        &mut self,
+        now: Time,
+        promises: &BTreeMap<NodeId, Promise>,
+        mut votes: BTreeMap<Slot, (Ballot, Value)>,
+        out: &mut Output,
+    ) {
+        let ballot = self.promised;
+        let phase1_end = votes.keys().next_back().copied().unwrap_or(self.decided);
+        let open = (self.decided.0 + 1..=phase1_end.0).map(Slot);
+        let cost: u64 =
+            open.map(|slot| votes.get(&slot).map_or(RECORD_BYTES, |(_, value)| record_bytes(value))).sum();
+        if cost > self.space_to_accept(out) {
+            out.events.push(Event::NoSpace { what: "the slots that phase 1 found" });
+            return self.step_down(now, "its log has no space", out);
+        }
+        let mut progress: BTreeMap<_, _> =
+            self.servers.iter().map(|s| (*s, Progress::new(now, None))).collect();
+        for (server, promise) in promises {
+            progress.insert(*server, Progress::new(now, Some(promise.decided)));
+        }
+        // The leader's own acknowledgement follows as a message to itself, once it is durable.
+        progress.insert(self.me, Progress::new(now, None));
+        self.position = self.decided;
+        while self.position < phase1_end {
+            let slot = self.position.next();
+            let value = votes.remove(&slot).map_or_else(Value::noop, |(_, value)| value);
+            self.accept_own(slot, value, out);
+        }
+        assert_eq!(self.log.last(), phase1_end, "P2: its own votes are among the promises");
+        self.role = Role::Leader(Leader {
+            phase1_end,
+            progress,
+            round: 0,
+            heartbeat_due: now + self.heartbeat_interval,
+            race: (Slot::ZERO, now),
+            race_due: true,
+        });
+        self.election.leader = Some(self.me);
+        self.election.end_search();
+        out.events.push(Event::Leading { ballot, decided: self.decided, phase1_end });
+        self.settle_forgotten_votes(phase1_end, out);
+        self.begin_round(out);
+    }
+
+    pub(super) fn on_refuse(&mut self, now: Time, m: Refuse, out: &mut Output) {
+        self.election.hear_ballot(m.promised);
+        if m.ballot != self.promised || m.promised <= m.ballot {
+            return;
+        }
+        match self.role {
+            // Some server promised a ballot whose candidate never became leader. This server
+            // campaigns above it if the others agree.
+            Role::Leader(_) => {
+                self.step_down(now, "a server has promised a higher ballot", out);
+                self.begin_pre_vote(now, out);
+            }
+            Role::Candidate { .. } => {
+                self.role = Role::Follower;
+                self.election.forget_leader();
+                self.reset_deadline(now);
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns to the role of a follower.
+    pub(super) fn step_down(&mut self, now: Time, why: &'static str, out: &mut Output) {
+        if self.is_leader() {
+            out.events.push(Event::LostLeadership { ballot: self.promised, why });
+            self.salvage_again(now);
+        }
+        if !matches!(self.role, Role::Follower) {
+            self.role = Role::Follower;
+            self.election.forget_leader();
+            self.reset_deadline(now);
+        }
+    }
+
+    /// Gives the leader another election time-out, or a little more.
+    pub(super) fn reset_deadline(&mut self, now: Time) {
+        self.election.wait(now, self.timeouts.election());
+    }
+}

@@ -1,0 +1,178 @@
+//! How a bank starts whose directories were formatted one by one (W3).
+//!
+//! A server's start line may format any empty directory. A disk that it formatted is *provisional*:
+//! the bank may already exist, and this disk may replace a lost one. A provisional disk votes only
+//! when its own log names it. A bank of such disks therefore starts with a *founding entry* in its
+//! first slot, which holds a `Rejoin` for one disk of each server.
+//!
+//! * A candidate proposes a founding entry when every server has promised and none knows of a vote
+//!   or a decided slot. If a majority had ever decided anything, one of its disks would be among
+//!   the servers and report it. Where a majority votes already, the bank needs no founding entry,
+//!   and must never wait for all servers.
+//! * A founding entry that phase 1 finds binds the servers that have accepted it. The promises of
+//!   others count only if, again, every server has promised. Otherwise: S1 accepts an entry that
+//!   nobody else hears of, and its disk is taken for lost. The others found the bank with another
+//!   entry. Then S1's old disk returns, and with a server that has heard of neither entry it founds
+//!   a second bank.
+//! * The leader that first proposes the entry decides it when all disks that it names have accepted
+//!   it, except for disks that were replaced meanwhile. From then on each of them votes, and a
+//!   majority is enough. A majority is also enough for the leaders of later ballots: the first
+//!   leader may have decided the entry and died before it told anybody.
+//!
+//! Directories that one command formats together, and those that release 0.1.0 formatted, are
+//! founders for certain, and no entry names them. That would protect nothing: every disk that a
+//! start line formats later is provisional, and has no say until it is readmitted.
+//!
+//! The first start of a bank therefore needs every server of a cluster for a moment. A cluster of
+//! one server founds its bank alone, and nobody can tell it that there was one before.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::paxos::election::highest_votes;
+use crate::paxos::membership::LOST_DISK_PROMISED;
+use crate::paxos::message::{Accept, Learner, Promise};
+use crate::paxos::output::{Event, Output};
+use crate::paxos::repair::choose;
+use crate::paxos::replica::{Replica, Role};
+use crate::types::{Incarnation, NodeId, Rejoined, Slot, Time, Value};
+
+const FIRST: Slot = Slot(1);
+
+impl Replica {
+    /// Whether the promises and acceptances of this server count, as far as it knows.
+    pub(crate) fn votes(&self) -> bool {
+        if self.decided < self.membership.outdated {
+            return false;
+        }
+        match self.open_founding() {
+            Some(disks) => self.is_among(&disks),
+            None => self.membership.votes(),
+        }
+    }
+
+    /// Whether this server has a provisional disk and knows of no bank.
+    pub(super) fn may_found(&self) -> bool {
+        let ignorant = self.known() < FIRST && self.membership.outdated < FIRST;
+        self.membership.is_provisional() && ignorant && !self.votes()
+    }
+
+    /// While a new bank waits for all servers of its cluster: those that have been silent for an
+    /// election time-out.
+    pub(crate) fn awaited(&self, now: Time) -> Vec<NodeId> {
+        let timeout = self.timeouts.election();
+        if let Role::Leader(leader) = &self.role {
+            let silent = |server: &NodeId| now.since(leader.progress[server].heard) >= timeout;
+            return self.missing_founders().into_iter().filter(silent).collect();
+        }
+        let waits = self.election.has_searched(now, timeout) && self.may_found();
+        let silent = |peer: &NodeId| waits && !self.is_heard(now, *peer, timeout);
+        self.peers().into_iter().filter(silent).collect()
+    }
+
+    /// The disks in a founding entry that this server has accepted and does not know as decided.
+    fn open_founding(&self) -> Option<Vec<(NodeId, Rejoined)>> {
+        if self.decided >= FIRST {
+            return None;
+        }
+        let in_log = self.log.get(FIRST).map(|(_, value)| value);
+        // After damage, even intact votes wait outside the log until a leader is found (W2).
+        let value = in_log.or_else(|| self.repair.as_ref()?.intact_vote(FIRST));
+        value.and_then(|value| self.founders(value))
+    }
+
+    /// The servers that have yet to accept the founding entry of this leader's own ballot.
+    pub(super) fn missing_founders(&self) -> Vec<NodeId> {
+        let Role::Leader(leader) = &self.role else { return Vec::new() };
+        let accepted = |server: &NodeId| {
+            let progress = &leader.progress[server];
+            progress.acked >= Some(FIRST) || progress.replaced
+        };
+        let disks = self.open_founding().unwrap_or_default();
+        let own = disks.into_iter().filter(|(_, known)| known.ballot == self.promised);
+        own.map(|(server, _)| server).filter(|server| !accepted(server)).collect()
+    }
+
+    /// Handles the answer of a disk that does not vote yet. Either the founding entry that names it
+    /// has not arrived there, or the entry names another disk of that server.
+    pub(super) fn on_learner(&mut self, now: Time, from: NodeId, m: &Learner, out: &mut Output) {
+        let Some(disks) = self.open_founding().filter(|_| self.is_leader() && m.ballot == self.promised)
+        else {
+            return;
+        };
+        let named = disks.iter().any(|(server, known)| *server == from && known.incarnation == m.incarnation);
+        let progress = self.leading().progress_of(from);
+        if named {
+            (progress.acked, progress.sent) = (Some(Slot::ZERO), Slot::ZERO);
+        } else {
+            progress.replaced = true;
+            self.decide_accepted(now, out);
+        }
+    }
+
+    pub(super) fn is_heard(&self, now: Time, peer: NodeId, timeout: Duration) -> bool {
+        self.heard.get(&peer).is_some_and(|heard| now.since(*heard) < timeout)
+    }
+
+    /// The disks that a founding entry names, or `None` for any other value.
+    fn founders(&self, value: &Value) -> Option<Vec<(NodeId, Rejoined)>> {
+        let disks = self.membership.rejoins_in(value);
+        (disks.len() == self.servers.len()).then_some(disks)
+    }
+
+    fn is_among(&self, disks: &[(NodeId, Rejoined)]) -> bool {
+        let mine = self.membership.mine();
+        disks.iter().any(|(server, known)| *server == self.me && known.incarnation == mine)
+    }
+
+    /// Whether a proposal is a founding entry that names this provisional disk.
+    pub(super) fn is_invited(&self, m: &Accept) -> bool {
+        let first = m.values.first().filter(|_| m.first == FIRST && self.may_found());
+        first.and_then(|value| self.founders(value)).is_some_and(|disks| self.is_among(&disks))
+    }
+
+    /// The promises that count in this candidate's phase 1.
+    pub(super) fn counted_promises(&self, out: &mut Output) -> BTreeMap<NodeId, Promise> {
+        let Role::Candidate { promises, .. } = &self.role else { return BTreeMap::new() };
+        let votes = highest_votes(self.decided, promises.values());
+        // A disk may have been replaced since it promised. The decision to replace it is then among
+        // the votes. A vote to readmit it proves nothing, because that may never be decided.
+        let named: Vec<_> = votes.values().flat_map(|(_, value)| self.membership.rejoins_in(value)).collect();
+        let is_replaced = |server: NodeId, disk: Incarnation| {
+            let names_another = |(of, known): &(NodeId, Rejoined)| *of == server && known.incarnation != disk;
+            !self.membership.counts(server, disk) || named.iter().any(names_another)
+        };
+        let founding = votes.get(&FIRST).is_some_and(|(_, value)| self.founders(value).is_some());
+        let all = promises.len() == self.servers.len();
+        let mut counting = BTreeMap::new();
+        for (server, promise) in promises {
+            let bound = match founding {
+                true => all || promise.cast().any(|(slot, ..)| slot == FIRST),
+                false => promise.voter,
+            };
+            if is_replaced(*server, promise.incarnation) {
+                out.events.push(Event::Ignored { from: *server, what: LOST_DISK_PROMISED });
+            } else if bound {
+                counting.insert(*server, promise.clone());
+            }
+        }
+        counting
+    }
+
+    /// Founds the bank if every server has promised and none knows of an existing one. The caller
+    /// has checked that the voting disks are no majority.
+    pub(super) fn found_bank(&mut self, now: Time, out: &mut Output) {
+        let Role::Candidate { promises, .. } = &self.role else { return };
+        let ignorant = promises.values().all(|promise| promise.known() < FIRST)
+            && choose(promises, Slot::ZERO, self.majority()) == (BTreeMap::new(), None);
+        if promises.len() < self.servers.len() || !ignorant {
+            return;
+        }
+        let (promises, ballot) = (promises.clone(), self.promised);
+        let disk = |promise: &Promise| Rejoined { incarnation: promise.incarnation, ballot };
+        let disks: Vec<_> = promises.iter().map(|(server, promise)| (*server, disk(promise))).collect();
+        let entry = self.membership.founding_entry(&disks);
+        out.events.push(Event::Founding { ballot });
+        self.lead(now, &promises, BTreeMap::from([(FIRST, (ballot, entry))]), out);
+    }
+}

@@ -1,0 +1,73 @@
+//! How a leader that is about to stop, or that is too slow, hands its leadership to another server,
+//! so that its cluster need not wait for an election time-out.
+//!
+//! Source: D. Ongaro, "Consensus: Bridging Theory and Practice" (2014), section 3.10. The most
+//! advanced follower starts phase 1 at once, without a pre-vote, whose purpose is to protect a
+//! healthy leader. Safety does not depend on this mechanism: a lost or repeated message only delays
+//! a campaign or causes another one.
+
+use crate::paxos::message::{ForgottenVotes, Message};
+use crate::paxos::output::{Event, Output};
+use crate::paxos::replica::{Replica, Role};
+use crate::types::{NodeId, Time};
+
+/// Why a leader steps down before its server stops.
+pub(crate) const STEP_DOWN_FOR_SHUTDOWN: &str = "it transfers leadership to another server";
+/// Why a slow leader steps down.
+pub(crate) const STEP_DOWN_FOR_SLOWNESS: &str = "it is too slow, and transfers leadership to another server";
+/// Why a leader steps down that cannot find old keys or statements.
+pub(crate) const STEP_DOWN_FOR_INDEX: &str =
+    "its journal is incomplete, and it transfers leadership to another server";
+
+impl Replica {
+    /// Steps down if no slot is in flight; the clients of an open slot could not be told its
+    /// outcome. Returns whether this server no longer leads.
+    pub(crate) fn resign(
+        &mut self,
+        now: Time,
+        successor: Option<NodeId>,
+        why: &'static str,
+        out: &mut Output,
+    ) -> bool {
+        let (decided, ballot) = (self.decided, self.promised);
+        let Role::Leader(leader) = &self.role else { return true };
+        if self.position > decided || leader.phase1_end > decided {
+            return false;
+        }
+        if let Some(to) = successor {
+            out.now.push((to, Message::Resign { ballot }));
+        }
+        self.step_down(now, why, out);
+        // This server does not campaign before the others had their chance: they wait up to two
+        // election time-outs for a silent leader. Once one of them campaigns, this server waits for
+        // it like any follower.
+        self.election.yield_until(now + self.timeouts.election() * 2);
+        self.election.postpone(self.timeouts.election());
+        true
+    }
+
+    /// The best next leader: the most advanced follower that is able to lead, and that `is_fit`.
+    pub(crate) fn successor(&self, now: Time, is_fit: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let Role::Leader(leader) = &self.role else { return None };
+        let able = leader.progress.iter().filter(|(server, progress)| {
+            let heard = now.since(progress.heard) < self.timeouts.election();
+            **server != self.me
+                && heard
+                && is_fit(**server)
+                && progress.forgotten_votes == Some(ForgottenVotes::None)
+                && progress.space.is_none()
+        });
+        able.max_by_key(|(_, progress)| progress.acked).map(|(server, _)| *server)
+    }
+
+    /// Campaigns at once, because the leader steps down and this server is the most advanced
+    /// follower.
+    pub(super) fn on_resign(&mut self, now: Time, from: NodeId, out: &mut Output) {
+        let able = self.votes() && self.forgotten_votes() == ForgottenVotes::None && self.has_space();
+        if !matches!(self.role, Role::Follower) || !able {
+            return out.events.push(Event::Ignored { from, what: "a transfer of leadership" });
+        }
+        out.events.push(Event::Succeeds { from });
+        self.campaign(now, out);
+    }
+}

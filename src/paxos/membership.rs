@@ -1,0 +1,211 @@
+//! Which promises and votes count (W3): a server that lost its disk has forgotten its own, and
+//! reports the loss.
+//!
+//! Each life of a disk has an *incarnation*. A server that returns with a new one is a *learner*:
+//! it gives no answer that counts towards a majority, and receives what is decided. A majority
+//! without this server decides a `Rejoin` that names the new incarnation. The server then promises
+//! at least the ballot in that entry, and votes again. From then on, promises and votes of its old
+//! disk are ignored, even if they are still on their way.
+//! [`founding`](super::founding) covers disks that do not know whether the bank already exists.
+//!
+//! A candidate looks for such entries among the votes that phase 1 finds as well. Such an entry may
+//! be decided by a majority that the candidate's own quorum would not intersect if it counted the
+//! promise of an old disk.
+
+use std::collections::BTreeMap;
+
+use crate::paxos::leader::Progress;
+use crate::paxos::message::{Fetch, Heartbeat, Learner, Message, Outdated};
+use crate::paxos::output::Output;
+use crate::paxos::replica::{Replica, Role};
+use crate::types::{Ballot, Incarnation, Incidental, NodeId, Origin, Rejoined, Slot, Time, Value};
+
+/// Why a message from a replaced disk counts for nothing.
+pub(crate) const LOST_DISK_VOUCHED: &str = "the vote of a lost disk";
+/// Why a candidate discards a promise when it learns that the disk was replaced.
+pub(crate) const LOST_DISK_PROMISED: &str = "the promise of a lost disk";
+/// Why a leader steps down when it decides that another disk replaces its own.
+const REPLACED: &str = "another disk has replaced that of this server";
+
+/// Reads the `Rejoin`s in a value, and writes a value with the given ones. A replica does not know
+/// the meaning of values.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RejoinCodec {
+    pub read: fn(&Value) -> Vec<(NodeId, Rejoined)>,
+    pub write: fn(&[(NodeId, Rejoined)]) -> Value,
+}
+
+/// The incarnation of each server that counts.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Membership {
+    me: NodeId,
+    mine: Incarnation,
+    origin: Origin,
+    /// The latest decided `Rejoin` of each server. A server without one still has its first disk.
+    rejoined: BTreeMap<NodeId, Rejoined>,
+    codec: Incidental<RejoinCodec>,
+    /// The decided slot that a leader reported to this learner.
+    pub(super) known: Slot,
+    /// The decided slot of a server that reported that another disk had replaced this one.
+    pub(super) outdated: Slot,
+    /// Whether the promise in this server's own `Rejoin` lacks a record of its own. The entry
+    /// itself implies the promise, so a full disk may delay the record.
+    pub(super) promise_unsaved: bool,
+    /// Whether a witness remembers decided slots of this shard, so that it is not new (W4).
+    pub(super) is_founded: bool,
+}
+
+impl Default for Membership {
+    fn default() -> Membership {
+        let codec = RejoinCodec { read: |_| Vec::new(), write: |_| Value::noop() };
+        Membership::new(NodeId(0), Incarnation::default(), Origin::Founder, codec)
+    }
+}
+
+impl Membership {
+    pub(crate) fn new(me: NodeId, mine: Incarnation, origin: Origin, codec: RejoinCodec) -> Membership {
+        let (rejoined, known, outdated) = Default::default();
+        Membership {
+            me,
+            mine,
+            origin,
+            rejoined,
+            codec: Incidental(codec),
+            known,
+            outdated,
+            promise_unsaved: false,
+            is_founded: false,
+        }
+    }
+
+    pub(crate) fn mine(&self) -> Incarnation {
+        self.mine
+    }
+
+    /// Whether this server votes, according to the slots that it knows as decided.
+    pub(super) fn votes(&self) -> bool {
+        self.rejoined
+            .get(&self.me)
+            .map_or(self.origin == Origin::Founder, |known| known.incarnation == self.mine)
+    }
+
+    pub(super) fn is_provisional(&self) -> bool {
+        self.origin == Origin::Provisional
+    }
+
+    /// Whether messages in which this disk of a server vouches for something count.
+    pub(crate) fn counts(&self, server: NodeId, incarnation: Incarnation) -> bool {
+        self.rejoined.get(&server).is_none_or(|known| known.incarnation == incarnation)
+    }
+
+    /// Whether a server with this disk waits to be readmitted.
+    pub(crate) fn is_outside(&self, server: NodeId, incarnation: Incarnation) -> bool {
+        self.rejoined.get(&server).is_none_or(|known| known.incarnation != incarnation)
+    }
+
+    /// Applies a decided `Rejoin`. Returns the ballot that this server promises by it, if it is its
+    /// own.
+    pub(super) fn rejoin(&mut self, server: NodeId, rejoined: Rejoined) -> Option<Ballot> {
+        self.rejoined.insert(server, rejoined);
+        (server == self.me && rejoined.incarnation == self.mine).then_some(rejoined.ballot)
+    }
+
+    pub(super) fn rejoins_in(&self, value: &Value) -> Vec<(NodeId, Rejoined)> {
+        (self.codec.0.read)(value)
+    }
+
+    pub(super) fn founding_entry(&self, disks: &[(NodeId, Rejoined)]) -> Value {
+        (self.codec.0.write)(disks)
+    }
+}
+
+impl Replica {
+    /// Sets the history of this server's disk, and the replaced disks in the log (W3). A server
+    /// that was readmitted has promised the ballot in its own `Rejoin`.
+    pub(crate) fn with_membership(
+        mut self,
+        membership: Membership,
+        rejoined: impl IntoIterator<Item = (NodeId, Rejoined)>,
+    ) -> Replica {
+        self.membership = membership;
+        for (server, rejoined) in rejoined {
+            let own = self.membership.rejoin(server, rejoined);
+            if let Some(ballot) = own.filter(|ballot| *ballot > self.promised) {
+                self.promised = ballot;
+                self.election.hear_ballot(ballot);
+                self.position = self.decided;
+                self.membership.promise_unsaved = true;
+            }
+        }
+        self
+    }
+
+    pub(crate) fn membership(&self) -> &Membership {
+        &self.membership
+    }
+
+    /// Makes this server a learner, because another disk has replaced its own. It remains one at
+    /// least until it knows everything that its informant knows as decided.
+    pub(super) fn on_outdated(&mut self, now: Time, m: Outdated, out: &mut Output) {
+        if m.incarnation == self.membership.mine && m.decided > self.decided {
+            self.membership.outdated = m.decided;
+            self.step_down(now, REPLACED, out);
+        }
+    }
+
+    /// W4: gives up any role in the cluster, because this server's log may be from the past.
+    pub(crate) fn withdraw(&mut self, now: Time, out: &mut Output) {
+        self.step_down(now, "its directory is from the past", out);
+        self.election.forget_leader();
+    }
+
+    /// W4: makes this disk count as one that replaces a lost one. It is a learner until a `Rejoin`
+    /// names the new incarnation.
+    pub(crate) fn reincarnate(&mut self, now: Time, incarnation: Incarnation, out: &mut Output) {
+        self.withdraw(now, out);
+        (self.membership.mine, self.membership.origin) = (incarnation, Origin::Replacement);
+    }
+
+    /// W4: keeps this server from founding a bank, because its shard is known to have one.
+    pub(crate) fn forbid_founding(&mut self) {
+        self.membership.is_founded = true;
+    }
+
+    /// W3: counts another disk of a server from now on.
+    pub(crate) fn readmit(&mut self, now: Time, server: NodeId, rejoined: Rejoined, out: &mut Output) {
+        let own = self.membership.rejoin(server, rejoined);
+        if server == self.me && rejoined.incarnation != self.membership.mine {
+            self.step_down(now, REPLACED, out);
+        }
+        if let Some(ballot) = own.filter(|ballot| *ballot > self.promised) {
+            let fits = self.can_promise(out);
+            self.promise(now, ballot, out);
+            if !fits {
+                out.records.pop();
+                self.membership.promise_unsaved = true;
+            }
+        }
+        if server != self.me
+            && let Role::Leader(leader) = &mut self.role
+        {
+            leader.progress.insert(server, Progress::new(now, None));
+        }
+    }
+
+    /// Whether this leader heard from the counted disk of a server within an election time-out.
+    pub(crate) fn hears(&self, now: Time, server: NodeId) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        leader.progress.get(&server).is_some_and(|p| now.since(p.heard) < self.timeouts.election())
+    }
+
+    /// Answers a heartbeat as a learner. The answer counts towards no majority: it reports this
+    /// server's position and asks for the decided slots beyond it.
+    pub(super) fn learn_from(&mut self, from: NodeId, m: Heartbeat, out: &mut Output) {
+        let (decided, incarnation) = (self.decided, self.membership.mine());
+        out.now.push((from, Message::Learner(Learner { ballot: m.ballot, decided, incarnation })));
+        self.membership.known = m.decided;
+        if decided < m.decided {
+            out.now.push((from, Message::Fetch(Fetch { from: decided.next() })));
+        }
+    }
+}

@@ -1,0 +1,584 @@
+//! One server's part in Multi-Paxos: the acceptor, the leader's accept rounds, and the dispatch of
+//! messages and timers.
+//!
+//! `election.rs` has the campaigns: pre-vote, phase 1 and the start of a new leader.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::config::{Limits, Timeouts};
+use crate::paxos::disk_space::FullDisk;
+use crate::paxos::election::Election;
+use crate::paxos::leader::Leader;
+use crate::paxos::log::Log;
+use crate::paxos::membership::{LOST_DISK_VOUCHED, Membership};
+use crate::paxos::message::*;
+use crate::paxos::output::{Event, Output, Standing};
+use crate::paxos::repair::Repair;
+use crate::types::{Ballot, NodeId, Record, Slot, Time, Value};
+
+/// How long a decided slot may lack a record that says so. After a crash, the server learns it from
+/// its peers again.
+const SAVE_DELAY: Duration = Duration::from_millis(100);
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) enum Role {
+    Follower,
+    /// `asked` has the start time of each attempt. `grants` has, for each server that granted one,
+    /// the start time of that attempt and whether the server votes (W3).
+    PreCandidate {
+        asked: BTreeMap<u64, Time>,
+        grants: BTreeMap<NodeId, (Time, bool)>,
+    },
+    Candidate {
+        promises: BTreeMap<NodeId, Promise>,
+        fetching: bool,
+    },
+    Leader(Leader),
+}
+
+/// Why a healthy leader steps down and campaigns again.
+pub(crate) const STEP_DOWN_FOR_FORGOTTEN_VOTES: &str = "a server has forgotten votes of this ballot (W2)";
+
+/// The state of a replica on its disk.
+#[derive(Clone, Default, Debug)]
+pub struct DurableState {
+    pub promised: Ballot,
+    /// Every slot up to this one is decided.
+    pub decided: Slot,
+    /// The votes for the slots above `decided`, in order and without a gap.
+    pub votes: Vec<(Ballot, Value)>,
+}
+
+/// The part of a heartbeat's answer that an `Accepted` does not have.
+struct Echo {
+    round: u64,
+    space: Option<u64>,
+    forgotten_votes: ForgottenVotes,
+}
+
+/// The Paxos state of one server.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Replica {
+    pub(super) me: NodeId,
+    /// The servers of the cluster, this one included.
+    pub(super) servers: Vec<NodeId>,
+    pub(super) timeouts: Timeouts,
+    /// The time between two heartbeats. Other servers may need a shorter one than `timeouts` has.
+    pub(super) heartbeat_interval: Duration,
+    pub(super) limits: Limits,
+    pub(super) promised: Ballot,
+    /// Every slot up to this one is accepted in the promised ballot, or decided (P2).
+    pub(super) position: Slot,
+    pub(super) decided: Slot,
+    pub(super) log: Log,
+    pub(super) role: Role,
+    pub(super) election: Election,
+    /// When each peer last sent a message that shows that its disk votes (W3).
+    pub(super) heard: BTreeMap<NodeId, Time>,
+    /// The decided slot in the last record that states one.
+    saved: Slot,
+    save_due: Option<Time>,
+    /// Set while the disk is full.
+    pub(super) full_disk: Option<FullDisk>,
+    pub(super) membership: Membership,
+    /// What this server lost through damage to its log, until all of it is repaired (W2).
+    pub(super) repair: Option<Repair>,
+    /// Whether a full disk has kept this server from recording that its doubts are settled (W2).
+    pub(super) owes_vouch: bool,
+    /// The highest slot that learners or servers with damaged disks reported as decided.
+    pub(super) reported_decided: Slot,
+    /// The highest slot that was known to be decided before this server's last campaign began (W2).
+    pub(super) decided_before_campaign: Slot,
+    /// A decided slot whose value the disk failed to return, and when this server asked the others
+    /// for it (W2).
+    pub(super) unreadable: Option<(Slot, Time)>,
+}
+
+impl Replica {
+    /// Creates a replica from the state on its disk.
+    pub fn new(
+        me: NodeId,
+        servers: Vec<NodeId>,
+        timeouts: Timeouts,
+        now: Time,
+        random: u64,
+        restored: DurableState,
+    ) -> Replica {
+        assert!(servers.contains(&me), "{me} is not a server of its own cluster");
+        let DurableState { promised, decided, votes } = restored;
+        let mut log = Log::new(decided);
+        let mut position = decided;
+        for (ballot, value) in votes {
+            assert!(ballot <= promised, "P1: a vote implies its promise");
+            let slot = log.last().next();
+            // Durable acceptances in the promised ballot, without a gap from the decided slot,
+            // still count (P2).
+            if ballot == promised && position.next() == slot {
+                position = slot;
+            }
+            log.put(slot, ballot, value);
+        }
+        let mut replica = Replica {
+            me,
+            servers,
+            timeouts,
+            heartbeat_interval: timeouts.heartbeat(),
+            limits: Limits::default(),
+            promised,
+            position,
+            decided,
+            log,
+            role: Role::Follower,
+            election: Election::new(now, promised, random),
+            heard: BTreeMap::new(),
+            saved: decided,
+            save_due: None,
+            full_disk: None,
+            membership: Membership::default(),
+            repair: None,
+            owes_vouch: false,
+            reported_decided: Slot::ZERO,
+            decided_before_campaign: Slot::ZERO,
+            unreadable: None,
+        };
+        replica.reset_deadline(now);
+        replica
+    }
+
+    /// Replaces the default limits.
+    pub fn with_limits(self, limits: Limits) -> Replica {
+        Replica { limits, ..self }
+    }
+
+    /// Sends heartbeats at this interval from now on, whenever this server leads.
+    pub(crate) fn set_heartbeat_interval(&mut self, now: Time, interval: Duration) {
+        self.heartbeat_interval = interval;
+        if let Role::Leader(leader) = &mut self.role {
+            leader.heartbeat_due = leader.heartbeat_due.min(now + interval);
+        }
+    }
+
+    pub fn promised(&self) -> Ballot {
+        self.promised
+    }
+
+    pub fn decided(&self) -> Slot {
+        self.decided
+    }
+
+    /// Every slot up to this one is accepted in the promised ballot, or decided.
+    pub fn position(&self) -> Slot {
+        self.position
+    }
+
+    /// The vote for a slot, if it is in memory. For a decided slot, this is the decided value.
+    pub fn entry(&self, slot: Slot) -> Option<&(Ballot, Value)> {
+        self.log.get(slot)
+    }
+
+    pub fn is_leader(&self) -> bool {
+        matches!(self.role, Role::Leader(_))
+    }
+
+    pub fn standing(&self, now: Time) -> Standing {
+        if self.is_leader() {
+            return if self.awaited(now).is_empty() { Standing::Leading } else { Standing::NoQuorum };
+        }
+        let timeout = self.timeouts.election();
+        if let Some(leader) = self.live_leader(now) {
+            return Standing::Following(leader);
+        }
+        let peers = self.peers().into_iter().filter(|peer| self.is_heard(now, *peer, timeout)).count();
+        // A learner does not count towards a majority, and a new bank needs every server (W3).
+        let (own, needed) = match self.may_found() {
+            true => (1, self.servers.len()),
+            false => (usize::from(self.votes()), self.majority()),
+        };
+        let is_alone = peers + own < needed && self.election.has_searched(now, timeout);
+        if is_alone { Standing::NoQuorum } else { Standing::Searching }
+    }
+
+    /// When [`Replica::timer`] should be called next.
+    pub fn next_deadline(&self) -> Time {
+        let role = match &self.role {
+            Role::Leader(leader) => self.tell_due(leader).fold(leader.heartbeat_due, Time::min),
+            _ => self.election.deadline(),
+        };
+        let salvage_due = self.repair.as_ref().and_then(|repair| repair.due);
+        [self.save_due, self.space_due(), salvage_due].into_iter().flatten().fold(role, Time::min)
+    }
+
+    /// Handles a message from another server of the cluster, or from this server to itself.
+    pub fn message(&mut self, now: Time, from: NodeId, message: Message, out: &mut Output) {
+        if !self.servers.contains(&from) {
+            out.events.push(Event::Ignored { from, what: "a message from outside the cluster" });
+            return;
+        }
+        // A learner without a leader asks for slots that nobody knows yet. That is no sign of a
+        // voting disk.
+        let in_vain = matches!(&message, Message::Fetch(m) if m.from > self.known());
+        let answers = !message.is_from_outside() || self.may_found();
+        if from != self.me && answers && !in_vain {
+            self.heard.insert(from, now);
+        }
+        if let Some(incarnation) = message.vouched_by().filter(|disk| !self.membership.counts(from, *disk)) {
+            out.events.push(Event::Ignored { from, what: LOST_DISK_VOUCHED });
+            if from != self.me {
+                let outdated = Outdated { incarnation, decided: self.decided };
+                out.now.push((from, Message::Outdated(outdated)));
+            }
+            return;
+        }
+        // This is the only ballot check. It covers every message that only a leader or a candidate
+        // may write.
+        if let Some(ballot) = message.written_in() {
+            self.election.hear_ballot(ballot);
+            if ballot.leader() != Some(from) {
+                out.events.push(Event::Ignored { from, what: "a ballot of another server" });
+                return;
+            }
+            if ballot < self.promised {
+                let refuse = Refuse { ballot, promised: self.promised };
+                out.after.push((from, Message::Refuse(refuse)));
+                return;
+            }
+            if ballot > self.promised {
+                if !self.can_promise(out) {
+                    out.events.push(Event::NoSpace { what: "a promise" });
+                    return;
+                }
+                self.promise(now, ballot, out);
+                self.election.yield_until(now + self.timeouts.election());
+            }
+        }
+        match message {
+            Message::PreVote(m) => self.on_pre_vote(now, from, m, out),
+            Message::PreVoteReply(m) => self.on_pre_vote_reply(now, from, m, out),
+            Message::Prepare(m) => self.on_prepare(m, out),
+            Message::Promise(m) => self.on_promise(now, from, m, out),
+            Message::Refuse(m) => self.on_refuse(now, m, out),
+            Message::Accept(m) => self.on_accept(now, from, m, out),
+            Message::Accepted(m) => self.on_progress(now, from, m.ballot, m.position, None, out),
+            Message::Heartbeat(m) => self.on_heartbeat(now, from, m, out),
+            Message::HeartbeatReply(m) => {
+                let echo = Echo { round: m.round, space: m.space, forgotten_votes: m.forgotten_votes };
+                self.on_progress(now, from, m.ballot, m.position, Some(echo), out);
+            }
+            Message::Fetch(m) => self.on_fetch(from, m, out),
+            Message::Entries(m) => self.on_entries(now, from, m, out),
+            Message::Snapshot(_) | Message::GetPiece { .. } | Message::Piece { .. } => {
+                out.events.push(Event::Ignored { from, what: "a snapshot where there is no state" });
+            }
+            Message::Resign { .. } => self.on_resign(now, from, out),
+            Message::Outdated(m) => self.on_outdated(now, m, out),
+            Message::Learner(m) => {
+                self.note_decided(&m);
+                self.on_learner(now, from, &m, out);
+            }
+            Message::Digests(_) | Message::WallTime(_) | Message::Indexed(_) | Message::Journal(_) => {}
+        }
+    }
+
+    /// Acts on deadlines that have passed. `random` seeds the jitter of the next ones.
+    pub(crate) fn timer(&mut self, now: Time, random: u64, out: &mut Output) {
+        self.election.set_random(random);
+        if self.repair.as_ref().and_then(|repair| repair.due).is_some_and(|due| due <= now) {
+            self.repair_log(out);
+        }
+        if self.save_due.is_some_and(|due| due <= now) {
+            // Without space the record waits: after a restart, the peers tell what is decided.
+            if self.fits(&Value::noop(), out) {
+                out.records.push(Record::Decided(self.decided));
+                self.saved = self.decided;
+            }
+            self.save_due = None;
+        }
+        match &self.role {
+            Role::Leader(leader) if leader.heartbeat_due <= now => self.heartbeat(now, out),
+            Role::Leader(_) => {}
+            _ if self.election.deadline() <= now => self.seek_leader(now, out),
+            _ => {}
+        }
+    }
+
+    /// Acts on the silence of a leader.
+    fn seek_leader(&mut self, now: Time, out: &mut Output) {
+        let votes = self.votes();
+        if !votes {
+            self.election.search(now);
+            self.ask_peers(out);
+        }
+        if votes || self.may_found() {
+            self.begin_pre_vote(now, out);
+        } else {
+            self.reset_deadline(now);
+        }
+    }
+
+    /// Starts the next heartbeat round, unless this leader must step down.
+    fn heartbeat(&mut self, now: Time, out: &mut Output) {
+        let me = self.me;
+        let majority = self.majority();
+        let timeout = self.timeouts.election();
+        let interval = self.heartbeat_interval;
+        let transfers_leadership = self.transfers_leadership(now);
+        let remembers_votes = self.forgotten_votes() == ForgottenVotes::None;
+        let leader = self.leading();
+        // This clock is independent of the rounds for reads, which must not delay check-quorum.
+        leader.heartbeat_due = now + interval;
+        leader.race_due = true;
+        let renews = remembers_votes && leader.should_renew(me, majority, now, timeout);
+        let hears_majority = leader.hears_majority(me, majority, now, timeout);
+        if transfers_leadership {
+            self.step_down(now, "its log has no space, and those of a majority have", out);
+        } else if renews {
+            self.step_down(now, STEP_DOWN_FOR_FORGOTTEN_VOTES, out);
+            self.begin_pre_vote(now, out);
+        } else if hears_majority {
+            self.begin_round(out);
+        } else {
+            self.step_down(now, "a majority was not heard for an election time-out", out);
+        }
+    }
+
+    /// Ends a turn whose inputs have all been stepped: sends entries to the followers, and the
+    /// leader's acknowledgement of its own appends to itself.
+    pub(crate) fn turn_end(&mut self, now: Time, out: &mut Output) {
+        if self.owes_vouch {
+            self.vouch(self.log.last(), out);
+        }
+        if self.is_leader() {
+            self.replicate(now, out);
+            let (me, ballot, position) = (self.me, self.promised, self.position);
+            let incarnation = self.membership.mine();
+            let leader = self.leading();
+            let own = leader.progress.get_mut(&me).expect("a leader keeps its own progress");
+            if own.sent < position {
+                own.sent = position;
+                // P1: like any other vote, the leader's own vote counts only when it is durable.
+                out.after.push((me, Message::Accepted(Accepted { ballot, position, incarnation })));
+            }
+        }
+        if self.membership.promise_unsaved && self.can_promise(out) {
+            self.membership.promise_unsaved = false;
+            out.records.push(Record::Promise(self.promised));
+        }
+        // The headers of records state what was decided before their turn. Only a separate record
+        // covers this turn.
+        if self.saved < self.decided && self.save_due.is_none() {
+            self.save_due = Some(now + SAVE_DELAY);
+        }
+    }
+
+    /// Whether this server leads and its window has space for another slot.
+    pub(crate) fn can_propose(&self) -> bool {
+        self.is_leader() && self.log.last().0 - self.decided.0 < self.limits.window_slots
+    }
+
+    /// Proposes a value for the next free slot. Callers check [`Replica::can_propose`] first.
+    pub(crate) fn propose(&mut self, value: Value, out: &mut Output) -> Slot {
+        assert!(self.can_propose(), "P2: only a leader with room in its window proposes");
+        let slot = self.log.last().next();
+        self.accept_own(slot, value, out);
+        slot
+    }
+
+    /// The highest heartbeat round that a majority has echoed, or 0 if this server does not lead.
+    pub(crate) fn confirmed_round(&self) -> u64 {
+        match &self.role {
+            Role::Leader(leader) => leader.confirmed_round(self.me, self.majority()),
+            _ => 0,
+        }
+    }
+
+    /// Whether every slot that phase 1 found is decided (P5).
+    pub(crate) fn phase1_decided(&self) -> bool {
+        matches!(&self.role, Role::Leader(leader) if leader.phase1_end <= self.decided)
+    }
+
+    /// Drops decided entries from memory. They are on disk, and other servers are unlikely to need
+    /// them soon.
+    pub fn trim(&mut self) {
+        self.log.trim(self.decided, self.limits.tail_bytes);
+    }
+
+    /// Moves this server forward to the slot of a snapshot. Its votes above that slot remain (P2),
+    /// and so does its promise.
+    pub(crate) fn install(&mut self, now: Time, slot: Slot, out: &mut Output) {
+        assert!(slot > self.decided && !self.is_leader(), "P2: a snapshot never takes a server back");
+        self.log.jump(slot);
+        self.decided = slot;
+        self.position = self.position.max(slot);
+        self.saved = slot;
+        self.repair_log(out);
+        self.caught_up(now, out);
+    }
+
+    // ---- the acceptor ----
+
+    /// Promises a higher ballot, which ends any role in a lower one.
+    pub(super) fn promise(&mut self, now: Time, ballot: Ballot, out: &mut Output) {
+        assert!(ballot > self.promised, "P1: a promise is never lowered");
+        self.step_down(now, "another server was promised a higher ballot", out);
+        self.promised = ballot;
+        self.position = self.decided;
+        self.election.forget_leader();
+        out.records.push(Record::Promise(ballot));
+        out.events.push(Event::Promised { ballot });
+        self.reset_deadline(now);
+    }
+
+    fn on_prepare(&mut self, m: Prepare, out: &mut Output) {
+        let voter = self.votes();
+        let to = m.ballot.leader().expect("the ballot check named the candidate");
+        if !voter && to != self.me {
+            self.compare_decided(to, &m, out);
+        }
+        if !voter && !self.may_found() {
+            return;
+        }
+        let (loss, incarnation) = (self.loss(), self.membership.mine());
+        let votes = match loss {
+            None => self.log.slice(self.decided.next(), self.log.last(), usize::MAX),
+            Some(_) => Vec::new(),
+        };
+        let promise = Promise { ballot: m.ballot, decided: self.decided, votes, loss, incarnation, voter };
+        out.after.push((to, Message::Promise(promise)));
+    }
+
+    fn on_accept(&mut self, now: Time, from: NodeId, m: Accept, out: &mut Output) {
+        self.follow(now, from);
+        if !self.votes() && !self.is_invited(&m) {
+            return;
+        }
+        // W2: this server knows some slots as decided but has lost their values. It accepts a
+        // proposal for such a slot only if the leader knows the slot as decided, too. Otherwise the
+        // decision may come from a later ballot than the leader's.
+        let free = |slot| slot > self.known() || slot <= m.decided.max(self.decided);
+        let mut values: Vec<(Slot, Value)> = (m.first.0..).map(Slot).zip(m.values).collect();
+        if let Some(first) = values.iter().position(|(slot, _)| !free(*slot)) {
+            let what = "a proposal for a slot that is decided, unknown to its leader, and lost here";
+            out.events.push(Event::Ignored { from, what });
+            values.truncate(first);
+        }
+        for (slot, value) in values {
+            // P2: in each ballot, slot n+1 is accepted only after slot n. Slots up to the position
+            // are repetitions.
+            if slot == self.position.next() {
+                if !self.fits(&value, out) {
+                    // Treated as lost: the leader sends it again when there is space.
+                    out.events.push(Event::NoSpace { what: "a proposal" });
+                    break;
+                }
+                out.records.push(Record::Accept { slot, ballot: m.ballot, value: value.clone() });
+                self.log.put(slot, m.ballot, value);
+                self.position = slot;
+            }
+        }
+        self.learn_decided(now, m.decided, out);
+        // W3: the value that was just accepted may name another disk of this server.
+        if !self.votes() {
+            return;
+        }
+        let incarnation = self.membership.mine();
+        let accepted = Accepted { ballot: m.ballot, position: self.position, incarnation };
+        out.after.push((from, Message::Accepted(accepted)));
+    }
+
+    fn on_heartbeat(&mut self, now: Time, from: NodeId, m: Heartbeat, out: &mut Output) {
+        self.follow(now, from);
+        if !self.votes() {
+            return self.learn_from(from, m, out);
+        }
+        self.learn_decided(now, m.decided, out);
+        self.settle_forgotten_votes(m.phase1_end, out);
+        let incarnation = self.membership.mine();
+        let space = self.full_disk.is_some().then(|| self.space_to_accept(out));
+        let Heartbeat { ballot, round, .. } = m;
+        let (position, forgotten_votes) = (self.position, self.forgotten_votes());
+        let reply = HeartbeatReply { ballot, round, position, space, forgotten_votes, incarnation };
+        out.after.push((from, Message::HeartbeatReply(reply)));
+    }
+
+    fn follow(&mut self, now: Time, leader: NodeId) {
+        assert!(leader != self.me, "P2: a leader accepts its own proposals directly");
+        self.role = Role::Follower;
+        self.election.hear_leader(now, leader);
+        self.reset_deadline(now);
+    }
+
+    // ---- the leader ----
+
+    /// Records the leader's acceptance of its own proposal.
+    pub(super) fn accept_own(&mut self, slot: Slot, value: Value, out: &mut Output) {
+        assert_eq!(slot, self.position.next(), "P2: a leader fills its slots in order");
+        out.records.push(Record::Accept { slot, ballot: self.promised, value: value.clone() });
+        self.log.put(slot, self.promised, value);
+        self.position = slot;
+    }
+
+    /// Handles an `Accepted`, or the answer to a heartbeat, which has an `echo`.
+    fn on_progress(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        ballot: Ballot,
+        position: Slot,
+        echo: Option<Echo>,
+        out: &mut Output,
+    ) {
+        if !self.is_leader() || ballot != self.promised {
+            return;
+        }
+        if position > self.log.last() {
+            // Nobody accepts a slot that this ballot never proposed. The sender has therefore
+            // installed a snapshot whose last slots were decided in a later ballot, of which
+            // neither server has heard yet.
+            return self.step_down(now, "another server stands beyond all that it proposed", out);
+        }
+        let leader = self.leading();
+        let (race, begun) = leader.race;
+        let progress = leader.progress_of(from);
+        progress.heard = now;
+        progress.gone = false;
+        progress.acked = progress.acked.max(Some(position));
+        if position >= race && progress.raced.0 < race {
+            progress.raced = (race, now.since(begun));
+        }
+        // The value only grows: a follower that restarted may report a lower position than it once
+        // acknowledged.
+        progress.sent = progress.sent.max(position);
+        if let Some(Echo { round, space, forgotten_votes }) = echo {
+            if round >= progress.echoed {
+                progress.space = space;
+                progress.forgotten_votes = Some(forgotten_votes);
+            }
+            progress.echoed = progress.echoed.max(round);
+            // The follower answered this round after everything sent before it had arrived, or had
+            // been lost.
+            if round > progress.sent_in_round && position < progress.sent && !progress.reading {
+                progress.sent = position;
+                out.events.push(Event::Resending { to: from, from: position.next() });
+            }
+        }
+        self.decide_accepted(now, out);
+    }
+
+    pub(super) fn leading(&mut self) -> &mut Leader {
+        match &mut self.role {
+            Role::Leader(leader) => leader,
+            role => panic!("P2: {} acts as leader in the role {role:?}", self.me),
+        }
+    }
+
+    // ---- common ----
+
+    pub(super) fn majority(&self) -> usize {
+        self.servers.len() / 2 + 1
+    }
+
+    pub(super) fn peers(&self) -> Vec<NodeId> {
+        self.servers.iter().copied().filter(|s| *s != self.me).collect()
+    }
+}

@@ -1,0 +1,130 @@
+//! How a leader replicates its log, and which followers hear of a proposal first.
+//!
+//! A proposal goes at once to the fastest followers, as many as form a majority with the leader.
+//! The others receive several proposals together a little later, along with the decisions made
+//! meanwhile. Where processors or disks are shared, clients would otherwise wait for turns of
+//! servers that no majority needs. (I. Moraru, D. Andersen and M. Kaminsky, "There Is More
+//! Consensus in Egalitarian Parliaments", SOSP 2013, call a leader *thrifty* that sends to a
+//! majority only.)
+//!
+//! A periodic *race* identifies the fastest followers. Once in a heartbeat interval, the proposals
+//! of one turn go to all followers at once, and the leader measures how long each takes to accept
+//! them. No follower has to wait unless a majority was quicker than [`TELL_DELAY`]. If a disk or
+//! the network is slow, all followers therefore hear of everything at once, and a follower that
+//! stumbles does not delay the others. Where everything is quick, a stumble costs a moment until
+//! the next race.
+
+use std::time::Duration;
+
+use crate::config::limits::RECORD_BYTES;
+use crate::paxos::disk_space::record_bytes;
+use crate::paxos::leader::Leader;
+use crate::paxos::message::{Accept, Heartbeat, Message};
+use crate::paxos::output::{Output, Purpose};
+use crate::paxos::replica::{Replica, Role};
+use crate::types::{Ballot, NodeId, Slot, Time, Value};
+
+/// The longest time for which a follower may lack news: a decision that the next `Accept` will
+/// report, or a proposal that others have received.
+const TELL_DELAY: Duration = Duration::from_millis(1);
+
+impl Replica {
+    /// Starts a heartbeat round and returns its number. Once [`Replica::confirmed_round`] reaches
+    /// it, this server was still the leader when the round started (P5).
+    pub(crate) fn begin_round(&mut self, out: &mut Output) -> u64 {
+        let leader = self.leading();
+        leader.round += 1;
+        let round = leader.round;
+        self.peers().into_iter().for_each(|peer| self.send_heartbeat(peer, out));
+        round
+    }
+
+    fn send_heartbeat(&mut self, to: NodeId, out: &mut Output) {
+        let (ballot, decided) = (self.promised, self.decided);
+        let leader = self.leading();
+        let (round, phase1_end) = (leader.round, leader.phase1_end);
+        leader.progress_of(to).told = decided;
+        out.now.push((to, Message::Heartbeat(Heartbeat { ballot, round, decided, phase1_end })));
+    }
+
+    /// Sends each follower its news, if it is due.
+    pub(super) fn replicate(&mut self, now: Time, out: &mut Output) {
+        let (me, decided, last) = (self.me, self.decided, self.log.last());
+        let leader = self.leading();
+        if leader.race_due && last > decided.max(leader.progress_of(me).sent) {
+            (leader.race, leader.race_due) = ((last, now), false);
+        }
+        self.peers().into_iter().for_each(|peer| self.tell(now, peer, out));
+    }
+
+    fn tell(&mut self, now: Time, to: NodeId, out: &mut Output) {
+        let (me, majority, decided, last) = (self.me, self.majority(), self.decided, self.log.last());
+        let much = self.limits.window_slots / 2;
+        let leader = self.leading();
+        let progress = leader.progress_of(to);
+        let due = progress.tell_due.take_if(|due| *due <= now).is_some();
+        let catches_up = progress.acked.is_some_and(|acked| acked.0 + much < last.0);
+        if due || catches_up || !leader.can_wait(to, me, majority, TELL_DELAY) {
+            self.send_entries(to, out);
+        }
+        if due && self.leading().progress_of(to).told < decided {
+            self.send_heartbeat(to, out);
+        }
+        let progress = self.leading().progress_of(to);
+        let lacks = progress.told < decided || progress.sent < last;
+        progress.tell_due = lacks.then(|| progress.tell_due.unwrap_or(now + TELL_DELAY));
+    }
+
+    /// When a follower must be told of something that it lacks and can receive.
+    pub(super) fn tell_due(&self, leader: &Leader) -> impl Iterator<Item = Time> {
+        leader.progress.iter().filter_map(|(id, progress)| {
+            let lacks = progress.told < self.decided || self.next_entries(*id).is_some();
+            progress.tell_due.filter(|_| lacks)
+        })
+    }
+
+    /// The first and last slot that a follower can receive next, if its window and its disk have
+    /// space.
+    fn next_entries(&self, to: NodeId) -> Option<(Slot, Slot)> {
+        let Role::Leader(leader) = &self.role else { return None };
+        let progress = &leader.progress[&to];
+        let end = self.log.last().min(Slot(progress.acked?.0 + self.limits.window_slots));
+        if progress.reading || progress.gone || progress.sent >= end {
+            return None;
+        }
+        let first = progress.sent.next();
+        // A follower without space receives the entry when it has some. Until then, each round
+        // would send it in vain.
+        let bytes = self.log.get(first).map_or(RECORD_BYTES, |(_, value)| record_bytes(value));
+        (bytes <= progress.space.unwrap_or(u64::MAX)).then_some((first, end))
+    }
+
+    /// Sends a follower every entry that it can receive now. If entries have to be read from disk,
+    /// [`Replica::log_read`] continues.
+    pub(super) fn send_entries(&mut self, to: NodeId, out: &mut Output) {
+        while let Some((first, end)) = self.next_entries(to) {
+            if first <= self.log.floor() {
+                self.leading().progress_of(to).reading = true;
+                out.reads.push(self.read_log(Purpose::CatchUp(to), first));
+                return;
+            }
+            let space = self.leading().progress_of(to).space.unwrap_or(u64::MAX);
+            let bytes = space.min(self.limits.catch_up_bytes as u64) as usize;
+            let entries = self.log.slice(first, end, bytes);
+            self.send_values(to, entries, out);
+        }
+    }
+
+    /// Sends a follower the next values, together with the decided slot.
+    pub(super) fn send_values(&mut self, to: NodeId, entries: Vec<(Ballot, Value)>, out: &mut Output) {
+        let (ballot, decided) = (self.promised, self.decided);
+        let leader = self.leading();
+        let round = leader.round;
+        let progress = leader.progress_of(to);
+        let first = progress.sent.next();
+        progress.sent = Slot(progress.sent.0 + entries.len() as u64);
+        (progress.sent_in_round, progress.told) = (round, decided);
+        let values = entries.into_iter().map(|(_, value)| value).collect();
+        out.now.push((to, Message::Accept(Accept { ballot, decided, first, values })));
+    }
+}

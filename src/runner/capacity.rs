@@ -1,0 +1,238 @@
+//! Checks whether the machine has enough file descriptors, threads, memory and disk space for many
+//! servers.
+
+use std::path::Path;
+use std::thread::available_parallelism;
+
+use rustix::fs::statvfs;
+use rustix::process::{Resource, Rlimit, getrlimit, getuid, setrlimit};
+
+use crate::config::limits::{CONNECTIONS_LEAST, SEGMENT_BYTES, WITNESS_REACH};
+use crate::config::{Timeouts, Topology};
+use crate::exit::CommandError;
+
+/// File descriptors that each server keeps for its disk, peers, pages and operators, and the number
+/// added for each server of the bank, because the gateway and the recoverer may connect to all of
+/// them. The index of a terabyte of journal has up to 42 open files.
+const KEPT: u64 = 112;
+const KEPT_FOR_EACH: u64 = 2;
+
+/// File descriptors that a running server needs at least, with one client, and apart from two for
+/// each peer; then those of the rest of the process.
+const OPEN_AT_ONCE: u64 = 14;
+const OPEN_BESIDES: u64 = 16;
+
+/// The threads of a server: its event loop, and the keeper and the reader of its journal.
+const THREADS: u64 = 3;
+
+/// Memory of a server and its threads at its start, and the amount added for each server of the
+/// bank, for its address and connection state.
+const MEMORY: u64 = 3 << 20;
+const MEMORY_FOR_EACH: u64 = 1400;
+
+/// The most servers in a process that uses huge pages.
+const SERVERS_WITH_HUGE_PAGES: usize = 16;
+
+/// With more servers than this on a core, heartbeats at the default interval would take most of its
+/// time.
+const SERVERS_ON_A_CORE: usize = 100;
+
+/// Raises the limit of file descriptors to the maximum allowed, and returns it.
+fn descriptors() -> u64 {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    // `None` means unlimited.
+    if raised.is_ok() { maximum } else { current }.unwrap_or(u64::MAX)
+}
+
+/// Returns how many of the `wanted` client connections each of `servers` in this process can have.
+/// Logs a warning if there are not enough file descriptors for all.
+pub(crate) fn affordable(wanted: u32, servers: usize, topology: &Topology) -> u32 {
+    let limit = descriptors();
+    let kept = KEPT + KEPT_FOR_EACH * topology.roster().server_count() as u64 + remote_witnesses(topology);
+    let fitting = fitting(wanted, limit / servers.max(1) as u64, kept);
+    if fitting < wanted {
+        log::warn!(
+            "a server takes {fitting} connections of clients at most, not {wanted}: this process may have {limit} \
+             descriptors, for {servers} servers, and each keeps {kept} for its disk, peers and pages; raise `ulimit -Hn`"
+        );
+    }
+    fitting
+}
+
+fn fitting(wanted: u32, descriptors: u64, kept: u64) -> u32 {
+    let left = descriptors.saturating_sub(kept).clamp(u64::from(CONNECTIONS_LEAST), u64::from(u32::MAX));
+    wanted.min(left as u32)
+}
+
+/// Checks that the process may open enough file descriptors for all servers of a bank.
+///
+/// # Errors
+///
+/// There are too few. The error says how many are needed, and how to raise the limit.
+pub(crate) fn check_descriptors(topology: &Topology) -> Result<(), CommandError> {
+    let (needed, limit) = (needed_descriptors(topology), descriptors());
+    if needed <= limit {
+        return Ok(());
+    }
+    let servers = topology.roster().server_count();
+    Err(CommandError::usage(format!(
+        "{servers} servers in one process need {needed} file descriptors, and it may have {limit}: raise the limit \
+         (`ulimit -n {needed}`), or start fewer clusters"
+    )))
+}
+
+fn needed_descriptors(topology: &Topology) -> u64 {
+    let peers = u64::from(topology.servers_per_cluster) - 1;
+    OPEN_BESIDES + topology.roster().server_count() as u64 * (OPEN_AT_ONCE + 2 * peers)
+}
+
+/// The servers of other clusters that testify to one server (W4).
+fn remote_witnesses(topology: &Topology) -> u64 {
+    u64::from((topology.clusters - 1).min(2 * WITNESS_REACH)) * u64::from(topology.servers_per_cluster)
+}
+
+/// For how many clusters on either side the servers of one process are witnesses. That takes two
+/// connections for each pair of servers, so in a large bank they watch only their own cluster.
+pub(crate) fn witness_reach(topology: &Topology) -> u16 {
+    let servers = topology.roster().server_count();
+    let needed = needed_descriptors(topology) + 2 * servers as u64 * remote_witnesses(topology);
+    if servers <= SERVERS_ON_A_CORE && 2 * needed <= descriptors() { WITNESS_REACH } else { 0 }
+}
+
+/// Checks that the user may start the threads of all servers of a bank. No limit applies to root.
+///
+/// # Errors
+///
+/// The limit is too low. The error says how to raise it.
+pub(crate) fn check_threads(topology: &Topology) -> Result<(), CommandError> {
+    let limit = getrlimit(Resource::Nproc).current.filter(|_| !getuid().is_root());
+    check_threads_against(topology, limit.unwrap_or(u64::MAX))
+}
+
+fn check_threads_against(topology: &Topology, limit: u64) -> Result<(), CommandError> {
+    let servers = topology.roster().server_count() as u64;
+    match servers * THREADS {
+        needed if needed > limit => Err(CommandError::usage(format!(
+            "{servers} servers need {needed} threads, and this user may have {limit}: raise the limit (`ulimit -u`), \
+             or start fewer clusters"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Checks that there is enough memory for all servers of a bank in this process.
+///
+/// # Errors
+///
+/// There is too little. The error says how much is needed.
+pub(crate) fn check_memory(topology: &Topology) -> Result<(), CommandError> {
+    let free = std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| available(&text));
+    let (servers, needed) = (topology.roster().server_count(), needed_memory(topology));
+    match free {
+        Some(free) if needed > free => Err(CommandError::usage(format!(
+            "{servers} servers in one process need some {} MiB of memory, and {} MiB are free; start fewer clusters",
+            needed >> 20,
+            free >> 20
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Turns huge pages off for a process with many servers. The allocator gives each thread pages of
+/// its own, so huge ones would nearly triple the memory of idle servers.
+pub(crate) fn spare_memory(topology: &Topology) {
+    if topology.roster().server_count() > SERVERS_WITH_HUGE_PAGES {
+        // A kernel without huge pages may refuse.
+        _ = rustix::thread::disable_transparent_huge_pages(true);
+    }
+}
+
+fn needed_memory(topology: &Topology) -> u64 {
+    let servers = topology.roster().server_count() as u64;
+    servers * (MEMORY + servers * MEMORY_FOR_EACH)
+}
+
+/// The available memory in bytes, according to the text of `/proc/meminfo`.
+fn available(text: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
+    Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
+}
+
+/// Checks that there is disk space for the first segment of every server's log.
+///
+/// # Errors
+///
+/// There is too little. The error says how much is needed.
+pub(crate) fn check_space(place: &Path, topology: &Topology) -> Result<(), CommandError> {
+    let servers = topology.roster().server_count() as u64;
+    let needed = servers * SEGMENT_BYTES;
+    // The directory may not exist yet, so this asks its nearest ancestor. If no answer is
+    // available, the first failing write will tell.
+    let there = |dir: &Path| statvfs(if dir == Path::new("") { Path::new(".") } else { dir }).ok();
+    let Some(system) = place.ancestors().find_map(there) else { return Ok(()) };
+    let free = system.f_bavail.saturating_mul(system.f_frsize);
+    if needed <= free {
+        return Ok(());
+    }
+    let (needed, free) = (needed >> 20, free >> 20);
+    let what = format!("{servers} servers need {needed} MiB for their logs, and {free} MiB are free");
+    Err(CommandError::usage(what).about(place.display()))
+}
+
+/// The time-outs for servers that share this machine. With very many servers, heartbeats would take
+/// all processor time, and late heartbeats would depose leaders, so all intervals grow with the
+/// number of servers.
+pub(crate) fn shared_timeouts(topology: &Topology) -> Timeouts {
+    let cores = available_parallelism().map_or(1, usize::from);
+    stretched(topology.roster().server_count().div_ceil(SERVERS_ON_A_CORE * cores) as u64)
+}
+
+fn stretched(times: u64) -> Timeouts {
+    let usual = Timeouts::default();
+    Timeouts {
+        heartbeat_interval_ms: usual.heartbeat_interval_ms * times,
+        election_timeout_ms: usual.election_timeout_ms * times,
+        in_doubt_timeout_ms: usual.in_doubt_timeout_ms * times,
+        read_timeout_ms: usual.read_timeout_ms * times,
+        unreachable_timeout_ms: usual.unreachable_timeout_ms * times,
+        session_idle_timeout_ms: usual.session_idle_timeout_ms,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn descriptors_for_disk_peers_and_pages_come_first() {
+        assert_eq!(fitting(4096, 1 << 20, 82), 4096);
+        assert_eq!(fitting(4096, 4178, 82), 4096);
+        assert_eq!(fitting(4096, 1024, 82), 942);
+        assert_eq!(fitting(4096, 50, 82), CONNECTIONS_LEAST, "some have to come in");
+    }
+
+    #[test]
+    fn many_servers_get_no_huge_pages() {
+        spare_memory(&Topology { clusters: 6, ..Topology::default() });
+        assert_eq!(rustix::thread::transparent_huge_pages_are_disabled(), Ok(true));
+    }
+
+    #[test]
+    fn many_servers_need_much() {
+        let bank = |clusters| Topology { clusters, ..Topology::default() };
+        assert!(needed_descriptors(&bank(3)) < 256 && needed_descriptors(&bank(30)) > 1024);
+        // A run of one row on 300 servers takes 950 MiB.
+        assert!(needed_memory(&bank(3)) < 32 << 20 && needed_memory(&bank(100)) > 950 << 20);
+        let said = check_threads_against(&bank(100), 899).expect_err("too few threads");
+        assert!(said.message.starts_with("300 servers need 900 threads"), "{said}");
+        assert_eq!(check_threads_against(&bank(100), 900), Ok(()));
+        assert_eq!(available("MemFree:    7 kB\nMemAvailable:    2048 kB\n"), Some(2 << 20));
+        // This file system has no free space.
+        let said = check_space(Path::new("/proc/none"), &bank(100)).expect_err("too little space");
+        assert_eq!(said.message, "/proc/none: 300 servers need 1200 MiB for their logs, and 0 MiB are free");
+        for times in [1, 5, 45] {
+            assert_eq!(stretched(times).validate(), Ok(()), "{times}");
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Examines the directories of a bank's servers before a start: opens their logs, and excludes
+//! damaged ones.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::{Blank, open_log, server_dir, unusable};
+use crate::config::Topology;
+use crate::exit::{CommandError, ResultExt};
+use crate::parallel::side_by_side;
+use crate::runner::capacity::check_space;
+use crate::types::{NodeId, Origin};
+use crate::wal::{Expected, FileDisk, Identity, Recovered, StorageError, Wal, expect_identity, holds_log};
+
+pub(super) type Log = (Wal<FileDisk>, Recovered);
+
+#[derive(Debug)]
+pub(super) struct Found {
+    pub cluster_id: u128,
+    pub logs: BTreeMap<NodeId, Log>,
+    /// Servers that stay out because their directories are damaged or empty, with the reasons.
+    pub excluded: BTreeMap<NodeId, String>,
+}
+
+/// Opens the logs of all servers. If no directory holds a log, this founds a new bank.
+///
+/// # Errors
+///
+/// A directory is missing or belongs to another bank, or damage leaves a cluster without a
+/// majority.
+pub(super) fn open_logs(topology: Topology, data: &Path) -> Result<Found, CommandError> {
+    // Before anything is changed, all directories must belong together. The first one identifies
+    // the bank.
+    let mut identities: Vec<(NodeId, Identity)> = Vec::new();
+    let (mut missing, mut empty, mut excluded) = (None, Vec::new(), BTreeMap::new());
+    for server in topology.roster().servers() {
+        let dir = server_dir(data, server);
+        if !dir.exists() {
+            missing = missing.or(Some(server));
+            continue;
+        }
+        let disk = FileDisk::open(&dir).map_err(CommandError::usage)?;
+        if !holds_log(&disk).or_usage(dir.display())? {
+            empty.push(server);
+            continue;
+        }
+        let cluster_id = identities.first().map(|(_, identity)| identity.cluster_id);
+        match expect_identity(&disk, Expected { cluster_id, topology, server }) {
+            Ok((identity, _)) => identities.push((server, identity)),
+            Err(StorageError::NotFormatted) => {
+                excluded.insert(server, format!("{}: there is a log in it, but no identity", dir.display()));
+            }
+            Err(e @ StorageError::Damaged { .. }) => _ = excluded.insert(server, damaged(&dir, &e)),
+            Err(e) => return Err(unusable(&dir, e)),
+        }
+    }
+    let Some((there, Identity { cluster_id, .. })) = identities.first() else {
+        return match excluded.into_values().next() {
+            Some(why) => Err(CommandError::usage(why)),
+            None => found(topology, data),
+        };
+    };
+    if let Some(missing) = missing {
+        return Err(CommandError::usage(format!(
+            "{}: {there} is formatted but {missing} is not; give back {missing}'s directory, or start anew with --fresh",
+            data.display()
+        )));
+    }
+    for server in empty {
+        excluded.insert(server, format!("{}: there is no log in it", server_dir(data, server).display()));
+    }
+    check_majorities(&topology, &excluded)?;
+
+    let open = |server| {
+        let dir = server_dir(data, server);
+        let disk = FileDisk::open(&dir).map_err(CommandError::usage)?;
+        match Wal::open(disk, Expected { cluster_id: Some(*cluster_id), topology, server }) {
+            Ok(log) => Ok((server, Ok(log))),
+            Err(e @ StorageError::Damaged { .. }) => Ok((server, Err(damaged(&dir, &e)))),
+            Err(e) => Err(unusable(&dir, e)),
+        }
+    };
+    let mut logs = BTreeMap::new();
+    for (server, log) in side_by_side("opening", identities.iter().map(|(server, _)| *server), open)? {
+        match log {
+            Ok(log) => _ = logs.insert(server, log),
+            Err(why) => _ = excluded.insert(server, why),
+        }
+    }
+    check_majorities(&topology, &excluded)?;
+    Ok(Found { cluster_id: *cluster_id, logs, excluded })
+}
+
+fn found(topology: Topology, data: &Path) -> Result<Found, CommandError> {
+    check_space(data, &topology)?;
+    let cluster_id = rand::random();
+    let blank = Blank::Format(cluster_id, Origin::Founder);
+    let open = |server| {
+        Ok((server, open_log(&server_dir(data, server), server, topology, Some(cluster_id), blank)?))
+    };
+    let logs = BTreeMap::from_iter(side_by_side("opening", topology.roster().servers(), open)?);
+    Ok(Found { cluster_id, logs, excluded: BTreeMap::new() })
+}
+
+fn damaged(dir: &Path, e: &StorageError) -> String {
+    format!("{}/{}", dir.display(), e.what())
+}
+
+fn check_majorities(topology: &Topology, excluded: &BTreeMap<NodeId, String>) -> Result<(), CommandError> {
+    for shard in topology.roster().shards() {
+        let servers = topology.roster().servers_of(shard);
+        let why: Vec<&str> = servers.filter_map(|server| Some(excluded.get(&server)?.as_str())).collect();
+        if topology.roster().cluster_size() - why.len() < topology.roster().majority() {
+            let what =
+                format!("{}; without that {shard} has no majority; keep it for inspection", why.join("; "));
+            return Err(CommandError::usage(what));
+        }
+    }
+    Ok(())
+}
+
+/// The folder for directories that are no longer in use. Commands that read the logs of all servers
+/// skip it.
+const OLD: &str = "old";
+
+/// Moves a server's directory away if it holds a log. Returns the new path.
+pub(super) fn set_aside(data: &Path, server: NodeId) -> Result<Option<PathBuf>, CommandError> {
+    let dir = &server_dir(data, server);
+    if !dir.exists() {
+        return Ok(None);
+    }
+    // Taking the lock ensures that no server uses the directory.
+    let disk = FileDisk::open(dir).map_err(CommandError::usage)?;
+    if !holds_log(&disk).or_usage(dir.display())? {
+        return Ok(None);
+    }
+    let mut numbered = (1..).map(|n| data.join(OLD).join(format!("{server}-{n}")));
+    let aside = numbered.find(|path| !path.exists()).expect("some number is free");
+    let moved = std::fs::create_dir_all(data.join(OLD)).and_then(|()| std::fs::rename(dir, &aside));
+    moved.or_usage(format_args!("{}: cannot be moved to {}", dir.display(), aside.display()))?;
+    Ok(Some(aside))
+}

@@ -1,0 +1,510 @@
+//! Runs all servers of a bank as threads of this process, and defines the interface through which a
+//! runner controls servers.
+//!
+//! The servers share nothing. Each has its own listener, connections, directory and log, and
+//! the servers find each other by address. This module keeps a control channel and the published
+//! status of each, and reserves its port. It reads balances and logs through the lock of the
+//! server's state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
+use mio::Waker;
+use mio::net::TcpListener;
+use parking_lot::Mutex;
+use tempfile::TempDir;
+
+use crate::admin::command::{AdminCommand, Report};
+use crate::admin::status::Status;
+use crate::clock::Clock;
+use crate::config::rules::HIGHEST_LEVEL;
+use crate::config::{Limits, Settings, Topology, limits};
+use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::journal;
+use crate::journal::Inventory;
+use crate::net::connections::{Audience, Context, Endpoints};
+use crate::net::{Address, listen};
+use crate::node::event_loop::{self, Control, Setup, State, StateReader, Unreadable, poll_and_waker};
+use crate::node::http::{self, Http, Pages};
+use crate::runner::capacity::{
+    affordable, check_descriptors, check_memory, check_threads, spare_memory, witness_reach,
+};
+use crate::runner::cores;
+use crate::runner::report::{Change, ServerState};
+use crate::shard::drive::{self, ServerConfig};
+use crate::trace::{Place, Recorder, What};
+use crate::types::{NodeId, Origin};
+use crate::wal::{
+    Expected, FileDisk, Identity, Recovered, Retention, SharedDisk, StorageError, Wal, is_formatted,
+};
+
+mod directories;
+mod port;
+mod processes;
+
+use directories::{Found, Log, open_logs, set_aside};
+pub use port::Port;
+pub(crate) use processes::Processes;
+
+/// This machine, with a port that the system chooses.
+const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+/// Longer than any catch-up takes. A server that takes longer is reported as an error.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The result of a change: the new path of the server's old directory, if [`Change::Rejoin`] has
+/// set one aside.
+pub type Changed = Result<Option<PathBuf>, CommandError>;
+
+/// The servers of a bank as a runner sees them: threads of this process, or processes elsewhere.
+pub trait Fleet {
+    fn context(&self) -> &Context;
+    fn state(&self, server: NodeId) -> ServerState;
+    /// Sends one command and waits for its report.
+    fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<Report, CommandError>;
+    /// Like [`Fleet::ask`], but returns `None` if the server turns out to be down.
+    fn ask_unless_down(
+        &mut self,
+        server: NodeId,
+        command: AdminCommand,
+    ) -> Result<Option<Report>, CommandError> {
+        match self.ask(server, command) {
+            Err(e) if self.state(server) == ServerState::Crashed => {
+                log::warn!("{e}; it counts as down");
+                Ok(None)
+            }
+            report => report.map(Some),
+        }
+    }
+    /// Changes the state of a server.
+    fn change(&mut self, server: NodeId, change: Change) -> Changed;
+    /// Whether the server was left out because it cannot start from its directory.
+    fn is_excluded(&self, _server: NodeId) -> bool {
+        false
+    }
+
+    /// Pauses or resumes the recovery of transactions in doubt (T4). Servers in other processes
+    /// never pause.
+    fn pause_recovery(&mut self, _is_paused: bool) {}
+
+    /// Returns the address of the console, a page that shows the bank live.
+    fn console(&mut self) -> Result<String, CommandError> {
+        Err(CommandError::failure("these servers have no console"))
+    }
+
+    /// The recorder of the servers, if they run in this process.
+    fn recorder(&self) -> Option<&Recorder> {
+        None
+    }
+}
+
+/// The error for a report that is not the one which a command asked for.
+pub(crate) fn unexpected(server: NodeId, report: Report) -> CommandError {
+    match report {
+        Report::Failed(why) => CommandError::failure(why),
+        _ => CommandError::failure(format!("{server} answered another question")),
+    }
+}
+
+/// The parent of the servers' directories.
+pub enum DataDir {
+    /// Removed when the servers are dropped.
+    Temporary(TempDir),
+    Kept(PathBuf),
+}
+
+impl DataDir {
+    pub fn temporary() -> Result<DataDir, CommandError> {
+        let dir = tempfile::Builder::new().prefix("bank-").tempdir().map(DataDir::Temporary);
+        dir.or_usage(format_args!(
+            "cannot create a temporary directory in {}",
+            std::env::temp_dir().display()
+        ))
+    }
+
+    pub fn path(&self) -> &Path {
+        match self {
+            DataDir::Temporary(dir) => dir.path(),
+            DataDir::Kept(path) => path,
+        }
+    }
+}
+
+pub(crate) fn server_dir(data: &Path, server: NodeId) -> PathBuf {
+    data.join(server.to_string())
+}
+
+/// Removes the servers' directories in `data`, and nothing else, for `--fresh`.
+pub(crate) fn remove_server_dirs(data: &Path) -> Result<(), CommandError> {
+    let entries = match std::fs::read_dir(data) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries.or_usage(cannot_be("read", data))?,
+    };
+    // Takes all locks before removing anything. If one server is running, all files stay.
+    let mut disks = Vec::new();
+    for dir in entries.flatten().map(|entry| entry.path()).filter(|dir| is_server_dir(dir)) {
+        disks.push(FileDisk::open(dir).map_err(CommandError::usage)?);
+    }
+    let remove = |dir: &Path| std::fs::remove_dir_all(dir).or_usage(cannot_be("removed", dir));
+    disks.iter().try_for_each(|disk| remove(disk.dir()))
+}
+
+/// Whether this is a directory with the name of a server.
+pub(crate) fn is_server_dir(dir: &Path) -> bool {
+    let number = dir.file_name().and_then(|name| name.to_str()?.strip_prefix('S'));
+    number.is_some_and(|number| number.parse::<u16>().is_ok()) && dir.is_dir()
+}
+
+/// The error for a server's directory. That of the storage begins with the name of a file in it.
+fn unusable(dir: &Path, e: StorageError) -> CommandError {
+    CommandError::usage(format!("{}/{e}", dir.display()))
+}
+
+/// What to do with a directory that holds no server yet.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Blank {
+    Refuse,
+    /// Format it for the bank with this id.
+    Format(u128, Origin),
+}
+
+/// Opens the directory of one server, after formatting it if `blank` allows that. Errors name the
+/// directory.
+pub(crate) fn open_log(
+    dir: &Path,
+    server: NodeId,
+    topology: Topology,
+    cluster_id: Option<u128>,
+    blank: Blank,
+) -> Result<(Wal<FileDisk>, Recovered), CommandError> {
+    let named = |e| unusable(dir, e);
+    if blank == Blank::Refuse && !dir.exists() {
+        // A refused start must not create anything.
+        return Err(named(StorageError::NotFormatted));
+    }
+    let disk = FileDisk::open(dir).map_err(CommandError::usage)?;
+    if let Blank::Format(cluster_id, origin) = blank
+        && !is_formatted(&disk).or_usage(dir.display())?
+    {
+        // They may be all that is left of a bank's history, and the server would overwrite them.
+        if let Some(file) = Inventory::of(&disk).or_usage(dir.display())?.files.first() {
+            return Err(CommandError::usage(format!(
+                "{}: already here, and formatting would destroy a journal; choose an empty directory, or move the \
+                 files journal-* away",
+                dir.join(file.name()).display()
+            )));
+        }
+        let identity = Identity { cluster_id, topology, server, incarnation: rand::random(), origin };
+        format_log(disk.clone(), identity).map_err(named)?;
+    }
+    Wal::open(disk, Expected { cluster_id, topology, server }).map_err(named)
+}
+
+/// Formats a directory with an empty log. Founders begin with the rules of this release.
+pub(crate) fn format_log(disk: FileDisk, identity: Identity) -> Result<(), StorageError> {
+    let wal = Wal::format(disk, identity, limits::SEGMENT_BYTES)?;
+    if identity.origin == Origin::Founder { wal.record_founding_level(HIGHEST_LEVEL) } else { Ok(()) }
+}
+
+struct Server {
+    port: Port,
+    state: ServerState,
+    /// The status that the server publishes. It remains available after a crash.
+    status: Arc<Mutex<Status>>,
+    running: Option<Running>,
+}
+
+struct Running {
+    state: StateReader<FileDisk>,
+    control: Sender<Control>,
+    waker: Arc<Waker>,
+    thread: JoinHandle<Option<io::Result<()>>>,
+}
+
+impl Running {
+    /// Sends a message to the server's loop, unless that has ended.
+    fn tell(&self, message: Control) {
+        let _ = self.control.send(message);
+        let _ = self.waker.wake();
+    }
+
+    fn ask(&self, command: AdminCommand) -> Result<Report, Unreadable> {
+        if command.reads_state() {
+            match self.state.read(command.clone(), PATIENCE) {
+                // The channel below closes once the server has published why it stopped.
+                Err(Unreadable::Stopped) => {}
+                result => return result,
+            }
+        }
+        let (reply, report) = bounded(1);
+        // A loop that has ended drops the command, and so closes the channel for the report.
+        self.tell(Control::Admin(command, reply));
+        report.recv_timeout(PATIENCE).map_err(|e| match e {
+            RecvTimeoutError::Timeout => Unreadable::TimedOut,
+            RecvTimeoutError::Disconnected => Unreadable::Stopped,
+        })
+    }
+
+    fn stop(self) {
+        self.tell(Control::Stop);
+        if self.thread.join().is_err() {
+            log::error!("a server's thread has panicked; see its message above");
+        }
+    }
+}
+
+/// The servers of a bank as threads of this process.
+pub struct Cluster {
+    context: Context,
+    settings: Settings,
+    data: DataDir,
+    servers: BTreeMap<NodeId, Server>,
+    /// Servers that cannot start from their directories.
+    excluded: BTreeSet<NodeId>,
+    clock: Clock,
+    recorder: Recorder,
+    /// Serves the console from the first request for it on.
+    console: Option<Http>,
+}
+
+impl Cluster {
+    /// Starts all servers, on ports that the system chooses. If no directory holds a server, all
+    /// are formatted. Otherwise, all servers must exist and belong to the same bank. A server whose
+    /// log is damaged beyond use is left out as crashed if its cluster has a majority without it.
+    pub fn start(topology: Topology, settings: Settings, data: DataDir) -> Result<Cluster, CommandError> {
+        topology.validate().map_err(CommandError::usage)?;
+        check_descriptors(&topology)?;
+        check_threads(&topology)?;
+        check_memory(&topology)?;
+        spare_memory(&topology);
+        let connections = affordable(settings.connections, topology.roster().server_count(), &topology);
+        let settings = Settings { connections, ..settings };
+        let Found { cluster_id, logs, excluded } = open_logs(topology, data.path())?;
+        for (server, why) in &excluded {
+            log::error!("{why}");
+            log::error!(
+                "{server} is left out; `restart {server} --rejoin` at the prompt starts it on an empty directory"
+            );
+        }
+        let (mut listeners, mut servers) = (BTreeMap::new(), BTreeMap::new());
+        for server in topology.roster().servers() {
+            let port = Port::reserve(0).or_usage(format_args!("{server}: no port on this machine"))?;
+            let (listener, _) = listen(port.address()).or_usage(server)?;
+            let status = Arc::new(Mutex::new(Status::new(server)));
+            listeners.insert(server, listener);
+            servers.insert(server, Server { port, state: ServerState::Crashed, status, running: None });
+        }
+        let addresses =
+            servers.iter().map(|(id, s)| (*id, Endpoints::from(Address::from(s.port.address())))).collect();
+        let context = Context { cluster_id, topology, timeouts: settings.timeouts, addresses };
+        let excluded = excluded.into_keys().collect();
+        let (clock, recorder, console) = (Clock::start(), Recorder::default(), None);
+        let mut cluster = Cluster { context, settings, data, servers, excluded, clock, recorder, console };
+        for (server, log) in logs {
+            let listener = listeners.remove(&server).expect("every server has one");
+            cluster.spawn(server, listener, log)?;
+        }
+        Ok(cluster)
+    }
+
+    fn spawn(&mut self, server: NodeId, listener: TcpListener, log: Log) -> Result<(), CommandError> {
+        let (control, commands) = unbounded();
+        let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
+        let status = self.servers[&server].status.clone();
+        *status.lock() = Status::new(server);
+        let listeners = vec![(listener, Audience::Anybody)];
+        // The console asks the servers like an operator. They listen on this machine only, whose
+        // users could move money as well.
+        let (admin, reach) = (true, witness_reach(&self.context.topology));
+        let event_loop =
+            EventLoop { poll, waker: waker.clone(), listeners, control: commands, status, admin, reach };
+        let setup = prepare(server, self.context.clone(), self.settings, self.clock, log, event_loop)?;
+        // Usually the first server of each cluster leads. This assigns the first servers to
+        // different cores.
+        let topology = &self.context.topology;
+        let within = server.index() % topology.roster().cluster_size();
+        let recorder = self.recorder.clone();
+        let turn = self.settings.pinned.then(|| topology.roster().shard_of(server).index() + within);
+        let state = StateReader::new(&setup.state);
+        let run = move || event_loop::run_recorded(setup, Some(recorder));
+        let thread =
+            cores::spawn(&server.to_string(), turn, run).or_usage(format_args!("{server}: no thread"))?;
+        let slot = self.server_mut(server);
+        slot.state = ServerState::Live;
+        slot.running = Some(Running { state, control, waker, thread });
+        self.recorder.add_one(self.recorder.now(), Place::Server(server), What::Up);
+        self.excluded.remove(&server);
+        Ok(())
+    }
+
+    fn server_mut(&mut self, server: NodeId) -> &mut Server {
+        self.servers.get_mut(&server).expect("the topology names every server")
+    }
+
+    fn start_again(&mut self, server: NodeId, blank: Blank) -> Result<(), CommandError> {
+        let dir = server_dir(self.data.path(), server);
+        let log = open_log(&dir, server, self.context.topology, Some(self.context.cluster_id), blank)?;
+        let (listener, _) = listen(self.servers[&server].port.address()).or_usage(server)?;
+        self.spawn(server, listener, log)
+    }
+
+    /// Sends a command that brings a running server into `state`.
+    fn switch(
+        &mut self,
+        server: NodeId,
+        command: AdminCommand,
+        state: ServerState,
+    ) -> Result<(), CommandError> {
+        self.ask(server, command)?;
+        self.server_mut(server).state = state;
+        Ok(())
+    }
+
+    fn crash(&mut self, server: NodeId) {
+        self.server_mut(server).state = ServerState::Crashed;
+        if let Some(running) = self.server_mut(server).running.take() {
+            running.stop();
+            self.recorder.add_one(self.recorder.now(), Place::Server(server), What::Down);
+            log::info!("{server} has crashed");
+        }
+    }
+
+    fn why_stopped(&self, server: NodeId) -> CommandError {
+        let why = self.servers[&server].status.lock().stopped.clone();
+        let why = why.unwrap_or_else(|| "see the log above".into());
+        CommandError::failure(format!("{server} has stopped: {why}"))
+    }
+}
+
+/// The event loop and channels of a server.
+pub struct EventLoop {
+    pub poll: mio::Poll,
+    pub waker: Arc<Waker>,
+    /// The listeners, with the audience of each.
+    pub listeners: Vec<(TcpListener, Audience)>,
+    pub control: Receiver<Control>,
+    pub status: Arc<Mutex<Status>>,
+    pub admin: bool,
+    /// The server is a witness for so many clusters on either side of its own (W4).
+    pub reach: u16,
+}
+
+/// Restores a server from its log, and assembles what its event loop needs.
+pub fn prepare<D: SharedDisk>(
+    server: NodeId,
+    context: Context,
+    settings: Settings,
+    clock: Clock,
+    (mut wal, recovered): (Wal<D>, Recovered),
+    event_loop: EventLoop,
+) -> Result<Setup<D>, CommandError> {
+    if let Some(torn) = &recovered.torn {
+        log::warn!("{server}: {torn}");
+    }
+    for damaged in &recovered.damaged {
+        log::error!("{server}: {damaged}");
+        event_loop.status.lock().metrics.record_damage(damaged);
+    }
+    match (&recovered.loss, recovered.damaged.is_empty()) {
+        (_, true) => {}
+        (None, false) => log::warn!("{server}: nothing is lost with it that others rely on"),
+        (Some(loss), false) => log::warn!(
+            "{server}: of what is decided, it has the values up to slot {} of {}, and it may have voted up to slot {}; the \
+             rest comes from its peers",
+            recovered.decided,
+            loss.known,
+            loss.hidden.max(loss.votes.keys().next_back().copied().unwrap_or_default()).max(loss.known)
+        ),
+    }
+    let Settings { timeouts, keep, locks, highest_level, .. } = settings;
+    let snapshot_bytes = keep.snapshot_bytes();
+    let (keys, key_ms) = (keep.keys as usize, keep.key_ms());
+    let limits = Limits { snapshot_bytes, keys, key_ms, highest_level, locks, ..Limits::default() };
+    let journal_held = journal::held(wal.disk()).or_usage(server)?;
+    let config = ServerConfig { server, topology: context.topology, timeouts, limits, journal_held };
+    let shard = drive::restore(config, clock.now(), rand::random(), &mut wal, recovered).or_usage(server)?;
+    let retention = Retention { audit_bytes: keep.audit_bytes(), audit_age: keep.audit_age() };
+    let wal = wal.with_retention(retention).or_usage(server)?;
+    let EventLoop { poll, waker, listeners, control, status, admin, reach } = event_loop;
+    let shard = drive::watch(shard, rand::random(), &wal, reach);
+    let state = State::guarded(shard, wal);
+    Ok(Setup { context, state, clock, poll, waker, listeners, settings, control, status, admin })
+}
+
+impl Fleet for Cluster {
+    fn context(&self) -> &Context {
+        &self.context
+    }
+
+    fn recorder(&self) -> Option<&Recorder> {
+        Some(&self.recorder)
+    }
+
+    fn state(&self, server: NodeId) -> ServerState {
+        self.servers[&server].state
+    }
+
+    fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<Report, CommandError> {
+        let running = self.servers[&server].running.as_ref();
+        let running = running.ok_or_else(|| CommandError::failure(format!("{server} has crashed")))?;
+        running.ask(command).map_err(|why| match why {
+            Unreadable::TimedOut => CommandError::failure(format!("{server} does not answer")),
+            Unreadable::Stopped => self.why_stopped(server),
+        })
+    }
+
+    fn change(&mut self, server: NodeId, change: Change) -> Changed {
+        use ServerState::{Crashed, Failed, Live};
+        match (change, self.state(server)) {
+            (Change::Fail, Failed | Crashed) | (Change::Recover, Live) => {}
+            (Change::Fail, Live) => self.switch(server, AdminCommand::Fail, Failed)?,
+            (Change::Recover, Failed) => self.switch(server, AdminCommand::Recover, Live)?,
+            (Change::Crash, _) => self.crash(server),
+            (Change::Recover | Change::Restart, Crashed) => self.start_again(server, Blank::Refuse)?,
+            (Change::Rejoin, Crashed) => {
+                let aside = set_aside(self.data.path(), server)?;
+                self.start_again(server, Blank::Format(self.context.cluster_id, Origin::Replacement))?;
+                return Ok(aside);
+            }
+            (Change::Restart | Change::Rejoin, Live | Failed) => {
+                return Err(CommandError::failure(format!("{server} is running; crash it first")));
+            }
+        }
+        Ok(None)
+    }
+
+    fn pause_recovery(&mut self, is_paused: bool) {
+        for running in self.servers.values().filter_map(|server| server.running.as_ref()) {
+            // If the server has stopped, the next command reports that.
+            running.tell(Control::PauseRecovery(is_paused));
+        }
+    }
+
+    fn console(&mut self) -> Result<String, CommandError> {
+        if self.console.is_none() {
+            let (_, first) = self.servers.first_key_value().expect("a bank has servers");
+            let pages = Pages::new(first.status.clone(), self.context.clone(), self.clock);
+            self.console = Some(http::serve(ANY_PORT, pages).map_err(CommandError::failure)?);
+        }
+        let address = self.console.as_ref().map(Http::address).expect("it was just opened");
+        Ok(format!("http://{address}/"))
+    }
+
+    fn is_excluded(&self, server: NodeId) -> bool {
+        self.excluded.contains(&server)
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.servers.values_mut().filter_map(|server| server.running.take()).for_each(Running::stop);
+    }
+}
+
+#[cfg(test)]
+mod tests;

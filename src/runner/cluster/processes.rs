@@ -1,0 +1,109 @@
+//! Controls servers that run as processes, by admin commands over the wire.
+
+use std::collections::BTreeMap;
+
+use crate::admin::command::{AdminCommand, Report};
+use crate::admin::connection::{AdminConnections, AskError};
+use crate::exit::CommandError;
+use crate::net::connections::Context;
+use crate::runner::cluster::{Changed, Fleet};
+use crate::runner::report::{Change, ServerState};
+use crate::types::{NodeId, Slot};
+
+/// Servers that run as processes.
+///
+/// A process that cannot be reached counts as crashed until a later set finds it up again. Whether
+/// its cluster can work without it shows in the outcomes.
+pub(crate) struct Processes {
+    context: Context,
+    states: BTreeMap<NodeId, ServerState>,
+    connections: AdminConnections,
+}
+
+impl Processes {
+    fn new(context: &Context) -> Processes {
+        let states = context.roster().servers().map(|server| (server, ServerState::Crashed)).collect();
+        Processes { context: context.clone(), states, connections: AdminConnections::default() }
+    }
+
+    /// Contacts all servers, so that each is known to be up or down, and recovers those that an
+    /// earlier run left disconnected. Fails if a server refuses because of another bank, another
+    /// topology, or forbidden commands.
+    pub(crate) fn connect(context: &Context) -> Result<Processes, CommandError> {
+        let mut fleet = Processes::new(context);
+        for server in context.roster().servers() {
+            fleet.change(server, Change::Recover)?;
+        }
+        Ok(fleet)
+    }
+
+    /// Contacts all servers and leaves them as they are. Fails like [`Processes::connect`].
+    pub(crate) fn attach(context: &Context) -> Result<Processes, CommandError> {
+        let mut fleet = Processes::new(context);
+        for server in context.roster().servers() {
+            let state = match fleet.ask_unless_down(server, AdminCommand::Status)? {
+                Some(Report::Status(status)) if status.failed => ServerState::Failed,
+                Some(_) => fleet.check_rights(server).map(|()| ServerState::Live)?,
+                None => ServerState::Crashed,
+            };
+            fleet.states.insert(server, state);
+        }
+        Ok(fleet)
+    }
+
+    /// Fails if the user of a secured bank may not send admin commands. Without this, the user
+    /// would only learn that transfers abort.
+    fn check_rights(&mut self, server: NodeId) -> Result<(), CommandError> {
+        if self.context.security().is_none() {
+            return Ok(());
+        }
+        match self.ask(server, AdminCommand::AwaitApplied(Slot(0)))? {
+            Report::Failed(why) => Err(CommandError::usage(why)),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Fleet for Processes {
+    fn context(&self) -> &Context {
+        &self.context
+    }
+
+    fn state(&self, server: NodeId) -> ServerState {
+        self.states[&server]
+    }
+
+    fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<Report, CommandError> {
+        self.connections.ask(&self.context, server, &command).map_err(|e| {
+            let away = matches!(e, AskError::Unreachable(_));
+            self.states.insert(server, if away { ServerState::Crashed } else { ServerState::Live });
+            CommandError::failure(e)
+        })
+    }
+
+    fn console(&mut self) -> Result<String, CommandError> {
+        let servers = self.context.roster().servers();
+        let mut live = servers.filter(|server| self.states[server] != ServerState::Crashed);
+        let page = live.find_map(|server| self.context.console(server));
+        let none = "no server that is up has an `admin` address in the configuration";
+        page.ok_or_else(|| CommandError::failure(none))
+    }
+
+    fn change(&mut self, server: NodeId, change: Change) -> Changed {
+        let refuse =
+            |advice| Err(CommandError::failure(format!("{server} is a process of its own; {advice}")));
+        let (command, state) = match change {
+            Change::Fail => (AdminCommand::Fail, ServerState::Failed),
+            Change::Recover => (AdminCommand::Recover, ServerState::Live),
+            Change::Crash => return refuse("kill it where it runs"),
+            Change::Restart => return refuse("start it where it runs"),
+            Change::Rejoin => return refuse("start it where it runs, with bank node --rejoin"),
+        };
+        match self.ask_unless_down(server, command)? {
+            Some(Report::Failed(why)) => return Err(CommandError::failure(why)),
+            Some(_) => _ = self.states.insert(server, state),
+            None => {}
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,78 @@
+//! Lets the coordinator die between the phases of a transfer, and leaves the rest to the shards
+//! (T4).
+
+use std::time::Instant;
+
+use super::{Ask, PATIENCE, Runner, SetRun, start_client};
+use crate::exit::CommandError;
+use crate::runner::report::{CoordinatorFailure, Scope};
+use crate::two_phase::{Op, Outcome};
+use crate::types::{AccountId, Reason};
+
+impl Runner {
+    /// Runs the next row, whose coordinator dies, and the rows that meet its locks. Returns when
+    /// the shards have released these.
+    pub(super) fn fail_coordinator(&mut self, run: &mut SetRun<'_>) -> Result<(), CommandError> {
+        let (mut accounts, n) = (run.file.accounts(&run.rest()[0]), run.results.len() + 1);
+        // Earlier transfers must not lose their coordinator, too.
+        self.barrier(false)?;
+        self.servers.fleet.pause_recovery(true);
+        let death = self.run_without_recovery(run);
+        self.servers.fleet.pause_recovery(false);
+        if let Some(death) = death? {
+            let begun = Instant::now();
+            accounts.iter().try_for_each(|account| self.await_release(*account))?;
+            // A later coordinator that dies causes a wait of its own.
+            let next_death =
+                run.rest().iter().position(|row| run.file.coordinator_failures.contains(&row.line));
+            let rows =
+                (run.results.len() + 1..).zip(run.rest()).take(next_death.map_or(usize::MAX, |at| at + 1));
+            let mut waiting = Vec::new();
+            for (n, row) in rows {
+                let needed = run.file.accounts(row);
+                if accounts.extract_if(.., |account| needed.contains(account)).count() > 0 {
+                    waiting.push(n);
+                }
+            }
+            let failure = CoordinatorFailure { n, locked: death.elapsed(), waiting, waited: begun.elapsed() };
+            run.performance.coordinator_failures.push(failure);
+        }
+        Ok(())
+    }
+
+    /// Returns when the coordinator died. It survives if it has refused the row without a vote.
+    fn run_without_recovery(&mut self, run: &mut SetRun<'_>) -> Result<Option<Instant>, CommandError> {
+        // Only the servers know the accounts that a bank got later, so the parser let them pass.
+        if self.pending_row(0, &run.rest()[0], run.file).scope == Some(Scope::CrossShard) {
+            self.client.send(Ask::DieAfter(self.next_tag));
+        }
+        if !self.run_rows(1, run)? {
+            return Ok(None);
+        }
+        let death = Instant::now();
+        self.coordinator += 1;
+        self.client = start_client(self.servers.fleet.as_ref(), self.coordinator)?;
+        self.choose_first(run.set);
+        // It has to learn which clusters lack a majority, or their transfers would end as unknown.
+        self.barrier(true)?;
+        let meeting = run.file.rows_meeting_locks(run.rest());
+        if meeting > 0 {
+            self.run_rows(meeting, run)?;
+        }
+        Ok(Some(death))
+    }
+
+    /// Reads an account, because a read waits until its locks have ended (T6).
+    fn await_release(&mut self, account: AccountId) -> Result<(), CommandError> {
+        let begun = Instant::now();
+        while self.op(Op::Read(account))? == Outcome::Aborted(Reason::LockContention) {
+            if begun.elapsed() > PATIENCE {
+                let seconds = PATIENCE.as_secs();
+                let what =
+                    format!("account {account} is still locked {seconds} s after its coordinator died");
+                return Err(CommandError::failure(format!("{what}; giving up")));
+            }
+        }
+        Ok(())
+    }
+}

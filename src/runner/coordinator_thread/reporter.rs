@@ -1,0 +1,43 @@
+//! Tells a server which transactions of this coordinator have failed, for the console.
+
+use std::time::Duration;
+
+use crate::admin::failures::Failures;
+use crate::codec::kind;
+use crate::net::connections::Conns;
+use crate::shard::witness::Testimony;
+use crate::types::{NodeId, Time};
+
+/// The shortest time between two reports of a busy program.
+const REPORT_EVERY: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+pub(super) struct Reporter {
+    /// The failures since the last report.
+    pub unsent: Failures,
+    /// The server that answered last, and so is most likely up.
+    pub heard: Option<NodeId>,
+    due: Time,
+}
+
+impl Reporter {
+    /// Lets the next report leave without a pause.
+    pub(super) fn hurry(&mut self) {
+        self.due = Time::default();
+    }
+
+    /// Queues a report if one is due. Without a connection, the failures wait for a later call.
+    pub(super) fn report(&mut self, now: Time, conns: &mut Conns) {
+        if now < self.due || self.unsent == Failures::default() {
+            return;
+        }
+        self.due = now + REPORT_EVERY;
+        let servers = self.heard.into_iter().chain(conns.context.roster().servers());
+        let token = servers.filter_map(|server| conns.dialled(server)).find(|token| conns.is_usable(*token));
+        // Earlier releases skip whatever follows the capabilities.
+        let report = (conns.capabilities, None::<Testimony>, self.unsent);
+        if token.is_some_and(|token| conns.send(token, kind::CAPABILITIES, &report)) {
+            self.unsent = Failures::default();
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Measures how long clusters take to elect a leader after servers have gone down or come back.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use super::Servers;
+use crate::admin::command::{AdminCommand, Report};
+use crate::admin::status::Status;
+use crate::exit::CommandError;
+use crate::runner::report::{Failover, Role, ServerState};
+use crate::types::{NodeId, ShardId};
+
+/// The elections that a change of servers may cause.
+pub(super) struct Stopwatch {
+    /// Each cluster that needs a leader, with the one that it loses, if it has one.
+    vacancies: Vec<(ShardId, Option<NodeId>)>,
+    since: Instant,
+}
+
+impl Stopwatch {
+    /// Starts just before these servers come up (`true`) or go down.
+    pub(crate) fn start(changes: &[(NodeId, bool)], servers: &mut Servers) -> Result<Self, CommandError> {
+        let topology = *servers.topology();
+        let shards: BTreeSet<ShardId> = changes.iter().map(|(s, _)| topology.roster().shard_of(*s)).collect();
+        let mut vacancies = Vec::new();
+        for shard in shards {
+            let leader = leader(shard, servers)?.map(|status| status.server);
+            let is_vacant = match leader {
+                Some(leader) => changes.contains(&(leader, false)),
+                None => topology.roster().servers_of(shard).any(|server| changes.contains(&(server, true))),
+            };
+            vacancies.extend(is_vacant.then_some((shard, leader)));
+        }
+        Ok(Stopwatch { vacancies, since: Instant::now() })
+    }
+
+    /// Returns the failovers of the clusters that have a leader now. Each ends when that server won
+    /// its election, because the runner may have waited longer for other clusters.
+    pub(crate) fn stop(self, servers: &mut Servers) -> Result<Vec<Failover>, CommandError> {
+        let mut failovers = Vec::new();
+        for (shard, from) in self.vacancies {
+            if let Some(leader) = leader(shard, servers)?
+                && let Some(won) = leader.elections.last()
+            {
+                let in_office = leader.uptime.saturating_sub(Duration::from_micros(won.at_us));
+                let took = self.since.elapsed().saturating_sub(in_office);
+                failovers.push(Failover { shard, from, to: leader.server, took });
+            }
+        }
+        Ok(failovers)
+    }
+}
+
+/// The status of a live server that leads the cluster.
+fn leader(shard: ShardId, servers: &mut Servers) -> Result<Option<Box<Status>>, CommandError> {
+    for server in servers.topology().roster().servers_of(shard) {
+        if servers.state(server) == ServerState::Live
+            && let Some(Report::Status(status)) = servers.ask(server, AdminCommand::Status)?
+            && status.role == Role::Leader
+        {
+            return Ok(Some(status));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,521 @@
+//! Runs the sets of a file: brings servers up and down, passes rows to the coordinator thread,
+//! waits at barriers, and reports. The runner decides nothing about a transaction. Every outcome
+//! comes from the servers, through the coordinator. [`Servers`] has the state and figures of the
+//! servers.
+
+mod absence;
+pub(crate) mod capacity;
+pub mod cluster;
+mod coordinator_failure;
+pub mod coordinator_thread;
+pub(crate) mod cores;
+mod failover;
+pub mod report;
+mod requests;
+pub mod reshard;
+mod rows;
+mod servers;
+pub(crate) mod tracing;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crossbeam::channel::{Receiver, after, never};
+use crossbeam::select;
+
+use crate::admin::command::{AdminCommand, Report};
+use crate::cli::output::tables;
+use crate::client::keyed::UNSUPPORTED;
+use crate::config::Topology;
+use crate::exit::{CommandError, Exit, ResultExt};
+use crate::print::progress::row_bar;
+use crate::runner::cluster::{Changed, Fleet};
+use crate::runner::coordinator_thread::{Command as Ask, CoordinatorThread, News};
+use crate::runner::report::{
+    Change, Performance, Resolved, RowOutcome, RowReport, Scope, ServerState, SetReport,
+};
+use crate::runner::reshard::Plan;
+use crate::runner::tracing::Tracing;
+use crate::set_file::{Command, Keyed, Letters, Row, Set, SetFile, accounts_of, cluster_of};
+use crate::trace::Recorder;
+use crate::trace::story::Subject;
+use crate::two_phase::{Op, Outcome, Reach, Retries};
+use crate::types::{AccountId, NodeId, ShardId, Time, Transfer};
+
+use failover::Stopwatch;
+use requests::Unsure;
+use rows::{add, for_coordinator, outcome_of};
+pub(crate) use servers::Servers;
+
+/// Longer than any barrier takes unless something is broken.
+const PATIENCE: Duration = Duration::from_secs(120);
+/// The most transfers that the prompt lists for an account.
+const HISTORY: u32 = 20;
+
+/// How to run the rows of a set.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Options {
+    /// Rows in progress at the same time, at least 1.
+    pub in_flight: usize,
+    /// Start rows at once even if they share an account with others.
+    pub race: bool,
+    /// Start each set on fresh directories.
+    pub reset_each_set: bool,
+    /// Show a progress bar during long sets.
+    pub progress: bool,
+}
+
+/// Starts or connects the servers, again for each set with `--reset-each-set`.
+pub type Factory = Box<dyn Fn() -> Result<Box<dyn Fleet>, CommandError>>;
+
+/// A transfer whose outcome was unknown when its set ended.
+struct Open {
+    set: u64,
+    n: usize,
+    transfers: Arc<[Transfer]>,
+    keyed: Option<Keyed>,
+}
+
+/// A set in progress.
+struct SetRun<'a> {
+    file: &'a SetFile,
+    set: &'a Set,
+    /// One for each row that has begun.
+    results: Vec<RowReport>,
+    performance: Performance,
+    bar: indicatif::ProgressBar,
+}
+
+impl<'a> SetRun<'a> {
+    /// The rows that have not begun.
+    fn rest(&self) -> &'a [Row] {
+        &self.set.rows[self.results.len()..]
+    }
+
+    /// Counts the next rows that may run side by side, because nothing fails or recovers in them.
+    fn count_concurrent(&self) -> usize {
+        let is_concurrent = |row: &&Row| {
+            matches!(row.command, Command::Transfer(_) | Command::Balance(_))
+                && !self.file.coordinator_failures.contains(&row.line)
+        };
+        self.rest().iter().take_while(is_concurrent).count()
+    }
+}
+
+/// Runs sets; see the [module documentation](self).
+pub struct Runner {
+    pub servers: Servers,
+    /// The accounts that tables print as letters.
+    pub letters: Letters,
+    factory: Factory,
+    client: CoordinatorThread,
+    /// The number of the present coordinator, from 1.
+    coordinator: u32,
+    /// The servers that the coordinator asks first in the present set.
+    first_choices: Vec<NodeId>,
+    options: Options,
+    interrupt: Receiver<()>,
+    next_tag: u64,
+    sets_run: usize,
+    /// No barrier has confirmed the servers since they were started.
+    fresh: bool,
+    open: BTreeMap<u64, Open>,
+    resolved: Vec<Resolved>,
+    unsure: Unsure,
+    whole: Performance,
+    tracing: Option<Tracing>,
+    /// What the page of a traced set shows for each row.
+    subjects: Vec<Subject>,
+}
+
+impl Runner {
+    pub fn new(
+        factory: Factory,
+        options: Options,
+        interrupt: Option<Receiver<()>>,
+    ) -> Result<Runner, CommandError> {
+        let fleet = factory()?;
+        let client = start_client(fleet.as_ref(), 1)?;
+        Ok(Runner {
+            servers: Servers::new(fleet),
+            letters: Letters::default(),
+            factory,
+            client,
+            coordinator: 1,
+            first_choices: Vec::new(),
+            options,
+            interrupt: interrupt.unwrap_or_else(never),
+            next_tag: 0,
+            sets_run: 0,
+            fresh: true,
+            open: BTreeMap::new(),
+            resolved: Vec::new(),
+            unsure: Unsure::default(),
+            whole: Performance::default(),
+            tracing: None,
+            subjects: Vec::new(),
+        })
+    }
+
+    /// Receives a message when somebody asks this process to end.
+    pub fn interrupt(&self) -> &Receiver<()> {
+        &self.interrupt
+    }
+
+    /// Records all further sets for a page in this directory.
+    pub(crate) fn trace(&mut self, dir: &Path, title: &str, file: &SetFile) -> Result<(), CommandError> {
+        self.tracing = Some(Tracing::new(dir, title, file, self.servers.fleet.as_ref())?);
+        Ok(())
+    }
+
+    /// Writes the page with the sets so far, if this run is traced. Returns its path.
+    pub(crate) fn write_trace(&self) -> Result<Option<&Path>, CommandError> {
+        self.tracing.as_ref().map(Tracing::write).transpose()
+    }
+
+    pub fn topology(&self) -> &Topology {
+        self.servers.topology()
+    }
+
+    /// The figures of all sets so far.
+    pub fn whole_run(&self) -> &Performance {
+        &self.whole
+    }
+
+    /// Whether the outcome of a transaction is still unknown.
+    pub(crate) fn has_unknown(&self) -> bool {
+        !self.open.is_empty() || self.unsure.has_open()
+    }
+
+    /// Runs a set of a file, which may say more about some of its rows.
+    pub fn run_set_of(&mut self, file: &SetFile, set: &Set) -> Result<SetReport, CommandError> {
+        if self.options.reset_each_set && self.sets_run > 0 {
+            self.reset()?;
+        }
+        self.sets_run += 1;
+        self.subjects.clear();
+        let recorder = self.servers.fleet.recorder().cloned();
+        let (Some(recorder), Some(tracing)) = (recorder, &self.tracing) else {
+            return self.run_to_end(file, set);
+        };
+        let live = self.servers.with_state(ServerState::Live);
+        let down = self.topology().roster().servers().filter(|server| !live.contains(server)).collect();
+        tracing.begin(&recorder);
+        let report = self.run_to_end(file, set)?;
+        if let Some(tracing) = &mut self.tracing {
+            tracing.end(&recorder, (set, &report), std::mem::take(&mut self.subjects), down);
+        }
+        Ok(report)
+    }
+
+    fn run_to_end(&mut self, file: &SetFile, set: &Set) -> Result<SetReport, CommandError> {
+        let earlier_failovers = self.whole.failovers.len();
+        let stopwatch = Stopwatch::start(&self.servers.changes(&set.live), &mut self.servers)?;
+        self.fresh |= self.servers.bring_up(&set.live)?;
+        self.choose_first(set);
+        self.catch_up()?;
+        self.whole.failovers.extend(stopwatch.stop(&mut self.servers)?);
+        let before = self.servers.count_before_set();
+        let bar = row_bar(if self.options.progress { set.rows.len() } else { 0 }, set.number);
+        let results = Vec::with_capacity(set.rows.len());
+        let mut run = SetRun { file, set, results, performance: Performance::default(), bar };
+        while let Some(row) = run.rest().first() {
+            match row.command {
+                Command::Fail(_) | Command::Recover(_) => self.change_servers(&mut run)?,
+                _ if file.coordinator_failures.contains(&row.line) => self.fail_coordinator(&mut run)?,
+                _ => _ = self.run_rows(run.count_concurrent(), &mut run)?,
+            }
+        }
+        let SetRun { results, mut performance, bar, .. } = run;
+        bar.finish_and_clear();
+        self.barrier(false)?;
+
+        results.iter().for_each(|row| performance.count(row));
+        self.servers.measure(&before, &mut performance);
+        performance.failovers = self.whole.failovers.split_off(earlier_failovers);
+        self.whole.merge(&performance);
+        self.resolved.iter().for_each(|late| self.whole.resolve(late));
+        Ok(SetReport {
+            reshard: None,
+            letters: self.letters,
+            set: set.number,
+            live: set.live.clone(),
+            results,
+            resolved: std::mem::take(&mut self.resolved),
+            modified: self.servers.balances(file.all_transfer_accounts(set))?,
+            performance,
+        })
+    }
+
+    /// Tells the coordinator which servers to ask first.
+    fn choose_first(&mut self, set: &Set) {
+        self.first_choices = self.servers.first_choices(set);
+        self.client.send(Ask::Hints(self.first_choices.clone()));
+    }
+
+    /// Proposes accounts to move to other shards, by the transfers of a set.
+    pub(crate) fn plan(&mut self, report: &SetReport) -> Plan {
+        let accounts = self.servers.count_accounts();
+        Plan::of(report, self.topology(), accounts)
+    }
+
+    /// Executes the next row, which fails or recovers a server.
+    fn change_servers(&mut self, run: &mut SetRun<'_>) -> Result<(), CommandError> {
+        let (row, begun) = (run.rest()[0], self.time());
+        self.barrier(false)?;
+        let mut command = row.command;
+        match command {
+            _ if run.file.leader_failures.contains_key(&row.line) => {
+                // The bank may have accounts of which the file knew nothing when it was read.
+                let cluster =
+                    cluster_of(run.set, run.results.len(), |account| self.servers.shard_of(account));
+                command = Command::Fail(self.fail_leader(cluster)?);
+            }
+            Command::Fail(server) => _ = self.change(server, Change::Fail)?,
+            Command::Recover(server) if !self.servers.fleet.is_excluded(server) => {
+                _ = self.change(server, Change::Recover)?
+            }
+            _ => {}
+        }
+        self.subjects.push(Subject::Between(begun, self.time()));
+        let pending = self.pending_row(run.results.len() + 1, &Row { command, ..row }, run.file);
+        run.results.push(RowReport { outcome: RowOutcome::Done, ..pending });
+        run.bar.inc(1);
+        Ok(())
+    }
+
+    /// The time of the recorder.
+    fn time(&self) -> Time {
+        self.servers.fleet.recorder().map_or(Time::default(), Recorder::now)
+    }
+
+    fn pending_row(&self, n: usize, &Row { line, command }: &Row, file: &SetFile) -> RowReport {
+        let (transaction, keyed) = (file.transactions.get(&line).cloned(), file.keyed.get(&line).cloned());
+        let (scope, outcome, latency) = (None, RowOutcome::Unknown, None);
+        let mut row = RowReport {
+            n,
+            command,
+            transaction,
+            keyed,
+            scope,
+            outcome,
+            latency,
+            retries: Retries::default(),
+        };
+        row.scope = row.transfers().and_then(|transfers| self.scope_of(&transfers));
+        row
+    }
+
+    /// Returns `None` if an account does not exist.
+    fn scope_of(&self, transfers: &[Transfer]) -> Option<Scope> {
+        let shards = accounts_of(transfers).map(|account| self.servers.shard_of(account));
+        let shards: BTreeSet<ShardId> = shards.collect::<Option<_>>()?;
+        Some(if shards.len() == 1 { Scope::IntraShard } else { Scope::CrossShard })
+    }
+
+    /// Passes the next `count` rows to the coordinator, and waits until all have an outcome.
+    /// Returns whether the coordinator has died with them.
+    fn run_rows(&mut self, count: usize, run: &mut SetRun<'_>) -> Result<bool, CommandError> {
+        let (set, from) = (run.set.number, run.results.len());
+        for (row, n) in run.rest()[..count].iter().zip(from + 1..) {
+            run.results.push(self.pending_row(n, row, run.file));
+        }
+        let rows = &mut run.results[from..];
+        let first_tag = self.next_tag;
+        self.next_tag += rows.len() as u64;
+        if self.tracing.is_some() {
+            self.subjects.extend((first_tag..self.next_tag).map(|tag| Subject::Operation { tag }));
+        }
+        let given = rows.iter().zip(first_tag..).map(|(row, tag)| for_coordinator(row, tag)).collect();
+        let Options { in_flight, race, .. } = self.options;
+        self.client.send(Ask::Rows { rows: given, in_flight, race });
+        loop {
+            match self.news()? {
+                News::Row { tag, outcome, latency, retries } => {
+                    let row = &mut rows[(tag - first_tag) as usize];
+                    row.latency = latency;
+                    row.retries = retries;
+                    row.outcome = outcome_of(&outcome);
+                    match (row.outcome, row.transfers()) {
+                        (RowOutcome::Unknown, Some(transfers)) => {
+                            let keyed = row.keyed.clone();
+                            self.open.insert(tag, Open { set, n: row.n, transfers, keyed });
+                        }
+                        (RowOutcome::Committed, Some(transfers)) => {
+                            let keyed = row.keyed.iter();
+                            keyed.for_each(|keyed| self.resolve_repeated(&transfers, keyed));
+                        }
+                        _ => {}
+                    }
+                    run.bar.inc(1);
+                }
+                News::RowsDone(segment) => {
+                    add(&mut run.performance, &segment);
+                    return Ok(segment.has_died);
+                }
+                News::Op(_) | News::TurnedAway(_) => {}
+                News::Resolved { tag, outcome } => self.resolve(tag, outcome),
+            }
+        }
+    }
+
+    /// Earlier rows with the same key and transfers have committed with this one.
+    fn resolve_repeated(&mut self, transfers: &[Transfer], keyed: &Keyed) {
+        let is_same = |open: &Open| *open.transfers == *transfers && open.keyed.as_ref() == Some(keyed);
+        let same: Vec<u64> = self.open.iter().filter(|(_, o)| is_same(o)).map(|(tag, _)| *tag).collect();
+        same.into_iter().for_each(|tag| self.resolve(tag, Outcome::Committed));
+    }
+
+    fn resolve(&mut self, tag: u64, outcome: Outcome) {
+        let Some(open) = self.open.remove(&tag) else { return self.unsure.resolve(tag, &outcome) };
+        let outcome = match outcome {
+            Outcome::Committed => Ok(()),
+            Outcome::Aborted(reason) => Err(reason),
+            other => {
+                log::error!(
+                    "{} ended as {other:?}, which is not an outcome",
+                    self.letters.written(&open.transfers)
+                );
+                return;
+            }
+        };
+        let scope = self.scope_of(&open.transfers);
+        self.resolved.push(Resolved { set: open.set, n: open.n, transfers: open.transfers, scope, outcome });
+    }
+
+    fn news(&self) -> Result<News, CommandError> {
+        select! {
+            recv(self.client.news) -> news => match news {
+                Ok(News::TurnedAway(why)) => Err(CommandError::failure(why)),
+                Ok(news) => Ok(news),
+                Err(_) => Err(CommandError::failure("the coordinator has stopped; see the log above")),
+            },
+            recv(self.interrupt) -> _ => Err(CommandError::new(Exit::Interrupted, "interrupted")),
+            recv(after(PATIENCE)) -> _ => {
+                Err(CommandError::failure(format!("nothing happened for {} s; giving up", PATIENCE.as_secs())))
+            }
+        }
+    }
+
+    fn op(&mut self, op: Op) -> Result<Outcome, CommandError> {
+        self.client.send(Ask::Op(op));
+        loop {
+            match self.news()? {
+                News::Op(outcome) => return Ok(outcome),
+                News::Resolved { tag, outcome } => self.resolve(tag, outcome),
+                News::Row { .. } | News::RowsDone(_) | News::TurnedAway(_) => {}
+            }
+        }
+    }
+
+    /// A table of an account's last transfers, or the reason why there is none.
+    pub fn history(&mut self, account: AccountId) -> Result<String, CommandError> {
+        Ok(match self.op(Op::Statement(account, HISTORY))? {
+            Outcome::Statement(statement) => tables::statement(&statement, self.letters),
+            Outcome::Aborted(reason) => reason.to_string(),
+            _ => UNSUPPORTED.into(),
+        })
+    }
+
+    /// Waits until servers that were just started have applied what their cluster has decided. What
+    /// they show would be old before.
+    pub(crate) fn catch_up(&mut self) -> Result<(), CommandError> {
+        if self.fresh {
+            self.barrier(true)?;
+            self.fresh = false;
+        }
+        Ok(())
+    }
+
+    /// Waits for three conditions. Every shard has a confirmed leader or is known to lack a
+    /// majority; with `anew`, this is checked again because servers have changed. All submitted
+    /// transactions are finished. And all live servers of clusters with a majority have applied all
+    /// decided slots.
+    fn barrier(&mut self, anew: bool) -> Result<(), CommandError> {
+        if anew {
+            self.announce_absent()?;
+            self.op(Op::Confirm { anew: true })?;
+        }
+        self.op(Op::Settle)?;
+        for (shard, reach) in self.topology().roster().shards().zip(self.reaches()?) {
+            let Reach::Leader { decided, .. } = reach else { continue };
+            for server in self.topology().roster().servers_of(shard) {
+                if self.servers.fleet.state(server) == ServerState::Live
+                    && let Some(Report::Behind { applied }) =
+                        self.servers.ask(server, AdminCommand::AwaitApplied(decided))?
+                {
+                    log::warn!(
+                        "{server} has no space for its log: it stands at slot {applied} of {decided}, and what it \
+                         shows is old"
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The state of each shard: its leader, or that it has no majority.
+    fn reaches(&mut self) -> Result<Vec<Reach>, CommandError> {
+        match self.op(Op::Confirm { anew: false })? {
+            Outcome::Confirmed(reaches) => Ok(reaches),
+            _ => Err(CommandError::failure("the coordinator answered another question")),
+        }
+    }
+
+    fn reset(&mut self) -> Result<(), CommandError> {
+        self.servers.collect_elections();
+        // Unknown outcomes stay unknown, because the servers that could tell are gone.
+        self.open.values_mut().for_each(|open| open.keyed = None);
+        let fleet = (self.factory)()?;
+        let client = start_client(fleet.as_ref(), self.coordinator)?;
+        self.servers.fleet = fleet;
+        self.client = client;
+        self.fresh = true;
+        Ok(())
+    }
+
+    /// Fails the leader of a cluster and returns it. Without a majority there is no leader, so this
+    /// returns a server that is already down.
+    pub fn fail_leader(&mut self, cluster: ShardId) -> Result<NodeId, CommandError> {
+        if let Some(&Reach::Leader { server, .. }) = self.reaches()?.get(cluster.index()) {
+            return self.change(server, Change::Fail).map(|_| server);
+        }
+        let mut servers = self.topology().roster().servers_of(cluster);
+        let down = servers.find(|server| self.servers.fleet.state(*server) != ServerState::Live);
+        down.ok_or_else(|| CommandError::failure(format!("all servers of {cluster} are up, but none leads")))
+    }
+
+    /// Changes one server like [`Fleet::change`], and waits for its cluster.
+    pub fn change(&mut self, server: NodeId, change: Change) -> Changed {
+        self.change_all(&[server], change)?.remove(0)
+    }
+
+    /// Changes servers together, waits for their clusters, and notes the failovers. An error of one
+    /// server does not keep the others from their change.
+    pub(crate) fn change_all(
+        &mut self,
+        servers: &[NodeId],
+        change: Change,
+    ) -> Result<Vec<Changed>, CommandError> {
+        let is_up = !matches!(change, Change::Fail | Change::Crash);
+        // A server that crashes forgets its elections.
+        self.servers.collect_elections();
+        let changes: Vec<(NodeId, bool)> = servers.iter().map(|server| (*server, is_up)).collect();
+        let stopwatch = Stopwatch::start(&changes, &mut self.servers)?;
+        let changed = servers.iter().map(|server| self.servers.fleet.change(*server, change)).collect();
+        self.barrier(true)?;
+        self.whole.failovers.extend(stopwatch.stop(&mut self.servers)?);
+        Ok(changed)
+    }
+}
+
+fn start_client(fleet: &dyn Fleet, number: u32) -> Result<CoordinatorThread, CommandError> {
+    let context = fleet.context().clone();
+    let client = match fleet.recorder() {
+        Some(recorder) => CoordinatorThread::start_alone(context, Some(recorder.clone()), number),
+        None => CoordinatorThread::start(context),
+    };
+    client.or_failure("the coordinator cannot start")
+}

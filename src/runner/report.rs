@@ -1,0 +1,428 @@
+//! The results of a run, as plain data. The runner fills in [`SetReport`], and others only format
+//! it, so people, programs and tests all see the same numbers.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use crate::admin::status::Role;
+pub use crate::config::Scope;
+use crate::ledger::NamedTransfer;
+use crate::metrics::{Latencies, ServerMetrics, per_second};
+use crate::set_file::{Command, Keyed, Letters};
+use crate::shard::committed_log::PhaseEntry;
+use crate::two_phase::Retries;
+use crate::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Transfer, TxnId};
+
+/// The balances of accounts on each server of their clusters. `None` if the server has crashed.
+pub(crate) type Balances = BTreeMap<AccountId, BTreeMap<NodeId, Option<u64>>>;
+
+/// The results of one set.
+#[derive(Clone, PartialEq, Debug)]
+pub struct SetReport {
+    /// The number in the file, which may occur several times.
+    pub set: u64,
+    /// The servers that were up when the set started, in ascending order.
+    pub live: Vec<NodeId>,
+    /// One for each row, in file order.
+    pub results: Vec<RowReport>,
+    /// Transfers of earlier sets whose unknown outcome became known during this set.
+    pub resolved: Vec<Resolved>,
+    /// The balances of all accounts in the set's transfers.
+    pub modified: Balances,
+    pub performance: Performance,
+    /// Which accounts to move to other shards, if the set file asks for it.
+    pub reshard: Option<crate::runner::reshard::Plan>,
+    pub letters: Letters,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RowReport {
+    /// The position in the set, from 1.
+    pub n: usize,
+    pub command: Command,
+    /// All transfers of a row that has several. `command` is the first of them.
+    pub transaction: Option<Arc<[Transfer]>>,
+    /// The key of the row, and what the row does with it.
+    pub keyed: Option<Keyed>,
+    /// Only for transfers between existing accounts.
+    pub scope: Option<Scope>,
+    pub outcome: RowOutcome,
+    /// From the first request to the reply. `None` if nothing was sent or nobody replied.
+    pub latency: Option<Duration>,
+    pub retries: Retries,
+}
+
+/// The outcome of a row: `Committed`, `Aborted` or `Unknown` for transfers, `Balance` or `Aborted`
+/// for reads, and `Done` for changes of servers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum RowOutcome {
+    Committed,
+    Aborted(Reason),
+    Refused(Refusal),
+    /// No server could tell so far.
+    Unknown,
+    Balance(u64),
+    Done,
+}
+
+/// Why nothing was done for a row, besides the reasons that the shards give for single transfers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Refusal {
+    /// Nothing was reserved under the key.
+    NotReserved,
+    /// A shard remembers as many keys as it may.
+    KeysFull,
+    /// The rules of a shard are older than this kind of transaction.
+    OlderRules,
+}
+
+/// An outcome that became known after the end of the transfer's set.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Resolved {
+    /// The set of the transfer, and its row there.
+    pub set: u64,
+    pub n: usize,
+    /// At least one.
+    pub transfers: Arc<[Transfer]>,
+    pub scope: Option<Scope>,
+    /// `Err` means that the transfer aborted.
+    pub outcome: Result<(), Reason>,
+}
+
+/// Outcomes and speed of the transactions in a set, or in a whole run.
+#[derive(Clone, Default, PartialEq, Debug)]
+pub struct Performance {
+    /// Transfers by outcome. Reads are not counted.
+    pub committed: u64,
+    /// Aborted and refused transfers, by their outcomes.
+    pub aborted: BTreeMap<RowOutcome, u64>,
+    pub unknown: u64,
+    /// Transfers within one shard and across two. Transfers between unknown accounts belong to
+    /// neither.
+    pub intra: ScopeTally,
+    pub cross: ScopeTally,
+    /// All rows with a reply, including reads.
+    pub latency: Latencies,
+    /// How long rows waited for earlier rows with the same account.
+    pub held_back: Latencies,
+    pub peak_in_flight: usize,
+    /// Syncs on all servers during the set.
+    pub syncs: u64,
+    /// From the first request to the last reply, without `paused` and the time for failures and
+    /// recoveries.
+    pub span: Duration,
+    /// The time in which all rows in progress were pausing between two attempts.
+    pub paused: Duration,
+    /// The number of further attempts, and the sum of the pauses of each transfer that made any.
+    pub retries: u64,
+    pub pauses: Latencies,
+    /// The state of the servers at the end.
+    pub servers: Vec<ServerRow>,
+    /// The work of each server while the transactions ran.
+    pub work: BTreeMap<NodeId, Work>,
+    /// Their time is no part of `span`.
+    pub failovers: Vec<Failover>,
+    pub coordinator_failures: Vec<CoordinatorFailure>,
+}
+
+/// The work of one server in some period.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Work {
+    /// Committed transactions that it applied, whoever led.
+    pub commits: u64,
+    pub syncs: u64,
+}
+
+/// A cluster got a new leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Failover {
+    pub shard: ShardId,
+    /// The leader that failed. `None` if the cluster had none, and got its majority back.
+    pub from: Option<NodeId>,
+    pub to: NodeId,
+    /// From the failure or the recovery until the new leader was confirmed.
+    pub took: Duration,
+}
+
+/// A coordinator died between the phases of a transfer.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CoordinatorFailure {
+    /// The row of the transfer in its set.
+    pub n: usize,
+    /// From its death until the shards had released their locks.
+    pub locked: Duration,
+    /// The rows that needed the locked accounts next, in ascending order, and how long they waited.
+    pub waiting: Vec<usize>,
+    pub waited: Duration,
+}
+
+#[derive(Clone, Default, PartialEq, Debug)]
+pub struct ScopeTally {
+    pub committed: u64,
+    pub aborted: u64,
+    pub unknown: u64,
+    /// Only transfers with a reply, without the pauses between their attempts.
+    pub latency: Latencies,
+}
+
+/// One server at the end of a set.
+#[derive(Clone, PartialEq, Debug)]
+pub struct ServerRow {
+    pub server: NodeId,
+    pub shard: ShardId,
+    pub up: ServerState,
+    pub role: Role,
+    pub ballot: Ballot,
+    pub decided: Slot,
+    pub applied: Slot,
+    pub disk_full: bool,
+    pub metrics: ServerMetrics,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub enum ServerState {
+    #[default]
+    Live,
+    /// Disconnected, with its memory and disk intact.
+    Failed,
+    /// Its thread and memory are gone, and only its directory is left.
+    Crashed,
+}
+
+/// A change of a server's state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Change {
+    /// Disconnect it.
+    Fail,
+    /// Reconnect it, or start it if it is a thread that has crashed.
+    Recover,
+    /// End its thread and drop its memory. Only its disk stays.
+    Crash,
+    /// Start it from its directory alone.
+    Restart,
+    /// Start it on an empty directory. It votes once the others have readmitted it (W3).
+    Rejoin,
+}
+
+/// An election: a server finished phase 1 and proposed the open slots again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Election {
+    pub shard: ShardId,
+    pub server: NodeId,
+    pub ballot: Ballot,
+    /// Time since the start of the run.
+    pub at: Duration,
+    /// The number of open slots that phase 1 found.
+    pub phase1_slots: u64,
+}
+
+/// A committed transaction in the log of one server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LogLine {
+    pub slot: Slot,
+    pub id: TxnId,
+    pub transfer: Transfer,
+    pub scope: Scope,
+}
+
+/// The committed transactions of one server, in log order.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct Log {
+    pub lines: Vec<LogLine>,
+    /// Ranges of slots, with both ends included, that the log no longer covers.
+    pub gaps: Vec<(Slot, Slot)>,
+    /// The keys of some transactions. Only the shard of the account that pays knows them.
+    pub keys: BTreeMap<TxnId, Vec<u8>>,
+    /// The entries of two-phase commits, if they were asked for.
+    pub phases: Vec<PhaseEntry>,
+    /// The payments between named accounts in the server's journal, from `journal_start` on.
+    pub payments: Vec<Payment>,
+    pub journal_start: u64,
+    /// The events before that position are missing or damaged.
+    pub has_journal_gap: bool,
+    /// The server's release lists neither phases nor payments.
+    pub is_of_older_release: bool,
+}
+
+/// A committed transaction between named accounts.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Payment {
+    /// The position of its event in the journal.
+    pub position: u64,
+    pub key: String,
+    /// The transfers that concern this shard.
+    pub transfers: Vec<NamedTransfer>,
+    pub scope: Scope,
+}
+
+impl RowOutcome {
+    /// One word for the outcome. That of an abort is its reason.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            RowOutcome::Committed => "committed",
+            RowOutcome::Aborted(reason) => reason.name(),
+            RowOutcome::Refused(Refusal::NotReserved) => "not-reserved",
+            RowOutcome::Refused(Refusal::KeysFull) => "keys-full",
+            RowOutcome::Refused(Refusal::OlderRules) => "older-rules",
+            RowOutcome::Unknown => "unknown",
+            RowOutcome::Balance(_) => "balance",
+            RowOutcome::Done => "done",
+        }
+    }
+}
+
+impl RowReport {
+    /// The latency without the pauses between attempts.
+    pub fn work(&self) -> Option<Duration> {
+        self.latency.map(|latency| latency.saturating_sub(self.retries.paused()))
+    }
+
+    /// The transfers of this row, if it moves money.
+    pub fn transfers(&self) -> Option<Arc<[Transfer]>> {
+        let Command::Transfer(transfer) = self.command else { return None };
+        Some(self.transaction.clone().unwrap_or_else(|| Arc::from([transfer])))
+    }
+}
+
+impl Work {
+    /// The work of a server since its start.
+    pub fn of(metrics: &ServerMetrics) -> Work {
+        Work { commits: metrics.counts.committed, syncs: metrics.syncs }
+    }
+
+    /// The part of this work that followed `before`. A server that was restarted meanwhile counts
+    /// from zero.
+    pub(crate) fn since(self, before: Work) -> Work {
+        match (self.commits.checked_sub(before.commits), self.syncs.checked_sub(before.syncs)) {
+            (Some(commits), Some(syncs)) => Work { commits, syncs },
+            _ => self,
+        }
+    }
+}
+
+impl Resolved {
+    pub(crate) fn row_outcome(&self) -> RowOutcome {
+        self.outcome.map_or_else(RowOutcome::Aborted, |()| RowOutcome::Committed)
+    }
+}
+
+impl SetReport {
+    /// The state of a server at the end. Servers that are not listed count as live.
+    pub(crate) fn state_of(&self, server: NodeId) -> ServerState {
+        let row = self.performance.servers.iter().find(|row| row.server == server);
+        row.map_or(ServerState::Live, |row| row.up)
+    }
+}
+
+impl Performance {
+    /// Counts one finished row if it is a transfer, and records its latency for its scope.
+    pub fn count(&mut self, row: &RowReport) {
+        if let Command::Transfer(_) = row.command {
+            self.count_outcome(row.scope, row.outcome);
+            if let (Some(tally), Some(latency)) = (self.tally(row.scope), row.work()) {
+                tally.latency.record(latency);
+            }
+            if row.retries.count > 0 {
+                self.retries += u64::from(row.retries.count);
+                self.pauses.record(row.retries.paused());
+            }
+        }
+    }
+
+    fn count_outcome(&mut self, scope: Option<Scope>, outcome: RowOutcome) {
+        match outcome {
+            RowOutcome::Committed => self.committed += 1,
+            RowOutcome::Aborted(_) | RowOutcome::Refused(_) => *self.aborted.entry(outcome).or_default() += 1,
+            RowOutcome::Unknown => self.unknown += 1,
+            RowOutcome::Balance(_) | RowOutcome::Done => return,
+        }
+        let Some(tally) = self.tally(scope) else { return };
+        match outcome {
+            RowOutcome::Committed => tally.committed += 1,
+            RowOutcome::Unknown => tally.unknown += 1,
+            _ => tally.aborted += 1,
+        }
+    }
+
+    fn tally(&mut self, scope: Option<Scope>) -> Option<&mut ScopeTally> {
+        scope.map(|scope| match scope {
+            Scope::IntraShard => &mut self.intra,
+            Scope::CrossShard => &mut self.cross,
+        })
+    }
+
+    /// Committed transfers per second, from the first request to the last reply.
+    pub fn throughput(&self) -> f64 {
+        per_second(self.committed, self.span + self.paused)
+    }
+
+    pub fn aborted_total(&self) -> u64 {
+        self.aborted.values().sum()
+    }
+
+    /// Adds a later set. The result has the later state of the servers.
+    pub fn merge(&mut self, later: &Performance) {
+        self.committed += later.committed;
+        for (reason, count) in &later.aborted {
+            *self.aborted.entry(*reason).or_default() += count;
+        }
+        self.unknown += later.unknown;
+        self.intra.merge(&later.intra);
+        self.cross.merge(&later.cross);
+        self.latency.merge(&later.latency);
+        self.held_back.merge(&later.held_back);
+        self.peak_in_flight = self.peak_in_flight.max(later.peak_in_flight);
+        self.syncs += later.syncs;
+        self.span += later.span;
+        self.paused += later.paused;
+        self.retries += later.retries;
+        self.pauses.merge(&later.pauses);
+        self.servers.clone_from(&later.servers);
+        for (server, work) in &later.work {
+            let sum = self.work.entry(*server).or_default();
+            *sum = Work { commits: sum.commits + work.commits, syncs: sum.syncs + work.syncs };
+        }
+        self.failovers.extend(&later.failovers);
+        self.coordinator_failures.extend_from_slice(&later.coordinator_failures);
+    }
+
+    /// Counts a transfer by its late outcome, instead of as unknown.
+    pub fn resolve(&mut self, late: &Resolved) {
+        self.unknown = self.unknown.saturating_sub(1);
+        if let Some(tally) = self.tally(late.scope) {
+            tally.unknown = tally.unknown.saturating_sub(1);
+        }
+        self.count_outcome(late.scope, late.row_outcome());
+    }
+}
+
+impl ScopeTally {
+    fn merge(&mut self, later: &ScopeTally) {
+        self.committed += later.committed;
+        self.aborted += later.aborted;
+        self.unknown += later.unknown;
+        self.latency.merge(&later.latency);
+    }
+}
+
+impl fmt::Display for ServerState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            ServerState::Live => "live",
+            ServerState::Failed => "failed",
+            ServerState::Crashed => "crashed",
+        })
+    }
+}
+
+impl fmt::Display for RowOutcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RowOutcome::Aborted(_) | RowOutcome::Refused(_) => write!(f, "aborted: {}", self.name()),
+            RowOutcome::Balance(balance) => write!(f, "balance {balance}"),
+            _ => f.write_str(self.name()),
+        }
+    }
+}

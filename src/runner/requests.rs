@@ -1,0 +1,64 @@
+//! Runs single operations that are no rows of a set, such as requests of named accounts.
+
+use std::collections::BTreeMap;
+
+use super::Runner;
+use crate::cli::answer::took_effect;
+use crate::exit::CommandError;
+use crate::runner::coordinator_thread::{Command as Ask, News, Row};
+use crate::two_phase::{Op, Outcome};
+
+/// The operations whose first answer was that their outcome is unknown.
+#[derive(Default)]
+pub(super) struct Unsure {
+    /// Those that still have no outcome, by their tags.
+    open: BTreeMap<u64, Op>,
+    /// Those whose outcome has arrived, and was not reported yet.
+    late: Vec<(Op, Outcome)>,
+}
+
+impl Unsure {
+    pub(super) fn has_open(&self) -> bool {
+        !self.open.is_empty()
+    }
+
+    /// Notes a second answer, if it belongs to one of these operations.
+    pub(super) fn resolve(&mut self, tag: u64, outcome: &Outcome) {
+        if *outcome != Outcome::Unknown {
+            self.late.extend(self.open.remove(&tag).map(|op| (op, outcome.clone())));
+        }
+    }
+}
+
+impl Runner {
+    /// Executes an operation, and waits until all live servers have applied it.
+    pub(crate) fn request(&mut self, op: &Op) -> Result<Outcome, CommandError> {
+        self.catch_up()?;
+        // Only a row has a tag, which tells its second answer from that of a later operation.
+        let tag = self.next_tag;
+        self.next_tag += 1;
+        let rows = vec![Row { tag, accounts: Vec::new(), op: op.clone() }];
+        self.client.send(Ask::Rows { rows, in_flight: 1, race: false });
+        let mut first = Outcome::Unknown;
+        loop {
+            match self.news()? {
+                News::Row { outcome: Outcome::Unknown, .. } => _ = self.unsure.open.insert(tag, op.clone()),
+                News::Row { outcome, .. } => first = outcome,
+                News::RowsDone(_) => break,
+                News::Resolved { tag, outcome } => self.resolve(tag, outcome),
+                News::Op(_) | News::TurnedAway(_) => {}
+            }
+        }
+        if took_effect(&first) {
+            // Earlier attempts of the same request have this outcome, too.
+            self.unsure.open.retain(|_, earlier| earlier != op);
+        }
+        self.barrier(false)?;
+        Ok(first)
+    }
+
+    /// The outcomes of [requests](Runner::request) that have become known since the last call.
+    pub(crate) fn take_late_outcomes(&mut self) -> Vec<(Op, Outcome)> {
+        std::mem::take(&mut self.unsure.late)
+    }
+}

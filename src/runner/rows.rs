@@ -1,0 +1,56 @@
+//! Translates between the rows of a report and those of the coordinator thread.
+
+use crate::bank::numbered::reservations::{Intent, Ttl};
+use crate::runner::coordinator_thread::{Row, Segment};
+use crate::runner::report::{Performance, Refusal, RowOutcome, RowReport};
+use crate::set_file::{Action, Command, Keyed, accounts_of};
+use crate::two_phase::{Op, Outcome};
+
+/// A transfer or a read, as the coordinator thread takes it.
+pub(super) fn for_coordinator(row: &RowReport, tag: u64) -> Row {
+    let accounts = match &row.transaction {
+        Some(transfers) => accounts_of(transfers).collect(),
+        None => row.command.accounts().collect(),
+    };
+    Row { tag, accounts, op: op_of(row) }
+}
+
+/// The operation that a row asks for.
+fn op_of(row: &RowReport) -> Op {
+    if let (Some(Keyed { key, action }), Some(transfers)) = (&row.keyed, row.transfers()) {
+        let intent = match action {
+            Action::Pay => Intent::Pay,
+            Action::Hold { seconds } => Intent::Hold(Ttl(seconds * 1000)),
+            Action::Post => Intent::Post,
+            Action::Void => Intent::Void,
+        };
+        return Op::Keyed { key: key.as_bytes().into(), transfers: transfers[..].into(), intent };
+    }
+    match (&row.transaction, row.command) {
+        (Some(transfers), _) => Op::Transaction { id: None, transfers: transfers[..].into() },
+        (None, Command::Balance(account)) => Op::Read(account),
+        (None, Command::Transfer(transfer)) => Op::Transfer(transfer),
+        (None, Command::Fail(_) | Command::Recover(_)) => unreachable!("the runner changes servers itself"),
+    }
+}
+
+pub(super) fn outcome_of(outcome: &Outcome) -> RowOutcome {
+    match *outcome {
+        Outcome::Committed => RowOutcome::Committed,
+        Outcome::Aborted(reason) => RowOutcome::Aborted(reason),
+        Outcome::Balance(balance) => RowOutcome::Balance(balance),
+        Outcome::NotReserved => RowOutcome::Refused(Refusal::NotReserved),
+        Outcome::KeysFull => RowOutcome::Refused(Refusal::KeysFull),
+        Outcome::Unsupported => RowOutcome::Refused(Refusal::OlderRules),
+        _ => RowOutcome::Unknown,
+    }
+}
+
+/// Adds the measurements of some rows to those of their set.
+pub(super) fn add(performance: &mut Performance, segment: &Segment) {
+    performance.span += segment.span;
+    performance.paused += segment.paused;
+    performance.latency.merge(&segment.latency);
+    performance.held_back.merge(&segment.held_back);
+    performance.peak_in_flight = performance.peak_in_flight.max(segment.peak_in_flight);
+}

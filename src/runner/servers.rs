@@ -1,0 +1,336 @@
+//! The servers of a run: their states, and what they report.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::admin::activity::Sample;
+use crate::admin::command::{AdminCommand, FullLog, Report, SLOTS_VERSION};
+use crate::admin::status::Status;
+use crate::bank::{Committed, Event};
+use crate::cli::output::health::{Health, reconnect};
+use crate::cli::status::settled;
+use crate::config::Topology;
+use crate::config::rules::EXTENDED;
+use crate::exit::CommandError;
+use crate::net::connections::Context;
+use crate::print::layout::{Tone, fold};
+use crate::runner::cluster::{Fleet, unexpected};
+use crate::runner::report::{
+    Balances, Change, Election, Log, LogLine, Payment, Performance, Scope, ServerRow, ServerState, Work,
+};
+use crate::set_file::Set;
+use crate::shard::committed_log::{Listing, SlotState};
+use crate::types::{AccountId, NodeId, ShardId, Slot};
+
+/// The servers of a run, and the elections that they have reported.
+pub struct Servers {
+    pub(super) fleet: Box<dyn Fleet>,
+    topology: Topology,
+    /// The number of accounts, as far as the servers have told.
+    accounts: u64,
+    elections: BTreeMap<(u64, NodeId), Election>,
+}
+
+impl Servers {
+    pub(super) fn new(fleet: Box<dyn Fleet>) -> Servers {
+        let topology = fleet.context().topology;
+        Servers { topology, accounts: topology.accounts, fleet, elections: BTreeMap::new() }
+    }
+
+    pub fn topology(&self) -> &Topology {
+        &self.topology
+    }
+
+    /// The configuration and the addresses of the servers.
+    pub fn context(&self) -> &Context {
+        self.fleet.context()
+    }
+
+    /// The servers that are in this state.
+    pub(crate) fn with_state(&self, state: ServerState) -> Vec<NodeId> {
+        self.topology.roster().servers().filter(|server| self.state(*server) == state).collect()
+    }
+
+    pub fn state(&self, server: NodeId) -> ServerState {
+        self.fleet.state(server)
+    }
+
+    /// Sends a command to a server. Returns `None` if the server has crashed or turns out to be
+    /// down, which does not end the run.
+    pub fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<Option<Report>, CommandError> {
+        match self.state(server) {
+            ServerState::Crashed => Ok(None),
+            _ => self.fleet.ask_unless_down(server, command),
+        }
+    }
+
+    /// The servers whose state has to change until exactly `live` are up, each with whether it is
+    /// to be up. Excluded servers stay down.
+    pub fn changes(&self, live: &[NodeId]) -> Vec<(NodeId, bool)> {
+        let wanted = self.topology.roster().servers().map(|server| (server, live.contains(&server)));
+        let changes = wanted.filter(|(server, up)| *up != (self.fleet.state(*server) == ServerState::Live));
+        changes.filter(|(server, up)| !(*up && self.fleet.is_excluded(*server))).collect()
+    }
+
+    /// Makes these [changes](Servers::changes), and returns whether there were any.
+    pub(super) fn bring_up(&mut self, live: &[NodeId]) -> Result<bool, CommandError> {
+        let changes = self.changes(live);
+        for (server, up) in &changes {
+            self.fleet.change(*server, if *up { Change::Recover } else { Change::Fail })?;
+        }
+        Ok(!changes.is_empty())
+    }
+
+    /// The servers to ask first: for each cluster the set's contact server, or else the first live
+    /// one.
+    pub(super) fn first_choices(&self, set: &Set) -> Vec<NodeId> {
+        let up = |s: &NodeId| self.fleet.state(*s) == ServerState::Live;
+        let choice = |shard: ShardId| {
+            let contact = set.contacts.iter().copied().find(|c| self.topology.roster().shard_of(*c) == shard);
+            contact.filter(up).or_else(|| self.topology.roster().servers_of(shard).find(up))
+        };
+        self.topology.roster().shards().filter_map(choice).collect()
+    }
+
+    /// A warning if servers stay disconnected after this program.
+    pub(crate) fn farewell(&self) -> Option<String> {
+        let failed = self.with_state(ServerState::Failed);
+        let stay = !failed.is_empty() && !self.are_threads();
+        stay.then(|| Tone::Unsure.paint(fold(&reconnect(&failed))))
+    }
+
+    /// Whether the servers are threads of this process, and end with it.
+    pub(crate) fn are_threads(&self) -> bool {
+        self.fleet.recorder().is_some()
+    }
+
+    /// Returns the address of the page that shows the bank live.
+    pub fn console(&mut self) -> Result<String, CommandError> {
+        self.fleet.console()
+    }
+
+    // ---- reports ----
+
+    /// Asks how many accounts there are. The bank may have grown.
+    pub(crate) fn count_accounts(&mut self) -> u64 {
+        let statuses = self.statuses();
+        self.count_in(&statuses)
+    }
+
+    fn count_in(&mut self, statuses: &[(NodeId, Option<Status>)]) -> u64 {
+        for status in statuses.iter().filter_map(|(_, status)| status.as_ref()) {
+            // Only threads of this process tell it with their status.
+            let has_to_ask = status.accounts == 0 && status.level >= EXTENDED;
+            let question = AdminCommand::Accounts { at_least: 0 };
+            let accounts = match has_to_ask.then(|| self.ask(status.server, question)) {
+                Some(Ok(Some(Report::Accounts(accounts)))) => accounts,
+                _ => status.accounts,
+            };
+            self.accounts = self.accounts.max(accounts);
+        }
+        self.accounts
+    }
+
+    /// The shard of an account, or `None` if the bank had no such account when its servers were
+    /// asked last.
+    pub fn shard_of(&self, account: AccountId) -> Option<ShardId> {
+        self.topology.placement().home_of(account).filter(|_| account.0 <= self.accounts)
+    }
+
+    /// How the clusters are at present.
+    pub(crate) fn health(&mut self) -> Health {
+        let look = || {
+            let mut statuses = self.statuses();
+            let accounts = self.count_in(&statuses);
+            let answered = statuses.iter_mut().filter_map(|(_, status)| status.as_mut());
+            answered.for_each(|status| status.accounts = accounts);
+            let answers = statuses.iter().filter_map(|(server, status)| Some((*server, status.as_ref()?)));
+            ((), Health::new(self.topology, &answers.collect()))
+        };
+        settled(look).1
+    }
+
+    /// The status of each server that answers.
+    pub fn statuses(&mut self) -> Vec<(NodeId, Option<Status>)> {
+        let servers = self.topology.roster().servers();
+        let status = |server| match self.ask(server, AdminCommand::Status).inspect_err(|e| log::warn!("{e}"))
+        {
+            Ok(Some(Report::Status(status))) => (server, Some(*status)),
+            _ => (server, None),
+        };
+        servers.map(status).collect()
+    }
+
+    /// Counts the accounts of the bank, and returns the work of each server since its start.
+    pub(crate) fn count_before_set(&mut self) -> BTreeMap<NodeId, Work> {
+        let statuses = self.statuses();
+        self.count_in(&statuses);
+        let work = |status: Option<Status>| status.map_or_else(Work::default, |s| Work::of(&s.metrics));
+        statuses.into_iter().map(|(server, status)| (server, work(status))).collect()
+    }
+
+    /// Fills in the state of the servers, and their work since `before`.
+    pub(crate) fn measure(&mut self, before: &BTreeMap<NodeId, Work>, performance: &mut Performance) {
+        performance.servers = self.server_rows();
+        let work = |row: &ServerRow| (row.server, Work::of(&row.metrics).since(before[&row.server]));
+        performance.work = performance.servers.iter().map(work).collect();
+        performance.syncs = performance.work.values().map(|work| work.syncs).sum();
+    }
+
+    /// Each server's part in the commits since its start. Over all shards, these add up to two for
+    /// each transaction.
+    pub(crate) fn half_commits(&mut self) -> BTreeMap<NodeId, u64> {
+        let statuses = self.statuses();
+        let mut halves = |status: Status| {
+            let last =
+                match self.fleet.ask(status.server, AdminCommand::Activity { after: Some(status.uptime) }) {
+                    Ok(Report::Activity(activity)) => activity.samples.last().copied(),
+                    _ => None,
+                };
+            last.unwrap_or_else(|| Sample::of(&status, None)).half_commits()
+        };
+        statuses.into_iter().map(|(server, status)| (server, status.map_or(0, &mut halves))).collect()
+    }
+
+    pub(crate) fn server_rows(&mut self) -> Vec<ServerRow> {
+        let statuses = self.statuses();
+        let row = |(server, status): (NodeId, Option<Status>)| {
+            let Status { role, ballot, decided, applied, room, metrics, .. } =
+                status.unwrap_or_else(|| Status::new(server));
+            let (shard, up) = (self.topology.roster().shard_of(server), self.state(server));
+            ServerRow {
+                server,
+                shard,
+                up,
+                role,
+                ballot,
+                decided,
+                applied,
+                disk_full: room.is_some(),
+                metrics,
+            }
+        };
+        statuses.into_iter().map(row).collect()
+    }
+
+    /// The balances on each server of the accounts' clusters. `None` if the server has crashed or
+    /// withholds them.
+    pub fn balances(
+        &mut self,
+        accounts: impl IntoIterator<Item = AccountId>,
+    ) -> Result<Balances, CommandError> {
+        let mut by_shard: BTreeMap<ShardId, Vec<AccountId>> = BTreeMap::new();
+        for account in accounts {
+            if let Some(shard) = self.shard_of(account) {
+                by_shard.entry(shard).or_default().push(account);
+            }
+        }
+        let mut table = Balances::new();
+        for (shard, accounts) in by_shard {
+            for server in self.topology.roster().servers_of(shard) {
+                let held = match self.ask(server, AdminCommand::Balances(accounts.clone()))? {
+                    None => vec![None; accounts.len()],
+                    Some(Report::Balances(held)) if held.len() == accounts.len() => held,
+                    Some(Report::Failed(why)) => {
+                        log::warn!("{why}");
+                        vec![None; accounts.len()]
+                    }
+                    Some(other) => return Err(unexpected(server, other)),
+                };
+                for (account, balance) in accounts.iter().zip(held) {
+                    table.entry(*account).or_default().insert(server, balance);
+                }
+            }
+        }
+        Ok(table)
+    }
+
+    /// The committed transactions of one server, in log order.
+    pub fn log(&mut self, server: NodeId) -> Result<Log, CommandError> {
+        self.log_with(server, false, u64::MAX)
+    }
+
+    /// Like [`Servers::log`], with the arguments of [`AdminCommand::FullLog`].
+    pub(crate) fn log_with(
+        &mut self,
+        server: NodeId,
+        with_phases: bool,
+        journal_end: u64,
+    ) -> Result<Log, CommandError> {
+        let command = match self.fleet.ask(server, AdminCommand::Status)? {
+            Report::Status(status) if status.speaks(SLOTS_VERSION) => {
+                AdminCommand::FullLog { with_phases, journal_end }
+            }
+            Report::Status(status) if status.level >= EXTENDED => AdminCommand::KeyedLog,
+            _ => AdminCommand::Log,
+        };
+        let older = Log { is_of_older_release: true, ..Log::default() };
+        let (Listing { committed, gaps, .. }, rest) = match self.fleet.ask(server, command)? {
+            Report::Log(listing) => (listing, older),
+            Report::KeyedLog(listing, keys) => (listing, Log { keys, ..older }),
+            Report::FullLog(log) => {
+                let FullLog { listing, keys, phases, events } = *log;
+                let payments = events
+                    .iter()
+                    .filter_map(|(position, event)| payment(position, event, &self.topology))
+                    .collect();
+                (
+                    listing,
+                    Log {
+                        keys,
+                        phases,
+                        payments,
+                        journal_start: events.start,
+                        has_journal_gap: events.follow_gap(),
+                        ..Log::default()
+                    },
+                )
+            }
+            other => return Err(unexpected(server, other)),
+        };
+        let line = |l: Committed| {
+            let scope = Scope::of(&l.transfer, &self.topology)?;
+            Some(LogLine { slot: l.slot, id: l.id, transfer: l.transfer, scope })
+        };
+        Ok(Log { lines: committed.into_iter().filter_map(line).collect(), gaps, ..rest })
+    }
+
+    /// One slot of a server's log.
+    pub(crate) fn slot(&mut self, server: NodeId, slot: Slot) -> Result<SlotState, CommandError> {
+        if matches!(self.fleet.ask(server, AdminCommand::Status)?, Report::Status(status) if !status.speaks(SLOTS_VERSION))
+        {
+            return Err(CommandError::failure("an earlier release, which does not show slots"));
+        }
+        match self.fleet.ask(server, AdminCommand::Slot(slot))? {
+            Report::Slot(state) => Ok(state),
+            other => Err(unexpected(server, other)),
+        }
+    }
+
+    pub(super) fn collect_elections(&mut self) {
+        for (server, status) in self.statuses() {
+            for won in status.into_iter().flat_map(|s| s.elections) {
+                let (shard, at) = (self.topology.roster().shard_of(server), Duration::from_micros(won.at_us));
+                let election =
+                    Election { shard, server, ballot: won.ballot, at, phase1_slots: won.reproposed };
+                self.elections.insert((won.at_us, server), election);
+            }
+        }
+    }
+
+    /// All elections so far, oldest first.
+    pub fn views(&mut self) -> Vec<Election> {
+        self.collect_elections();
+        self.elections.values().copied().collect()
+    }
+}
+
+/// The payment in an event of a journal, if it has moved money.
+fn payment(position: u64, event: Event<'_>, topology: &Topology) -> Option<Payment> {
+    let entry = event.to_entry(None).filter(|entry| entry.kind.moves_money())?;
+    let accounts = entry.transfers.iter().flat_map(|one| [&one.from, &one.to]).chain(&entry.account);
+    let shards: BTreeSet<ShardId> =
+        accounts.filter_map(|account| account.home(&topology.placement())).collect();
+    let scope = if shards.len() > 1 { Scope::CrossShard } else { Scope::IntraShard };
+    Some(Payment { position, key: entry.key, transfers: entry.transfers, scope })
+}

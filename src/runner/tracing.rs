@@ -1,0 +1,85 @@
+//! `bank run --trace DIR` and `trace` at the prompt: records the sets of a run, and writes a page
+//! that shows how each transaction travelled.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crate::cli::output::json;
+use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::runner::cluster::Fleet;
+use crate::runner::report::SetReport;
+use crate::set_file::{Set, SetFile};
+use crate::trace::page::{self, About};
+use crate::trace::story::Subject;
+use crate::trace::{LIMIT, Recorder};
+use crate::types::NodeId;
+
+/// The page of a run, with all sets so far.
+pub(crate) struct Tracing {
+    file: PathBuf,
+    about: About,
+    /// The comments above the sets of the file, by their lines.
+    comments: BTreeMap<usize, String>,
+    sets: Vec<String>,
+    /// How many more events are recorded.
+    left: usize,
+}
+
+impl Tracing {
+    /// Prepares the directory for the page.
+    ///
+    /// # Errors
+    ///
+    /// The directory cannot be created, or the servers run in other processes.
+    pub(crate) fn new(
+        dir: &Path,
+        title: &str,
+        file: &SetFile,
+        fleet: &dyn Fleet,
+    ) -> Result<Self, CommandError> {
+        if fleet.recorder().is_none() {
+            return Err(CommandError::usage(ELSEWHERE));
+        }
+        create(dir)?;
+        let (topology, timeouts) = (fleet.context().topology, fleet.context().timeouts);
+        let about = About { title: title.into(), topology, timeouts, is_simulated: false };
+        let comments = file.sets.iter().map(|set| (set.line, file.comment(set).to_string())).collect();
+        Ok(Tracing { file: dir.join("index.html"), about, comments, sets: Vec::new(), left: LIMIT })
+    }
+
+    pub(crate) fn begin(&self, recorder: &Recorder) {
+        recorder.begin(self.left);
+    }
+
+    /// Ends the recording of a set. `subjects` has one entry for each row, and `down` the servers
+    /// that were down when it began.
+    pub(crate) fn end(
+        &mut self,
+        recorder: &Recorder,
+        (set, report): (&Set, &SetReport),
+        subjects: Vec<Subject>,
+        down: Vec<NodeId>,
+    ) {
+        let record = recorder.end();
+        self.left = if record.is_cut { 0 } else { self.left.saturating_sub(record.events.len()) };
+        let rows = report.results.iter().map(json::row).zip(subjects).collect();
+        let comment = self.comments.get(&set.line).cloned().unwrap_or_default();
+        let set = page::Set { name: report.set.to_string(), comment, down, rows };
+        self.sets.push(page::data(&self.about, &record, set));
+    }
+
+    /// Writes the page and returns its path.
+    pub(crate) fn write(&self) -> Result<&Path, CommandError> {
+        let written = std::fs::write(&self.file, page::html(&self.about, &self.sets));
+        written.map(|()| &*self.file).or_failure(cannot_be("written", &self.file))
+    }
+}
+
+/// Why a run with `--config` has no trace.
+pub(crate) const ELSEWHERE: &str =
+    "a trace needs the servers in the same process, as `bank run` without --config starts them";
+
+/// Creates the directory for a page.
+pub(crate) fn create(dir: &Path) -> Result<(), CommandError> {
+    std::fs::create_dir_all(dir).or_usage(cannot_be("created", dir))
+}

@@ -1,0 +1,405 @@
+//! P4 between servers: compares the digests of their states at agreed slots.
+//!
+//! An *agreed slot* is one whose number is a multiple of
+//! [`Limits::digest_slots`](crate::config::Limits::digest_slots), or one at which some server stood
+//! when it connected to a peer. After applying one, a server *reports* its digest to the others, so
+//! an idle cluster compares its states, too. For each of the latest agreed slots, a server keeps a
+//! *view*: the digests that it knows, by server. A report carries the sender's whole view, so news
+//! travels around broken links. Once in a heartbeat interval, a server sends its view of the latest
+//! agreed slot to every server that has not shown the same view, and asks for that server's view.
+//! The exchange ends when all live servers have shown the same view. A view in which digests differ
+//! goes to all servers whenever it grows, because under load the next agreed slot comes before the
+//! heartbeat.
+//!
+//! A server whose own report is in a view of a cluster of n servers draws one of these conclusions:
+//!
+//! * *Agreed*: a majority of the n servers reported its digest. The highest such slot is confirmed.
+//! * *Outvoted*: a majority reported one other digest. The server stops at once.
+//! * *Hopeless*: the digests differ, and no missing report can lead to a majority. The server stops
+//!   at once.
+//! * *Disputed*: the digests differ, and the missing reports may still lead to a majority. The
+//!   server waits for [`PATIENCE`] election time-outs, and meanwhile tells clients nothing about
+//!   its state ([`Comparison::is_silent`]). Then it stops if a majority of the servers has reported
+//!   and shown exactly this view: all of these wait for the same news, and stop as well. Otherwise
+//!   it continues until the next agreed slot. Either it is disconnected and cannot serve anybody,
+//!   or other servers know more and will report it.
+//!
+//! Once a slot is confirmed, differences at earlier slots are settled. A digest also covers the
+//! path to a state ([`Bank::digest`](crate::bank::Bank::digest)), so a server that was
+//! wrong at an earlier slot has restarted since, and is right now.
+//!
+//! A server reports what it knows before it stops. Not all members of a majority that agree can
+//! stop. A server that stops over a dispute has shown its view to a majority. Any two of these
+//! majorities share a server, and views only grow, so one view among those of the stopping servers
+//! contains all others, with a report of each. If these reports came from a majority and were
+//! equal, the server with that view would not have stopped. In a cluster of three, one faulty
+//! server can thus stop one healthy one while the third is unreachable, but never both.
+//!
+//! Reports travel between all servers, in a message of their own. Heartbeats connect a leader with
+//! one follower only, and a server with a wrong state has to find out by itself.
+//!
+//! Deliberately absent: the content of a digest, and the recovery from a difference. A restarted
+//! server recomputes its state from its log.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use crate::config::Timeouts;
+use crate::paxos::Message;
+use crate::paxos::message::Digests;
+use crate::shard::{Event, Output};
+use crate::types::{NodeId, Slot, Time};
+
+/// The number of views that a server keeps of agreed slots that it has reached.
+const KEPT: usize = 8;
+/// The number of views of agreed slots that it has not reached. A lagging server compares its
+/// digests with these earlier reports.
+const AHEAD: usize = 1024;
+/// The longest dispute, in election time-outs. Within one, a live server answers, but it may have
+/// to catch up first.
+const PATIENCE: u32 = 3;
+
+/// The reported digests, by server.
+type Reports = BTreeMap<NodeId, u64>;
+
+/// The knowledge about one agreed slot.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+struct View {
+    reports: Reports,
+    /// The last view that each of the other servers has sent.
+    shown: BTreeMap<NodeId, Reports>,
+    /// Whether this view was sent to all servers since this server's own report, or a report that
+    /// reveals a difference, was added.
+    sent: bool,
+    disputed: Option<Time>,
+    /// Whether an event has reported that digests differ.
+    noted: bool,
+}
+
+enum Finding {
+    /// Too few reports are known, and none differ.
+    Open,
+    Agreed(u64),
+    Outvoted,
+    Hopeless,
+    Disputed,
+}
+
+impl View {
+    fn judge(&self, me: NodeId, servers: usize) -> Finding {
+        let Some(mine) = self.reports.get(&me) else { return Finding::Open };
+        let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
+        for digest in self.reports.values() {
+            *counts.entry(*digest).or_default() += 1;
+        }
+        let most = counts.values().copied().max().unwrap_or(0);
+        let majority = servers / 2 + 1;
+        if counts[mine] >= majority {
+            Finding::Agreed(*mine)
+        } else if most >= majority {
+            Finding::Outvoted
+        } else if most + (servers - self.reports.len()) < majority {
+            Finding::Hopeless
+        } else if counts.len() > 1 {
+            Finding::Disputed
+        } else {
+            Finding::Open
+        }
+    }
+
+    fn differs(&self) -> bool {
+        let first = self.reports.values().next();
+        self.reports.values().any(|digest| Some(digest) != first)
+    }
+
+    /// The number of servers, this one included, that have reported and shown exactly this view.
+    fn backing(&self) -> usize {
+        let backs =
+            |(id, shown): &(&NodeId, &Reports)| self.reports.contains_key(id) && **shown == self.reports;
+        1 + self.shown.iter().filter(backs).count()
+    }
+}
+
+/// Why a server stops for good: its state differs from that of others (P4).
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Divergence {
+    pub server: NodeId,
+    /// The agreed slot at which the digests differ.
+    pub slot: Slot,
+    /// The last earlier slot at which a majority agreed with this server, as far as it remembers.
+    pub agreed: Option<Slot>,
+    /// The servers that reported another digest than this one, with their digests.
+    pub others: Vec<(NodeId, u64)>,
+    /// Whether a majority agrees on another digest. Otherwise nobody can tell which state is right.
+    pub outvoted: bool,
+}
+
+impl fmt::Display for Divergence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let others: Vec<String> = self.others.iter().map(|(id, _)| id.to_string()).collect();
+        let (first, last) = (self.agreed.unwrap_or_default().next(), self.slot);
+        write!(
+            f,
+            "P4: the state of {} differs from that of {} since one of the slots {first} to {last}",
+            self.server,
+            others.join(" and ")
+        )?;
+        f.write_str(match self.outvoted {
+            true => {
+                ", and a majority agrees against it; start it again, so that it computes its state anew from its log; if \
+                 it stops again, replace its disk, or its program if that is not the one of the others"
+            }
+            false => {
+                ", and no majority can be heard that tells which is right, so that all of these stop; start all servers \
+                 of the cluster, so that they compute their states anew from their logs; if some stop again, compare \
+                 their disks and programs"
+            }
+        })
+    }
+}
+
+impl std::error::Error for Divergence {}
+
+/// One server's part in comparing digests. See the module documentation.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Comparison {
+    me: NodeId,
+    /// The servers of the cluster, this one included.
+    servers: Vec<NodeId>,
+    /// Every multiple of this is an agreed slot.
+    every: u64,
+    pace: Duration,
+    patience: Duration,
+    views: BTreeMap<Slot, View>,
+    /// The last slot that this server applied.
+    reached: Slot,
+    /// Whether there were reports since the end of the last turn.
+    news: bool,
+    confirmed: Option<(Slot, u64)>,
+    /// When to repeat the latest view to the servers that have not shown the same one.
+    repeat_due: Option<Time>,
+    /// When the first open dispute ends.
+    dispute_ends: Option<Time>,
+}
+
+impl Comparison {
+    pub(crate) fn new(me: NodeId, servers: Vec<NodeId>, timeouts: &Timeouts, every: u64) -> Comparison {
+        assert!(every > 0, "P4: some slot is an agreed one");
+        Comparison {
+            me,
+            servers,
+            every,
+            pace: timeouts.heartbeat(),
+            patience: timeouts.election() * PATIENCE,
+            views: BTreeMap::new(),
+            reached: Slot::ZERO,
+            news: false,
+            confirmed: None,
+            repeat_due: None,
+            dispute_ends: None,
+        }
+    }
+
+    /// Replaces the distance between agreed slots, before the first report.
+    pub(crate) fn with_every(self, every: u64) -> Comparison {
+        Comparison { every, ..self }
+    }
+
+    /// Replaces the time between two reports.
+    pub(crate) fn set_pace(&mut self, pace: Duration) {
+        self.pace = pace;
+    }
+
+    /// The last agreed slot at which a majority had this server's digest, and the digest.
+    pub(crate) fn confirmed(&self) -> Option<(Slot, u64)> {
+        self.confirmed
+    }
+
+    /// Whether a dispute is open. Meanwhile clients are told nothing about a state that may be
+    /// wrong. Every dispute ends by itself.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.dispute_ends.is_some()
+    }
+
+    /// When [`Comparison::turn_end`] should be called next.
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
+        self.repeat_due.into_iter().chain(self.dispute_ends).min()
+    }
+
+    /// Notes the digest of this server after a slot that it has applied.
+    pub(crate) fn applied(&mut self, slot: Slot, digest: u64) {
+        self.reached = slot;
+        if slot.0.is_multiple_of(self.every) || self.views.contains_key(&slot) {
+            self.report(slot, digest);
+        }
+    }
+
+    /// Makes the last slot that this server has applied an agreed one.
+    pub(crate) fn report(&mut self, slot: Slot, digest: u64) {
+        if slot > Slot::ZERO {
+            self.reached = slot;
+            self.views.entry(slot).or_default().reports.insert(self.me, digest);
+            self.news = true;
+            self.trim();
+        }
+    }
+
+    /// Whether a report about `slot` calls for one about `applied`, where this server stands. If it
+    /// has passed a slot at which others differ, only a later one can settle their dispute.
+    pub(crate) fn awaits_report(&self, slot: Slot, applied: Slot) -> bool {
+        let lacks = |view: &&View| !view.reports.contains_key(&self.me);
+        self.views
+            .get(&slot)
+            .filter(lacks)
+            .is_some_and(|view| slot == applied || slot < applied && view.differs())
+    }
+
+    /// Handles a report from another server.
+    pub(crate) fn hear(&mut self, from: NodeId, m: &Digests, out: &mut Output) {
+        if m.slot == Slot::ZERO || from == self.me || !self.servers.contains(&from) {
+            return;
+        }
+        self.news = true;
+        let view = self.views.entry(m.slot).or_default();
+        let known = view.reports.len();
+        for (server, digest) in &m.reports {
+            if *server == from {
+                // The sender may have restarted and corrected its state.
+                view.reports.insert(from, *digest);
+            } else if self.servers.contains(server) && *server != self.me {
+                view.reports.entry(*server).or_insert(*digest);
+            }
+        }
+        view.shown.insert(from, m.reports.clone());
+        view.sent &= view.reports.len() == known || !view.differs();
+        if m.asks {
+            tell(m.slot, view, [from], false, out);
+        }
+        self.trim();
+    }
+
+    fn trim(&mut self) {
+        let ahead = self.views.range(self.reached.next()..).count();
+        for _ in KEPT..self.views.len() - ahead {
+            self.views.pop_first();
+        }
+        // The highest slots are dropped, so that the next ones can be compared without a gap.
+        for _ in AHEAD..ahead {
+            self.views.pop_last();
+        }
+    }
+
+    /// Restarts the time-outs of all disputes after a disconnection, during which no report could
+    /// arrive.
+    pub(crate) fn resume(&mut self) {
+        self.views.values_mut().for_each(|view| view.disputed = None);
+        self.news = true;
+    }
+
+    /// Ends a turn: judges the views, and sends reports.
+    pub(crate) fn turn_end(&mut self, now: Time, out: &mut Output) {
+        let due = self.next_deadline().is_some_and(|due| due <= now);
+        if !std::mem::take(&mut self.news) && !due {
+            return;
+        }
+        self.dispute_ends = None;
+        let majority = self.servers.len() / 2 + 1;
+        let mut stop = None;
+        for (slot, view) in &self.views {
+            if let Finding::Agreed(digest) = view.judge(self.me, self.servers.len())
+                && self.confirmed.is_none_or(|(confirmed, _)| confirmed < *slot)
+            {
+                self.confirmed = Some((*slot, digest));
+                out.events.push(Event::DigestConfirmed { slot: *slot });
+            }
+        }
+        // Where a majority agrees at a later slot, earlier differences do not matter.
+        let settled = self.confirmed.map_or(Slot::ZERO, |(slot, _)| slot);
+        for (slot, view) in &mut self.views {
+            // The majority notes it as well, because a server that is outvoted stops at once.
+            if view.reports.contains_key(&self.me)
+                && view.differs()
+                && !std::mem::replace(&mut view.noted, true)
+            {
+                out.events.push(Event::DigestsDiffer { slot: *slot });
+            }
+            let finding = match view.judge(self.me, self.servers.len()) {
+                _ if *slot <= settled => Finding::Open,
+                finding => finding,
+            };
+            if !matches!(finding, Finding::Disputed) {
+                view.disputed = None;
+            }
+            match finding {
+                Finding::Open | Finding::Agreed(_) => {}
+                Finding::Outvoted => stop = stop.or(Some((*slot, true))),
+                Finding::Hopeless => stop = stop.or(Some((*slot, false))),
+                Finding::Disputed => {
+                    let ends = *view.disputed.get_or_insert(now) + self.patience;
+                    if now < ends {
+                        self.dispute_ends = Some(self.dispute_ends.map_or(ends, |e| e.min(ends)));
+                    } else if view.backing() >= majority {
+                        stop = stop.or(Some((*slot, false)));
+                    }
+                }
+            }
+        }
+        self.send(now, out);
+        if let Some((slot, outvoted)) = stop {
+            self.stop(slot, outvoted, out);
+        }
+    }
+
+    fn send(&mut self, now: Time, out: &mut Output) {
+        let (me, peers) = (self.me, self.peers());
+        let reported = |view: &View| view.reports.contains_key(&me);
+        for (slot, view) in self.views.iter_mut().filter(|(_, view)| reported(view) && !view.sent) {
+            view.sent = true;
+            self.repeat_due = Some(now + self.pace);
+            tell(*slot, view, peers.iter().copied(), false, out);
+        }
+        let latest = self.views.iter().rfind(|(_, view)| reported(view));
+        let Some((slot, view)) = latest else { return self.repeat_due = None };
+        let behind: Vec<NodeId> =
+            peers.into_iter().filter(|peer| view.shown.get(peer) != Some(&view.reports)).collect();
+        self.repeat_due = match self.repeat_due {
+            _ if behind.is_empty() => None,
+            Some(due) if due > now => Some(due),
+            due => {
+                if due.is_some() {
+                    tell(*slot, view, behind, true, out);
+                }
+                Some(now + self.pace)
+            }
+        };
+    }
+
+    /// Stops this server, after a last report of what it knows. Some of its receivers may continue.
+    fn stop(&self, slot: Slot, outvoted: bool, out: &mut Output) {
+        let view = &self.views[&slot];
+        tell(slot, view, self.peers(), false, out);
+        let mine = view.reports[&self.me];
+        let others =
+            view.reports.iter().filter(|(_, digest)| **digest != mine).map(|(id, digest)| (*id, *digest));
+        out.stop = Some(Divergence {
+            server: self.me,
+            slot,
+            agreed: self.confirmed.map(|(confirmed, _)| confirmed).filter(|confirmed| *confirmed < slot),
+            others: others.collect(),
+            outvoted,
+        });
+    }
+
+    fn peers(&self) -> Vec<NodeId> {
+        self.servers.iter().copied().filter(|s| *s != self.me).collect()
+    }
+}
+
+fn tell(slot: Slot, view: &View, to: impl IntoIterator<Item = NodeId>, asks: bool, out: &mut Output) {
+    let message = Message::Digests(Digests { slot, reports: view.reports.clone(), asks });
+    out.paxos.now.extend(to.into_iter().map(|peer| (peer, message.clone())));
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,219 @@
+//! Lets a leader answer reads of an account on which there is always a transaction in progress
+//! (T6).
+//!
+//! The client of a transaction in progress may know already that it committed, so a read has to
+//! wait for its outcome. On a busy account, new transactions arrive before the earlier ones end.
+//! While reads wait, the leader therefore keeps its votes on new transactions to itself. It
+//! executes them as usual, but nobody can commit one without this vote, so the balance need not
+//! include them. The votes leave when the *drain* ends.
+//!
+//! * If the account is locked already, its drain begins before any input of the read's turn is
+//!   handled. The read then need not wait for transactions whose prepares are decided in that turn.
+//! * Accounts join when a drain begins, and each vote is kept back by one drain only. Reads
+//!   therefore cannot stop payments.
+//! * A new leader drains nothing before the slots of its election are decided. One of them may
+//!   hold a vote that an earlier leader has sent.
+//! * A drain soon ends, even if the reads still wait: the leaders of two shards may each keep
+//!   back the vote that the other one waits for. Then both pause for a random time. An account
+//!   whose drain was in vain is not drained again before the transactions that outlived the drain
+//!   have ended. Otherwise, a participant without a majority would slow down all payments to its
+//!   partners.
+//! * After a drain in vain, the next one of that account may last twice as long. Transactions may
+//!   have become slower, and the leader cannot measure that while its drains disturb all of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::bank::command::Command;
+use crate::bank::{AccountRef, Bank, Effects};
+use crate::shard::later_locks::LaterLocks;
+use crate::shard::{Event, Output, Requester, Shard};
+use crate::two_phase::message::Response;
+use crate::types::{ClientId, Time, TxnId};
+
+/// The shortest limit of a drain, for shards that have not seen a transaction end yet.
+const SHORTEST: Duration = Duration::from_millis(2);
+
+/// The drain of a leader, if there is one, and what it remembers of earlier ones.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Drain {
+    /// The accounts for which reads wait. They need the outcomes of the transactions that locked
+    /// the account when its drain began. Empty between two drains.
+    awaited: BTreeSet<AccountRef>,
+    /// Watches these accounts, and those whose drains some transactions have outlived.
+    later: LaterLocks,
+    /// Responses with votes on later transactions.
+    kept: Vec<(Requester, Response)>,
+    /// How long the drain may last, and when that time is over.
+    limit: Duration,
+    ends: Time,
+    /// No drain begins before this time.
+    pauses_until: Time,
+    /// When a drain was last active.
+    last_active: Time,
+    /// The accounts whose last drain was in vain, with the limit of that drain.
+    in_vain: BTreeMap<AccountRef, Duration>,
+}
+
+impl Drain {
+    pub(crate) fn is_active(&self) -> bool {
+        !self.awaited.is_empty()
+    }
+
+    /// Since when no drain has prolonged any transaction.
+    pub(crate) fn undisturbed_since(&self, now: Time) -> Time {
+        if self.is_active() { now } else { self.last_active }
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
+        self.is_active().then_some(self.ends)
+    }
+
+    /// Whether nobody knows the vote of this shard on a transaction that locks a drained account.
+    pub(crate) fn conceals(&self, id: TxnId) -> bool {
+        self.later.accounts_of(id).any(|account| self.awaited.contains(&account))
+    }
+
+    /// Whether the results of these blocks contain such a vote.
+    pub(crate) fn conceals_any<'a>(&self, blocks: impl Iterator<Item = Command<'a>>) -> bool {
+        let conceals = |block: Command<'a>| match block {
+            Command::Prepare { range, .. } => range.seqs().any(|seq| self.conceals(range.id(seq))),
+            Command::Transaction { id, .. } => self.conceals(id),
+            Command::Ledger(block) => block.range.seqs().any(|seq| self.conceals(block.range.id(seq))),
+            Command::Fence { range, .. } => range.seqs().any(|seq| self.conceals(range.id(seq))),
+            _ => false,
+        };
+        // The caller continues behind these blocks, so all of them are read.
+        blocks.fold(false, |found, block| found | conceals(block))
+    }
+
+    /// Keeps a response back until the drain ends.
+    pub(crate) fn keep(&mut self, requester: Requester, response: Response) {
+        self.kept.push((requester, response));
+    }
+
+    /// Returns all responses that were kept back.
+    pub(crate) fn take_kept(&mut self) -> Vec<(Requester, Response)> {
+        std::mem::take(&mut self.kept)
+    }
+
+    /// Forgets a client that is gone.
+    pub(crate) fn forget(&mut self, client: ClientId) {
+        self.kept.retain(|(requester, _)| *requester != Requester::Client(client));
+    }
+
+    /// Whether the balance of a drained account includes every transaction that somebody may know
+    /// to be committed.
+    pub(crate) fn is_drained(&self, account: AccountRef, bank: &Bank) -> bool {
+        self.awaited.contains(&account) && !self.later.has_earlier(account, bank)
+    }
+
+    /// Follows the slot that the bank has just applied.
+    pub(crate) fn applied(&mut self, bank: &Bank, effects: &Effects) {
+        self.later.applied(bank, effects);
+        if !self.is_active() {
+            self.later.unwatch_ended(bank);
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn watches_nothing(&self) -> bool {
+        self.later == LaterLocks::default()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn accounts_in_vain(&self) -> Vec<AccountRef> {
+        self.in_vain.keys().copied().collect()
+    }
+
+    /// Ends the drain although reads still wait for its accounts.
+    fn give_up(&mut self, waiting: &BTreeSet<AccountRef>, bank: &Bank) {
+        let ended =
+            |account: &AccountRef| !waiting.contains(account) && !self.later.has_earlier(*account, bank);
+        for account in self.in_vain.keys().copied().filter(ended).collect::<Vec<_>>() {
+            self.in_vain.remove(&account);
+            self.later.unwatch(account);
+        }
+        let limit = self.limit;
+        self.in_vain.extend(std::mem::take(&mut self.awaited).into_iter().map(|account| (account, limit)));
+    }
+}
+
+impl Shard {
+    /// Continues or ends the drain, or begins one. `waiting` has the accounts whose balances are
+    /// asked for, and `served` those whose balances were just sent.
+    pub(super) fn drain(
+        &mut self,
+        now: Time,
+        waiting: &BTreeSet<AccountRef>,
+        served: &BTreeSet<AccountRef>,
+        out: &mut Output,
+    ) {
+        let mut drain = std::mem::take(&mut self.drain);
+        if drain.is_active() {
+            let is_over = |account: &AccountRef| !waiting.contains(account) || served.contains(account);
+            drain.awaited.extract_if(.., is_over).for_each(|account| drain.later.unwatch(account));
+            drain.last_active = now;
+            if drain.is_active() && (drain.ends <= now || self.leaves(now).is_some()) {
+                drain.give_up(waiting, &self.bank);
+                // Two leaders that each keep back what the other one waits for must not begin again
+                // at the same time.
+                drain.pauses_until = now + drain.limit.mul_f64(self.random_share());
+            }
+        }
+        let mut kept = Vec::new();
+        if !drain.is_active() {
+            // The next drain awaits the transactions whose votes leave now.
+            kept = drain.take_kept();
+            if drain.pauses_until <= now && self.replica.phase1_decided() && self.leaves(now).is_none() {
+                self.begin_drain(now, &mut drain, waiting, out);
+            }
+        }
+        self.drain = drain;
+        self.send_kept(now, kept, out);
+    }
+
+    /// Begins a drain of the accounts for which reads wait.
+    fn begin_drain(
+        &mut self,
+        now: Time,
+        drain: &mut Drain,
+        waiting: &BTreeSet<AccountRef>,
+        out: &mut Output,
+    ) {
+        for account in waiting.iter().filter(|account| self.bank.is_locked(**account)) {
+            // A transaction that has outlived the last drain would outlive this one, too.
+            if !drain.later.has_earlier(*account, &self.bank) {
+                drain.awaited.insert(*account);
+                drain.later.watch(*account, &self.bank);
+            }
+        }
+        if !drain.is_active() {
+            return;
+        }
+        let failed = drain.awaited.iter().filter_map(|account| drain.in_vain.remove(account));
+        drain.limit = self.longest_drain(failed.max());
+        drain.ends = now + drain.limit;
+        out.events.push(Event::Draining { accounts: drain.awaited.len() });
+    }
+
+    /// Sends the votes that a drain has kept back.
+    pub(super) fn send_kept(&mut self, now: Time, kept: Vec<(Requester, Response)>, out: &mut Output) {
+        for (requester, response) in kept {
+            // P4: others may contradict the results by now.
+            let response = match self.comparison.is_silent() {
+                true => Response::Unsure { request: response.number() },
+                false => response,
+            };
+            self.reply(now, requester, response, out);
+        }
+    }
+
+    /// The limit of a drain: time enough for what is in progress, but less than it takes others to
+    /// suspect that a transaction or this leader is lost. `too_short` is the limit of an earlier
+    /// drain in vain.
+    fn longest_drain(&self, too_short: Option<Duration>) -> Duration {
+        let most = (self.pace.in_doubt / 2).min(self.pace.unreachable / 4);
+        (self.in_doubt.longest_recent().max(too_short.unwrap_or(SHORTEST)) * 2).min(most)
+    }
+}

@@ -1,0 +1,258 @@
+//! The core's side of the journal: the newest events, and what it knows about the files.
+//!
+//! The core never waits for a file. It keeps the events of each slot until the journal's keeper has
+//! written them, and hands them over only when a majority has confirmed the digest of their slot
+//! (P4). Otherwise a server with a wrong state would preserve its mistake for ever. Everything
+//! here follows from the log, or is a hint, so it is no part of the core's identity.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::bank::{Anchor, command};
+use crate::config::Limits;
+use crate::paxos::Message;
+use crate::shard::Shard;
+use crate::shard::books::Task;
+use crate::shard::requests::KeySearch;
+use crate::types::{NodeId, Slot, Time, Value};
+
+/// A report about a peer's index counts for so many election time-outs.
+const REPORT_LIFETIME: u32 = 3;
+
+/// Consecutive events. A piece without any only tells where the journal continues.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Piece {
+    pub start: Anchor,
+    pub end: Anchor,
+    pub bytes: Value,
+}
+
+impl Piece {
+    pub fn empty(at: Anchor) -> Piece {
+        Piece { start: at, end: at, bytes: Value::noop() }
+    }
+}
+
+/// The positions of the journal that its files and its index have reached.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Progress {
+    pub written: u64,
+    /// A majority of the cluster has synced its files up to here, this server included.
+    pub synced: u64,
+    /// The index has every key before this position.
+    pub indexed: u64,
+    /// The number of bytes before `written` that are missing or damaged.
+    pub lacking: u64,
+}
+
+/// Something that the keeper of a journal tells the operator.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum Notice {
+    /// A file of the journal or of its index is damaged. The text names it.
+    Damaged(String),
+    /// A peer has sent these positions of the journal.
+    Fetched { from: NodeId, start: u64, end: u64 },
+    /// Writing has to wait, usually for space. The text says why.
+    Blocked(String),
+}
+
+/// The core's requests to the keeper and to the reader of its journal.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Orders {
+    pub pieces: Vec<Piece>,
+    /// Whether everything up to the last piece has to be synced.
+    pub syncs: bool,
+    pub messages: Vec<(NodeId, Value)>,
+    pub tasks: Vec<Task>,
+}
+
+/// The events that are not known to be in a file.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Tail {
+    /// Each piece with its slot. The first `handed` ones are with the keeper.
+    pieces: VecDeque<(Slot, Piece)>,
+    handed: usize,
+    /// The size of those.
+    handed_bytes: u64,
+}
+
+impl Tail {
+    /// Continues with the state of a snapshot, which a majority has confirmed. Its digest confirms
+    /// nothing that this server computed before.
+    pub(crate) fn jump(&mut self, confirmed: Slot, head: Anchor) {
+        self.pieces.retain(|(slot, _)| *slot <= confirmed);
+        self.pieces.push_back((Slot::ZERO, Piece::empty(head)));
+    }
+
+    /// Adds the events of a slot.
+    pub(crate) fn applied(&mut self, slot: Slot, start: Anchor, end: Anchor, bytes: &[u8]) {
+        if !bytes.is_empty() {
+            self.pieces.push_back((slot, Piece { start, end, bytes: Value::from_slice(bytes) }));
+        }
+    }
+
+    /// Like [`Tail::applied`] during a restart, for a disk that holds the journal up to `held`.
+    pub(crate) fn replayed(&mut self, slot: Slot, start: Anchor, end: Anchor, bytes: &[u8], held: u64) {
+        if bytes.is_empty() || start.position >= held {
+            return self.applied(slot, start, end, bytes);
+        }
+        let first = if end.position <= held { end } else { start.follow(bytes, held) };
+        let bytes = Value::from_slice(&bytes[(first.position - start.position) as usize..]);
+        self.pieces = [(slot, Piece { start: first, end, bytes })].into();
+    }
+
+    fn hand_over(&mut self, confirmed: Slot) -> Vec<Piece> {
+        let waiting = self.pieces.range(self.handed..).take_while(|(slot, _)| *slot <= confirmed);
+        let pieces: Vec<Piece> = waiting.map(|(_, piece)| piece.clone()).collect();
+        self.handed += pieces.len();
+        self.handed_bytes += pieces.iter().map(|piece| piece.bytes.len() as u64).sum::<u64>();
+        pieces
+    }
+
+    fn release(&mut self, written: u64) {
+        while let Some((_, piece)) =
+            self.pieces.pop_front_if(|(_, piece)| self.handed > 0 && piece.end.position <= written)
+        {
+            self.handed -= 1;
+            self.handed_bytes -= piece.bytes.len() as u64;
+        }
+    }
+}
+
+/// A server's knowledge of its own journal and of those of its peers.
+#[derive(Clone, Default, Debug)]
+pub(super) struct JournalState {
+    pub tail: Tail,
+    pub progress: Progress,
+    pub orders: Orders,
+    /// The position up to which the keeper was asked to sync.
+    sync_asked: u64,
+    /// The last report of each peer whose journal is whole: when it came, and how far its index is.
+    reports: BTreeMap<NodeId, (Time, u64)>,
+    /// Since when this leader's own journal or index is insufficient.
+    behind_since: Option<Time>,
+    /// The last position up to which this leader proposed to forget keys, and when it may repeat
+    /// that.
+    forgetting: (u64, Time),
+}
+
+impl JournalState {
+    pub(super) fn reported(&mut self, now: Time, peer: NodeId, indexed: u64) {
+        self.reports.insert(peer, (now, indexed));
+    }
+}
+
+impl Shard {
+    /// The newest events, in order. The files have all earlier ones, unless they lack some.
+    pub fn unwritten_events(&self) -> impl Iterator<Item = &Piece> {
+        self.journal.0.tail.pieces.iter().map(|(_, piece)| piece)
+    }
+
+    /// How far the journal is written and indexed.
+    pub fn journal_progress(&self) -> Progress {
+        self.journal.0.progress
+    }
+
+    /// Whether this server has its whole journal, and finds every key that the state has forgotten.
+    pub fn has_whole_journal(&self) -> bool {
+        let JournalState { tail, progress, .. } = &self.journal.0;
+        // The keeper may not have heard of a snapshot's gap yet.
+        let follows = |end: u64, (_, piece): &(Slot, Piece)| {
+            (piece.start.position <= end).then_some(piece.end.position)
+        };
+        tail.pieces.iter().try_fold(progress.written, follows).is_some()
+            && progress.lacking == 0
+            && progress.indexed >= self.bank.ledger().forgotten()
+    }
+
+    /// Notes the progress of the keeper, and takes out the work for it and for the reader.
+    pub(crate) fn journal_orders(&mut self, progress: Progress) -> Orders {
+        let confirmed = self.confirmed_slot();
+        let journal = &mut self.journal.0;
+        journal.progress = progress;
+        journal.tail.release(progress.written);
+        let mut orders =
+            Orders { pieces: journal.tail.hand_over(confirmed), ..std::mem::take(&mut journal.orders) };
+        // J2: a restart computes no event before its snapshot again.
+        if let Some(needed) = self
+            .snapshot_schedule
+            .needs_journal(confirmed)
+            .filter(|end| (journal.sync_asked + 1..=progress.written).contains(end))
+        {
+            (journal.sync_asked, orders.syncs) = (needed, true);
+        }
+        orders
+    }
+
+    /// The waiting requests whose keys have yet to be searched for in the index, in order (J3).
+    pub(crate) fn key_searches(&mut self) -> impl Iterator<Item = (&Value, &mut KeySearch)> {
+        self.requests.key_searches()
+    }
+
+    /// Limits the space that the log reports while too many events wait for their files. Nothing
+    /// else would keep them from filling the memory.
+    /// The reserve still takes outcomes. It is offered anew in each turn, so at twice the limit
+    /// only the part for promises is left.
+    pub(super) fn space_beside_journal(&self, free: Option<u64>) -> Option<u64> {
+        let Limits { unwritten_bytes, reserve_bytes, .. } = self.limits;
+        let most = match self.journal.0.tail.handed_bytes {
+            waiting if waiting <= unwritten_bytes => return free,
+            waiting if waiting <= 2 * unwritten_bytes => reserve_bytes,
+            _ => reserve_bytes / 4,
+        };
+        Some(free.unwrap_or(most).min(most))
+    }
+
+    /// The report about this server's index, if its peers may rely on it.
+    pub(super) fn index_report(&self) -> Option<Message> {
+        let is_useful = self.bank.ledger().head().position > 0 && self.has_whole_journal();
+        is_useful.then_some(Message::Indexed(self.journal.0.progress.indexed))
+    }
+
+    /// Whether a peer has lately reported a whole journal and a sufficient index.
+    pub(super) fn has_reported_index(&self, now: Time, peer: NodeId) -> bool {
+        self.journal.0.reports.get(&peer).is_some_and(|(at, indexed)| {
+            now.since(*at) <= self.timeouts.election() * REPORT_LIFETIME
+                && *indexed >= self.bank.ledger().forgotten()
+        })
+    }
+
+    /// Whether this leader's journal has been insufficient for a while, and another server could do
+    /// better. Without such a server it leads on, because outcomes need a leader, too.
+    pub(super) fn leaves_for_journal(&self, now: Time) -> bool {
+        self.journal.0.behind_since.is_some_and(|since| now.since(since) >= self.timeouts.election())
+            && self.replica.successor(now, |peer| self.has_reported_index(now, peer)).is_some()
+    }
+
+    /// Lets a leader drop the keys from the state that its own index has (J3).
+    pub(super) fn follow_index(&mut self, now: Time) {
+        let is_behind = self.leading.is_some() && !self.has_whole_journal();
+        let (ledger, is_leading) = (self.bank.ledger(), self.leading.is_some() && self.leaves(now).is_none());
+        let journal = &mut self.journal.0;
+        journal.behind_since = is_behind.then(|| journal.behind_since.unwrap_or(now));
+        // A restart or a snapshot ends one server's file early. The others index the same events
+        // only when their file is full, which it never gets while they can execute no key.
+        let indexed = journal.progress.indexed.min(ledger.head().position);
+        let (position, (proposed, due)) =
+            (indexed - indexed % self.limits.journal_file_bytes, journal.forgetting);
+        if is_leading && position > ledger.forgotten() && (position > proposed || due <= now) {
+            journal.forgetting = (position, now + self.timeouts.election());
+            let mut block = Vec::new();
+            command::put_forget(&mut block, position);
+            self.requests.push_for_journal(block);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_confirms_no_event_that_was_computed_before_it() {
+        let at = |position| Anchor { position, ..Anchor::default() };
+        let mut tail = Tail::default();
+        (1..=2).for_each(|n| tail.applied(Slot(n), at(n - 1), at(n), &[0]));
+        tail.jump(Slot(1), at(9));
+        assert!(tail.hand_over(Slot(9)).iter().map(|piece| piece.end.position).eq([1, 9]));
+    }
+}

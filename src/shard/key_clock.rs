@@ -1,0 +1,162 @@
+//! Advances the time of a shard, so that it can forget old keys and give reserved money back.
+//!
+//! The clocks of two leaders cannot be compared. A leader therefore continues from the time in the
+//! log, and adds what it has measured since, but never much at once: a server that was suspended,
+//! or whose clock jumped, does not know how long it led. Time may therefore pass too slowly or
+//! stand still, which only makes keys live longer (B4). A shard without keys has no need of a
+//! clock.
+//!
+//! An entry with a later time is a *tick*. What a leader has measured since the last one is lost
+//! with that leader, and prolongs every reservation. It therefore proposes a tick
+//!
+//! * twice a second while money is reserved, and otherwise once a minute;
+//! * before it tells a coordinator a time that is further ahead of the log than half a second,
+//!   because a reservation may be counted from that time;
+//! * before it hands over its leadership;
+//! * before a request that would spend a reservation whose time is over;
+//! * as long as the log has passed the end of a reservation, because one tick ends only some.
+
+use std::time::Duration;
+
+use crate::bank::command;
+use crate::bank::numbered::keys::{ShardTime, hash_key};
+use crate::bank::numbered::reservations::Intent;
+use crate::shard::Shard;
+use crate::two_phase::message::Response;
+use crate::types::{Time, Value};
+
+/// The longest time between two ticks is the time limit of an attempt divided by this number.
+const TICKS_PER_ATTEMPT: u64 = 10;
+/// While the time matters to reservations, ticks are this many times as frequent.
+const SHORT_PER_LONG: u32 = 120;
+
+/// What a leader knows about the time of its shard.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct ShardClock {
+    /// The moment for which the time in the log stands. `None` while the time stands still.
+    logged_at: Option<Time>,
+    /// The same for the tick that is under way, if there is one.
+    proposed_at: Option<Time>,
+    /// When the last tick was applied or refused.
+    last_tick: Time,
+    /// Whether it was refused, because the disks are full.
+    is_stalled: bool,
+    /// A time that this leader has measured, and that somebody waits to see in the log.
+    wanted: ShardTime,
+}
+
+impl ShardClock {
+    /// Handles the response to the tick that was under way.
+    pub(crate) fn answered(&mut self, now: Time, response: &Response) {
+        let proposed_at = self.proposed_at.take();
+        self.last_tick = now;
+        self.is_stalled = !matches!(response, Response::Done { .. });
+        if !self.is_stalled {
+            // The time that the tick took counts, too.
+            self.logged_at = proposed_at;
+        }
+    }
+}
+
+impl Shard {
+    fn long_interval(&self) -> Duration {
+        Duration::from_millis(self.limits.attempt_ms / TICKS_PER_ATTEMPT)
+    }
+
+    fn short_interval(&self) -> Duration {
+        self.long_interval() / SHORT_PER_LONG
+    }
+
+    fn logged_time(&self) -> ShardTime {
+        self.bank.keys().clock().now
+    }
+
+    /// What this leader has measured since the time in the log.
+    fn unlogged(&self, now: Time) -> Duration {
+        self.clock.logged_at.map_or(Duration::ZERO, |at| now.since(at).min(2 * self.long_interval()))
+    }
+
+    /// The time in the log, and what a leader has measured since.
+    pub(super) fn shard_time(&self, now: Time) -> ShardTime {
+        self.logged_time() + self.unlogged(now).as_millis() as ShardTime
+    }
+
+    /// Has the present time written to the log at once.
+    pub(super) fn log_present_time(&mut self, now: Time) {
+        self.clock.wanted = self.clock.wanted.max(self.shard_time(now));
+    }
+
+    /// Prepares the answer to a question for the time. Returns the time that the log needs first.
+    pub(super) fn log_recent_time(&mut self, now: Time) -> ShardTime {
+        let recent = self.shard_time(now).saturating_sub(self.short_interval().as_millis() as ShardTime);
+        self.clock.wanted = self.clock.wanted.max(recent);
+        recent
+    }
+
+    /// Whether the log has the time that a question waits for, or will not get it soon.
+    pub(super) fn may_tell_time(&self, logged: ShardTime) -> bool {
+        self.logged_time() >= logged || self.clock.is_stalled || self.clock.logged_at.is_none()
+    }
+
+    /// Has the reservations ended that these blocks would spend although their time is over.
+    /// Returns the last of their ends, for which the blocks have to wait.
+    pub(super) fn end_overdue(&mut self, now: Time, blocks: &Value) -> Option<ShardTime> {
+        let attempts = command::blocks(&blocks.0).flatten().filter_map(|block| block.attempt());
+        let posts = attempts.filter(|attempt| attempt.intent == Intent::Post);
+        let spent = posts.filter_map(|post| self.bank.reservations().get(hash_key(post.account, post.text)));
+        let time = self.shard_time(now);
+        let last = spent.map(|reservation| reservation.until).filter(|until| *until <= time).max()?;
+        self.clock.wanted = self.clock.wanted.max(last);
+        Some(last)
+    }
+
+    /// Whether nothing new can spend a reservation that ends by this time. One that a transaction
+    /// in doubt spends ends with an abort, once the log has passed its end.
+    pub(super) fn have_ended(&self, time: ShardTime) -> bool {
+        let reservations = self.bank.reservations();
+        reservations.table().is_empty() || self.logged_time() >= time && reservations.ended(time).is_none()
+    }
+
+    /// When the next regular tick is due.
+    pub(super) fn next_clock(&self) -> Option<Time> {
+        self.clock.logged_at.filter(|_| self.clock.proposed_at.is_none())?;
+        let is_short = self.clock.is_stalled || !self.bank.reservations().table().is_empty();
+        let interval = if is_short { self.short_interval() } else { self.long_interval() };
+        Some(self.clock.last_tick + interval.max(self.timeouts.heartbeat()))
+    }
+
+    /// Whether a tick is needed before the next regular one.
+    fn is_tick_urgent(&self, now: Time) -> bool {
+        // A leader can hand over only while no slot is open.
+        let hands_over = self.leaves(now).is_some() && self.requests.is_empty();
+        let is_overdue = !hands_over && !self.have_ended(self.logged_time());
+        !self.clock.is_stalled && (is_overdue || self.logged_time() < self.clock.wanted)
+    }
+
+    /// Proposes a tick if one is due.
+    pub(super) fn propose_clock(&mut self, now: Time) {
+        if self.clock.proposed_at.is_some() {
+            return;
+        }
+        if self.keys_in_use() == 0 || self.leading.is_none() || !self.replica.phase1_decided() {
+            self.clock = ShardClock::default();
+            return;
+        }
+        if self.clock.logged_at.is_none() {
+            (self.clock.logged_at, self.clock.last_tick) = (Some(now), now);
+        }
+        if !self.is_tick_urgent(now) && self.next_clock().is_none_or(|due| due > now) {
+            return;
+        }
+        // The log has whole milliseconds, and the rest counts for the next tick.
+        let rest = self.unlogged(now).subsec_micros() % 1000;
+        self.clock.proposed_at = Some(Time(now.0 - u64::from(rest)));
+        let later = self.shard_time(now).max(self.clock.wanted);
+        // A client that asks just before its key may be forgotten has one attempt's time to learn
+        // the shard's time, and another one to reach the shard.
+        let kept = self.limits.key_ms + 2 * self.limits.attempt_ms;
+        let mut bytes = Vec::new();
+        command::put_clock(&mut bytes, later, later.saturating_sub(kept));
+        self.requests.push_tick(bytes);
+    }
+}

@@ -1,0 +1,60 @@
+//! How a server gets along with others whose time-outs differ, as they do during a rolling restart.
+//!
+//! A server always waits by its own time-outs. It serves the others often and soon
+//! enough for the most impatient of them: heartbeats, reports, testimonies, and the end of a drain.
+//! Sessions are the reverse case. A gateway shows that a session is in use as often as its own
+//! time-out requires, so the leader keeps sessions for the longest time-out.
+//!
+//! No time-out goes through the log, because none has a part in applying it.
+
+use std::time::Duration;
+
+use crate::config::Timeouts;
+use crate::shard::Shard;
+use crate::types::Time;
+
+/// The times that suit a server and all servers that are connected to it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Pace {
+    /// The shortest of each of these time-outs.
+    pub heartbeat: Duration,
+    pub election: Duration,
+    pub in_doubt: Duration,
+    pub unreachable: Duration,
+    /// The longest time for which a session may be idle. `None` if this server lets none expire.
+    pub session_idle: Option<Duration>,
+}
+
+impl Pace {
+    pub(super) fn new(own: &Timeouts, others: &[Timeouts]) -> Pace {
+        let shortest = |of: fn(&Timeouts) -> Duration| others.iter().map(of).fold(of(own), Duration::min);
+        let never = Duration::from_millis(Timeouts::MAX_SESSION_IDLE_MS);
+        let idle = others.iter().map(|other| other.session_idle().unwrap_or(never));
+        Pace {
+            heartbeat: shortest(Timeouts::heartbeat),
+            election: shortest(Timeouts::election),
+            in_doubt: shortest(Timeouts::in_doubt),
+            unreachable: shortest(Timeouts::unreachable),
+            session_idle: own.session_idle().map(|own| idle.fold(own, Duration::max)),
+        }
+    }
+}
+
+impl Shard {
+    /// Adapts to the time-outs of the servers that are connected now.
+    pub(super) fn keep_pace(&mut self, now: Time, others: &[Timeouts]) {
+        let pace = Pace::new(&self.timeouts, others);
+        let before = std::mem::replace(&mut self.pace, pace);
+        if pace == before {
+            return;
+        }
+        self.replica.set_heartbeat_interval(now, pace.heartbeat);
+        self.comparison.set_pace(pace.heartbeat);
+        self.witness_mut().into_iter().for_each(|witness| witness.set_pace(now, pace.heartbeat));
+        self.wall.report_at_once();
+        if let Some(after) = pace.session_idle.filter(|_| pace.session_idle < before.session_idle) {
+            // The last signs of life came at the slower pace.
+            self.idle_sessions.count_all_as_used(now, after);
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Refuses requests that the cluster has no disk space for, before they are proposed.
+
+use crate::bank::command::{self, Command};
+use crate::ledger::Kind;
+use crate::paxos::disk_space::record_bytes;
+use crate::shard::{Input, Output, Shard};
+use crate::two_phase::message::{Refusal, Request};
+use crate::types::{Time, Value};
+
+impl Input {
+    /// The most bytes that this input can make a server write.
+    pub(crate) fn demand(&self) -> u64 {
+        let all = |values: &mut dyn Iterator<Item = &Value>| values.map(record_bytes).sum();
+        match self {
+            Input::Peer { message, .. } => all(&mut message.values()),
+            Input::Request { request: Request::Submit { blocks, .. }, .. } => record_bytes(blocks),
+            _ => 0,
+        }
+    }
+}
+
+/// How urgently a request needs space. The reserve of a full log runs out for one after the other.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    /// It starts transactions, or only lets time pass.
+    NewWork,
+    /// It raises the shard's time, so that the books can be read.
+    Reading,
+    /// It freezes an account or changes its limit.
+    Restriction,
+    /// It frees locks or space.
+    Release,
+}
+
+fn urgency(blocks: &Value) -> Urgency {
+    let of_block = |block| match block {
+        Command::Ledger(block)
+            if block.entries().all(|entry| matches!(entry.kind, Kind::Freeze(_) | Kind::Limit(_))) =>
+        {
+            Urgency::Restriction
+        }
+        Command::Raise(_) => Urgency::Reading,
+        Command::Transfers { .. }
+        | Command::Prepare { .. }
+        | Command::Transaction { .. }
+        | Command::Ledger(_)
+        | Command::WallTime(_)
+        | Command::Forget(_)
+        | Command::Clock { .. }
+        | Command::Grow { .. } => Urgency::NewWork,
+        _ => Urgency::Release,
+    };
+    command::blocks(&blocks.0).flatten().map(of_block).min().unwrap_or(Urgency::Release)
+}
+
+impl Shard {
+    /// The most bytes that this server can write in a turn, apart from the turn's inputs. The
+    /// reserve covers promises, notes and the server's own recoveries, which are small.
+    pub(crate) fn demand(&self) -> u64 {
+        let queued: u64 = self.requests.blocks().map(record_bytes).sum();
+        let sessions = self.recoverer.retiring_bytes() + self.idle_sessions.demand();
+        let own = sessions + self.history.demand() + self.replica.demand();
+        self.limits.reserve_bytes + queued + own
+    }
+
+    /// T8: a request that is refused here is never proposed, so the client may be told that it has
+    /// no effect.
+    pub(super) fn refuse_for_space(&mut self, now: Time, out: &mut Output) {
+        let Some(space) = self.replica.space_to_propose(now, &out.paxos) else { return };
+        let reserve = self.limits.reserve_bytes;
+        let mut spent = 0;
+        let refused = self.requests.refuse(|queued| {
+            let cost = record_bytes(&queued.blocks);
+            // The last request that finds space may use part of the reserve.
+            let may = spent < space.new_work
+                || match urgency(&queued.blocks) {
+                    Urgency::NewWork => false,
+                    Urgency::Reading => spent + cost + reserve / 4 <= space.shared,
+                    Urgency::Restriction => spent + cost + reserve / 6 <= space.shared,
+                    Urgency::Release => true,
+                };
+            if may && spent + cost <= space.total {
+                spent += cost;
+                return None;
+            }
+            // A server with space will lead soon.
+            let busy = space.transfers_leadership && spent >= space.new_work;
+            Some(if busy { Refusal::Busy } else { Refusal::StorageFull })
+        });
+        for (requester, response) in refused {
+            self.reply(now, requester, response, out);
+        }
+    }
+}

@@ -1,0 +1,278 @@
+//! Reads of accounts on which transactions are in progress (T6).
+
+use super::*;
+use crate::bank::Status;
+use crate::config::Locks;
+
+const SESSION: Session = Session(2 << 48 | 1);
+
+/// A request with a prepare for a payment from account 3, of the other shard.
+fn prepare(seq: u64, to: u64) -> Value {
+    let mut blocks = Vec::new();
+    let transfer = Transfer { from: AccountId(3), to: AccountId(to), amount: 1 };
+    let range = Range { session: SESSION, first: seq, count: 1 };
+    command::put_prepare(&mut blocks, range, [ShardId(1), ShardId(2)], &[transfer]);
+    Value(blocks.into())
+}
+
+fn commit(seq: u64) -> Value {
+    let mut blocks = Vec::new();
+    command::put_outcome(&mut blocks, Range { session: SESSION, first: seq, count: 1 }, &[1]);
+    Value(blocks.into())
+}
+
+fn submit(request: u64, blocks: Value) -> Input {
+    Input::Request { client: ClientId(1), request: Request::Submit { request, blocks } }
+}
+
+fn read(request: u64, account: u64) -> Input {
+    let request = Request::Read { request, account: AccountId(account), local: false };
+    Input::Request { client: ClientId(2), request }
+}
+
+/// The votes, outcomes and balances in the replies, by number of the request.
+fn answers(out: &Output) -> Vec<(u64, Result<u64, Status>)> {
+    let answer = |(_, response): &(ClientId, Response)| match response {
+        Response::Balance { request, balance } => (*request, Ok(balance.expect("a balance"))),
+        Response::Done { request, results } => {
+            (*request, Err(results[0].unpack().expect("a status for each transaction")[0]))
+        }
+        other => panic!("{other:?}"),
+    };
+    out.replies.iter().map(answer).collect()
+}
+
+/// A shard of one server with shared locks.
+fn shared() -> (Shard, Time) {
+    let (mut shard, now) = alone();
+    turn(&mut shard, now, Input::Timer { random: 1 });
+    assert_eq!(shard.bank().rules().locks, Locks::Shared);
+    (shard, now)
+}
+
+/// Without a drain, a payment is always in progress on a busy account, and nobody can read it.
+#[test]
+fn votes_wait_until_a_read_is_answered() {
+    let (mut shard, now) = shared();
+    assert_eq!(answers(&turn(&mut shard, now, submit(1, prepare(1, 1)))), [(1, Err(Status::Yes))]);
+    let out = turn(&mut shard, now, read(2, 1));
+    assert!(out.replies.is_empty() && out.events.contains(&Event::Draining { accounts: 1 }));
+    assert_eq!(answers(&turn(&mut shard, now, submit(3, prepare(2, 1)))), []);
+    assert_eq!(shard.bank().locks().len(), 2, "only the answer is kept back");
+    assert_eq!(answers(&turn(&mut shard, now, submit(4, prepare(3, 2)))), [(4, Err(Status::Yes))]);
+    let out = turn(&mut shard, now, submit(5, commit(1)));
+    // The balance has the first payment and not the second one, which nobody can have committed.
+    assert_eq!(answers(&out), [(5, Err(Status::Done)), (2, Ok(11)), (3, Err(Status::Yes))]);
+}
+
+/// A coordinator sends an outcome together with the next prepare.
+#[test]
+fn what_a_read_waits_for_takes_effect_although_its_response_is_kept_back() {
+    let (mut shard, now) = shared();
+    turn(&mut shard, now, submit(1, prepare(1, 1)));
+    turn(&mut shard, now, read(2, 1));
+    let both = Value([&commit(1).0[..], &prepare(2, 1).0[..]].concat().into());
+    let out = turn(&mut shard, now, submit(3, both));
+    assert_eq!(answers(&out), [(2, Ok(11)), (3, Err(Status::Done))]);
+}
+
+/// The coordinators inside other shards' servers ask with fences and questions. One of them could
+/// commit a transaction that the next balance lacks.
+#[test]
+fn nobody_hears_of_a_vote_that_is_kept_back() {
+    let (mut shard, now) = shared();
+    turn(&mut shard, now, submit(1, prepare(1, 1)));
+    turn(&mut shard, now, read(2, 1));
+    turn(&mut shard, now, submit(3, prepare(2, 1)));
+    let mut fence = Vec::new();
+    command::put_fence(&mut fence, Range { session: SESSION, first: 2, count: 1 });
+    assert_eq!(answers(&turn(&mut shard, now, submit(4, Value(fence.into())))), []);
+    let id = TxnId { session: SESSION, seq: 2 };
+    let question = Request::Status { request: 5, id };
+    assert_eq!(turn(&mut shard, now, Input::Request { client: ClientId(3), request: question }).replies, []);
+    // Everybody knows the first vote, so its repetition need not wait.
+    assert_eq!(answers(&turn(&mut shard, now, submit(6, prepare(1, 1)))), [(6, Err(Status::Yes))]);
+    let replies = turn(&mut shard, now, submit(7, commit(1))).replies;
+    assert_eq!(replies.iter().map(|(_, response)| response.number()).collect::<Vec<_>>(), [7, 2, 3, 4, 5]);
+}
+
+/// The other participant may have no majority. Payments to a merchant must not wait for it.
+#[test]
+fn a_drain_ends_in_vain_once() {
+    let (mut shard, now) = shared();
+    turn(&mut shard, now, submit(1, prepare(1, 1)));
+    turn(&mut shard, now, read(2, 1));
+    turn(&mut shard, now, submit(3, prepare(2, 1)));
+    let later = now + Duration::from_millis(100);
+    assert!(shard.next_deadline() <= later);
+    assert_eq!(answers(&turn(&mut shard, later, Input::Timer { random: 1 })), [(3, Err(Status::Yes))]);
+    // After the pause, the same transaction still holds the account.
+    let later = later + Duration::from_millis(100);
+    assert_eq!(answers(&turn(&mut shard, later, submit(4, prepare(3, 1)))), [(4, Err(Status::Yes))]);
+    // The others do not count, because they were not awaited.
+    let out = turn(&mut shard, later, submit(5, commit(1)));
+    assert!(out.events.contains(&Event::Draining { accounts: 1 }), "{out:?}");
+    assert_eq!(answers(&turn(&mut shard, later, submit(6, commit(2)))), [(6, Err(Status::Done))]);
+    let out = turn(&mut shard, later, submit(7, commit(3)));
+    assert_eq!(answers(&out), [(7, Err(Status::Done)), (2, Ok(13))]);
+}
+
+/// T8: whoever waits for a leader hears when it stops to lead.
+#[test]
+fn a_server_that_leaves_keeps_nothing_back() {
+    let (mut shard, now) = shared();
+    turn(&mut shard, now, submit(1, prepare(1, 1)));
+    turn(&mut shard, now, read(2, 1));
+    turn(&mut shard, now, submit(3, prepare(2, 1)));
+    let mut out = turn(&mut shard, now, Input::Leave);
+    out.replies.extend(turn(&mut shard, now, Input::Timer { random: 1 }).replies);
+    let numbers: Vec<u64> = out.replies.iter().map(|(_, response)| response.number()).collect();
+    assert_eq!(numbers, [2, 3], "{out:?}");
+    assert!(shard.has_left(now));
+}
+
+/// Without this, reads of two busy accounts could take turns, and a payment to both would wait for
+/// ever.
+#[test]
+fn a_vote_is_kept_back_by_one_drain() {
+    let (mut shard, now) = shared();
+    turn(&mut shard, now, submit(1, prepare(1, 1)));
+    turn(&mut shard, now, submit(2, prepare(2, 2)));
+    turn(&mut shard, now, read(3, 1));
+    let both = Value([&prepare(3, 1).0[..], &prepare(4, 2).0[..]].concat().into());
+    assert!(turn(&mut shard, now, submit(4, both)).replies.is_empty());
+    // A vote on account 2 is kept back, too, so this read must not prolong the drain.
+    assert!(turn(&mut shard, now, read(5, 2)).replies.is_empty());
+    let out = turn(&mut shard, now, submit(6, commit(1)));
+    assert_eq!(answers(&out), [(6, Err(Status::Done)), (3, Ok(11)), (4, Err(Status::Yes))]);
+    assert!(out.events.contains(&Event::Draining { accounts: 1 }), "the next one begins");
+    assert_eq!(answers(&turn(&mut shard, now, submit(7, commit(2)))), [(7, Err(Status::Done))]);
+    assert_eq!(answers(&turn(&mut shard, now, submit(8, commit(4)))), [(8, Err(Status::Done)), (5, Ok(12))]);
+}
+
+/// The slots of an election may hold a prepare on which an earlier leader has sent its vote, so the
+/// transaction may have committed.
+#[test]
+fn a_new_leader_drains_nothing_before_the_slots_of_its_election_are_decided() {
+    let earlier = Ballot::new(0, S2);
+    let both = Value([&commit(1).0[..], &prepare(2, 1).0[..]].concat().into());
+    let (mut shard, now) = leader_with(vec![(earlier, prepare(1, 1)), (earlier, both)]);
+    decide(&mut shard, now, 1);
+    assert_eq!(shard.bank().locks().len(), 1);
+    assert_eq!(turn(&mut shard, now, read(1, 1)).events, []);
+    let out = decide(&mut shard, now, 2);
+    assert!(out.events.contains(&Event::Draining { accounts: 1 }));
+    assert_eq!(confirm(&mut shard, now, 100, 2).replies, [], "the second transaction may have committed");
+    turn(&mut shard, now, submit(2, commit(2)));
+    assert_eq!(answers(&decide(&mut shard, now, 3)), [(2, Err(Status::Done)), (1, Ok(12))]);
+}
+
+/// A leader of three servers, whose first slot holds a payment to account 1.
+fn leader_with_a_hold() -> (Shard, Time) {
+    let (mut shard, now) = leader_with(vec![(Ballot::new(0, S2), prepare(1, 1))]);
+    decide(&mut shard, now, 1);
+    (shard, now)
+}
+
+/// The second vote has not left when the read arrives, so the read need not wait for its outcome.
+#[test]
+fn a_drain_keeps_back_the_votes_of_the_turn_in_which_its_read_arrives() {
+    for inputs in [vec![read(2, 1), accepted_by_s2(2)], vec![accepted_by_s2(2), read(2, 1)]] {
+        let (mut shard, now) = leader_with_a_hold();
+        turn(&mut shard, now, submit(1, prepare(2, 1)));
+        assert_eq!(answers(&turn_of_many(&mut shard, now, inputs)), []);
+        confirm(&mut shard, now, 100, 2);
+        turn(&mut shard, now, submit(3, commit(1)));
+        let out = decide(&mut shard, now, 3);
+        assert_eq!(answers(&out), [(3, Err(Status::Done)), (2, Ok(11)), (1, Err(Status::Yes))]);
+    }
+}
+
+#[test]
+fn a_read_whose_client_is_gone_keeps_no_vote_back() {
+    let (mut shard, now) = leader_with_a_hold();
+    turn(&mut shard, now, submit(1, prepare(2, 1)));
+    let inputs = vec![read(2, 1), accepted_by_s2(2), Input::ClientGone(ClientId(2))];
+    let out = turn_of_many(&mut shard, now, inputs);
+    assert!(out.events.contains(&Event::Draining { accounts: 1 }));
+    assert_eq!(answers(&out), [(1, Err(Status::Yes))]);
+}
+
+/// The read of account 2 arrives during the pause after a drain in vain.
+#[test]
+fn a_new_read_begins_its_drain_together_with_those_that_wait() {
+    let (mut shard, now) = shared();
+    turn(&mut shard, now, submit(1, prepare(1, 1)));
+    turn(&mut shard, now, submit(2, prepare(2, 2)));
+    turn(&mut shard, now, read(3, 1));
+    let later = now + Duration::from_millis(100);
+    turn(&mut shard, later, Input::Timer { random: u64::MAX / 3 });
+    turn(&mut shard, later, submit(4, prepare(3, 1)));
+    turn(&mut shard, later, submit(5, commit(1)));
+    assert_eq!(turn(&mut shard, later, read(6, 2)).events, [Event::ReadWaits { account: AccountId(2) }]);
+    let out = turn(&mut shard, later + Duration::from_millis(100), read(7, 1));
+    assert!(out.events.contains(&Event::Draining { accounts: 2 }), "{out:?}");
+}
+
+/// A payment arrives in each millisecond, and its outcome 20 ms after its vote has left. The leader
+/// has never seen a transaction take so long, and sees none that no drain has disturbed.
+#[test]
+fn drains_grow_until_slow_payments_fit_into_one() {
+    let (mut shard, start) = shared();
+    let mut outcomes = BTreeMap::<u64, Vec<u64>>::new();
+    for ms in 1..200 {
+        let mut inputs = vec![submit(ms, prepare(ms, 1))];
+        inputs.extend((ms == 2).then(|| read(0, 1)));
+        inputs.extend(outcomes.remove(&ms).into_iter().flatten().map(|seq| submit(0, commit(seq))));
+        for input in inputs {
+            for (seq, answer) in answers(&turn(&mut shard, start + Duration::from_millis(ms), input)) {
+                match answer {
+                    Ok(balance) => return assert_eq!(Some(balance), shard.bank().balance(AccountId(1))),
+                    Err(Status::Yes) => outcomes.entry(ms + 20).or_default().push(seq),
+                    Err(status) => assert_eq!(status, Status::Done),
+                }
+            }
+        }
+    }
+    panic!("the read still waits");
+}
+
+#[test]
+fn a_leader_forgets_drains_in_vain_that_matter_no_more() {
+    let (mut shard, mut now) = shared();
+    for account in [1, 2] {
+        turn(&mut shard, now, submit(1, prepare(account, account)));
+        turn(&mut shard, now, read(2, account));
+        now = now + Duration::from_millis(100);
+        turn(&mut shard, now, Input::Timer { random: 1 });
+        assert_eq!(shard.drain.accounts_in_vain(), [AccountId(account).into()]);
+        turn(&mut shard, now, submit(3, commit(account)));
+        assert!(shard.drain.watches_nothing());
+        now = now + Duration::from_millis(100);
+    }
+}
+
+/// A transaction of two payments to account 1.
+fn two_payments(seq: u64) -> Value {
+    let (id, mut blocks) = (TxnId { session: SESSION, seq }, Vec::new());
+    let transfers = [3, 4].map(|from| Transfer { from: AccountId(from), to: AccountId(1), amount: 1 });
+    command::put_transaction(&mut blocks, id, &[ShardId(1), ShardId(2)], &transfers, None, None);
+    Value(blocks.into())
+}
+
+/// A drain counts transactions. If it counted a later one twice, or still counted it after its
+/// abort, it would overlook the one that it waits for.
+#[test]
+fn later_transactions_do_not_hide_an_earlier_one() {
+    let (mut shard, now) = shared();
+    turn(&mut shard, now, submit(1, two_payments(1)));
+    turn(&mut shard, now, read(2, 1));
+    assert_eq!(answers(&turn(&mut shard, now, submit(3, two_payments(2)))), []);
+    let mut abort = Vec::new();
+    command::put_outcome(&mut abort, Range { session: SESSION, first: 2, count: 1 }, &[0]);
+    assert_eq!(answers(&turn(&mut shard, now, submit(4, Value(abort.into())))), [(4, Err(Status::Done))]);
+    assert_eq!(answers(&turn(&mut shard, now, submit(5, two_payments(3)))), []);
+    let out = turn(&mut shard, now, submit(6, commit(1)));
+    assert_eq!(answers(&out)[..2], [(6, Err(Status::Done)), (2, Ok(12))]);
+    assert!(shard.drain.watches_nothing());
+}

@@ -1,0 +1,116 @@
+//! A leader that hears how far its shard had got (W4).
+
+use super::*;
+use crate::paxos::message::Digests;
+use crate::paxos::{Membership, RejoinCodec};
+use crate::shard::witness::{Condition, DiskMark, Memory, ShardMark, Start, Testimony, witnesses};
+
+use crate::types::Origin;
+
+const PROCESS: u64 = 7;
+const OWN: DiskMark = DiskMark { incarnation: DISK, is_founder: true, synced: 0 };
+
+fn testimony(from: NodeId, decided: u64) -> Testimony {
+    Testimony {
+        from,
+        disk: OWN,
+        condition: Condition::Sound,
+        led: None,
+        asks: None,
+        answers: Some(PROCESS),
+        your_disks: Vec::new(),
+        your_shard: ShardMark { founding: None, decided: Slot(decided) },
+    }
+}
+
+/// S4 remembers this decided slot of the first shard.
+fn mark(decided: u64) -> Input {
+    Input::Testimony(Box::new(testimony(NodeId(4), decided)))
+}
+
+/// Makes a server a witness whom all others have answered.
+fn watched((shard, now): (Shard, Time)) -> (Shard, Time) {
+    let start = Start { memory: Memory::default(), disk: OWN, process: PROCESS, reach: 1 };
+    let mut shard = shard.with_witness(start);
+    let topology = shard.topology;
+    for from in witnesses(&topology, S1, 1) {
+        shard.witness_mut().expect("a witness").hear(now, &testimony(from, 0));
+    }
+    turn(&mut shard, now, Input::TurnEnd);
+    (shard, now)
+}
+
+fn open() -> Input {
+    let mut blocks = Vec::new();
+    command::put_open(&mut blocks);
+    let request = Request::Submit { request: 1, blocks: Value::from_slice(&blocks) };
+    Input::Request { client: ClientId(1), request }
+}
+
+#[test]
+fn a_leader_behind_the_mark_serves_nobody_and_names_its_shard_once_it_is_confirmed() {
+    let (mut shard, now) = watched(leader_of_three());
+    confirm(&mut shard, now, 1, 0);
+    turn(&mut shard, now, mark(3));
+    let refused = Response::Refused { request: 1, why: Refusal::NoQuorum };
+    assert_eq!(turn(&mut shard, now, open()).replies, [(ClientId(1), refused)]);
+    turn(&mut shard, now, Input::Grow { total: 100 });
+    assert_eq!(shard.replica().position(), Slot::ZERO, "W4: new slots would hide the loss");
+    assert_eq!(shard.past(now), None, "W4: another leader may have decided these slots");
+    confirm(&mut shard, now, 2, 0);
+    assert_eq!(shard.past(now), Some(Past::Shard { shard: ShardId(1), decided: Slot(3) }));
+}
+
+#[test]
+fn a_request_that_arrives_just_before_the_mark_is_refused() {
+    let (mut shard, now) = watched(leader_of_three());
+    let inputs = vec![open(), mark(3)];
+    assert_eq!(turn_of_many(&mut shard, now, inputs).replies.len(), 1);
+    assert_eq!(shard.replica().position(), Slot::ZERO);
+}
+
+#[test]
+fn slots_that_an_election_has_found_count_towards_the_mark() {
+    let vote = (Ballot::new(1, NodeId(0)), Value::noop());
+    let (mut shard, now) = watched(leader_with(vec![vote; 3]));
+    turn(&mut shard, now, mark(3));
+    assert_eq!(turn(&mut shard, now, open()).replies, []);
+    confirm(&mut shard, now, 1, 4);
+    assert_eq!((shard.past(now), shard.replica().decided()), (None, Slot(4)));
+}
+
+#[test]
+fn digests_are_compared_between_agreed_slots() {
+    let (mut shard, now) = watched(leader_of_three());
+    turn(&mut shard, now, open());
+    decide(&mut shard, now, 1);
+    let report = |slot, digest| {
+        let reports = [(S2, digest)].into();
+        from_s2(Message::Digests(Digests { slot: Slot(slot), reports, asks: false }))
+    };
+    let digest = shard.bank().digest();
+    turn(&mut shard, now, report(1, digest));
+    assert_eq!(shard.confirmed_digest(), Some((Slot(1), digest)));
+    // A peer that is ahead names a slot that this server has yet to reach.
+    turn(&mut shard, now, report(2, digest));
+    turn(&mut shard, now, open());
+    assert!(decide(&mut shard, now, 2).events.contains(&Event::DigestsDiffer { slot: Slot(2) }));
+    assert!(shard.is_silent());
+}
+
+#[test]
+fn an_empty_disk_founds_no_shard_that_a_witness_remembers() {
+    let topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 4, initial_balance: 10 };
+    for (decided, founds) in [(0, true), (3, false)] {
+        let codec = RejoinCodec { read: command::rejoined, write: command::let_in };
+        let replica = Replica::new(S1, vec![S1], Timeouts::default(), Time(0), 1, DurableState::default());
+        let replica = replica.with_membership(Membership::new(S1, DISK, Origin::Provisional, codec), []);
+        let now = replica.next_deadline();
+        let bank = Bank::new(topology, ShardId(1));
+        let (mut shard, _) =
+            watched((Shard::new(S1, topology, Timeouts::default(), now, replica, bank), now));
+        turn(&mut shard, now, Input::Testimony(Box::new(testimony(S2, decided))));
+        turn(&mut shard, now, Input::Timer { random: 1 });
+        assert_eq!((shard.replica().is_leader(), shard.past(now).is_none()), (founds, founds));
+    }
+}

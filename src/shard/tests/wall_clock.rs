@@ -1,0 +1,190 @@
+//! The wall time in a leader's slots (L4), and answers that wait for a settled account (L6).
+
+use super::*;
+use crate::ledger::{self, Account, Amount, Limit, Query, Stamp, Unread};
+use crate::paxos::message::Prepare;
+use crate::two_phase::message::Ask;
+
+const S3: NodeId = NodeId(3);
+const SECOND: u64 = 1_000_000_000;
+const TODAY: u64 = 1_800_000_000 * SECOND;
+const YEAR: u64 = 365 * 24 * 3600 * SECOND;
+const BOTH: [ShardId; 2] = [ShardId(1), ShardId(2)];
+
+/// A named account of this shard.
+fn account_in(shard: ShardId) -> Account {
+    let accounts = (0..).map(|n| format!("{n}/EUR").parse::<Account>().expect("a name"));
+    accounts.into_iter().find(|account| account.home(&THREES.placement()) == Some(shard)).expect("some name")
+}
+
+fn one(seq: u64) -> Range {
+    Range { session: Session::new(ShardId(2), 1), first: seq, count: 1 }
+}
+
+fn submit(request: u64, put: impl FnOnce(&mut Vec<u8>)) -> Input {
+    let mut blocks = Vec::new();
+    put(&mut blocks);
+    Input::Request { client: ClientId(1), request: Request::Submit { request, blocks: Value(blocks.into()) } }
+}
+
+fn execute(seq: u64, shards: &[ShardId], request: &ledger::Request) -> Input {
+    let entry = |out: &mut Vec<u8>| command::put_entry(out, request, "", |_| true);
+    submit(seq, |out| command::put_ledger(out, one(seq), shards, entry))
+}
+
+fn open() -> Input {
+    execute(1, &BOTH[..1], &ledger::Request::open(&account_in(BOTH[0]), Limit::NONE))
+}
+
+fn clock(from: NodeId, wall: u64) -> Input {
+    if from == S1 { Input::WallTime(wall) } else { Input::Peer { from, message: Message::WallTime(wall) } }
+}
+
+#[test]
+fn a_slot_has_the_latest_time_that_a_majority_has_reached() {
+    for (clocks, expected) in [
+        ([TODAY + 60 * YEAR, TODAY, TODAY + 5], TODAY + 5),
+        ([TODAY, TODAY + 60 * YEAR, TODAY + 5], TODAY + 5),
+        ([TODAY - 50 * YEAR, TODAY, TODAY + 5], TODAY),
+        ([u64::MAX; 3], Stamp::MAX_WALL_NANOS),
+    ] {
+        let (mut shard, now) = leader_of_three();
+        let readings = [S1, S2, S3].into_iter().zip(clocks).rev().map(|(from, wall)| clock(from, wall));
+        turn_of_many(&mut shard, now, readings.chain([open()]).collect());
+        decide(&mut shard, now, 1);
+        assert_eq!(shard.bank().ledger().time(), expected, "{clocks:?}");
+    }
+}
+
+#[test]
+fn a_request_waits_for_recent_readings_of_a_majority() {
+    let (mut shard, now) = leader_of_three();
+    turn(&mut shard, now, clock(S2, TODAY));
+    shard.read_own_clock(now + Duration::from_secs(2), TODAY + YEAR);
+    shard.follow_wall_clocks(now + Duration::from_secs(2), &mut Output::default());
+    assert_eq!(shard.wall.agreed, None, "the reading of S2 is too old");
+
+    let (mut shard, now) = leader_of_three();
+    turn_of_many(&mut shard, now, vec![clock(S1, TODAY + YEAR), open()]);
+    assert!(shard.queue().0 == 1 && !shard.has_backlog());
+    turn(&mut shard, now, clock(S3, TODAY - SECOND / 5));
+    assert!(!shard.has_backlog(), "this reading may be stale");
+    let now = now + Duration::from_millis(200);
+    turn(&mut shard, now, clock(S3, TODAY));
+    decide(&mut shard, now, 1);
+    assert_eq!(shard.bank().ledger().time(), TODAY);
+    assert_eq!(shard.clock_difference(now), Duration::from_nanos(YEAR + SECOND / 5));
+}
+
+#[test]
+fn servers_of_older_releases_hear_of_no_clock() {
+    for ((mut shard, now), reports) in [(leader_at_level_0(), 0), (leader_of_three(), 2)] {
+        let mut out = Output::default();
+        shard.step_all(now, vec![clock(S1, TODAY), Input::TurnEnd], &mut out);
+        assert_eq!(
+            out.paxos.now.iter().filter(|(_, sent)| *sent == Message::WallTime(TODAY)).count(),
+            reports
+        );
+    }
+}
+
+#[test]
+fn an_idle_leader_ends_a_reservation() {
+    let (mut shard, now) = leader_of_three();
+    let [from, to] = BOTH.map(account_in);
+    let hold =
+        execute(2, &BOTH[..1], &ledger::Request::hold("k", &from, &to, Amount(5), Duration::from_secs(9)));
+    turn_of_many(&mut shard, now, vec![clock(S1, TODAY), clock(S2, TODAY), open(), hold]);
+    decide(&mut shard, now, 1);
+    for (wall, slot, reservations) in [(TODAY + 9 * SECOND - 1, 1, 1), (TODAY + 9 * SECOND, 2, 0)] {
+        turn_of_many(&mut shard, now, vec![clock(S1, wall), clock(S2, wall)]);
+        assert_eq!(shard.replica().position(), Slot(slot));
+        decide(&mut shard, now, slot);
+        assert_eq!(shard.bank().ledger().open_reservations(), reservations);
+    }
+}
+
+#[test]
+fn an_account_is_settled_once_its_earlier_votes_are_decided() {
+    let (mut shard, now) = leader_of_three();
+    let [from, to] = BOTH.map(account_in);
+    let pay =
+        |seq: u64| execute(seq, &BOTH, &ledger::Request::transfer(&seq.to_string(), &from, &to, Amount(1)));
+    let limit = execute(3, &BOTH[..1], &ledger::Request::limit(&from, Limit::of(Amount(5))));
+    turn_of_many(&mut shard, now, vec![clock(S1, TODAY), clock(S2, TODAY), open(), pay(2), limit, pay(4)]);
+    decide(&mut shard, now, 1);
+    let request =
+        Request::Account { request: 9, account: from, settled: Some(Stamp::new(TODAY + 2, BOTH[0])) };
+    turn(&mut shard, now, Input::Request { client: ClientId(1), request });
+    let is_settled =
+        |out: Output| out.replies.iter().any(|(_, r)| matches!(r, Response::Account { info: Ok(_), .. }));
+    assert!(!is_settled(confirm(&mut shard, now, 99, 1)));
+    turn(&mut shard, now, submit(5, |out| command::put_stamped_outcome(out, one(2), &[None])));
+    assert!(is_settled(decide(&mut shard, now, 2)), "the later vote does not matter");
+}
+
+#[test]
+fn a_candidate_hears_of_the_clocks_at_once() {
+    let (mut shard, now) = leader_of_three();
+    turn(&mut shard, now, clock(S1, TODAY));
+    let prepare = Prepare { ballot: Ballot::new(2, S2), decided: Slot::ZERO };
+    let mut out = Output::default();
+    shard.step_all(now, vec![from_s2(Message::Prepare(prepare)), Input::TurnEnd], &mut out);
+    assert!(out.paxos.now.contains(&(S2, Message::WallTime(TODAY))));
+}
+
+#[test]
+fn a_leader_proposes_no_block_that_its_level_lacks() {
+    let (mut shard, now) = leader_at_level_0();
+    let outcome = submit(2, |out| command::put_stamped_outcome(out, one(2), &[None]));
+    let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
+    let narrow = submit(4, |out| command::put_narrow(out, one(4), &BOTH[..1], &[transfer]));
+    for input in [open(), outcome, narrow, submit(3, command::put_wall_time)] {
+        let replies = turn(&mut shard, now, input).replies;
+        assert!(
+            matches!(replies[..], [(_, Response::Refused { why: Refusal::Malformed(_), .. })]),
+            "{replies:?}"
+        );
+    }
+}
+
+/// The leader resumes after nine seconds, and finds readings from the start of its pause. Its
+/// timers may have stood still meanwhile.
+#[test]
+fn readings_that_waited_during_a_pause_date_nothing() {
+    for timer_seconds in [9, 0] {
+        let (mut shard, start) = leader_of_three();
+        turn_of_many(&mut shard, start, [S1, S2, S3].map(|server| clock(server, TODAY)).into());
+        let now = start + Duration::from_secs(timer_seconds);
+        shard.read_own_clock(now, TODAY + 9 * SECOND);
+        for (peer, wall) in [(S2, TODAY + 1), (S2, TODAY + 2), (S3, TODAY + SECOND)] {
+            shard.read_peer_clock(now, peer, wall);
+        }
+        assert_eq!(shard.agreed_wall_time(now), None, "L4");
+        shard.read_peer_clock(now, S2, TODAY + 9 * SECOND);
+        assert_eq!(shard.agreed_wall_time(now), Some(TODAY + 9 * SECOND));
+    }
+}
+
+#[test]
+fn no_question_raises_the_time_to_the_last_stamp() {
+    let (mut shard, now) = leader_of_three();
+    let ask = Ask::Read { query: Query::Books.into(), at: Some(Stamp::MAX) };
+    turn(
+        &mut shard,
+        now,
+        Input::Request { client: ClientId(1), request: Request::Books { request: 1, ask } },
+    );
+    let refusal = Response::Books { request: 1, told: Box::new(Err(Unread::Future)) };
+    assert_eq!((confirm(&mut shard, now, 99, 0).replies, shard.queue().0), (vec![(ClientId(1), refusal)], 0));
+}
+
+#[test]
+fn a_slow_clock_of_the_leader_vouches_for_no_reading() {
+    let (mut shard, start) = leader_of_three();
+    turn_of_many(&mut shard, start, vec![clock(S1, TODAY - 300 * SECOND), clock(S2, TODAY)]);
+    let now = start + Duration::from_secs(60);
+    shard.read_own_clock(now, TODAY - 240 * SECOND);
+    shard.read_peer_clock(now, S2, TODAY + 1);
+    assert_eq!(shard.agreed_wall_time(now), None, "L4");
+}

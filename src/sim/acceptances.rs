@@ -1,0 +1,297 @@
+//! Checks P2 from outside, with a record of what every server was seen to promise and accept:
+//!
+//! * A slot may count as decided, and a server may lead, only if a majority was seen to allow it.
+//! * A vote that was seen does not vanish.
+//! * In one ballot, a slot has one value.
+//! * Once a majority has voted for a value, decided or not, every vote in a higher ballot is for
+//!   the same value.
+//!
+//! A server may have had several disks. For each slot, the disk counts that was admitted last
+//! before it (W3).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::bank::command;
+use crate::config::Roster;
+use crate::paxos::Message;
+use crate::shard::Shard;
+use crate::types::{Ballot, Incarnation, NodeId, ShardId, Slot, Value};
+
+/// Everything that one disk of a server was seen to hold, at the end of turns whose records are
+/// durable.
+#[derive(Default, Debug)]
+struct Holds {
+    promised: Ballot,
+    /// By ballot: the highest position, up to which every slot is accepted in that ballot or
+    /// decided.
+    positions: BTreeMap<Ballot, Slot>,
+    /// The votes above its decided slot, as last seen.
+    votes: BTreeMap<Slot, (Ballot, Value)>,
+    /// The ballot in which the server led when it was last seen, and its decided slot.
+    led: Option<(Ballot, Slot)>,
+}
+
+impl Holds {
+    fn has_accepted(&self, ballot: Ballot, slot: Slot) -> bool {
+        self.positions.get(&ballot).is_some_and(|position| *position >= slot)
+    }
+}
+
+/// The acceptances that a message acknowledges: the ballot, and the position up to which they
+/// reach.
+pub(crate) fn acknowledgement(message: &Message) -> Option<(Ballot, Slot)> {
+    match message {
+        Message::Accepted(m) => Some((m.ballot, m.position)),
+        Message::HeartbeatReply(m) => Some((m.ballot, m.position)),
+        _ => None,
+    }
+}
+
+type Disk = (NodeId, Incarnation);
+
+/// The disk with which a server founds the bank.
+pub(crate) fn first_disk(server: NodeId) -> Incarnation {
+    Incarnation(u128::from(server.0))
+}
+
+pub struct Acceptances {
+    roster: Roster,
+    disks: BTreeMap<Disk, Holds>,
+    /// The disks that were admitted, by the slots whose values admit them.
+    admitted: BTreeMap<(ShardId, Slot), Vec<Disk>>,
+    /// The value for which a majority was seen to vote, and the lowest ballot in which it did.
+    chosen: BTreeMap<(ShardId, Slot), (Ballot, Value)>,
+}
+
+impl Acceptances {
+    pub fn new(roster: Roster) -> Acceptances {
+        let (disks, admitted, chosen) = Default::default();
+        Acceptances { roster, disks, admitted, chosen }
+    }
+
+    /// Forgets a server's votes above a slot, because they are gone. Its promises and acceptances
+    /// stay: messages that carry them may still be on their way.
+    pub fn forget(&mut self, server: NodeId, above: Slot) {
+        for (_, holds) in self.disks.iter_mut().filter(|((of, _), _)| *of == server) {
+            holds.votes.split_off(&above.next());
+            holds.led = None;
+        }
+    }
+
+    /// Records the disks that a decided value admits. They count in later slots. The entry that
+    /// founds a bank names one disk of every server, and these vote on the entry itself.
+    pub(crate) fn admits(&mut self, shard: ShardId, slot: Slot, value: &Value) {
+        let named = command::rejoined(value).into_iter();
+        let disks: Vec<_> = named.map(|(server, known)| (server, known.incarnation)).collect();
+        let servers: BTreeSet<NodeId> = disks.iter().map(|(server, _)| *server).collect();
+        let founds = slot == Slot(1) && servers.len() == self.roster.cluster_size();
+        if !disks.is_empty() {
+            self.admitted.insert((shard, if founds { Slot::ZERO } else { slot }), disks);
+        }
+    }
+
+    /// Whether a disk was seen to accept a slot in any ballot, or to know it as decided.
+    pub(crate) fn has_accepted(&self, disk: Disk, slot: Slot) -> bool {
+        let positions = self.disks.get(&disk).map(|holds| &holds.positions);
+        positions.is_some_and(|positions| positions.values().any(|position| *position >= slot))
+    }
+
+    /// Whether this disk of a server counts for a slot.
+    fn counts(&self, (server, disk): Disk, slot: Slot) -> bool {
+        let shard = self.roster.shard_of(server);
+        let before = self.admitted.range((shard, Slot::ZERO)..(shard, slot)).rev();
+        let latest = before.flat_map(|(_, disks)| disks.iter().rev()).find(|(of, _)| *of == server);
+        latest.map_or(disk == first_disk(server), |(_, known)| *known == disk)
+    }
+
+    /// Whether a server votes with the disk that counts after everything decided, and nobody has
+    /// voted to admit another one.
+    pub(crate) fn may_vote(&self, server: &Shard) -> bool {
+        let disk = (server.id(), server.replica().membership().mine());
+        server.replica().votes()
+            && self.counts(disk, Slot(u64::MAX))
+            && !self.may_be_replaced(disk, server.replica().decided())
+    }
+
+    /// Whether a vote for a slot above the decided ones would admit another disk of this server. A
+    /// disk that was replaced keeps its votes for older slots.
+    fn may_be_replaced(&self, (server, disk): Disk, decided: Slot) -> bool {
+        let votes = self.disks.values().flat_map(|holds| holds.votes.range(decided.next()..));
+        let mut named = votes.flat_map(|(_, (_, value))| command::rejoined(value));
+        named.any(|(of, known)| of == server && known.incarnation != disk)
+    }
+
+    /// Checks a server that has ended a turn, with all its records durable, or that was just
+    /// restored.
+    pub(crate) fn observe(&mut self, server: &Shard) {
+        let (me, replica) = (server.id(), server.replica());
+        let (promised, position, decided) = (replica.promised(), replica.position(), replica.decided());
+        let disk = (me, replica.membership().mine());
+        let holds = self.disks.entry(disk).or_default();
+        let mut fresh = Vec::new();
+        let before = std::mem::take(&mut holds.votes);
+        // Votes that damage has destroyed are excepted (W2). The simulator tells them apart when
+        // the server starts.
+        for (slot, (ballot, value)) in
+            before.range(decided.next()..).filter(|(slot, _)| replica.vouches(**slot))
+        {
+            let now = replica.entry(*slot);
+            assert!(
+                now.is_some_and(|now| now.0 > *ballot || *now == (*ballot, value.clone())),
+                "P2: {me} held a vote for slot {slot} in {ballot}, and now one in {:?}",
+                now.map(|(ballot, _)| ballot)
+            );
+        }
+        let mut slot = decided.next();
+        while let Some((ballot, value)) = replica.entry(slot) {
+            if before.get(&slot).is_none_or(|(known, _)| known != ballot) {
+                fresh.push(slot);
+            }
+            holds.votes.insert(slot, (*ballot, value.clone()));
+            slot = slot.next();
+        }
+        holds.promised = promised.max(holds.promised);
+        let known = holds.positions.entry(promised).or_default();
+        *known = position.max(*known);
+        let led = std::mem::replace(&mut holds.led, replica.is_leader().then_some((promised, decided)));
+        let (shard, majority) = (self.roster.shard_of(me), self.roster.majority());
+        fresh.into_iter().for_each(|slot| self.check_vote(disk, shard, slot));
+        if !replica.is_leader() {
+            return;
+        }
+        match led.filter(|(ballot, _)| *ballot == promised) {
+            None => {
+                let backing = self.count(shard, |_, h| h.promised >= promised);
+                assert!(
+                    backing >= majority,
+                    "P2: {me} leads in {promised}, which only {backing} servers have promised"
+                );
+            }
+            // A leader decides only in its own ballot.
+            Some((_, before)) if before < decided => {
+                let backing = self.count(shard, |_, h| h.has_accepted(promised, decided));
+                assert!(
+                    backing >= majority,
+                    "P2: {me} decides slot {decided} in {promised}, in which only {backing} servers have accepted it"
+                );
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// Checks a vote that is new since the server was last seen.
+    fn check_vote(&mut self, disk: Disk, shard: ShardId, slot: Slot) {
+        let me = disk.0;
+        let (ballot, value) = &self.disks[&disk].votes[&slot];
+        let members = self.disks.iter().filter(|((s, _), _)| self.roster.shard_of(*s) == shard);
+        let all = members.filter_map(|(_, holds)| holds.votes.get(&slot));
+        let same: Vec<&Value> = all.filter(|(other, _)| other == ballot).map(|(_, value)| value).collect();
+        assert!(
+            same.iter().all(|other| *other == value),
+            "P2: {me} votes for another value of slot {slot} in {ballot} than others"
+        );
+        let chosen = self.chosen.get(&(shard, slot));
+        assert!(
+            chosen.is_none_or(|(lower, chosen)| ballot < lower || value == chosen),
+            "P2: {me} votes in {ballot} for another value of slot {slot} than a majority did in {:?}",
+            chosen.map(|(ballot, _)| ballot)
+        );
+        if same.len() >= self.roster.majority() && chosen.is_none_or(|(lower, _)| ballot < lower) {
+            let chosen = (*ballot, value.clone());
+            self.chosen.insert((shard, slot), chosen);
+        }
+    }
+
+    /// Records an acknowledgement that left a server. What it says is durable, or else P1 is
+    /// violated, which other checks detect.
+    pub(crate) fn acknowledged(&mut self, server: NodeId, message: &Message) {
+        let (Some((ballot, position)), Some(disk)) = (acknowledgement(message), message.vouched_by()) else {
+            return;
+        };
+        let known = self.disks.entry((server, disk)).or_default().positions.entry(ballot).or_default();
+        *known = position.max(*known);
+    }
+
+    /// Counts the servers that have a disk with this property.
+    fn count(&self, shard: ShardId, holds: impl Fn(Disk, &Holds) -> bool) -> usize {
+        let is_so = |server: &NodeId| {
+            let mut disks = self.disks.range((*server, Incarnation(0))..=(*server, Incarnation(u128::MAX)));
+            disks.any(|(disk, known)| holds(*disk, known))
+        };
+        self.roster.servers_of(shard).filter(is_so).count()
+    }
+
+    /// The value for which a majority was seen to vote.
+    pub(crate) fn chosen(&self, shard: ShardId, slot: Slot) -> Option<Value> {
+        self.chosen.get(&(shard, slot)).map(|(_, value)| value.clone())
+    }
+
+    /// Checks the first report that a slot is decided.
+    pub(crate) fn check_decided(&self, who: NodeId, slot: Slot, value: &Value) {
+        let shard = self.roster.shard_of(who);
+        let chosen = self.chosen.get(&(shard, slot));
+        assert!(
+            chosen.is_none_or(|(_, chosen)| chosen == value),
+            "P2: {who} considers a value of slot {slot} decided that differs from the one for which a majority voted in {:?}",
+            chosen.map(|(ballot, _)| ballot)
+        );
+        let members = self.disks.iter().filter(|((s, _), _)| self.roster.shard_of(*s) == shard);
+        let ballots = members.flat_map(|(_, holds)| holds.positions.keys().copied());
+        let accepted = |ballot| {
+            self.count(shard, |disk, holds| holds.has_accepted(ballot, slot) && self.counts(disk, slot))
+        };
+        let most = ballots.map(accepted).max().unwrap_or(0);
+        assert!(
+            most >= self.roster.majority(),
+            "P2: {who} considers slot {slot} decided, which at most {most} servers have accepted in one ballot"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Topology;
+    use crate::types::Rejoined;
+
+    const TOPOLOGY: Topology =
+        Topology { clusters: 1, servers_per_cluster: 3, accounts: 3, initial_balance: 1 };
+
+    /// Readmissions wait while a slot is open, so one slot may readmit a server as often as the
+    /// cluster has servers, and with several disks. The last one counts.
+    #[test]
+    fn the_disk_counts_that_was_admitted_last() {
+        let mut acceptances = Acceptances::new(TOPOLOGY.roster());
+        let mut admit = |slot, disks: [(u16, u128); 3]| {
+            let ballot = Ballot::new(1, NodeId(1));
+            let rejoined =
+                |(server, disk)| (NodeId(server), Rejoined { incarnation: Incarnation(disk), ballot });
+            acceptances.admits(ShardId(1), Slot(slot), &command::let_in(&disks.map(rejoined)));
+        };
+        admit(1, [(1, 11), (2, 12), (3, 13)]);
+        admit(5, [(3, 23), (3, 23), (3, 23)]);
+        admit(7, [(3, 33), (3, 33), (3, 43)]);
+        let counting = |server, slot| {
+            let counts = |disk: &u128| acceptances.counts((NodeId(server), Incarnation(*disk)), Slot(slot));
+            (0..50).filter(counts).collect::<Vec<u128>>()
+        };
+        assert_eq!([1, 2, 3].map(|server| counting(server, 1)), [[11], [12], [13]]);
+        assert_eq!([5, 6, 7, 8].map(|slot| counting(3, slot)), [[13], [23], [23], [43]]);
+        assert_eq!(counting(1, 8), [11]);
+    }
+
+    /// S3 gets a second disk, which votes for its own readmission and is lost again. The first disk
+    /// returns and is readmitted.
+    #[test]
+    fn a_replaced_disk_replaces_nothing_by_its_old_votes() {
+        let mut acceptances = Acceptances::new(TOPOLOGY.roster());
+        let ballot = Ballot::new(1, NodeId(1));
+        let [first, second] = [Incarnation(3), Incarnation(23)];
+        let rejoined = Rejoined { incarnation: second, ballot };
+        let vote = (ballot, command::let_in(&[(NodeId(3), rejoined)]));
+        acceptances.disks.entry((NodeId(3), second)).or_default().votes.insert(Slot(5), vote);
+        assert!(acceptances.may_be_replaced((NodeId(3), first), Slot(4)));
+        assert!(!acceptances.may_be_replaced((NodeId(3), second), Slot(4)));
+        assert!(!acceptances.may_be_replaced((NodeId(3), first), Slot(5)));
+    }
+}

@@ -1,0 +1,119 @@
+//! Runs a seed and returns a violated rule as a value that can be counted, printed and reproduced.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
+use std::rc::Rc;
+use std::sync::Once;
+
+use serde::{Deserialize, Serialize};
+
+use crate::sim::chaos::{Summary, run_recorded};
+use crate::sim::plan::Plan;
+use crate::sim::trace::Trace;
+use crate::trace::Recorder;
+
+/// The number of log lines in a report: of the whole world, and of each server.
+const LAST_LINES: usize = 60;
+const SERVER_LINES: usize = 8;
+
+/// A violated rule.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Violation {
+    pub seed: u64,
+    /// The message of the assertion, with the number of the rule.
+    pub message: String,
+    /// The position of the assertion in the sources.
+    pub place: String,
+}
+
+impl Violation {
+    /// The number of the rule, such as P2, or `None` for a failure without a rule (a livelock, an
+    /// overflow).
+    pub fn rule(&self) -> Option<&str> {
+        let text = self.message.as_bytes();
+        let at = text
+            .windows(3)
+            .position(|w| b"PBTLJWRQH".contains(&w[0]) && w[1].is_ascii_digit() && w[2] == b':')?;
+        let begins = at == 0 || !text[at - 1].is_ascii_alphanumeric();
+        begins.then(|| &self.message[at..at + 2])
+    }
+
+    /// Runs the seed again and returns what led to the violation: the plan, the last log lines of
+    /// the world, and the last ones of every server.
+    pub fn story(&self) -> String {
+        let lines = Rc::new(RefCell::new(VecDeque::new()));
+        let again = attempt(self.seed, Trace::Recent(lines.clone()));
+        let mut text = format!("{:?}\n\n", Plan::draw(self.seed));
+        if again.as_ref().err() != Some(self) {
+            text += &format!("the repeated run ended differently: {again:?}\n");
+        }
+        let lines = lines.borrow();
+        let last: Vec<&String> = lines.iter().rev().take(LAST_LINES).collect();
+        for line in last.into_iter().rev() {
+            text += &format!("{line}\n");
+        }
+        let word = |line: &String| line.split_whitespace().nth(1).map(str::to_string);
+        let mut places: Vec<String> = lines.iter().filter_map(word).collect();
+        places.retain(|p| p.starts_with('S') && p[1..].parse::<u16>().is_ok());
+        places.sort_by_key(|p| p[1..].parse::<u16>().unwrap_or(0));
+        places.dedup();
+        for place in places {
+            text += &format!("\n{place} last:\n");
+            let own: Vec<&String> = lines.iter().filter(|line| word(line).as_ref() == Some(&place)).collect();
+            for line in own.iter().skip(own.len().saturating_sub(SERVER_LINES)) {
+                text += &format!("{line}\n");
+            }
+        }
+        text
+    }
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "seed {}: {} ({})", self.seed, self.message, self.place)
+    }
+}
+
+thread_local! {
+    static CATCHING: Cell<bool> = const { Cell::new(false) };
+    static CAUGHT: RefCell<Option<(String, String)>> = const { RefCell::new(None) };
+}
+
+/// Panics of simulated runs are results. This hook stores them in [`CAUGHT`] instead of printing
+/// them.
+fn catch_panics_of_runs() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        let usual = take_hook();
+        set_hook(Box::new(move |info| {
+            if !CATCHING.get() {
+                return usual(info);
+            }
+            let payload = info.payload();
+            let text = payload.downcast_ref::<String>().cloned();
+            let text = text.or(payload.downcast_ref::<&str>().map(|t| t.to_string()));
+            let place = info.location().map(|l| format!("{}:{}", l.file(), l.line()));
+            let place = place.unwrap_or_default();
+            CAUGHT.set(Some((text.unwrap_or_else(|| "a panic without a message".into()), place)));
+        }));
+    });
+}
+
+/// Runs a seed. A panic during the run is a violation.
+pub fn attempt(seed: u64, trace: Trace) -> Result<Summary, Violation> {
+    attempt_recorded(seed, trace, None)
+}
+
+/// Like [`attempt`]. The recorder sees every message, also before a violation.
+pub fn attempt_recorded(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> Result<Summary, Violation> {
+    catch_panics_of_runs();
+    CATCHING.set(true);
+    let result = catch_unwind(AssertUnwindSafe(|| run_recorded(seed, trace, recorder)));
+    CATCHING.set(false);
+    result.map_err(|_| {
+        let (message, place) = CAUGHT.take().unwrap_or_default();
+        Violation { seed, message, place }
+    })
+}

@@ -1,0 +1,33 @@
+//! Checks the answers to lookups of transaction ids against the logs (T2).
+
+use super::*;
+use crate::two_phase::Found;
+
+impl Checker {
+    fn all_of(&self, id: TxnId) -> impl Iterator<Item = &Txn> {
+        self.txns.range((id, None)..).take_while(move |((other, _), _)| *other == id).map(|(_, txn)| txn)
+    }
+
+    /// Whether every participant of a transfer with this id has decided a YES (T2).
+    pub(crate) fn has_committed(&self, id: TxnId) -> bool {
+        let yes = |txn: &Txn| txn.participants.iter().all(|part| txn.votes.get(part) == Some(&true));
+        self.all_of(id).any(|txn| !txn.participants.is_empty() && yes(txn))
+    }
+
+    /// Whether the logs justify the answer to a lookup (T2). `committed` says whether a transfer
+    /// with this id had committed when the lookup was submitted.
+    pub(crate) fn bears_out(&self, id: TxnId, committed: bool, found: Found) -> bool {
+        let votes = |vote| self.all_of(id).any(|txn| txn.votes.values().any(|yes| *yes == vote));
+        let closed = |shard| self.sessions.is_closed(shard, id.session);
+        match found {
+            Found::Committed => self.has_committed(id),
+            Found::Aborted(_) => !committed && (votes(false) || self.topology.roster().shards().all(closed)),
+            Found::InDoubt => !committed && votes(true),
+            Found::Finished => {
+                self.topology.roster().shards().any(|shard| self.sessions.is_expired(shard, id.session))
+                    || !self.named.contains(&id)
+            }
+            Found::NeverSeen => !committed,
+        }
+    }
+}

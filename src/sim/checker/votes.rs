@@ -1,0 +1,86 @@
+//! Knows which votes each server has sent. The transactions may have committed since. So no balance
+//! may leave that server without their outcomes, and none that was asked for afterwards may leave
+//! any other server of the shard without them (T6).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+
+use crate::bank::command::{self, Command};
+use crate::bank::{AccountRef, Status};
+use crate::shard::Shard;
+use crate::two_phase::message::{Request, Response};
+use crate::types::{ClientId, NodeId, ShardId, TxnId};
+
+#[derive(Default)]
+pub(crate) struct SentVotes {
+    /// Requests without an answer, by server, client and number, each with the number of votes that
+    /// had been sent when it arrived.
+    asked: BTreeMap<(NodeId, ClientId, u64), (Request, usize)>,
+    /// The shard's YES on each transaction: how many others had been sent before it, and by which
+    /// servers it was sent.
+    sent: BTreeMap<(ShardId, TxnId), (usize, BTreeSet<NodeId>)>,
+}
+
+impl SentVotes {
+    pub(crate) fn arrived(&mut self, server: NodeId, client: ClientId, request: &Request) {
+        if !matches!(request, Request::Probe { .. } | Request::Read { local: true, .. }) {
+            self.asked.insert((server, client, request.number()), (request.clone(), self.sent.len()));
+        }
+    }
+
+    pub(crate) fn replied(&mut self, server: &Shard, client: ClientId, response: &Response) {
+        let me = server.id();
+        let Some((asked, before)) = self.asked.remove(&(me, client, response.number())) else { return };
+        match (asked, response) {
+            (Request::Submit { blocks, .. }, Response::Done { results, .. }) => {
+                let blocks = command::blocks(&blocks.0).map(|block| block.expect("P4: the leader took it"));
+                for (block, result) in blocks.zip(results) {
+                    let votes = matches!(
+                        block,
+                        Command::Prepare { .. }
+                            | Command::Transaction { .. }
+                            | Command::Ledger(_)
+                            | Command::Fence { .. }
+                    );
+                    let Some(range) = block.range().filter(|_| votes) else { continue };
+                    let statuses = result.unpack().expect("a status for each transaction");
+                    let votes = range.seqs().zip(statuses).filter(|(_, status)| *status == Status::Yes);
+                    votes.for_each(|(seq, _)| self.note(server, range.id(seq)));
+                }
+            }
+            (
+                Request::Status { id, .. } | Request::Inquire { id, .. },
+                Response::Status { status, .. } | Response::Found { status, .. },
+            ) if *status == Some(Status::Yes.code()) => {
+                self.note(server, id);
+            }
+            (Request::Read { account, .. }, Response::Balance { balance: Ok(_), .. })
+            | (Request::ReadFull { account, .. }, Response::FullBalance { .. }) => {
+                self.check_read(server, account.into(), account, before);
+            }
+            (Request::Account { account, settled: None, .. }, Response::Account { info: Ok(_), .. }) => {
+                let position = server.bank().ledger().position(&account).expect("B5: the account was read");
+                self.check_read(server, AccountRef::Named(position), account, before);
+            }
+            _ => {}
+        }
+    }
+
+    /// Checks a read that arrived when `before` votes had been sent.
+    fn check_read(&self, server: &Shard, account: AccountRef, name: impl Display, before: usize) {
+        let (me, locks) = (server.id(), server.bank().locks().iter());
+        for (id, _) in locks.filter(|(_, lock)| lock.account_refs().any(|locked| locked == account)) {
+            let sent = self.sent.get(&(server.shard(), id));
+            assert!(
+                sent.is_none_or(|(order, servers)| *order >= before && !servers.contains(&me)),
+                "T6: {me} answered the balance of {name} without {id}, which may have committed"
+            );
+        }
+    }
+
+    fn note(&mut self, server: &Shard, id: TxnId) {
+        let order = self.sent.len();
+        let sent = self.sent.entry((server.shard(), id));
+        sent.or_insert_with(|| (order, BTreeSet::new())).1.insert(server.id());
+    }
+}

@@ -1,0 +1,323 @@
+//! The network between places: which links work, how long a packet takes, and which packets are
+//! lost.
+//!
+//! A link is a directed pair of places. By default it preserves order, like TCP. A seed may switch
+//! on loss, duplication, reordering and stragglers. Requests and responses are never duplicated,
+//! because no TCP connection does that. Copies of some frames between servers are kept and
+//! delivered again much later, and some requests are held back and delivered only then.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use crate::codec::{self, kind};
+use crate::config::limits;
+use crate::net;
+use crate::paxos::Message;
+use crate::shard::witness::Testimony;
+use crate::sim::coverage::{Coverage, Seen};
+use crate::sim::workload::SplitMix64;
+use crate::two_phase::message::{Request, Response};
+use crate::types::{ClientId, NodeId, Time};
+
+/// An end of a link.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Place {
+    Server(NodeId),
+    /// One incarnation of a coordinator.
+    Client(u32),
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Place::Server(server) => write!(f, "{server}"),
+            Place::Client(number) => write!(f, "K{number}"),
+        }
+    }
+}
+
+/// The unit that travels over a link. Everything but the first two kinds belongs to a connection,
+/// numbered by [`ClientId`].
+#[derive(Clone, PartialEq, Hash, Debug)]
+pub enum Packet {
+    Peer(Message),
+    Testimony(Box<Testimony>),
+    Open(ClientId),
+    Opened(ClientId),
+    Request(ClientId, Request),
+    /// A request whose connection was closed long ago. A stalled server reads it from its socket
+    /// only now.
+    Late(Request),
+    Response(ClientId, Response),
+    /// The place that opened the connection is gone.
+    Close(ClientId),
+    /// The server is gone, or was never there.
+    Reset(ClientId),
+}
+
+impl Packet {
+    /// Whether the packet carries data. Losses do not affect the other packets, which open and
+    /// close connections.
+    pub(crate) fn is_payload(&self) -> bool {
+        !matches!(self, Packet::Open(_) | Packet::Opened(_) | Packet::Close(_) | Packet::Reset(_))
+    }
+
+    /// Encodes and decodes the payload, as sockets require. The result must be equal, and a
+    /// truncated message must be an error.
+    fn check_codec(&self) {
+        fn check<T>(message: &T)
+        where
+            T: serde::Serialize + serde::de::DeserializeOwned + PartialEq + fmt::Debug,
+        {
+            let mut bytes = Vec::new();
+            codec::encode(message, &mut bytes);
+            assert_eq!(
+                codec::decode::<T>(&bytes).ok().as_ref(),
+                Some(message),
+                "P2: the codec changed a message"
+            );
+            let half = codec::decode::<T>(&bytes[..bytes.len() - 1]);
+            assert!(half.is_err(), "P2: a truncated message was decoded as {half:?}");
+        }
+        match self {
+            Packet::Peer(message) => check(message),
+            Packet::Testimony(testimony) => check(testimony),
+            Packet::Request(_, request) | Packet::Late(request) => check(request),
+            Packet::Response(_, response) => check(response),
+            _ => {}
+        }
+    }
+
+    /// Breaks the connection within this frame. The other end reads some of its bytes, which do not
+    /// form a frame, and then nothing more. The checksum determines how many.
+    pub(crate) fn breaks_off(&self) {
+        let mut bytes = Vec::new();
+        match self {
+            Packet::Peer(message) => net::encode(kind::PEER, &mut bytes, |out| codec::encode(message, out)),
+            Packet::Request(_, request) | Packet::Late(request) => {
+                net::encode(kind::REQUEST, &mut bytes, |out| codec::encode(request, out));
+            }
+            Packet::Response(_, response) => {
+                net::encode(kind::RESPONSE, &mut bytes, |out| codec::encode(response, out));
+            }
+            _ => return,
+        }
+        let cut = usize::from(u16::from_le_bytes([bytes[4], bytes[5]])) % bytes.len();
+        let mut reader = net::FrameReader::new();
+        for byte in &bytes[..cut] {
+            reader.space(limits::PEER_FRAME_BYTES)[0] = *byte;
+            reader.filled(1);
+            let read = reader.next_frame(limits::PEER_FRAME_BYTES);
+            assert_eq!(
+                read,
+                Ok(None),
+                "P2: the first {cut} of {} bytes were read as a whole frame",
+                bytes.len()
+            );
+        }
+        assert_eq!(reader.pending().len(), cut, "P2: of {cut} bytes of a frame some are missing");
+    }
+}
+
+/// The behaviour of links. Probabilities are per thousand.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Weather {
+    pub min_delay_us: u64,
+    pub max_delay_us: u64,
+    pub loss: u64,
+    pub duplication: u64,
+    /// Whether a packet may overtake another one on its link.
+    pub reorder: bool,
+    /// The probability that a packet takes up to three seconds, and that all others overtake it.
+    pub straggle: u64,
+    /// The probability that a copy of a frame is kept, to be delivered again much later. A request
+    /// is held back instead, because no connection delivers one twice.
+    pub kept_frames: u64,
+    /// Whether messages are encoded and decoded on the way. This is costly, so only some runs do
+    /// it.
+    pub bytes: bool,
+}
+
+impl Weather {
+    pub const CALM: Weather = Weather {
+        min_delay_us: 500,
+        max_delay_us: 500,
+        loss: 0,
+        duplication: 0,
+        reorder: false,
+        straggle: 0,
+        kept_frames: 0,
+        bytes: false,
+    };
+}
+
+/// The maximum number of frames that are kept for later.
+const KEPT_FRAMES: usize = 64;
+
+#[derive(Default, Debug)]
+pub struct Network {
+    pub weather: Weather,
+    pub coverage: Coverage,
+    /// Directed links that drop everything, with the shape of the partition to which they belong.
+    cut: BTreeMap<(Place, Place), Seen>,
+    /// Directed links whose packets wait until they are released.
+    held: BTreeSet<(Place, Place)>,
+    pub parked: Vec<(Place, Place, Packet)>,
+    /// Additional delay of all packets to and from a place.
+    slow: BTreeMap<Place, u64>,
+    /// Additional delay of all packets on a directed link.
+    lag: BTreeMap<(Place, Place), u64>,
+    /// The arrival of the last packet on a link that preserves order; the next packet arrives
+    /// later.
+    last: BTreeMap<(Place, Place), Time>,
+    /// The arrival of the latest packet on a link.
+    latest: BTreeMap<(Place, Place), Time>,
+    kept_frames: Vec<(Time, Place, Place, Packet)>,
+}
+
+impl Network {
+    pub fn new(weather: Weather) -> Network {
+        Network { weather, ..Network::default() }
+    }
+
+    pub fn cut(&mut self, from: Place, to: Place) {
+        self.cut_as(from, to, Seen::CutLink);
+    }
+
+    pub(crate) fn cut_as(&mut self, from: Place, to: Place, shape: Seen) {
+        self.cut.insert((from, to), shape);
+    }
+
+    pub(crate) fn uncut(&mut self, from: Place, to: Place) {
+        self.cut.remove(&(from, to));
+    }
+
+    /// Repairs every link and restores its usual speed. Dropped packets stay lost.
+    pub fn mend(&mut self) {
+        self.cut.clear();
+        self.slow.clear();
+        self.lag.clear();
+    }
+
+    /// Whether this link drops its packets.
+    pub(crate) fn swallows(&mut self, from: Place, to: Place) -> bool {
+        let shape = self.cut.get(&(from, to));
+        if let Some(shape) = shape {
+            self.coverage.see(*shape);
+        }
+        shape.is_some()
+    }
+
+    pub(crate) fn slow_down(&mut self, place: Place, by_us: u64) {
+        self.slow.insert(place, by_us);
+    }
+
+    /// Adds to the delay of a link, up to a total of two seconds.
+    pub(crate) fn lag_behind(&mut self, from: Place, to: Place, by_us: u64) {
+        let lag = self.lag.entry((from, to)).or_default();
+        *lag = (*lag + by_us).min(2_000_000);
+    }
+
+    pub fn hold(&mut self, from: Place, to: Place) {
+        self.held.insert((from, to));
+    }
+
+    /// Stops holding packets back, and returns those that waited, in order.
+    pub fn release(&mut self) -> Vec<(Place, Place, Packet)> {
+        self.held.clear();
+        std::mem::take(&mut self.parked)
+    }
+
+    /// The arrival of the last packet that is under way.
+    pub(crate) fn last_arrival(&self) -> Time {
+        self.latest.values().max().copied().unwrap_or_default()
+    }
+
+    /// Removes a random packet from those kept for later, in the form in which it is delivered.
+    pub(crate) fn kept_frame(&mut self, rng: &mut SplitMix64, now: Time) -> Option<(Place, Place, Packet)> {
+        if self.kept_frames.is_empty() {
+            return None;
+        }
+        let chosen = rng.below(self.kept_frames.len() as u64) as usize;
+        let (sent, from, to, packet) = self.kept_frames.swap_remove(chosen);
+        let old = now.0 > sent.0 + 1_000_000;
+        match packet {
+            Packet::Request(_, request) => {
+                self.coverage.see_if(old, Seen::RequestFromThePast);
+                Some((from, to, Packet::Late(request)))
+            }
+            packet => {
+                self.coverage.see_if(old, Seen::FrameFromThePast);
+                Some((from, to, packet))
+            }
+        }
+    }
+
+    /// The arrival times of a packet that is sent at `at`: none, one or two.
+    pub(crate) fn route(
+        &mut self,
+        rng: &mut SplitMix64,
+        at: Time,
+        from: Place,
+        to: Place,
+        packet: Packet,
+    ) -> Vec<(Time, Packet)> {
+        if self.swallows(from, to) {
+            return Vec::new();
+        }
+        if self.held.contains(&(from, to)) {
+            self.parked.push((from, to, packet));
+            return Vec::new();
+        }
+        let weather = self.weather;
+        let payload = packet.is_payload();
+        if weather.bytes {
+            packet.check_codec();
+        }
+        if payload && chance(rng, weather.loss) {
+            self.coverage.see(Seen::FrameLost);
+            return Vec::new();
+        }
+        let repeatable = matches!(packet, Packet::Peer(_) | Packet::Testimony(_) | Packet::Request(..));
+        if repeatable && chance(rng, weather.kept_frames) {
+            if self.kept_frames.len() == KEPT_FRAMES {
+                self.kept_frames.remove(0);
+            }
+            self.kept_frames.push((at, from, to, packet.clone()));
+            if matches!(packet, Packet::Request(..)) {
+                return Vec::new();
+            }
+        }
+        let slow = self.slow.get(&from).max(self.slow.get(&to)).copied().unwrap_or(0);
+        self.coverage.see_if(slow > 0, Seen::SlowNetwork);
+        let lag = self.lag.get(&(from, to)).copied().unwrap_or(0);
+        self.coverage.see_if(lag > 0, Seen::SlowWayBack);
+        let twice = matches!(packet, Packet::Peer(_)) && chance(rng, weather.duplication);
+        self.coverage.see_if(twice, Seen::FrameTwice);
+        let mut arrivals = Vec::new();
+        for _ in 0..1 + u32::from(twice) {
+            let delay = weather.min_delay_us + rng.below(weather.max_delay_us - weather.min_delay_us + 1);
+            let mut arrival = Time(at.0 + delay + slow + lag);
+            let straggles = payload && chance(rng, weather.straggle);
+            if straggles {
+                arrival.0 += rng.below(3_000_000);
+                self.coverage.see_if(arrival.0 > at.0 + 1_000_000, Seen::FrameSlow);
+            }
+            let latest = self.latest.entry((from, to)).or_default();
+            if straggles || payload && weather.reorder {
+                self.coverage.see_if(arrival < *latest, Seen::FrameOvertaken);
+            } else {
+                let last = self.last.entry((from, to)).or_default();
+                arrival = arrival.max(Time(last.0 + 1));
+                *last = arrival;
+            }
+            *latest = arrival.max(*latest);
+            arrivals.push((arrival, packet.clone()));
+        }
+        arrivals
+    }
+}
+
+fn chance(rng: &mut SplitMix64, per_thousand: u64) -> bool {
+    per_thousand > 0 && rng.below(1000) < per_thousand
+}

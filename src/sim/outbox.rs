@@ -1,0 +1,88 @@
+//! Collects the outputs of a turn. The model checker and tests use the same type.
+
+use crate::paxos::{self, Message};
+use crate::shard;
+use crate::shard::drive::Ports;
+use crate::shard::witness::Testimony;
+use crate::two_phase::message::{Request, Response};
+use crate::types::{ClientId, NodeId, Time};
+use crate::wal::CommitStats;
+
+#[derive(Debug)]
+pub enum Sent {
+    Peer(NodeId, Message),
+    Client(ClientId, Response),
+    Remote(NodeId, Request),
+    Testimony(NodeId, Box<Testimony>),
+    Connect(NodeId),
+    Paxos(paxos::Event),
+    Shard(shard::Event),
+    Synced,
+}
+
+/// An output of a turn.
+#[derive(Debug)]
+pub struct Outgoing {
+    /// When it leaves.
+    pub at: Time,
+    /// The number of syncs before it.
+    pub syncs: usize,
+    pub sent: Sent,
+}
+
+#[derive(Debug)]
+pub struct Outbox {
+    /// The end of the turn so far. Only syncs take time.
+    pub at: Time,
+    sync_us: u64,
+    pub syncs: usize,
+    pub outgoing: Vec<Outgoing>,
+}
+
+impl Outbox {
+    pub fn new(now: Time, sync_us: u64) -> Outbox {
+        Outbox { at: now, sync_us, syncs: 0, outgoing: Vec::new() }
+    }
+
+    fn push(&mut self, sent: Sent) {
+        self.outgoing.push(Outgoing { at: self.at, syncs: self.syncs, sent });
+    }
+}
+
+impl Ports for Outbox {
+    fn peer(&mut self, to: NodeId, message: &Message) {
+        self.push(Sent::Peer(to, message.clone()));
+    }
+
+    fn client(&mut self, to: ClientId, response: Response) {
+        self.push(Sent::Client(to, response));
+    }
+
+    fn remote(&mut self, to: NodeId, request: Request) {
+        self.push(Sent::Remote(to, request));
+    }
+
+    fn testimony(&mut self, to: NodeId, testimony: Testimony) {
+        self.push(Sent::Testimony(to, Box::new(testimony)));
+    }
+
+    fn connect(&mut self, to: NodeId) {
+        self.push(Sent::Connect(to));
+    }
+
+    fn flush(&mut self) {}
+
+    fn synced(&mut self, _: &CommitStats) {
+        self.push(Sent::Synced);
+        self.at = Time(self.at.0 + self.sync_us);
+        self.syncs += 1;
+    }
+
+    fn paxos_event(&mut self, event: paxos::Event) {
+        self.push(Sent::Paxos(event));
+    }
+
+    fn shard_event(&mut self, event: shard::Event) {
+        self.push(Sent::Shard(event));
+    }
+}

@@ -1,0 +1,480 @@
+//! The choices that a seed makes before its run: the bank, the network, and the kinds and frequency
+//! of faults. Most runs have only some of the kinds (*swarm testing*), so that one fault does not
+//! always hide what another one would reveal.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::config::limits::CLIENT_BUFFER_BYTES;
+use crate::config::rules::{EXTENDED, LEDGER};
+use crate::config::{Limits, Timeouts, Topology};
+use crate::sim::network::Weather;
+use crate::sim::releases::Releases;
+use crate::sim::trace::Trace;
+use crate::sim::wall_clocks::WallFaults;
+use crate::sim::workload::SplitMix64;
+use crate::sim::world::Options;
+use crate::types::AccountId;
+use crate::wal::Retention;
+
+/// The frequency of each fault, as a probability per thousand in each step of ten milliseconds.
+#[derive(Clone, Default, Debug)]
+pub struct Swarm {
+    /// A server loses its power, or its process dies.
+    pub crash: u64,
+    /// A server is made to die at one of its next writes or syncs, or of a write or sync that
+    /// fails.
+    pub harm: u64,
+    /// A server is made to lose its power when it next overwrites votes.
+    pub overwrite: u64,
+    /// A server is asked to stop.
+    pub leave: u64,
+    /// A starting server is made to die again soon; per thousand starts.
+    pub relapse: u64,
+    /// A server's cable is unplugged.
+    pub fail: u64,
+    /// A server stalls.
+    pub stall: u64,
+    pub partition: u64,
+    /// A link begins to fail and recover repeatedly.
+    pub flap: u64,
+    /// Connections break.
+    pub rupture: u64,
+    /// A kept frame is delivered again.
+    pub redeliver: u64,
+    pub slow_network: u64,
+    /// Messages to a server take longer and longer, as if a queue filled up.
+    pub lag: u64,
+    pub slow_disk: u64,
+    /// A clock runs fast or slow.
+    pub skew: u64,
+    /// A clock jumps ahead or back.
+    pub jump: u64,
+    /// A disk fills up, or all disks of a cluster.
+    pub full: u64,
+    /// The disk of a stopped server is replaced by an empty one.
+    pub wipe: u64,
+    /// A disk is copied, or comes back from its copy.
+    pub image: u64,
+    pub damage: u64,
+    /// A server restarts and reads one bit of its log wrongly.
+    pub mislead: u64,
+    /// A plot begins, unless another one is under way.
+    pub plot: u64,
+    /// A coordinator dies, and another one replaces it.
+    pub death: u64,
+    /// A coordinator is suspended.
+    pub pause: u64,
+    /// Something broken is repaired.
+    pub mend: u64,
+    /// Of the submitted operations, those on transactions whose ids clients choose; per thousand.
+    pub named: u64,
+    /// Of these and of the other transfers, those that are submitted together with others; per
+    /// thousand.
+    pub transactions: u64,
+    /// Of the submitted operations, those with keys; per thousand.
+    pub keyed: u64,
+    /// Of the submitted operations, those on named accounts; per thousand.
+    pub ledger: u64,
+    /// Of these, the questions about the past; per thousand. A consumer follows the stream, too.
+    pub queries: u64,
+    /// The keeper of a journal stalls.
+    pub keeper_stall: u64,
+    /// A file of a journal or of an index is damaged.
+    pub journal_damage: u64,
+    /// A client submits an operation; per thousand attempts.
+    pub submit: u64,
+    /// A gateway gives up the operations that its coordinator has.
+    pub give_up: u64,
+}
+
+/// All choices that a seed makes before its run begins.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    pub options: Options,
+    pub coordinators: u64,
+    pub swarm: Swarm,
+    /// The accounts that the bank gets during the run, as far as clients use them.
+    pub later: Vec<AccountId>,
+    /// The number of holders of named accounts.
+    pub holders: u64,
+    /// Whether some amounts of named accounts come close to 64 bits.
+    pub has_huge_amounts: bool,
+    pub wall_faults: WallFaults,
+    /// The longest time that the threads of a journal take to begin their work.
+    pub thread_lag_us: u64,
+    /// The bytes that a coordinator can send to one server in a turn.
+    pub buffer_bytes: usize,
+    /// Reads among all requests, per thousand.
+    pub reads: u64,
+    /// The initial balance and the usual amounts are multiples of this number. In some runs, they
+    /// need more than one byte.
+    pub unit: u64,
+    /// The duration of the phase with faults.
+    pub chaos_us: u64,
+    /// The longest delay of a message after everything has healed. The network is steady then, but
+    /// not always fast.
+    pub steady_us: u64,
+}
+
+/// In runs whose sessions expire, idle ones do so after less than this time.
+pub(crate) const FORGETFUL_MS: u64 = 10_000;
+/// The longest delay of a message in a fast network.
+pub(crate) const FAST_US: u64 = 600;
+
+impl Plan {
+    /// Draws all choices. New ones come last, so that a given seed keeps its other choices.
+    pub fn draw(seed: u64) -> Plan {
+        let rng = &mut SplitMix64::new(seed ^ 0x5eed);
+        let mut plan = Plan::draw_usual(seed, rng);
+        let topology = plan.options.topology;
+        plan.add_relapses(rng);
+        plan.choose_final_delay(rng);
+        plan.let_sessions_expire(rng);
+        let digest_slots = 1 + rng.below(6);
+        if plan.options.limits != Limits::default() {
+            plan.options.limits.digest_slots = digest_slots;
+        }
+        plan.swarm.mislead = if rng.one_in(4) { 10 } else { 0 };
+        plan.fit_segments();
+        if rng.one_in(4) {
+            plan.fill_disks(rng);
+        }
+        plan.options.retention = snapshots(rng, &mut plan.options.limits);
+        plan.swarm.plot = if rng.one_in(2) { 40 } else { 0 };
+        plan.swarm.named = if rng.one_in(4) { 100 + rng.below(700) } else { 0 };
+        plan.swarm.leave = on(rng, 20);
+        if plan.swarm.named > 0 {
+            // Transfer names make a state large, and in a slow network each piece of it takes a
+            // round trip.
+            plan.options.limits.piece_bytes = plan.options.limits.piece_bytes.max(64);
+        }
+        if rng.one_in(3) {
+            plan.options.provisional = topology.roster().servers().collect();
+        }
+        if rng.one_in(4) {
+            // A mixture: some directories of a new bank were lost before their first use.
+            plan.options.provisional = topology.roster().servers().filter(|_| rng.one_in(2)).collect();
+        }
+        plan.options.releases = Releases::draw(rng, &topology.roster().servers().collect());
+        plan.swarm.transactions = if rng.one_in(2) { 30 + rng.below(250) } else { 0 };
+        plan.swarm.keyed = if rng.one_in(4) { 100 + rng.below(600) } else { 0 };
+        plan.choose_key_limits(rng);
+        plan.choose_later_accounts(rng);
+        if rng.one_in(2) {
+            plan.options.releases = plan.options.releases.with_witnesses();
+            plan.swarm.image = on(rng, 100);
+        }
+        if rng.one_in(2) {
+            plan.options.releases = plan.options.releases.with_old_level(EXTENDED);
+        }
+        plan.wall_faults = WallFaults::draw(rng, &topology);
+        if !plan.options.releases.keeps_first_rules() && rng.below(5) < 2 {
+            plan.use_named_accounts(rng);
+        }
+        // No seed in `data/seeds.txt` had this remainder, so all of those runs stay as they were.
+        if seed % 25 == 13 {
+            plan.change_timeouts(rng);
+        }
+        if rng.one_in(3) {
+            plan.shrink_buffers(rng);
+        }
+        if rng.one_in(3) {
+            plan.options.releases = plan.options.releases.with_old_level(LEDGER);
+        }
+        plan
+    }
+
+    /// A few transactions fill a coordinator's window or a lock table, and a few requests its
+    /// connection.
+    fn shrink_buffers(&mut self, rng: &mut SplitMix64) {
+        self.options.limits.unvoted_bytes = 1 + rng.below(2_000) as usize;
+        self.buffer_bytes = 100 + rng.below(600) as usize;
+        self.swarm.give_up = on(rng, 10);
+        self.options.limits.lock_bytes = 1_500 + rng.below(3_000);
+    }
+
+    /// A bank with the usual faults, which heals completely.
+    fn draw_usual(seed: u64, rng: &mut SplitMix64) -> Plan {
+        let clusters = [1, 2, 2, 2, 3, 4][rng.below(6) as usize];
+        let unit = if seed % 4 == 3 { 100 } else { 1 };
+        let topology = Topology {
+            clusters,
+            servers_per_cluster: [1, 3, 3, 3, 3, 5][rng.below(6) as usize],
+            accounts: u64::from(clusters) * 2 + rng.below(12),
+            initial_balance: unit * (10 + rng.below(20)),
+        };
+        let weather = weather(rng);
+        let swarm = swarm(rng);
+        let slow_disks = rng.one_in(4);
+        let (timeouts, limits, coordinators) = (timeouts(rng), limits(rng), 1 + rng.below(4));
+        let options = Options {
+            topology,
+            timeouts,
+            limits,
+            seed,
+            weather,
+            sync_us: (50, 100 + rng.below(if slow_disks { 30_000 } else { 1_000 })),
+            // Small, so that new segments are frequent, but larger than any value that these
+            // clients cause.
+            segment_bytes: 32_768 << rng.below(3),
+            odd_clocks: rng.one_in(2),
+            retention: Retention::default(),
+            lines: false,
+            provisional: BTreeSet::new(),
+            releases: Releases::default(),
+            trace: Trace::Off,
+        };
+        let (reads, chaos_us) = (100 + rng.below(600), 2_000_000 + rng.below(6_000_000));
+        let (later, holders, has_huge_amounts, wall_faults, thread_lag_us) = Default::default();
+        let steady_us = FAST_US;
+        Plan {
+            options,
+            coordinators,
+            swarm,
+            later,
+            holders,
+            has_huge_amounts,
+            wall_faults,
+            thread_lag_us,
+            buffer_bytes: CLIENT_BUFFER_BYTES,
+            reads,
+            unit,
+            chaos_us,
+            steady_us,
+        }
+    }
+
+    /// In some runs, servers die again soon after they start.
+    fn add_relapses(&mut self, rng: &mut SplitMix64) {
+        self.swarm.overwrite = on(rng, 20);
+        self.swarm.lag = on(rng, 20);
+        if rng.one_in(4) {
+            self.swarm.relapse = 800;
+            self.swarm.crash = self.swarm.crash.max(10);
+        }
+        self.options.lines = rng.one_in(2) || self.swarm.relapse > 100;
+    }
+
+    fn choose_final_delay(&mut self, rng: &mut SplitMix64) {
+        let slow_us = 1000 + rng.below(longest_delay_us(&self.options.timeouts));
+        self.steady_us = match rng.below(4) {
+            0 if self.options.limits == Limits::default() => slow_us,
+            1 => slow_us.min(5_000),
+            _ => FAST_US,
+        };
+    }
+
+    /// Lets servers and clients have two sets of time-outs, as during a rolling restart.
+    fn change_timeouts(&mut self, rng: &mut SplitMix64) {
+        let session_idle_timeout_ms = self.options.timeouts.session_idle_timeout_ms;
+        let new = Timeouts { session_idle_timeout_ms, ..odd_timeouts(rng) };
+        self.steady_us = self.steady_us.min(longest_delay_us(&new));
+        let servers = self.options.topology.roster().servers().filter(|_| rng.one_in(2)).collect();
+        self.options.releases = self.options.releases.clone().with_new_timeouts(new, servers);
+    }
+
+    /// In half of the runs, idle sessions expire soon, and some of these have few sessions.
+    fn let_sessions_expire(&mut self, rng: &mut SplitMix64) {
+        if !rng.one_in(2) {
+            return;
+        }
+        // Just long enough for a client to open a session and use it in the steady network.
+        self.options.timeouts.session_idle_timeout_ms = 150 + rng.below(1_500) + self.steady_us / 50;
+        let few = 1 + rng.below(6) as usize;
+        if rng.one_in(2) {
+            self.options.limits.sessions = few;
+            self.options.limits.more_sessions = 2 * few;
+        }
+    }
+
+    /// In half of the runs, shards soon forget keys, and some of these remember few at a time.
+    fn choose_key_limits(&mut self, rng: &mut SplitMix64) {
+        let (attempt_ms, key_ms, few) = (200 + rng.below(1_000), rng.below(500), 1 + rng.below(8) as usize);
+        if rng.one_in(2) {
+            (self.options.limits.attempt_ms, self.options.limits.key_ms) = (attempt_ms, key_ms);
+            if rng.one_in(4) {
+                self.options.limits.keys = few;
+            }
+        }
+    }
+
+    /// In some runs, the bank gets more accounts.
+    fn choose_later_accounts(&mut self, rng: &mut SplitMix64) {
+        let (count, is_far) = (1 + rng.below(4), rng.one_in(2));
+        if !rng.one_in(4) {
+            return;
+        }
+        // The first shard gets more than a thousand accounts before another one gets any. Full
+        // disks and snapshots in tiny pieces are not made for that.
+        let is_roomy = self.options.retention == Retention::default() && self.swarm.full == 0;
+        let distance = if is_far && is_roomy && self.options.topology.clusters > 1 { 1024 } else { 0 };
+        let later = |i| AccountId(self.options.topology.accounts + 1 + i + i % 2 * distance);
+        self.later = (0..count).map(later).collect();
+    }
+
+    fn use_named_accounts(&mut self, rng: &mut SplitMix64) {
+        self.swarm.ledger = 400 + rng.below(550);
+        (self.holders, self.has_huge_amounts) = (2 + rng.below(4), rng.one_in(4));
+        // Keys that last make a state large, and each piece of it takes a round trip.
+        self.options.limits.piece_bytes = self.options.limits.piece_bytes.max(256);
+        self.shrink_journals(rng);
+    }
+
+    /// A few events fill a file, so that keys soon leave the state, and the index has many runs.
+    fn shrink_journals(&mut self, rng: &mut SplitMix64) {
+        let limits = &mut self.options.limits;
+        let most = [200, 400, 800, 800, 4_000, 12_000][rng.below(6) as usize];
+        limits.journal_file_bytes = 200 + rng.below(most);
+        limits.digest_slots = limits.digest_slots.min(1 << rng.below(6));
+        limits.piece_bytes = limits.piece_bytes.min(256 << rng.below(4));
+        if rng.one_in(2) {
+            limits.unwritten_bytes = 200 + rng.below(2_000);
+        }
+        self.thread_lag_us = [100, 3_000, 30_000, 200_000][rng.below(4) as usize];
+        self.swarm.queries = if rng.one_in(5) { 0 } else { 50 + rng.below(300) };
+        self.swarm.keeper_stall = on(rng, 20);
+        self.swarm.journal_damage = if rng.one_in(3) { 0 } else { rng.below(100) };
+        // A journal grows long only in a bank that works most of the time.
+        if rng.one_in(3) {
+            self.swarm.mend += 50;
+        }
+    }
+
+    /// A value has to fit into a segment, however many sessions clients leave behind.
+    fn fit_segments(&mut self) {
+        let most = self.options.segment_bytes as usize / 4;
+        self.options.limits.reserve_bytes = self.options.segment_bytes / 8;
+        self.options.limits.batch_bytes = self.options.limits.batch_bytes.min(most);
+        self.options.limits.frame_bytes = self.options.limits.frame_bytes.min(most);
+    }
+
+    /// A full disk matters only when a server needs another segment, so segments are small, and the
+    /// reserve is a few slots.
+    fn fill_disks(&mut self, rng: &mut SplitMix64) {
+        self.swarm.full = 5 + rng.below(25);
+        self.options.segment_bytes = 12_288 + 4_096 * rng.below(3);
+        self.options.limits.reserve_bytes = 1_000 + rng.below(2_000);
+        self.options.limits.batch_bytes = self.options.limits.batch_bytes.min(1_500);
+        self.options.limits.frame_bytes = self.options.limits.frame_bytes.min(1_500);
+        self.options.limits.group_max = self.options.limits.group_max.min(20);
+    }
+}
+
+fn weather(rng: &mut SplitMix64) -> Weather {
+    let storm = rng.one_in(2);
+    let max_delay_us = 100 + rng.below(if storm { 100_000 } else { 3_000 });
+    Weather {
+        min_delay_us: 50,
+        // A few networks are so slow that timeouts overtake responses.
+        max_delay_us: if rng.one_in(20) { 2_000_000 } else { max_delay_us },
+        loss: on(rng, 300),
+        duplication: on(rng, 200),
+        reorder: rng.one_in(2),
+        straggle: on(rng, 30),
+        kept_frames: on(rng, 50),
+        bytes: rng.one_in(16),
+    }
+}
+
+/// The faults of a run. `Plan::draw` adds some of them later.
+fn swarm(rng: &mut SplitMix64) -> Swarm {
+    Swarm {
+        crash: on(rng, 20),
+        harm: on(rng, 30),
+        relapse: 100,
+        fail: on(rng, 20),
+        stall: on(rng, 20),
+        partition: on(rng, 15),
+        flap: on(rng, 10),
+        rupture: on(rng, 30),
+        redeliver: on(rng, 60),
+        slow_network: on(rng, 8),
+        slow_disk: on(rng, 8),
+        skew: on(rng, 20),
+        jump: on(rng, 20),
+        wipe: if rng.one_in(8) { 5 } else { 0 },
+        damage: if rng.one_in(6) { 20 } else { 0 },
+        death: on(rng, 30),
+        pause: on(rng, 10),
+        mend: 1 + rng.below(20),
+        submit: 50 + rng.below(900),
+        ..Swarm::default()
+    }
+}
+
+/// The longest delay of a network in which these time-outs work. A campaign needs a round trip
+/// within an election timeout, a read and a probe need one within their own timeouts, and so does a
+/// new connection.
+fn longest_delay_us(timeouts: &Timeouts) -> u64 {
+    (timeouts.election_timeout_ms * 375).min(timeouts.read_timeout_ms * 300).min(120_000)
+}
+
+/// Returns the default timeouts in half of the runs.
+fn timeouts(rng: &mut SplitMix64) -> Timeouts {
+    if rng.one_in(2) { Timeouts::default() } else { odd_timeouts(rng) }
+}
+
+/// Returns timeouts that fit together badly: recovery interferes with healthy coordinators, and
+/// clients give up before servers do, or the other way round.
+fn odd_timeouts(rng: &mut SplitMix64) -> Timeouts {
+    let heartbeat_interval_ms = 10 + rng.below(60);
+    Timeouts {
+        heartbeat_interval_ms,
+        election_timeout_ms: heartbeat_interval_ms * (3 + rng.below(6)),
+        in_doubt_timeout_ms: 20 + rng.below(1500),
+        read_timeout_ms: 100 + rng.below(5000),
+        unreachable_timeout_ms: 100 + rng.below(2000),
+        ..Timeouts::default()
+    }
+}
+
+/// Returns the default limits in half of the runs. In the others, all of them are reached all the
+/// time.
+fn limits(rng: &mut SplitMix64) -> Limits {
+    if rng.one_in(2) {
+        return Limits::default();
+    }
+    let frame_bytes = 100 + rng.below(1_000) as usize;
+    Limits {
+        window_slots: 1 + rng.below(6),
+        batch_bytes: rng.below(300) as usize,
+        tail_bytes: rng.below(2_000) as usize,
+        catch_up_bytes: rng.below(500) as usize,
+        // A queue must have room for the largest request.
+        queue_bytes: frame_bytes + 400 + rng.below(1_500) as usize,
+        waiting_reads: 2 + rng.below(20) as usize,
+        recoveries: 1 + rng.below(4) as usize,
+        session_window: 8 + rng.below(40),
+        sessions: Limits::default().sessions,
+        group_max: 1 + rng.below(8) as usize,
+        frame_bytes,
+        ..Limits::default()
+    }
+}
+
+/// In half of the runs, servers take snapshots often and keep so little log that many of them need
+/// a snapshot from another server. In the other half there are none.
+fn snapshots(rng: &mut SplitMix64, limits: &mut Limits) -> Retention {
+    if rng.one_in(2) {
+        return Retention::default();
+    }
+    limits.digest_slots = limits.digest_slots.min(1 << rng.below(4));
+    // Small pieces make a transfer take long.
+    limits.piece_bytes = if rng.one_in(4) { 64 << rng.below(4) } else { 8 };
+    limits.snapshot_bytes = 500 + rng.below(10_000);
+    let audit_bytes = rng.below(2) * 40_000;
+    // Ages that fit the short life of these servers.
+    match rng.below(3) {
+        0 => Retention {
+            audit_bytes: u64::MAX,
+            audit_age: Some(Duration::from_millis(200 + rng.below(2_000))),
+        },
+        _ => Retention { audit_bytes, audit_age: None },
+    }
+}
+
+/// Zero in half of the runs, and a number below `most` in the others.
+fn on(rng: &mut SplitMix64, most: u64) -> u64 {
+    if rng.one_in(2) { rng.below(most) } else { 0 }
+}

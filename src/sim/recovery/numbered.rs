@@ -1,0 +1,61 @@
+//! After a recovery, each transaction of numbered accounts is whole or absent (R3).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Replayed;
+use crate::bank::Committed;
+use crate::bank::command::{self, Command};
+use crate::bank::numbered::keys::hash_key;
+use crate::bank::reconcile::{Item, Reconciled};
+use crate::sim::world::World;
+use crate::types::{AccountId, ShardId, TxnId};
+
+pub(super) fn check(world: &World, shards: &[Replayed], recovered: &Reconciled) {
+    let topology = world.options.topology;
+    let applied: Vec<BTreeSet<TxnId>> =
+        shards.iter().map(|shard| shard.committed.iter().map(|done| done.id).collect()).collect();
+    let is_undone = |id: TxnId, participants: &[ShardId]| {
+        let start = format!("{id} ");
+        recovered.items.iter().any(|item| match item {
+            Item::Undone(shard, text) => participants.contains(shard) && text.starts_with(&start),
+            _ => false,
+        })
+    };
+    for (shard, bank) in topology.roster().shards().zip(&recovered.banks) {
+        let mut changes = BTreeMap::<AccountId, i128>::new();
+        for &Committed { id, transfer, .. } in world.checker.committed_in(shard) {
+            let participants = world.checker.participants_of(id, shard);
+            let is_left = participants.iter().any(|shard| applied[shard.index()].contains(&id))
+                || participants.iter().all(|shard| shards[shard.index()].bank.locks().get(&id).is_some());
+            let amount = if is_left && !is_undone(id, &participants) { transfer.amount.into() } else { 0 };
+            *changes.entry(transfer.from).or_default() -= amount;
+            *changes.entry(transfer.to).or_default() += amount;
+        }
+        for item in &recovered.items {
+            let Item::Owes(account, debt) = item else { continue };
+            *changes.entry(*account).or_default() += debt;
+        }
+        for (account, change) in changes {
+            let Some(balance) = bank.balance(account) else { continue };
+            let first = if account.0 <= topology.accounts { topology.initial_balance } else { 0 };
+            let found = i128::from(balance + bank.reservations().of(account));
+            assert_eq!(
+                found,
+                i128::from(first) + change,
+                "R3: the money of account {account} after a recovery"
+            );
+        }
+        for block in shards[shard.index()].values.iter().flat_map(|value| command::blocks(&value.0)).flatten()
+        {
+            if let Command::Transaction { id, transaction, .. } = block
+                && let Some(key) = transaction.key
+                && is_undone(id, &transaction.participants().collect::<Vec<_>>())
+            {
+                assert!(
+                    bank.keys().get(hash_key(key.account, key.text)).is_none(),
+                    "R3: {id} is undone, and keeps its key"
+                );
+            }
+        }
+    }
+}

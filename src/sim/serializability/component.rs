@@ -1,0 +1,428 @@
+//! One independent part of a transcript: replays an order, and searches for one that satisfies
+//! every claim.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::sim::serializability::order::{FIXED, Order};
+use crate::sim::serializability::solver::{Contradiction, Lit, Solver, Value};
+use crate::sim::serializability::sum::{Sum, Term};
+
+/// An account between two moments at which no transfer was under way, so that its first balance is
+/// known.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Stretch {
+    pub account: u64,
+    pub base: i128,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Kind {
+    /// Moves money: for each stretch, what it adds to the balance. `checked` says that whoever pays
+    /// must have the amount; only the search for a minimal violation switches that off.
+    Effect { changes: Arc<[(u32, i128)]>, checked: bool },
+    /// A balance within these bounds was observed.
+    Observation { stretch: u32, low: Option<i128>, high: Option<i128> },
+}
+
+/// An operation and its claims.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Node {
+    /// The operation's index in the transcript.
+    pub operation: u32,
+    pub invoked: u64,
+    /// `None`: the transfer may have taken effect at any later moment, or never.
+    pub replied: Option<u64>,
+    pub kind: Kind,
+}
+
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Component {
+    pub stretches: Vec<Stretch>,
+    pub nodes: Vec<Node>,
+}
+
+/// A stretch, and the least and the most balance that it may have.
+pub(crate) type Claim = (u32, Option<i128>, Option<i128>);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Answer {
+    /// Some order satisfies every claim.
+    Explained,
+    /// No order does.
+    Impossible,
+    /// The budget ran out.
+    GaveUp,
+}
+
+impl Node {
+    /// Whether this operation ended before the other began.
+    pub(crate) fn precedes(&self, other: &Node) -> bool {
+        self.replied.is_some_and(|r| r < other.invoked)
+    }
+
+    /// The instant that the first guess assigns: the middle of the interval, or after everything
+    /// else for an open operation.
+    fn guess(&self) -> u64 {
+        self.replied.map_or(u64::MAX, |r| self.invoked + (r - self.invoked) / 2)
+    }
+
+    /// The change that this operation makes to the balance of a stretch.
+    pub(crate) fn delta(&self, of: u32) -> i128 {
+        let Kind::Effect { changes, .. } = &self.kind else { return 0 };
+        changes.iter().find(|(stretch, _)| *stretch == of).map_or(0, |(_, delta)| *delta)
+    }
+
+    /// The claims about balances: for each the stretch, the lower bound and the upper bound.
+    pub(crate) fn claims(&self) -> impl Iterator<Item = Claim> + '_ {
+        let (changes, seen) = match &self.kind {
+            Kind::Effect { changes, checked: true } => (&changes[..], None),
+            Kind::Effect { .. } => (&[][..], None),
+            Kind::Observation { stretch, low, high } => (&[][..], Some((*stretch, *low, *high))),
+        };
+        let debits = changes.iter().filter(|(_, delta)| *delta < 0);
+        debits.map(|(stretch, delta)| (*stretch, Some(-delta), None)).chain(seen)
+    }
+
+    pub(crate) fn has_claims(&self) -> bool {
+        self.claims().next().is_some()
+    }
+}
+
+/// The search restarts after this many conflicts times the next number of Luby's sequence.
+const RESTART: u64 = 128;
+
+impl Component {
+    /// Decides whether there is an order of instants, each within its interval, that satisfies
+    /// every claim. Takes the steps that it needs from `budget`, and at most `most`.
+    pub(crate) fn solve(&self, budget: &mut u64, most: u64) -> Answer {
+        self.solve_or_blame(budget, most).0
+    }
+
+    /// Like `solve`, but if the answer is `Impossible`, also returns operations whose claims
+    /// suffice to prove it.
+    pub(crate) fn solve_or_blame(&self, budget: &mut u64, most: u64) -> (Answer, Vec<u32>) {
+        let mut guess: Vec<u32> = (0..self.nodes.len() as u32).collect();
+        guess.sort_unstable_by_key(|n| (self.nodes[*n as usize].guess(), *n));
+        if self.replay(&guess, |_| Value::Open).is_empty() {
+            return (Answer::Explained, Vec::new());
+        }
+        let mut search = Search::new(self);
+        let most = most.min(*budget);
+        let answer = search.run(most);
+        *budget -= search.solver.work.min(most);
+        let mut blamed = Vec::new();
+        if answer == Answer::Impossible {
+            let used = search.solver.used();
+            let is_used = |n: &usize| search.sums_of[*n].iter().any(|s| used[*s]);
+            blamed = (0..self.nodes.len()).filter(is_used).map(|n| self.nodes[n].operation).collect();
+        }
+        (answer, blamed)
+    }
+
+    /// Replays a total order and returns the nodes whose claims do not hold. `taken` says whether
+    /// an open transfer takes effect; where that is undecided, the transfer takes effect if the
+    /// sender has the money.
+    fn replay(&self, order: &[u32], taken: impl Fn(u32) -> Value) -> Vec<u32> {
+        let mut violated = Vec::new();
+        let mut balances: Vec<i128> = self.stretches.iter().map(|s| s.base).collect();
+        for &number in order {
+            let Some(node) = self.nodes.get(number as usize) else { continue };
+            if node.has_claims() {
+                let holds = node.claims().all(|(stretch, low, high)| {
+                    let balance = balances[stretch as usize];
+                    low.is_none_or(|low| low <= balance) && high.is_none_or(|high| balance <= high)
+                });
+                let choice = if node.replied.is_some() { Value::True } else { taken(number) };
+                if choice == Value::False || (!holds && choice == Value::Open) {
+                    continue;
+                }
+                if !holds {
+                    violated.push(number);
+                }
+            }
+            if let Kind::Effect { changes, .. } = &node.kind {
+                changes.iter().for_each(|(stretch, delta)| balances[*stretch as usize] += delta);
+            }
+        }
+        violated
+    }
+
+    /// Returns the effects of a stretch that may lie on either side of a node, and the balance that
+    /// results from the effects that certainly come before it.
+    pub(crate) fn around(&self, index: &Index, node: &Node, stretch: u32) -> (i128, Vec<u32>) {
+        let lists = &index.effects[stretch as usize];
+        let before = lists.by_reply.partition_point(|n| self.nodes[*n as usize].precedes(node));
+        let base = self.stretches[stretch as usize].base + lists.sums[before];
+        let until = |n: &u32| node.replied.is_none_or(|r| self.nodes[*n as usize].invoked <= r);
+        let mut beside: Vec<u32> = lists.open.iter().copied().filter(until).collect();
+        let end = lists.by_invocation.partition_point(until);
+        for i in (0..end).rev() {
+            if lists.latest[i] < node.invoked {
+                break;
+            }
+            let number = lists.by_invocation[i];
+            if !self.nodes[number as usize].precedes(node) {
+                beside.push(number);
+            }
+        }
+        (base, beside)
+    }
+}
+
+/// The effects of one stretch, sorted for look-ups.
+#[derive(Default)]
+struct Lists {
+    by_reply: Vec<u32>,
+    /// `sums[i]` is the change in balance that the first i effects make together.
+    sums: Vec<i128>,
+    by_invocation: Vec<u32>,
+    /// `latest[i]` is the latest reply among the first i + 1 effects.
+    latest: Vec<u64>,
+    open: Vec<u32>,
+}
+
+pub(crate) struct Index {
+    effects: Vec<Lists>,
+}
+
+impl Index {
+    pub(crate) fn new(component: &Component) -> Index {
+        let mut effects: Vec<Lists> = component.stretches.iter().map(|_| Lists::default()).collect();
+        for (number, node) in component.nodes.iter().enumerate() {
+            let Kind::Effect { changes, .. } = &node.kind else { continue };
+            for (stretch, _) in changes.iter() {
+                let lists = &mut effects[*stretch as usize];
+                let list = if node.replied.is_some() { &mut lists.by_reply } else { &mut lists.open };
+                list.push(number as u32);
+            }
+        }
+        for (stretch, lists) in effects.iter_mut().enumerate() {
+            let node = |n: &u32| &component.nodes[*n as usize];
+            lists.by_invocation = lists.by_reply.clone();
+            lists.by_invocation.sort_unstable_by_key(|n| (node(n).invoked, *n));
+            lists.by_reply.sort_unstable_by_key(|n| (node(n).replied, *n));
+            lists.sums = vec![0];
+            for n in &lists.by_reply {
+                let sum = lists.sums.last().expect("it begins with one") + node(n).delta(stretch as u32);
+                lists.sums.push(sum);
+            }
+            let mut latest = 0;
+            for n in &lists.by_invocation {
+                latest = latest.max(node(n).replied.unwrap_or(u64::MAX));
+                lists.latest.push(latest);
+            }
+        }
+        Index { effects }
+    }
+}
+
+struct Search<'a> {
+    component: &'a Component,
+    solver: Solver,
+    /// The sums that encode each node's claims.
+    sums_of: Vec<Vec<usize>>,
+    /// For an open transfer, the literal "it takes effect".
+    taken: Vec<Option<Lit>>,
+}
+
+impl<'a> Search<'a> {
+    fn new(component: &'a Component) -> Search<'a> {
+        let nodes = &component.nodes;
+        let mut search = Search {
+            component,
+            solver: Solver::new(real_time(nodes)),
+            sums_of: vec![Vec::new(); nodes.len()],
+            taken: vec![None; nodes.len()],
+        };
+        for (number, node) in nodes.iter().enumerate() {
+            if node.replied.is_none() {
+                search.taken[number] = Some(search.solver.question(None));
+            }
+        }
+        let index = Index::new(component);
+        let mut pairs: BTreeMap<(u32, u32), Lit> = BTreeMap::new();
+        let claims =
+            (0..).zip(nodes).flat_map(|(number, node)| node.claims().map(move |c| (number, node, c)));
+        for (number, node, (stretch, low, high)) in claims {
+            let number: u32 = number;
+            let (base, beside) = component.around(&index, node, stretch);
+            let mut terms = Vec::new();
+            for other in beside {
+                if other == number {
+                    continue;
+                }
+                let pair = (other.min(number), other.max(number));
+                let lit = *pairs.entry(pair).or_insert_with(|| search.solver.question(Some(pair)));
+                let lit = if pair.0 == other { lit } else { !lit };
+                if let Some(taken) = search.taken[other as usize] {
+                    // A transfer that never takes effect is placed after everything that could
+                    // notice it.
+                    let unless = search.taken[number as usize].map(|t| !t);
+                    search.solver.require([!lit, taken].into_iter().chain(unless).collect());
+                }
+                terms.push(Term { lit, delta: nodes[other as usize].delta(stretch) });
+            }
+            let sum = Sum::new(base, terms, low, high, search.taken[number as usize]);
+            search.sums_of[number as usize].push(search.solver.claim(sum));
+        }
+        search.once_before_always_before(&pairs);
+        search
+    }
+
+    /// An open transfer is concurrent with everything that follows it, and each such pair is a
+    /// question of its own. Without help, the search would learn one conflict at a time that the
+    /// transfer cannot come before one claim and after a later one. This function states it
+    /// directly, with one additional variable for each moment between claims: has the transfer
+    /// happened by then?
+    fn once_before_always_before(&mut self, pairs: &BTreeMap<(u32, u32), Lit>) {
+        let mut noticing: Vec<Vec<(u32, Lit)>> = vec![Vec::new(); self.taken.len()];
+        for (&(a, b), &lit) in pairs {
+            for (open, other, before) in [(a, b, lit), (b, a, !lit)] {
+                let is_answered = self.component.nodes[other as usize].replied.is_some();
+                if self.taken[open as usize].is_some() && is_answered {
+                    noticing[open as usize].push((other, before));
+                }
+            }
+        }
+        for others in noticing {
+            let node = |n: u32| &self.component.nodes[n as usize];
+            let mut replies: Vec<u64> = others.iter().filter_map(|(n, _)| node(*n).replied).collect();
+            replies.sort_unstable();
+            let last_before = |invoked: u64| {
+                let i = replies.partition_point(|r| *r < invoked);
+                i.checked_sub(1).map(|i| replies[i])
+            };
+            let mut moments: Vec<u64> =
+                others.iter().filter_map(|(n, _)| last_before(node(*n).invoked)).collect();
+            moments.sort_unstable();
+            moments.dedup();
+            let happened: Vec<Lit> = moments.iter().map(|_| self.solver.question(None)).collect();
+            for pair in happened.windows(2) {
+                self.solver.require(vec![!pair[0], pair[1]]);
+            }
+            for (other, before) in others {
+                let node = &self.component.nodes[other as usize];
+                let replied = node.replied.expect("only answered ones were taken");
+                let after = moments.partition_point(|m| *m < replied);
+                if let Some(happened) = happened.get(after) {
+                    self.solver.require(vec![!before, *happened]);
+                }
+                if let Some(moment) = last_before(node.invoked) {
+                    let index = moments.partition_point(|m| *m < moment);
+                    self.solver.require(vec![!happened[index], before]);
+                }
+            }
+        }
+    }
+
+    fn run(&mut self, budget: u64) -> Answer {
+        let (mut restarts, mut next_restart) = (1, RESTART);
+        loop {
+            match self.solver.settle() {
+                Err(Contradiction) => return Answer::Impossible,
+                Ok(_) if self.solver.conflicts >= next_restart => {
+                    restarts += 1;
+                    next_restart = self.solver.conflicts + RESTART * luby(restarts);
+                    self.solver.restart();
+                    continue;
+                }
+                Ok(_) => {}
+            }
+            self.solver.work += self.component.nodes.len() as u64;
+            if self.solver.work > budget {
+                return Answer::GaveUp;
+            }
+            let taken = |n: u32| self.taken[n as usize].map_or(Value::True, |t| self.solver.value(t));
+            let violated = self.component.replay(self.solver.order.sequence(), taken);
+            let blame =
+                |n: &u32| self.sums_of[*n as usize].iter().map(|s| self.solver.blame[*s]).max().unwrap_or(0);
+            let Some(worst) = violated.into_iter().rev().max_by_key(blame) else {
+                return Answer::Explained;
+            };
+            self.pursue(worst);
+        }
+    }
+
+    /// Answers every question about the claims of one node as the present order does, the most
+    /// distant operations first, so that the questions left for propagation are those about its
+    /// neighbours.
+    fn pursue(&mut self, violated: u32) {
+        let here = self.solver.order.position(violated);
+        let mut decided = false;
+        loop {
+            let terms = self.sums_of[violated as usize].iter().flat_map(|sum| &self.solver.sum(*sum).terms);
+            let next = terms.filter(|t| self.solver.value(t.lit) == Value::Open);
+            let distance = |lit: Lit| {
+                let (a, b) = self.solver.edge(lit).expect("terms are about the order");
+                let there = self.solver.order.position(if a == violated { b } else { a });
+                there.abs_diff(here)
+            };
+            let Some(lit) = next.map(|t| t.lit).max_by_key(|l| (distance(*l), *l)) else {
+                assert!(decided, "a claim whose questions are all answered holds in the order");
+                return;
+            };
+            let (a, b) = self.solver.edge(lit).expect("terms are about the order");
+            let as_it_stands = self.solver.order.position(a) < self.solver.order.position(b);
+            self.solver.decide(if as_it_stands { lit } else { !lit });
+            decided = true;
+            match self.solver.settle() {
+                Ok(false) => {}
+                // A conflict taught the solver a clause, which `run` takes into account.
+                _ => return,
+            }
+        }
+    }
+}
+
+/// Returns the nodes in the order of the first guess, with edges that enforce real time. An edge
+/// for each pair of operations that do not overlap would be too many. Additional nodes for moments
+/// replace them: an operation that ended by a moment comes before its node, and one invoked later
+/// comes after.
+fn real_time(nodes: &[Node]) -> Order {
+    let mut replies: Vec<u64> = nodes.iter().filter_map(|n| n.replied).collect();
+    replies.sort_unstable();
+    let last_before = |invoked: u64| {
+        let i = replies.partition_point(|r| *r < invoked);
+        i.checked_sub(1).map(|i| replies[i])
+    };
+    let mut cuts: Vec<u64> = nodes.iter().filter_map(|n| last_before(n.invoked)).collect();
+    cuts.sort_unstable();
+    cuts.dedup();
+    let count = nodes.len() as u32;
+    let mut sequence: Vec<u32> = (0..count + cuts.len() as u32).collect();
+    sequence.sort_unstable_by_key(|n| match nodes.get(*n as usize) {
+        Some(node) => (node.guess(), false, *n),
+        None => (cuts[(*n - count) as usize], true, *n),
+    });
+    let mut order = Order::new(sequence);
+    let mut fix = |a: u32, b: u32| order.add(a, b, FIXED, &mut 0).expect("time does not run backwards");
+    for i in 1..cuts.len() as u32 {
+        fix(count + i - 1, count + i);
+    }
+    for (number, node) in nodes.iter().enumerate() {
+        if let Some(replied) = node.replied {
+            let cut = cuts.partition_point(|c| *c < replied);
+            if cut < cuts.len() {
+                fix(number as u32, count + cut as u32);
+            }
+        }
+        if let Some(cut) = last_before(node.invoked) {
+            fix(count + cuts.partition_point(|c| *c < cut) as u32, number as u32);
+        }
+    }
+    order
+}
+
+/// M. Luby, A. Sinclair and D. Zuckerman, "Optimal Speedup of Las Vegas Algorithms" (1993): the
+/// sequence 1 1 2 1 1 2 4 …, counted from 1.
+fn luby(i: u64) -> u64 {
+    let mut i = i;
+    loop {
+        let bits = 64 - i.leading_zeros();
+        if i + 1 == 1 << bits {
+            return 1 << (bits - 1);
+        }
+        i -= (1 << (bits - 1)) - 1;
+    }
+}

@@ -1,0 +1,222 @@
+//! Judges a run of named accounts: do the events of all shards and the answers to all clients tell
+//! one story?
+//!
+//! Stamps give the serial order, so nothing is searched:
+//!
+//! 1. The events with one stamp must be one transaction that a client asked for, once in each of
+//!    its participants.
+//! 2. [`model`] carries the transactions out in the order of their stamps, and must allow each one.
+//! 3. [`states`] adds their effects up in the order in which each shard applied them. The results
+//!    must be the lines of the events, and at last the accounts of the shards.
+//! 4. [`answers`] compares what clients were told with those states.
+//! 5. [`readings`] compares statements, past balances and the stream with the model's changes.
+//!
+//! Every submission has a memo of its own, which tells it apart from the other ones with its key.
+
+/// Returns a [`Broken`] rule unless the condition holds.
+macro_rules! ensure {
+    ($condition:expr, $rule:literal, $($text:tt)*) => {
+        let holds: bool = $condition;
+        if !holds {
+            return Err($crate::sim::serializability::ledger::Broken { rule: $rule, text: format!($($text)*) });
+        }
+    };
+}
+
+mod answers;
+mod model;
+mod readings;
+mod states;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::config::Placement;
+use crate::ledger::{
+    Account, AccountInfo, Decline, Kind, NamedTransfer, Query, Reading, Request, Stamp, Unread,
+};
+use crate::types::ShardId;
+use model::Books;
+use readings::Past;
+use states::States;
+
+pub use readings::expected_kind;
+
+/// An account in its shard, or one shard's part of `world`.
+pub type Part = (ShardId, Account);
+
+/// A violated rule.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{rule}: {text}")]
+pub struct Broken {
+    pub rule: &'static str,
+    pub text: String,
+}
+
+/// A shard's consent to a transaction. If no other shard takes part, it has the transaction's
+/// stamp.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Vote {
+    pub stamp: Stamp,
+    /// The wall time in its slot.
+    pub wall: u64,
+}
+
+/// Something that has taken effect in one shard.
+#[derive(Clone, Debug)]
+pub struct Event {
+    pub shard: ShardId,
+    /// The first moment of the clients at which the event was decided.
+    pub moment: u64,
+    pub stamp: Stamp,
+    pub vote: Vote,
+    /// The request with at least the transfers that concern the shard. For an expiry it is the
+    /// `HOLD`.
+    pub request: Request,
+    pub is_expiry: bool,
+    /// The deadline of the reservation that the event makes.
+    pub until: Option<u64>,
+    /// The change of each account, and its balance afterwards.
+    pub lines: BTreeMap<Account, (i128, i128)>,
+}
+
+/// The final answer to a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reply {
+    Stamped(Stamp),
+    Declined(Decline),
+    /// Nothing was done, for a reason that lies in no account.
+    Aborted,
+    /// Nothing was sent, so no shard has looked at the key.
+    Unsent,
+}
+
+/// One submission of a request, with the moments of its invocation and its final answer.
+#[derive(Clone, Debug)]
+pub struct Write {
+    pub request: Request,
+    pub invoked: u64,
+    pub replied: Option<(u64, Reply)>,
+}
+
+/// A read that was answered.
+#[derive(Clone, Debug)]
+pub struct Read {
+    pub account: Account,
+    pub invoked: u64,
+    pub answered: u64,
+    /// `None` if the client heard that nobody has opened the account.
+    pub info: Option<AccountInfo>,
+}
+
+/// A question about the past that was answered.
+#[derive(Clone, Debug)]
+pub struct Question {
+    pub query: Query,
+    pub invoked: u64,
+    pub answer: Result<Reading, Unread>,
+}
+
+/// Everything that is known of a run at whose end no transaction is in doubt.
+#[derive(Clone, Debug)]
+pub struct Transcript {
+    pub placement: Placement,
+    pub writes: Vec<Write>,
+    pub reads: Vec<Read>,
+    pub questions: Vec<Question>,
+    /// Those of each shard are in the order of their application.
+    pub events: Vec<Event>,
+    /// The accounts of all shards at the end.
+    pub accounts: BTreeMap<Part, AccountInfo>,
+}
+
+/// A submission that took effect, or the expiry of its reservation.
+struct Transaction<'a> {
+    stamp: Stamp,
+    request: &'a Request,
+    is_expiry: bool,
+    events: BTreeMap<ShardId, &'a Event>,
+}
+
+type Transactions<'a> = BTreeMap<Stamp, Transaction<'a>>;
+
+impl Transcript {
+    /// # Errors
+    ///
+    /// The first rule that the run has violated.
+    pub fn check(&self) -> Result<(), Broken> {
+        let transactions = self.transactions()?;
+        let mut books = Books::new(self.placement);
+        let mut changes = BTreeMap::new();
+        for transaction in transactions.values() {
+            self.check_participants(transaction)?;
+            changes.insert(transaction.stamp, books.apply(transaction)?);
+        }
+        let states = States::of(&self.events, &changes)?;
+        states.check_end(&self.accounts)?;
+        let known = self.known();
+        answers::check(self, &transactions, &states, &known)?;
+        let past = Past { transactions: &transactions, changes: &changes, known: &known };
+        self.questions.iter().try_for_each(|question| past.check(question))
+    }
+
+    /// The first moment at which a client had heard of each transaction, or a shard had applied it.
+    fn known(&self) -> BTreeMap<Stamp, u64> {
+        let applied = self.events.iter().map(|event| (event.stamp, event.moment));
+        let acknowledged = self.writes.iter().filter_map(|write| match write.replied? {
+            (moment, Reply::Stamped(stamp)) => Some((stamp, moment)),
+            _ => None,
+        });
+        let mut known = BTreeMap::new();
+        for (stamp, moment) in applied.chain(acknowledged) {
+            let first = known.entry(stamp).or_insert(moment);
+            *first = moment.min(*first);
+        }
+        known
+    }
+
+    /// Joins the events that have one stamp.
+    fn transactions(&self) -> Result<Transactions<'_>, Broken> {
+        let by_memo: BTreeMap<&str, &Request> =
+            self.writes.iter().map(|write| (write.request.memo.as_str(), &write.request)).collect();
+        let (mut all, mut stamps) = (Transactions::new(), BTreeMap::new());
+        for event in &self.events {
+            let Event { shard, stamp, is_expiry, request: ref part, .. } = *event;
+            ensure!(by_memo.contains_key(part.memo.as_str()), "L5", "nobody asked for {part} at {stamp}");
+            let request = by_memo[part.memo.as_str()];
+            let first = *stamps.entry((&request.memo, is_expiry)).or_insert(stamp);
+            ensure!(first == stamp, "L3", "one submission of {request} has the stamps {first} and {stamp}");
+            let new = Transaction { stamp, request, is_expiry, events: BTreeMap::new() };
+            let known = all.entry(stamp).or_insert(new);
+            let is_same = (known.request, known.is_expiry) == (request, is_expiry);
+            ensure!(is_same, "L3", "{stamp} is the stamp of {} and of {request}", known.request);
+            ensure!(known.events.insert(shard, event).is_none(), "B3", "{shard} has {stamp} twice");
+        }
+        Ok(all)
+    }
+
+    /// Checks that exactly the participants have the transaction, each with its own transfers or
+    /// with all.
+    fn check_participants(&self, transaction: &Transaction<'_>) -> Result<(), Broken> {
+        let Transaction { stamp, request, ref events, .. } = *transaction;
+        let homes = |t: &NamedTransfer| [&t.from, &t.to].map(|account| account.home(&self.placement));
+        let pays = matches!(request.kind, Kind::Transfer | Kind::Post);
+        let others = request.transfers.iter().filter(|_| pays).flat_map(homes);
+        let expected: BTreeSet<ShardId> =
+            others.chain([request.account.home(&self.placement)]).flatten().collect();
+        let found: BTreeSet<ShardId> = events.keys().copied().collect();
+        ensure!(found == expected, "T2", "{request} at {stamp} is in {found:?} instead of {expected:?}");
+        for (shard, event) in events {
+            let own = request.transfers.iter().filter(|transfer| homes(transfer).contains(&Some(*shard)));
+            let part = Request { transfers: own.cloned().collect(), ..request.clone() };
+            ensure!(
+                event.request == part || event.request == *request,
+                "L2",
+                "{shard} has {} for {request} at {stamp}",
+                event.request
+            );
+        }
+        let highest = events.values().map(|event| event.vote.stamp).max();
+        ensure!(highest == Some(stamp), "L3", "{request} has {stamp}, but its highest vote is {highest:?}");
+        Ok(())
+    }
+}

@@ -1,0 +1,210 @@
+//! Cuts a transcript into parts that can be judged independently.
+//!
+//! While no transfer is under way on an account, its balance is known, because everything that
+//! began has ended. An account's life therefore falls into *stretches*: maximal runs of overlapping
+//! transfers. A claim involves the stretches that its interval meets, and a transfer connects the
+//! stretches of its accounts. Parts that are not connected are independent:
+//! instants within the operations' own intervals, chosen for each part alone, form an answer for
+//! the whole (locality; Herlihy and Wing 1990, theorem 1, with stretches for objects).
+
+use crate::sim::serializability::component::{Component, Kind, Node, Stretch};
+
+/// A transfer that may move money, before stretches are known: it names accounts instead.
+#[derive(Clone, Debug)]
+pub(crate) struct Effect {
+    pub operation: u32,
+    pub invoked: u64,
+    pub replied: Option<u64>,
+    /// What it adds to the balance of each account, none twice.
+    pub changes: Vec<(u64, i128)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Observation {
+    pub operation: u32,
+    pub invoked: u64,
+    pub replied: u64,
+    pub account: u64,
+    pub low: Option<i128>,
+    pub high: Option<i128>,
+}
+
+/// A run of overlapping transfers on one account.
+struct Run {
+    account: u64,
+    start: u64,
+    /// `None`: a transfer in this run never ends.
+    end: Option<u64>,
+    base: i128,
+    /// The sum of all changes to the balance; meaningless if the run never ends.
+    change: i128,
+}
+
+/// Returns the parts in which something could be wrong, in the order of their first operations.
+pub(crate) fn split(initial: i128, effects: &[Effect], observations: &[Observation]) -> Vec<Component> {
+    let (mut runs, sides) = runs(initial, effects);
+    let mut groups = Groups((0..runs.len() as u32).collect());
+    let mut alone = Vec::new();
+    let mut tied: Vec<(u32, u32)> = Vec::new();
+    for (number, seen) in observations.iter().enumerate() {
+        match meet(&runs, initial, seen) {
+            Meeting::Satisfied => {}
+            Meeting::Known(base) => alone.push((number, base)),
+            Meeting::Runs(first, last) => {
+                for other in first + 1..=last {
+                    groups.unite(first, other);
+                }
+                tied.push((number as u32, first));
+            }
+        }
+    }
+    let stretch_of = stretches(&runs, &mut groups);
+    for sides in &sides {
+        sides.windows(2).for_each(|pair| groups.unite(pair[0], pair[1]));
+    }
+    let mut place = vec![u32::MAX; runs.len()];
+    let mut parts: Vec<Component> = Vec::new();
+    let mut part_of = vec![u32::MAX; runs.len()];
+    let mut part = |groups: &mut Groups, run: u32, parts: &mut Vec<Component>| {
+        let root = groups.find(run) as usize;
+        if part_of[root] == u32::MAX {
+            part_of[root] = parts.len() as u32;
+            parts.push(Component::default());
+        }
+        part_of[root] as usize
+    };
+    let mut local = |stretch: u32, part: &mut Component, runs: &mut [Run]| {
+        let stretch = stretch_of[stretch as usize] as usize;
+        if place[stretch] == u32::MAX {
+            place[stretch] = part.stretches.len() as u32;
+            let run = &runs[stretch];
+            part.stretches.push(Stretch { account: run.account, base: run.base });
+        }
+        place[stretch]
+    };
+    for (effect, sides) in effects.iter().zip(&sides) {
+        // Money that only goes round in circles says nothing about balances.
+        let Some(first) = sides.first() else { continue };
+        let index = part(&mut groups, *first, &mut parts);
+        let change =
+            |(side, (_, delta)): (&u32, &(u64, i128))| (local(*side, &mut parts[index], &mut runs), *delta);
+        let changes = sides.iter().zip(&effect.changes).map(change).collect();
+        let &Effect { operation, invoked, replied, .. } = effect;
+        let kind = Kind::Effect { changes, checked: true };
+        parts[index].nodes.push(Node { operation, invoked, replied, kind });
+    }
+    for (number, run) in tied {
+        let index = part(&mut groups, run, &mut parts);
+        let stretch = local(run, &mut parts[index], &mut runs);
+        parts[index].nodes.push(observe(&observations[number as usize], stretch));
+    }
+    for (number, base) in alone {
+        let seen = &observations[number];
+        let stretches = vec![Stretch { account: seen.account, base }];
+        parts.push(Component { stretches, nodes: vec![observe(seen, 0)] });
+    }
+    parts
+}
+
+/// The stretch of each run, named after its first run. Runs of one account that an observation
+/// spans form one stretch.
+fn stretches(runs: &[Run], groups: &mut Groups) -> Vec<u32> {
+    let mut stretch_of: Vec<u32> = (0..runs.len() as u32).collect();
+    for i in 1..runs.len() as u32 {
+        if runs[i as usize].account == runs[i as usize - 1].account && groups.find(i) == groups.find(i - 1) {
+            stretch_of[i as usize] = stretch_of[i as usize - 1];
+        }
+    }
+    stretch_of
+}
+
+fn observe(seen: &Observation, stretch: u32) -> Node {
+    let &Observation { operation, invoked, replied, low, high, .. } = seen;
+    Node { operation, invoked, replied: Some(replied), kind: Kind::Observation { stretch, low, high } }
+}
+
+/// Returns the runs of all accounts, by account and time, and for each effect the runs of its
+/// changes.
+fn runs(initial: i128, effects: &[Effect]) -> (Vec<Run>, Vec<Vec<u32>>) {
+    let mut entries: Vec<(u64, u64, u32, u32)> = Vec::with_capacity(2 * effects.len());
+    for (number, effect) in effects.iter().enumerate() {
+        let changes = (0..).zip(&effect.changes);
+        entries.extend(changes.map(|(i, (account, _))| (*account, effect.invoked, number as u32, i)));
+    }
+    entries.sort_unstable();
+    let mut runs: Vec<Run> = Vec::new();
+    let mut sides: Vec<Vec<u32>> = effects.iter().map(|effect| vec![0; effect.changes.len()]).collect();
+    for (account, invoked, number, i) in entries {
+        let effect = &effects[number as usize];
+        let previous = runs.last().filter(|r| r.account == account);
+        // Equal moments overlap.
+        if previous.is_none_or(|r| r.end.is_some_and(|end| end < invoked)) {
+            let base = previous.map_or(initial, |r| r.base + r.change);
+            runs.push(Run { account, start: invoked, end: Some(invoked), base, change: 0 });
+        }
+        let index = runs.len() as u32 - 1;
+        let run = runs.last_mut().expect("one was just added, or there was one");
+        run.end = run.end.and_then(|end| Some(end.max(effect.replied?)));
+        run.change += effect.changes[i as usize].1;
+        sides[number as usize][i as usize] = index;
+    }
+    (runs, sides)
+}
+
+enum Meeting {
+    /// The claim fits a moment at which the balance is known.
+    Satisfied,
+    /// The operation could see only one balance, which does not fit.
+    Known(i128),
+    /// The operation must have seen a moment within these runs.
+    Runs(u32, u32),
+}
+
+fn meet(runs: &[Run], initial: i128, seen: &Observation) -> Meeting {
+    let first = runs.partition_point(|r| {
+        r.account < seen.account || (r.account == seen.account && r.end.is_some_and(|end| end < seen.invoked))
+    });
+    let last = runs.partition_point(|r| {
+        r.account < seen.account || (r.account == seen.account && r.start <= seen.replied)
+    });
+    let fits = |balance: i128| {
+        seen.low.is_none_or(|low| low <= balance) && seen.high.is_none_or(|high| balance <= high)
+    };
+    if first >= last {
+        let before = first.checked_sub(1).map(|i| &runs[i]).filter(|r| r.account == seen.account);
+        let balance = before.map_or(initial, |r| r.base + r.change);
+        return if fits(balance) { Meeting::Satisfied } else { Meeting::Known(balance) };
+    }
+    for (i, run) in runs[first..last].iter().enumerate() {
+        // The gap before a run is visible to the operation unless it was invoked within the first
+        // run.
+        if (i > 0 || seen.invoked < run.start) && fits(run.base) {
+            return Meeting::Satisfied;
+        }
+    }
+    let end = &runs[last - 1];
+    if end.end.is_some_and(|e| e < seen.replied) && fits(end.base + end.change) {
+        return Meeting::Satisfied;
+    }
+    Meeting::Runs(first as u32, last as u32 - 1)
+}
+
+/// Disjoint sets, as a forest (R. Tarjan 1975), with path halving.
+struct Groups(Vec<u32>);
+
+impl Groups {
+    fn find(&mut self, mut x: u32) -> u32 {
+        while self.0[x as usize] != x {
+            self.0[x as usize] = self.0[self.0[x as usize] as usize];
+            x = self.0[x as usize];
+        }
+        x
+    }
+
+    fn unite(&mut self, a: u32, b: u32) {
+        let (a, b) = (self.find(a), self.find(b));
+        // The smaller number becomes the root, so that the result does not depend on the order of
+        // calls.
+        self.0[a.max(b) as usize] = a.min(b);
+    }
+}

@@ -1,0 +1,260 @@
+//! One claim about a balance as a sum over undecided questions: which concurrent transfers came
+//! before it?
+//!
+//! `base + Σ delta·[literal]` must lie in `low..=high`. There are two kinds of reasoning: bounds
+//! (how much the undecided terms can still add or subtract), and for exact balances a subset sum
+//! over the undecided terms, which also notices that 2s and 4s do not add up to 7.
+
+use crate::sim::serializability::solver::{Lit, Value};
+
+/// Subset sums are limited to targets of this size. Bounds decide larger ones, only later.
+const KNAPSACK_WIDTH: i128 = 1 << 13;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Term {
+    pub lit: Lit,
+    /// The change in balance if the literal holds; not 0.
+    pub delta: i128,
+}
+
+/// A claim: `active` (always true if `None`) implies `low <= sum <= high`.
+#[derive(Clone, Debug)]
+pub(crate) struct Sum {
+    pub terms: Vec<Term>,
+    pub low: Option<i128>,
+    pub high: Option<i128>,
+    pub active: Option<Lit>,
+    base: i128,
+    /// The smallest and the largest value that the sum can still take.
+    pub least: i128,
+    pub most: i128,
+    /// The largest change by one term.
+    largest: i128,
+}
+
+/// The bound on which a conclusion rests.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Side {
+    Low,
+    High,
+    /// Both bounds, by a subset sum.
+    Exact,
+}
+
+impl Sum {
+    pub(crate) fn new(
+        base: i128,
+        terms: Vec<Term>,
+        low: Option<i128>,
+        high: Option<i128>,
+        active: Option<Lit>,
+    ) -> Sum {
+        let least = base + terms.iter().map(|t| t.delta.min(0)).sum::<i128>();
+        let most = base + terms.iter().map(|t| t.delta.max(0)).sum::<i128>();
+        let largest = terms.iter().map(|t| t.delta.abs()).max().unwrap_or(0);
+        Sum { terms, low, high, active, base, least, most, largest }
+    }
+
+    /// Narrows the bounds when a term is decided (`sign` 1), or widens them again when it is undone
+    /// (`sign` -1).
+    pub(crate) fn decide(&mut self, term: usize, holds: bool, sign: i128) {
+        let delta = self.terms[term].delta;
+        if holds == (delta > 0) {
+            self.least += sign * delta.abs();
+        } else {
+            self.most -= sign * delta.abs();
+        }
+    }
+
+    pub(crate) fn is_exact(&self) -> bool {
+        self.low.is_some() && self.low == self.high
+    }
+
+    /// The bound that can no longer be met, if there is one.
+    pub(crate) fn broken(&self) -> Option<Side> {
+        if self.low.is_some_and(|low| self.most < low) {
+            return Some(Side::Low);
+        }
+        self.high.is_some_and(|high| self.least > high).then_some(Side::High)
+    }
+
+    /// Whether an undecided term may have to hold, or not to hold, to keep a bound.
+    pub(crate) fn is_tight(&self) -> bool {
+        self.low.is_some_and(|low| self.most - self.largest < low)
+            || self.high.is_some_and(|high| self.least + self.largest > high)
+    }
+
+    /// For an undecided term, the literal that must hold to keep a bound.
+    pub(crate) fn forced(&self, term: Term) -> Option<(Lit, Side)> {
+        let size = term.delta.abs();
+        let up = if term.delta > 0 { term.lit } else { !term.lit };
+        if self.low.is_some_and(|low| self.most - size < low) {
+            return Some((up, Side::Low));
+        }
+        self.high.is_some_and(|high| self.least + size > high).then_some((!up, Side::High))
+    }
+
+    /// Returns the literals that follow from the subset sum, or `None` if no subset fits.
+    pub(crate) fn knapsack(&self, value: impl Fn(Lit) -> Value, work: &mut u64) -> Option<Vec<Lit>> {
+        let mut forced = Vec::new();
+        let Some(target) = self.low.filter(|_| self.is_exact()) else { return Some(forced) };
+        let range = self.most - self.least;
+        let goal = target - self.least;
+        if goal < 0 || goal > range {
+            return None;
+        }
+        // Choosing the terms to leave out instead of those to take may need a smaller table.
+        let flip = goal > range - goal;
+        let goal = if flip { range - goal } else { goal };
+        if goal > KNAPSACK_WIDTH {
+            return Some(forced);
+        }
+        let free: Vec<Term> = self.terms.iter().copied().filter(|t| value(t.lit) == Value::Open).collect();
+        let goal = goal as usize;
+        let words = goal / 64 + 1;
+        *work += (free.len() * words) as u64;
+        // Row i contains the sums that the first i terms can make.
+        let mut made = vec![0u64; words * (free.len() + 1)];
+        made[0] = 1;
+        for (i, term) in free.iter().enumerate() {
+            let (done, rest) = made.split_at_mut(words * (i + 1));
+            let row = &done[words * i..];
+            rest[..words].copy_from_slice(row);
+            or_shifted_up(&mut rest[..words], row, term.delta.abs());
+        }
+        if !has(&made[words * free.len()..], goal) {
+            return None;
+        }
+        // From the other end: the sums from which the remaining terms can reach the goal.
+        let (mut wanted, mut shifted) = (vec![0u64; words], vec![0u64; words]);
+        wanted[goal / 64] = 1 << (goal % 64);
+        for (i, term) in free.iter().enumerate().rev() {
+            let row = &made[words * i..words * (i + 1)];
+            let without = row.iter().zip(&wanted).any(|(a, b)| a & b != 0);
+            shifted.fill(0);
+            or_shifted_down(&mut shifted, &wanted, term.delta.abs());
+            let with = row.iter().zip(&shifted).any(|(a, b)| a & b != 0);
+            if with != without {
+                let taken = with != flip;
+                forced.push(if taken == (term.delta > 0) { term.lit } else { !term.lit });
+            }
+            wanted.iter_mut().zip(&shifted).for_each(|(a, b)| *a |= b);
+        }
+        Some(forced)
+    }
+
+    /// Returns decided literals that suffice for a conclusion: that `forced` holds, or without it
+    /// that the sum violates a bound. `decided` returns when a literal became true, if it did and
+    /// may be used. The latest literals are left out first.
+    pub(crate) fn explain(
+        &self,
+        side: Side,
+        forced: Option<Lit>,
+        decided: impl Fn(Lit) -> Option<u32>,
+        work: &mut u64,
+    ) -> Vec<Lit> {
+        // (when, literal, delta, its share of the sum)
+        let mut known: Vec<(u32, Lit, i128, i128)> = Vec::new();
+        let mut free: Vec<i128> = Vec::new();
+        let mut fixed = self.base;
+        for term in &self.terms {
+            if forced == Some(!term.lit) {
+                fixed += term.delta;
+            } else if forced == Some(term.lit) {
+                // The opposite of the forced literal adds nothing.
+            } else if let Some(when) = decided(term.lit) {
+                known.push((when, term.lit, term.delta, term.delta));
+            } else if let Some(when) = decided(!term.lit) {
+                known.push((when, !term.lit, term.delta, 0));
+            } else {
+                free.push(term.delta);
+            }
+        }
+        known.sort_unstable_by_key(|k| std::cmp::Reverse(k.0));
+        *work += self.terms.len() as u64;
+        fixed += known.iter().map(|k| k.3).sum::<i128>();
+        let mut spare = match side {
+            Side::Low => {
+                let most = fixed + free.iter().map(|d| d.max(&0)).sum::<i128>();
+                self.low.expect("concluded from it") - 1 - most
+            }
+            Side::High => {
+                let least = fixed + free.iter().map(|d| d.min(&0)).sum::<i128>();
+                least - self.high.expect("concluded from it") - 1
+            }
+            Side::Exact => return self.explain_exact(known, &free, fixed),
+        };
+        debug_assert!(spare >= 0, "the conclusion does not follow");
+        known.retain(|(_, _, delta, share)| {
+            let loss = if side == Side::Low { delta.max(&0) - share } else { share - delta.min(&0) };
+            let needed = loss > spare;
+            spare -= if needed { 0 } else { loss };
+            needed
+        });
+        known.into_iter().map(|k| k.1).collect()
+    }
+
+    fn explain_exact(&self, mut known: Vec<(u32, Lit, i128, i128)>, free: &[i128], fixed: i128) -> Vec<Lit> {
+        let target = self.low.expect("concluded from it");
+        let lowest = self.base + self.terms.iter().map(|t| t.delta.min(0)).sum::<i128>();
+        let width = (target - lowest.min(fixed)).max(0);
+        if width > 8 * KNAPSACK_WIDTH {
+            return known.into_iter().map(|k| k.1).collect();
+        }
+        let mut least = fixed + free.iter().map(|d| d.min(&0)).sum::<i128>();
+        let mut made = vec![0u64; width as usize / 64 + 1];
+        made[0] = 1;
+        for delta in free {
+            let row = made.clone();
+            or_shifted_up(&mut made, &row, delta.abs());
+        }
+        known.retain(|(_, _, delta, share)| {
+            let freed = least - share + delta.min(&0);
+            let mut more = made.clone();
+            or_shifted_up(&mut more, &made, delta.abs());
+            let needed = target >= freed && has(&more, (target - freed) as usize);
+            if !needed {
+                least = freed;
+                made = more;
+            }
+            needed
+        });
+        known.into_iter().map(|k| k.1).collect()
+    }
+}
+
+fn has(bits: &[u64], index: usize) -> bool {
+    bits.get(index / 64).is_some_and(|word| word >> (index % 64) & 1 == 1)
+}
+
+/// Combines `to` with `row << by`; bits beyond the end of the row are lost.
+fn or_shifted_up(to: &mut [u64], row: &[u64], by: i128) {
+    if by >= to.len() as i128 * 64 {
+        return;
+    }
+    let (words, bits) = (by as usize / 64, by as u32 % 64);
+    let to = &mut to[words..];
+    if bits == 0 {
+        return to.iter_mut().zip(row).for_each(|(to, word)| *to |= word);
+    }
+    to[0] |= row[0] << bits;
+    for ((to, low), high) in to[1..].iter_mut().zip(row).zip(&row[1..]) {
+        *to |= high << bits | low >> (64 - bits);
+    }
+}
+
+/// Combines `to` with `row >> by`.
+fn or_shifted_down(to: &mut [u64], row: &[u64], by: i128) {
+    if by >= to.len() as i128 * 64 {
+        return;
+    }
+    let (words, bits) = (by as usize / 64, by as u32 % 64);
+    let row = &row[words..];
+    if bits == 0 {
+        return to.iter_mut().zip(row).for_each(|(to, word)| *to |= word);
+    }
+    to[row.len() - 1] |= row[row.len() - 1] >> bits;
+    for ((to, low), high) in to.iter_mut().zip(row).zip(&row[1..]) {
+        *to |= low >> bits | high << (64 - bits);
+    }
+}

@@ -1,0 +1,112 @@
+//! The logs' record of closed and expired sessions, and the conditions that hold afterwards (T7).
+
+use std::collections::BTreeSet;
+
+use crate::bank::{Span, Status};
+use crate::sim::coverage::{Coverage, Seen};
+use crate::types::{Session, ShardId, TxnId};
+
+/// The sessions that each shard has closed and forgotten.
+#[derive(Default)]
+pub(crate) struct Sessions {
+    naming: BTreeSet<Session>,
+    closed: BTreeSet<(ShardId, Session)>,
+    /// Sessions that their issuers forgot before any other shard knew them.
+    unheard: BTreeSet<Session>,
+    expired: BTreeSet<(ShardId, Session)>,
+}
+
+impl Sessions {
+    /// Records that a shard has decided to close a session.
+    pub(crate) fn close(
+        &mut self,
+        shard: ShardId,
+        session: Session,
+        status: Status,
+        coverage: &mut Coverage,
+    ) {
+        self.check_status(shard, session, status);
+        if matches!(status, Status::Done | Status::Yes) {
+            self.closed.insert((shard, session));
+        }
+        coverage.see_if(status == Status::Done, Seen::SessionClosed);
+        coverage.see_if(status == Status::Yes, Seen::ExpiryWaits);
+    }
+
+    /// Records that a shard has decided to let a session expire. Returns whether the shard has just
+    /// forgotten it.
+    pub(crate) fn expire(&mut self, shard: ShardId, session: Session, status: Status) -> bool {
+        assert_eq!(status, Status::Done, "T7: {shard} was told to let {session} expire too early");
+        self.expired.insert((shard, session))
+    }
+
+    /// Records that a session was forgotten before any other shard heard of it.
+    pub(crate) fn forget_unheard(&mut self, session: Session) {
+        self.unheard.insert(session);
+    }
+
+    /// Checks the span around an expiring session that its issuer calls expired.
+    pub(crate) fn span(&self, session: Session, span: Option<Span>) {
+        let Some(Span { first, last }) = span else { return };
+        let issuer = session.shard();
+        for number in (first..=last).filter(|number| *number != session.number()) {
+            let other = Session::new(issuer, number);
+            assert!(self.is_expired(issuer, other), "T7: {issuer} takes {other} for expired, which it knows");
+        }
+    }
+
+    /// Checks a reference to a session in a log.
+    pub(crate) fn named(&self, shard: ShardId, session: Session) {
+        assert!(
+            shard == session.shard() || !self.unheard.contains(&session),
+            "T7: {shard} hears of {session}, which its issuer has forgotten because nobody used it"
+        );
+    }
+
+    /// Records a session that was opened for transfers with ids from clients.
+    pub(crate) fn opened_for_names(&mut self, session: Session) {
+        self.naming.insert(session);
+    }
+
+    /// Checks a shard's answer to the question whether a session is one of those.
+    pub(crate) fn touched(&self, shard: ShardId, session: Session, status: Status) {
+        self.check_status(shard, session, status);
+        let right = session.shard() == shard && self.naming.contains(&session);
+        assert!(right || status != Status::Done, "T7: {shard} believes that a client opened {session}");
+    }
+
+    fn check_status(&self, shard: ShardId, session: Session, status: Status) {
+        assert!(
+            !self.is_expired(shard, session) || status == Status::Expired,
+            "T7: {session} has expired in {shard}, but a request was answered {status:?}"
+        );
+    }
+
+    /// Checks a reference to a transaction, or to a session's low-water mark, in a log. `first`
+    /// says that the transaction had no register in that shard.
+    pub(crate) fn mentioned(&self, shard: ShardId, id: TxnId, status: Status, first: bool) {
+        self.check_status(shard, id.session, status);
+        let votes = matches!(status, Status::Committed | Status::Yes);
+        assert!(
+            !(first && votes && self.is_closed(shard, id.session)),
+            "T7: {} is closed in {shard}, and then {id} was answered {status:?}",
+            id.session
+        );
+    }
+
+    pub(crate) fn took_effect(&self, shard: ShardId, id: TxnId) {
+        assert!(
+            !self.is_expired(shard, id.session),
+            "T7: {id} took effect in {shard} after its session expired"
+        );
+    }
+
+    /// Whether transactions of this session that have no register in this shard can never get one.
+    pub(crate) fn is_closed(&self, shard: ShardId, session: Session) -> bool {
+        self.closed.contains(&(shard, session)) || self.is_expired(shard, session)
+    }
+
+    pub(crate) fn is_expired(&self, shard: ShardId, session: Session) -> bool {
+        self.expired.contains(&(shard, session))
+    }
+}

@@ -1,0 +1,103 @@
+//! `bank sim`: describes one seed in full, or summarizes many.
+
+use std::fmt::Display;
+use std::io;
+use std::path::Path;
+
+use parking_lot::Mutex;
+
+use super::{Plan, Totals, soak};
+use crate::exit::{CommandError, Exit, ResultExt, after_output};
+use crate::print;
+use crate::sim::{self, Trace, Violation, attempt_recorded};
+use crate::trace::page::{self, About};
+use crate::trace::{self, LIMIT, Record, Recorder};
+
+/// Parses `A..B`, two numbers with A below B.
+pub fn parse_range(text: &str) -> Result<(u64, u64), CommandError> {
+    let number = |text: &str| text.trim().replace('_', "").parse::<u64>().ok();
+    let range = text.split_once("..").and_then(|(first, end)| number(first).zip(number(end)));
+    let wrong = "must be two numbers A..B with A below B, such as 0..1000";
+    range.filter(|(first, end)| first < end).ok_or(wrong).or_usage(text)
+}
+
+/// Runs one seed. `log` prints every event, and `trace` is the directory for a page that shows
+/// them. The command fails if a rule was violated.
+pub fn run_seed(seed: u64, log: bool, trace: Option<&Path>) -> Result<Exit, CommandError> {
+    let Some(dir) = trace else { return Ok(conclude(one(seed, log, None))) };
+    let (flag, page) = (format!("--trace {}", dir.display()), dir.join("index.html"));
+    std::fs::create_dir_all(dir).or_usage(&flag)?;
+    let recorder = Recorder::default();
+    recorder.begin(LIMIT);
+    let is_good = one(seed, log, Some(&recorder));
+    std::fs::write(&page, page_of(seed, &recorder.end())).or_usage(&flag)?;
+    print::note(format_args!("trace: {}", page.display()));
+    Ok(conclude(is_good))
+}
+
+/// Runs a range of seeds. The command fails if a rule was violated, or a full suite has a gap.
+pub fn run_seeds(plan: &Plan) -> Result<Exit, CommandError> {
+    let totals = soak(plan)?;
+    report(&totals);
+    Ok(conclude(totals.is_good()))
+}
+
+fn conclude(is_good: bool) -> Exit {
+    let written = std::mem::replace(&mut *WRITTEN.lock(), Ok(()));
+    after_output(written, if is_good { Exit::Success } else { Exit::Failure })
+}
+
+fn page_of(seed: u64, record: &Record) -> String {
+    let sim::Options { topology, timeouts, .. } = sim::Plan::draw(seed).options;
+    let about = About { title: format!("seed {seed}"), topology, timeouts, is_simulated: true };
+    let rows = trace::operations(&topology, record);
+    let set = page::Set { name: format!("Seed {seed}"), comment: String::new(), down: Vec::new(), rows };
+    page::html(&about, &[page::data(&about, record, set)])
+}
+
+fn one(seed: u64, log: bool, recorder: Option<&Recorder>) -> bool {
+    say(format_args!("seed {seed}\n{:?}", sim::Plan::draw(seed)));
+    let log = if log { Trace::Tell(|line| say(line)) } else { Trace::Off };
+    let Ok(summary) = attempt_recorded(seed, log, recorder).inspect_err(describe) else { return false };
+    let sim::Summary { asked, committed, hash, .. } = summary;
+    let [time, rest] = [summary.virtual_us, summary.rest_us].map(|us| us as f64 / 1e6);
+    let times = format!("{time:.1} s of virtual time, at rest {rest:.1} s after healing");
+    say(format_args!("{asked} requests, {committed} committed, {times}\ntrace {hash:016x}"));
+    say(summary.coverage.seen().trim_end());
+    if !summary.judged {
+        say("the transcript of its clients was too hard to judge");
+    }
+    true
+}
+
+fn report(totals: &Totals) {
+    say(totals.text());
+    if let Some((first, others)) = totals.violations.split_first() {
+        describe(first);
+        others.iter().for_each(say);
+    } else if !totals.is_good() {
+        let why = "some situations were never met, or too many transcripts not judged";
+        say(format_args!("these runs prove less than they should: {why}"));
+    }
+}
+
+/// Prints what led to a violation, which rule was violated, and how to reproduce it.
+fn describe(violation: &Violation) {
+    say(violation.story());
+    say(violation);
+    if let Some(rule) = violation.rule() {
+        say(format_args!("rule {rule} broke; docs/safety.md says what goes wrong without it"));
+    }
+    say(format_args!("repeat it with: bank sim --seed {} --log", violation.seed));
+}
+
+/// The result of writing the output so far. After a failure, the runs continue to their verdict
+/// without printing anything more.
+static WRITTEN: Mutex<io::Result<()>> = Mutex::new(Ok(()));
+
+fn say(line: impl Display) {
+    let mut written = WRITTEN.lock();
+    if written.is_ok() {
+        *written = print::line(line);
+    }
+}

@@ -1,0 +1,217 @@
+//! Runs many seeds on several threads, with a progress bar and a progress file from which an
+//! interrupted range resumes, and merges their coverage. `bank sim`, `make soak` and
+//! `tests/core/sim.rs` use it.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::print::layout::joined;
+use crate::print::progress;
+use crate::sim::{self, Coverage, Trace, Violation};
+
+mod command;
+
+pub use command::{parse_range, run_seed, run_seeds};
+
+/// The number of seeds between two checks of the time limit, and between two writes of the progress
+/// file.
+const BLOCK: u64 = 50;
+/// This many runs together must have met every situation.
+pub const FULL_COVERAGE: u64 = 500;
+/// One in so many transcripts may be too hard to judge. All other rules are checked in those runs
+/// as well.
+const UNJUDGED: u64 = 500;
+
+/// A range of seeds, and the conditions for stopping.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The first seed, and the one after the last.
+    pub first: u64,
+    pub end: u64,
+    /// No further block begins after this time.
+    pub limit: Option<Duration>,
+    /// Runs at the same time; one for each core by default.
+    pub jobs: Option<usize>,
+    /// Continue after a violation.
+    pub keep_going: bool,
+    /// The file that records the progress, and from which an interrupted range resumes.
+    pub progress: Option<PathBuf>,
+    pub bar: bool,
+}
+
+/// The combined results of a range of seeds.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub struct Totals {
+    pub runs: u64,
+    pub committed: u64,
+    pub asked: u64,
+    pub virtual_us: u64,
+    /// The longest time from healing to rest, and its seed.
+    pub longest_rest_us: u64,
+    pub longest_rest_seed: u64,
+    /// Seeds of runs whose transcript was too hard to judge.
+    pub unjudged: Vec<u64>,
+    /// The wall time of the runs, including earlier parts of a resumed range.
+    pub wall: Duration,
+    pub coverage: Coverage,
+    pub violations: Vec<Violation>,
+    /// The seed with which to continue.
+    pub next: u64,
+}
+
+/// The progress file. It contains the seeds that failed, with their messages.
+#[derive(Serialize, Deserialize)]
+struct Progress<T> {
+    /// The first seed of the range.
+    first: u64,
+    totals: T,
+}
+
+impl Totals {
+    fn add(&mut self, run: Result<sim::Summary, Violation>) {
+        self.runs += 1;
+        match run {
+            Ok(summary) => {
+                self.committed += summary.committed;
+                self.asked += summary.asked;
+                self.virtual_us += summary.virtual_us;
+                self.unjudged.extend((!summary.judged).then_some(summary.seed));
+                self.coverage.merge(&summary.coverage);
+                if summary.rest_us > self.longest_rest_us {
+                    (self.longest_rest_us, self.longest_rest_seed) = (summary.rest_us, summary.seed);
+                }
+            }
+            Err(violation) => self.violations.push(violation),
+        }
+    }
+
+    /// One paragraph: the amount and speed of the runs, and the situations that were never met.
+    pub fn text(&self) -> String {
+        let seconds = self.wall.as_secs_f64().max(1e-6);
+        let virtual_s = self.virtual_us as f64 / 1e6;
+        let mut text = format!(
+            "{} runs in {seconds:.1} s ({:.0}/s), {virtual_s:.0} s of virtual time ({:.0} x real time), {} requests, {} \
+             committed, at rest at most {:.1} s after healing (seed {})",
+            self.runs,
+            self.runs as f64 / seconds,
+            virtual_s / seconds,
+            self.asked,
+            self.committed,
+            self.longest_rest_us as f64 / 1e6,
+            self.longest_rest_seed,
+        );
+        if !self.unjudged.is_empty() {
+            let (n, some) = (self.unjudged.len(), joined(self.unjudged.iter().take(10)));
+            let more = if n > 10 { ", …" } else { "" };
+            let _ = write!(text, "\n{n} transcripts were too hard to judge, of seeds {some}{more}");
+        }
+        for situation in self.coverage.missing() {
+            let _ = write!(text, "\nnever met: {}", situation.text());
+        }
+        text
+    }
+
+    /// Whether the runs prove anything: no rule was violated, nearly every transcript was judged,
+    /// and a full suite has met every situation.
+    pub fn is_good(&self) -> bool {
+        let judged = self.unjudged.len() as u64 <= 1 + self.runs / UNJUDGED;
+        let met = self.runs < FULL_COVERAGE || self.coverage.missing().is_empty();
+        self.violations.is_empty() && judged && met
+    }
+}
+
+/// Runs a range of seeds.
+///
+/// # Errors
+///
+/// The progress file cannot be read or written, or belongs to another range or another simulator.
+pub fn soak(plan: &Plan) -> Result<Totals, CommandError> {
+    let mut totals = match &plan.progress {
+        Some(file) if file.exists() => resume(file, plan)?,
+        _ => Totals { next: plan.first, ..Totals::default() },
+    };
+    let jobs = plan.jobs.unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from));
+    let template = "{wide_bar} {pos}/{len} seeds, {per_sec:0}, {eta} left";
+    let bar = progress::bar(plan.bar, plan.end.saturating_sub(plan.first), template);
+    bar.set_position(totals.next - plan.first);
+    let (before, started) = (totals.wall, Instant::now());
+    while totals.next < plan.end && plan.limit.is_none_or(|limit| started.elapsed() < limit) {
+        let block = totals.next..plan.end.min(totals.next + BLOCK);
+        let known = totals.violations.len();
+        let (seeds, shared) = (Mutex::new(block.clone()), Mutex::new(&mut totals));
+        // The violations of an earlier part of a resumed range do not stop this block.
+        let goes_on = || plan.keep_going || shared.lock().violations.len() == known;
+        let next = || if goes_on() { seeds.lock().next() } else { None };
+        let work = || {
+            while let Some(seed) = next() {
+                let run = sim::attempt(seed, Trace::Off);
+                shared.lock().add(run);
+                bar.inc(1);
+            }
+        };
+        thread::scope(|scope| (0..jobs).for_each(|_| _ = scope.spawn(work)));
+        totals.violations.sort_by_key(|v| v.seed);
+        totals.unjudged.sort_unstable();
+        totals.wall = before + started.elapsed();
+        if !totals.violations.is_empty() && !plan.keep_going {
+            totals.next = totals.violations[0].seed;
+            break;
+        }
+        totals.next = block.end;
+        if let Some(file) = &plan.progress {
+            save(file, plan, &totals).or_usage(cannot_be("written", file))?;
+        }
+    }
+    bar.finish_and_clear();
+    Ok(totals)
+}
+
+fn save(file: &Path, plan: &Plan, totals: &Totals) -> io::Result<()> {
+    let progress = Progress { first: plan.first, totals };
+    // Writing a new file and renaming it leaves either the old or the new content after an
+    // interruption.
+    let beside = file.with_extension("new");
+    fs::write(&beside, serde_json::to_vec_pretty(&progress)?)?;
+    fs::rename(beside, file)
+}
+
+fn resume(file: &Path, plan: &Plan) -> Result<Totals, CommandError> {
+    let bytes = fs::read(file).or_usage(cannot_be("read", file))?;
+    let why = match serde_json::from_slice::<Progress<Totals>>(&bytes) {
+        Ok(Progress { first, totals }) if first == plan.first && totals.next <= plan.end => {
+            return Ok(totals);
+        }
+        Ok(Progress { first, totals }) => {
+            format!("notes seeds {first}..{} and does not fit {}..{}", totals.next, plan.first, plan.end)
+        }
+        Err(e) => format!("not a progress file of this simulator ({e})"),
+    };
+    Err(CommandError::usage(format!("{}: {why}; remove it to start anew", file.display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn runs_whose_histories_nobody_could_judge_prove_little() {
+        let totals =
+            |unjudged: &[u64]| Totals { runs: 499, unjudged: unjudged.to_vec(), ..Totals::default() };
+        assert!(totals(&[]).is_good() && totals(&[7]).is_good());
+        let two = totals(&[7, 9]);
+        assert!(!two.is_good());
+        assert!(
+            two.text().contains("\n2 transcripts were too hard to judge, of seeds 7, 9\n"),
+            "{}",
+            two.text()
+        );
+    }
+}

@@ -1,0 +1,244 @@
+//! Short descriptions of messages for logs, with the transactions that they contain.
+
+use crate::bank::command::{self, Command, Range};
+use crate::bank::{BlockResult, Fingerprint, Note, Span, Status};
+use crate::config::Rules;
+use crate::paxos::Message;
+use crate::two_phase::message::{Refusal, Request, Response};
+use crate::types::{ShardId, Slot, TxnId, Value, Vote};
+
+/// Describes the blocks of a slot's value.
+pub(crate) fn value(value: &Value) -> String {
+    if value.is_empty() {
+        return "no-op".into();
+    }
+    let blocks = command::blocks(&value.0).map(|b| b.map_or_else(|e| format!("malformed ({e})"), block));
+    blocks.collect::<Vec<_>>().join(", ")
+}
+
+fn first(range: Range) -> TxnId {
+    TxnId { session: range.session, seq: range.first }
+}
+
+fn block(command: Command<'_>) -> String {
+    let list = |range, records: command::TransferRecords<'_>| {
+        let all: Vec<String> = records.iter().map(|transfer| transfer.to_string()).collect();
+        format!("{} {}", first(range), all.join(" "))
+    };
+    match command {
+        Command::Open { named: false } => "open".into(),
+        Command::Open { named: true } => "open for names".into(),
+        Command::Touch { session } => format!("touch {session}"),
+        Command::Mark { session, mark } => format!("mark {session}:{mark}"),
+        Command::Transfers { range, records, .. } => format!("transfer {}", list(range, records)),
+        Command::Prepare { range, records, .. } => format!("prepare {}", list(range, records)),
+        Command::Transaction { id, transaction, .. } => {
+            let all: Vec<String> = transaction.transfers().map(|transfer| transfer.to_string()).collect();
+            let key = transaction.key.map_or(String::new(), |key| {
+                format!(" {:?} key {} until {}", key.intent, String::from_utf8_lossy(key.text), key.until)
+            });
+            let participants: Vec<ShardId> = transaction.participants().collect();
+            format!("transaction {id}{key} {} for {participants:?}", all.join(" "))
+        }
+        Command::Ledger(block) => {
+            let all: Vec<String> = block.entries().map(|entry| entry.to_request().to_string()).collect();
+            let participants: Vec<ShardId> = block.participants().collect();
+            format!("ledger {} {} for {participants:?} at {}", first(block.range), all.join("; "), block.wall)
+        }
+        Command::Raise(time) => format!("raise the time to {time}"),
+        Command::Forget(position) => format!("forget the keys before {position}"),
+        Command::Users(block) => format!("users: {:?}", block.records()),
+        Command::WallTime(wall) => format!("wall time {wall}"),
+        Command::Outcome { range, commits, stamps, .. } => {
+            let word = |i| match (command::bit(commits, i), stamps.get(i)) {
+                (true, Some(stamp)) => format!("commit {}", stamp.get()),
+                (true, None) => "commit".into(),
+                (false, _) => "abort".into(),
+            };
+            let words: Vec<String> = (0..range.count as usize).map(word).collect();
+            format!("outcome {} {}", first(range), words.join(" "))
+        }
+        Command::Fence { range, .. } if range.count == 1 => format!("fence {}", first(range)),
+        Command::Fence { range, .. } => format!("fence {} to {}", first(range), range.seqs().end - 1),
+        Command::Close { session } => format!("close {session}"),
+        Command::Rejoin { server, incarnation, ballot } => {
+            format!("rejoin {server} disk {:x} ballot {ballot}", incarnation.0)
+        }
+        Command::Level { rules: Rules { level, locks }, .. } => format!("level {level} with {locks} locks"),
+        Command::MoreSessions => "more sessions".into(),
+        Command::Grow { total } => format!("{total} accounts"),
+        Command::Clock { now, forgotten } => format!("time {now}, keys forgotten before {forgotten}"),
+        Command::Expire { session, expired: Some(Span { first, last }), .. } => {
+            format!("expire {session}, expired are {first} to {last}")
+        }
+        Command::Expire { session, live: [], .. } => format!("expire {session}"),
+        Command::Expire { session, live, .. } => {
+            let live: Vec<String> = live.iter().map(|n| n.get().to_string()).collect();
+            format!("expire {session}, live are {}", live.join(" "))
+        }
+    }
+}
+
+fn slots(first: Slot, count: usize) -> String {
+    match count {
+        0 => "nothing".into(),
+        1 => format!("slot {first}"),
+        _ => format!("slots {first}–{}", first.0 + count as u64 - 1),
+    }
+}
+
+fn entries<'a>(values: impl Iterator<Item = &'a Value>) -> String {
+    values.map(|v| format!("[{}]", value(v))).collect::<Vec<_>>().join(" ")
+}
+
+pub(crate) fn message(message: &Message) -> String {
+    match message {
+        Message::PreVote(_) => "PreVote".into(),
+        Message::PreVoteReply(m) => {
+            format!("PreVoteReply {}, promised {}", if m.granted { "granted" } else { "refused" }, m.promised)
+        }
+        Message::Prepare(m) => format!("Prepare {} decided={}", m.ballot, m.decided),
+        Message::Promise(m) => {
+            let mut text = format!("Promise {} decided={}", m.ballot, m.decided);
+            for (slot, ballot, v) in m.cast() {
+                text += &format!(" vote {slot} in {ballot} [{}]", value(v));
+            }
+            if let Some(loss) = &m.loss {
+                let lost: Vec<_> =
+                    loss.votes.iter().filter(|(_, vote)| matches!(vote, Vote::Lost(_))).collect();
+                text += &format!(" known={} lost {lost:?} hidden to {}", loss.known, loss.hidden);
+            }
+            text
+        }
+        Message::Refuse(m) => format!("Refuse {}, promised {}", m.ballot, m.promised),
+        Message::Accept(m) => format!(
+            "Accept {} {} {} decided={}",
+            m.ballot,
+            slots(m.first, m.values.len()),
+            entries(m.values.iter()),
+            m.decided
+        ),
+        Message::Accepted(m) => format!("Accepted {} up to {}", m.ballot, m.position),
+        Message::Heartbeat(m) => format!("Heartbeat {} round {} decided={}", m.ballot, m.round, m.decided),
+        Message::HeartbeatReply(m) => {
+            format!("HeartbeatReply {} round {} position={}", m.ballot, m.round, m.position)
+        }
+        Message::Learner(m) => {
+            format!("Learner {} disk {:x} decided={}", m.ballot, m.incarnation.0, m.decided)
+        }
+        Message::Outdated(m) => format!("Outdated disk {:x} decided={}", m.incarnation.0, m.decided),
+        Message::Resign { ballot } => format!("Resign {ballot}"),
+        Message::Indexed(position) => format!("Indexed {position}"),
+        Message::Journal(bytes) => format!("Journal, {} bytes", bytes.len()),
+        Message::WallTime(wall) => format!("WallTime {wall}"),
+        Message::Fetch(m) => format!("Fetch from {}", m.from),
+        Message::Snapshot(cut) => format!("Snapshot(slot {}, {} pieces)", cut.slot, cut.pieces()),
+        Message::GetPiece { slot, n } => format!("GetPiece({slot}, {n})"),
+        Message::Piece { slot, n, bytes } => format!("Piece({slot}, {n}, {bytes:?})"),
+        Message::Entries(m) => format!(
+            "Entries {} {}",
+            slots(m.first, m.entries.len()),
+            entries(m.entries.iter().map(|(_, value)| value))
+        ),
+        Message::Digests(m) => {
+            let reports: Vec<String> = m.reports.iter().map(|(id, d)| format!(" {id} {d:016x}")).collect();
+            format!("Digests slot {}{}", m.slot, reports.concat())
+        }
+    }
+}
+
+/// Whether messages of this kind are so frequent that a log is easier to read without them.
+pub(crate) fn is_chatter(message: &Message) -> bool {
+    matches!(
+        message,
+        Message::Heartbeat(_) | Message::HeartbeatReply(_) | Message::WallTime(_) | Message::Indexed(_)
+    )
+}
+
+pub(crate) fn request(request: &Request) -> String {
+    match request {
+        Request::Submit { blocks, .. } => format!("Submit [{}]", value(blocks)),
+        Request::Read { account, local, .. } => {
+            format!("Read {account}{}", if *local { " locally" } else { "" })
+        }
+        Request::Status { id, .. } | Request::Inquire { id, .. } => format!("Status {id}"),
+        Request::Key { key, .. } => format!("Read the key {key:x}"),
+        Request::Books { ask, .. } => format!("{ask:?}"),
+        Request::Account { account, settled: None, .. } => format!("Read {account}"),
+        Request::Account { account, settled: Some(stamp), .. } => format!("Settle {account} up to {stamp}"),
+        Request::Clock { .. } => "Clock".into(),
+        Request::ReadFull { account, .. } => format!("Read {account} in full"),
+        Request::Statement { account, .. } => format!("Read the transfers of {account}"),
+        Request::Probe { campaign, .. } => format!("Probe{}", if *campaign { " campaign" } else { "" }),
+    }
+}
+
+fn status(status: &Status) -> String {
+    match status {
+        Status::Aborted(reason) => format!("NO {reason}"),
+        Status::Yes => "YES".into(),
+        other => format!("{other:?}"),
+    }
+}
+
+fn noted(one: &Status, note: Option<Note>) -> String {
+    match note {
+        None => status(one),
+        Some(Note::Stamp(stamp)) => format!("{} {stamp}", status(one)),
+        Some(Note::Decline(decline)) => format!("NO {}", decline.cause),
+    }
+}
+
+pub(crate) fn result(result: &BlockResult) -> String {
+    match (result, result.unpack()) {
+        (BlockResult::Opened(session), _) => format!("opened {session}"),
+        (_, Some(statuses)) => {
+            let notes = result.notes().chain(std::iter::repeat(None));
+            statuses.iter().zip(notes).map(|(one, note)| noted(one, note)).collect::<Vec<_>>().join(" ")
+        }
+        (_, None) => "unreadable".into(),
+    }
+}
+
+fn found(code: Option<u8>, name: Option<Fingerprint>, participants: Option<&[ShardId]>) -> String {
+    let text = code.and_then(Status::from_code).map_or("nothing".into(), |s| status(&s));
+    let name = name.map_or(String::new(), |name| format!(" {name}"));
+    format!("Status {text}{name} {participants:?}")
+}
+
+pub(crate) fn response(response: &Response) -> String {
+    match response {
+        Response::Done { results, .. } => {
+            format!("Done [{}]", results.iter().map(result).collect::<Vec<_>>().join(", "))
+        }
+        Response::Balance { balance: Ok(balance), .. } => format!("Balance {balance}"),
+        Response::Balance { balance: Err(reason), .. } => format!("Balance refused: {reason}"),
+        Response::Status { status: code, name, participants, .. } => {
+            found(*code, *name, participants.as_ref().map(|all| &all[..]))
+        }
+        Response::Found { status: code, name, participants, .. } => {
+            found(*code, *name, participants.as_deref())
+        }
+        Response::Statement { statement, .. } => format!("{} transfers", statement.movements.len()),
+        Response::FullBalance { balance, reserved, .. } => format!("Balance {balance}, reserved {reserved}"),
+        Response::Clock { now, is_full, .. } => {
+            format!("Clock {now}{}", if *is_full { ", full" } else { "" })
+        }
+        Response::Account { info: Ok(info), .. } => {
+            format!("Account {}, reserved {}, {}", info.balance, info.reserved, info.state)
+        }
+        Response::Key { is_used, .. } => format!("the key is {}", if *is_used { "used" } else { "unused" }),
+        Response::Books { told, .. } => format!("{told:?}"),
+        Response::Account { info: Err(reason), .. } => format!("Account refused: {reason}"),
+        Response::Leading { ballot, decided, .. } => format!("Leading {ballot} decided={decided}"),
+        Response::Refused { why, .. } => match why {
+            Refusal::NotLeader(Some(leader)) => format!("Refused, {leader} leads"),
+            Refusal::NotLeader(None) => "Refused, no leader".into(),
+            Refusal::NoQuorum => "Refused, no quorum".into(),
+            Refusal::Busy => "Refused, busy".into(),
+            Refusal::StorageFull => "Refused, no space".into(),
+            Refusal::Malformed(what) => format!("Refused, malformed: {what}"),
+        },
+        Response::Unsure { .. } => "Unsure".into(),
+    }
+}

@@ -1,0 +1,50 @@
+//! The readable log of a run, and a hash that tells whether two runs were the same.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::rc::Rc;
+
+/// The number of lines that are kept for the report of a violation.
+const RECENT: usize = 400;
+
+/// The destination of the log.
+#[derive(Clone, Debug)]
+pub enum Trace {
+    Off,
+    /// Kept in [`crate::sim::World::log`].
+    Keep,
+    /// Passed on line by line, so that nothing is lost if the run panics.
+    Tell(fn(&str)),
+    /// The last lines, stored outside of the world, so that they survive a panic.
+    Recent(Rc<RefCell<VecDeque<String>>>),
+}
+
+impl Trace {
+    pub(crate) fn is_off(&self) -> bool {
+        matches!(self, Trace::Off)
+    }
+}
+
+pub(crate) fn keep_recent(lines: &RefCell<VecDeque<String>>, line: String) {
+    let mut lines = lines.borrow_mut();
+    if lines.len() == RECENT {
+        lines.pop_front();
+    }
+    lines.push_back(line);
+}
+
+/// A running hash over every packet that arrives and every fault that strikes. Equal for equal runs
+/// of one build.
+#[derive(Clone, Debug, Default)]
+pub struct TraceHash(DefaultHasher);
+
+impl TraceHash {
+    pub fn add(&mut self, what: &impl Hash) {
+        what.hash(&mut self.0);
+    }
+
+    pub fn value(&self) -> u64 {
+        self.0.finish()
+    }
+}

@@ -1,0 +1,317 @@
+//! The coordinator's state, and its single entry point.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use smol_str::SmolStr;
+
+use crate::bank::check_form;
+use crate::bank::command::Range;
+use crate::config::rules::{LEDGER, RECOVERABLE};
+use crate::config::{Limits, Placement, Timeouts, Topology};
+use crate::ledger::Request;
+use crate::two_phase::accounts::KnownAccounts;
+use crate::two_phase::admission::{Admission, Work};
+use crate::two_phase::full_disks::KeyChecks;
+use crate::two_phase::group::Group;
+use crate::two_phase::io::{Answer, Found, Input, Op, Outcome, Output, Retries};
+use crate::two_phase::link::{Question, ShardLink, TaskKind};
+use crate::two_phase::links::Links;
+use crate::two_phase::lookup::Lookups;
+use crate::two_phase::named::AccountReads;
+use crate::two_phase::queries::{Queries, concerns};
+use crate::two_phase::retry::Repetitions;
+use crate::two_phase::session_expiry::Retirements;
+use crate::two_phase::sessions::SessionPool;
+use crate::two_phase::transaction::{Participants, Txn};
+use crate::two_phase::waiters::Waiters;
+use crate::types::{AccountId, NodeId, Reason, Session, ShardId, Time, Transfer, TxnId};
+
+/// Drives transactions across shards. [`crate::two_phase`] describes the path of a transfer
+/// through it.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Coordinator {
+    pub(super) topology: Topology,
+    placement: Placement,
+    pub(super) timeouts: Timeouts,
+    pub(super) limits: Limits,
+    pub(super) sessions: SessionPool,
+    /// This coordinator looks for the leader of a shard only while it has a task for that shard.
+    pub(super) lazy: bool,
+    /// Whether nothing is under way, so that a turn without input has nothing to do. The other
+    /// fields determine this flag, but computing it takes a look at every link. In a large bank, a
+    /// server would spend most of its time on that if it did so in each turn.
+    pub(super) dormant: bool,
+    pub(super) links: Links,
+    pub(super) groups: BTreeMap<u64, Group>,
+    pub(super) admission: Admission,
+    pub(super) accounts: KnownAccounts,
+    pub(super) repetitions: Repetitions,
+    pub(super) waiters: Waiters,
+    pub(super) lookups: Lookups,
+    pub(super) account_reads: AccountReads,
+    pub(super) queries: Queries,
+    pub(super) key_checks: KeyChecks,
+    /// Transactions of other coordinators that this one finishes, with their groups (T4).
+    pub(super) recovering: BTreeMap<TxnId, u64>,
+    pub(super) retirements: Retirements,
+    /// When each unanswered read was first sent, by tag.
+    pub(super) first_sent: BTreeMap<u64, Time>,
+    next_group: u64,
+}
+
+impl Coordinator {
+    /// A client's coordinator. It opens a session of its own through the log of some shard.
+    pub fn new(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
+        Coordinator {
+            topology,
+            placement: topology.placement(),
+            timeouts,
+            limits: Limits::default(),
+            sessions: SessionPool::new(),
+            lazy: false,
+            dormant: false,
+            links: Links::new(topology.roster(), now),
+            groups: BTreeMap::new(),
+            admission: Admission::default(),
+            accounts: KnownAccounts::default(),
+            repetitions: Repetitions::default(),
+            waiters: Waiters::default(),
+            lookups: Lookups::default(),
+            account_reads: AccountReads::default(),
+            queries: Queries::default(),
+            key_checks: KeyChecks::default(),
+            recovering: BTreeMap::new(),
+            retirements: Retirements::default(),
+            first_sent: BTreeMap::new(),
+            next_group: 1,
+        }
+    }
+
+    /// The coordinator inside a server that only finishes the transactions of others.
+    pub(crate) fn recoverer(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
+        let sessions = SessionPool::for_recoverer();
+        Coordinator { sessions, ..Coordinator::hosted(topology, timeouts, now) }
+    }
+
+    /// The coordinator that a server hosts for its own clients. Without clients it sends nothing to
+    /// other servers.
+    pub(crate) fn hosted(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
+        Coordinator { lazy: true, dormant: true, ..Coordinator::new(topology, timeouts, now) }
+    }
+
+    /// Nobody lets this bank grow while the coordinator runs, so an account that it does not know
+    /// is unknown to a shard without a majority, too.
+    pub(crate) fn alone(self) -> Coordinator {
+        Coordinator { accounts: KnownAccounts::fixed(), ..self }
+    }
+
+    /// Replaces the default limits.
+    pub fn with_limits(self, limits: Limits) -> Coordinator {
+        Coordinator { limits, ..self }
+    }
+
+    /// The session of this coordinator, once it is open.
+    pub fn session(&self) -> Option<Session> {
+        self.sessions.own()
+    }
+
+    /// The tags of the operations that have these ids in a group in progress, in order.
+    pub(crate) fn tags_of(&self, range: Range) -> Option<&[u64]> {
+        self.links.iter().find_map(|link| {
+            let mut groups = link.unfinished.range((range.session, 0)..=(range.session, range.first));
+            let group = self.groups.get(groups.next_back()?.1)?;
+            let start = (range.first - group.range.first) as usize;
+            group.tags.get(start..start + range.count as usize)
+        })
+    }
+
+    /// The tag of the operation for which this request to a server reads a balance.
+    pub(crate) fn reader_of(&self, server: NodeId, request: u64) -> Option<u64> {
+        let link = &self.links[self.links.index_of(server)];
+        let tasks = link.sent_reads.get(&request)?.tasks.iter();
+        tasks.filter_map(|id| link.tasks.get(id)).find_map(|task| match task.kind {
+            TaskKind::Read { tag, .. } => Some(tag),
+            _ => None,
+        })
+    }
+
+    /// Whether all shards but one are known to have rules of this level or a higher one.
+    pub(crate) fn others_have_level(&self, except: ShardId, level: u32) -> bool {
+        self.links.iter().all(|link| link.shard == except || link.level.reaches(level))
+    }
+
+    /// An upper bound for the bytes that all present retirements may still send to any one shard.
+    pub(crate) fn retiring_bytes(&self) -> u64 {
+        self.retirements.bytes()
+    }
+
+    /// When this coordinator needs a turn even if nothing arrives.
+    pub fn next_deadline(&self) -> Option<Time> {
+        if self.dormant {
+            return None;
+        }
+        let links = self.links.iter().filter_map(|link| link.next_deadline(self.is_idle(link)));
+        let wants_session = self.admission.wants_session();
+        let session = wants_session.then(|| self.sessions.next_deadline(self.timeouts.read())).flatten();
+        links.chain(session).chain(self.next_admission()).min()
+    }
+
+    /// Whether no client waits for anything that this shard could answer.
+    pub(super) fn is_idle(&self, link: &ShardLink) -> bool {
+        self.lazy && link.tasks.is_empty() && !self.admission.has_waiting() && !self.waiters.need_leaders()
+    }
+
+    /// The single entry point.
+    pub fn step(&mut self, now: Time, input: Input, out: &mut Output) {
+        self.dormant &=
+            matches!(input, Input::TurnEnd | Input::Connected(_) | Input::Disconnected(_) | Input::Hint(_));
+        match input {
+            Input::Submit { tag, op: Op::Transfer(transfer) } => {
+                self.submit_transfer(now, tag, transfer, out)
+            }
+            Input::Submit { tag, op } => self.submit(now, tag, op, out),
+            Input::Response { from, response } => self.on_response(now, from, response, out),
+            Input::Connected(server) => self.links.of_server(server).connected(server, true),
+            Input::Disconnected(server) => self.on_disconnected(now, server, out),
+            Input::Unsent { to, request } => self.on_unsent(now, to, request, out),
+            Input::GiveUp { last_tag } => self.give_up_overdue(now, last_tag, out),
+            Input::Hint(server) => self.links.of_server(server).servers.hint = server,
+            Input::Absent(all) => self.links.iter_mut().for_each(|link| link.servers.note_absent(&all)),
+            Input::Claim(session) => self.touch_anew(now, session, out),
+            Input::Recover { id, name, participants, home } => {
+                self.recover(now, id, name, participants, home);
+            }
+            // The leader asks again later.
+            Input::Retire { .. } if self.retirements.len() >= self.limits.recoveries => {}
+            Input::Retire { session, live, expired } => {
+                self.retirements.begin(now, session, (live, expired), &mut self.links, out);
+            }
+            Input::Abandon => self.abandon(out),
+            Input::TurnEnd if self.dormant => {}
+            Input::TurnEnd => self.turn_end(now, out),
+        }
+        self.repetitions.answered(&mut out.answers);
+    }
+
+    /// Does the [step](Coordinator::step) for an [`Op::Transfer`], without building the input. The
+    /// usual transfer is between accounts with which the bank began, and needs nothing but a
+    /// sequence number.
+    #[inline(always)]
+    pub(crate) fn submit_transfer(&mut self, now: Time, tag: u64, transfer: Transfer, out: &mut Output) {
+        self.dormant = false;
+        match self
+            .placement
+            .first_homes_of(transfer.from, transfer.to)
+            .filter(|_| check_form(&transfer).is_ok())
+        {
+            Some((from, to)) => {
+                if self.lazy {
+                    self.look_for(now, &[from, to]);
+                }
+                self.admission.batches.push_plain(tag, transfer, (from, to));
+            }
+            None => self.submit(now, tag, Op::Transfer(transfer), out),
+        }
+    }
+
+    /// Like [`Coordinator::submit_transfer`], for an [`Op::Ledger`]. Usually all shards are known
+    /// to have named accounts, and no earlier operation waits for anything but a sequence number.
+    pub(crate) fn submit_request(
+        &mut self,
+        now: Time,
+        tag: u64,
+        request: Arc<Request>,
+        user: SmolStr,
+        out: &mut Output,
+    ) {
+        self.dormant = false;
+        let txn = Txn::ledger(&self.topology, request, user);
+        let level = if txn.prefers_newer_rules() { RECOVERABLE } else { LEDGER };
+        if self.admission.has_queue() || !self.links.iter().all(|link| link.level.reaches(level)) {
+            return self.accept(now, tag, Work::Txn(txn), out);
+        }
+        self.look_for(now, txn.participants());
+        self.admission.batches.push(tag, txn);
+    }
+
+    /// Accepts an operation, or answers it at once if no shard is needed.
+    fn submit(&mut self, now: Time, tag: u64, op: Op, out: &mut Output) {
+        let topology = &self.topology;
+        let read = |account: AccountId, question| {
+            let shard = topology.placement().home_of(account).ok_or(Reason::UnknownAccount)?;
+            Ok(Work::Read { account, shard, question })
+        };
+        let work = match op {
+            Op::Transfer(transfer) => Txn::transfer(topology, None, transfer).map(Work::Txn),
+            Op::Named { id, transfer } => Txn::transfer(topology, Some(id), transfer).map(Work::Txn),
+            Op::Transaction { id, transfers } => Txn::transfers(topology, id, transfers).map(Work::Txn),
+            Op::Keyed { key, transfers, intent } => {
+                Txn::keyed(topology, None, key, transfers, intent).map(Work::Txn)
+            }
+            Op::KeyedBy { account, key, transfers, intent } => {
+                Txn::keyed(topology, Some(account), key, transfers, intent).map(Work::Txn)
+            }
+            Op::Ledger { request, user } => return self.submit_request(now, tag, request, user, out),
+            Op::Account(account) => {
+                let home = account.home(&topology.placement());
+                let shards = self.links.shards().filter(|shard| home.is_none_or(|home| home == *shard));
+                Ok(Work::Account { account, shards: Participants::of(&shards.collect::<Vec<_>>()) })
+            }
+            Op::Query(query) => {
+                let shards =
+                    self.links.shards().filter(|shard| concerns(&query, &topology.placement(), *shard));
+                Ok(Work::Query { shards: Participants::of(&shards.collect::<Vec<_>>()), query })
+            }
+            Op::Read(account) => read(account, Question::Balance(account)),
+            Op::ReadFull(account) => read(account, Question::FullBalance(account)),
+            Op::Statement(account, count) => read(account, Question::Statement(account, count)),
+            Op::Open => return self.open_for(now, tag, out),
+            Op::Lookup(id) if id.seq == 0 || !self.issues(id.session) => {
+                return out.answer(tag, Outcome::Found(Found::NeverSeen));
+            }
+            Op::Lookup(id) => return self.lookups.begin(now, tag, id, self.lazy, &mut self.links, out),
+            Op::Confirm { anew } => return self.waiters.confirm(now, tag, anew, &mut self.links),
+            Op::Settle => return self.waiters.settle(tag),
+        };
+        match work {
+            Ok(work) => self.check_accounts_exist(now, tag, work, out),
+            Err(reason) => out.answer(tag, Outcome::Aborted(reason)),
+        }
+    }
+
+    /// Looks for the leaders that a transaction of this coordinator needs.
+    pub(super) fn look_for(&mut self, now: Time, participants: &[ShardId]) {
+        if self.lazy {
+            // The first shard that answers opens the session.
+            let opens = self.session().is_none() && !self.admission.has_waiting();
+            let all = self.links.shards().filter(|shard| opens || participants.contains(shard));
+            all.for_each(|shard| self.links.search_if_idle(now, shard));
+        }
+    }
+
+    pub(super) fn add_group(&mut self, group: Group) -> u64 {
+        let group_id = self.next_group;
+        self.next_group += 1;
+        self.groups.insert(group_id, group);
+        group_id
+    }
+
+    /// Adds a group, and a task for each participant that asks it to execute or to vote.
+    pub(super) fn begin_group(&mut self, mut group: Group) -> u64 {
+        let has_level = |shard: &ShardId| self.links[shard.index()].level.reaches(RECOVERABLE);
+        group.is_recoverable =
+            group.contents.request(0).is_some() && group.participants.iter().all(has_level);
+        for shard in &group.participants {
+            self.links.add_task(*shard, TaskKind::Execute { group: self.next_group });
+        }
+        self.add_group(group)
+    }
+
+    /// Answers a read, and tells when it was first sent.
+    pub(super) fn answer_read(&mut self, tag: u64, outcome: Outcome, out: &mut Output) {
+        let outcome = self.key_checks.conclude(tag, outcome);
+        let first_sent = self.first_sent.remove(&tag);
+        out.answers.push(Answer { tag, outcome, first_sent, retries: Retries::default() });
+    }
+}

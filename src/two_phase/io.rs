@@ -1,0 +1,421 @@
+//! The inputs and outputs of a coordinator.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
+
+use crate::bank::numbered::reservations::Intent;
+use crate::bank::numbered::statement::Statement;
+use crate::bank::{Fingerprint, Span};
+use crate::ledger::{self, Account, AccountInfo, Decline, Query, Reading, Stamp, Unread, grammar};
+use crate::two_phase::message::{Request, Response};
+use crate::two_phase::servers::Reach;
+use crate::types::{
+    AccountId, Ballot, KeyText, NodeId, Reason, Session, ShardId, Time, Transfer, Transfers, TxnId,
+};
+
+/// The operations that clients submit.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum Op {
+    Transfer(Transfer),
+    /// A linearizable read.
+    Read(AccountId),
+    /// Open a session for transfers whose ids the client chooses.
+    Open,
+    /// A transfer whose id the client chooses, so that it may submit the transfer again, here or
+    /// elsewhere. The id stands for one transfer, which takes effect at most once. Its sequence
+    /// number is at most [`Coordinator::named_max`].
+    ///
+    /// [`Coordinator::named_max`]: crate::two_phase::Coordinator::named_max
+    Named {
+        id: TxnId,
+        transfer: Transfer,
+    },
+    /// Several transfers that take effect together or not at all. If the client chooses an id, it
+    /// stands for the whole list.
+    Transaction {
+        id: Option<TxnId>,
+        #[serde(deserialize_with = "crate::types::decode_small")]
+        transfers: Transfers,
+    },
+    /// The same with a key of the client's own, of 1 to 128 bytes. The transfers take effect at
+    /// most once, whoever asks for them with this key, and however often.
+    Keyed {
+        #[serde(deserialize_with = "crate::types::decode_small")]
+        key: KeyText,
+        #[serde(deserialize_with = "crate::types::decode_small")]
+        transfers: Transfers,
+        intent: Intent,
+    },
+    /// Read a balance and what is reserved beside it.
+    ReadFull(AccountId),
+    /// List the last transfers of an account, at most so many.
+    Statement(AccountId, u32),
+    /// Ask how a transaction ended.
+    Lookup(TxnId),
+    /// Ask every shard whether it has a leader. Shards that are known to lack a majority are asked
+    /// only if `anew` is set.
+    Confirm {
+        anew: bool,
+    },
+    /// Wait until all earlier operations are finished, outcomes included, in all shards that have a
+    /// majority.
+    Settle,
+    /// Like [`Op::Keyed`], for a key that belongs to this account instead of the lowest payer.
+    KeyedBy {
+        account: AccountId,
+        #[serde(deserialize_with = "crate::types::decode_small")]
+        key: KeyText,
+        #[serde(deserialize_with = "crate::types::decode_small")]
+        transfers: Transfers,
+        intent: Intent,
+    },
+    /// A transaction of named accounts that has passed [`ledger::Request::check`].
+    Ledger {
+        request: Arc<ledger::Request>,
+        /// The gateway names the user, whatever a program claims. It is empty in an open bank.
+        #[serde(skip)]
+        user: SmolStr,
+    },
+    /// A linearizable read of a named account.
+    Account(Account),
+    /// A valid question about the past of named accounts.
+    Query(Arc<Query>),
+}
+
+impl Op {
+    /// The id that the client gave to its transaction, if it gave one.
+    pub(crate) fn id(&self) -> Option<TxnId> {
+        match self {
+            Op::Named { id, .. } => Some(*id),
+            Op::Transaction { id, .. } => *id,
+            _ => None,
+        }
+    }
+
+    /// The operation for a valid request of named accounts.
+    pub fn ledger(request: impl Into<Arc<ledger::Request>>) -> Op {
+        Op::Ledger { request: request.into(), user: SmolStr::default() }
+    }
+
+    /// The operation for a request that rules the key of a numbered account out, or voids its
+    /// reservation. The log has a whole transfer, of which only the payer matters.
+    pub fn on_key(account: AccountId, key: KeyText, intent: Intent) -> Op {
+        Op::Keyed { key, transfers: [Transfer { from: account, to: account, amount: 0 }].into(), intent }
+    }
+
+    /// The purpose of a transaction of numbered accounts that has a key.
+    pub(crate) fn intent(&self) -> Option<Intent> {
+        if let Op::Keyed { intent, .. } | Op::KeyedBy { intent, .. } = self { Some(*intent) } else { None }
+    }
+
+    /// Whether the client has given it a key.
+    pub(crate) fn has_key(&self) -> bool {
+        self.intent().is_some() || matches!(self, Op::Ledger { request, .. } if request.key.is_some())
+    }
+
+    /// Whether it may change an account or a key.
+    pub(crate) fn is_transaction(&self) -> bool {
+        matches!(self, Op::Ledger { .. }) || !self.transfers().is_empty()
+    }
+
+    /// The transfers of numbered accounts that it asks for. Requests for reserved money name them
+    /// as well.
+    pub fn transfers(&self) -> &[Transfer] {
+        match self {
+            Op::Transfer(transfer) | Op::Named { transfer, .. } => std::slice::from_ref(transfer),
+            Op::Transaction { transfers, .. }
+            | Op::Keyed { transfers, .. }
+            | Op::KeyedBy { transfers, .. } => transfers,
+            _ => &[],
+        }
+    }
+}
+
+/// The operation for a command that has passed its check. A read of the past may need more.
+impl From<grammar::Command> for Op {
+    fn from(command: grammar::Command) -> Op {
+        match command {
+            grammar::Command::Write(request) => Op::ledger(request),
+            grammar::Command::Balance(account) | grammar::Command::Account(account) => Op::Account(account),
+            grammar::Command::Read(read) => Op::Query(Arc::new(read.query().clone())),
+            grammar::Command::Transact { account, key, transfers, posts } => Op::KeyedBy {
+                account,
+                key,
+                transfers,
+                intent: if posts { Intent::Post } else { Intent::Pay },
+            },
+            grammar::Command::Cancel { account, key } => Op::on_key(account, key, Intent::Cancel),
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum Input {
+    /// The caller chooses `tag`, and the answer returns it.
+    Submit {
+        tag: u64,
+        op: Op,
+    },
+    Response {
+        from: NodeId,
+        response: Response,
+    },
+    /// A connection to this server is open. Without one, nothing is sent to a server.
+    Connected(NodeId),
+    /// The connection was closed, or could not be opened. Requests that were sent on it may or may
+    /// not have arrived.
+    Disconnected(NodeId),
+    /// The buffer of the connection had no room for this request, so it was not sent (Q1).
+    Unsent {
+        to: NodeId,
+        request: u64,
+    },
+    /// Nobody waits any longer for the operations up to this tag, so no transaction among them may
+    /// begin to take effect (Q2). Later operations have higher tags.
+    GiveUp {
+        last_tag: u64,
+    },
+    /// The server to ask first in its shard. If the shard has no leader, this server campaigns.
+    Hint(NodeId),
+    /// These servers of the bank are said to be down, and no others. That only shortens searches.
+    Absent(Vec<NodeId>),
+    /// Report a session that was just opened as used. Where room is needed, unused sessions expire
+    /// first, and a program may take long before it uses its own.
+    Claim(Session),
+    /// Finish a transaction that is in doubt in its participant `home` (T4).
+    Recover {
+        id: TxnId,
+        /// What the id stands for, if a client chose it.
+        name: Option<Fingerprint>,
+        participants: Vec<ShardId>,
+        home: ShardId,
+    },
+    /// Let a session of this server's shard expire (T7). If there is no span of `expired` ones
+    /// around it, `live` has the older sessions that have not expired.
+    Retire {
+        session: Session,
+        live: Vec<Session>,
+        expired: Option<Span>,
+    },
+    /// Stop all recoveries: this server lost the leadership, or leads in another ballot.
+    Abandon,
+    /// The end of a turn: act on its inputs and on the time.
+    TurnEnd,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum Outcome {
+    Committed,
+    Aborted(Reason),
+    /// Not known at present. A second answer follows.
+    Unknown,
+    Balance(u64),
+    Opened(Session),
+    /// The id lies beyond the session's limit. Nothing was done.
+    SessionFull,
+    /// The session was closed before this transfer was executed. The transfer will never take
+    /// effect.
+    Closed,
+    /// No shard knows the session of a named transfer. Either it was never opened, or the
+    /// transfer's outcome is lost for good.
+    Forgotten,
+    Found(Found),
+    /// A shard without a majority could not be asked about an id. This does not tell how the
+    /// transfer ended, and in particular not that it aborted (T8).
+    NoAnswer,
+    /// The answer to [`Op::ReadFull`].
+    FullBalance {
+        balance: u64,
+        reserved: u64,
+    },
+    /// The answer to [`Op::Statement`].
+    Statement(Statement),
+    /// The shard that has to remember the key remembers as many as it may. This request did
+    /// nothing.
+    KeysFull,
+    /// Nothing is reserved under the key: it never was, it was given back, or its time is over. A
+    /// request that needs no reservation hears this if its key was cancelled.
+    NotReserved,
+    /// Some shard does not support what the client wants yet, because one of its servers runs an
+    /// older release. Nothing was sent.
+    Unsupported,
+    /// By shard. None of them is `Searching`.
+    Confirmed(Vec<Reach>),
+    Settled,
+    /// A transaction of named accounts has taken effect with this stamp, now or earlier.
+    Stamped(Stamp),
+    /// It did nothing, for a cause that lies in an account or its key.
+    Declined(Decline),
+    /// The answer to [`Op::Account`].
+    Account(Box<AccountInfo>),
+    /// The answer to [`Op::Query`], unless that is [`Outcome::Unsupported`].
+    Read(Box<Result<Reading, Unread>>),
+}
+
+/// The answer to a question about a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum Found {
+    Committed,
+    /// Aborted for good, unless the client gives the id to another transfer. The reason is `None`
+    /// if no shard remembers it, or if the session was closed before the transfer was executed.
+    Aborted(Option<Reason>),
+    /// The transfer is under way, or waits for its recovery (T4).
+    InDoubt,
+    /// The transaction is over and forgotten. (For a coordinator's own transaction, a shard that
+    /// does not take part in it may cause this answer too early.)
+    Finished,
+    /// No shard knows the transfer, which may still arrive. In a restored bank, this also stands
+    /// for unused ids of the copied bank's sessions, whose transfers may have been executed after
+    /// the copy was made.
+    NeverSeen,
+}
+
+impl fmt::Display for Found {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Found::Committed => f.write_str("committed"),
+            Found::Aborted(Some(reason)) => write!(f, "aborted: {}", reason.name()),
+            Found::Aborted(None) => f.write_str("aborted"),
+            Found::InDoubt => f.write_str("in doubt"),
+            Found::Finished => f.write_str("finished"),
+            Found::NeverSeen => f.write_str("never seen"),
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Answer {
+    pub tag: u64,
+    pub outcome: Outcome,
+    /// When the operation was first sent to a server, `None` if it never was.
+    pub first_sent: Option<Time>,
+    pub retries: Retries,
+}
+
+/// The further attempts of a transaction that met locks.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
+pub struct Retries {
+    pub count: u32,
+    /// The time from each abort until the next attempt was sent, in total.
+    pub paused_us: u32,
+}
+
+impl Retries {
+    pub fn paused(self) -> Duration {
+        Duration::from_micros(self.paused_us.into())
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum Event {
+    SessionOpened(Session),
+    /// The window of the session cannot move, so another session replaces it.
+    SessionRenewed,
+    /// A shard has closed the session, or let it expire. Another session replaces it (T7).
+    SessionLost {
+        session: Session,
+        expired: bool,
+    },
+    /// These transfers failed only because of others in progress, and are repeated.
+    Repeating {
+        transfers: usize,
+    },
+    /// No shard remembers these transactions, so their outcomes are lost for good.
+    Forgotten {
+        id: TxnId,
+        count: u32,
+    },
+    LeaderFound {
+        shard: ShardId,
+        leader: NodeId,
+        ballot: Ballot,
+    },
+    NoQuorum {
+        shard: ShardId,
+    },
+    Retrying {
+        shard: ShardId,
+        tasks: usize,
+    },
+    Fencing {
+        id: TxnId,
+        count: u32,
+    },
+    Recovered {
+        id: TxnId,
+        commit: bool,
+    },
+    RecoveryDropped {
+        id: TxnId,
+    },
+    /// This leader lets a session expire (T7).
+    Retiring {
+        session: Session,
+    },
+    /// A transaction of the session is still in doubt in this shard.
+    RetirementWaits {
+        session: Session,
+        shard: ShardId,
+    },
+    RetirementDropped {
+        session: Session,
+    },
+    /// No shard knows the session any more.
+    SessionExpired {
+        session: Session,
+    },
+    /// A server's answer violates the protocol.
+    Protocol {
+        from: NodeId,
+        what: String,
+    },
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub struct Output {
+    pub send: Vec<(NodeId, Request)>,
+    /// Servers to connect to. Each is listed again until the connection is open.
+    pub connect: Vec<NodeId>,
+    pub answers: Vec<Answer>,
+    pub events: Vec<Event>,
+}
+
+impl Output {
+    /// Lets later answers use the memory of earlier ones, which a busy turn has by the megabyte.
+    pub(crate) fn reuse(&mut self, mut answers: Vec<Answer>) {
+        if self.answers.capacity() == 0 {
+            answers.clear();
+            self.answers = answers;
+        }
+    }
+
+    /// Answers an operation of which nothing was sent.
+    pub(super) fn answer(&mut self, tag: u64, outcome: Outcome) {
+        self.answers.push(Answer { tag, outcome, first_sent: None, retries: Retries::default() });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec;
+
+    /// A decoder that reserved the memory first would fail for another reason, or exhaust it.
+    #[test]
+    fn an_announced_length_reserves_no_memory() {
+        let error = |length: u64| {
+            let mut bytes = Vec::new();
+            codec::encode(&Op::Transaction { id: None, transfers: Transfers::new() }, &mut bytes);
+            let mut empty = Vec::new();
+            codec::encode(&0_u64, &mut empty);
+            bytes.truncate(bytes.len() - empty.len());
+            codec::encode(&length, &mut bytes);
+            codec::decode::<Op>(&bytes).expect_err("the transfers are missing").to_string()
+        };
+        assert_eq!(error(1 << 50), error(2));
+    }
+}

@@ -1,0 +1,212 @@
+//! Transactions with keys: how a coordinator carries them out, however often it has to ask.
+//!
+//! The shard of the account that pays remembers the key (see
+//! [`keys`](crate::bank::numbered::keys)). Each attempt is a transaction of its own. If an earlier
+//! attempt is undecided, the next one is refused, and the coordinator tries again after a pause.
+//!
+//! An attempt tells the shard until when it may count, by the shard's own time. Without that limit,
+//! a coordinator that was suspended with a transfer in hand would carry it out after the shard has
+//! forgotten the key, and pay twice. The limit therefore follows from a time that the coordinator
+//! knew when its client asked, or learned at once.
+//!
+//! A leader without room for another key shortens the limit, so that the attempt is late. The
+//! coordinator then asks for the time again, which tells the two reasons apart.
+
+use std::time::Duration;
+
+use crate::bank::Status;
+use crate::bank::command::Keyed;
+use crate::bank::numbered::keys::{KeyAnswer, ONLY_KNOWN, ShardTime, hash_contents, hash_key};
+use crate::bank::numbered::reservations::{Deadline, Intent};
+use crate::bank::numbered::transaction;
+use crate::config::Topology;
+use crate::two_phase::admission::{Stop, Unsent, Work};
+use crate::two_phase::clock::{ClockAges, KnownClock};
+use crate::two_phase::coordinator::Coordinator;
+use crate::two_phase::group::Group;
+use crate::two_phase::io::{Outcome, Output};
+use crate::two_phase::link::ShardLink;
+use crate::two_phase::message::Request;
+use crate::two_phase::transaction::Body;
+use crate::types::{AccountId, KeyText, Reason, ShardId, Time, Transfer};
+
+/// The parts of a request that depend on the time of its key's shard. All attempts have the same.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct Terms {
+    /// The shard's time after which an attempt is refused.
+    until: ShardTime,
+    intent: Intent<Deadline>,
+}
+
+/// A key, and the state of the attempts with it.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Key {
+    account: AccountId,
+    home: ShardId,
+    text: KeyText,
+    contents: u128,
+    /// `None` until the time of the shard is known.
+    terms: Option<Terms>,
+    /// [`ShardLink::losses`] when the coordinator accepted the request.
+    losses: u64,
+    /// The shard called the last attempt late, and the reason is not known yet.
+    was_late: bool,
+}
+
+impl Key {
+    /// The key of these valid transfers. It belongs to `owner`, or else to the lowest payer.
+    pub(crate) fn new(
+        topology: &Topology,
+        owner: Option<AccountId>,
+        text: KeyText,
+        transfers: &[Transfer],
+    ) -> Key {
+        let (account, contents) =
+            (owner.unwrap_or_else(|| transaction::payer(transfers)), hash_contents(transfers));
+        let home = topology.placement().home_of(account).expect("the transfers are valid");
+        Key { account, home, text, contents, terms: None, losses: 0, was_late: false }
+    }
+
+    /// The shard that remembers the key.
+    pub(crate) fn home(&self) -> ShardId {
+        self.home
+    }
+
+    pub(crate) fn hashed(&self) -> u128 {
+        hash_key(self.account, &self.text)
+    }
+
+    /// The form in which the key reaches that shard.
+    pub(crate) fn encoded(&self) -> Keyed<'_> {
+        let Terms { until, intent } = self.terms.expect("B3: no attempt leaves without its limit");
+        Keyed { account: self.account, text: &self.text, contents: self.contents, until, intent }
+    }
+
+    /// Notes that the coordinator has accepted the request. A connection to the key's shard that
+    /// ends from now on may mean that this machine has slept.
+    pub(crate) fn accepted(&mut self, links: &[ShardLink]) {
+        self.losses = links[self.home.index()].losses;
+    }
+
+    /// Notes that an attempt was refused, and that another one follows.
+    pub(crate) fn refused(&mut self, was_late: bool) {
+        self.was_late = was_late;
+    }
+
+    fn needs_clock(&self) -> bool {
+        self.terms.is_none() || self.was_late
+    }
+
+    /// Makes the next attempt ready with this time of the shard, unless it shows that none helps.
+    fn learn(&mut self, now: Time, body: &Body, clock: KnownClock, attempt_ms: u64) -> Result<(), Stop> {
+        let Some(Terms { until, intent }) = self.terms else {
+            let intent = body.intent(clock.now + now.since(clock.at).as_millis() as ShardTime);
+            let has_room = !clock.is_full || !intent.takes_key();
+            self.terms =
+                Some(Terms { until: if has_room { clock.now + attempt_ms } else { ONLY_KNOWN }, intent });
+            return Ok(());
+        };
+        self.was_late = false;
+        let has_ended = matches!(intent, Intent::Hold(Deadline(end)) if end <= clock.now);
+        if until <= clock.now || has_ended {
+            Err(TOO_LATE)
+        } else if clock.is_full {
+            Err(Stop::Answer(Outcome::KeysFull))
+        } else {
+            // The room was promised to other attempts, which did not need it.
+            Ok(())
+        }
+    }
+}
+
+/// The client asked so long ago that a new limit would prove nothing. This attempt is not sent, but
+/// an earlier one may still take effect.
+const TOO_LATE: Stop = Stop::Answer(Outcome::Unknown);
+
+impl Group {
+    /// The answer to the client of transaction `i`, which was refused because of its key.
+    pub(crate) fn keyed_outcome(&self, i: usize, answer: KeyAnswer) -> Outcome {
+        let only_known = self.contents.key(i).is_some_and(|key| key.encoded().until == ONLY_KNOWN);
+        match answer {
+            KeyAnswer::Done => self.committed(i, self.first_stamp(i)),
+            KeyAnswer::Gone => Outcome::NotReserved,
+            KeyAnswer::Taken => Outcome::Aborted(Reason::IdReused),
+            KeyAnswer::Late if only_known => Outcome::KeysFull,
+            KeyAnswer::Pending | KeyAnswer::Late => Outcome::Unknown,
+        }
+    }
+
+    /// Whether the leader may have refused transaction `i` for lack of room for its key.
+    pub(crate) fn may_lack_room(&self, i: usize) -> bool {
+        self.key_answer(i) == Some(KeyAnswer::Late)
+            && self.contents.key(i).is_some_and(|key| key.encoded().may_take_key())
+    }
+
+    /// What the key says about transaction `i`, if it is a NO because of that.
+    pub(crate) fn key_answer(&self, i: usize) -> Option<KeyAnswer> {
+        self.votes.iter().flatten().find_map(|statuses| match statuses[i] {
+            Status::Keyed(answer) => Some(answer),
+            _ => None,
+        })
+    }
+}
+
+impl Coordinator {
+    /// Sets the limit of an attempt, and asks for the shard's time if it is not known well enough.
+    pub(super) fn await_clock(
+        &mut self,
+        now: Time,
+        unsent: &mut Unsent,
+        out: &mut Output,
+    ) -> Result<(), Stop> {
+        let Work::Txn(txn) = &mut unsent.work else { return Ok(()) };
+        let Some((key, body)) = txn.key_mut().filter(|(key, _)| key.needs_clock()) else { return Ok(()) };
+        let (ages, since, home) = (ClockAges::new(&self.limits), unsent.since, key.home.index());
+        let link = &mut self.links[home];
+        let age = link.clock.known().map_or(Duration::MAX, |clock| now.since(clock.at));
+        // A virtual machine that was suspended does not know it, but its connections end.
+        let may_have_slept = key.losses != link.losses;
+        let is_old = may_have_slept || now.since(since) >= ages.usable;
+        let is_true = |clock: &KnownClock| !is_old || clock.at <= since;
+        // The time of a reservation begins now. The time of a shard stands still while it
+        // remembers no keys, and a new leader may be behind the old one.
+        let is_hold = matches!(body, Body::Hold { .. });
+        let is_new = |clock: &KnownClock| clock.at >= since;
+        let is_exact =
+            |clock: &KnownClock| link.leader() == Some(clock.from) && (is_new(clock) || age < ages.exact);
+        let known = link.clock.known().filter(|clock| match key.was_late {
+            true => is_new(clock),
+            false => age < ages.usable && is_true(clock) && (!is_hold || is_exact(clock)),
+        });
+        let patience = self.timeouts.unreachable();
+        if known.is_none()
+            && link.clock.waiting_since().is_some_and(|at| at + patience <= now)
+            && link.servers.search_since + patience <= now
+        {
+            // Another server may lead by now if this one hangs. If it is only slow, its answer
+            // still counts.
+            link.clock.forget(|_, at| at + self.timeouts.read() <= now);
+            self.links.search(now, home);
+        }
+        let readiness = match known {
+            Some(clock) => key.learn(now, body, clock, self.limits.attempt_ms),
+            None if is_old || now.since(since) >= self.timeouts.read() => Err(TOO_LATE),
+            None => Err(Stop::NotYet),
+        };
+        let link = &self.links[home];
+        let is_due = (known.is_none() || age >= ages.refreshed) && link.clock.next_question() <= now;
+        if let Some(leader) = link.leader().filter(|_| is_due) {
+            let request = self.links.request_number();
+            self.links[home].clock.asked(now, request, self.timeouts.heartbeat());
+            out.send.push((leader, Request::Clock { request }));
+        }
+        readiness
+    }
+
+    /// When to ask for the time of a shard again.
+    pub(super) fn next_clock_request(&self, unsent: &Unsent) -> Option<Time> {
+        let key = unsent.routed_txn()?.key().filter(|key| key.needs_clock())?;
+        let link = &self.links[key.home.index()];
+        link.leader().map(|_| link.clock.next_question())
+    }
+}

@@ -1,0 +1,113 @@
+//! The links to all shards. They share the numbers of tasks and of requests.
+
+use std::ops::{Deref, DerefMut};
+
+use crate::config::Roster;
+use crate::two_phase::link::{ShardLink, TaskId, TaskKind};
+use crate::two_phase::servers::Reach;
+use crate::types::{NodeId, Reason, ShardId, Time};
+
+/// One link for each shard, by the index of the shard.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Links {
+    all: Vec<ShardLink>,
+    roster: Roster,
+    next_task: TaskId,
+    next_request: u64,
+}
+
+impl Deref for Links {
+    type Target = [ShardLink];
+
+    fn deref(&self) -> &[ShardLink] {
+        &self.all
+    }
+}
+
+impl DerefMut for Links {
+    fn deref_mut(&mut self) -> &mut [ShardLink] {
+        &mut self.all
+    }
+}
+
+impl Links {
+    pub(super) fn new(roster: Roster, now: Time) -> Links {
+        let all = roster.shards().map(|shard| ShardLink::new(shard, roster.servers_of(shard), now)).collect();
+        Links { all, roster, next_task: 1, next_request: 1 }
+    }
+
+    pub(super) fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
+        self.roster.shards()
+    }
+
+    /// The index of the link to a server's shard.
+    pub(super) fn index_of(&self, server: NodeId) -> usize {
+        self.roster.shard_of(server).index()
+    }
+
+    pub(super) fn of_server(&mut self, server: NodeId) -> &mut ShardLink {
+        &mut self.all[self.roster.shard_of(server).index()]
+    }
+
+    /// Whether a shard is known to have no majority.
+    pub(super) fn lacks_quorum(&self, shard: ShardId) -> bool {
+        self.all[shard.index()].servers.reach == Reach::NoQuorum
+    }
+
+    /// Why these shards cannot execute anything at present, if they cannot.
+    pub(super) fn obstacle(&self, now: Time, shards: &[ShardId]) -> Option<Reason> {
+        if shards.iter().any(|shard| self.lacks_quorum(*shard)) {
+            return Some(Reason::NoQuorum);
+        }
+        shards.iter().any(|shard| self.all[shard.index()].full_until > now).then_some(Reason::StorageFull)
+    }
+
+    /// How many connections to servers have ended.
+    pub(super) fn losses(&self) -> u64 {
+        self.all.iter().map(|link| link.losses).sum()
+    }
+
+    /// The number that the next request will get.
+    pub(super) fn next_request(&self) -> u64 {
+        self.next_request
+    }
+
+    /// Takes the number for a request.
+    pub(super) fn request_number(&mut self) -> u64 {
+        self.next_request += 1;
+        self.next_request - 1
+    }
+
+    /// Starts to look for the leader of a shard. Answers to earlier requests do not count.
+    pub(super) fn search(&mut self, now: Time, index: usize) {
+        self.all[index].search(now, self.next_request);
+    }
+
+    /// Looks for the leader of a shard whose link was not used for a while.
+    pub(super) fn search_if_idle(&mut self, now: Time, shard: ShardId) {
+        let link = &self.all[shard.index()];
+        // A search that is under way goes on, however many ask for the leader.
+        let has_ended = link.was_idle || link.servers.reach == Reach::NoQuorum;
+        if has_ended && link.tasks.is_empty() && link.leader().is_none() {
+            self.search(now, shard.index());
+        }
+    }
+
+    pub(super) fn add_task(&mut self, shard: ShardId, kind: TaskKind) -> TaskId {
+        let id = self.next_task;
+        self.next_task += 1;
+        self.all[shard.index()].add(id, kind);
+        id
+    }
+
+    /// Adds a task for a shard that nobody may have needed for a while.
+    pub(super) fn ask(&mut self, now: Time, shard: ShardId, kind: TaskKind) {
+        self.search_if_idle(now, shard);
+        self.add_task(shard, kind);
+    }
+
+    /// Removes the tasks that `is_over` selects, at all shards.
+    pub(super) fn cancel(&mut self, is_over: impl Fn(TaskKind) -> bool) {
+        self.all.iter_mut().for_each(|link| link.remove_all(&is_over));
+    }
+}

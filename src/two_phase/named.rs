@@ -1,0 +1,245 @@
+//! The parts of a coordinator that only named accounts need: routing by name, stamps, and reads.
+//!
+//! Their transactions take the path of all others. A key of a named account is remembered for ever,
+//! so its attempts need no time limit, and the coordinator asks no shard for its time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+use smol_str::SmolStr;
+
+use crate::bank::{Note, Status, command};
+use crate::config::{Placement, Topology};
+use crate::ledger::{Account, AccountInfo, Decline, Kind, NamedTransfer, Request, Stamp, bucket_of};
+use crate::two_phase::coordinator::Coordinator;
+use crate::two_phase::group::{Group, Told};
+use crate::two_phase::io::{Outcome, Output};
+use crate::two_phase::link::{Question, TaskKind};
+use crate::two_phase::message;
+use crate::two_phase::transaction::Participants;
+use crate::types::{Reason, ShardId, Time};
+
+/// The sum of amounts from which a transaction across shards begins with a dry run (L7). A table
+/// full of locks for smaller ones claims less than half of the largest balance.
+const DRY_RUN_AMOUNT: u128 = 1 << 43;
+
+/// A valid request of named accounts, and the user who made it.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct LedgerBody {
+    pub request: Arc<Request>,
+    user: SmolStr,
+    /// An upper bound for the size of its block. Later steps need it often, when the request has
+    /// left the cache.
+    pub block_bytes: usize,
+    /// Whether it freezes an account or changes its limit.
+    pub is_restriction: bool,
+    /// Whether it is such a request that a full shard has refused once.
+    pub uses_reserve: bool,
+    pub needs_dry_run: bool,
+    /// Whether it is sent in another form to shards of level 6.
+    pub prefers_newer_rules: bool,
+    /// The buckets of the accounts that it concerns. A bank with one shard needs none.
+    pub buckets: SmallVec<[u16; 8]>,
+}
+
+/// The shards of the accounts of a transfer. `world` has its part beside the other account.
+fn homes<'a>(placement: &'a Placement, transfer: &'a NamedTransfer) -> impl Iterator<Item = ShardId> + 'a {
+    [&transfer.from, &transfer.to].into_iter().filter_map(|account| account.home(placement))
+}
+
+/// The shard of the account to which a valid request belongs.
+pub(super) fn owner_home(placement: &Placement, request: &Request) -> ShardId {
+    request.account().home(placement).expect("callers check a request, and `world` owns none")
+}
+
+/// The accounts whose shards take part in a request.
+fn concerned(request: &Request) -> impl Iterator<Item = &Account> {
+    let paying = if request.kind().pays() { request.transfers() } else { &[] };
+    let accounts = paying.iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
+    accounts.filter(|account| !account.is_world()).chain(paying.is_empty().then_some(request.account()))
+}
+
+/// The shards that take part in a request, in ascending order.
+pub(super) fn participants(placement: &Placement, request: &Request) -> Participants {
+    Participants::among(concerned(request).filter_map(|account| account.home(placement)))
+}
+
+impl LedgerBody {
+    /// Also returns the shards that take part.
+    #[inline(always)]
+    pub(super) fn new(
+        topology: &Topology,
+        request: Arc<Request>,
+        user: SmolStr,
+    ) -> (LedgerBody, Participants) {
+        let (mut buckets, mut participants) = (SmallVec::new(), Participants::of(&[ShardId(1)]));
+        if topology.clusters > 1 {
+            let placement = topology.placement();
+            concerned(&request).for_each(|account| buckets.push(bucket_of(account.as_bytes())));
+            participants =
+                Participants::among(buckets.iter().map(|bucket| placement.home_of_bucket(|| *bucket)));
+        }
+        let block_bytes = command::ledger_bytes(participants.len(), &request, &user);
+        let is_restriction = matches!(request.kind(), Kind::Freeze(_) | Kind::Limit(_));
+        let across = if participants.len() > 1 { request.transfers() } else { &[] };
+        let needs_dry_run = across.iter().map(|one| u128::from(one.amount.0)).sum::<u128>() >= DRY_RUN_AMOUNT;
+        let prefers_newer_rules = needs_dry_run || across.len() > 1;
+        let body = LedgerBody {
+            request,
+            user,
+            block_bytes,
+            is_restriction,
+            uses_reserve: false,
+            needs_dry_run,
+            prefers_newer_rules,
+            buckets,
+        };
+        (body, participants)
+    }
+
+    /// Appends the entry for a participant below level 6, or with `None` the whole one (R2).
+    pub(super) fn put(&self, topology: &Topology, shard: Option<ShardId>, out: &mut Vec<u8>) {
+        let is_own = |t: &NamedTransfer| {
+            shard.is_none_or(|shard| homes(&topology.placement(), t).any(|home| home == shard))
+        };
+        let start = out.len();
+        command::put_entry(out, &self.request, &self.user, is_own);
+        if self.needs_dry_run && shard.is_none() {
+            command::set_dry_run(&mut out[start..]);
+        }
+    }
+}
+
+impl Group {
+    /// The notes of those votes on transaction `i` that `is_wanted` selects.
+    fn notes_of(&self, i: usize, is_wanted: impl Fn(Status) -> bool) -> impl Iterator<Item = Note> {
+        self.notes.iter().zip(&self.votes).filter_map(move |(notes, votes)| {
+            votes.as_ref().filter(|votes| is_wanted(votes[i])).and_then(|_| *notes.get(i)?)
+        })
+    }
+
+    /// The stamp with which transaction `i` commits: the highest one of its votes (L3). A shard
+    /// that has committed already tells that very stamp.
+    pub(super) fn stamp(&self, i: usize) -> Option<Stamp> {
+        let is_yes = |vote| matches!(vote, Status::Committed | Status::Yes | Status::YesCommitted);
+        self.notes_of(i, is_yes).filter_map(Note::stamp).max()
+    }
+
+    /// The stamp of the earlier request that transaction `i` repeats.
+    pub(super) fn first_stamp(&self, i: usize) -> Option<Stamp> {
+        self.notes_of(i, |vote| matches!(vote, Status::Keyed(_))).find_map(Note::stamp)
+    }
+
+    /// Whether the answer to transaction `i` has to wait until no earlier YES on its account is
+    /// undecided (L6).
+    pub(super) fn is_restriction(&self, i: usize) -> bool {
+        self.contents.ledger(i).is_some_and(|body| body.is_restriction)
+    }
+
+    /// Whether the group is a restriction that may use the reserve of a full log.
+    pub(super) fn uses_reserve(&self) -> bool {
+        self.contents.ledger(0).is_some_and(|body| body.uses_reserve)
+    }
+
+    /// Whether transaction `i` was a dry run that no shard has objected to (L7).
+    pub(super) fn has_passed_dry_run(&self, i: usize) -> bool {
+        let consents = self.notes_of(i, |_| true).filter(|note| *note == Note::CONSENT);
+        self.contents.ledger(i).is_some_and(|body| body.needs_dry_run)
+            && consents.count() == self.participants.len()
+    }
+
+    /// The first cause for which a shard has declined transaction `i`.
+    pub(super) fn decline(&self, i: usize) -> Option<Decline> {
+        let decline = |note| if let Note::Decline(decline) = note { Some(decline) } else { None };
+        self.notes_of(i, |vote| vote == Status::Declined).filter_map(decline).min()
+    }
+}
+
+/// A question about a named account that some shards have not answered yet.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct AccountRead {
+    account: Account,
+    /// The stamp of a change whose answer waits until the account is settled up to there (L6).
+    change: Option<Stamp>,
+    missing: usize,
+    /// The sum of the parts of `world` so far.
+    world: AccountInfo,
+}
+
+/// The open questions about named accounts, by tag.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct AccountReads(BTreeMap<u64, AccountRead>);
+
+impl AccountReads {
+    pub(super) fn request(&self, tag: u64, request: u64) -> message::Request {
+        let AccountRead { account, change, .. } = &self.0[&tag];
+        message::Request::Account { request, account: account.clone(), settled: *change }
+    }
+}
+
+impl Coordinator {
+    /// Asks these shards about an account: its own one, or all of them for `world`.
+    pub(super) fn read_account(
+        &mut self,
+        now: Time,
+        tag: u64,
+        (account, change): (Account, Option<Stamp>),
+        shards: &[ShardId],
+        out: &mut Output,
+    ) {
+        let read = AccountRead { account, change, missing: shards.len(), world: AccountInfo::WORLD };
+        self.account_reads.0.insert(tag, read);
+        for shard in shards {
+            if !self.begin_read(now, tag, *shard, Question::Account) {
+                return self.on_account(tag, Err(Reason::NoQuorum), out);
+            }
+        }
+    }
+
+    /// Handles the answer of one shard, or the reason why there is none.
+    pub(super) fn on_account(&mut self, tag: u64, answer: Result<AccountInfo, Reason>, out: &mut Output) {
+        let Some(mut read) = self.account_reads.0.remove(&tag) else { return };
+        let outcome = match (answer, read.change) {
+            (Ok(_), Some(stamp)) => Outcome::Stamped(stamp),
+            // The change has taken effect, so no other answer is true.
+            (Err(_), Some(_)) => Outcome::Unknown,
+            (Ok(info), None) if !read.account.is_world() => Outcome::Account(Box::new(info)),
+            // A shard has no part of `world` before its first account of that currency.
+            (answer @ (Ok(_) | Err(Reason::UnknownAccount)), None) if read.account.is_world() => {
+                let part = answer.unwrap_or(AccountInfo::WORLD);
+                read.world.balance += part.balance;
+                read.world.reserved += part.reserved;
+                read.missing -= 1;
+                if read.missing > 0 {
+                    self.account_reads.0.insert(tag, read);
+                    return;
+                }
+                Outcome::Account(Box::new(read.world))
+            }
+            (answer, None) => Outcome::Aborted(answer.err().unwrap_or(Reason::UnknownAccount)),
+        };
+        if read.missing > 1 {
+            self.links.cancel(|kind| kind == TaskKind::Read { tag, question: Question::Account });
+        }
+        self.answer_read(tag, outcome, out);
+    }
+
+    /// Lets the answer to a [restriction](Group::is_restriction) wait.
+    pub(super) fn await_settled(
+        &mut self,
+        now: Time,
+        group_id: u64,
+        i: usize,
+        stamp: Stamp,
+        out: &mut Output,
+    ) {
+        let group = self.groups.get_mut(&group_id).expect("T3: a group is told before it finishes");
+        let change = group.contents.request(i).expect("only named accounts have restrictions");
+        let (account, shard, tag) = (change.account().clone(), group.participants[0], group.tags[i]);
+        if std::mem::replace(&mut group.told[i], Told::Final) != Told::Final {
+            self.first_sent.extend(group.first_sent.map(|sent| (tag, sent)));
+            self.read_account(now, tag, (account, Some(stamp)), &[shard], out);
+        }
+    }
+}

@@ -1,0 +1,396 @@
+//! What servers answer: responses are matched with requests, and results with the tasks that they
+//! belong to.
+
+use std::time::Duration;
+
+use crate::bank::{BlockResult, Status};
+use crate::two_phase::coordinator::Coordinator;
+use crate::two_phase::group::Group;
+use crate::two_phase::io::{Event, Outcome, Output};
+use crate::two_phase::link::{Question, SentRequest, Task, TaskId, TaskKind};
+use crate::two_phase::lookup::Remembered;
+use crate::two_phase::message::{Refusal, Response};
+use crate::types::{NodeId, Reason, ShardId, Time};
+
+/// How long a coordinator sends nothing to a shard whose leader was busy.
+pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(5);
+
+impl Coordinator {
+    pub(super) fn on_response(&mut self, now: Time, from: NodeId, response: Response, out: &mut Output) {
+        let index = self.links.index_of(from);
+        let number = response.number();
+        let sent = self.links[index].take_sent(number);
+        if sent.is_none()
+            && let Some(late) = self.links[index].late.remove(&number)
+        {
+            return self.on_late(now, index, late, response, out);
+        }
+        match (response, sent) {
+            (Response::Leading { request, ballot, decided, level }, _) => {
+                self.links[index].level.reported(request, level);
+                if self.links[index].servers.found(request, from, ballot, decided) {
+                    let shard = self.links[index].shard;
+                    out.events.push(Event::LeaderFound { shard, leader: from, ballot });
+                    self.leave_old_leader(now, index, from, out);
+                }
+            }
+            (Response::Clock { request, now: shard_time, is_full }, _) => {
+                self.links[index].clock.answered(request, from, shard_time, is_full);
+            }
+            (Response::Refused { why, .. }, None) => {
+                let link = &mut self.links[index];
+                link.servers.probe_refused(now, from, &why);
+                // The answer to a question about the rules or the time of the shard.
+                link.clock.forget(|request, _| request == number);
+                let leads_not = matches!(why, Refusal::NotLeader(_) | Refusal::NoQuorum);
+                if leads_not && link.leader() == Some(from) {
+                    self.links.search(now, index);
+                }
+            }
+            // Nobody waits for this answer any more.
+            (_, None) => {}
+            (Response::Done { results, .. }, Some(sent)) => self.on_done(now, index, sent, results, out),
+            (Response::Refused { why, .. }, Some(sent)) => self.on_refused(now, index, sent, why, out),
+            (Response::Unsure { .. }, Some(sent)) => {
+                self.give_up(now, index, sent, false, out);
+                self.links.search(now, index);
+            }
+            (response, Some(sent)) => self.on_read(now, index, sent, response, out),
+        }
+    }
+
+    /// The blocks of a request are decided and applied.
+    fn on_done(
+        &mut self,
+        now: Time,
+        index: usize,
+        sent: SentRequest,
+        results: Vec<BlockResult>,
+        out: &mut Output,
+    ) {
+        if results.len() != sent.block_count() {
+            let what = format!("{} results for {} blocks", results.len(), sent.block_count());
+            out.events.push(Event::Protocol { from: sent.to, what });
+            self.give_up(now, index, sent, false, out);
+            self.links[index].pause = now + BUSY_PAUSE;
+            return;
+        }
+        for (id, result) in sent.results_by_task(results) {
+            if let Some(task) = self.links[index].remove(id) {
+                self.on_result(now, index, sent.to, task, result, out);
+            }
+        }
+    }
+
+    /// Handles the result of one task. Votes go to the group of their transactions.
+    fn on_result(
+        &mut self,
+        now: Time,
+        index: usize,
+        from: NodeId,
+        task: Task,
+        result: BlockResult,
+        out: &mut Output,
+    ) {
+        let (shard, kind) = (self.links[index].shard, task.kind);
+        match (kind, &result) {
+            (TaskKind::Open, BlockResult::Opened(session)) => {
+                self.sessions.opened(*session);
+                out.events.push(Event::SessionOpened(*session));
+            }
+            (TaskKind::Open, _) => self.sessions.no_room(now, self.links.len(), self.timeouts.election()),
+            (TaskKind::OpenFor { tag }, BlockResult::Opened(session)) => {
+                self.opened_for(now, tag, *session, out);
+            }
+            (TaskKind::OpenFor { tag }, _) => {
+                self.open_elsewhere(now, tag, shard, out);
+            }
+            (TaskKind::Touch { session }, _) => self.on_touched(now, session, &result, out),
+            (TaskKind::Close { session } | TaskKind::Expire { session }, _) => {
+                self.retirements.answered(session, shard, kind, &result, &mut self.links, out);
+            }
+            (TaskKind::Outcome { group }, _) if result.has(Status::Invalid) => {
+                self.on_contradicted(from, group, out);
+            }
+            (TaskKind::Outcome { group }, _) => self.on_confirmed(index, group),
+            (TaskKind::Fence { group } | TaskKind::Execute { group }, _) => {
+                self.on_votes(now, index, group, task, &result, out);
+            }
+            (TaskKind::Read { .. }, _) => {
+                let what = format!("{result:?} does not answer {kind:?}");
+                out.events.push(Event::Protocol { from, what });
+            }
+        }
+    }
+
+    /// A participant has another decision than the one that all votes gave (T2). Nobody can confirm
+    /// this group any more, so no mark may pass it (T7), and its session is of no further use.
+    fn on_contradicted(&mut self, from: NodeId, group_id: u64, out: &mut Output) {
+        let Some(group) = self.groups.get(&group_id) else { return };
+        let what = format!("it contradicts the outcome of {:?}", group.range);
+        out.events.push(Event::Protocol { from, what });
+        match group.home {
+            Some(_) => self.drop_recovery(group_id, out),
+            None => self.sessions.leave(group.range.session, false, out),
+        }
+    }
+
+    /// A participant has applied the outcome of a group.
+    fn on_confirmed(&mut self, index: usize, group_id: u64) {
+        let Some(group) = self.groups.get_mut(&group_id) else { return };
+        let part = group.index(self.links[index].shard);
+        group.confirmed[part] = true;
+        if group.confirmed.iter().all(|c| *c) {
+            self.finish(group_id);
+        }
+    }
+
+    /// A participant has voted on a group, or has turned it away.
+    fn on_votes(
+        &mut self,
+        now: Time,
+        index: usize,
+        group_id: u64,
+        task: Task,
+        result: &BlockResult,
+        out: &mut Output,
+    ) {
+        let Some(group) = self.groups.get(&group_id) else { return };
+        let shard = self.links[index].shard;
+        let part = group.index(shard);
+        match result.unpack() {
+            Some(votes)
+                if votes.len() == group.range.count as usize && votes.iter().all(|v| Group::is_vote(*v)) =>
+            {
+                let votes = self.interpret_votes(group_id, part, task, votes, out);
+                if let Some(group) = self.groups.get_mut(&group_id) {
+                    group.set_votes(part, votes, result.notes().collect());
+                }
+                self.evaluate(now, group_id, out);
+            }
+            votes => {
+                // The transactions lie beyond the window, or the answer is invalid. A repetition is
+                // safe, because registers answer it. T8: if nothing of this copy took effect, it
+                // does not count any more, but earlier copies still do.
+                let nothing = votes.is_some_and(|votes| votes.iter().all(|v| *v == Status::Busy));
+                self.links[index].pause = now + BUSY_PAUSE;
+                let id = self.links.add_task(shard, task.kind);
+                self.links[index].set_copies(id, task.copies.saturating_sub(u32::from(nothing)));
+                self.reconsider(now, index, id, out);
+            }
+        }
+    }
+
+    /// Handles the answer to a read, and ignores any other response. Each read has a request of its
+    /// own.
+    fn on_read(&mut self, now: Time, index: usize, sent: SentRequest, response: Response, out: &mut Output) {
+        let Some(id) = sent.tasks.first().copied() else { return };
+        let kind = self.links[index].tasks.get(&id).map(|task| task.kind);
+        let Some(TaskKind::Read { tag, question }) = kind else { return };
+        let shard = self.links[index].shard;
+        match response {
+            Response::Balance { balance: Ok(_), .. } if let Question::Unlocked(account, count) = question => {
+                self.links
+                    .add_task(shard, TaskKind::Read { tag, question: Question::Statement(account, count) });
+            }
+            Response::Key { is_used: true, .. } => self.answer_read(tag, Outcome::Unknown, out),
+            Response::Key { .. } => self.answer_read(tag, Outcome::Aborted(Reason::StorageFull), out),
+            Response::Balance { balance, .. } => self.on_balance(tag, question, balance, 0, out),
+            Response::FullBalance { balance, reserved, .. } => {
+                self.on_balance(tag, question, Ok(balance), reserved, out);
+            }
+            Response::Status { status, name, participants, .. } => {
+                self.on_status(tag, shard, Remembered::new(status, name, participants.map(Vec::from)), out);
+            }
+            Response::Found { status, name, participants, .. } => {
+                self.on_status(tag, shard, Remembered::new(status, name, participants), out);
+            }
+            Response::Statement { statement, .. } => {
+                self.answer_read(tag, Outcome::Statement(statement), out)
+            }
+            Response::Account { info, .. } => self.on_account(tag, info.map(|info| *info), out),
+            Response::Books { told, .. } => self.on_told(now, tag, *told, out),
+            _ => return,
+        }
+        self.links[index].remove(id);
+    }
+
+    fn on_status(&mut self, tag: u64, shard: ShardId, answer: Remembered, out: &mut Output) {
+        if let Some(found) = self.lookups.answered(tag, shard, answer, self.links.len()) {
+            self.answer_read(tag, Outcome::Found(found), out);
+        }
+    }
+
+    fn on_balance(
+        &mut self,
+        tag: u64,
+        question: Question,
+        balance: Result<u64, Reason>,
+        reserved: u64,
+        out: &mut Output,
+    ) {
+        let outcome = match (question, balance) {
+            (Question::Exists { account, local }, _) => {
+                // Only an account that exists can be busy.
+                let exists = balance != Err(Reason::UnknownAccount);
+                return self.on_existence(tag, account, local, Some(exists), out);
+            }
+            (Question::FullBalance(_), Ok(balance)) => Outcome::FullBalance { balance, reserved },
+            (_, Ok(balance)) => Outcome::Balance(balance),
+            (_, Err(reason)) => Outcome::Aborted(reason),
+        };
+        self.answer_read(tag, outcome, out);
+    }
+
+    /// Handles the answer to a request that counts as lost and whose tasks were sent again. The
+    /// answer is still true. If it were ignored, a server that is slower than the coordinator's
+    /// time-out would never finish anything.
+    fn on_late(&mut self, now: Time, index: usize, late: SentRequest, response: Response, out: &mut Output) {
+        match response {
+            Response::Done { results, .. } if results.len() == late.block_count() => {
+                for (id, result) in late.results_by_task(results) {
+                    let kind = self.links[index].tasks.get(&id).map(|task| task.kind);
+                    // If the result does not complete the task, the answer to the later copy will.
+                    if kind.is_some_and(|kind| self.ends(kind, &result))
+                        && let Some(task) = self.links[index].remove(id)
+                    {
+                        self.on_result(now, index, late.to, task, result, out);
+                    }
+                }
+            }
+            response => self.on_read(now, index, late, response, out),
+        }
+    }
+
+    /// Whether a result completes a task.
+    fn ends(&self, kind: TaskKind, result: &BlockResult) -> bool {
+        match kind {
+            TaskKind::Open | TaskKind::OpenFor { .. } => matches!(result, BlockResult::Opened(_)),
+            TaskKind::Outcome { .. }
+            | TaskKind::Touch { .. }
+            | TaskKind::Close { .. }
+            | TaskKind::Expire { .. } => true,
+            TaskKind::Fence { group } | TaskKind::Execute { group } => {
+                let count = self.groups.get(&group).map(|g| g.range.count as usize);
+                result.unpack().is_some_and(|votes| {
+                    Some(votes.len()) == count && votes.iter().all(|v| Group::is_vote(*v))
+                })
+            }
+            TaskKind::Read { .. } => false,
+        }
+    }
+
+    /// The server proposed nothing of a request.
+    fn on_refused(&mut self, now: Time, index: usize, sent: SentRequest, why: Refusal, out: &mut Output) {
+        if why == Refusal::StorageFull {
+            return self.on_storage_full(now, index, sent, out);
+        }
+        if why == Refusal::Busy
+            && let Some(tag) = self.refused_open(index, &sent)
+        {
+            return self.open_elsewhere(now, tag, self.links[index].shard, out);
+        }
+        let from = sent.to;
+        if let Refusal::Malformed(what) = why {
+            out.events.push(Event::Protocol { from, what: format!("it calls a request malformed: {what}") });
+            self.give_up(now, index, sent, true, out);
+            self.links[index].pause = now + self.timeouts.unreachable();
+            return;
+        }
+        self.give_up(now, index, sent, true, out);
+        match why {
+            Refusal::Busy => return self.links[index].pause = now + BUSY_PAUSE,
+            Refusal::NotLeader(Some(leader)) => self.links[index].servers.hint = leader,
+            _ => {}
+        }
+        self.links.search(now, index);
+    }
+
+    /// A request will not be answered. Its tasks wait to be sent again.
+    pub(super) fn give_up(
+        &mut self,
+        now: Time,
+        index: usize,
+        sent: SentRequest,
+        refused: bool,
+        out: &mut Output,
+    ) {
+        out.events.push(Event::Retrying { shard: self.links[index].shard, tasks: sent.tasks.len() });
+        if sent.marks > 0 {
+            // The mark may be lost, and the shard's window cannot move without it.
+            self.links[index].sent_marks.clear();
+        }
+        for id in sent.tasks {
+            self.links[index].requeue(id, refused);
+            self.reconsider(now, index, id, out);
+        }
+    }
+
+    /// A task waits again. It may have to become a fence, or its client may get an answer now.
+    fn reconsider(&mut self, now: Time, index: usize, id: TaskId, out: &mut Output) {
+        let Some(kind) = self.links[index].tasks.get(&id).map(|task| task.kind) else { return };
+        let Some(group_id) = kind.group() else { return };
+        let Some(group) = self.groups.get(&group_id) else { return };
+        if group.fencing && matches!(kind, TaskKind::Execute { .. }) {
+            // T8: a transaction that was reported as unknown is fenced and never executed.
+            self.links[index].replace(id, TaskKind::Fence { group: group_id });
+        } else if group.commits.is_none() && self.obstacle_of(now, group).is_some() {
+            self.evaluate(now, group_id, out);
+        }
+    }
+
+    pub(super) fn on_disconnected(&mut self, now: Time, server: NodeId, out: &mut Output) {
+        let index = self.links.index_of(server);
+        let link = &mut self.links[index];
+        link.connected(server, false);
+        let was_leader = link.leader() == Some(server);
+        for request in link.lost(now, Some(server)) {
+            if let Some(sent) = self.links[index].take_sent(request) {
+                self.give_up(now, index, sent, false, out);
+            }
+        }
+        if was_leader {
+            self.links.search(now, index);
+        }
+    }
+
+    /// Sends everything that waits at an old leader to the new one. Otherwise the new leader would
+    /// get transfers ahead of the outcomes that free their accounts (T3).
+    fn leave_old_leader(&mut self, now: Time, index: usize, leader: NodeId, out: &mut Output) {
+        let link = &self.links[index];
+        let all = link.sent.iter().chain(&link.sent_reads);
+        let left: Vec<u64> = all.filter(|(_, s)| s.to != leader).map(|(request, _)| *request).collect();
+        left.into_iter().for_each(|request| _ = self.send_anew(now, index, request, out));
+    }
+
+    /// Gives up an unanswered request and returns its server. A late answer still counts.
+    fn send_anew(&mut self, now: Time, index: usize, request: u64, out: &mut Output) -> Option<NodeId> {
+        let sent = self.links[index].take_sent(request)?;
+        let server = sent.to;
+        self.links[index].keep_late(request, sent.clone());
+        self.give_up(now, index, sent, false, out);
+        Some(server)
+    }
+
+    /// Gives up requests that were not answered in time. A read may take long, because it waits for
+    /// a lock (T6) or because its leader has stopped. The coordinator therefore asks once who
+    /// leads.
+    pub(super) fn expire_lost(&mut self, now: Time, index: usize, out: &mut Output) {
+        let link = &mut self.links[index];
+        let leader = link.leader();
+        let mut doubtful = false;
+        for sent in link.sent_reads.values_mut().filter(|s| s.check.is_some_and(|at| at <= now)) {
+            sent.check = None;
+            doubtful |= leader == Some(sent.to);
+        }
+        if doubtful {
+            self.links.search(now, index);
+        }
+        for request in self.links[index].lost(now, None) {
+            let server = self.send_anew(now, index, request, out);
+            if server.is_some() && self.links[index].leader() == server {
+                self.links.search(now, index);
+            }
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Repeats transfers that failed although nothing is wrong with them: their session was closed
+//! before they were executed, or other transactions in progress held money that they need.
+//!
+//! Such a transfer is aborted for good, so a repetition is a new transaction under a new id. A
+//! transfer whose id a client chose is never repeated: its register says NO.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::bank::numbered::keys::KeyAnswer;
+use crate::two_phase::admission::{Unsent, Wait, Work};
+use crate::two_phase::coordinator::Coordinator;
+use crate::two_phase::group::Told;
+use crate::two_phase::io::{Answer, Event, Outcome, Output, Retries};
+use crate::types::Time;
+
+/// For how long a transfer is repeated. Transactions in progress usually end much sooner.
+const PATIENCE: Duration = Duration::from_millis(100);
+
+/// The pause before the first repetition. It doubles with each further one.
+const FIRST_PAUSE: Duration = Duration::from_millis(1);
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct Attempt {
+    /// When the transfer was first sent.
+    first_sent: Time,
+    /// When it was first aborted.
+    since: Time,
+    pause: Duration,
+    /// A transfer with a key has only one answer, which may be *unknown*.
+    has_key: bool,
+    retries: Retries,
+    /// The start and the planned end of the last pause, until it is counted.
+    last_pause: Option<(Time, Time)>,
+}
+
+impl Attempt {
+    /// Counts the last pause, which the attempt that was sent at this time has ended.
+    fn count_pause(&mut self, sent: Time) {
+        if let Some((start, _)) = self.last_pause.take() {
+            let paused_us = u32::try_from(sent.since(start).as_micros()).unwrap_or(u32::MAX);
+            self.retries.count += 1;
+            self.retries.paused_us = self.retries.paused_us.saturating_add(paused_us);
+        }
+    }
+}
+
+/// The transfers that a coordinator repeats after a pause, because of others in progress.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Repetitions {
+    /// Unanswered transfers that were aborted before, by tag.
+    attempts: BTreeMap<u64, Attempt>,
+    /// How many repetitions there were.
+    count: u64,
+}
+
+impl Repetitions {
+    /// Counts a repetition, and returns the end of its pause. `None` if `patience` is over.
+    fn add(
+        &mut self,
+        now: Time,
+        tag: u64,
+        first_sent: Time,
+        patience: Duration,
+        has_key: bool,
+    ) -> Option<Time> {
+        let first = Attempt {
+            first_sent,
+            since: now,
+            pause: FIRST_PAUSE,
+            has_key,
+            retries: Retries::default(),
+            last_pause: None,
+        };
+        let attempt = self.attempts.entry(tag).or_insert(first);
+        attempt.count_pause(first_sent);
+        // Coordinators that compete for the same money should not try again at the same time.
+        let jitter = Duration::from_micros(now.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54);
+        let at = now + attempt.pause + jitter;
+        if at.since(attempt.since) > patience {
+            return None;
+        }
+        attempt.pause = (attempt.pause * 2).min(PATIENCE);
+        attempt.last_pause = Some((now, at));
+        self.count += 1;
+        Some(at)
+    }
+
+    /// Completes the answers to transfers that were repeated.
+    pub(crate) fn answered(&mut self, answers: &mut [Answer]) {
+        if self.attempts.is_empty() {
+            return;
+        }
+        for answer in answers {
+            let Some(attempt) = self.attempts.get_mut(&answer.tag) else { continue };
+            answer.first_sent.into_iter().for_each(|sent| attempt.count_pause(sent));
+            answer.retries = attempt.retries;
+            answer.first_sent = Some(attempt.first_sent);
+            if attempt.has_key || answer.outcome != Outcome::Unknown {
+                self.attempts.remove(&answer.tag);
+            }
+        }
+    }
+}
+
+impl Coordinator {
+    /// How often this coordinator has repeated a transfer.
+    pub(crate) fn repetitions(&self) -> u64 {
+        self.repetitions.count
+    }
+
+    /// Whether at least `count` transactions are pausing between two attempts.
+    pub(crate) fn has_pausing(&self, now: Time, count: usize) -> bool {
+        let attempts = self.repetitions.attempts.values();
+        let is_pausing = |attempt: &&Attempt| attempt.last_pause.is_some_and(|(_, end)| now < end);
+        attempts.len() >= count && attempts.filter(is_pausing).count() >= count
+    }
+
+    /// Repeats those transactions of a decided group that may succeed under another id. They count
+    /// as answered in this group.
+    pub(super) fn repeat_failed(&mut self, now: Time, group_id: u64, out: &mut Output) {
+        let mut transfers = 0;
+        for i in 0..self.groups[&group_id].tags.len() {
+            let group = &self.groups[&group_id];
+            if !group.may_repeat(i) {
+                continue;
+            }
+            // An attempt that comes after an undecided one waits as a read waits for a hold (T6).
+            // So does one for whose key there may be room once others are decided.
+            let waits = group.key_answer(i) == Some(KeyAnswer::Pending) || group.may_lack_room(i);
+            let patience = if waits { self.timeouts.read() } else { PATIENCE };
+            if group.never_executed(i) || group.has_passed_dry_run(i) {
+                self.repeat(now, group_id, i);
+            } else if waits || group.is_contended(i) {
+                let (tag, first_sent) = (group.tags[i], group.first_sent.unwrap_or(now));
+                let has_key = group.contents.key_home(i).is_some();
+                if let Some(end) = self.repetitions.add(now, tag, first_sent, patience, has_key) {
+                    self.admission.park(Wait::Pause(end), self.next_attempt(now, group_id, i));
+                    self.groups.entry(group_id).and_modify(|group| group.told[i] = Told::Final);
+                    transfers += 1;
+                }
+            }
+        }
+        if transfers > 0 {
+            out.events.push(Event::Repeating { transfers });
+        }
+    }
+
+    /// Queues a transaction again at once.
+    pub(super) fn repeat(&mut self, now: Time, group_id: u64, i: usize) {
+        let Some(group) = self.groups.get_mut(&group_id) else { return };
+        group.told[i] = Told::Final;
+        self.admission.push(self.next_attempt(now, group_id, i));
+    }
+
+    /// The repetition of transaction `i` of a group.
+    fn next_attempt(&self, now: Time, group_id: u64, i: usize) -> Unsent {
+        let group = &self.groups[&group_id];
+        let mut txn = group.txn(i);
+        if group.has_passed_dry_run(i) {
+            txn.pass_dry_run();
+        }
+        if let Some((key, _)) = txn.key_mut() {
+            key.refused(group.may_lack_room(i));
+        }
+        self.begin_wait(now, group.tags[i], Work::Txn(txn))
+    }
+}

@@ -1,0 +1,235 @@
+//! Turns tasks into requests, and decides when they are sent.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::bank::{BlockResult, command};
+use crate::config::rules::EXTENDED;
+use crate::two_phase::coordinator::Coordinator;
+use crate::two_phase::group::Group;
+use crate::two_phase::io::Output;
+use crate::two_phase::link::{Question, SentRequest, TaskId, TaskKind};
+use crate::two_phase::message::Request;
+use crate::types::{NodeId, Time, Value};
+
+/// How long outcomes wait for a request that they can precede (T3).
+const OUTCOME_DELAY: Duration = Duration::from_millis(1);
+
+impl Coordinator {
+    /// Sends the waiting tasks of one shard to its leader, in as few requests as possible. The
+    /// `held` groups stay behind.
+    pub(super) fn flush(&mut self, now: Time, index: usize, held: &BTreeSet<u64>, out: &mut Output) {
+        if self.links[index].pause > now {
+            return;
+        }
+        self.links[index].pause = Time::default();
+        let Some(leader) = self.links[index].leader() else { return };
+        let due = self.due(now, index, held);
+        if due.is_empty() {
+            return;
+        }
+        let mut frame = Frame::default();
+        let groups = due.iter().filter_map(|(kind, _)| Some(&self.groups[&kind.group()?]));
+        frame.blocks.reserve(groups.map(Group::block_bytes).sum::<usize>().min(self.limits.frame_bytes));
+        self.put_marks(now, index, &mut frame);
+        for (kind, id) in due {
+            if let TaskKind::Read { tag, question } = kind {
+                // The read follows the outcomes on the same connection.
+                self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
+                self.send_read(now, index, leader, id, (tag, question), out);
+                continue;
+            }
+            let bytes = match kind {
+                TaskKind::Expire { session } => self.retirements.get(session).block_bytes(),
+                kind => kind.group().map_or(64, |g| self.groups[&g].block_bytes()),
+            };
+            // A leader without room for a session or for new work refuses the whole request.
+            let alone = match kind {
+                TaskKind::Execute { group } => self.groups[&group].uses_reserve(),
+                kind => matches!(kind, TaskKind::OpenFor { .. }),
+            };
+            if alone || frame.blocks.len() + frame.noted_bytes + bytes > self.limits.frame_bytes {
+                self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
+            }
+            frame.counts.push(self.put_blocks(index, kind, &mut frame.blocks));
+            frame.tasks.push(id);
+            if let TaskKind::Fence { group } = kind {
+                frame.noted_bytes += self.groups[&group].range.count as usize * BlockResult::NOTED_BYTES;
+            }
+            if alone {
+                self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
+            }
+        }
+        self.send_frame(now, index, leader, frame, out);
+    }
+
+    /// Appends the marks that have moved since they were last sent (T7).
+    fn put_marks(&mut self, now: Time, index: usize, frame: &mut Frame) {
+        let full = self.links[index].full_until > now;
+        let mut sessions = self.links[index].unfinished_sessions();
+        sessions.extend(self.sessions.own());
+        self.links[index].sent_marks.retain(|session, _| sessions.contains(session));
+        for session in sessions {
+            let mark = self.mark(index, session);
+            let sent = self.links[index].sent_marks.entry(session).or_insert(1);
+            // Marks only free memory, so they must not take the last space of a full log.
+            if mark > *sent && !full {
+                *sent = mark;
+                command::put_mark(&mut frame.blocks, session, mark);
+                frame.marks += 1;
+            }
+        }
+    }
+
+    /// Appends the blocks of a task, and returns their number.
+    fn put_blocks(&self, index: usize, kind: TaskKind, out: &mut Vec<u8>) -> usize {
+        match kind {
+            TaskKind::Open => command::put_open(out),
+            TaskKind::OpenFor { .. } => command::named::put_open(out),
+            TaskKind::Touch { session } => command::put_touch(out, session),
+            TaskKind::Fence { group } => self.groups[&group].put_fence(out),
+            TaskKind::Outcome { group } => self.groups[&group].put_outcome(out),
+            TaskKind::Close { session } => command::put_close(out, session),
+            TaskKind::Expire { session } => self.retirements.get(session).put_expire(session, out),
+            TaskKind::Execute { group } => {
+                return self.groups[&group].put_execute(&self.topology, &self.links[index], out);
+            }
+            TaskKind::Read { .. } => unreachable!("reads are not blocks"),
+        }
+        1
+    }
+
+    fn send_read(
+        &mut self,
+        now: Time,
+        index: usize,
+        leader: NodeId,
+        id: TaskId,
+        (tag, question): (u64, Question),
+        out: &mut Output,
+    ) {
+        let request = self.links.request_number();
+        let message = match question {
+            Question::FullBalance(account) if self.links[index].level.reaches(EXTENDED) => {
+                Request::ReadFull { request, account }
+            }
+            Question::Exists { account, local } => Request::Read { request, account, local },
+            Question::Balance(account) | Question::FullBalance(account) => {
+                Request::Read { request, account, local: false }
+            }
+            Question::Statement(account, count) => Request::Statement { request, account, count },
+            Question::Unlocked(account, _) => Request::Read { request, account, local: false },
+            Question::Key => self.key_checks.request(tag, request),
+            Question::Account => self.account_reads.request(tag, request),
+            Question::Books { .. } => self.queries.request(tag, request),
+            // Leaders with older rules do not know this request.
+            Question::Status(id) if self.links[index].level.reaches(EXTENDED) => {
+                Request::Inquire { request, id }
+            }
+            Question::Status(id) => Request::Status { request, id },
+        };
+        out.send.push((leader, message));
+        self.note_sent(now, index, leader, request, Frame { tasks: vec![id], ..Frame::default() });
+        let link = &mut self.links[index];
+        if let Some(mut sent) = link.sent.remove(&request) {
+            sent.until = now + self.timeouts.read() + self.timeouts.unreachable();
+            sent.check = Some(now + self.timeouts.unreachable());
+            link.sent_reads.insert(request, sent);
+        }
+    }
+
+    /// The tasks of one shard that may be sent now. Outcomes alone wait a little for other tasks.
+    fn due(&mut self, now: Time, index: usize, held: &BTreeSet<u64>) -> Vec<(TaskKind, TaskId)> {
+        let link = &self.links[index];
+        // Counted only if there are any.
+        let mut weight = None;
+        let mut has_room = |kind: TaskKind| {
+            kind.weight() == 0 || {
+                let sent = weight.get_or_insert_with(|| link.weight_sent());
+                *sent += kind.weight();
+                *sent <= Question::MAX_WEIGHT
+            }
+        };
+        let (outcomes, others): (Vec<_>, Vec<_>) = link
+            .ready
+            .iter()
+            .copied()
+            .filter(|(kind, _)| self.may_send(*kind, held) && has_room(*kind))
+            .partition(|(kind, _)| matches!(kind, TaskKind::Outcome { .. }));
+        let link = &mut self.links[index];
+        if outcomes.is_empty() {
+            // The outcomes that set this time may have been dropped.
+            link.outcomes_due = None;
+            return others;
+        }
+        let outcomes_due = *link.outcomes_due.get_or_insert(now + OUTCOME_DELAY);
+        if others.is_empty() && outcomes_due > now {
+            return Vec::new();
+        }
+        link.outcomes_due = None;
+        [outcomes, others].concat()
+    }
+
+    fn may_send(&self, kind: TaskKind, held: &BTreeSet<u64>) -> bool {
+        let group = match kind {
+            TaskKind::Execute { group } if held.contains(&group) => return false,
+            TaskKind::Execute { group } => &self.groups[&group],
+            // A session cannot expire while one shard is unreachable, and closing it would only
+            // fill the logs. Nobody looks for the leader of a shard that has answered already.
+            TaskKind::Close { session } => {
+                return self.retirements.get(session).is_begun()
+                    || self.links.iter().all(|l| l.leader().is_some());
+            }
+            _ => return true,
+        };
+        // T8: no part of a transaction is sent until every participant is known to have a majority.
+        let reachable = group.first_sent.is_some()
+            || group.participants.iter().all(|p| self.links[p.index()].leader().is_some());
+        reachable && !self.lacks_participant(group)
+    }
+
+    fn send_frame(&mut self, now: Time, index: usize, to: NodeId, frame: Frame, out: &mut Output) {
+        if frame.tasks.is_empty() && frame.blocks.is_empty() {
+            return;
+        }
+        let request = self.links.request_number();
+        out.send.push((to, Request::Submit { request, blocks: Value::from_slice(&frame.blocks) }));
+        self.note_sent(now, index, to, request, frame);
+    }
+
+    fn note_sent(&mut self, now: Time, index: usize, to: NodeId, request: u64, frame: Frame) {
+        let Frame { tasks, counts, marks, .. } = frame;
+        let link = &mut self.links[index];
+        for id in &tasks {
+            let task = link.tasks.get_mut(id).expect("T8: only waiting tasks are sent");
+            task.in_flight = true;
+            task.copies += 1;
+            link.ready.remove(&(task.kind, *id));
+            match task.kind {
+                TaskKind::Read { tag, .. } => {
+                    self.first_sent.entry(tag).or_insert(now);
+                }
+                kind => {
+                    if let Some(group) = kind.group().and_then(|g| self.groups.get_mut(&g)) {
+                        group.first_sent.get_or_insert(now);
+                    }
+                }
+            }
+        }
+        let until = now + self.timeouts.unreachable();
+        link.sent.insert(request, SentRequest { to, until, check: None, tasks, marks, blocks: counts });
+    }
+}
+
+/// The blocks of one request.
+#[derive(Default)]
+struct Frame {
+    blocks: Vec<u8>,
+    tasks: Vec<TaskId>,
+    /// The number of blocks of each task.
+    counts: Vec<usize>,
+    marks: usize,
+    /// The most bytes of the answers to its fences. They are much longer than the fences, and the
+    /// response has to fit into a frame, too.
+    noted_bytes: usize,
+}

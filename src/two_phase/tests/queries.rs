@@ -1,0 +1,130 @@
+//! The rounds of questions about the past (J4).
+
+use std::sync::Arc;
+
+use super::named::{account_in, client};
+use super::*;
+use crate::ledger::{
+    Amount, Entry, EntryKind, NamedTransfer, Page, Query, Reading, Selection, Stamp, Unread,
+};
+use crate::two_phase::message::{Ask, Told};
+
+fn ask(query: Query) -> Input {
+    Input::Submit { tag: 7, op: Op::Query(Arc::new(query)) }
+}
+
+fn balances(shards: &[u16], at: Option<u64>) -> Input {
+    ask(Query::Balances {
+        accounts: shards.iter().copied().map(account_in).collect(),
+        at: at.map(Stamp::last_of),
+    })
+}
+
+fn time(time: u64) -> Told {
+    Told::Time { time, wall: 0 }
+}
+
+/// The questions of a turn, without the marks that precede them.
+fn asks(out: &Output) -> impl Iterator<Item = (NodeId, u64, &Ask)> {
+    out.send.iter().filter_map(|(to, request)| match request {
+        Request::Books { request, ask } => Some((*to, *request, ask)),
+        _ => None,
+    })
+}
+
+/// Answers the first questions of a turn.
+fn tell<const N: usize>(world: &mut World, out: &Output, told: [Told; N]) -> Output {
+    assert!(asks(out).count() >= N, "{out:?}");
+    world.turn(asks(out).zip(told).map(|((from, request, _), told)| Input::Response {
+        from,
+        response: Response::Books { request, told: Box::new(Ok(told)) },
+    }))
+}
+
+/// The servers that a turn asks to read, each with the time.
+fn reads(out: &Output) -> Vec<(NodeId, u64)> {
+    asks(out)
+        .filter_map(
+            |(to, _, ask)| {
+                if let Ask::Read { at, .. } = ask { Some((to, at.as_ref()?.nanos())) } else { None }
+            },
+        )
+        .collect()
+}
+
+fn result(out: &Output) -> Result<Reading, Unread> {
+    let [Answer { outcome: Outcome::Read(result), .. }] = &out.answers[..] else { panic!("{out:?}") };
+    (**result).clone()
+}
+
+#[test]
+fn all_shards_answer_for_the_highest_of_their_times() {
+    let mut world = client();
+    let out = world.turn([balances(&[1, 2], None)]);
+    assert_eq!(reads(&tell(&mut world, &out, [time(10), time(50)])), [(S1, 50), (S2, 50)]);
+}
+
+#[test]
+fn a_time_counts_as_past_once_a_clock_or_any_shard_has_reached_it() {
+    let mut world = client();
+    let out = world.turn([balances(&[1], Some(30))]);
+    assert_eq!(reads(&tell(&mut world, &out, [Told::Time { time: 10, wall: 30 }])), [(S1, 30)]);
+    for other in [30, 29] {
+        let mut world = client();
+        let out = world.turn([balances(&[1], Some(30))]);
+        let out = tell(&mut world, &out, [time(10)]);
+        let out = tell(&mut world, &out, [time(10), time(other)]);
+        match other {
+            30 => assert_eq!(reads(&out), [(S1, 30)]),
+            _ => assert_eq!((reads(&out), result(&out)), (vec![], Err(Unread::Future))),
+        }
+    }
+}
+
+#[test]
+fn a_waiting_consumer_reads_as_soon_as_one_shard_has_moved() {
+    let mut world = client();
+    let out = world.turn([ask(Query::Stream { selection: Selection::ALL, wait_ms: 100 })]);
+    assert!(asks(&out).all(|(.., ask)| matches!(ask, Ask::Watch { .. })));
+    let out = tell(&mut world, &out, [time(5)]);
+    assert_eq!(reads(&tell(&mut world, &out, [time(7), time(0)])), [(S1, 7), (S2, 7)]);
+}
+
+#[test]
+fn the_stream_names_the_shard_without_a_majority() {
+    let mut world = client();
+    world.lose_s2();
+    let out = world.turn([ask(Query::Stream { selection: Selection::ALL, wait_ms: 0 })]);
+    assert_eq!(result(&out), Err(Unread::NoMajority(ShardId(2))));
+    let out = world.turn([ask(Query::Statement { account: account_in(1), selection: Selection::ALL })]);
+    assert!(asks(&out).map(|(to, ..)| to).eq([S1]), "{out:?}");
+}
+
+#[test]
+fn the_stream_joins_the_sides_of_a_transaction_and_ends_with_a_page_that_was_cut() {
+    let entry = |nanos, places: &[u16]| {
+        let transfer =
+            |place: &u16| NamedTransfer::new(&account_in(1), &account_in(2), Amount((*place).into()));
+        let (transfers, places) = (places.iter().map(transfer).collect(), places.to_vec());
+        Entry { transfers, places, ..Entry::new(Stamp::new(nanos, ShardId(1)), EntryKind::Transfer) }
+    };
+    let page = |entries, is_cut| Reading::Page(Page { entries, settled: Stamp::last_of(9), is_cut });
+    let mut world = client();
+    let out = world.turn([ask(Query::Stream { selection: Selection::ALL, wait_ms: 0 })]);
+    let out = tell(&mut world, &out, [time(9), time(9)]);
+    let parts = [
+        page(vec![entry(2, &[1, 2]), entry(3, &[0])], true),
+        page(vec![entry(1, &[0]), entry(2, &[0, 2]), entry(5, &[0])], false),
+    ];
+    let out = tell(&mut world, &out, parts.map(Told::Reading));
+    assert_eq!(result(&out), Ok(page(vec![entry(1, &[0]), entry(2, &[0, 1, 2]), entry(3, &[0])], true)));
+}
+
+#[test]
+fn no_time_is_called_future_while_a_shard_was_never_heard() {
+    let mut world = World::client();
+    world.coordinator.links[0].level.reported(0, crate::config::rules::LEDGER);
+    world.lose_s2();
+    let out = world.turn([balances(&[1], Some(30))]);
+    assert_eq!(result(&tell(&mut world, &out, [time(10)])), Err(Unread::NoMajority(ShardId(2))));
+}

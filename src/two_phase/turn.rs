@@ -1,0 +1,61 @@
+//! The end of a turn: time-outs, new groups, requests to the leaders, and probes.
+
+use crate::two_phase::coordinator::Coordinator;
+use crate::two_phase::io::Output;
+use crate::two_phase::link::ShardLink;
+use crate::two_phase::message::Request;
+use crate::types::Time;
+
+impl Coordinator {
+    /// Sends everything that this turn has prepared, and acts on answers that did not arrive in
+    /// time.
+    pub(super) fn turn_end(&mut self, now: Time, out: &mut Output) {
+        for index in 0..self.links.len() {
+            self.expire_lost(now, index, out);
+            if self.is_idle(&self.links[index]) {
+                continue;
+            }
+            let link = &mut self.links[index];
+            if std::mem::take(&mut link.was_idle) && link.leader().is_none() {
+                // T8: no server was asked, so its silence until now means nothing.
+                self.links.search(now, index);
+            }
+            if self.links[index].servers.lacks_quorum(now, &self.timeouts) {
+                self.enter_no_quorum(now, index, out);
+            }
+        }
+        self.admit(now, out);
+        self.form_groups(now, out);
+        self.read_keys(now, out);
+        let held = self.held_groups(now);
+        for index in 0..self.links.len() {
+            self.flush(now, index, &held, out);
+            self.probe(now, index, out);
+        }
+        self.waiters.answer(&self.links, self.admission.is_at_rest(), out);
+        self.dormant = self.lazy
+            && self.admission.is_at_rest()
+            && self.waiters.is_empty()
+            && self.links.iter().all(ShardLink::is_quiet);
+        if self.dormant {
+            // T8: the last waiter may have been answered after the probes, and no turn follows.
+            self.links.iter_mut().for_each(|link| link.was_idle = true);
+        }
+    }
+
+    fn probe(&mut self, now: Time, index: usize, out: &mut Output) {
+        if self.is_idle(&self.links[index]) {
+            self.links[index].was_idle = true;
+            return;
+        }
+        for (server, connected) in self.links[index].servers.probes(now, &self.timeouts) {
+            if connected {
+                let campaign = self.links[index].servers.may_campaign(now, server, &self.timeouts);
+                let request = self.links.request_number();
+                out.send.push((server, Request::Probe { request, campaign }));
+            } else {
+                out.connect.push(server);
+            }
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! Shards without a majority or without disk space, and what may be said about their transactions
+//! (T8).
+//!
+//! An abort is definite. It is reported for a transaction only if none of its participants ever
+//! proposed it, or if one has decided a NO. Otherwise the client hears *unknown*. From then on the
+//! transaction is fenced and never executed, and a second answer follows when the fences return.
+
+use std::time::Duration;
+
+use crate::config::rules::RECOVERABLE;
+use crate::ledger::Unread;
+use crate::two_phase::coordinator::Coordinator;
+use crate::two_phase::group::{Group, Verdict};
+use crate::two_phase::io::{Event, Op, Outcome, Output};
+use crate::two_phase::link::{Question, SentRequest, TaskId, TaskKind};
+use crate::two_phase::named;
+use crate::two_phase::servers::Reach;
+use crate::types::{Reason, ShardId, Time, TxnId};
+
+/// How long a coordinator sends no new work to a shard without disk space.
+const FULL_PAUSE: Duration = Duration::from_millis(250);
+
+impl Coordinator {
+    /// Why a shard cannot execute this operation at present, if the coordinator knows a reason.
+    pub(crate) fn trouble(&self, now: Time, op: &Op) -> Option<Reason> {
+        if let Op::Ledger { request, .. } = op {
+            return self.links.obstacle(now, &named::participants(&self.topology.placement(), request));
+        }
+        let accounts = op.transfers().iter().flat_map(|t| [t.from, t.to]);
+        let shards: Vec<ShardId> =
+            accounts.filter_map(|account| self.topology.placement().home_of(account)).collect();
+        self.links.obstacle(now, &shards)
+    }
+
+    /// The obstacle for a group. A group that is fenced for lack of space stays so.
+    pub(super) fn obstacle_of(&self, now: Time, group: &Group) -> Option<Reason> {
+        let obstacle = self.links.obstacle(now, &group.participants);
+        let obstacle = obstacle
+            .filter(|why| *why != Reason::StorageFull || !group.uses_reserve() || group.first_sent.is_some());
+        obstacle.or(group.full.then_some(Reason::StorageFull))
+    }
+
+    /// Whether a participant is known to lack a majority.
+    pub(super) fn lacks_participant(&self, group: &Group) -> bool {
+        group.participants.iter().any(|p| self.links.lacks_quorum(*p))
+    }
+
+    /// A participant without a majority, or without space, has not voted.
+    pub(super) fn evaluate_stalled(&mut self, now: Time, group_id: u64, why: Reason, out: &mut Output) {
+        let group = &self.groups[&group_id];
+        let silent: Vec<(ShardId, TaskId)> = group
+            .participants
+            .iter()
+            .zip(&group.votes)
+            .filter(|(_, vote)| vote.is_none())
+            .filter_map(|(p, _)| {
+                let asks = |w| matches!(w, TaskKind::Execute { .. } | TaskKind::Fence { .. });
+                Some((*p, self.links[p.index()].task_of(group_id, asks)?))
+            })
+            .collect();
+        let copies = |(p, id): &(ShardId, TaskId)| self.links[p.index()].tasks[id].copies;
+        if !group.fencing
+            && silent.len() == group.participants.len()
+            && silent.iter().all(|task| copies(task) == 0)
+        {
+            // No copy was proposed anywhere, and none will be.
+            for (shard, id) in silent {
+                self.links[shard.index()].remove(id);
+            }
+            for i in 0..self.groups[&group_id].tags.len() {
+                if why == Reason::StorageFull {
+                    self.follow_refusal(now, group_id, i, out);
+                }
+                self.tell(group_id, i, self.groups[&group_id].txn(i).unsent(why), out);
+            }
+            self.finish(group_id);
+            return;
+        }
+        // From here on nothing is executed. Copies on their way are awaited, and fences replace all
+        // others.
+        let mut expected = false;
+        let mut fenced = false;
+        for (shard, id) in silent {
+            let link = &mut self.links[shard.index()];
+            let task = &link.tasks[&id];
+            let (waits, fence) = (!task.in_flight, matches!(task.kind, TaskKind::Fence { .. }));
+            // A returned fence that waits again shows that the shard has no space even for fences.
+            expected |=
+                link.servers.reach != Reach::NoQuorum && !(why == Reason::StorageFull && waits && fence);
+            if waits && !fence {
+                link.replace(id, TaskKind::Fence { group: group_id });
+                fenced = true;
+            }
+        }
+        let group = self.groups.get_mut(&group_id).expect("it was just read");
+        group.full |= !group.fencing && why == Reason::StorageFull;
+        group.fencing = true;
+        if fenced {
+            let id = TxnId { session: group.range.session, seq: group.range.first };
+            out.events.push(Event::Fencing { id, count: group.range.count });
+        }
+        if expected {
+            return;
+        }
+        for i in 0..group.tags.len() {
+            let verdict = self.groups[&group_id].verdict(i);
+            if verdict == Some(Verdict::Abort(Reason::StorageFull)) {
+                self.follow_refusal(now, group_id, i, out);
+            }
+            let outcome =
+                verdict.map_or(Outcome::Unknown, |verdict| self.groups[&group_id].outcome(i, verdict));
+            self.tell(group_id, i, outcome, out);
+        }
+    }
+
+    /// A shard has no disk space for new work, and it proposed nothing of this request. The
+    /// coordinator sends no new work there for a while. Tasks that free locks are sent again at
+    /// once, without the new work that caused the refusal. If there was none, they wait, too.
+    pub(super) fn on_storage_full(&mut self, now: Time, index: usize, sent: SentRequest, out: &mut Output) {
+        let link = &mut self.links[index];
+        let begins =
+            |id: &TaskId| matches!(link.tasks.get(id).map(|task| task.kind), Some(TaskKind::Execute { .. }));
+        let begins = sent.tasks.iter().any(begins);
+        link.full_until = now + FULL_PAUSE;
+        if !begins {
+            link.pause = link.full_until;
+        }
+        let shard = link.shard;
+        let for_client = |id: &TaskId| match link.tasks.get(id)?.kind {
+            kind @ TaskKind::OpenFor { .. } => Some((*id, kind)),
+            // The other tasks of the request may have caused the refusal.
+            kind @ TaskKind::Touch { .. } if !begins => Some((*id, kind)),
+            _ => None,
+        };
+        let clients: Vec<(TaskId, TaskKind)> = sent.tasks.iter().filter_map(for_client).collect();
+        clients.iter().for_each(|(id, _)| _ = link.remove(*id));
+        let opening =
+            sent.tasks.iter().find(|id| link.tasks.get(id).is_some_and(|task| task.kind == TaskKind::Open));
+        if let Some(id) = opening {
+            link.remove(*id);
+            self.sessions.request_failed();
+        }
+        // The shard may have reached the level at which keys can be read.
+        self.ask_for_level(now, shard, RECOVERABLE, out);
+        self.give_up(now, index, sent, true, out);
+        clients.into_iter().for_each(|(_, kind)| self.turn_away(now, shard, kind, out));
+        let link = &self.links[index];
+        let unsent = |(kind, _): &(TaskKind, TaskId)| match kind {
+            TaskKind::Execute { group } => Some(*group),
+            _ => None,
+        };
+        let waiting: Vec<u64> = link.ready.iter().filter_map(unsent).collect();
+        for group_id in waiting {
+            if self.groups.get(&group_id).is_some_and(|g| g.home.is_none() && g.commits.is_none()) {
+                self.evaluate(now, group_id, out);
+            }
+        }
+    }
+
+    /// A shard has no majority. Clients that wait for it are answered.
+    pub(super) fn enter_no_quorum(&mut self, now: Time, index: usize, out: &mut Output) {
+        let link = &mut self.links[index];
+        link.servers.reach = Reach::NoQuorum;
+        link.level.unreachable();
+        out.events.push(Event::NoQuorum { shard: link.shard });
+        self.sessions.shard_lost(link.shard);
+        let tasks: Vec<(TaskId, TaskKind)> = link.tasks.iter().map(|(id, task)| (*id, task.kind)).collect();
+        for (id, kind) in tasks {
+            match kind {
+                TaskKind::Open => {
+                    self.links[index].remove(id);
+                }
+                TaskKind::OpenFor { .. } | TaskKind::Touch { .. } => {
+                    let shard = self.links[index].shard;
+                    self.links[index].remove(id);
+                    self.turn_away(now, shard, kind, out);
+                }
+                TaskKind::Read { tag, question: Question::Status(_) } => {
+                    if self.lookups.abandon(tag, &mut self.links) {
+                        self.answer_read(tag, Outcome::NoAnswer, out);
+                    }
+                }
+                TaskKind::Close { session } | TaskKind::Expire { session } => {
+                    self.retirements.abandon(session, &mut self.links, out)
+                }
+                TaskKind::Read { tag, question: Question::Exists { account, local } } => {
+                    self.links[index].remove(id);
+                    self.on_existence(tag, account, local, None, out);
+                }
+                TaskKind::Read { tag, question: Question::Account } => {
+                    self.links[index].remove(id);
+                    self.on_account(tag, Err(Reason::NoQuorum), out);
+                }
+                TaskKind::Read { tag, question: Question::Books { .. } } => {
+                    self.links[index].remove(id);
+                    self.on_told(now, tag, Err(Unread::NoMajority(self.links[index].shard)), out);
+                }
+                TaskKind::Read { tag, .. } => {
+                    self.links[index].remove(id);
+                    self.answer_read(tag, Outcome::Aborted(Reason::NoQuorum), out);
+                }
+                TaskKind::Outcome { group } | TaskKind::Fence { group } | TaskKind::Execute { group } => {
+                    match self.groups.get(&group) {
+                        // T4: the answer of another shard may still show the outcome.
+                        Some(g) if g.awaits_others() => {
+                            self.links[index].remove(id);
+                            self.evaluate_recovery(now, group, out);
+                        }
+                        Some(g) if g.home.is_some() => self.drop_recovery(group, out),
+                        Some(_) if !matches!(kind, TaskKind::Outcome { .. }) => {
+                            self.evaluate(now, group, out)
+                        }
+                        _ => {}
+                    }
+                }
+            }
+        }
+    }
+}

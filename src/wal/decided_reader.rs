@@ -1,0 +1,288 @@
+//! Reads a log as the audit log: the decided values and their outcomes, from the oldest segment on.
+//!
+//! Reading changes nothing and verifies every checksum again. It proceeds by segments, so a server
+//! can do it between its turns. Memory holds only decided values whose outcomes are still to come.
+
+use std::collections::BTreeMap;
+
+use super::disk::{Disk, DiskFile};
+use super::format::{Kind, LAST, Position, first_nonzero, record_at, segment_name, segment_number};
+use super::recover::{damaged_file, gapless, read_identity};
+use super::scan::{Unreadable, read_sectors};
+use super::writer::{Wal, io_error};
+use super::{Identity, StorageError};
+use crate::types::{Slot, Value};
+
+/// Content of the log for a run of slots.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Entry {
+    /// The decided values of the slots from `from` on, and a list of their committed transactions
+    /// in the form of [`crate::types::Record::History`].
+    History { from: Slot, values: Vec<Value>, bytes: Vec<u8> },
+    /// Nothing is known, because old log was removed or this server continued from another one's
+    /// snapshot.
+    Gap { from: Slot, to: Slot },
+}
+
+/// The state of a reader.
+#[derive(Debug)]
+pub struct Audit {
+    segment_bytes: u64,
+    at: Position,
+    /// The latest value of each slot whose history is still to come.
+    values: BTreeMap<Slot, Value>,
+    /// The last slot that was returned. All lower slots were returned, too.
+    covered: Slot,
+    /// Parts of a history that continues in the next record.
+    parts: Vec<u8>,
+    /// Records of a group that is not complete yet.
+    open: Vec<Pending>,
+    /// The first damage behind which the reading continued.
+    damage: Option<String>,
+}
+
+/// A record of a group that is not complete yet.
+#[derive(Debug)]
+struct Pending {
+    kind: Kind,
+    slot: Slot,
+    /// First slot of a history.
+    first: u64,
+    /// Number of records with which the history continues.
+    more: u16,
+    payload: Value,
+}
+
+impl Audit {
+    fn new(segment_bytes: u64, oldest: u32) -> Audit {
+        Audit {
+            segment_bytes,
+            at: Position::start_of(oldest),
+            values: BTreeMap::new(),
+            covered: Slot::ZERO,
+            parts: Vec::new(),
+            open: Vec::new(),
+            damage: None,
+        }
+    }
+
+    /// Opens a directory for reading, whether or not its server runs.
+    ///
+    /// # Errors
+    ///
+    /// The directory does not belong to a server, or cannot be read.
+    pub fn open<D: Disk>(disk: &D) -> Result<(Audit, Identity), StorageError> {
+        let (identity, segment_bytes) = read_identity(disk)?;
+        let names = disk.list().map_err(io_error(".", "list the directory"))?;
+        let numbers = names.iter().filter_map(|name| segment_number(name)).collect();
+        let Some(run) = gapless(numbers) else {
+            return Err(damaged_file(&segment_name(1), None, "missing"));
+        };
+        Ok((Audit::new(segment_bytes, *run.start()), identity))
+    }
+
+    /// Returns the last slot of those that were returned.
+    pub fn covered(&self) -> Slot {
+        self.covered
+    }
+
+    /// Describes the first damage that the reading has passed over (W2).
+    pub(crate) fn damage(&self) -> Option<&str> {
+        self.damage.as_deref()
+    }
+
+    /// Reads up to the end of the segment. Returns `None` at the end of the log.
+    ///
+    /// # Errors
+    ///
+    /// The disk cannot be read, or the log is not intact from here on: either a crash interrupted a
+    /// write, which the next start will discard, or there is damage. (A server knows where its log
+    /// ends, so it continues behind damage.)
+    pub fn advance<D: Disk>(&mut self, disk: &D) -> Result<Option<Vec<Entry>>, StorageError> {
+        self.read(disk, None)
+    }
+
+    fn read<D: Disk>(&mut self, disk: &D, end: Option<Position>) -> Result<Option<Vec<Entry>>, StorageError> {
+        if end.is_some_and(|end| self.at >= end) {
+            return Ok(None);
+        }
+        let name = segment_name(self.at.segment);
+        let image = match self.image(disk, &name) {
+            Ok((image, None)) => image,
+            Ok((image, Some(_))) if end.is_some() => image,
+            // W2: records that are known to have existed are lost, so the list has a gap.
+            Err(StorageError::Damaged { .. }) if end.is_some() => vec![0; self.segment_bytes as usize],
+            Ok((_, Some(lost))) => {
+                return Err(damaged_file(&name, lost.from, format!("cannot read: {}", lost.why)));
+            }
+            Err(e) => return Err(e),
+        };
+        let mut entries = Vec::new();
+        let begun = self.at;
+        while end.is_none_or(|end| self.at < end) {
+            let (header, kind) = match record_at(&image, self.at.offset) {
+                Ok(record) if record.0.segment.get() == self.at.segment => record,
+                _ if end.is_some() => {
+                    let damage = damaged_file(&name, self.at.offset, "no intact record");
+                    self.damage.get_or_insert_with(|| damage.what());
+                    self.skip(&image);
+                    if self.at.segment != begun.segment {
+                        break;
+                    }
+                    continue;
+                }
+                _ if first_nonzero(&image[self.at.offset as usize..]).is_none() => {
+                    return Ok((self.at != begun).then_some(entries));
+                }
+                Ok(_) => return Err(damaged_file(&name, self.at.offset, "record of another segment")),
+                Err(bad) => return Err(damaged_file(&name, self.at.offset, bad.text())),
+            };
+            let payload = self.at.offset as usize + size_of_val(&header);
+            let payload = &image[payload..payload + header.payload_len.get() as usize];
+            let ballot = header.ballot();
+            let slot = Slot(header.slot.get());
+            let payload = Value::from_slice(payload);
+            self.open.push(Pending { kind, slot, first: ballot.round, more: ballot.server, payload });
+            self.at.offset += header.record_bytes();
+            if header.flags & LAST != 0 {
+                for record in std::mem::take(&mut self.open) {
+                    self.note(record, &name, &mut entries)?;
+                }
+            }
+            if kind == Kind::End {
+                self.at = Position::start_of(self.at.segment + 1);
+                break;
+            }
+        }
+        Ok(Some(entries))
+    }
+
+    /// Returns a whole segment, and the first part of it that cannot be read.
+    fn image<D: Disk>(&self, disk: &D, name: &str) -> Result<(Vec<u8>, Option<Unreadable>), StorageError> {
+        let file = match disk.open(name) {
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
+                return Err(damaged_file(name, None, "missing, or removed while it was read"));
+            }
+            other => other.map_err(io_error(name, "open"))?,
+        };
+        let size = self.segment_bytes;
+        let len = file.len().map_err(io_error(name, "read"))?;
+        if len != size {
+            return Err(damaged_file(name, len.min(size), format!("{len} bytes long instead of {size}")));
+        }
+        let mut image = vec![0; size as usize];
+        let unreadable = read_sectors(&file, &mut image).into_iter().next();
+        Ok((image, unreadable))
+    }
+
+    /// W2: continues at the next intact record. The lost records may have been later votes for the
+    /// slots whose history is still to come, so the values of these slots are unknown now.
+    fn skip(&mut self, image: &[u8]) {
+        self.open.clear();
+        self.parts.clear();
+        self.values.clear();
+        let Position { segment, offset } = self.at;
+        let whole = |at: &u64| record_at(image, *at).is_ok_and(|(header, _)| header.segment.get() == segment);
+        let next = (offset + 8..self.segment_bytes).step_by(8).find(whole);
+        self.at = match next {
+            Some(offset) => Position { segment, offset },
+            None => Position::start_of(segment + 1),
+        };
+    }
+
+    fn note(&mut self, record: Pending, name: &str, entries: &mut Vec<Entry>) -> Result<(), StorageError> {
+        let Pending { kind, slot, first, more, payload } = record;
+        if kind.has_value() && slot > self.covered {
+            self.values.insert(slot, payload);
+        } else if kind == Kind::History {
+            self.parts.extend_from_slice(&payload.0);
+            if more > 0 {
+                return Ok(());
+            }
+            let bytes = std::mem::take(&mut self.parts);
+            if slot <= self.covered {
+                return Ok(());
+            }
+            if first <= self.covered.0 {
+                let what = format!("the history of slot {first} and later ones, which was there before");
+                return Err(damaged_file(name, None, what));
+            }
+            let gap = self.covered.next();
+            let values = self.take_values(Slot(first), slot);
+            let whole = values.is_some();
+            let missing = if whole { Slot(first - 1) } else { slot };
+            if gap <= missing {
+                entries.push(Entry::Gap { from: gap, to: missing });
+            }
+            entries.extend(values.map(|values| Entry::History { from: Slot(first), values, bytes }));
+        }
+        Ok(())
+    }
+
+    /// Returns the values of these slots if all are present, and forgets those of lower slots.
+    pub(crate) fn take_values(&mut self, from: Slot, to: Slot) -> Option<Vec<Value>> {
+        let later = self.values.split_off(&to.next());
+        let mut values = std::mem::replace(&mut self.values, later);
+        self.covered = to;
+        let values: Vec<Value> = values.split_off(&from).into_values().collect();
+        (values.len() as u64 == to.0 + 1 - from.0).then_some(values)
+    }
+}
+
+/// The log of a server at one moment, for another thread. Meanwhile, the server may remove old
+/// segments.
+#[derive(Debug)]
+pub(crate) struct LogReader<D> {
+    disk: D,
+    segment_bytes: u64,
+    oldest: u32,
+    end: Position,
+}
+
+impl<D: Disk> LogReader<D> {
+    /// The oldest and the newest segment.
+    pub(crate) fn segments(&self) -> (u32, u32) {
+        (self.oldest, self.end.segment)
+    }
+
+    /// Reads from the beginning of a segment until the outcomes of this slot are known, or the log
+    /// ends.
+    ///
+    /// # Errors
+    ///
+    /// The disk cannot be read.
+    pub(crate) fn read_from(&self, segment: u32, to: Slot) -> Result<(Vec<Entry>, Audit), StorageError> {
+        let mut audit = Audit::new(self.segment_bytes, segment);
+        let mut entries = Vec::new();
+        while audit.covered() < to
+            && let Some(more) = audit.read(&self.disk, Some(self.end))?
+        {
+            entries.extend(more);
+        }
+        Ok((entries, audit))
+    }
+}
+
+impl<D: Disk + Clone> Wal<D> {
+    /// Creates a reader for the committed part of this log.
+    pub(crate) fn reader(&self) -> LogReader<D> {
+        let Wal { segment_bytes, oldest, end, .. } = *self;
+        LogReader { disk: self.disk.clone(), segment_bytes, oldest, end }
+    }
+}
+
+impl<D: Disk> Wal<D> {
+    /// Creates a reader for this log that begins at the oldest segment.
+    pub fn audit(&self) -> Audit {
+        Audit::new(self.segment_bytes, self.oldest)
+    }
+
+    /// Reads up to the end of the segment, or of the committed log. Returns `None` at that end.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Audit::advance`].
+    pub fn audit_on(&self, audit: &mut Audit) -> Result<Option<Vec<Entry>>, StorageError> {
+        audit.read(&self.disk, Some(self.end))
+    }
+}

@@ -1,0 +1,217 @@
+//! Appends to a file without the page cache.
+//!
+//! New log data is hardly ever read. The page cache costs a copy into memory outside of the
+//! processor's caches, and page management: a seventh of all processor time for a transfer in a
+//! large batch. Direct writes (`O_DIRECT`) must be aligned to blocks, both in the file and in
+//! memory. Each write therefore repeats the bytes that precede the new ones in their block, and
+//! fills the last block with zeros. The page cache would write the same blocks. As always, only a
+//! sync makes the data durable.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
+use rustix::mm::{Advice, madvise};
+
+/// Alignment of direct writes. Hardly any disk needs more.
+pub(crate) const BLOCK: u64 = 4096;
+const ALIGN: usize = BLOCK as usize;
+/// Maximum size of one write.
+const BUFFER: usize = 1 << 20;
+/// Size of the buffer for a server with little work. One machine may run many of them.
+const SMALL: usize = 64 << 10;
+const HUGE_PAGE: usize = 2 << 20;
+
+/// Memory for direct writes, in one physical piece if the system allows it. A disk receives one
+/// piece per contiguous range, and takes twice as long for 256 KiB in 64 pieces. All files of a
+/// directory share the buffer and write one after the other.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Buffer(Arc<Mutex<Vec<u8>>>);
+
+/// Returns an aligned part of the buffer with space for `bytes`, up to the maximum of one write.
+fn aligned(memory: &mut Vec<u8>, bytes: usize) -> &mut [u8] {
+    let wanted = if bytes <= SMALL { SMALL } else { HUGE_PAGE };
+    let grows = memory.len() < 2 * wanted;
+    if grows {
+        *memory = vec![0; 2 * wanted];
+    }
+    let size = memory.len() / 2;
+    let start = memory.as_ptr().align_offset(size);
+    let memory = &mut memory[start..start + size];
+    if grows && size == HUGE_PAGE {
+        // SAFETY: the range belongs to a live allocation, and `madvise` does not change its
+        // content. A refusal has no effect.
+        let _ = unsafe { madvise(memory.as_mut_ptr().cast(), HUGE_PAGE, Advice::LinuxHugepage) };
+    }
+    &mut memory[..size.min(BUFFER)]
+}
+
+/// State of direct writes to one file.
+#[derive(Debug)]
+pub(super) struct Direct {
+    buffer: Buffer,
+    /// Set while the file is open for direct writes.
+    tail: Option<Tail>,
+    /// Whether the file system does not support direct writes.
+    refused: bool,
+}
+
+/// The position of the next write, and the bytes before it in its block.
+#[derive(Debug)]
+struct Tail {
+    at: u64,
+    block: Vec<u8>,
+    /// Length of the file, which must not grow when a block is filled up.
+    len: u64,
+}
+
+impl Direct {
+    pub(crate) fn new(buffer: Buffer) -> Direct {
+        Direct { buffer, tail: None, refused: false }
+    }
+
+    /// Writes `buf` at `offset` and zeros up to the end of the last block. Returns `Ok(false)` if
+    /// nothing was written and the caller must use the page cache.
+    pub(crate) fn append(&mut self, file: &File, buf: &[u8], offset: u64) -> io::Result<bool> {
+        if self.refused {
+            return Ok(false);
+        }
+        if self.tail.as_ref().is_none_or(|tail| tail.at != offset) {
+            self.leave(file)?;
+            let mut block = vec![0; (offset % BLOCK) as usize];
+            file.read_exact_at(&mut block, offset - offset % BLOCK)?;
+            let len = file.metadata()?.len();
+            self.refused = set(file, true).is_err();
+            self.tail = (!self.refused).then_some(Tail { at: offset, block, len });
+        }
+        let Some(tail) = &mut self.tail else { return Ok(false) };
+        let fits = (offset + buf.len() as u64).next_multiple_of(BLOCK) <= tail.len;
+        let written = if fits { tail.append(file, &mut self.buffer.0.lock(), buf) } else { Ok(()) };
+        // Some disks have larger blocks and report that only now.
+        let no = |e: &io::Error| matches!(e.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported);
+        self.refused = written.as_ref().is_err_and(no);
+        if self.refused || !fits {
+            self.leave(file)?;
+            return Ok(false);
+        }
+        written.map(|()| true)
+    }
+
+    /// Ends direct writes. Call this before any other write.
+    pub(crate) fn leave(&mut self, file: &File) -> io::Result<()> {
+        if self.tail.take().is_some() { set(file, false) } else { Ok(()) }
+    }
+
+    /// Reads from the file, whether or not direct writes are on. Nobody else may use the file at
+    /// the same time; its writer owns it.
+    pub(crate) fn read(&self, file: &File, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        if self.tail.is_none() {
+            return file.read_exact_at(buf, offset);
+        }
+        set(file, false)?;
+        let read = file.read_exact_at(buf, offset);
+        set(file, true).and(read)
+    }
+}
+
+/// Turns direct writes on or off. An error means that the file system refuses.
+fn set(file: &File, direct: bool) -> io::Result<()> {
+    let mut flags = fcntl_getfl(file)?;
+    flags.set(OFlags::DIRECT, direct);
+    Ok(fcntl_setfl(file, flags)?)
+}
+
+impl Tail {
+    fn append(&mut self, file: &File, memory: &mut Vec<u8>, mut buf: &[u8]) -> io::Result<()> {
+        let memory = aligned(memory, self.block.len() + buf.len());
+        while !buf.is_empty() {
+            let before = self.block.len();
+            let (part, rest) = buf.split_at(buf.len().min(BUFFER - before));
+            let end = before + part.len();
+            let blocks = &mut memory[..end.next_multiple_of(ALIGN)];
+            blocks[..before].copy_from_slice(&self.block);
+            blocks[before..end].copy_from_slice(part);
+            blocks[end..].fill(0);
+            file.write_all_at(blocks, self.at - before as u64)?;
+            self.block.clear();
+            self.block.extend_from_slice(&blocks[end - end % ALIGN..end]);
+            self.at += part.len() as u64;
+            buf = rest;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::wal::disk::{Disk, DiskFile, FileDisk};
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(48))]
+
+        /// After any sequence of appends, reads and other writes, the file has the expected
+        /// content, its old length, and zeros in the rest. This holds with and without direct
+        /// writes.
+        #[test]
+        fn a_file_holds_what_was_appended(
+            allowed in any::<bool>(),
+            len in 1u64..40_000,
+            steps in prop::collection::vec((0u8..4, 0usize..9000), 1..30)
+        ) {
+            let dir = tempfile::tempdir().expect("a directory");
+            let disk = FileDisk::open(dir.path()).expect("an empty directory");
+            let mut file = disk.create("file").expect("a file");
+            file.write_at(&vec![0; len as usize], 0).expect("room");
+            file.direct.refused = !allowed;
+            let allowed = allowed && set(&file.file, true).is_ok();
+            set(&file.file, false).expect("the usual way");
+            let (mut model, mut at) = (vec![0; len as usize], 0);
+            for (i, (kind, bytes)) in steps.into_iter().enumerate() {
+                let bytes = bytes.min(len as usize - at);
+                let piece: Vec<u8> = (0..bytes).map(|b| (b * 7 + i + 1) as u8).collect();
+                match kind {
+                    0 | 1 => {
+                        file.append_at(&piece, at as u64).expect("room");
+                        model[at..at + bytes].copy_from_slice(&piece);
+                        at += bytes;
+                        let fits = at.next_multiple_of(ALIGN) <= len as usize;
+                        prop_assert_eq!(file.direct.tail.is_some(), allowed && fits);
+                    }
+                    2 => {
+                        let mut read = vec![0; at];
+                        file.read_at(&mut read, 0).expect("it is there");
+                        prop_assert_eq!(&read, &model[..at]);
+                    }
+                    _ => {
+                        let end = bytes.min(at);
+                        file.write_at(&piece[..end], 0).expect("room");
+                        model[..end].copy_from_slice(&piece[..end]);
+                    }
+                }
+            }
+            drop(file);
+            prop_assert_eq!(std::fs::read(dir.path().join("file")).expect("it is there"), model);
+        }
+    }
+
+    #[test]
+    fn more_than_fits_the_buffer_goes_in_parts() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let disk = FileDisk::open(dir.path()).expect("an empty directory");
+        let mut file = disk.create("file").expect("a file");
+        let (len, first) = (3 * BUFFER, 1001);
+        file.write_at(&vec![0; len + ALIGN], 0).expect("room");
+        let bytes: Vec<u8> = (0..len).map(|i| (i % 251) as u8).collect();
+        file.append_at(&bytes[..first], 0).expect("room");
+        file.append_at(&bytes[first..], first as u64).expect("room");
+        drop(file);
+        let read = std::fs::read(dir.path().join("file")).expect("it is there");
+        assert!(read[..len] == bytes && read[len..] == [0; ALIGN]);
+    }
+}

@@ -1,0 +1,353 @@
+//! Access to a server's data directory: the interface that the log uses, and its implementation for
+//! real files.
+//!
+//! The traits have only what the log needs, so the simulator can provide a disk that loses unsynced
+//! data ([`super::MemDisk`]). Names are plain file names, because a data directory has no
+//! subdirectories.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::direct::{self, Direct};
+
+/// A server's data directory. Created, renamed and removed files survive a power failure only after
+/// [`Disk::sync_dir`].
+pub trait Disk {
+    type File: DiskFile;
+
+    /// Creates a file for reading and writing. An existing file is an error.
+    fn create(&self, name: &str) -> io::Result<Self::File>;
+    /// Opens an existing file for reading and writing.
+    fn open(&self, name: &str) -> io::Result<Self::File>;
+    /// Returns the names of all files, sorted.
+    fn list(&self) -> io::Result<Vec<String>>;
+    fn remove(&self, name: &str) -> io::Result<()>;
+    /// Renames a file atomically. An existing `to` is replaced.
+    fn rename(&self, from: &str, to: &str) -> io::Result<()>;
+    /// Makes the directory's entries durable, but not the contents of files.
+    fn sync_dir(&self) -> io::Result<()>;
+
+    /// Frees some space of large removed files, where that takes long. Call this from time to time.
+    fn reclaim(&self) {}
+
+    /// Returns the time since the last write to a file, or zero if it is unknown.
+    fn age(&self, _name: &str) -> io::Result<Duration> {
+        Ok(Duration::ZERO)
+    }
+
+    /// Returns the number of successful syncs of files and of the directory since it was opened, if
+    /// they are counted.
+    fn syncs(&self) -> u64 {
+        0
+    }
+}
+
+/// A disk that other threads can use as well.
+pub trait SharedDisk: Disk<File: Send + Sync + 'static> + Clone + Send + 'static {}
+
+impl<D: Disk<File: Send + Sync + 'static> + Clone + Send + 'static> SharedDisk for D {}
+
+/// An open file. Written data survives a power failure only after [`DiskFile::sync_data`].
+pub trait DiskFile {
+    /// Fills the whole buffer from `offset`, or fails with `UnexpectedEof`.
+    fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()>;
+    /// Writes the whole buffer at `offset`. After an error, any part of it may have been written.
+    fn write_at(&mut self, buf: &[u8], offset: u64) -> io::Result<()>;
+    fn len(&self) -> io::Result<u64>;
+    fn sync_data(&mut self) -> io::Result<()>;
+
+    /// Writes the whole buffer at `offset`, where the file already has space. The bytes behind it,
+    /// up to the next multiple of 4 KiB, may become zeros. The bytes before it in its block may be
+    /// written again unchanged.
+    fn append_at(&mut self, buf: &[u8], offset: u64) -> io::Result<()> {
+        self.write_at(buf, offset)
+    }
+
+    /// Gives an empty file space for so many bytes, which read as zeros, without writing them.
+    /// Returns whether that has worked. If not, the file may have any part of the space.
+    fn allocate(&mut self, _len: u64) -> bool {
+        false
+    }
+
+    /// Starts to write a range to disk, so that a later sync has less to do. Guarantees nothing.
+    fn begin_writeback(&self, _offset: u64, _len: u64) {}
+
+    fn is_empty(&self) -> io::Result<bool> {
+        Ok(self.len()? == 0)
+    }
+}
+
+/// Bytes that a file system frees in one or two milliseconds.
+const RECLAIMED_AT_ONCE: u64 = 8 * 1024 * 1024;
+
+/// A directory of the file system. It stays locked while a clone of this handle exists.
+#[derive(Clone, Debug)]
+pub struct FileDisk {
+    dir: PathBuf,
+    /// Holds the lock, which ends with the last handle or with the process. `None` for read-only
+    /// access.
+    lock: Option<Arc<Lock>>,
+    /// The open directory. Syncs must work even if the process has run out of file descriptors.
+    open: Option<Arc<File>>,
+    syncs: Arc<AtomicU64>,
+    buffer: direct::Buffer,
+    /// Removed files that are still open. A file system frees a file when its last handle closes,
+    /// which can mean hundreds of megabytes at once.
+    removed: Arc<Mutex<Vec<File>>>,
+}
+
+/// A file of a [`FileDisk`]. Its errors include the path.
+#[derive(Debug)]
+pub struct RealFile {
+    pub(super) file: File,
+    path: PathBuf,
+    syncs: Arc<AtomicU64>,
+    pub(super) direct: Direct,
+}
+
+/// Name of the lock file. [`Disk::list`] never returns it.
+const LOCK: &str = "lock";
+
+/// The lock file, while it is locked.
+#[derive(Debug)]
+struct Lock(File);
+
+impl Drop for Lock {
+    /// Frees the directory at once. A child that this process is starting shares the lock until it
+    /// executes its program, so closing the file is not enough.
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
+}
+
+impl FileDisk {
+    /// The file that [`FileDisk::open`] leaves in the directory.
+    pub(crate) const LOCK: &str = LOCK;
+
+    /// Opens a data directory and locks it, because two servers on one log would destroy it.
+    /// Creates the directory if it is missing. The lock belongs to the operating system and ends
+    /// with the process, so a remaining lock file is harmless.
+    pub fn open(dir: impl Into<PathBuf>) -> io::Result<FileDisk> {
+        let dir = dir.into();
+        if !dir.is_dir() {
+            fs::create_dir_all(&dir).map_err(|e| at(&dir, e))?;
+            // The new directory is an entry of its parent, which needs a sync, too.
+            if let Some(parent) = dir.parent().filter(|p| !p.as_os_str().is_empty()) {
+                File::open(parent).and_then(|f| f.sync_all()).map_err(|e| at(parent, e))?;
+            }
+        }
+        let path = dir.join(LOCK);
+        let lock = OpenOptions::new().write(true).create(true).truncate(false).open(&path);
+        let lock = lock.map_err(|e| at(&path, e))?;
+        let locked = lock.try_lock();
+        match locked {
+            Ok(()) => {
+                let open = File::open(&dir).map_err(|e| at(&dir, e))?;
+                let (lock, open) = (Some(Arc::new(Lock(lock))), Some(Arc::new(open)));
+                Ok(FileDisk { lock, open, ..FileDisk::look(dir) })
+            }
+            Err(TryLockError::WouldBlock) => Err(io::Error::new(
+                io::ErrorKind::ResourceBusy,
+                format!(
+                    "data directory {} is in use by another server; stop that one or choose another directory",
+                    dir.display()
+                ),
+            )),
+            Err(TryLockError::Error(e)) => Err(at(&path, e)),
+        }
+    }
+
+    /// Opens a directory for reading only, even while a server uses it.
+    pub fn look(dir: impl Into<PathBuf>) -> FileDisk {
+        FileDisk {
+            dir: dir.into(),
+            lock: None,
+            open: None,
+            syncs: Arc::default(),
+            buffer: direct::Buffer::default(),
+            removed: Arc::default(),
+        }
+    }
+
+    fn may_change(&self) -> io::Result<()> {
+        let refused = || io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "opened to be looked at only");
+        self.lock.is_some().then_some(()).ok_or_else(refused)
+    }
+
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    fn file(&self, path: PathBuf, opened: io::Result<File>) -> io::Result<RealFile> {
+        let file = opened.map_err(|e| at(&path, e))?;
+        Ok(RealFile { file, path, syncs: self.syncs.clone(), direct: Direct::new(self.buffer.clone()) })
+    }
+}
+
+/// Adds the path to an error, because the operating system's text has none.
+fn at(path: &Path, e: io::Error) -> io::Error {
+    io::Error::new(e.kind(), format!("{}: {e}", path.display()))
+}
+
+/// Reports a lack of file descriptors like a lack of space: nothing is broken, and there may be
+/// some again soon.
+fn short(e: io::Error) -> io::Error {
+    match e.raw_os_error() {
+        Some(libc::EMFILE | libc::ENFILE) => io::Error::new(io::ErrorKind::QuotaExceeded, e),
+        _ => e,
+    }
+}
+
+impl Disk for FileDisk {
+    type File = RealFile;
+
+    fn create(&self, name: &str) -> io::Result<RealFile> {
+        let path = self.dir.join(name);
+        self.may_change()?;
+        let opened = OpenOptions::new().read(true).write(true).create_new(true).open(&path);
+        self.file(path, opened.map_err(short))
+    }
+
+    fn open(&self, name: &str) -> io::Result<RealFile> {
+        let path = self.dir.join(name);
+        let opened = OpenOptions::new().read(true).write(self.lock.is_some()).open(&path);
+        self.file(path, opened.map_err(short))
+    }
+
+    fn list(&self) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in fs::read_dir(&self.dir).map_err(|e| at(&self.dir, e))? {
+            // The log creates no names that are not UTF-8.
+            if let Ok(name) = entry.map_err(|e| at(&self.dir, e))?.file_name().into_string()
+                && name != LOCK
+            {
+                names.push(name);
+            }
+        }
+        names.sort();
+        Ok(names)
+    }
+
+    fn age(&self, name: &str) -> io::Result<Duration> {
+        let path = self.dir.join(name);
+        let written = fs::metadata(&path).and_then(|data| data.modified()).map_err(|e| at(&path, e))?;
+        // If the clock was set back, the file counts as new.
+        Ok(written.elapsed().unwrap_or_default())
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        let path = self.dir.join(name);
+        self.may_change()?;
+        let large = OpenOptions::new().write(true).open(&path).ok();
+        let large = large.filter(|file| file.metadata().is_ok_and(|data| data.len() > RECLAIMED_AT_ONCE));
+        fs::remove_file(&path).map_err(|e| at(&path, e))?;
+        self.removed.lock().extend(large);
+        Ok(())
+    }
+
+    fn reclaim(&self) {
+        let mut removed = self.removed.lock();
+        let Some(file) = removed.last() else { return };
+        let left = file.metadata().map_or(0, |data| data.len()).saturating_sub(RECLAIMED_AT_ONCE);
+        // If the file cannot be shortened, closing it frees all of it.
+        if left == 0 || file.set_len(left).is_err() {
+            removed.pop();
+        }
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let path = self.dir.join(from);
+        self.may_change()?;
+        fs::rename(&path, self.dir.join(to)).map_err(|e| at(&path, e))
+    }
+
+    fn sync_dir(&self) -> io::Result<()> {
+        self.may_change()?;
+        let synced = self.open.as_ref().map_or(Ok(()), |open| open.sync_all());
+        synced.map_err(|e| at(&self.dir, e))?;
+        self.syncs.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn syncs(&self) -> u64 {
+        self.syncs.load(Ordering::Relaxed)
+    }
+}
+
+impl DiskFile for RealFile {
+    fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        self.direct.read(&self.file, buf, offset).map_err(|e| at(&self.path, e))
+    }
+
+    fn write_at(&mut self, buf: &[u8], offset: u64) -> io::Result<()> {
+        let written = self.direct.leave(&self.file).and_then(|()| self.file.write_all_at(buf, offset));
+        written.map_err(|e| at(&self.path, e))
+    }
+
+    fn append_at(&mut self, buf: &[u8], offset: u64) -> io::Result<()> {
+        match self.direct.append(&self.file, buf, offset) {
+            Ok(false) => self.write_at(buf, offset),
+            done => done.map(drop).map_err(|e| at(&self.path, e)),
+        }
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.file.metadata().map_err(|e| at(&self.path, e))?.len())
+    }
+
+    fn allocate(&mut self, len: u64) -> bool {
+        rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::empty(), 0, len).is_ok()
+    }
+
+    fn begin_writeback(&self, offset: u64, len: u64) {
+        // SAFETY: the descriptor is open, and the call takes no pointers. A failure shows at the
+        // next sync.
+        unsafe {
+            libc::sync_file_range(
+                self.file.as_raw_fd(),
+                offset as i64,
+                len as i64,
+                libc::SYNC_FILE_RANGE_WRITE,
+            );
+        }
+    }
+
+    fn sync_data(&mut self) -> io::Result<()> {
+        self.file.sync_data().map_err(|e| at(&self.path, e))?;
+        self.syncs.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wal::writer::is_full;
+
+    #[test]
+    fn the_lock_ends_with_the_last_handle_although_its_file_is_still_open() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let disk = FileDisk::open(dir.path()).expect("it is free");
+        let _copy = disk.lock.as_ref().expect("it is locked").0.try_clone().expect("a descriptor");
+        drop(disk.clone());
+        FileDisk::open(dir.path()).expect_err("one handle is left");
+        drop(disk);
+        FileDisk::open(dir.path()).expect("it is free again");
+    }
+
+    #[test]
+    fn descriptors_that_have_run_out_are_a_lack_of_space_and_no_broken_disk() {
+        for (code, full) in [(libc::EMFILE, true), (libc::ENFILE, true), (libc::EIO, false)] {
+            let error = at(Path::new("wal"), short(io::Error::from_raw_os_error(code)));
+            assert_eq!(is_full(&error), full, "{error}");
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Describes the log of a running server as a crash at this moment would leave it, so that a slow
+//! reader on another machine sees one moment.
+//!
+//! The log never changes before its sync point, and the server has answered for nothing behind it
+//! (W1). A snapshot never changes at all. So only the small files have to be read at once.
+
+use std::io;
+
+use serde::{Deserialize, Serialize};
+
+use super::StorageError;
+use super::disk::{Disk, DiskFile};
+use super::format::{IDENTITY, segment_number};
+use super::snapshot;
+use super::spare::find_identity;
+use super::sync_point::{SYNC_POINT, read_sync_point};
+use super::witness::WITNESS;
+use super::writer::io_error;
+
+/// One file of a frozen log.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FrozenFile {
+    pub name: String,
+    pub length: u64,
+    pub content: FrozenContent,
+}
+
+/// The beginning of a file. The rest counts as zeros.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum FrozenContent {
+    Given(Vec<u8>),
+    /// So many bytes, which [`read_frozen`] returns.
+    Stored(u64),
+}
+
+impl FrozenFile {
+    fn given(name: &str, mut bytes: Vec<u8>) -> FrozenFile {
+        let length = bytes.len() as u64;
+        bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
+        FrozenFile { name: name.into(), length, content: FrozenContent::Given(bytes) }
+    }
+
+    /// Whether the file of this name is the same on all servers of a cluster, apart from its
+    /// header.
+    pub(crate) fn is_shared(&self) -> bool {
+        snapshot::slot_of(&self.name).is_some()
+    }
+}
+
+/// Lists the files that a restart would need.
+///
+/// # Errors
+///
+/// The directory, its identity or its sync point cannot be read.
+pub(crate) fn freeze(disk: &impl Disk) -> Result<Vec<FrozenFile>, StorageError> {
+    let list = || disk.list().map_err(io_error(".", "list the directory"));
+    let block = find_identity(disk)?.block;
+    // The order matters: the snapshots precede the sync point, and its segment exists.
+    let slots: Vec<_> = list()?.iter().filter_map(|name| snapshot::slot_of(name)).collect();
+    let sync_point = read_sync_point(disk, block.identity.incarnation)?.sync_point;
+    let (end, both_slots) = (sync_point.end, sync_point.whole_slot(block.identity.incarnation).repeat(2));
+    let intact = slots.iter().filter_map(|slot| snapshot::open(disk, *slot, &block.identity, false).ok());
+    let starts: Vec<u32> = intact.map(|snapshot| snapshot.start.at.segment).collect();
+    let first = starts.iter().rev().nth(1).copied().unwrap_or(0);
+
+    let mut files =
+        vec![FrozenFile::given(IDENTITY, block.encode()), FrozenFile::given(SYNC_POINT, both_slots)];
+    for name in list()? {
+        let limit = match segment_number(&name) {
+            Some(number) if number == end.segment => end.offset,
+            Some(number) if (first..end.segment).contains(&number) => u64::MAX,
+            None if snapshot::slot_of(&name).is_some_and(|slot| slots.contains(&slot)) => u64::MAX,
+            None if WITNESS.contains(&name.as_str()) => {
+                files.extend(read_whole(disk, &name).map(|bytes| FrozenFile::given(&name, bytes)));
+                continue;
+            }
+            _ => continue,
+        };
+        match disk.open(&name).and_then(|file| file.len()) {
+            Ok(length) => {
+                files.push(FrozenFile { name, length, content: FrozenContent::Stored(length.min(limit)) })
+            }
+            // The server has just removed it.
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {}
+            Err(e) => return Err(io_error(&name, "open")(e)),
+        }
+    }
+    Ok(files)
+}
+
+fn read_whole(disk: &impl Disk, name: &str) -> io::Result<Vec<u8>> {
+    let file = disk.open(name)?;
+    let mut bytes = vec![0; file.len()? as usize];
+    file.read_at(&mut bytes, 0).map(|()| bytes)
+}
+
+/// Reads a part of a segment or a snapshot.
+///
+/// # Errors
+///
+/// The name is that of any other file, or the file does not have these bytes.
+pub(crate) fn read_frozen(disk: &impl Disk, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+    if segment_number(name).is_none() && snapshot::slot_of(name).is_none() {
+        return Err(io::Error::other(format!("{name:?} is neither a segment of the log nor a snapshot")));
+    }
+    let mut bytes = vec![0; length];
+    disk.open(name)?.read_at(&mut bytes, offset).map(|()| bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Topology;
+    use crate::types::{Ballot, NodeId, Origin, Record, Slot, Value};
+    use crate::wal::{Expected, Identity, MemDisk, Wal};
+
+    #[test]
+    fn a_frozen_log_has_the_votes_of_its_moment_however_late_it_is_read() {
+        let (disk, topology, server) = (MemDisk::new(), Topology::default(), NodeId(1));
+        let identity = Identity { cluster_id: 1, topology, server, incarnation: 2, origin: Origin::Founder };
+        let mut wal = Wal::format(disk.clone(), identity, 8192).expect("a disk");
+        let mut vote = |slot| {
+            let (ballot, value) = (Ballot::new(1, server), Value::from_slice(&[7; 1000]));
+            wal.append(&Record::Accept { slot: Slot(slot), ballot, value });
+            wal.commit().and_then(|_| wal.prepare_ahead()).expect("space");
+        };
+        (1..=7).for_each(&mut vote);
+        disk.overwrite("notes", vec![1]);
+        let files = freeze(&disk).expect("a log");
+        (8..=20).for_each(&mut vote);
+
+        let copy = MemDisk::new();
+        for FrozenFile { name, length, content } in files {
+            let mut bytes = match content {
+                FrozenContent::Given(bytes) => bytes,
+                FrozenContent::Stored(filled) => {
+                    read_frozen(&disk, &name, 0, filled as usize).expect("a file")
+                }
+            };
+            bytes.resize(length as usize, 0);
+            copy.overwrite(&name, bytes);
+        }
+        assert!(copy.contents("notes").is_none() && read_frozen(&disk, "notes", 0, 1).is_err());
+        let (_, found) = Wal::open(copy, Expected { cluster_id: Some(1), topology, server }).expect("a log");
+        assert_eq!((found.votes.len(), found.torn, found.damaged), (7, None, Vec::new()));
+    }
+}

@@ -1,0 +1,192 @@
+//! A server's disk: a write-ahead log of everything that the protocol must not forget.
+//!
+//! The records of one turn form a *group*, which is written and synced once. The *sync point* names
+//! the last group that is known to be on disk. It is stored in the file `mark`. Two rules decide
+//! what a restart may do with the log:
+//!
+//! * **W1 Torn tail.** Group g+1 is written only after the sync of group g has returned. Between
+//!   the two, and before any answer leaves, the sync point advances to g; it is synced later. The
+//!   only group that a restart may discard is one above the sync point with no record of a later
+//!   group behind it: a crash interrupted its write, and nobody was told of it. Its remains are
+//!   overwritten with zeros and synced before the server answers anything.
+//! * **W2 Damage.** Any other mismatch is damage: votes that others rely on may be lost. The server
+//!   reports it, continues the chain of records behind it, and vouches only for what it can (see
+//!   `scan.rs` and `paxos/repair.rs`). A server that cannot prove its identity or its
+//!   promise does not start (W3). Nothing is dropped silently.
+//!
+//! After a failed write or sync, the log refuses all further work. The kernel may have marked the
+//! page clean, so a later successful sync proves nothing. For the same reason, recovery rewrites
+//! everything above the sync point.
+//!
+//! The identity and the sync point are stored in two files each, see `spare.rs`.
+//!
+//! *Snapshots* limit what a restart reads and what the disk holds, see `snapshot.rs`. Recovery does
+//! not need the segments before the older of two snapshots. They are kept as an audit log, up to a
+//! limit.
+//!
+//! A full disk is not a failure: [`Wal::secure`] detects it before anything is written, and returns
+//! how much still fits.
+//!
+//! Deliberately absent: clocks, because the simulator runs this code and callers measure; and
+//! threads.
+
+use std::io;
+
+use crate::config::Topology;
+use crate::types::{Ballot, Incarnation, Loss, NodeId, Origin, Slot, SnapshotInfo, Value};
+
+mod contents;
+mod decided_reader;
+mod direct;
+mod disk;
+mod format;
+mod founding_level;
+mod frozen;
+mod memdisk;
+mod next_group;
+mod overlay;
+mod preallocation;
+mod recover;
+mod retention;
+mod scan;
+mod snapshot;
+mod spare;
+mod stable_log;
+mod survey;
+mod sync_point;
+mod witness;
+mod writer;
+
+pub(crate) use decided_reader::LogReader;
+pub use decided_reader::{Audit, Entry};
+use format::{OLDEST_VERSION, VERSION};
+
+pub(crate) use disk::SharedDisk;
+pub use disk::{Disk, DiskFile, FileDisk, RealFile};
+pub use frozen::{FrozenContent, FrozenFile};
+pub(crate) use frozen::{freeze, read_frozen};
+pub(crate) use memdisk::MemFile;
+pub use memdisk::{Kept, MemDisk, Unsynced};
+pub use overlay::Overlay;
+pub(crate) use recover::expect_identity;
+pub use recover::read_identity;
+pub use retention::Retention;
+pub use snapshot::Pieces;
+pub(crate) use snapshot::newest_snapshot;
+pub(crate) use spare::SPARE;
+pub use stable_log::StableLog;
+pub use survey::{Fault, Seen, survey};
+pub(crate) use survey::{Survey, snapshot_pieces};
+pub use witness::WITNESS;
+pub use writer::{CommitStats, Wal, holds_log, is_formatted};
+pub(crate) use writer::{final_error, is_full};
+
+/// Owner of a data directory. It is written once, when the directory is formatted, and checked at
+/// every start.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Identity {
+    /// Random number of the bank, equal on all servers.
+    pub cluster_id: u128,
+    pub topology: Topology,
+    pub server: NodeId,
+    /// Random number of this formatting of the directory (W3).
+    pub incarnation: u128,
+    pub origin: Origin,
+}
+
+/// The identity that a server expects in its directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Expected {
+    /// `None` if any bank is accepted.
+    pub cluster_id: Option<u128>,
+    pub topology: Topology,
+    pub server: NodeId,
+}
+
+/// Content of the log after a restart.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Recovered {
+    /// Identifies the disk (W3).
+    pub incarnation: Incarnation,
+    pub origin: Origin,
+    /// The highest level of rules of the release that formatted all directories together, or 0.
+    pub founding_level: u32,
+    /// The highest promise, either explicit or implied by a vote.
+    pub promised: Ballot,
+    /// Every slot up to this one is decided, and [`Wal::read`] returns its value.
+    pub decided: Slot,
+    /// The log says which transactions committed up to this slot.
+    pub noted: Slot,
+    /// The snapshot from which the state is restored. [`Wal::read`] continues behind it.
+    pub snapshot: Option<SnapshotInfo>,
+    /// The latest vote for each slot above `decided`, in order of slots. Empty if there was a loss.
+    pub votes: Vec<(Slot, Ballot, Value)>,
+    /// The remaining votes if damage destroyed some of them (W2).
+    pub loss: Option<Loss>,
+    /// Describes a discarded torn tail (W1) for the server's log.
+    pub torn: Option<String>,
+    /// Describes damage (W2) for the server's log.
+    pub damaged: Vec<String>,
+}
+
+/// Why a directory cannot be used. Each message is one line with the file, the problem and the
+/// remedy.
+#[derive(Debug, thiserror::Error)]
+pub enum StorageError {
+    /// The operating system reported an error.
+    #[error("{}; {}", self.what(), remedy(.source))]
+    Io { file: String, doing: &'static str, source: io::Error },
+    /// The directory was never formatted, or the formatting was interrupted.
+    #[error(
+        "identity: missing, this directory was never formatted; if the bank is new, format it once, with \
+         bank node --format; if it stands for one that was lost, with bank node --rejoin"
+    )]
+    NotFormatted,
+    /// The directory already holds a log or parts of one. Such a directory is never formatted.
+    #[error("{file}: already here, and formatting would destroy a log; choose an empty directory")]
+    AlreadyFormatted { file: String },
+    /// The parameters do not allow a log.
+    #[error("{0}")]
+    Unusable(String),
+    /// A version of the format that this release does not read.
+    #[error(
+        "{file}: written in format version {found}, release {} reads versions {OLDEST_VERSION} to {VERSION}; \
+         use a release that reads version {found}",
+        env!("CARGO_PKG_VERSION")
+    )]
+    WrongVersion { file: String, found: u32 },
+    /// The directory belongs to another server or bank. `field` names the difference.
+    #[error(
+        "{file}: belongs to {field} {found}, but this server was started for {field} {expected}; use the \
+         directory or the configuration that fits"
+    )]
+    WrongIdentity { file: String, field: &'static str, found: String, expected: String },
+    /// W2: the content is not what was written.
+    #[error(
+        "{}; keep this directory for inspection and do not start from it; bank node --rejoin starts the \
+         server from an empty one",
+        self.what()
+    )]
+    Damaged { file: String, offset: Option<u64>, what: String },
+}
+
+fn remedy(error: &io::Error) -> &'static str {
+    match writer::is_full(error) {
+        true => "the disk is full, free some space and start again",
+        false => "check the disk and the directory's permissions",
+    }
+}
+
+impl StorageError {
+    /// Describes the problem without its remedy.
+    pub(crate) fn what(&self) -> String {
+        match self {
+            StorageError::Damaged { file, offset: Some(offset), what } => {
+                format!("{file} at offset {offset}: damaged (W2): {what}")
+            }
+            StorageError::Damaged { file, offset: None, what } => format!("{file}: damaged (W2): {what}"),
+            StorageError::Io { file, doing, source } => format!("{file}: cannot {doing}: {source}"),
+            other => other.to_string(),
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Prepares space before it is needed: fills segments with zeros in advance, and measures what
+//! still fits on a full disk.
+//!
+//! A file system could allocate the space instantly, and the zeros are half of everything that the
+//! disk has to write. But the first write into allocated space changes the file's metadata. The
+//! next sync must write that too, usually through a journal that all servers on the disk share. So
+//! the log allocates space only while its groups are so large that the zeros would cost more.
+
+use std::collections::VecDeque;
+use std::io;
+
+use super::Identity;
+use super::disk::{Disk, DiskFile};
+use super::format::{BLOCK, Block, HEADER, record_bytes, segment_name, segment_name_new};
+use super::writer::{Wal, final_error, is_full, sync};
+use crate::config::limits;
+
+/// Number of zeros that one step writes.
+const PIECE: u64 = 128 * 1024;
+/// The usual size of a group from which segments are allocated instead of filled.
+const LARGE_GROUP: u64 = 64 * 1024;
+static ZEROS: [u8; PIECE as usize] = [0; PIECE as usize];
+
+/// A segment that is being allocated or filled with zeros under a temporary name. It gets its final
+/// name only when it is complete and durable. A short segment or one without a header is therefore
+/// damage, never the result of a crash.
+#[derive(Debug)]
+pub(super) struct Filling<F> {
+    number: u32,
+    pub file: F,
+    filled: u64,
+}
+
+impl<F: DiskFile> Filling<F> {
+    pub(crate) fn create<D: Disk<File = F>>(disk: &D, number: u32) -> io::Result<Filling<F>> {
+        Ok(Filling { number, file: disk.create(&segment_name_new(number))?, filled: 0 })
+    }
+
+    /// Does one step of the work. Returns true when the segment is ready.
+    pub(crate) fn step<D: Disk<File = F>>(
+        &mut self,
+        disk: &D,
+        identity: Identity,
+        size: u64,
+    ) -> io::Result<bool> {
+        if self.filled < size {
+            let piece = PIECE.min(size - self.filled);
+            self.file.write_at(&ZEROS[..piece as usize], self.filled)?;
+            self.file.begin_writeback(self.filled, piece);
+            self.filled += piece;
+            if self.filled < size {
+                return Ok(false);
+            }
+        }
+        let header = Block { identity, segment: self.number, segment_bytes: size };
+        self.file.write_at(&header.encode(), 0)?;
+        sync(&mut self.file)?;
+        disk.rename(&segment_name_new(self.number), &segment_name(self.number))?;
+        disk.sync_dir().map_err(final_error)?;
+        Ok(true)
+    }
+}
+
+/// The segments after the one that the log ends in.
+#[derive(Debug)]
+pub(super) struct SegmentsAhead<F> {
+    /// The files of the next segments in order. They read as zeros and are synced.
+    ready: VecDeque<F>,
+    filling: Option<Filling<F>>,
+    /// The disk had no space for a segment, and none was created since.
+    full: bool,
+    /// The size of the recent groups, as a moving average.
+    group_bytes: u64,
+}
+
+impl<F: DiskFile> SegmentsAhead<F> {
+    pub(crate) fn new(ready: VecDeque<F>) -> SegmentsAhead<F> {
+        SegmentsAhead { ready, filling: None, full: false, group_bytes: 0 }
+    }
+
+    /// Notes the size of a group that was written.
+    pub(crate) fn note_group(&mut self, bytes: u64) {
+        self.group_bytes = (15 * self.group_bytes + bytes) / 16;
+    }
+
+    /// The number of segments that are ready.
+    pub(crate) fn count(&self) -> u32 {
+        self.ready.len() as u32
+    }
+
+    pub(crate) fn take_next(&mut self) -> Option<F> {
+        self.ready.pop_front()
+    }
+
+    /// The zeros in the segment that is not ready yet.
+    fn zeros(&self) -> u64 {
+        self.filling.as_ref().map_or(0, |filling| filling.filled)
+    }
+
+    /// Does one step of the work on segment `number`. Returns true when it is ready.
+    fn fill<D: Disk<File = F>>(
+        &mut self,
+        disk: &D,
+        identity: Identity,
+        number: u32,
+        size: u64,
+    ) -> io::Result<bool> {
+        let filling = match &mut self.filling {
+            Some(filling) => filling,
+            None => self.filling.insert(Filling::create(disk, number)?),
+        };
+        assert_eq!(filling.number, number, "segments are made in order");
+        if filling.filled == 0 && self.group_bytes >= LARGE_GROUP && filling.file.allocate(size) {
+            filling.filled = size;
+        }
+        if !filling.step(disk, identity, size)? {
+            return Ok(false);
+        }
+        self.ready.extend(self.filling.take().map(|filling| filling.file));
+        self.full = false;
+        Ok(true)
+    }
+}
+
+impl<D: Disk> Wal<D> {
+    /// Does background work: call it once per turn, and when the server is idle. Returns true if
+    /// there was work.
+    ///
+    /// It fills the next segment with zeros, twice as fast as the log grows, so hardly any turn
+    /// waits for a new segment. It also writes the next piece of a snapshot, or else removes some
+    /// old log.
+    ///
+    /// While the disk is full, it creates no segments until [`Wal::secure`] has found space.
+    ///
+    /// # Errors
+    ///
+    /// All errors are final. A full disk is not an error.
+    pub fn prepare_ahead(&mut self) -> io::Result<bool> {
+        self.check()?;
+        let wanted = 2 * (self.end.offset - BLOCK);
+        let mut filled = false;
+        while !self.ahead.full && self.ahead.count() == 0 && self.ahead.zeros() < wanted {
+            match self.fill() {
+                Ok(()) => filled = true,
+                Err(e) if is_full(&e) => {}
+                Err(e) => return Err(e),
+            }
+        }
+        // This runs even after zeros were written, because under full load there are always zeros
+        // to write.
+        let worked = self.write_snapshot()?
+            || self.remove_retired().map_err(|e| self.poison("removing old log".into(), e))?;
+        self.disk.reclaim();
+        Ok(filled || worked)
+    }
+
+    /// Whether [`Wal::prepare_ahead`] has work that an idle server should not postpone.
+    pub fn has_work(&self) -> bool {
+        self.writing.is_some() || self.oldest < self.retired
+    }
+
+    /// Secures space for `bytes` of records. Returns `None` if they fit. If the disk is full,
+    /// returns how many bytes are certain to fit, however they are divided. A disk that was full is
+    /// tried again only if `again` is set.
+    ///
+    /// # Errors
+    ///
+    /// All errors are final. A full disk is not an error.
+    pub fn secure(&mut self, bytes: u64, again: bool) -> io::Result<Option<u64>> {
+        self.check()?;
+        let mut asks = again || !self.ahead.full;
+        while asks && (self.ahead.full || self.certain_room() < bytes) {
+            match self.fill() {
+                Ok(()) => {}
+                Err(e) if is_full(&e) => asks = false,
+                Err(e) => return Err(e),
+            }
+        }
+        Ok(self.ahead.full.then(|| self.certain_room()))
+    }
+
+    /// Returns the bytes that are certain to fit. A segment may end early because its last record
+    /// moves to the next one.
+    fn certain_room(&self) -> u64 {
+        let blank = self.segment_bytes - BLOCK - HEADER;
+        let largest = record_bytes(limits::VALUE_BYTES).min(blank / 2);
+        let tail = self.tail();
+        match (self.end.segment + self.ahead.count()).saturating_sub(tail.segment) {
+            0 => (self.segment_bytes - HEADER).saturating_sub(tail.offset),
+            untouched => blank + u64::from(untouched - 1) * (blank - largest),
+        }
+    }
+
+    /// Returns the bytes that can be appended without new space from the file system.
+    pub fn room(&self) -> u64 {
+        let blank = self.segment_bytes - BLOCK - HEADER;
+        let tail = self.tail();
+        let untouched = (self.end.segment + self.ahead.count()).saturating_sub(tail.segment);
+        (self.segment_bytes - HEADER).saturating_sub(tail.offset) + u64::from(untouched) * blank
+    }
+
+    pub(super) fn fill(&mut self) -> io::Result<()> {
+        let number = self.end.segment + 1 + self.ahead.count();
+        let failed = || format!("{}: zeros ahead", segment_name_new(number));
+        match self.ahead.fill(&self.disk, self.identity, number, self.segment_bytes) {
+            Ok(false) => Ok(()),
+            // One sync per segment costs next to nothing, and keeps the synced file close behind
+            // the log.
+            Ok(true) => self.sync_points.sync_own().map_err(|e| self.poison(failed(), e)),
+            // The log has priority over the snapshot.
+            Err(e) if is_full(&e) && self.writing.is_some() => {
+                self.abandon_snapshot()?;
+                self.fill()
+            }
+            Err(e) if is_full(&e) => {
+                self.ahead.full = true;
+                Err(e)
+            }
+            Err(e) => Err(self.poison(failed(), e)),
+        }
+    }
+}

@@ -1,0 +1,348 @@
+//! Opens a log after any crash or damage, by rules W1 and W2.
+//!
+//! The log is one gapless chain of records, group after group, from the first segment on. Recovery
+//! follows the chain from the position that the newest snapshot names. An intact chain ends with
+//! zeros, or with the remains of the one group whose write a crash interrupted. Anything else is
+//! damage: the chain continues behind it, and the replica learns what may have stood there, so that
+//! it vouches for less (see `scan.rs`).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
+
+use super::contents::Contents;
+use super::disk::{Disk, DiskFile};
+use super::format::{
+    BLOCK, Block, BlockError, IDENTITY, IDENTITY_NEW, Position, segment_name, segment_number,
+};
+use super::founding_level::founding_level;
+use super::scan::Scan;
+use super::snapshot::{self, Snapshot, Start};
+use super::spare::{FoundIdentity, SPARE, SPARE_NEW, find_identity, raise_version, restore_identity};
+use super::sync_point::{Jump, SYNC_POINT, SyncPoint, SyncPointFiles, read_sync_point};
+use super::writer::{Tail, Wal, io_error, names_identity};
+use super::{Expected, Identity, Recovered, StorageError};
+use crate::config::Topology;
+use crate::types::{Ballot, Loss, Slot, Value, Vote};
+
+pub(super) fn damaged_file(file: &str, offset: impl Into<Option<u64>>, what: impl ToString) -> StorageError {
+    StorageError::Damaged { file: file.to_string(), offset: offset.into(), what: what.to_string() }
+}
+
+impl<D: Disk> Wal<D> {
+    /// Opens a formatted directory and returns the content of its log. Everything in it is on disk:
+    /// recovery has rewritten and synced what a crash left uncertain, or discarded it.
+    ///
+    /// # Errors
+    ///
+    /// The directory is not formatted, has another format, belongs to another bank, topology or
+    /// server, or cannot be read. Damage is an error only if the server's promise or identity
+    /// cannot be proved (W3). [`Recovered::damaged`] reports all other damage (W2).
+    pub fn open(disk: D, expected: Expected) -> Result<(Wal<D>, Recovered), StorageError> {
+        let names = disk.list().map_err(io_error(".", "list the directory"))?;
+        let (oldest, segments) = check_names(&names)?;
+        let FoundIdentity { block, faults: identities } = expect(&disk, expected)?;
+        let Block { identity, segment_bytes, .. } = block;
+        for name in names.iter().filter(|name| is_leftover(name)) {
+            disk.remove(name).map_err(io_error(name, "remove"))?;
+        }
+        let (mut snapshots, mut damaged) = open_snapshots(&disk, &names, &identity);
+        let newest = snapshots.last().copied();
+        let found = read_sync_point(&disk, identity.incarnation)?;
+        if found.lost && !damaged.is_empty() {
+            let offset = found.faults.first().and_then(|fault| fault.offset);
+            return Err(damaged_file(SYNC_POINT, offset, UNPROVED));
+        }
+        let mut jump = found.sync_point.jump;
+        if let Some(newest) = newest.filter(|newest| newest.foreign && newest.info.slot > jump.slot) {
+            // A power failure came before the sync point named this snapshot.
+            jump = Jump { slot: newest.info.slot, missed: 0 };
+            snapshots = vec![newest];
+        }
+        let (contents, start) = match newest {
+            Some(Snapshot { info, start, .. }) => (Contents::behind(info.slot, start.stood), start),
+            None => (Contents::default(), Start { group: 0, at: Position::start_of(1), stood: Slot::ZERO }),
+        };
+        // P1: the server has answered for slots up to the jump.
+        let lost = "missing or not whole; another server sent it, and the log does not lead up to it";
+        let contents = contents.jumped(jump);
+        let contents = contents.ok_or_else(|| damaged_file(&snapshot::name(jump.slot), None, lost))?;
+        let mut scan = Scan::new(&disk, &block, segments, &found, contents, start);
+        let torn = scan.run(start)?;
+        let Scan { mut contents, group, end, boundaries, faults, segments, .. } = scan;
+        if contents.finish() {
+            damaged.push(damaged_file(&snapshot::name(jump.slot), None, lost).what());
+            jump.missed = if jump.missed > 0 { jump.missed } else { group };
+        }
+        contents.raise_promise(found.sync_point.promised);
+        let faults = faults.iter().chain(&identities).chain(&found.faults);
+        damaged.extend(faults.map(|f| damaged_file(&f.file, f.offset, &*f.what).what()));
+        let oldest = oldest.min(start.at.segment);
+        // The snapshot's promise counts only now: it is newer than some of the groups that were
+        // just read.
+        contents.raise_promise(newest.map_or(Ballot::ZERO, |snapshot| snapshot.promised));
+
+        // The sync point is written before any answer leaves, so that W1 holds for the groups of
+        // the previous run, too.
+        let sync_point = SyncPoint { group, end, promised: contents.promised, jump };
+        if identities.iter().any(|fault| fault.file == IDENTITY) {
+            restore_identity(&disk, &block)?;
+        }
+        raise_version(&disk, &block)?;
+        let sync_points = SyncPointFiles::renew(&disk, &block, &sync_point, &found)
+            .map_err(io_error(SYNC_POINT, "write"))?;
+        disk.sync_dir().map_err(io_error(".", "sync the directory"))?;
+
+        let mut ready = open_segments(&disk, end.segment..=segments)?;
+        let active = ready.pop_front().expect("the log ends in one of its segments");
+        let tail = Tail { group, end, active, ready, sync_points, boundaries, snapshots, jump, oldest };
+        let mut wal = Wal::new(disk, identity, segment_bytes, contents, tail);
+        wal.load_memory();
+
+        let recovered = recovered(&wal, &names, torn, damaged)?;
+        Ok((wal, recovered))
+    }
+}
+
+fn open_segments<D: Disk>(disk: &D, numbers: RangeInclusive<u32>) -> Result<VecDeque<D::File>, StorageError> {
+    let names = numbers.map(segment_name);
+    names.map(|name| disk.open(&name).map_err(io_error(&name, "open"))).collect()
+}
+
+/// Describes the content of an opened log.
+fn recovered<D: Disk>(
+    wal: &Wal<D>,
+    names: &[String],
+    torn: Option<String>,
+    damaged: Vec<String>,
+) -> Result<Recovered, StorageError> {
+    let (votes, loss) = votes(wal)?;
+    let (incarnation, origin) = wal.counts_as();
+    Ok(Recovered {
+        incarnation,
+        origin,
+        founding_level: founding_level(origin, names),
+        promised: wal.promised(),
+        decided: wal.decided(),
+        noted: wal.contents.noted,
+        snapshot: wal.snapshot(),
+        votes,
+        loss,
+        torn,
+        damaged,
+    })
+}
+
+pub(super) const UNPROVED: &str = "one of two marks is lost: what the log must hold cannot be proved";
+
+/// Votes in order of slots, each with its ballot.
+type Cast = Vec<(Slot, Ballot, Value)>;
+
+/// Returns the votes for slots that are not known as decided, or what remains of them (W2).
+fn votes<D: Disk>(wal: &Wal<D>) -> Result<(Cast, Option<Loss>), StorageError> {
+    let (contents, io) = (&wal.contents, io_error("wal", "read the votes back"));
+    let mut cast = Vec::new();
+    let mut lost = BTreeMap::new();
+    // Unknown votes behind the last known one need no list, only a limit.
+    let mut hidden = contents.last();
+    while hidden > contents.known && contents.is_hidden(hidden) {
+        hidden = Slot(hidden.0 - 1);
+    }
+    for slot in (contents.known.0 + 1..=hidden.0).map(Slot) {
+        if let Some(at) = contents.bodiless(slot) {
+            lost.insert(slot, Vote::Lost(Some(wal.ballot_at(at).map_err(&io)?)));
+        } else if contents.is_hidden(slot) {
+            lost.insert(slot, Vote::Lost(None));
+        } else {
+            // Reads one value at a time, because read() ends at a gap.
+            cast.extend(wal.read(slot, 0).map_err(&io)?.into_iter().take(1));
+        }
+    }
+    let hidden = if hidden < contents.last() { contents.last() } else { Slot::ZERO };
+    if lost.is_empty() && hidden == Slot::ZERO && contents.known == contents.decided {
+        return Ok((cast, None));
+    }
+    lost.extend(cast.into_iter().map(|(slot, ballot, value)| (slot, Vote::Cast(ballot, value))));
+    Ok((Vec::new(), Some(Loss { known: contents.known, votes: lost, hidden, gaps: contents.gaps() })))
+}
+
+fn is_leftover(name: &str) -> bool {
+    let segment = name.strip_suffix(".new").is_some_and(|name| segment_number(name).is_some());
+    segment && name != SPARE || name == SPARE_NEW || snapshot::is_leftover(name)
+}
+
+/// Returns the newest intact snapshot and the one before it, the newest last, and descriptions of
+/// the damaged ones.
+fn open_snapshots<D: Disk>(disk: &D, names: &[String], identity: &Identity) -> (Vec<Snapshot>, Vec<String>) {
+    let mut slots: Vec<Slot> = names.iter().filter_map(|name| snapshot::slot_of(name)).collect();
+    slots.sort_unstable();
+    let (mut good, mut damaged) = (Vec::new(), Vec::new());
+    while let Some(slot) = slots.pop().filter(|_| good.len() < 2) {
+        // The pieces of the older snapshot are verified only when it is needed.
+        match snapshot::open(disk, slot, identity, good.is_empty()) {
+            Ok(snapshot) => good.insert(0, snapshot),
+            // Read errors count as damage, too: the older snapshot and the log give the same state.
+            Err(e) => damaged.push(e.what()),
+        }
+    }
+    (good, damaged)
+}
+
+/// Checks that the indispensable files exist (W3). Returns the first and last segment of the
+/// gapless run that ends with the last one.
+pub(super) fn check_names(names: &[String]) -> Result<(u32, u32), StorageError> {
+    let has = |name: &str| names.iter().any(|n| n == name);
+    let numbers: Vec<u32> = names.iter().filter_map(|name| segment_number(name)).collect();
+    if !names_identity(names) {
+        // A directory whose formatting was interrupted holds no data yet, but a log without its
+        // identity does.
+        return Err(if has(IDENTITY_NEW) || numbers.is_empty() && !has(SYNC_POINT) {
+            StorageError::NotFormatted
+        } else {
+            damaged_file(IDENTITY, None, "missing, but there is a log")
+        });
+    }
+    if !has(SYNC_POINT) && !has(SPARE) {
+        return Err(damaged_file(SYNC_POINT, None, "missing: what the log must hold cannot be proved"));
+    }
+    Ok(gapless(numbers).unwrap_or(1..=1).into_inner())
+}
+
+/// Returns the gapless run that ends with the highest number.
+pub(super) fn gapless(mut numbers: Vec<u32>) -> Option<RangeInclusive<u32>> {
+    numbers.sort_unstable();
+    let last = *numbers.last()?;
+    let run = (1..=last).rev().zip(numbers.iter().rev()).take_while(|(wanted, n)| wanted == *n).count();
+    Some(last + 1 - run as u32..=last)
+}
+
+pub(super) fn read_block<F: DiskFile>(file: &F, name: &str) -> Result<Block, StorageError> {
+    let len = file.len().map_err(io_error(name, "read"))?;
+    if len < BLOCK {
+        return Err(damaged_file(name, len, "file is too short"));
+    }
+    let mut bytes = vec![0; BLOCK as usize];
+    file.read_at(&mut bytes, 0).map_err(|e| damaged_file(name, 0, format!("cannot read: {e}")))?;
+    Block::decode(&bytes).map_err(|e| match e {
+        BlockError::Version(found) => StorageError::WrongVersion { file: name.to_string(), found },
+        other => damaged_file(name, 0, other),
+    })
+}
+
+/// Returns the owner of a directory, and the size of its segments.
+///
+/// # Errors
+///
+/// The directory was never formatted, or both copies of its identity are damaged.
+pub fn read_identity<D: Disk>(disk: &D) -> Result<(Identity, u64), StorageError> {
+    find_identity(disk).map(|found| (found.block.identity, found.block.segment_bytes))
+}
+
+/// Reads the identity like [`read_identity`], and checks that the directory belongs to this server.
+/// Changes nothing.
+///
+/// # Errors
+///
+/// Those of [`read_identity`], or the directory belongs to another bank, topology or server.
+pub(crate) fn expect_identity<D: Disk>(
+    disk: &D,
+    expected: Expected,
+) -> Result<(Identity, u64), StorageError> {
+    expect(disk, expected).map(|found| (found.block.identity, found.block.segment_bytes))
+}
+
+fn expect<D: Disk>(disk: &D, expected: Expected) -> Result<FoundIdentity, StorageError> {
+    let identity = find_identity(disk)?;
+    let Identity { cluster_id, topology: found, server, .. } = identity.block.identity;
+    let wrong = |field, found: String, expected: String| {
+        Err(StorageError::WrongIdentity { file: IDENTITY.to_string(), field, found, expected })
+    };
+    if let Some(expected) = expected.cluster_id.filter(|expected| *expected != cluster_id) {
+        return wrong("cluster id", format!("{cluster_id:032x}"), format!("{expected:032x}"));
+    }
+    let numbers =
+        |of: Topology| [of.clusters.into(), of.servers_per_cluster.into(), of.accounts, of.initial_balance];
+    let fields = [
+        "a topology with clusters",
+        "a topology with servers per cluster",
+        "a topology with accounts",
+        "a topology with initial balance",
+    ];
+    for ((field, found), expected) in fields.into_iter().zip(numbers(found)).zip(numbers(expected.topology)) {
+        if found != expected {
+            return wrong(field, found.to_string(), expected.to_string());
+        }
+    }
+    if server != expected.server {
+        return wrong("server", server.to_string(), expected.server.to_string());
+    }
+    Ok(identity)
+}
+
+/// Checks that a file is the complete segment that its name claims. An error that does not concern
+/// the length concerns the header.
+pub(super) fn check_segment<D: Disk>(
+    disk: &D,
+    number: u32,
+    identity: Identity,
+    size: u64,
+) -> Result<(), StorageError> {
+    let name = segment_name(number);
+    let file = disk.open(&name).map_err(io_error(&name, "open"))?;
+    let block = read_block(&file, &name).map_err(|e| match e {
+        // The identity shows that the directory has the present version.
+        StorageError::WrongVersion { found, .. } => {
+            damaged_file(&name, 8, format!("version {found} in its header"))
+        }
+        other => other,
+    })?;
+    if block != (Block { identity, segment: number, segment_bytes: size }) {
+        return Err(damaged_file(&name, 0, "header of another directory or segment"));
+    }
+    let len = file.len().map_err(io_error(&name, "read"))?;
+    if len != size {
+        return Err(damaged_file(&name, len.min(size), format!("{len} bytes long instead of {size}")));
+    }
+    Ok(())
+}
+
+/// Whether a single wrong bit is the only fault in a segment's header.
+pub(super) fn is_one_bit_off<D: Disk>(disk: &D, number: u32, identity: Identity, size: u64) -> bool {
+    let mut bytes = vec![0; BLOCK as usize];
+    let read = disk.open(&segment_name(number)).and_then(|file| file.read_at(&mut bytes, 0));
+    let expected = Block { identity, segment: number, segment_bytes: size };
+    read.is_ok() && Block::decode(&bytes).is_err() && Block::decode_mended(&bytes) == Some(expected)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_formatting_never_finished_counts_as_unformatted() {
+        let check = |names: &[&str]| {
+            let names: Vec<String> = names.iter().map(|n| n.to_string()).collect();
+            check_names(&names).map_err(|e| e.to_string())
+        };
+        assert!(check(&[]).unwrap_err().contains("never formatted"));
+        assert!(check(&["identity.new", "wal-00000001.seg"]).unwrap_err().contains("never formatted"));
+        assert!(check(&["mark"]).unwrap_err().starts_with("identity: damaged"));
+        assert!(check(&["wal-1.seg", "notes"]).unwrap_err().contains("never formatted"));
+        assert!(check(&["mark", "wal-00000001.seg"]).unwrap_err().starts_with("identity: damaged"));
+        assert!(check(&["identity", "wal-00000001.seg"]).unwrap_err().starts_with("mark: damaged"));
+        // Missing segments are reported when the log is read.
+        assert_eq!(check(&["identity", "mark", "wal-00000002.seg"]), Ok((2, 2)));
+        assert_eq!(check(&["identity", "mark"]), Ok((1, 1)));
+        assert_eq!(check(&["identity", "mark", "notes", "wal-00000001.seg"]), Ok((1, 1)));
+        let snapshot = "snapshot-0000000000000064.snap";
+        assert_eq!(
+            check(&["identity", "mark", snapshot, "wal-00000001.seg", "wal-00000003.seg"]),
+            Ok((3, 3))
+        );
+    }
+
+    #[test]
+    fn zeros_are_never_a_record() {
+        use crate::wal::format::record_at;
+        assert_eq!(record_at(&[0; 64], 0).unwrap_err(), crate::wal::format::Bad::Zeros);
+    }
+}

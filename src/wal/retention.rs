@@ -1,0 +1,263 @@
+//! Removes what a new snapshot makes superfluous: old snapshots, and the segments of the log before
+//! them.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+
+use super::disk::Disk;
+use super::format::{segment_name, segment_number};
+use super::snapshot::{self, Pieces, Snapshot, Start, Writing};
+use super::sync_point::Jump;
+use super::writer::{Wal, final_error, is_full};
+use crate::types::{Slot, SnapshotInfo};
+
+/// How much log is kept beyond what a restart needs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Retention {
+    /// Size of the audit log, rounded up to a segment.
+    pub audit_bytes: u64,
+    /// Maximum age of the newest record in a segment of the audit log.
+    pub audit_age: Option<Duration>,
+}
+
+/// Keeps everything.
+impl Default for Retention {
+    fn default() -> Retention {
+        Retention { audit_bytes: u64::MAX, audit_age: None }
+    }
+}
+
+/// The snapshots from which recovery can start.
+#[derive(Debug)]
+pub(super) struct KeptSnapshots {
+    /// The newest is the last one.
+    kept: Vec<Snapshot>,
+    /// Snapshots of which a piece was read since the newest one was finished.
+    sent: BTreeSet<Slot>,
+}
+
+impl KeptSnapshots {
+    pub(crate) fn new(kept: Vec<Snapshot>) -> KeptSnapshots {
+        KeptSnapshots { kept, sent: BTreeSet::new() }
+    }
+
+    /// Returns the newest snapshot.
+    fn newest(&self) -> Option<SnapshotInfo> {
+        self.kept.last().map(|snapshot| snapshot.info)
+    }
+
+    /// Adds a new snapshot, and removes the oldest if there are more than two. A snapshot that
+    /// another server is fetching stays for a while, with the log behind it.
+    fn add(&mut self, snapshot: Snapshot) {
+        self.kept.push(snapshot);
+        let done = |s: &Snapshot| !self.sent.contains(&s.info.slot);
+        while self.kept.len() > 2 && (self.kept.len() > 2 + MAX_FETCHED_SNAPSHOTS || done(&self.kept[0])) {
+            self.kept.remove(0);
+        }
+        self.sent.clear();
+    }
+
+    fn contains(&self, slot: Slot) -> bool {
+        self.kept.iter().any(|snapshot| snapshot.info.slot == slot)
+    }
+}
+
+/// Segments that are removed between two turns. Each takes about a millisecond, and there may be
+/// hundreds.
+const REMOVED_AT_ONCE: usize = 4;
+/// Maximum number of old snapshots that are kept because servers still fetch them.
+const MAX_FETCHED_SNAPSHOTS: usize = 4;
+
+impl<D: Disk> Wal<D> {
+    /// Starts to write a snapshot, which [`Wal::prepare_ahead`] continues. Every slot up to the
+    /// snapshot's must be decided. `foreign` means that the log here does not lead up to it.
+    ///
+    /// Has no effect if a newer snapshot exists. Only a newer snapshot from another server cancels
+    /// one that is being written.
+    pub fn begin_snapshot(&mut self, source: Box<dyn Pieces>, foreign: bool) -> io::Result<()> {
+        self.check()?;
+        let slot = source.info().slot;
+        let newest = self.snapshots.newest().map_or(Slot::ZERO, |info| info.slot);
+        if slot <= newest || self.writing.as_ref().is_some_and(|w| w.slot() >= slot || !foreign) {
+            return Ok(());
+        }
+        // Later votes are appended to the end of the log, whatever their slots.
+        let start = match self.contents.lowest_above(slot) {
+            Some(lowest) => {
+                let lies = |start: &&Start| start.at <= lowest;
+                let start = self.boundaries.values().rev().find(lies);
+                let start = *start.expect("W2: what is read stands behind a boundary");
+                // A snapshot from another server may have arrived behind this place. The sync point
+                // says so, too, but may be lost.
+                Start { stood: start.stood.max(self.jump.slot), ..start }
+            }
+            None => Start { group: self.group, at: self.end, stood: self.contents.stood },
+        };
+        self.abandon_snapshot()?;
+        self.writing = Some(Writing::new(source, start, foreign));
+        Ok(())
+    }
+
+    /// Cancels the snapshot that is being written.
+    pub(super) fn abandon_snapshot(&mut self) -> io::Result<()> {
+        let Some(writing) = self.writing.take() else { return Ok(()) };
+        let name = snapshot::name(writing.slot());
+        writing.abandon(&self.disk).map_err(|e| self.poison(format!("{name}.new: giving it up"), e))
+    }
+
+    /// Writes one piece of the snapshot. Returns true if there was work.
+    pub(super) fn write_snapshot(&mut self) -> io::Result<bool> {
+        let Some(writing) = &mut self.writing else { return Ok(false) };
+        let slot = writing.slot();
+        match writing.step(&self.disk, &self.identity, self.contents.promised) {
+            Ok(None) => Ok(true),
+            Ok(Some(snapshot)) => {
+                self.writing = None;
+                self.retire(snapshot).map_err(|e| {
+                    self.poison(format!("{}: retiring the log before it", snapshot::name(slot)), e)
+                })?;
+                Ok(true)
+            }
+            // A snapshot can wait for space, and the existing ones remain valid.
+            Err(e) if is_full(&e) => self.abandon_snapshot().map(|()| false),
+            Err(e) => Err(self.poison(snapshot::name(slot), e)),
+        }
+    }
+
+    /// Handles a finished snapshot: removes the oldest snapshot if there are more than two, and
+    /// retires the log that neither recovery nor the audit needs.
+    fn retire(&mut self, snapshot: Snapshot) -> io::Result<()> {
+        if snapshot.foreign {
+            // The log does not lead from the older snapshots to this one. If this one is lost, the
+            // server must notice. The sync point therefore names it before anybody learns that the
+            // server has reached it (P1).
+            self.snapshots = KeptSnapshots::new(Vec::new());
+            self.contents.jump(snapshot.info.slot);
+            // An older snapshot does not make up for a lost one, because the log does not lead from
+            // it to the slot of the lost one.
+            if snapshot.info.slot >= self.jump.slot {
+                self.jump = Jump { slot: snapshot.info.slot, missed: 0 };
+            }
+            self.write_sync_point()?;
+            self.sync_points.sync().map_err(final_error)?;
+        }
+        self.snapshots.add(snapshot);
+        for name in self.disk.list()? {
+            if snapshot::slot_of(&name).is_some_and(|slot| !self.snapshots.contains(slot)) {
+                self.disk.remove(&name)?;
+            }
+        }
+        // Makes the removal durable before the log behind the removed snapshots goes.
+        self.disk.sync_dir()?;
+        let kept = &self.snapshots.kept;
+        if snapshot.foreign || kept.len() >= 2 {
+            let Snapshot { info, start, .. } = kept[0];
+            self.contents.forget(info.slot);
+            self.retire_segments(start.at.segment)?;
+        }
+        Ok(())
+    }
+
+    /// Retires the oldest segments before `needed` until the audit log meets its limits of size and
+    /// age.
+    fn retire_segments(&mut self, needed: u32) -> io::Result<()> {
+        let audit = self.retention.audit_bytes.div_ceil(self.segment_bytes);
+        let mut first = needed.saturating_sub(u32::try_from(audit).unwrap_or(u32::MAX)).max(self.retired);
+        if let Some(most) = self.retention.audit_age {
+            let old = |segment| match self.disk.age(&segment_name(segment)) {
+                // The segment was lost to damage long ago (W2).
+                Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(true),
+                age => age.map(|age| age > most),
+            };
+            while first < needed && old(first)? {
+                first += 1;
+            }
+        }
+        if first == self.retired {
+            return Ok(());
+        }
+        // Recovery starts at the sync point if that is older than the snapshot, so it must not name
+        // a removed segment.
+        self.sync_points.sync().map_err(final_error)?;
+        self.retired = first;
+        Ok(())
+    }
+
+    /// Removes some of the retired segments, the oldest first. Returns true if there was work.
+    pub(super) fn remove_retired(&mut self) -> io::Result<bool> {
+        if self.oldest >= self.retired {
+            return Ok(false);
+        }
+        // Removed segments may have returned after a power failure.
+        let number = |name: &String| segment_number(name).filter(|number| *number < self.retired);
+        let mut left: Vec<u32> = self.disk.list()?.iter().filter_map(number).collect();
+        left.sort_unstable();
+        for number in left.iter().take(REMOVED_AT_ONCE) {
+            self.disk.remove(&segment_name(*number))?;
+        }
+        self.oldest = left.get(REMOVED_AT_ONCE).map_or(self.retired, |next| self.oldest.max(*next));
+        if self.oldest == self.retired {
+            self.boundaries.retain(|segment, _| *segment >= self.retired);
+            self.disk.sync_dir()?;
+        }
+        Ok(true)
+    }
+
+    /// Removes some of the audit log that exceeds its limits of size or age. [`Wal::prepare_ahead`]
+    /// continues.
+    ///
+    /// # Errors
+    ///
+    /// The disk failed, and the log is unusable.
+    pub fn retire_audit(&mut self) -> io::Result<()> {
+        self.check()?;
+        let [older, _, ..] = &self.snapshots.kept[..] else { return Ok(()) };
+        let needed = older.start.at.segment;
+        let retired = self.retire_segments(needed).and_then(|()| self.remove_retired());
+        retired.map(drop).map_err(|e| self.poison("retiring old log".into(), e))
+    }
+
+    /// Returns the number of the oldest remaining segment.
+    pub fn oldest_segment(&self) -> u32 {
+        self.oldest
+    }
+
+    /// Returns the size of all complete segments, including those prepared for later.
+    pub(crate) fn segments_bytes(&self) -> u64 {
+        let last = self.end.segment + self.ahead.count();
+        u64::from(last + 1 - self.oldest) * self.segment_bytes
+    }
+
+    /// Returns the slot of the last snapshot from another server with which this one continued. The
+    /// log does not lead up to it.
+    pub(crate) fn foreign_snapshot(&self) -> Option<Slot> {
+        Some(self.jump.slot).filter(|slot| *slot > Slot::ZERO)
+    }
+
+    /// Returns the newest snapshot on disk.
+    pub fn snapshot(&self) -> Option<SnapshotInfo> {
+        self.snapshots.newest()
+    }
+
+    /// Reads and verifies the `n`-th piece of the snapshot of `slot`. Returns `None` if it does not
+    /// exist.
+    ///
+    /// # Errors
+    ///
+    /// The disk cannot be read, or the piece is damaged.
+    pub fn read_piece(&mut self, slot: Slot, n: u64) -> io::Result<Option<Vec<u8>>> {
+        let mut kept = self.snapshots.kept.iter();
+        let Some(snapshot) = kept.find(|s| s.info.slot == slot && n < s.info.pieces()) else {
+            return Ok(None);
+        };
+        self.snapshots.sent.insert(slot);
+        snapshot.read_piece(&self.disk, n).map(Some)
+    }
+
+    /// W2: stops using a snapshot that cannot be read. Its file stays until the next snapshot is
+    /// finished.
+    pub fn distrust_snapshot(&mut self, slot: Slot) {
+        self.snapshots.kept.retain(|snapshot| snapshot.info.slot != slot);
+    }
+}

@@ -1,0 +1,556 @@
+//! Follows the chain of records when a log is opened, and separates intact records from torn tails
+//! (W1) and damage (W2).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use super::Identity;
+use super::contents::Contents;
+use super::disk::{Disk, DiskFile};
+use super::format::{
+    BLOCK, Bad, Block, HEADER, Kind, Position, RecordHeader, check_payload, first_nonzero, record_at,
+    segment_name, segment_name_new,
+};
+use super::recover::{UNPROVED, check_segment, damaged_file, is_one_bit_off};
+use super::snapshot::Start;
+use super::sync_point::{FoundSyncPoint, SLOT_BYTES, SYNC_POINT, SyncPoint};
+use super::writer::io_error;
+use super::{Fault, StorageError};
+use crate::types::Slot;
+
+/// Minimum unit that a disk loses.
+const SECTOR: usize = 512;
+
+const GONE: &str = "missing, short, or without its header, where the log goes on: it may have held more";
+
+/// A record of the group that is being read, and whether its payload is intact.
+struct Open {
+    header: RecordHeader,
+    kind: Kind,
+    at: Position,
+    whole: bool,
+}
+
+pub(super) struct Scan<'a, D> {
+    pub disk: &'a D,
+    pub identity: Identity,
+    /// The last segment that exists or should exist.
+    pub segments: u32,
+    pub segment_bytes: u64,
+    pub sync_point: SyncPoint,
+    /// Whether the other slot of the sync point is lost, which may have been the newer one.
+    pub sync_point_lost: bool,
+    pub contents: Contents,
+    /// The last complete group. It ends at `end`.
+    pub group: u64,
+    pub end: Position,
+    pub boundaries: BTreeMap<u32, Start>,
+    /// Differences from what was written.
+    pub faults: Vec<Fault>,
+    /// Segments that are missing, too short, or without a header.
+    broken: BTreeSet<u32>,
+    /// Segments of which nothing is known, or nothing from some point on.
+    gone: BTreeSet<u32>,
+    /// The last segment with a file.
+    made: u32,
+    /// The records of the group that is being read. They count once the last one is found or known
+    /// to have existed.
+    open: Vec<Open>,
+    /// The content of segment `loaded`.
+    image: Vec<u8>,
+    loaded: u32,
+}
+
+/// The position where the chain stops, and the reason.
+struct Stop {
+    at: Position,
+    bad: Option<Bad>,
+    why: &'static str,
+}
+
+/// A range of a file that the disk cannot read.
+pub(super) struct Unreadable {
+    pub from: u64,
+    pub to: u64,
+    pub why: String,
+}
+
+/// Reads the start of a file, sector by sector if necessary. Unreadable sectors become zeros, and
+/// are returned.
+pub(super) fn read_sectors<F: DiskFile>(file: &F, image: &mut [u8]) -> Vec<Unreadable> {
+    let mut runs: Vec<Unreadable> = Vec::new();
+    if file.read_at(image, 0).is_ok() {
+        return runs;
+    }
+    let mut from = 0;
+    for sector in image.chunks_mut(SECTOR) {
+        let to = from + sector.len() as u64;
+        if let Err(e) = file.read_at(sector, from) {
+            sector.fill(0);
+            match runs.last_mut().filter(|run| run.to == from) {
+                Some(run) => run.to = to,
+                None => runs.push(Unreadable { from, to, why: e.to_string() }),
+            }
+        }
+        from = to;
+    }
+    runs
+}
+
+impl<'a, D: Disk> Scan<'a, D> {
+    pub(crate) fn new(
+        disk: &'a D,
+        block: &Block,
+        segments: u32,
+        found: &FoundSyncPoint,
+        contents: Contents,
+        start: Start,
+    ) -> Scan<'a, D> {
+        let FoundSyncPoint { sync_point, lost: sync_point_lost, .. } = *found;
+        Scan {
+            disk,
+            identity: block.identity,
+            segments: segments.max(sync_point.end.segment),
+            made: segments,
+            segment_bytes: block.segment_bytes,
+            sync_point,
+            sync_point_lost,
+            contents,
+            group: start.group,
+            end: start.at,
+            boundaries: BTreeMap::from([(start.at.segment, start)]),
+            faults: Vec::new(),
+            broken: BTreeSet::new(),
+            gone: BTreeSet::new(),
+            open: Vec::new(),
+            image: Vec::new(),
+            loaded: 0,
+        }
+    }
+
+    /// Reads the whole log from `start` on. Returns a description of a discarded torn tail (W1).
+    ///
+    /// # Errors
+    ///
+    /// The disk cannot be read or written, or the loss has no known limit.
+    pub(crate) fn run(&mut self, start: Start) -> Result<Option<String>, StorageError> {
+        if self.sync_point.group == 0 && self.sync_point.end != Position::start_of(1) {
+            return Err(damaged_file(SYNC_POINT, 0, "group 0 does not end at the start of the log"));
+        }
+        self.contents.reach(start.group);
+        let (mut from, mut skipped_to) = (start.at, None);
+        let torn = loop {
+            let stop = self.follow(from)?;
+            match self.behind(&stop)? {
+                Some(next) => from = next,
+                // W1: the lost slot of the sync point may have named one more group, and a promise
+                // in it (W3).
+                None if self.sync_point_lost && self.group <= self.sync_point.group => {
+                    let offset = (self.sync_point.group + 1) % 2 * SLOT_BYTES;
+                    return Err(damaged_file(SYNC_POINT, offset, UNPROVED));
+                }
+                // If only this function has skipped to this place, no segment was ever created
+                // there.
+                None if skipped_to != Some(stop.at) || stop.at.segment <= self.made => {
+                    match self.behind_what_is_gone(stop.at)? {
+                        Some(next) => (from, skipped_to) = (next, Some(next)),
+                        None => break self.cut_rest(stop.at, stop.why)?,
+                    }
+                }
+                None => break self.cut_rest(stop.at, stop.why)?,
+            }
+        };
+        self.make_durable(start)?;
+        Ok(torn)
+    }
+
+    /// Returns where the log continues behind a segment whose end is lost.
+    ///
+    /// The segment was complete before the log reached it, so this is not a torn write. After a
+    /// power failure, the sync point may be older than the lost records, though not older than a
+    /// promise (see [`crate::wal::Wal::commit`]). The segment stays unchanged, so that the next
+    /// start finds the same.
+    fn behind_what_is_gone(&mut self, stop: Position) -> Result<Option<Position>, StorageError> {
+        if !self.gone.contains(&stop.segment) {
+            return Ok(None);
+        }
+        let next = Position::start_of(stop.segment + 1);
+        self.fault(stop, GONE);
+        // Records behind the last complete group are as good as lost.
+        self.open.clear();
+        let records = (self.bytes_between(self.end, next) / HEADER).max(1);
+        self.lose(records, self.end, stop)?;
+        // Skips enough group numbers that no lost group can have the number of a later one.
+        (self.group, self.end) = (self.group + records, next);
+        self.contents.reach(self.group);
+        self.bound(next);
+        Ok(Some(next))
+    }
+
+    fn load(&mut self, number: u32) -> Result<(), StorageError> {
+        if self.loaded == number {
+            return Ok(());
+        }
+        self.loaded = number;
+        if self.image.len() != self.segment_bytes as usize {
+            self.image = vec![0; self.segment_bytes as usize];
+        }
+        match check_segment(self.disk, number, self.identity, self.segment_bytes) {
+            Ok(()) => {}
+            Err(StorageError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+                if self.broken.insert(number) {
+                    self.faults.push(damaged_file(&segment_name(number), None, "missing").into());
+                }
+                self.gone.insert(number);
+                self.image.fill(0);
+                return Ok(());
+            }
+            Err(e @ StorageError::Damaged { .. }) => {
+                let short = matches!(e, StorageError::Damaged { offset: Some(at), .. } if at >= BLOCK);
+                if self.broken.insert(number) {
+                    self.faults.push(e.into());
+                }
+                self.image.fill(0);
+                if short {
+                    self.gone.insert(number);
+                }
+                // Without a header, the owner of the records is unknown.
+                if !short && !is_one_bit_off(self.disk, number, self.identity, self.segment_bytes) {
+                    self.gone.insert(number);
+                    return Ok(());
+                }
+            }
+            Err(e) => return Err(e),
+        }
+        let name = segment_name(number);
+        let file = self.disk.open(&name).map_err(io_error(&name, "open"))?;
+        let len = file.len().map_err(io_error(&name, "read"))?.min(self.segment_bytes) as usize;
+        self.read_sectors(&file, number, len);
+        Ok(())
+    }
+
+    /// Reads a segment. Ranges that cannot be read become zeros, and are reported.
+    fn read_sectors(&mut self, file: &D::File, number: u32, len: usize) {
+        let unreadable = read_sectors(file, &mut self.image[..len]);
+        if !unreadable.is_empty() && self.broken.insert(number) {
+            for Unreadable { from, to, why } in unreadable {
+                let at = Position { segment: number, offset: from };
+                self.fault(at, format!("cannot read {} bytes: {why}", to - from));
+            }
+        }
+    }
+
+    fn fault(&mut self, at: Position, what: impl Into<String>) {
+        let fault = Fault { file: segment_name(at.segment), offset: Some(at.offset), what: what.into() };
+        self.faults.push(fault);
+    }
+
+    /// Follows the chain of records until it stops.
+    fn follow(&mut self, mut at: Position) -> Result<Stop, StorageError> {
+        loop {
+            if at.segment > self.segments {
+                // The next segment is durable before the previous one is closed, so this is not a
+                // torn write.
+                self.segments = at.segment;
+            }
+            self.load(at.segment)?;
+            let stop = |bad, why| Ok(Stop { at, bad, why });
+            let (header, kind) = match record_at(&self.image, at.offset) {
+                Ok(record) => record,
+                Err(bad) => return stop(Some(bad), bad.text()),
+            };
+            if header.segment.get() != at.segment {
+                return stop(None, "record of another segment");
+            }
+            if header.group.get() != self.group + 1 {
+                return stop(None, "record of another group");
+            }
+            self.open.push(Open { header, kind, at, whole: true });
+            at = self.step_over(at, &header, kind)?;
+            if header.is_last() {
+                self.close_group(at)?;
+            }
+        }
+    }
+
+    /// Returns the position behind a record.
+    fn step_over(
+        &mut self,
+        at: Position,
+        header: &RecordHeader,
+        kind: Kind,
+    ) -> Result<Position, StorageError> {
+        let next = Position { offset: at.offset + header.record_bytes(), ..at };
+        if kind != Kind::End {
+            return Ok(next);
+        }
+        // Nothing is ever written behind an End record, so this is not a torn write.
+        let rest = self.image.get(next.offset as usize..).unwrap_or_default();
+        if let Some(i) = first_nonzero(rest) {
+            let mut records = (i & !7..rest.len()).step_by(8).filter_map(|i| {
+                let (header, _) = RecordHeader::decode(&rest[i..]).ok()?;
+                (header.segment.get() == at.segment).then_some(i as u64 + header.record_bytes())
+            });
+            let lost = records.next_back();
+            let at = Position { offset: next.offset + i as u64, ..at };
+            self.fault(at, "not zero behind the last record of the segment");
+            // The End record may be the misplaced one, and the log may have continued here.
+            if let Some(bytes) = lost {
+                // The loss is counted from the slot that the server had reached with the records
+                // before it.
+                self.note_open()?;
+                self.lose(bytes / HEADER + 1, next, at)?;
+            }
+        }
+        Ok(Position::start_of(at.segment + 1))
+    }
+
+    /// Records the loss of at most `records` records at `at`, which was noticed at `seen`.
+    fn lose(&mut self, records: u64, at: Position, seen: Position) -> Result<(), StorageError> {
+        let lost = self.contents.lose(records, at);
+        lost.map_err(|what| damaged_file(&segment_name(seen.segment), seen.offset, what))
+    }
+
+    fn close_group(&mut self, end: Position) -> Result<(), StorageError> {
+        self.end = end;
+        self.group += 1;
+        self.note_open()?;
+        self.contents.reach(self.group);
+        self.bound(end);
+        self.check_sync_point()
+    }
+
+    /// Notes a position from which recovery may start.
+    fn bound(&mut self, at: Position) {
+        let start = Start { group: self.group, at, stood: self.contents.stood };
+        self.boundaries.entry(at.segment).or_insert(start);
+    }
+
+    fn note_open(&mut self) -> Result<(), StorageError> {
+        for Open { header, kind, at, whole } in std::mem::take(&mut self.open) {
+            let (slot, ballot) = (Slot(header.slot.get()), header.ballot());
+            let noted = match whole {
+                true => self.contents.note(kind, slot, ballot, at),
+                false => self.contents.note_bodiless(kind, slot, ballot, at),
+            };
+            noted.map_err(|what| damaged_file(&segment_name(at.segment), at.offset, what))?;
+            self.contents.raise_promise(header.promise());
+            if let Some(decided) = header.decided() {
+                self.contents.raise_decided(decided);
+            }
+        }
+        self.contents.settle();
+        Ok(())
+    }
+
+    /// Checks that the sync point and the log agree on the group that the sync point names.
+    fn check_sync_point(&self) -> Result<(), StorageError> {
+        let SyncPoint { group, end, promised, .. } = self.sync_point;
+        // After a loss of records, the sync point may have a promise that the log lacks.
+        let promise = promised == self.contents.promised || !self.faults.is_empty();
+        if group == self.group && (end != self.end || !promise) {
+            let what = format!("says otherwise than the log how group {group} ends");
+            return Err(damaged_file(SYNC_POINT, group % 2 * SLOT_BYTES, what));
+        }
+        Ok(())
+    }
+
+    /// Decides whether the chain stops because of damage (W2). If so, returns where the log
+    /// continues.
+    fn behind(&mut self, stop: &Stop) -> Result<Option<Position>, StorageError> {
+        let later = self.later_record(stop)?;
+        if self.group >= self.sync_point.group && later.is_none() {
+            return Ok(None);
+        }
+        self.load(stop.at.segment)?;
+        let known = self.faults.len();
+        let bytes = self.image.get(stop.at.offset as usize..).unwrap_or_default();
+        let known_header = match stop.bad {
+            Some(Bad::Payload) => RecordHeader::decode(bytes).ok(),
+            // A single wrong bit can be repaired, which reveals the record.
+            Some(Bad::Header) => RecordHeader::decode_mended(bytes),
+            _ => None,
+        };
+        if let Some((header, kind)) = known_header
+            && header.segment.get() == stop.at.segment
+            && header.group.get() == self.group + 1
+        {
+            let read_back = kind.has_value() || kind == Kind::History;
+            let whole = check_payload(bytes, &header).is_ok() && !read_back;
+            let slot = header.slot.get();
+            let what = if kind.has_value() { format!(" of slot {slot}") } else { String::new() };
+            self.fault(stop.at, format!("{}{what}", stop.why));
+            // The bytes on disk remain wrong, so the value cannot be read later.
+            self.open.push(Open { header, kind, at: stop.at, whole });
+            let next = self.step_over(stop.at, &header, kind)?;
+            if header.is_last() {
+                self.close_group(next)?;
+            }
+            return Ok(Some(next));
+        }
+        if !self.broken.contains(&stop.at.segment) {
+            self.fault(stop.at, stop.why);
+        }
+        // Without a later record, everything up to the end that the sync point names is lost.
+        let (next, group) = later.unwrap_or((self.sync_point.end, self.sync_point.group + 1));
+        if next <= stop.at {
+            return Err(damaged_file(&segment_name(stop.at.segment), stop.at.offset, stop.why));
+        }
+        self.note_open()?;
+        let mut records = self.bytes_between(stop.at, next) / HEADER;
+        // An intact record in the wrong place covers the original ones, and says nothing about
+        // their votes.
+        if let Ok((header, _)) =
+            RecordHeader::decode(self.image.get(stop.at.offset as usize..).unwrap_or_default())
+        {
+            records = records.max(header.record_bytes() / HEADER) + 1;
+        }
+        // Each lost group had at least one record.
+        let groups = group.saturating_sub(self.group + 1);
+        self.lose(records.max(groups).max(1), stop.at, stop.at)?;
+        // If the following records turn out to be a torn tail, the log continues here. The loss
+        // remains recorded.
+        (self.group, self.end) = (group - 1, next);
+        self.contents.reach(self.group);
+        if later.is_none() {
+            self.bound(next);
+        }
+        if let Some(fault) = self.faults.get_mut(known) {
+            let (segment, offset) = (segment_name(next.segment), next.offset);
+            fault.what += &format!("; lost up to {segment} at offset {offset}");
+        }
+        Ok(Some(next))
+    }
+
+    /// Finds the next record that proves that everything before it was on disk. It belongs to a
+    /// later group, or to the group that is being read if the sync point names that. The search
+    /// tries every aligned position, because the chain is broken here.
+    fn later_record(&mut self, stop: &Stop) -> Result<Option<(Position, u64)>, StorageError> {
+        let from = Position { offset: stop.at.offset + 8, ..stop.at };
+        let least = if self.group < self.sync_point.group { self.group + 1 } else { self.group + 2 };
+        let mut first = None;
+        for segment in from.segment..=self.segments {
+            self.load(segment)?;
+            let begin = if segment == from.segment { from.offset } else { BLOCK };
+            let rest = self.image.get(begin as usize..).unwrap_or_default();
+            if first_nonzero(rest).is_none() {
+                continue;
+            }
+            for offset in (begin..self.segment_bytes.saturating_sub(HEADER)).step_by(8) {
+                let Ok((header, _)) = RecordHeader::decode(&self.image[offset as usize..]) else { continue };
+                let group = header.group.get();
+                if header.segment.get() != segment || group <= self.group {
+                    continue;
+                }
+                // The rest of a group proves as much as a later group, once the group is known to
+                // have been on disk.
+                let (at, _) = *first.get_or_insert((Position { segment, offset }, group));
+                if group >= least {
+                    let group = first.map_or(group, |(_, group)| group);
+                    return Ok(Some((at, group)));
+                }
+            }
+        }
+        // An intact record in the wrong place proves the same, unless the sync point shows where
+        // the log ends.
+        self.load(stop.at.segment)?;
+        let there = record_at(&self.image, stop.at.offset).ok().map(|(header, _)| header);
+        let is_later = |header: &RecordHeader| {
+            header.segment.get() == stop.at.segment
+                && header.group.get() >= least
+                && self.group >= self.sync_point.group
+        };
+        Ok(there.filter(is_later).map(|header| {
+            let behind = Position { offset: stop.at.offset + header.record_bytes(), ..stop.at };
+            first.unwrap_or((behind, header.group.get() + 1))
+        }))
+    }
+
+    fn bytes_between(&self, from: Position, to: Position) -> u64 {
+        let whole = u64::from(to.segment - from.segment) * (self.segment_bytes - BLOCK);
+        (whole + to.offset).saturating_sub(from.offset)
+    }
+
+    /// W1: discards the remains of a torn group behind the last complete one.
+    ///
+    /// The next group gets the same number. This is safe because every byte behind the end is zero
+    /// on disk before this function returns, so no old record can complete or contradict the new
+    /// group. A crash during this step removes more records of a group that already lacked one, so
+    /// it stays torn.
+    ///
+    /// Zeros are written even over zeros, because those may exist in the page cache only, from an
+    /// earlier attempt that was never synced.
+    fn cut_rest(&mut self, stop: Position, why: &'static str) -> Result<Option<String>, StorageError> {
+        let file = segment_name(stop.segment);
+        let end = self.end;
+        let rest = |segment| if segment == end.segment { end.offset } else { BLOCK };
+        let mut torn = false;
+        for segment in end.segment..=self.segments {
+            self.load(segment)?;
+            torn |= first_nonzero(&self.image[rest(segment) as usize..]).is_some();
+        }
+        for segment in end.segment..=self.segments {
+            if self.broken.contains(&segment) {
+                self.make_anew(segment, rest(segment))?;
+            } else {
+                let from = rest(segment);
+                self.overwrite(segment, from, &vec![0; (self.segment_bytes - from) as usize])?;
+            }
+        }
+        Ok(torn.then(|| {
+            format!(
+                "{file} at offset {}: {why}; cut group {}, which was being written and never confirmed, back to {} at \
+                 offset {} (W1)",
+                stop.offset,
+                self.group + 1,
+                segment_name(end.segment),
+                end.offset
+            )
+        }))
+    }
+
+    /// W2: creates a damaged segment again with its header, its full length and its intact content,
+    /// so that it can be written to.
+    fn make_anew(&mut self, segment: u32, upto: u64) -> Result<(), StorageError> {
+        self.load(segment)?;
+        let block = Block { identity: self.identity, segment, segment_bytes: self.segment_bytes }.encode();
+        let mut bytes = self.image.clone();
+        bytes[..BLOCK as usize].copy_from_slice(&block);
+        bytes[upto as usize..].fill(0);
+        self.loaded = 0;
+        let name = segment_name_new(segment);
+        let write = || -> io::Result<()> {
+            let mut file = self.disk.create(&name)?;
+            file.write_at(&bytes, 0)?;
+            file.sync_data()?;
+            self.disk.rename(&name, &segment_name(segment))?;
+            self.disk.sync_dir()
+        };
+        write().map_err(io_error(&name, "write"))
+    }
+
+    /// Writes and syncs everything above the sync point again. It may come from a page cache whose
+    /// sync never happened or failed. After a failure its pages count as clean, and only another
+    /// write makes a sync effective. The log before `start` was on disk before the snapshot was.
+    fn make_durable(&mut self, start: Start) -> Result<(), StorageError> {
+        let first = self.sync_point.end.max(start.at);
+        for segment in first.segment..=self.end.segment {
+            let from = if segment == first.segment { first.offset } else { BLOCK };
+            let to = if segment == self.end.segment { self.end.offset } else { self.segment_bytes };
+            if from < to && !self.broken.contains(&segment) {
+                self.load(segment)?;
+                let bytes = self.image[from as usize..to as usize].to_vec();
+                self.overwrite(segment, from, &bytes)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn overwrite(&mut self, segment: u32, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
+        let name = segment_name(segment);
+        // The loaded image may be older than the file from here on.
+        self.loaded = 0;
+        let mut file = self.disk.open(&name).map_err(io_error(&name, "open"))?;
+        file.write_at(bytes, offset).and_then(|()| file.sync_data()).map_err(io_error(&name, "write"))
+    }
+}

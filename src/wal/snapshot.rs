@@ -1,0 +1,311 @@
+//! Snapshots on disk: a shard's state at one slot, and the position from which the log continues.
+//!
+//! ```text
+//! block     owner, slot, digest, position in the log, the promise in force; with its own checksum
+//! pieces    CRC-32C u32, length u32, bytes; each at a fixed offset
+//! ```
+//!
+//! A snapshot is written piece by piece under a temporary name, and gets its final name once it is
+//! durable. An incomplete snapshot is therefore damage, never the result of a crash (W2). The disk
+//! keeps two snapshots, and the log from the older one on. If the newer one is damaged, the older
+//! one and the log give the same state.
+
+use std::fmt::Debug;
+use std::io;
+
+use zerocopy::little_endian::{U16, U32, U64, U128};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use super::disk::{Disk, DiskFile};
+use super::format::{BLOCK, Position, open_block, seal_block};
+use super::recover::damaged_file;
+use super::writer::{final_error, io_error, sync};
+use super::{Identity, StorageError};
+use crate::hash::crc32c;
+use crate::types::{Ballot, Slot, SnapshotInfo};
+
+/// Maximum number of bytes between two syncs of a snapshot.
+const SYNC_EVERY: u64 = 1024 * 1024;
+
+const MAGIC: [u8; 8] = *b"SPBsnap\n";
+const PREFIX: &str = "snapshot-";
+const SUFFIX: &str = ".snap";
+/// Size of the checksum and length before each piece.
+const PIECE_HEADER: u64 = 8;
+/// Maximum size of a piece. It protects the memory of the reader.
+const MAX_PIECE: u32 = 16 * 1024 * 1024;
+
+/// A state that becomes a snapshot.
+pub trait Pieces: Debug + Send {
+    fn info(&self) -> SnapshotInfo;
+    /// Returns the `n`-th piece, counted from 0, with the length of [`SnapshotInfo::piece`]. The
+    /// pieces are requested in order.
+    ///
+    /// # Errors
+    ///
+    /// The state does not match its digest (P4), and the server must stop.
+    fn piece(&mut self, n: u64) -> io::Result<Vec<u8>>;
+}
+
+pub(super) fn name(slot: Slot) -> String {
+    format!("{PREFIX}{:016}{SUFFIX}", slot.0)
+}
+
+fn name_new(slot: Slot) -> String {
+    format!("{}.new", name(slot))
+}
+
+/// Returns the slot in a snapshot's name, which must have exactly the form of [`name`].
+pub(super) fn slot_of(file: &str) -> Option<Slot> {
+    let slot = Slot(file.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.parse().ok()?);
+    (name(slot) == file).then_some(slot)
+}
+
+/// Returns the slot of the newest snapshot in a directory, intact or not, or 0 if there is none.
+///
+/// # Errors
+///
+/// The directory cannot be listed.
+pub(crate) fn newest_snapshot<D: Disk>(disk: &D) -> Result<Slot, StorageError> {
+    let names = disk.list().map_err(io_error(".", "list the directory"))?;
+    Ok(names.iter().filter_map(|name| slot_of(name)).max().unwrap_or_default())
+}
+
+pub(super) fn is_leftover(file: &str) -> bool {
+    file.strip_suffix(".new").is_some_and(|name| slot_of(name).is_some())
+}
+
+/// A position from which recovery can follow the log. One group ends there and the next begins.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Start {
+    /// The group that ends at this position.
+    pub group: u64,
+    pub at: Position,
+    /// See [`super::contents::Contents::stood`].
+    pub stood: Slot,
+}
+
+/// Content of a snapshot's block.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Snapshot {
+    pub info: SnapshotInfo,
+    /// The log from this position on holds every vote for a slot above the snapshot's.
+    pub start: Start,
+    /// The promise in force when the snapshot was finished.
+    pub promised: Ballot,
+    /// Whether another server sent the snapshot. Older snapshots and the log do not lead up to it.
+    pub foreign: bool,
+}
+
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy)]
+#[repr(C)]
+struct Header {
+    cluster_id: U128,
+    incarnation: U128,
+    slot: U64,
+    digest: U64,
+    bytes: U64,
+    start_offset: U64,
+    start_group: U64,
+    start_stood: U64,
+    promise_round: U64,
+    piece_bytes: U32,
+    start_segment: U32,
+    promise_server: U16,
+    server: U16,
+    /// 1 if another server sent the snapshot, otherwise 0.
+    foreign: U16,
+}
+
+impl Snapshot {
+    fn encode(&self, identity: &Identity) -> Vec<u8> {
+        let header = Header {
+            cluster_id: identity.cluster_id.into(),
+            incarnation: identity.incarnation.into(),
+            slot: self.info.slot.0.into(),
+            digest: self.info.digest.into(),
+            bytes: self.info.bytes.into(),
+            start_offset: self.start.at.offset.into(),
+            start_group: self.start.group.into(),
+            start_stood: self.start.stood.0.into(),
+            promise_round: self.promised.round.into(),
+            piece_bytes: self.info.piece_bytes.into(),
+            start_segment: self.start.at.segment.into(),
+            promise_server: self.promised.server.into(),
+            server: identity.server.0.into(),
+            foreign: u16::from(self.foreign).into(),
+        };
+        seal_block(MAGIC, header.as_bytes())
+    }
+
+    fn decode(block: &[u8], slot: Slot, identity: &Identity) -> Result<Snapshot, StorageError> {
+        let damaged = |what: &dyn ToString| damaged_file(&name(slot), 0, what.to_string());
+        let h: Header = open_block(MAGIC, block).map_err(|e| damaged(&e))?;
+        let whose = (h.cluster_id.get(), h.incarnation.get(), h.server.get());
+        if whose != (identity.cluster_id, identity.incarnation, identity.server.0) || h.slot.get() != slot.0 {
+            return Err(damaged(&"header of another directory or slot"));
+        }
+        let piece_bytes = h.piece_bytes.get();
+        if piece_bytes == 0 || piece_bytes > MAX_PIECE || !piece_bytes.is_multiple_of(8) {
+            return Err(damaged(&format!("impossible pieces of {piece_bytes} bytes")));
+        }
+        let info = SnapshotInfo { slot, digest: h.digest.get(), bytes: h.bytes.get(), piece_bytes };
+        let at = Position { segment: h.start_segment.get(), offset: h.start_offset.get() };
+        let promised = Ballot { round: h.promise_round.get(), server: h.promise_server.get() };
+        Ok(Snapshot {
+            info,
+            start: Start { group: h.start_group.get(), at, stood: Slot(h.start_stood.get()) },
+            promised,
+            foreign: h.foreign.get() != 0,
+        })
+    }
+
+    fn place(&self, n: u64) -> u64 {
+        BLOCK + n * (PIECE_HEADER + u64::from(self.info.piece_bytes))
+    }
+
+    /// Reads the `n`-th piece and verifies its checksum.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidData` names the file and the position of the damage. All others come from the
+    /// operating system.
+    pub(crate) fn read_piece<D: Disk>(&self, disk: &D, n: u64) -> io::Result<Vec<u8>> {
+        let file = disk.open(&name(self.info.slot))?;
+        self.read_piece_of(&file, n)
+    }
+
+    /// Returns an error for each damaged piece.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be opened.
+    pub(crate) fn damaged_pieces<D: Disk>(&self, disk: &D) -> Result<Vec<StorageError>, StorageError> {
+        let name = name(self.info.slot);
+        let file = disk.open(&name).map_err(io_error(&name, "open"))?;
+        Ok((0..self.info.pieces()).filter_map(|n| self.damage_of(&file, n)).collect())
+    }
+
+    fn damage_of<F: DiskFile>(&self, file: &F, n: u64) -> Option<StorageError> {
+        let (file_name, e) = (name(self.info.slot), self.read_piece_of(file, n).err()?);
+        Some(match e.kind() {
+            io::ErrorKind::InvalidData => {
+                damaged_file(&file_name, self.place(n), format!("bad checksum of piece {n}"))
+            }
+            _ => io_error(&file_name, "read")(e),
+        })
+    }
+
+    fn read_piece_of<F: DiskFile>(&self, file: &F, n: u64) -> io::Result<Vec<u8>> {
+        let (_, len) = self.info.piece(n);
+        let at = self.place(n);
+        let mut bytes = vec![0; PIECE_HEADER as usize + len];
+        file.read_at(&mut bytes, at)?;
+        let (header, piece) = bytes.split_at(PIECE_HEADER as usize);
+        let field = |i: usize| u32::from_le_bytes([header[i], header[i + 1], header[i + 2], header[i + 3]]);
+        if field(0) != crc32c::crc32c(piece) || field(4) as usize != len {
+            let file = name(self.info.slot);
+            let text = format!("{file} at offset {at}: damaged (W2): bad checksum of piece {n}");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
+        bytes.drain(..PIECE_HEADER as usize);
+        Ok(bytes)
+    }
+}
+
+/// Opens a snapshot and verifies its block and length, and all pieces if `whole` is set.
+///
+/// # Errors
+///
+/// The file is damaged, or the operating system reported an error.
+pub(super) fn open<D: Disk>(
+    disk: &D,
+    slot: Slot,
+    identity: &Identity,
+    whole: bool,
+) -> Result<Snapshot, StorageError> {
+    let name = name(slot);
+    let file = disk.open(&name).map_err(io_error(&name, "open"))?;
+    let len = file.len().map_err(io_error(&name, "read"))?;
+    if len < BLOCK {
+        return Err(damaged_file(&name, len, "file is too short"));
+    }
+    let mut block = vec![0; BLOCK as usize];
+    file.read_at(&mut block, 0).map_err(io_error(&name, "read"))?;
+    let snapshot = Snapshot::decode(&block, slot, identity)?;
+    let pieces = snapshot.info.pieces().saturating_mul(PIECE_HEADER);
+    let expected = BLOCK.saturating_add(pieces).saturating_add(snapshot.info.bytes);
+    if len != expected {
+        return Err(damaged_file(
+            &name,
+            len.min(expected),
+            format!("{len} bytes long instead of {expected}"),
+        ));
+    }
+    let verified = if whole { snapshot.info.pieces() } else { 0 };
+    (0..verified).find_map(|n| snapshot.damage_of(&file, n)).map_or(Ok(snapshot), Err)
+}
+
+/// A snapshot that is being written.
+#[derive(Debug)]
+pub(super) struct Writing<F> {
+    source: Box<dyn Pieces>,
+    start: Start,
+    /// Number of the next piece.
+    next: u64,
+    unsynced: u64,
+    file: Option<F>,
+    /// See [`Snapshot::foreign`].
+    foreign: bool,
+}
+
+impl<F: DiskFile> Writing<F> {
+    pub(crate) fn new(source: Box<dyn Pieces>, start: Start, foreign: bool) -> Writing<F> {
+        Writing { source, start, next: 0, unsynced: 0, file: None, foreign }
+    }
+
+    pub(crate) fn slot(&self) -> Slot {
+        self.source.info().slot
+    }
+
+    /// Does one step of the work. Returns the snapshot once it is durable under its final name.
+    /// `promised` is the present promise in the log.
+    pub(crate) fn step<D: Disk<File = F>>(
+        &mut self,
+        disk: &D,
+        identity: &Identity,
+        promised: Ballot,
+    ) -> io::Result<Option<Snapshot>> {
+        let Writing { start, foreign, .. } = *self;
+        let snapshot = Snapshot { info: self.source.info(), start, promised, foreign };
+        let (name, name_new) = (name(snapshot.info.slot), name_new(snapshot.info.slot));
+        let file = match &mut self.file {
+            Some(file) => file,
+            None => self.file.insert(disk.create(&name_new)?),
+        };
+        if self.next < snapshot.info.pieces() {
+            let piece = self.source.piece(self.next)?;
+            let header = [crc32c::crc32c(&piece), piece.len() as u32].map(U32::new);
+            let bytes = [header.as_bytes(), &piece].concat();
+            file.write_at(&bytes, snapshot.place(self.next))?;
+            self.next += 1;
+            self.unsynced += bytes.len() as u64;
+            // Regular syncs limit the work of the last one, and thus the pause.
+            if self.unsynced >= SYNC_EVERY {
+                sync(file)?;
+                self.unsynced = 0;
+            }
+            return Ok(None);
+        }
+        file.write_at(&snapshot.encode(identity), 0)?;
+        sync(file)?;
+        disk.rename(&name_new, &name)?;
+        disk.sync_dir().map_err(final_error)?;
+        Ok(Some(snapshot))
+    }
+
+    /// Cancels the snapshot and removes its file, because there is no space.
+    pub(crate) fn abandon<D: Disk<File = F>>(self, disk: &D) -> io::Result<()> {
+        if self.file.is_some() { disk.remove(&name_new(self.slot())) } else { Ok(()) }
+    }
+}

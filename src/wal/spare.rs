@@ -1,0 +1,155 @@
+//! Second copies of the small files without which the log cannot be used: `identity` and `mark`
+//! (W3).
+//!
+//! One file holds both copies: first the block of the identity, then the two slots of the sync
+//! point. Its name is that of an unfinished segment, with a number that no segment has. Releases
+//! without second copies remove such a file when they open a directory, so a copy is never older
+//! than its original. A directory without the file opens as well, and gets one.
+
+use std::io;
+
+use super::disk::{Disk, DiskFile};
+use super::format::{BLOCK, Block, IDENTITY, IDENTITY_NEW, nearest_version};
+use super::recover::{damaged_file, read_block};
+use super::sync_point::SyncPoint;
+use super::writer::io_error;
+use super::{Fault, StorageError};
+
+/// The file of second copies.
+pub(crate) const SPARE: &str = "wal-00000000.seg.new";
+/// Name of the file while it is being created.
+pub(super) const SPARE_NEW: &str = "wal-00000000.seg.new.new";
+
+pub(super) fn exists<D: Disk>(disk: &D) -> Result<bool, StorageError> {
+    let names = disk.list().map_err(io_error(".", "list the directory"))?;
+    Ok(names.iter().any(|name| name == SPARE))
+}
+
+/// Creates the second copies. The file gets its final name once it is complete.
+pub(super) fn make<D: Disk>(disk: &D, block: &Block, sync_point: &SyncPoint) -> io::Result<D::File> {
+    let slot = sync_point.whole_slot(block.identity.incarnation);
+    let mut file = disk.create(SPARE_NEW)?;
+    let written = file.write_at(&[block.encode(), slot.repeat(2)].concat(), 0);
+    if let Err(e) = written {
+        disk.remove(SPARE_NEW)?;
+        return Err(e);
+    }
+    file.sync_data()?;
+    disk.rename(SPARE_NEW, SPARE)?;
+    disk.sync_dir()?;
+    Ok(file)
+}
+
+/// Whether an intact copy of this identity exists, in the present version.
+pub(super) fn is_whole<D: Disk>(disk: &D, block: &Block) -> bool {
+    disk.open(SPARE).is_ok_and(|file| is_present(&file, block))
+}
+
+/// Whether a file begins with this block in the present version.
+fn is_present(file: &impl DiskFile, block: &Block) -> bool {
+    let mut bytes = vec![0; BLOCK as usize];
+    file.read_at(&mut bytes, 0).is_ok() && bytes == block.encode()
+}
+
+fn read_copy<D: Disk>(disk: &D) -> Result<Block, StorageError> {
+    let file = disk.open(SPARE).map_err(io_error(SPARE, "open"))?;
+    match read_block(&file, SPARE)? {
+        block if block.segment == 0 => Ok(block),
+        _ => Err(damaged_file(SPARE, None, "not the copy of an identity")),
+    }
+}
+
+/// The identity, from either copy.
+pub(super) struct FoundIdentity {
+    pub block: Block,
+    /// Differences from what was written.
+    pub faults: Vec<Fault>,
+}
+
+/// Reads the identity from both copies.
+///
+/// # Errors
+///
+/// There is no readable identity, or the two copies differ.
+pub(super) fn find_identity<D: Disk>(disk: &D) -> Result<FoundIdentity, StorageError> {
+    let own = read_own(disk);
+    if !exists(disk)? {
+        return own.map(|block| FoundIdentity { block, faults: Vec::new() });
+    }
+    match (own, read_copy(disk)) {
+        (Ok(block), Ok(copy)) if copy == block => Ok(FoundIdentity { block, faults: Vec::new() }),
+        (Ok(_), Ok(_)) => {
+            Err(damaged_file(IDENTITY, None, format!("another directory's than its copy in {SPARE}")))
+        }
+        (Ok(block), Err(e)) => Ok(FoundIdentity { block, faults: vec![as_fault(SPARE, e)] }),
+        (Err(e), Ok(block)) if is_damage(disk, &e)? => {
+            Ok(FoundIdentity { block, faults: vec![as_fault(IDENTITY, e)] })
+        }
+        (Err(e), _) => Err(e),
+    }
+}
+
+fn read_own<D: Disk>(disk: &D) -> Result<Block, StorageError> {
+    let file = match disk.open(IDENTITY) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Err(StorageError::NotFormatted),
+        other => other.map_err(io_error(IDENTITY, "open"))?,
+    };
+    let block = read_block(&file, IDENTITY)?;
+    let len = file.len().map_err(io_error(IDENTITY, "read"))?;
+    if len != BLOCK || block.segment != 0 {
+        return Err(damaged_file(IDENTITY, None, "not an identity file"));
+    }
+    Ok(block)
+}
+
+/// Whether the second copy may replace an identity that cannot be read for this reason.
+fn is_damage<D: Disk>(disk: &D, e: &StorageError) -> Result<bool, StorageError> {
+    Ok(match e {
+        StorageError::Damaged { .. } => true,
+        // A directory whose formatting was interrupted holds no data yet.
+        StorageError::NotFormatted => {
+            let names = disk.list().map_err(io_error(".", "list the directory"))?;
+            !names.iter().any(|name| name == IDENTITY_NEW)
+        }
+        // A difference of one bit is damage. Otherwise another release wrote the directory.
+        StorageError::WrongVersion { found, .. } => nearest_version(*found).1 == 1,
+        _ => false,
+    })
+}
+
+fn as_fault(file: &str, e: StorageError) -> Fault {
+    let (offset, what) = match e {
+        StorageError::Damaged { offset, what, .. } => (offset, what),
+        StorageError::NotFormatted => (None, "missing, but there is a log".into()),
+        StorageError::WrongVersion { found, .. } => (Some(8), format!("version {found} in its header")),
+        other => (None, other.what()),
+    };
+    Fault { file: file.into(), offset, what }
+}
+
+/// Raises the version of the file `identity` to the present one. This must be durable before
+/// anything else is written, because earlier releases may not know the new content.
+///
+/// Only the version changes, and the checksum does not cover it. An interrupted write therefore
+/// leaves either the old file or the new one.
+pub(super) fn raise_version<D: Disk>(disk: &D, block: &Block) -> Result<(), StorageError> {
+    let mut file = disk.open(IDENTITY).map_err(io_error(IDENTITY, "open"))?;
+    if is_present(&file, block) {
+        return Ok(());
+    }
+    file.write_at(&block.encode(), 0).and_then(|()| file.sync_data()).map_err(io_error(IDENTITY, "write"))
+}
+
+/// Writes the file `identity` again. Until it is complete, the second copy replaces it.
+pub(super) fn restore_identity<D: Disk>(disk: &D, block: &Block) -> Result<(), StorageError> {
+    let write = || -> io::Result<()> {
+        if disk.list()?.iter().any(|name| name == IDENTITY) {
+            disk.remove(IDENTITY)?;
+        }
+        let mut file = disk.create(IDENTITY)?;
+        file.write_at(&block.encode(), 0)?;
+        file.sync_data()?;
+        disk.sync_dir()
+    };
+    write().map_err(io_error(IDENTITY, "write"))
+}

@@ -1,0 +1,336 @@
+//! The sync point: the last group known to be on disk, and where it ends (W1).
+//!
+//! Its file is called `mark`. It has two slots that are written in turn, so a failed write leaves
+//! the previous sync point. Both slots also exist in [`SPARE`](super::spare::SPARE). Both files are
+//! written after each sync, so a bad sector in one of them loses nothing.
+
+use std::io;
+
+use zerocopy::little_endian::{U16, U32, U64, U128};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use super::disk::{Disk, DiskFile};
+use super::format::{BLOCK, Block, Position, mend_bit};
+use super::recover::damaged_file;
+use super::scan::{Unreadable, read_sectors};
+use super::spare::{self, SPARE};
+use super::writer::{io_error, is_full};
+use super::{Fault, StorageError};
+use crate::hash::crc32c;
+use crate::types::{Ballot, Slot};
+
+pub(super) const SYNC_POINT: &str = "mark";
+/// Distance of the slots. It is one page, so no disk writes both slots at once.
+pub(super) const SLOT_BYTES: u64 = 4096;
+pub(super) const BOTH_SLOTS: u64 = 2 * SLOT_BYTES;
+
+/// The last group that is on disk, and where it ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct SyncPoint {
+    pub group: u64,
+    pub end: Position,
+    pub promised: Ballot,
+    pub jump: Jump,
+}
+
+/// A snapshot that another server sent. The log alone may not lead up to it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub(super) struct Jump {
+    pub slot: Slot,
+    /// The last group at the time when the snapshot was found to be lost (W2), or 0. The log behind
+    /// that group does not depend on the snapshot.
+    pub missed: u64,
+}
+
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy)]
+#[repr(C)]
+struct SyncPointBytes {
+    crc: U32,
+    segment: U32,
+    offset: U64,
+    group: U64,
+    promise_round: U64,
+    promise_server: U16,
+    /// Ties the sync point to this formatting of the directory.
+    incarnation: U128,
+    jumped: U64,
+    missed: U64,
+}
+
+impl SyncPoint {
+    /// Returns the encoded sync point and its offset in the file. It lies within one sector, which
+    /// the disk writes completely or not at all. The slots alternate, so even an unreadable sector
+    /// leaves the previous sync point.
+    pub(crate) fn encode(&self, incarnation: u128) -> (Vec<u8>, u64) {
+        let mut bytes = SyncPointBytes {
+            crc: 0.into(),
+            segment: self.end.segment.into(),
+            offset: self.end.offset.into(),
+            group: self.group.into(),
+            promise_round: self.promised.round.into(),
+            promise_server: self.promised.server.into(),
+            incarnation: incarnation.into(),
+            jumped: self.jump.slot.0.into(),
+            missed: self.jump.missed.into(),
+        };
+        bytes.crc = crc32c::crc32c(&bytes.as_bytes()[4..]).into();
+        (bytes.as_bytes().to_vec(), self.group % 2 * SLOT_BYTES)
+    }
+
+    /// Returns the content of a whole slot.
+    pub(crate) fn whole_slot(&self, incarnation: u128) -> Vec<u8> {
+        let (mut bytes, _) = self.encode(incarnation);
+        bytes.resize(SLOT_BYTES as usize, 0);
+        bytes
+    }
+
+    fn decode(bytes: &SyncPointBytes) -> SyncPoint {
+        SyncPoint {
+            group: bytes.group.get(),
+            end: Position { segment: bytes.segment.get(), offset: bytes.offset.get() },
+            promised: Ballot { round: bytes.promise_round.get(), server: bytes.promise_server.get() },
+            jump: Jump { slot: Slot(bytes.jumped.get()), missed: bytes.missed.get() },
+        }
+    }
+}
+
+/// Content of one of the four slots in the two files.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Held {
+    /// The slot was never written, or a power failure prevented it.
+    Nothing,
+    SyncPoint(SyncPoint),
+    Lost,
+}
+
+/// Decodes a slot, and describes a fault in it.
+///
+/// # Errors
+///
+/// The slot belongs to another directory.
+fn hold(bytes: &[u8], incarnation: u128) -> Result<(Held, Option<&'static str>), &'static str> {
+    let bad = (Held::Lost, Some("bad checksum of a sync point"));
+    let Ok((mut sync_point, _)) = SyncPointBytes::read_from_prefix(bytes) else { return Ok(bad) };
+    if sync_point.as_bytes().iter().all(|byte| *byte == 0) {
+        return Ok((Held::Nothing, None));
+    }
+    let stored = sync_point.crc.get();
+    let whole = stored == crc32c::crc32c(&sync_point.as_bytes()[4..]);
+    if !whole && !mend_bit(&mut sync_point.as_mut_bytes()[4..], stored) {
+        return Ok(bad);
+    }
+    let wrong = (!whole).then_some("one bit of a sync point is wrong");
+    match (sync_point.incarnation.get() == incarnation, whole) {
+        (true, _) => Ok((Held::SyncPoint(SyncPoint::decode(&sync_point)), wrong)),
+        (false, true) => Err("the sync point of another directory"),
+        (false, false) => Ok(bad),
+    }
+}
+
+/// The slots of one of the two files.
+struct Copy {
+    held: [Held; 2],
+    faults: Vec<Fault>,
+    /// Whether the file exists and has the right length.
+    fits: bool,
+}
+
+/// Reads the two slots at the end of a file, from offset `from` on.
+fn read_copy<D: Disk>(disk: &D, name: &str, from: u64, incarnation: u128) -> Result<Copy, StorageError> {
+    let mut faults = Vec::new();
+    let mut fault =
+        |offset: Option<u64>, what: String| faults.push(Fault { file: name.into(), offset, what });
+    let file = match disk.open(name) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => {
+            fault(None, "missing".into());
+            return Ok(Copy { held: [Held::Lost; 2], faults, fits: false });
+        }
+        other => other.map_err(io_error(name, "open"))?,
+    };
+    let len = file.len().map_err(io_error(name, "read"))?;
+    let expected = from + BOTH_SLOTS;
+    if len != expected {
+        fault(Some(len.min(expected)), format!("{len} bytes long instead of {expected}"));
+    }
+    let mut image = vec![0; expected as usize];
+    let there = len.min(expected) as usize;
+    let unreadable = read_sectors(&file, &mut image[..there]);
+    for run in unreadable.iter().filter(|run| run.to > from) {
+        fault(Some(run.from), format!("cannot read: {}", run.why));
+    }
+    let mut held = [Held::Lost; 2];
+    for (held, at) in held.iter_mut().zip([from, from + SLOT_BYTES]) {
+        let bytes = &image[at as usize..at as usize + size_of::<SyncPointBytes>()];
+        let lost = |run: &Unreadable| (run.from..run.to).contains(&at);
+        if there < at as usize + bytes.len() || unreadable.iter().any(lost) {
+            continue;
+        }
+        let (found, wrong) = hold(bytes, incarnation).map_err(|what| damaged_file(name, at, what))?;
+        *held = found;
+        wrong.into_iter().for_each(|what| fault(Some(at), what.into()));
+    }
+    let unused = (from..)
+        .zip(&image[from as usize..])
+        .find(|(at, byte)| (at - from) % SLOT_BYTES >= size_of::<SyncPointBytes>() as u64 && **byte != 0);
+    unused.into_iter().for_each(|(at, _)| fault(Some(at), "not zero where nothing is ever written".into()));
+    Ok(Copy { held, faults, fits: len == expected })
+}
+
+/// Result of reading both files.
+pub(super) struct FoundSyncPoint {
+    /// The newest remaining sync point.
+    pub sync_point: SyncPoint,
+    /// Differences from what was written.
+    pub faults: Vec<Fault>,
+    /// One of the two slots is lost in both files, and may have held a newer sync point.
+    pub lost: bool,
+    /// Whether the file `mark` exists and has the right length.
+    fits: bool,
+}
+
+/// Reads the newest sync point from both files.
+///
+/// # Errors
+///
+/// No sync point is left, or a file belongs to another directory.
+pub(super) fn read_sync_point<D: Disk>(disk: &D, incarnation: u128) -> Result<FoundSyncPoint, StorageError> {
+    let own = read_copy(disk, SYNC_POINT, 0, incarnation)?;
+    let spare = match spare::exists(disk)? {
+        true => Some(read_copy(disk, SPARE, BLOCK, incarnation)?),
+        false => None,
+    };
+    let all = || [Some(&own), spare.as_ref()].into_iter().flatten();
+    let lost = |slot: usize| all().all(|copy| copy.held[slot] == Held::Lost);
+    let sync_points = all().flat_map(|copy| copy.held).filter_map(|held| match held {
+        Held::SyncPoint(sync_point) => Some(sync_point),
+        _ => None,
+    });
+    // Several may name the same group. The one that was written last has the most information.
+    let newest =
+        sync_points.max_by_key(|sync_point| (sync_point.group, sync_point.jump, sync_point.promised));
+    let lost = lost(0) || lost(1);
+    let faults: Vec<Fault> = all().flat_map(|copy| copy.faults.clone()).collect();
+    let Some(sync_point) = newest else {
+        let offset = faults.first().and_then(|fault| fault.offset);
+        return Err(damaged_file(SYNC_POINT, offset, "unreadable: what the log must hold cannot be proved"));
+    };
+    Ok(FoundSyncPoint { sync_point, faults, lost, fits: own.fits })
+}
+
+/// The open files that hold the sync point.
+#[derive(Debug)]
+pub(super) struct SyncPointFiles<F> {
+    own: F,
+    /// `None` if the disk had no space for the second file when the directory was opened.
+    spare: Option<F>,
+}
+
+impl<F: DiskFile> SyncPointFiles<F> {
+    /// Creates both files in a directory that has neither.
+    pub(crate) fn create<D: Disk<File = F>>(
+        disk: &D,
+        block: &Block,
+        sync_point: &SyncPoint,
+    ) -> io::Result<SyncPointFiles<F>> {
+        let own = SyncPointFiles::create_own(disk, block, sync_point)?;
+        Ok(SyncPointFiles { own, spare: Some(spare::make(disk, block, sync_point)?) })
+    }
+
+    fn create_own<D: Disk<File = F>>(disk: &D, block: &Block, sync_point: &SyncPoint) -> io::Result<F> {
+        let mut file = disk.create(SYNC_POINT)?;
+        file.write_at(&sync_point.whole_slot(block.identity.incarnation).repeat(2), 0)?;
+        file.sync_data()?;
+        disk.sync_dir()?;
+        Ok(file)
+    }
+
+    /// Writes the sync point to both files, syncs them, and repairs their faults. At any moment,
+    /// one intact copy of everything exists.
+    pub(crate) fn renew<D: Disk<File = F>>(
+        disk: &D,
+        block: &Block,
+        sync_point: &SyncPoint,
+        found: &FoundSyncPoint,
+    ) -> io::Result<SyncPointFiles<F>> {
+        let faulty = |name: &str| found.faults.iter().any(|fault| fault.file == name);
+        let incarnation = block.identity.incarnation;
+        let (bytes, offset) = sync_point.encode(incarnation);
+        let own = if !found.fits {
+            if disk.list()?.iter().any(|name| name == SYNC_POINT) {
+                disk.remove(SYNC_POINT)?;
+            }
+            SyncPointFiles::create_own(disk, block, sync_point)?
+        } else {
+            let mut own = disk.open(SYNC_POINT)?;
+            if faulty(SYNC_POINT) {
+                // An unreadable sector must be rewritten as a whole. One slot stays intact at any
+                // moment.
+                for offset in [offset, SLOT_BYTES - offset] {
+                    own.write_at(&sync_point.whole_slot(incarnation), offset)?;
+                    own.sync_data()?;
+                }
+            } else {
+                own.write_at(&bytes, offset)?;
+                own.sync_data()?;
+            }
+            own
+        };
+        let spare = if faulty(SPARE) || !spare::is_whole(disk, block) {
+            match spare::make(disk, block, sync_point) {
+                // The log works without the second file.
+                Err(e) if is_full(&e) => None,
+                made => Some(made?),
+            }
+        } else {
+            let mut spare = disk.open(SPARE)?;
+            spare.write_at(&bytes, BLOCK + offset)?;
+            spare.sync_data()?;
+            Some(spare)
+        };
+        Ok(SyncPointFiles { own, spare })
+    }
+
+    /// Writes the sync point to both files without a sync.
+    pub(crate) fn write(&mut self, sync_point: &SyncPoint, incarnation: u128) -> io::Result<()> {
+        let (bytes, offset) = sync_point.encode(incarnation);
+        self.own.write_at(&bytes, offset)?;
+        self.spare.as_mut().map_or(Ok(()), |spare| spare.write_at(&bytes, BLOCK + offset))
+    }
+
+    /// Syncs the file `mark` only.
+    pub(crate) fn sync_own(&mut self) -> io::Result<()> {
+        self.own.sync_data()
+    }
+
+    /// Syncs both files. Returns the number of syncs.
+    pub(crate) fn sync(&mut self) -> io::Result<u32> {
+        self.own.sync_data()?;
+        self.spare.as_mut().map_or(Ok(1), |spare| spare.sync_data().map(|()| 2))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wal::MemDisk;
+
+    /// After a fault, both slots name the same group until the next one is written. Information
+    /// that arrives meanwhile goes into one of them only.
+    #[test]
+    fn of_two_marks_of_one_group_the_later_one_counts() {
+        let sync_point = |jumped| SyncPoint {
+            group: 6,
+            end: Position::start_of(1),
+            promised: Ballot::ZERO,
+            jump: Jump { slot: Slot(jumped), missed: 0 },
+        };
+        for later in [0, 1] {
+            let mut slots = [sync_point(0).whole_slot(1), sync_point(0).whole_slot(1)];
+            slots[later] = sync_point(9).whole_slot(1);
+            let disk = MemDisk::new();
+            disk.overwrite(SYNC_POINT, slots.concat());
+            let found = read_sync_point(&disk, 1).expect("two marks");
+            assert_eq!((found.sync_point, found.faults.len(), found.lost), (sync_point(9), 0, false));
+        }
+    }
+}

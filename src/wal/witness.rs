@@ -1,0 +1,200 @@
+//! The two files in which a server remembers how far other servers have got (W4).
+//!
+//! They are written in turn, so an interrupted write leaves the previous content. A file that is
+//! missing, damaged or from another directory counts as never written: a missing mark proves
+//! nothing.
+//!
+//! A disk that turned out to be from the past counts under a new incarnation, which is stored here
+//! as well. Its identity cannot change, because every other file repeats it.
+
+use std::io;
+
+use zerocopy::little_endian::{U32, U64, U128};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use super::disk::{Disk, DiskFile};
+use super::writer::{Wal, is_full, sync};
+use crate::hash::crc32c;
+use crate::types::{Incarnation, Origin};
+
+/// The names of the files.
+pub const WITNESS: [&str; 2] = ["witness-0", "witness-1"];
+
+/// More than the memory of any server.
+const MAX_MEMORY_BYTES: u32 = 1 << 20;
+
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+struct Header {
+    /// Covers the rest of the header and the content.
+    crc: U32,
+    len: U32,
+    /// Counts the writes. The number modulo 2 names the file.
+    number: U64,
+    /// Ties the file to this formatting of the directory.
+    incarnation: U128,
+    /// The incarnation under which the disk counts.
+    counts_as: U128,
+}
+
+/// The state of the two files.
+#[derive(Default, Debug)]
+pub(super) struct WitnessFiles {
+    /// The number of the next write.
+    next: u64,
+    /// The writes of this process.
+    written: usize,
+    /// What the newest intact file held when the log was opened.
+    reincarnation: Option<Incarnation>,
+    memory: Vec<u8>,
+}
+
+fn checksum(header: &Header, content: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(&header.as_bytes()[4..]), content)
+}
+
+impl<D: Disk> Wal<D> {
+    /// Returns the end of the synced log, in bytes from the beginning of its first segment.
+    pub fn synced_bytes(&self) -> u64 {
+        u64::from(self.end.segment - 1) * self.segment_bytes + self.end.offset
+    }
+
+    /// Returns what [`Wal::store_memory`] had stored last when the log was opened, or no bytes.
+    pub fn memory(&self) -> (Option<Incarnation>, &[u8]) {
+        (self.witness.reincarnation, &self.witness.memory)
+    }
+
+    /// Returns the incarnation and the origin with which the disk was opened.
+    pub(crate) fn counts_as(&self) -> (Incarnation, Origin) {
+        let first = (Incarnation(self.identity.incarnation), self.identity.origin);
+        self.witness.reincarnation.map_or(first, |new| (new, Origin::Replacement))
+    }
+
+    pub(super) fn load_memory(&mut self) {
+        let files = WITNESS.iter().filter_map(|name| self.read_memory(name));
+        let Some((header, memory)) = files.max_by_key(|(header, _)| header.number.get()) else { return };
+        let is_new = header.counts_as != header.incarnation;
+        let reincarnation = is_new.then(|| Incarnation(header.counts_as.get()));
+        self.witness = WitnessFiles { next: header.number.get() + 1, written: 0, reincarnation, memory };
+    }
+
+    fn read_memory(&self, name: &str) -> Option<(Header, Vec<u8>)> {
+        let file = self.disk.open(name).ok()?;
+        let mut bytes = [0; size_of::<Header>()];
+        file.read_at(&mut bytes, 0).ok()?;
+        let header =
+            Header::read_from_bytes(&bytes).ok().filter(|header| header.len.get() <= MAX_MEMORY_BYTES)?;
+        let mut content = vec![0; header.len.get() as usize];
+        file.read_at(&mut content, bytes.len() as u64).ok()?;
+        let is_own = header.incarnation.get() == self.identity.incarnation;
+        (is_own && header.crc.get() == checksum(&header, &content)).then_some((header, content))
+    }
+
+    /// Stores a witness's memory with one sync. Returns `false` if it has to be tried again later,
+    /// because the disk is full or the file cannot be opened.
+    ///
+    /// # Errors
+    ///
+    /// The disk failed, and the log is unusable.
+    pub(crate) fn store_memory(
+        &mut self,
+        reincarnation: Option<Incarnation>,
+        content: &[u8],
+    ) -> io::Result<bool> {
+        self.check()?;
+        let name = WITNESS[(self.witness.next % 2) as usize];
+        // The process may be out of file descriptors for a moment.
+        let Ok(mut file) = self.disk.open(name).or_else(|_| self.disk.create(name)) else { return Ok(false) };
+        let mut header = Header {
+            crc: 0.into(),
+            len: (content.len() as u32).into(),
+            number: self.witness.next.into(),
+            incarnation: self.identity.incarnation.into(),
+            counts_as: reincarnation.map_or(self.identity.incarnation, |new| new.0).into(),
+        };
+        header.crc = checksum(&header, content).into();
+        let mut written = file.write_at(&[header.as_bytes(), content].concat(), 0);
+        if written.as_ref().is_err_and(is_full) {
+            return Ok(false);
+        }
+        written = written.and_then(|()| sync(&mut file));
+        // A crash may have come between the creation of the file and the sync of the directory.
+        if self.witness.written < WITNESS.len() {
+            written = written.and_then(|()| self.disk.sync_dir());
+        }
+        written.map_err(|e| self.poison(name.into(), e))?;
+        self.witness.next += 1;
+        self.witness.written += 1;
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Topology;
+    use crate::types::NodeId;
+    use crate::wal::{Expected, Identity, Kept, MemDisk};
+
+    fn format(disk: &MemDisk, incarnation: u128) -> Wal<MemDisk> {
+        let (topology, server) = (Topology::default(), NodeId(1));
+        let identity = Identity { cluster_id: 1, topology, server, incarnation, origin: Origin::Founder };
+        Wal::format(disk.clone(), identity, 8192).expect("an empty disk")
+    }
+
+    fn reopen(disk: &MemDisk) -> (Wal<MemDisk>, Option<Vec<u8>>) {
+        let expected = Expected { cluster_id: None, topology: Topology::default(), server: NodeId(1) };
+        let (wal, recovered) = Wal::open(disk.clone(), expected).expect("a sound log");
+        assert!(recovered.damaged.is_empty(), "{:?}", recovered.damaged);
+        let memory = Some(wal.memory().1.to_vec()).filter(|bytes| !bytes.is_empty());
+        (wal, memory)
+    }
+
+    #[test]
+    fn the_last_intact_memory_counts() {
+        let disk = MemDisk::new();
+        format(&disk, 7);
+        assert_eq!(reopen(&disk).1, None);
+        for content in ["the first one", "second", "third"] {
+            assert!(reopen(&disk).0.store_memory(None, content.as_bytes()).expect("a sound disk"));
+            disk.crash(|_| Kept::Lost);
+            assert_eq!(reopen(&disk).1.as_deref(), Some(content.as_bytes()));
+        }
+        let whole = disk.contents(WITNESS[0]).expect("it was written");
+        for at in 0..size_of::<Header>() + "third".len() {
+            let mut damaged = whole.clone();
+            damaged[at] ^= 0x40;
+            disk.overwrite(WITNESS[0], damaged);
+            assert_eq!(reopen(&disk).1.as_deref(), Some(&b"second"[..]), "damage at {at}");
+        }
+    }
+
+    #[test]
+    fn the_memory_of_another_directory_is_ignored() {
+        let (disk, other) = (MemDisk::new(), MemDisk::new());
+        assert!(format(&other, 8).store_memory(None, b"foreign").expect("a sound disk"));
+        disk.overwrite(WITNESS[0], other.contents(WITNESS[0]).expect("it was written"));
+        format(&disk, 7);
+        assert_eq!(reopen(&disk).1, None);
+    }
+
+    #[test]
+    fn a_reincarnated_disk_counts_as_a_replacement() {
+        let disk = MemDisk::new();
+        assert!(format(&disk, 7).store_memory(Some(Incarnation(8)), b"marks").expect("a sound disk"));
+        let expected = Expected { cluster_id: None, topology: Topology::default(), server: NodeId(1) };
+        let (_, recovered) = Wal::open(disk, expected).expect("a sound log");
+        assert_eq!((recovered.incarnation, recovered.origin), (Incarnation(8), Origin::Replacement));
+    }
+
+    #[test]
+    fn a_full_disk_only_delays_the_memory() {
+        let disk = MemDisk::new();
+        let mut wal = format(&disk, 7);
+        disk.set_capacity(Some(disk.used()));
+        assert!(!wal.store_memory(None, b"marks").expect("no failure"));
+        disk.set_capacity(None);
+        assert!(wal.store_memory(None, b"marks").expect("a sound disk"));
+        assert_eq!(reopen(&disk).1.as_deref(), Some(&b"marks"[..]));
+    }
+}

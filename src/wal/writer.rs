@@ -1,0 +1,475 @@
+//! The writer: appends groups of records to zero-filled segments, with one write and one sync per
+//! group (W1).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+
+use super::contents::Contents;
+use super::disk::{Disk, DiskFile};
+use super::format::{
+    BLOCK, Block, HEADER, IDENTITY, IDENTITY_NEW, Kind, Position, RecordHeader, record_bytes, segment_name,
+    segment_name_new, segment_number,
+};
+use super::next_group::{Chunk, NextGroup};
+use super::preallocation::{Filling, SegmentsAhead};
+use super::retention::{KeptSnapshots, Retention};
+use super::snapshot::{self, Snapshot, Start, Writing};
+use super::spare::SPARE;
+use super::sync_point::{Jump, SYNC_POINT, SyncPoint, SyncPointFiles};
+use super::witness::WitnessFiles;
+use super::{Identity, StorageError};
+use crate::config::limits;
+use crate::hash::crc32c;
+use crate::types::{Ballot, Record, Slot, Value};
+
+/// The write-ahead log of one server. Reading needs `&self`; the writer owns the log.
+#[derive(Debug)]
+pub struct Wal<D: Disk> {
+    pub(super) disk: D,
+    pub(super) identity: Identity,
+    pub(super) segment_bytes: u64,
+    pub(super) contents: Contents,
+    /// The last group on disk. It ends at `end`, where the next one begins.
+    pub(super) group: u64,
+    pub(super) end: Position,
+    /// The file of segment `end.segment`.
+    pub(super) active: D::File,
+    /// The segments after the active one.
+    pub(super) ahead: SegmentsAhead<D::File>,
+    pub(super) sync_points: SyncPointFiles<D::File>,
+    /// The promise in the synced sync point, which survives a power failure.
+    synced_promise: Ballot,
+    /// For each segment, the first position in it where one group ends and the next begins.
+    pub(super) boundaries: BTreeMap<u32, Start>,
+    /// The snapshots from which recovery can start.
+    pub(super) snapshots: KeptSnapshots,
+    /// See [`SyncPoint::jump`].
+    pub(super) jump: Jump,
+    /// The snapshot that is being written.
+    pub(super) writing: Option<Writing<D::File>>,
+    /// The oldest remaining segment.
+    pub(super) oldest: u32,
+    /// All segments before this one may be removed.
+    pub(super) retired: u32,
+    pub(super) retention: Retention,
+    next_group: NextGroup,
+    pub(super) witness: WitnessFiles,
+    /// The error that made the log unusable.
+    pub(super) failed: Option<(io::ErrorKind, String)>,
+}
+
+/// Result of [`Wal::commit`].
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct CommitStats {
+    /// Bytes of the group in the log, or 0 if there was nothing to write.
+    pub bytes: u64,
+    /// Syncs for which the caller waited, except those of a segment that had to be finished at
+    /// once.
+    pub syncs: u32,
+    /// Number of the group.
+    pub group: u64,
+}
+
+/// Whether the directory was completely formatted. This says nothing about damage.
+pub fn is_formatted<D: Disk>(disk: &D) -> io::Result<bool> {
+    Ok(names_identity(&disk.list()?))
+}
+
+/// Whether the identity or its second copy exists.
+pub(super) fn names_identity(names: &[String]) -> bool {
+    let has = |wanted: &str| names.iter().any(|name| name == wanted);
+    has(IDENTITY) || has(SPARE) && !has(IDENTITY_NEW)
+}
+
+/// Whether the directory holds any part of a log, even without its identity. The remains of an
+/// interrupted [`Wal::format`] do not count.
+pub fn holds_log<D: Disk>(disk: &D) -> io::Result<bool> {
+    let names = disk.list()?;
+    let has = |wanted: &str| names.iter().any(|name| name == wanted);
+    Ok(has(IDENTITY) || !has(IDENTITY_NEW) && names.iter().any(|name| is_of_log(name)))
+}
+
+/// Whether a log has files with this name, complete or unfinished.
+fn is_of_log(name: &str) -> bool {
+    let name = name.trim_end_matches(".new");
+    name == SYNC_POINT || segment_number(name).is_some() || snapshot::slot_of(name).is_some()
+}
+
+/// Syncs a file. A failed sync has lost pages, even if the cause was a lack of space, so the error
+/// must not look temporary.
+pub(super) fn sync<F: DiskFile>(file: &mut F) -> io::Result<()> {
+    file.sync_data().map_err(final_error)
+}
+
+/// Makes an error final, even if it says that there is no space.
+pub(crate) fn final_error(e: io::Error) -> io::Error {
+    if is_full(&e) { io::Error::other(e.to_string()) } else { e }
+}
+
+/// Whether the error is only a lack of space. Nothing is broken then, and the write may be
+/// repeated.
+pub(crate) fn is_full(e: &io::Error) -> bool {
+    matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+impl<D: Disk> Wal<D> {
+    /// Formats a directory as an empty log. This is an explicit act, once per directory (W3), and
+    /// refused if any part of a log exists.
+    ///
+    /// The identity gets its final name last. Until then, [`IDENTITY_NEW`] shows that the other
+    /// files belong to an interrupted formatting, which simply starts again. Segments without
+    /// either file hold a server's votes.
+    pub fn format(disk: D, identity: Identity, segment_bytes: u64) -> Result<Wal<D>, StorageError> {
+        if !segment_bytes.is_multiple_of(8) || !(BLOCK + 4 * HEADER..=1 << 31).contains(&segment_bytes) {
+            return Err(StorageError::Unusable(format!(
+                "segment size {segment_bytes}: must be a multiple of 8, {} to 2^31 bytes",
+                BLOCK + 4 * HEADER
+            )));
+        }
+        let names = disk.list().map_err(io_error(".", "list the directory"))?;
+        let unfinished = names.iter().any(|name| name == IDENTITY_NEW);
+        for name in &names {
+            if name == IDENTITY || !unfinished && is_of_log(name) {
+                return Err(StorageError::AlreadyFormatted { file: name.clone() });
+            }
+        }
+
+        let mut file = if unfinished { disk.open(IDENTITY_NEW) } else { disk.create(IDENTITY_NEW) }
+            .map_err(io_error(IDENTITY_NEW, "create"))?;
+        let block = Block { identity, segment: 0, segment_bytes };
+        file.write_at(&block.encode(), 0)
+            .and_then(|()| file.sync_data())
+            .and_then(|()| disk.sync_dir())
+            .map_err(io_error(IDENTITY_NEW, "write"))?;
+        for name in names.iter().filter(|name| is_of_log(name)) {
+            disk.remove(name).map_err(io_error(name, "remove"))?;
+        }
+
+        let mut first = Filling::create(&disk, 1).map_err(io_error(&segment_name_new(1), "create"))?;
+        while !first.step(&disk, identity, segment_bytes).map_err(io_error(&segment_name_new(1), "write"))? {}
+        let end = Position::start_of(1);
+        let sync_point = SyncPoint { group: 0, end, promised: Ballot::ZERO, jump: Jump::default() };
+        let sync_points =
+            SyncPointFiles::create(&disk, &block, &sync_point).map_err(io_error(SYNC_POINT, "write"))?;
+        disk.rename(IDENTITY_NEW, IDENTITY)
+            .and_then(|()| disk.sync_dir())
+            .map_err(io_error(IDENTITY, "rename"))?;
+
+        let boundaries = BTreeMap::from([(1, Start { group: 0, at: end, stood: Slot::ZERO })]);
+        let (ready, snapshots) = (VecDeque::new(), Vec::new());
+        let (active, jump) = (first.file, Jump::default());
+        let tail = Tail { group: 0, end, active, ready, sync_points, boundaries, snapshots, jump, oldest: 1 };
+        Ok(Wal::new(disk, identity, segment_bytes, Contents::default(), tail))
+    }
+
+    pub(super) fn new(
+        disk: D,
+        identity: Identity,
+        segment_bytes: u64,
+        contents: Contents,
+        tail: Tail<D::File>,
+    ) -> Wal<D> {
+        let synced_promise = contents.promised;
+        Wal {
+            disk,
+            identity,
+            segment_bytes,
+            contents,
+            synced_promise,
+            group: tail.group,
+            end: tail.end,
+            active: tail.active,
+            ahead: SegmentsAhead::new(tail.ready),
+            sync_points: tail.sync_points,
+            boundaries: tail.boundaries,
+            snapshots: KeptSnapshots::new(tail.snapshots),
+            jump: tail.jump,
+            writing: None,
+            oldest: tail.oldest,
+            retired: tail.oldest,
+            retention: Retention::default(),
+            next_group: NextGroup::default(),
+            witness: WitnessFiles::default(),
+            failed: None,
+        }
+    }
+
+    /// Sets what to keep, and removes the excess at once.
+    ///
+    /// # Errors
+    ///
+    /// The disk failed, and the log is unusable.
+    pub fn with_retention(self, retention: Retention) -> io::Result<Wal<D>> {
+        let mut wal = Wal { retention, ..self };
+        wal.retire_audit()?;
+        while wal.remove_retired()? {}
+        Ok(wal)
+    }
+
+    /// Returns the directory of the log.
+    pub(crate) fn disk(&self) -> &D {
+        &self.disk
+    }
+
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    /// Returns the highest promise among all appended records.
+    pub fn promised(&self) -> Ballot {
+        self.contents.promised
+    }
+
+    /// Returns the decided slot for the header of the next record.
+    pub fn decided(&self) -> Slot {
+        self.contents.decided
+    }
+
+    /// Returns the highest slot with a value on disk, or 0.
+    pub fn last_slot(&self) -> Slot {
+        self.contents.last()
+    }
+
+    /// Notes up to which slot everything is decided, for the headers of later records. This causes
+    /// no I/O, and survives a restart only if a later record follows. The slot never goes back, nor
+    /// beyond the values in the log.
+    pub fn set_decided(&mut self, slot: Slot) {
+        self.contents.raise_decided(slot);
+    }
+
+    /// Adds a record to the next group, without I/O.
+    ///
+    /// # Panics
+    ///
+    /// If the value is larger than [`limits::VALUE_BYTES`] or a segment, or lies far above the
+    /// gapless slots; and for `Decided` if the log lacks the slot's value (P2).
+    pub fn append(&mut self, record: &Record) {
+        let (kind, slot, ballot, payload): (_, _, _, &[u8]) = match record {
+            Record::Promise(ballot) => (Kind::Promise, Slot::ZERO, *ballot, &[]),
+            Record::Accept { slot, ballot, value } => (Kind::Accept, *slot, *ballot, &value.0),
+            Record::Learn { slot, ballot, value } => (Kind::Learn, *slot, *ballot, &value.0),
+            Record::Decided(slot) => (Kind::Decided, *slot, Ballot::ZERO, &[]),
+            Record::Vouch(slot) => (Kind::Vouch, *slot, Ballot::ZERO, &[]),
+            Record::History { from, to, more, bytes } => {
+                (Kind::History, *to, Ballot { round: from.0, server: *more }, &bytes.0)
+            }
+        };
+        assert!(payload.len() <= limits::VALUE_BYTES, "a value of {} bytes", payload.len());
+        let bytes = record_bytes(payload.len());
+        // Every record leaves space for an End record, so that a segment can always be closed.
+        assert!(BLOCK + bytes + HEADER <= self.segment_bytes, "a value larger than a segment");
+        let mut at = self.tail();
+        if at.offset + bytes + HEADER > self.segment_bytes {
+            self.put(at, Kind::End, Slot::ZERO, Ballot::ZERO, &[]);
+            at = Position::start_of(at.segment + 1);
+        }
+        if let Err(what) = self.contents.note(kind, slot, ballot, at) {
+            panic!("P2: {what}");
+        }
+        self.put(at, kind, slot, ballot, payload);
+    }
+
+    /// Whether [`Wal::commit`] has anything to write.
+    pub fn pending(&self) -> bool {
+        self.next_group.end().is_some()
+    }
+
+    /// Returns the position of the next record.
+    pub(super) fn tail(&self) -> Position {
+        self.next_group.end().unwrap_or(self.end)
+    }
+
+    fn put(&mut self, at: Position, kind: Kind, slot: Slot, ballot: Ballot, payload: &[u8]) {
+        let Contents { promised, decided, .. } = self.contents;
+        let header = RecordHeader {
+            header_crc: 0.into(),
+            payload_len: (payload.len() as u32).into(),
+            kind: kind as u8,
+            flags: 0,
+            ballot_server: ballot.server.into(),
+            segment: at.segment.into(),
+            group: (self.group + 1).into(),
+            slot: slot.0.into(),
+            ballot_round: ballot.round.into(),
+            promise_round: promised.round.into(),
+            promise_server: promised.server.into(),
+            decided_lag: RecordHeader::lag(slot, decided).into(),
+            payload_crc: crc32c::crc32c(payload).into(),
+        };
+        self.next_group.push(at, header, payload);
+    }
+
+    /// Writes the group to disk, with one write and one sync for each segment that it touches,
+    /// which is nearly always one. After it returns, the server may answer for the records (P1).
+    /// Without pending records it does nothing.
+    ///
+    /// # Errors
+    ///
+    /// `StorageFull` or `QuotaExceeded` if a new segment is needed and there is no space. Nothing
+    /// of the group was written then, all of it is still pending, and the call may be repeated. Any
+    /// other error is final.
+    pub fn commit(&mut self) -> io::Result<CommitStats> {
+        self.check()?;
+        let Some(end) = self.next_group.end() else { return Ok(CommitStats::default()) };
+        // Secures space first. Then the whole group fits, and no write extends a file.
+        while self.end.segment + self.ahead.count() < end.segment {
+            self.fill()?;
+        }
+        let group = self.group + 1;
+        let mut stats = CommitStats { group, ..CommitStats::default() };
+        for chunk in self.next_group.take() {
+            let end = chunk.end();
+            let Chunk { start, bytes } = chunk;
+            if start.segment != self.end.segment {
+                self.active = self.ahead.take_next().expect("secured above");
+            }
+            let written = self.active.append_at(&bytes, start.offset).and_then(|()| self.active.sync_data());
+            if let Err(e) = written {
+                return Err(self.poison(
+                    format!("{} at offset {}: group {group}", segment_name(start.segment), start.offset),
+                    e,
+                ));
+            }
+            stats.bytes += bytes.len() as u64;
+            stats.syncs += 1;
+            self.end = end;
+            self.next_group.reuse(bytes);
+        }
+        self.group = group;
+        self.ahead.note_group(stats.bytes);
+        self.boundaries.entry(self.end.segment).or_insert(Start {
+            group,
+            at: self.end,
+            stood: self.contents.stood,
+        });
+        // W1: the sync point advances before any answer leaves, so even a lost page of the log is
+        // detected. It needs no sync, because an older sync point only proves less. But a promise
+        // must survive whatever happens to the log (W3). Promises change only in elections, so
+        // their sync is rare.
+        let promises = self.contents.promised > self.synced_promise;
+        let written =
+            self.write_sync_point().and_then(|()| if promises { self.sync_points.sync() } else { Ok(0) });
+        match written {
+            Ok(syncs) => stats.syncs += syncs,
+            Err(e) => return Err(self.poison(format!("{SYNC_POINT}: group {group}"), e)),
+        }
+        self.synced_promise = self.contents.promised;
+        self.contents.settle();
+        Ok(stats)
+    }
+
+    /// Writes the present end of the log to the sync point, without a sync.
+    pub(super) fn write_sync_point(&mut self) -> io::Result<()> {
+        let Wal { group, end, jump, .. } = *self;
+        let sync_point = SyncPoint { group, end, promised: self.contents.promised, jump };
+        self.sync_points.write(&sync_point, self.identity.incarnation)
+    }
+
+    /// Reads the values of consecutive slots from `from` on, each with the ballot of its latest
+    /// record, and verifies their checksums. Returns at least one value if it exists. Ends before a
+    /// gap, a damaged value, or more than `max_bytes` of values.
+    ///
+    /// # Errors
+    ///
+    /// The log has failed before, or the first value cannot be read or is damaged.
+    pub fn read(&self, from: Slot, max_bytes: usize) -> io::Result<Vec<(Slot, Ballot, Value)>> {
+        self.check()?;
+        let mut out = Vec::new();
+        let mut bytes = 0;
+        let mut open: Option<(u32, D::File)> = None;
+        let mut slot = from;
+        while let Some(at) = self.contents.position(slot) {
+            let read = match open.take() {
+                Some((segment, file)) if segment == at.segment => Ok(file),
+                _ => self.disk.open(&segment_name(at.segment)),
+            }
+            .and_then(|file| Ok((read_value(&file, at, slot)?, file)));
+            let ((ballot, value), file) = match read {
+                Ok(read) => read,
+                Err(_) if !out.is_empty() => break,
+                Err(e) => return Err(e),
+            };
+            open = Some((at.segment, file));
+            bytes += value.len();
+            if !out.is_empty() && bytes > max_bytes {
+                break;
+            }
+            out.push((slot, ballot, value));
+            slot = slot.next();
+        }
+        Ok(out)
+    }
+
+    /// Returns the ballot of the record at `at`, whose header is known to be intact.
+    pub(super) fn ballot_at(&self, at: Position) -> io::Result<Ballot> {
+        let mut bytes = [0; HEADER as usize];
+        self.disk.open(&segment_name(at.segment))?.read_at(&mut bytes, at.offset)?;
+        let header = RecordHeader::decode(&bytes);
+        let header = header.or_else(|bad| RecordHeader::decode_mended(&bytes).ok_or(bad));
+        header.map(|(header, _)| header.ballot()).map_err(|bad| io::Error::other(bad.text()))
+    }
+
+    pub(super) fn check(&self) -> io::Result<()> {
+        match &self.failed {
+            None => Ok(()),
+            Some((kind, message)) => Err(io::Error::new(*kind, message.clone())),
+        }
+    }
+
+    /// Makes every later call fail with this message, because the content of the disk is unknown.
+    pub(super) fn poison(&mut self, what: String, e: io::Error) -> io::Error {
+        let e = final_error(e);
+        let message = format!("{what}: {e}; this server must stop (a failed write or sync is never retried)");
+        self.failed = Some((e.kind(), message.clone()));
+        io::Error::new(e.kind(), message)
+    }
+}
+
+/// The end of an existing log, from which the writer continues.
+pub(super) struct Tail<F> {
+    pub group: u64,
+    pub end: Position,
+    pub active: F,
+    pub ready: VecDeque<F>,
+    pub sync_points: SyncPointFiles<F>,
+    pub boundaries: BTreeMap<u32, Start>,
+    pub snapshots: Vec<Snapshot>,
+    pub jump: Jump,
+    pub oldest: u32,
+}
+
+/// Reads and verifies the value at a position from the index.
+fn read_value<F: DiskFile>(file: &F, at: Position, slot: Slot) -> io::Result<(Ballot, Value)> {
+    let damaged = |what: &str| {
+        let file = segment_name(at.segment);
+        let text = format!("{file} at offset {}: damaged (W2): {what} of slot {slot}", at.offset);
+        io::Error::new(io::ErrorKind::InvalidData, text)
+    };
+    let io = |e: io::Error| {
+        let text = format!("{} at offset {}: slot {slot}: {e}", segment_name(at.segment), at.offset);
+        io::Error::new(e.kind(), text)
+    };
+    let mut bytes = [0; HEADER as usize];
+    file.read_at(&mut bytes, at.offset).map_err(io)?;
+    let (header, kind) = RecordHeader::decode(&bytes).map_err(|bad| damaged(bad.text()))?;
+    let len = header.payload_len.get() as usize;
+    if !kind.has_value() || header.slot.get() != slot.0 || header.segment.get() != at.segment {
+        return Err(damaged("another record in place"));
+    }
+    if len > limits::VALUE_BYTES {
+        return Err(damaged("impossible length"));
+    }
+    let mut payload = vec![0; len];
+    file.read_at(&mut payload, at.offset + HEADER).map_err(io)?;
+    if header.payload_crc.get() != crc32c::crc32c(&payload) {
+        return Err(damaged("bad payload"));
+    }
+    Ok((header.ballot(), Value(payload.into())))
+}
+
+pub(super) fn io_error<'a>(
+    file: &'a str,
+    doing: &'static str,
+) -> impl Fn(io::Error) -> StorageError + use<'a> {
+    move |source| StorageError::Io { file: file.to_string(), doing, source }
+}
