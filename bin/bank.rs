@@ -21,16 +21,18 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use shardpaxosbank::config::{Keep, Locks, Topology};
 use shardpaxosbank::internal::cli::client::{self, ClientRequest};
-use shardpaxosbank::internal::cli::local::{self, InitArgs};
+use shardpaxosbank::internal::cli::inspect::{self, Look};
+use shardpaxosbank::internal::cli::local;
 use shardpaxosbank::internal::cli::logs;
 use shardpaxosbank::internal::cli::node::{self, NodeArgs};
+use shardpaxosbank::internal::cli::prompt::at_terminal;
 use shardpaxosbank::internal::cli::request::Typed;
 use shardpaxosbank::internal::cli::run::{self, RunArgs};
 use shardpaxosbank::internal::cli::status::{self, Form};
 use shardpaxosbank::internal::exit::{CommandError, Exit};
 use shardpaxosbank::internal::operate::configuration;
 use shardpaxosbank::internal::operate::grow;
-use shardpaxosbank::internal::operate::inspect::{self, Look};
+use shardpaxosbank::internal::operate::init::{InitArgs, init};
 use shardpaxosbank::internal::print;
 use shardpaxosbank::internal::runner::Options;
 use shardpaxosbank::internal::sim::soak::{self, Plan};
@@ -342,7 +344,7 @@ struct Mode {
 
 impl Mode {
     fn is_interactive(&self) -> bool {
-        self.interactive || !self.no_interactive && !self.json && run::at_terminal()
+        self.interactive || !self.no_interactive && !self.json && at_terminal()
     }
 }
 
@@ -570,7 +572,7 @@ fn execute(command: Command, typed: Option<Typed>) -> Result<Exit, CommandError>
                 initial_balance: init.balance,
             };
             let Init { dir, hosts, base_port, locks, tls, config_only, .. } = init;
-            done(local::init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only })?)
+            done(init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only })?)
         }
         Command::Status { bank, json, watch } => {
             let form = if watch { Form::Watch } else { Form::Text };

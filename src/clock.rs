@@ -3,8 +3,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use rustix::time::{ClockId, clock_gettime};
-
+use crate::os::machine_uptime;
 use crate::types::Time;
 
 /// Starts at one second, so that times shortly before the start can be expressed.
@@ -24,11 +23,6 @@ impl Clock {
     pub fn now(&self) -> Time {
         Time::default() + HEAD_START + (machine_uptime() - self.origin)
     }
-}
-
-fn machine_uptime() -> Duration {
-    let time = clock_gettime(ClockId::Boottime);
-    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
 /// How long the clock had been running at `now`.

@@ -22,6 +22,7 @@
 //! * `net` and `resp`: frames and connections, and Redis' protocol.
 //! * `security`: encryption, certificates, and users with roles.
 //! * `admin`: the messages of operators, and a server's status.
+//! * `os`: every call that only Linux has.
 //! * `node`: the event loop, the gateway and the HTTP pages.
 //!
 //! Programs and people use it through these:
@@ -55,10 +56,12 @@ mod clock;
 mod codec;
 mod exit;
 mod hash;
+mod health;
 mod journal;
 mod metrics;
 mod node;
 mod operate;
+mod os;
 mod parallel;
 mod paxos;
 mod print;

@@ -3,6 +3,7 @@
 pub(crate) mod activity;
 pub mod backup;
 pub mod command;
+pub mod config_changes;
 pub mod connection;
 pub(crate) mod failures;
 pub mod findings;

@@ -7,17 +7,11 @@
 //! moment at which a batch became due, so a stall affects everything that it delays.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io;
-use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mio::unix::SourceFd;
-use mio::{Events, Interest, Poll, Registry, Token, Waker};
-use rustix::time::{
-    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
-};
+use mio::{Events, Poll, Token, Waker};
 
 use crate::bench::draw::{Asked, Kind, Source};
 use crate::bench::floor::wait;
@@ -26,6 +20,7 @@ use crate::exit::{CommandError, ResultExt};
 use crate::metrics::Latencies;
 use crate::net::connections::coordinator_io::CoordinatorIo;
 use crate::net::connections::{Conns, Context, Item};
+use crate::os::Timer;
 use crate::two_phase::{self, Answer, Coordinator, Op, Outcome, Output, Reach};
 use crate::types::{Reason, Slot, Time};
 
@@ -303,7 +298,7 @@ struct Question {
 impl Driver<'_> {
     fn run(&mut self, poll: &mut Poll) -> Result<Finished, CommandError> {
         let mut events = Events::with_capacity(1024);
-        let timer = Timer::new(poll.registry()).or_failure("no timer")?;
+        let timer = Timer::new(poll.registry(), TIMER).or_failure("no timer")?;
         // Connects to all servers and finds the leaders before the measurement begins.
         self.ask_all(poll, &mut events, Op::Confirm { anew: true })?;
         self.begun = self.clock.now();
@@ -551,25 +546,5 @@ impl Driver<'_> {
             batch.asked.clear();
             self.spare.push(batch.asked);
         }
-    }
-}
-
-/// Wakes the event loop with a precision of microseconds. The timeout of a poll is counted in
-/// milliseconds.
-struct Timer(rustix::fd::OwnedFd);
-
-impl Timer {
-    fn new(registry: &Registry) -> io::Result<Timer> {
-        let fd = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
-        registry.register(&mut SourceFd(&fd.as_raw_fd()), TIMER, Interest::READABLE)?;
-        Ok(Timer(fd))
-    }
-
-    fn set(&self, after: Duration) -> io::Result<()> {
-        // Zero would disarm the timer.
-        let it_value = after.max(Duration::from_nanos(1)).try_into().map_err(io::Error::other)?;
-        let spec = Itimerspec { it_interval: Timespec::default(), it_value };
-        timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &spec)?;
-        Ok(())
     }
 }

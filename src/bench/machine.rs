@@ -1,12 +1,13 @@
 //! Describes where and when a benchmark ran, so that its figures can be judged later.
 
-use std::fs;
 use std::time::SystemTime;
 
 use serde::Serialize;
 
 use crate::operate::configuration::shell_word;
 use crate::print::layout::count;
+
+use crate::os;
 
 /// Above this load for each core, other programs take part of the processor.
 const BUSY: f64 = 0.25;
@@ -27,15 +28,14 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn now() -> Machine {
-        let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
+        let read = |path: &str| os::read_proc(path).unwrap_or_default();
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let cpu = field(&read("/proc/cpuinfo"), "model name").unwrap_or_else(|| "unknown processor".into());
-        let kib =
-            field(&read("/proc/meminfo"), "MemTotal").and_then(|text| text.split(' ').next()?.parse().ok());
+        let cpu = field(&read("cpuinfo"), "model name").unwrap_or_else(|| "unknown processor".into());
+        let kib = field(&read("meminfo"), "MemTotal").and_then(|text| text.split(' ').next()?.parse().ok());
         let memory = kib.map_or(String::new(), |kib: f64| format!(", {:.0} GiB of memory", kib / 1048576.0));
-        let system = read("/proc/sys/kernel/osrelease");
+        let system = read("sys/kernel/osrelease");
         let date = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-        let load = read("/proc/loadavg").split(' ').next().and_then(|load| load.parse().ok());
+        let load = read("loadavg").split(' ').next().and_then(|load| load.parse().ok());
         Machine {
             date: date.replace('T', " ").replace('Z', " UTC"),
             version: env!("CARGO_PKG_VERSION"),

@@ -39,10 +39,11 @@ use crate::bench::draw::Source;
 use crate::bench::figures::{CLIENTS, Cost, Figures};
 use crate::bench::named::Twins;
 use crate::cli::build;
-use crate::cli::local::{self, InitArgs};
+use crate::cli::local;
 use crate::client::config_file::{self, ClusterConfig};
 use crate::config::{Locks, Settings, Topology};
 use crate::exit::{CommandError, Exit, ResultExt, cannot_be, deliver};
+use crate::operate::init::{InitArgs, init, port_stride};
 use crate::print;
 use crate::print::layout::fold;
 use crate::print::progress;
@@ -205,7 +206,7 @@ impl Bank {
             Place::Processes => {
                 let (hosts, base_port) = (vec!["127.0.0.1".to_string()], free_ports(&topology)?);
                 let (dir, config) = (place.clone(), place.join("cluster.toml"));
-                local::init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only: false })?;
+                init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only: false })?;
                 stops = Some(Stops(config.clone()));
                 local::up(&config, None)?;
                 pids = local::pids(&place, &topology);
@@ -258,7 +259,7 @@ impl Bank {
 /// Finds a first port for `bank init` such that the ports of all servers are free.
 fn free_ports(topology: &Topology) -> Result<u16, CommandError> {
     let servers = topology.roster().server_count() as u16;
-    let stride = local::port_stride(topology) as u16;
+    let stride = port_stride(topology) as u16;
     let free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     for _ in 0..100 {
         let base = rand::random_range(20_000..32_000 - 3 * stride.min(3_000));

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::exit::{CommandError, ResultExt};
+use crate::os;
 
 /// Returns the processor time of this process's threads in nanoseconds. Threads with the same name
 /// are added up.
@@ -14,7 +15,7 @@ use crate::exit::{CommandError, ResultExt};
 /// The kernel does not provide it: `/proc` is missing, or scheduler statistics are disabled.
 pub(crate) fn threads() -> Result<BTreeMap<String, u64>, CommandError> {
     let mut ran = BTreeMap::new();
-    for task in tasks("/proc/self/task")? {
+    for task in tasks("self/task")? {
         // The thread may have ended in the meantime.
         if let (Ok(name), Some(nanos)) = (fs::read_to_string(task.join("comm")), on_processor(&task)) {
             *ran.entry(name.trim_end().to_string()).or_default() += nanos;
@@ -25,7 +26,7 @@ pub(crate) fn threads() -> Result<BTreeMap<String, u64>, CommandError> {
 
 /// Returns the processor time of the calling thread in nanoseconds.
 pub(crate) fn this_thread() -> Option<u64> {
-    on_processor(Path::new("/proc/thread-self"))
+    on_processor(&os::proc_path("thread-self"))
 }
 
 /// Returns the processor time of all threads of a process in nanoseconds.
@@ -34,7 +35,7 @@ pub(crate) fn this_thread() -> Option<u64> {
 ///
 /// Like [`threads`], or the process does not exist.
 pub(crate) fn process(pid: u32) -> Result<u64, CommandError> {
-    Ok(tasks(&format!("/proc/{pid}/task"))?.iter().filter_map(|task| on_processor(task)).sum())
+    Ok(tasks(&format!("{pid}/task"))?.iter().filter_map(|task| on_processor(task)).sum())
 }
 
 /// Returns the resident bytes of a process, now and at their peak.
@@ -43,18 +44,19 @@ pub(crate) fn process(pid: u32) -> Result<u64, CommandError> {
 ///
 /// The process does not exist.
 pub(crate) fn memory(pid: u32) -> Result<(u64, u64), CommandError> {
-    let path = format!("/proc/{pid}/status");
-    let text = fs::read_to_string(&path).or_failure(&path)?;
+    let path = os::proc_path(&format!("{pid}/status"));
+    let text = fs::read_to_string(&path).or_failure(path.display())?;
     let field = |key: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(key));
         let kilobytes = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
-        kilobytes.map(|kilobytes| kilobytes * 1024).ok_or(format!("has no {key}")).or_failure(&path)
+        kilobytes.map(|kilobytes| kilobytes * 1024).ok_or(format!("has no {key}")).or_failure(path.display())
     };
     Ok((field("VmRSS:")?, field("VmHWM:")?))
 }
 
 fn tasks(place: &str) -> Result<Vec<PathBuf>, CommandError> {
-    Ok(fs::read_dir(place).or_failure(place)?.flatten().map(|entry| entry.path()).collect())
+    let place = os::proc_path(place);
+    Ok(fs::read_dir(&place).or_failure(place.display())?.flatten().map(|entry| entry.path()).collect())
 }
 
 fn on_processor(task: &Path) -> Option<u64> {

@@ -25,11 +25,6 @@ pub(super) fn painted(error: &CommandError) -> String {
     if error.exit == Exit::Unknown { Tone::Unsure } else { Tone::Bad }.paint(&error.message)
 }
 
-/// Whether a transaction has taken effect, now or earlier.
-pub(crate) fn took_effect(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Committed | Outcome::Stamped(_))
-}
-
 /// The text for an outcome that is a success, or the error for any other. `trouble` is what keeps a
 /// shard from answering, if that is known.
 pub(super) fn describe(op: &Op, outcome: Outcome, trouble: Option<Reason>) -> Result<String, CommandError> {

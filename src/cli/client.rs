@@ -1,6 +1,5 @@
 //! `bank client`: one request to a bank whose servers run elsewhere.
 
-use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
@@ -14,16 +13,16 @@ use crate::cli::request::Typed;
 use crate::client::config_file::ClusterConfig;
 use crate::client::relay::{Relay, Reply, is_unreached, may_repeat, shuffled_servers};
 use crate::exit::{CommandError, Exit, ResultExt, deliver};
-use crate::net::connections::Context;
+use crate::health::poll::is_down;
 use crate::operate::configuration::{self, advise_start};
 use crate::print;
 use crate::print::layout::Tone;
+use crate::runner::requests::took_effect;
 use crate::two_phase::{Op, Outcome};
-use crate::types::{AccountId, NodeId, Reason, ShardId, Transfer};
+use crate::types::{AccountId, NodeId, Reason, Transfer};
 
 /// Longer than the bank's own time-outs together.
 const PATIENCE: Duration = Duration::from_secs(60);
-const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
 
 /// A request of `bank client`.
 pub enum ClientRequest {
@@ -77,17 +76,6 @@ fn execute(path: &Path, request: &ClientRequest) -> Result<Exit, CommandError> {
     // The exit code reports the transaction. A failure to print must not suggest that it failed.
     print::remark(Tone::Good.paint(text));
     Ok(Exit::Success)
-}
-
-/// Whether no server of the first cluster accepts a connection, as before the bank is started.
-pub(crate) fn is_down(context: &Context) -> bool {
-    !context.roster().servers_of(ShardId(1)).any(|server| listens(context, server))
-}
-
-/// Whether anything accepts connections at the address of a server. This needs no login.
-pub(crate) fn listens(context: &Context, server: NodeId) -> bool {
-    let connect = |found| TcpStream::connect_timeout(&found, CONNECT_PATIENCE).map(drop);
-    context.addresses[&server].client.first(connect).is_ok()
 }
 
 /// Executes an operation and lets `judge` interpret its outcome. If no server runs, the error says
@@ -150,7 +138,7 @@ fn submit(config: &ClusterConfig, op: Op) -> Result<Reply, CommandError> {
     }
     // After an attempt with an unknown outcome, only a success says how that one ended.
     let second = may_repeat(&op, &first.outcome).then(|| submit_at(config, reversed, &op).ok());
-    Ok(second.flatten().filter(|second| answer::took_effect(&second.outcome)).unwrap_or(first))
+    Ok(second.flatten().filter(|second| took_effect(&second.outcome)).unwrap_or(first))
 }
 
 /// Executes an operation at the first of these servers that answers.

@@ -1,11 +1,9 @@
 //! `bank node`: runs one server as a process.
 
-use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::net::{SocketAddr as UnixAddr, UnixDatagram};
+use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,6 +13,7 @@ use mio::Waker;
 use mio::net::TcpListener;
 use parking_lot::Mutex;
 
+use crate::admin::config_changes::{ConfigNews, LatestNews};
 use crate::admin::status::Status;
 use crate::client::config_file::{self, ClusterConfig};
 use crate::client::config_reload::FollowedConfig;
@@ -23,9 +22,9 @@ use crate::config::{Settings, limits};
 use crate::exit::{CommandError, Exit, ResultExt};
 use crate::net::connections::{Audience, Context, Endpoints};
 use crate::net::{Address, listen};
-use crate::node::config_changes::{ConfigNews, LatestNews};
 use crate::node::event_loop::{self, Control, poll_and_waker};
 use crate::node::http::{self, Pages};
+use crate::os::socket_of;
 use crate::print;
 use crate::runner::capacity::affordable;
 use crate::runner::cluster::{Blank, EventLoop, open_log, prepare};
@@ -261,15 +260,6 @@ fn tell_supervisor() {
     });
     if let Err(e) = told {
         log::warn!("{NOTIFY_SOCKET} {}: {e}", name.display());
-    }
-}
-
-/// The address of a socket. A name that begins with `@` belongs to the abstract namespace, not to a
-/// directory.
-pub(super) fn socket_of(name: &OsStr) -> io::Result<UnixAddr> {
-    match name.as_bytes() {
-        [b'@', rest @ ..] => UnixAddr::from_abstract_name(rest),
-        _ => UnixAddr::from_pathname(name),
     }
 }
 

@@ -1,29 +1,30 @@
 //! `bank run`, and the start of the prompt of `bank client`.
 
 use std::collections::BTreeSet;
-use std::io::{self, IsTerminal, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use crossbeam::channel::Receiver;
 
 use crate::cli::demo;
-use crate::cli::output::json::Json;
 use crate::cli::output::tables;
-use crate::cli::prompt::interact;
+use crate::cli::prompt::{Ended, comment, interact};
 use crate::cli::tour::{self, Figures, PageDir};
 use crate::client::config_file::ClusterConfig;
 use crate::config::{Keep, Locks, Settings, Topology};
 use crate::exit::{CommandError, Exit, ResultExt, after_output};
 use crate::operate::configuration::{self, advise_start};
-use crate::operate::inspect;
+use crate::operate::data_dirs;
+use crate::os;
 use crate::print;
 use crate::print::layout;
 use crate::runner::capacity::shared_timeouts;
 use crate::runner::cluster::{Cluster, DataDir, Fleet, Processes, remove_server_dirs};
+use crate::runner::json::Json;
 use crate::runner::report::{RowOutcome, RowReport, ServerState, SetReport};
 use crate::runner::tracing;
 use crate::runner::{Factory, Options, Runner};
-use crate::set_file::{self, Commas, Note, Set, SetFile, parse_with, shape};
+use crate::set_file::{self, Commas, Note, SetFile, parse_with, shape};
 use crate::signals;
 use crate::wal::{FileDisk, read_identity};
 
@@ -108,15 +109,6 @@ fn conclude(runner: &Runner, result: Result<(), Ended>) -> Result<Exit, CommandE
         Err(Ended::Failed(e)) => return Err(CommandError::failure(e)),
     };
     Ok(after_output(written, if runner.has_unknown() { Exit::Unknown } else { Exit::Success }))
-}
-
-/// Why a run ended early.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Ended {
-    #[error(transparent)]
-    Failed(#[from] CommandError),
-    #[error(transparent)]
-    Output(#[from] io::Error),
 }
 
 /// A run whose servers are up.
@@ -250,7 +242,7 @@ fn announce_bank(name: &str, topology: &Topology, reason: &Reason) {
 /// The topology of the bank in a data directory, if it holds one.
 fn kept_topology(data: &Path) -> Option<Topology> {
     let topology = |dir: &PathBuf| Some(read_identity(&FileDisk::look(dir)).ok()?.0.topology);
-    inspect::servers(data).ok()?.iter().find_map(topology)
+    data_dirs::servers(data).ok()?.iter().find_map(topology)
 }
 
 /// Names clusters that rows need in vain. The file was probably written for another bank.
@@ -300,9 +292,7 @@ fn place_of(data: &DataDir) -> String {
     match data {
         DataDir::Kept(_) => path.to_string(),
         DataDir::Temporary(dir) => {
-            let is_tmpfs =
-                rustix::fs::statfs(dir.path()).is_ok_and(|system| system.f_type == libc::TMPFS_MAGIC);
-            let kind = if is_tmpfs { "a tmpfs, so syncs cost nothing" } else { "on disk" };
+            let kind = if os::is_tmpfs(dir.path()) { "a tmpfs, so syncs cost nothing" } else { "on disk" };
             format!("{path} (temporary, {kind}, removed at the end)")
         }
     }
@@ -337,12 +327,6 @@ fn run_all(runner: &mut Runner, file: &SetFile, figures: Figures, as_json: bool)
     Ok(())
 }
 
-/// The comment above a set, folded.
-pub(super) fn comment(file: &SetFile, set: &Set) -> String {
-    let is_visible = |c: &char| *c == '\n' || !print::is_hidden(*c);
-    layout::fold(&file.comment(set).chars().filter(is_visible).collect::<String>())
-}
-
 /// The output after each set of a run without a prompt.
 fn after_set(report: &SetReport, with_balances: bool) -> String {
     let mut parts = vec![tables::outcomes(report)];
@@ -359,9 +343,4 @@ fn after_set(report: &SetReport, with_balances: bool) -> String {
         parts.push(format!("\n{}\n{table}", layout::Tone::Title.paint("Changed balances:")));
     }
     layout::stack(parts)
-}
-
-/// Whether standard input and standard output are a terminal.
-pub fn at_terminal() -> bool {
-    io::stdin().is_terminal() && print::out_is_terminal()
 }

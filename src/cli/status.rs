@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crossbeam::channel::Receiver;
 use serde_json::{Value, json};
 
-use crate::admin::command::{AdminCommand, Report};
-use crate::admin::connection::{self, AskError};
+use crate::admin::connection::AskError;
 use crate::admin::status::{Role, Status};
-use crate::cli::output::health::Health;
-use crate::config::rules::EXTENDED;
 use crate::exit::{CommandError, Exit, after_output, deliver};
+use crate::health::Health;
+use crate::health::poll::{StatusResult, look, settled};
 use crate::net::connections::Context;
 use crate::node::http;
 use crate::operate::configuration::{self, advise_start};
@@ -21,13 +20,6 @@ use crate::print::layout::{Entry, Grid, Tone, fold};
 use crate::signals;
 use crate::types::{NodeId, Slot};
 
-/// The status of a server, or the reason why there is none.
-type Said = Result<Status, AskError>;
-
-/// How long a bank may take to settle, for example after it was started.
-const SETTLING: Duration = Duration::from_secs(1);
-/// The time between two looks at a bank that settles.
-const SETTLING_PAUSE: Duration = Duration::from_millis(50);
 /// The time between two overviews of `--watch`.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
 
@@ -46,10 +38,10 @@ pub fn status(path: &Path, form: Form) -> Result<Exit, CommandError> {
     if form == Form::Watch {
         return Ok(watch(context, path, &signals::interrupt()?));
     }
-    let (said, health) = settled(|| look(context));
+    let (statuses, health) = settled(|| look(context));
     let text = match form {
-        Form::Json => format!("{:#}", to_json(&said, &health, context)),
-        _ => to_text(&said, &health, context, path),
+        Form::Json => format!("{:#}", to_json(&statuses, &health, context)),
+        _ => to_text(&statuses, &health, context, path),
     };
     Ok(deliver(text, exit(&health)))
 }
@@ -61,75 +53,34 @@ fn exit(health: &Health) -> Exit {
 /// Prints an overview every second. The exit code is that of the last one.
 fn watch(context: &Context, path: &Path, interrupt: &Receiver<()>) -> Exit {
     loop {
-        let (said, health) = look(context);
+        let (statuses, health) = look(context);
         // Clears the terminal, so that the new overview replaces the old one.
         let clear = if print::out_is_terminal() { print::CLEAR } else { "" };
-        let written = print::line(format_args!("{clear}{}", to_text(&said, &health, context, path)));
+        let written = print::line(format_args!("{clear}{}", to_text(&statuses, &health, context, path)));
         if written.is_err() || interrupt.recv_timeout(WATCH_PAUSE).is_ok() {
             return after_output(written, exit(&health));
         }
     }
 }
 
-/// Looks at a bank, and again for a moment while its servers answer but have no leader yet.
-pub(crate) fn settled<T>(mut look: impl FnMut() -> (T, Health)) -> (T, Health) {
-    let begun = Instant::now();
-    loop {
-        let (seen, health) = look();
-        if !health.is_settling() || begun.elapsed() > SETTLING {
-            return (seen, health);
-        }
-        let _ = crossbeam::channel::after(SETTLING_PAUSE).recv();
-    }
-}
-
-/// Asks all servers, and judges their answers.
-pub(crate) fn look(context: &Context) -> (BTreeMap<NodeId, Said>, Health) {
-    let said = ask_all(context);
-    let answers = said.iter().filter_map(|(server, said)| Some((*server, said.as_ref().ok()?)));
-    let health = Health::new(context.topology, &answers.collect());
-    (said, health)
-}
-
-/// Adds the number of accounts, which servers tell only if they are asked for it.
-fn with_accounts(context: &Context, status: Status) -> Status {
-    let question = AdminCommand::Accounts { at_least: 0 };
-    let accounts =
-        match (status.level >= EXTENDED).then(|| connection::ask(context, status.server, &question)) {
-            Some(Ok(Report::Accounts(accounts))) => accounts,
-            _ => context.topology.accounts,
-        };
-    Status { accounts, ..status }
-}
-
-/// Asks all servers at the same time, because it takes a while to find that one is down.
-pub(crate) fn ask_all(context: &Context) -> BTreeMap<NodeId, Said> {
-    std::thread::scope(|scope| {
-        let ask = |server| match connection::ask(context, server, &AdminCommand::Status) {
-            Ok(Report::Status(status)) => Ok(with_accounts(context, *status)),
-            Ok(_) => Err(AskError::Refused(format!("{server} answered another question"))),
-            Err(e) => Err(e),
-        };
-        let asked: Vec<_> =
-            context.roster().servers().map(|server| (server, scope.spawn(move || ask(server)))).collect();
-        let gone = |_| Err(AskError::Unreachable("the request panicked".into()));
-        asked.into_iter().map(|(server, asked)| (server, asked.join().unwrap_or_else(gone))).collect()
-    })
-}
-
 /// The verdict, how each cluster is, and how each server is.
-fn to_text(said: &BTreeMap<NodeId, Said>, health: &Health, context: &Context, path: &Path) -> String {
-    if said.values().all(|said| matches!(said, Err(AskError::Unreachable(_)))) {
+fn to_text(
+    statuses: &BTreeMap<NodeId, StatusResult>,
+    health: &Health,
+    context: &Context,
+    path: &Path,
+) -> String {
+    if statuses.values().all(|status| matches!(status, Err(AskError::Unreachable(_)))) {
         return Tone::Bad.paint(fold(&advise_start(context, path)));
     }
-    let servers = to_table(said, |server| context.roster().shard_of(server).0);
+    let servers = to_table(statuses, |server| context.roster().shard_of(server).0);
     let parts = [fold(&health.verdict()), health.table()].into_iter().chain(health.ledger_table());
     parts.chain([servers]).collect::<Vec<_>>().join("\n")
 }
 
-fn to_json(said: &BTreeMap<NodeId, Said>, health: &Health, context: &Context) -> Value {
+fn to_json(statuses: &BTreeMap<NodeId, StatusResult>, health: &Health, context: &Context) -> Value {
     let shard = |server| context.roster().shard_of(server);
-    let one = |(server, said): (&NodeId, &Said)| match said {
+    let one = |(server, status): (&NodeId, &StatusResult)| match status {
         Ok(status) => {
             let findings = health.findings().filter(|(reporter, _)| reporter == server);
             let mut described = http::describe(status, shard(*server), status.uptime);
@@ -140,12 +91,14 @@ fn to_json(said: &BTreeMap<NodeId, Said>, health: &Health, context: &Context) ->
             json!({"server": server.to_string(), "shard": shard(*server).to_string(), "error": e.to_string()})
         }
     };
-    Value::Array(said.iter().map(one).collect())
+    Value::Array(statuses.iter().map(one).collect())
 }
 
-fn to_table(said: &BTreeMap<NodeId, Said>, cluster: impl Fn(NodeId) -> u16) -> String {
+fn to_table(statuses: &BTreeMap<NodeId, StatusResult>, cluster: impl Fn(NodeId) -> u16) -> String {
     let mut newest: BTreeMap<u16, Slot> = BTreeMap::new();
-    for (server, status) in said.iter().filter_map(|(server, said)| Some((*server, said.as_ref().ok()?))) {
+    for (server, status) in
+        statuses.iter().filter_map(|(server, status)| Some((*server, status.as_ref().ok()?)))
+    {
         let known = newest.entry(cluster(server)).or_default();
         *known = status.decided.max(*known);
     }
@@ -153,8 +106,8 @@ fn to_table(said: &BTreeMap<NodeId, Said>, cluster: impl Fn(NodeId) -> u16) -> S
     let mut states = Grid::new(header).right(4..8);
     let mut logs = Grid::new(["server", "decided", "applied", "digest"]).right(1..3);
     let mut notes = Vec::new();
-    for (server, said) in said {
-        match said {
+    for (server, status) in statuses {
+        match status {
             Ok(status) => {
                 let lag = newest[&cluster(*server)].0 - status.applied.0;
                 let tone = match status.role {

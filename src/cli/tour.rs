@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::cli::output::tables;
-use crate::cli::prompt::{logs, performance, total};
+use crate::cli::queries::{logs, performance, total};
 use crate::cli::{build, burst};
 use crate::config::Topology;
 use crate::exit::CommandError;

@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use crossbeam::channel::{RecvTimeoutError, Sender, bounded};
 
+use crate::admin::config_changes::ConfigNews;
 use crate::admin::findings::{Finding, Kind};
 use crate::client::config_file::{self, ClusterConfig};
 use crate::net::connections::{Context, Endpoints};
-use crate::node::config_changes::ConfigNews;
 use crate::security::reloaded::{Reloaded, TRUSTED};
 use crate::types::NodeId;
 

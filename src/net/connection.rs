@@ -23,7 +23,6 @@
 //! **Spurious events** are harmless: every operation may be called at any time.
 
 use std::io::{self, ErrorKind, Read};
-use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd};
 use std::sync::Arc;
@@ -37,6 +36,7 @@ use rustix::net::sockopt;
 use super::Slack;
 use super::channel::Channel;
 use super::frame::{self, Frame, FrameError, FrameReader};
+use crate::os;
 use crate::security::Security;
 use crate::security::certificate::{Certificate, Subject};
 use crate::security::session::Session;
@@ -148,9 +148,8 @@ impl Connection {
     /// After about this time the system ends the connection if the peer does not acknowledge or
     /// accept data. On an idle connection, it sends probes.
     pub(crate) fn give_up_after(&self, patience: Duration) -> io::Result<()> {
-        let millis = u32::try_from(patience.as_millis()).unwrap_or(u32::MAX);
         let socket = self.stream.as_fd();
-        sockopt::set_tcp_user_timeout(socket, millis)?;
+        os::set_delivery_timeout(socket, patience)?;
         sockopt::set_tcp_keepidle(socket, (patience / 2).max(Duration::from_secs(1)))?;
         sockopt::set_tcp_keepintvl(socket, (patience / 4).max(Duration::from_secs(1)))?;
         Ok(sockopt::set_socket_keepalive(socket, true)?)
@@ -165,16 +164,7 @@ impl Connection {
     /// Returns how long the peer has been silent, if the system had to retransmit and has no answer
     /// yet.
     pub(crate) fn unanswered(&self) -> Option<Duration> {
-        let mut info: MaybeUninit<libc::tcp_info> = MaybeUninit::zeroed();
-        let mut size = size_of::<libc::tcp_info>() as libc::socklen_t;
-        // SAFETY: the socket is open, and the system writes at most `size` bytes. Zeros are valid
-        // for the rest.
-        let info = unsafe {
-            let place = info.as_mut_ptr().cast();
-            libc::getsockopt(self.stream.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, place, &mut size);
-            info.assume_init()
-        };
-        (info.tcpi_retransmits > 0).then(|| Duration::from_millis(info.tcpi_last_ack_recv.into()))
+        os::unanswered_for(self.stream.as_fd())
     }
 
     /// Replaces the limits once the peer is known.

@@ -7,7 +7,6 @@
 //!
 //! Deliberately absent: protocol decisions. What a message means is decided in [`crate::protocol`].
 
-pub mod config_changes;
 pub mod event_loop;
 pub(crate) mod gateway;
 pub(crate) mod handshake;

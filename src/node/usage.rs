@@ -1,12 +1,13 @@
 //! Memory and processor time of this process.
 
-use std::fs;
 use std::mem::MaybeUninit;
 use std::time::Duration;
 
+use crate::os;
+
 /// The virtual and the resident memory in bytes, if the system reports them.
 pub(crate) fn memory_bytes() -> Option<(u64, u64)> {
-    let pages = fs::read_to_string("/proc/self/statm").ok()?;
+    let pages = os::read_proc("self/statm").ok()?;
     // SAFETY: the call takes no pointers.
     let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as u64;
     let mut sizes = pages.split_whitespace().map(|pages| Some(pages.parse::<u64>().ok()? * page_bytes));

@@ -7,10 +7,10 @@ use crossbeam::channel::unbounded;
 
 use crate::admin::command::{AdminCommand, Report};
 use crate::admin::connection::{self, AskError};
-use crate::cli::status;
 use crate::config::Topology;
 use crate::config::rules::EXTENDED;
 use crate::exit::CommandError;
+use crate::health::poll;
 use crate::net::connections::Context;
 use crate::node::health::are;
 use crate::operate::configuration::{self, advise_start};
@@ -18,10 +18,10 @@ use crate::types::{NodeId, ShardId};
 
 /// How long a cluster may take to add accounts, or to elect a leader first.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The time between two looks at a cluster that adds accounts, or is about to follow new rules.
-const PAUSE: Duration = Duration::from_millis(20);
-/// The wish for more accounts is repeated every so many looks, because leaders may change.
-const ROUNDS: u32 = 25;
+/// The time between two polls of a cluster that adds accounts, or is about to follow new rules.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The request is sent again after this many polls, because the leader may change.
+const POLLS_PER_REQUEST: u32 = 25;
 /// A cluster follows new rules soon after the last of its servers was started. One that runs for
 /// longer with old rules keeps them.
 const NEW_RULES: Duration = Duration::from_secs(10);
@@ -52,7 +52,7 @@ pub fn grow(path: &Path, accounts: u64) -> Result<String, CommandError> {
         )));
     }
     if accounts > before {
-        let (_, health) = status::settled(|| status::look(context));
+        let (_, health) = poll::settled(|| poll::look(context));
         if let Some(outage) = health.outages().first() {
             return Err(CommandError::failure(format!("no cluster got more accounts: {outage}")));
         }
@@ -70,15 +70,18 @@ pub fn grow(path: &Path, accounts: u64) -> Result<String, CommandError> {
 fn check_rules(context: &Context, path: &Path) -> Result<u64, CommandError> {
     let begun = Instant::now();
     loop {
-        let (mut most, said) = (context.topology.accounts, status::ask_all(context));
-        let (mut older, mut is_new) = (None, false);
+        let statuses = poll::ask_all(context);
+        let mut max_accounts = context.topology.accounts;
+        let mut older = None;
+        let mut is_new = false;
         for shard in context.roster().shards() {
-            let (mut level, mut down) = (None, Vec::new());
+            let mut level = None;
+            let mut down = Vec::new();
             for server in context.roster().servers_of(shard) {
-                match &said[&server] {
+                match &statuses[&server] {
                     Ok(status) => {
                         level = level.max(Some(status.level));
-                        most = most.max(status.accounts);
+                        max_accounts = max_accounts.max(status.accounts);
                         is_new |= status.uptime < NEW_RULES;
                     }
                     Err(e @ AskError::Refused(_)) => return Err(CommandError::usage(e)),
@@ -89,8 +92,10 @@ fn check_rules(context: &Context, path: &Path) -> Result<u64, CommandError> {
             older = older.or((level < EXTENDED).then_some((shard, down)));
         }
         match older {
-            None => return Ok(most),
-            Some(_) if is_new && begun.elapsed() < PATIENCE => _ = crossbeam::channel::after(PAUSE).recv(),
+            None => return Ok(max_accounts),
+            Some(_) if is_new && begun.elapsed() < PATIENCE => {
+                _ = crossbeam::channel::after(POLL_INTERVAL).recv()
+            }
             Some((shard, down)) => return Err(CommandError::failure(advise_new_rules(shard, &down))),
         }
     }
@@ -114,11 +119,11 @@ fn add(context: &Context, shard: ShardId, accounts: u64) -> Result<(), CommandEr
         std::thread::spawn(move || {
             // The server logs each wish, so most rounds only ask for the number.
             for round in 0.. {
-                let wish = if round % ROUNDS == 0 { accounts } else { 0 };
+                let wish = if round % POLLS_PER_REQUEST == 0 { accounts } else { 0 };
                 if send.send(ask(&context, server, wish)).is_err() {
                     break;
                 }
-                let _ = crossbeam::channel::after(PAUSE).recv();
+                let _ = crossbeam::channel::after(POLL_INTERVAL).recv();
             }
         });
     }

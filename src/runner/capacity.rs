@@ -10,6 +10,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, getuid, setrlimit};
 use crate::config::limits::{CONNECTIONS_LEAST, SEGMENT_BYTES, WITNESS_REACH};
 use crate::config::{Timeouts, Topology};
 use crate::exit::CommandError;
+use crate::os;
 
 /// File descriptors that each server keeps for its disk, peers, pages and operators, and the number
 /// added for each server of the bank, because the gateway and the recoverer may connect to all of
@@ -127,7 +128,7 @@ fn check_threads_against(topology: &Topology, limit: u64) -> Result<(), CommandE
 ///
 /// There is too little. The error says how much is needed.
 pub(crate) fn check_memory(topology: &Topology) -> Result<(), CommandError> {
-    let free = std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| available(&text));
+    let free = os::read_proc("meminfo").ok().and_then(|text| available(&text));
     let (servers, needed) = (topology.roster().server_count(), needed_memory(topology));
     match free {
         Some(free) if needed > free => Err(CommandError::usage(format!(
@@ -143,8 +144,7 @@ pub(crate) fn check_memory(topology: &Topology) -> Result<(), CommandError> {
 /// its own, so huge ones would nearly triple the memory of idle servers.
 pub(crate) fn spare_memory(topology: &Topology) {
     if topology.roster().server_count() > SERVERS_WITH_HUGE_PAGES {
-        // A kernel without huge pages may refuse.
-        _ = rustix::thread::disable_transparent_huge_pages(true);
+        os::disable_huge_pages();
     }
 }
 

@@ -13,7 +13,8 @@ use std::io;
 use std::thread::{Builder, JoinHandle};
 
 use crossbeam::channel::bounded;
-use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+
+use crate::os;
 
 /// Starts a thread. With `turn`, the thread is pinned to one of the cores that this process may
 /// use, and successive numbers take the cores in turns.
@@ -28,7 +29,7 @@ pub(crate) fn spawn<T: Send + 'static>(
 ) -> io::Result<JoinHandle<Option<T>>> {
     let (tell, told) = bounded(1);
     let thread = Builder::new().name(name.into()).spawn(move || {
-        let kept = turn.map_or(Ok(()), keep_to);
+        let kept = turn.map_or(Ok(()), os::pin_thread);
         // Drops the closure before the caller learns of the error, so that its resources are free
         // by then.
         let run = kept.is_ok().then_some(run);
@@ -41,29 +42,10 @@ pub(crate) fn spawn<T: Send + 'static>(
     Ok(thread)
 }
 
-/// Pins this thread to one core, and keeps it from interrupting others there.
-fn keep_to(turn: usize) -> io::Result<()> {
-    let allowed = sched_getaffinity(None)?;
-    let cores: Vec<usize> = (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)).collect();
-    let Some(core) = cores.get(turn % cores.len().max(1)) else {
-        return Err(io::Error::other("this process may not use any core"));
-    };
-    let mut only = CpuSet::new();
-    only.set(*core);
-    sched_setaffinity(None, &only)?;
-    let parameters = libc::sched_param { sched_priority: 0 };
-    // SAFETY: the parameters live until the call returns, and the call concerns only the calling
-    // thread.
-    match unsafe {
-        libc::pthread_setschedparam(libc::pthread_self(), libc::SCHED_BATCH, &raw const parameters)
-    } {
-        0 => Ok(()),
-        error => Err(io::Error::from_raw_os_error(error)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use rustix::thread::{CpuSet, sched_getaffinity};
+
     use super::*;
 
     fn where_it_runs() -> (Vec<usize>, i32) {

@@ -10,8 +10,9 @@ mod coordinator_failure;
 pub mod coordinator_thread;
 pub(crate) mod cores;
 mod failover;
+pub mod json;
 pub mod report;
-mod requests;
+pub(crate) mod requests;
 pub mod reshard;
 mod rows;
 mod servers;
@@ -26,7 +27,7 @@ use crossbeam::channel::{Receiver, after, never};
 use crossbeam::select;
 
 use crate::admin::command::{AdminCommand, Report};
-use crate::cli::output::tables;
+use crate::bank::numbered::statement::Statement;
 use crate::client::keyed::UNSUPPORTED;
 use crate::config::Topology;
 use crate::exit::{CommandError, Exit, ResultExt};
@@ -410,12 +411,12 @@ impl Runner {
         }
     }
 
-    /// A table of an account's last transfers, or the reason why there is none.
-    pub fn history(&mut self, account: AccountId) -> Result<String, CommandError> {
+    /// An account's last transfers, or the reason why there is none.
+    pub fn history(&mut self, account: AccountId) -> Result<Result<Statement, String>, CommandError> {
         Ok(match self.op(Op::Statement(account, HISTORY))? {
-            Outcome::Statement(statement) => tables::statement(&statement, self.letters),
-            Outcome::Aborted(reason) => reason.to_string(),
-            _ => UNSUPPORTED.into(),
+            Outcome::Statement(statement) => Ok(statement),
+            Outcome::Aborted(reason) => Err(reason.to_string()),
+            _ => Err(UNSUPPORTED.into()),
         })
     }
 

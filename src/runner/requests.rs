@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Runner;
-use crate::cli::answer::took_effect;
+
 use crate::exit::CommandError;
 use crate::runner::coordinator_thread::{Command as Ask, News, Row};
 use crate::two_phase::{Op, Outcome};
@@ -61,4 +61,9 @@ impl Runner {
     pub(crate) fn take_late_outcomes(&mut self) -> Vec<(Op, Outcome)> {
         std::mem::take(&mut self.unsure.late)
     }
+}
+
+/// Whether a transaction has taken effect, now or earlier.
+pub(crate) fn took_effect(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Committed | Outcome::Stamped(_))
 }

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::cli::output::json;
 use crate::exit::{CommandError, ResultExt, cannot_be};
 use crate::runner::cluster::Fleet;
+use crate::runner::json;
 use crate::runner::report::SetReport;
 use crate::set_file::{Set, SetFile};
 use crate::trace::page::{self, About};

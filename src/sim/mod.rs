@@ -8,7 +8,7 @@
 //!   indexes. `plot` combines faults into targeted attacks on one rule.
 //! * [`Checker`] sees everything at once and panics with the number of the violated rule.
 //!   `promises` checks P1 for servers that restart, and `acceptances` checks P2 for servers that
-//!   lead and decide. At the end, [`crate::sim::serializability`] judges the transcript of the clients, and
+//!   lead and decide. At the end, [`serializability`] judges the transcript of the clients, and
 //!   for named accounts the events of all shards. `recovery` then lets shards lose
 //!   their last slots, and checks what `bank recover` would make of the rest.
 //! * [`Plan`] is drawn from a seed, and [`run`] executes it: faults first, then healing, and then

@@ -13,8 +13,8 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
-use rustix::mm::{Advice, madvise};
+
+use crate::os;
 
 /// Alignment of direct writes. Hardly any disk needs more.
 pub(crate) const BLOCK: u64 = 4096;
@@ -42,9 +42,7 @@ fn aligned(memory: &mut Vec<u8>, bytes: usize) -> &mut [u8] {
     let start = memory.as_ptr().align_offset(size);
     let memory = &mut memory[start..start + size];
     if grows && size == HUGE_PAGE {
-        // SAFETY: the range belongs to a live allocation, and `madvise` does not change its
-        // content. A refusal has no effect.
-        let _ = unsafe { madvise(memory.as_mut_ptr().cast(), HUGE_PAGE, Advice::LinuxHugepage) };
+        os::advise_huge_pages(memory);
     }
     &mut memory[..size.min(BUFFER)]
 }
@@ -84,7 +82,7 @@ impl Direct {
             let mut block = vec![0; (offset % BLOCK) as usize];
             file.read_exact_at(&mut block, offset - offset % BLOCK)?;
             let len = file.metadata()?.len();
-            self.refused = set(file, true).is_err();
+            self.refused = os::set_direct_writes(file, true).is_err();
             self.tail = (!self.refused).then_some(Tail { at: offset, block, len });
         }
         let Some(tail) = &mut self.tail else { return Ok(false) };
@@ -102,7 +100,7 @@ impl Direct {
 
     /// Ends direct writes. Call this before any other write.
     pub(crate) fn leave(&mut self, file: &File) -> io::Result<()> {
-        if self.tail.take().is_some() { set(file, false) } else { Ok(()) }
+        if self.tail.take().is_some() { os::set_direct_writes(file, false) } else { Ok(()) }
     }
 
     /// Reads from the file, whether or not direct writes are on. Nobody else may use the file at
@@ -111,17 +109,10 @@ impl Direct {
         if self.tail.is_none() {
             return file.read_exact_at(buf, offset);
         }
-        set(file, false)?;
+        os::set_direct_writes(file, false)?;
         let read = file.read_exact_at(buf, offset);
-        set(file, true).and(read)
+        os::set_direct_writes(file, true).and(read)
     }
-}
-
-/// Turns direct writes on or off. An error means that the file system refuses.
-fn set(file: &File, direct: bool) -> io::Result<()> {
-    let mut flags = fcntl_getfl(file)?;
-    flags.set(OFlags::DIRECT, direct);
-    Ok(fcntl_setfl(file, flags)?)
 }
 
 impl Tail {
@@ -169,8 +160,8 @@ mod tests {
             let mut file = disk.create("file").expect("a file");
             file.write_at(&vec![0; len as usize], 0).expect("room");
             file.direct.refused = !allowed;
-            let allowed = allowed && set(&file.file, true).is_ok();
-            set(&file.file, false).expect("the usual way");
+            let allowed = allowed && os::set_direct_writes(&file.file, true).is_ok();
+            os::set_direct_writes(&file.file, false).expect("the usual way");
             let (mut model, mut at) = (vec![0; len as usize], 0);
             for (i, (kind, bytes)) in steps.into_iter().enumerate() {
                 let bytes = bytes.min(len as usize - at);

@@ -17,6 +17,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::direct::{self, Direct};
+use crate::os;
 
 /// A server's data directory. Created, renamed and removed files survive a power failure only after
 /// [`Disk::sync_dir`].
@@ -304,20 +305,11 @@ impl DiskFile for RealFile {
     }
 
     fn allocate(&mut self, len: u64) -> bool {
-        rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::empty(), 0, len).is_ok()
+        os::allocate(&self.file, len).is_ok()
     }
 
     fn begin_writeback(&self, offset: u64, len: u64) {
-        // SAFETY: the descriptor is open, and the call takes no pointers. A failure shows at the
-        // next sync.
-        unsafe {
-            libc::sync_file_range(
-                self.file.as_raw_fd(),
-                offset as i64,
-                len as i64,
-                libc::SYNC_FILE_RANGE_WRITE,
-            );
-        }
+        os::begin_writeback(&self.file, offset, len);
     }
 
     fn sync_data(&mut self) -> io::Result<()> {

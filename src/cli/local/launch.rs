@@ -10,9 +10,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use crate::cli::logs;
-use crate::cli::node::{NOTIFY_SOCKET, socket_of};
+use crate::cli::node::NOTIFY_SOCKET;
 use crate::exit::{CommandError, ResultExt};
 use crate::net::connections::Context;
+use crate::os::socket_of;
 use crate::runner::cluster::server_dir;
 use crate::security::keep_private;
 use crate::types::NodeId;

@@ -3,14 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fs;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crossbeam::channel::RecvTimeoutError;
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use crate::cli::local::launch::{Launcher, Started, log_file, pid_file};
 use crate::cli::local::{cut_off, directions};
@@ -18,6 +17,7 @@ use crate::client::config_file::{self, ClusterConfig};
 use crate::config::Topology;
 use crate::exit::{CommandError, ResultExt};
 use crate::operate::configuration;
+use crate::os::{self, ends_within};
 use crate::print;
 use crate::print::layout::joined;
 use crate::runner::cluster::server_dir;
@@ -248,11 +248,11 @@ pub(super) fn running(data: &Path, topology: &Topology) -> BTreeMap<NodeId, (u32
 fn running_among(data: &Path, servers: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, (u32, OwnedFd)> {
     let place = |server| Some((file_of(&server_dir(data, server))?, server));
     let places: BTreeMap<(u64, u64), NodeId> = servers.filter_map(place).collect();
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let entries = fs::read_dir(os::proc_path("")).into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let server = |pid: u32| {
         // Opened before it is examined. From then on, the descriptor always means this process.
-        let process = pidfd_open(Pid::from_raw(pid.try_into().ok()?)?, PidfdFlags::empty()).ok()?;
+        let process = os::open_process(pid)?;
         Some((*places.get(&file_of(&started_on(pid)?)?)?, (pid, process)))
     };
     pids.filter_map(server).collect()
@@ -263,14 +263,6 @@ pub(crate) fn pids(data: &Path, topology: &Topology) -> BTreeMap<NodeId, u32> {
     running(data, topology).into_iter().map(|(server, (pid, _))| (server, pid)).collect()
 }
 
-/// Whether a process ends within `patience`.
-pub(super) fn ends_within(process: &OwnedFd, patience: Duration) -> bool {
-    let mut poll = libc::pollfd { fd: process.as_raw_fd(), events: libc::POLLIN, revents: 0 };
-    // SAFETY: one structure, which lives until the call returns.
-    let ended = unsafe { libc::poll(&raw mut poll, 1, patience.as_millis() as i32) };
-    ended == 1
-}
-
 /// The device and inode, which identify a file under any name.
 fn file_of(path: &Path) -> Option<(u64, u64)> {
     fs::metadata(path).ok().map(|file| (file.dev(), file.ino()))
@@ -278,14 +270,14 @@ fn file_of(path: &Path) -> Option<(u64, u64)> {
 
 /// The data directory of a process, in that process's view, if it is a server that [`up`] started.
 fn started_on(pid: u32) -> Option<PathBuf> {
-    let arguments = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    let arguments = fs::read(os::proc_path(&format!("{pid}/cmdline"))).ok()?;
     let words: Vec<&[u8]> = arguments.split(|byte| *byte == 0).collect();
     let value = |flag: &[u8]| words.get(words.iter().position(|word| *word == flag)? + 1).copied();
     words.iter().find(|word| **word == b"node")?;
     value(b"--pid-file")?;
     let dir = Path::new(OsStr::from_bytes(value(b"--data-dir")?));
     let from = if dir.is_absolute() { "root" } else { "cwd" };
-    Some(Path::new(&format!("/proc/{pid}/{from}")).join(dir.strip_prefix("/").unwrap_or(dir)))
+    Some(os::proc_path(&format!("{pid}/{from}")).join(dir.strip_prefix("/").unwrap_or(dir)))
 }
 
 // ---- down ----
@@ -315,8 +307,7 @@ pub fn down(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> 
         None => {}
     }
     for (server, (_, process)) in &ending {
-        pidfd_send_signal(process, Signal::TERM)
-            .or_failure(format_args!("{server} cannot be told to stop"))?;
+        os::terminate(process).or_failure(format_args!("{server} cannot be told to stop"))?;
     }
     let count = ending.len();
     let begun = Instant::now();

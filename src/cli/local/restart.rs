@@ -14,10 +14,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crossbeam::channel::Receiver;
-use rustix::process::{Signal, pidfd_send_signal};
 
 use crate::cli::local::launch::{Launcher, Started, log_file, pid_file};
-use crate::cli::local::processes::{data_dir, ends_within, pids, running};
+use crate::cli::local::processes::{data_dir, pids, running};
 use crate::cli::local::readiness::{self, Readiness};
 use crate::cli::node;
 use crate::client::config_file::ClusterConfig;
@@ -25,6 +24,7 @@ use crate::exit::{CommandError, Exit, ResultExt};
 use crate::net::Address;
 use crate::net::connections::Context;
 use crate::operate::configuration;
+use crate::os::{self, ends_within};
 use crate::print;
 use crate::print::layout::joined;
 use crate::runner::cluster::server_dir;
@@ -223,7 +223,7 @@ impl Restart {
         self.left.retain(|other| *other != server);
         if let Some((_, process)) = running(&self.data, &self.context.topology).remove(&server) {
             // This fails if the process has just ended, and the wait reports any other cause.
-            let _ = pidfd_send_signal(&process, Signal::TERM);
+            let _ = os::terminate(&process);
             // A signal cuts a wait short, and Ctrl-C must not leave the server stopped.
             let begun = Instant::now();
             while !ends_within(&process, PAUSE) {

@@ -4,20 +4,19 @@ mod changes;
 pub(crate) mod editor;
 pub mod language;
 mod pager;
-mod queries;
 mod requests;
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind, IsTerminal};
 use std::path::Path;
 
+use crate::cli::queries::total;
 use pager::Pager;
-pub(super) use queries::{logs, performance, total};
 
 use crate::cli::output::performance::details;
 use crate::cli::output::tables;
 use crate::cli::prompt::editor::Prompt;
 use crate::cli::prompt::language::{Language, PromptCommand};
-use crate::cli::run::{Ended, at_terminal, comment};
+
 use crate::cli::tour::{self, Figures};
 use crate::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::print;
@@ -30,6 +29,26 @@ use crate::types::{AccountId, NodeId, Reason, ShardId, Transfer};
 /// The directory of `trace` alone.
 const DEFAULT_TRACE: &str = "bank-trace";
 const NO_SET_LEFT: &str = "no set is left; `quit` ends, `transfer A B X` runs one more transaction";
+
+/// Why a run ended early.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Ended {
+    #[error(transparent)]
+    Failed(#[from] CommandError),
+    #[error(transparent)]
+    Output(#[from] io::Error),
+}
+
+/// Whether standard input and standard output are a terminal.
+pub fn at_terminal() -> bool {
+    io::stdin().is_terminal() && print::out_is_terminal()
+}
+
+/// The comment above a set, folded.
+pub(super) fn comment(file: &SetFile, set: &Set) -> String {
+    let is_visible = |c: &char| *c == '\n' || !print::is_hidden(*c);
+    fold(&file.comment(set).chars().filter(is_visible).collect::<String>())
+}
 
 /// Offers the prompt until the user leaves it.
 pub(super) fn interact(runner: &mut Runner, file: &SetFile, figures: Figures) -> Result<(), Ended> {
@@ -138,10 +157,10 @@ impl Session<'_> {
             PromptCommand::Transaction(transfers) => self.transact(transfers, None)?,
             PromptCommand::Keyed(transfers, keyed) => self.transact(transfers, Some(keyed))?,
             PromptCommand::Request(typed) => requests::execute(runner, &typed)?,
-            PromptCommand::Balance(accounts) => queries::balances(runner, &accounts)?,
-            PromptCommand::History(accounts) => queries::histories(runner, &accounts)?,
-            PromptCommand::Log(servers, rows) => queries::logs_of(runner, &servers, rows)?,
-            PromptCommand::Slot(slot) => queries::slot(runner, slot)?,
+            PromptCommand::Balance(accounts) => super::queries::balances(runner, &accounts)?,
+            PromptCommand::History(accounts) => super::queries::histories(runner, &accounts)?,
+            PromptCommand::Log(servers, rows) => super::queries::logs_of(runner, &servers, rows)?,
+            PromptCommand::Slot(slot) => super::queries::slot(runner, slot)?,
             PromptCommand::Total => total(runner)?,
             PromptCommand::Status => {
                 let health = runner.servers.health();
@@ -154,7 +173,7 @@ impl Session<'_> {
                 tables::modified(report, tables::Rows::All)
             }
             PromptCommand::Performance => {
-                queries::overview(runner, self.last.as_ref().map(|set| &set.performance))?
+                super::queries::overview(runner, self.last.as_ref().map(|set| &set.performance))?
             }
             PromptCommand::AllPerformance => {
                 let mut set = self.last.as_ref().map(|set| set.performance.clone()).unwrap_or_default();

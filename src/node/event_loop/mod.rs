@@ -34,6 +34,7 @@ use mio::{Events, Poll, Token, Waker};
 use parking_lot::Mutex;
 
 use crate::admin::command::{AdminCommand, Report};
+use crate::admin::config_changes::ConfigNews;
 use crate::admin::status::Status;
 use crate::admin::users::{UsersAnswer, UsersNote, UsersRequest};
 use crate::clock::{Clock, until, uptime, wall_time};
@@ -43,7 +44,6 @@ use crate::journal::Journal;
 use crate::net::connections::coordinator_io::Refusals;
 use crate::net::connections::refusals;
 use crate::net::connections::{Audience, Conns, Context, Item, Received, Role};
-use crate::node::config_changes::ConfigNews;
 use crate::node::gateway::Gateway;
 use crate::node::handshake::{Handshake, Rejection};
 use crate::node::listeners::Listeners;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::admin::config_changes::ConfigNews;
 use crate::admin::findings::{Finding, Kind};
 use crate::config::Timeouts;
-use crate::node::config_changes::ConfigNews;
 use crate::node::event_loop::findings::Probes;
 use crate::node::event_loop::state::State;
 use crate::node::event_loop::{FIRST_PROBE, Node};

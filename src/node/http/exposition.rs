@@ -23,6 +23,7 @@ use crate::config::Roster;
 use crate::metrics::Durations;
 use crate::node::http::pages::{VERSION, name, readiness};
 use crate::node::usage;
+use crate::os;
 use crate::security::Condition;
 
 /// The facts that the metrics show besides the status.
@@ -411,7 +412,7 @@ impl Collector for Process {
             page.gauge("resident_memory_bytes", "Resident memory", resident)?;
             page.gauge("virtual_memory_bytes", "Virtual memory", mapped)?;
         }
-        if let Ok(open) = fs::read_dir("/proc/self/fd") {
+        if let Ok(open) = fs::read_dir(os::proc_path("self/fd")) {
             // Reading the directory opens one descriptor itself.
             page.gauge("open_fds", "Open file descriptors", (open.count() as u64).saturating_sub(1))?;
         }

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use prometheus_client::encoding::prometheus_text::CONTENT_TYPE as METRICS;
 use serde_json::{Value, json};
 
+use crate::admin::config_changes::LatestNews;
 use crate::admin::findings::Finding;
 use crate::admin::status::Role;
 use crate::admin::status::{LedgerStatus, Status, awaits};
@@ -15,7 +16,6 @@ use crate::clock::{Clock, uptime, wall_time};
 use crate::config::Roster;
 use crate::net::connections::Context;
 use crate::net::connections::login::Login;
-use crate::node::config_changes::LatestNews;
 use crate::node::http::console::{self, Console};
 use crate::node::http::exposition;
 use crate::security::Security;

@@ -7,7 +7,7 @@ use super::servers::Servers;
 use crate::exit::CommandError;
 use crate::net::connections::Context;
 use crate::net::connections::login::Login;
-use crate::operate::inspect;
+use crate::operate::data_dirs;
 use crate::print;
 use crate::print::layout::count;
 use crate::security::Lock;
@@ -66,7 +66,7 @@ impl Bank {
         let beside =
             [&self.path, &self.dir].into_iter().filter_map(|path| path.parent()).map(|dir| dir.join("."));
         let places = beside.chain([Path::new(SERVICE_DIRECTORIES).into()]);
-        places.filter_map(|place| inspect::servers(&place).ok()).flatten().any(|dir| {
+        places.filter_map(|place| data_dirs::servers(&place).ok()).flatten().any(|dir| {
             read_identity(&FileDisk::look(dir))
                 .is_ok_and(|(identity, _)| identity.cluster_id == self.config.context.cluster_id)
         })

@@ -15,7 +15,7 @@ use crate::bank::{Anchor, Event};
 use crate::config::limits::JOURNAL_FILE_BYTES;
 use crate::exit::{CommandError, ResultExt, cannot_be};
 use crate::journal::{Files, JournalCopy, Part, Span, Stretch, trace, trace_back};
-use crate::operate::inspect::look_at_server;
+use crate::operate::data_dirs::look_at_server;
 use crate::print::progress;
 use crate::shard::{Piece, Shard};
 use crate::types::{ShardId, Value};

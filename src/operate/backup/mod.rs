@@ -48,7 +48,7 @@ use crate::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::hash::crc32c;
 use crate::ledger::Stamp;
 use crate::operate::configuration;
-use crate::operate::inspect::servers;
+use crate::operate::data_dirs::servers;
 use crate::print;
 use crate::security::users::{self, Users};
 use crate::shard::Piece;

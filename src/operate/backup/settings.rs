@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use toml::Spanned;
 
-use crate::cli::local::{self, InitArgs};
 use crate::client::config_file;
 use crate::config::{Locks, Topology};
 use crate::exit::{CommandError, ResultExt, cannot_be};
 use crate::operate::access::create_certificates;
 use crate::operate::configuration::{self, argument};
+use crate::operate::init::{self, InitArgs};
 use crate::security::certificate::AUTHORITY;
 use crate::security::{OPERATOR, users};
 
@@ -141,7 +141,7 @@ impl OldSettings {
 fn default_configuration(cluster_id: u128, topology: Topology) -> Result<String, CommandError> {
     let (dir, hosts, locks) = (PathBuf::new(), Vec::new(), Locks::default());
     let args = InitArgs { dir, topology, hosts, base_port: BASE_PORT, locks, tls: false, config_only: true };
-    local::example(&args, cluster_id)
+    init::example(&args, cluster_id)
 }
 
 fn copy_files(from: &Path, to: &Path) -> io::Result<()> {

@@ -13,9 +13,9 @@ use std::str::FromStr;
 
 use crossbeam::channel::bounded;
 
-use crate::cli::client::is_down;
 use crate::client::Bank;
 use crate::exit::{CommandError, Exit, ResultExt};
+use crate::health::poll::is_down;
 use crate::ledger::{Invalid, Moment, Stamp};
 use crate::operate::configuration::{self, advise_start};
 pub use format::Format;

@@ -22,9 +22,9 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use crate::cli::client::is_down;
 use crate::client::Bank;
 use crate::exit::{CommandError, Exit, ResultExt, after_output};
+use crate::health::poll::is_down;
 use crate::ledger::{Kind, Request};
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::csv::{self, RowError};

@@ -15,16 +15,16 @@ use std::path::PathBuf;
 
 use crate::bank::Bank;
 use crate::bank::reconcile::{Item, Reconciled, Reconciliation};
-use crate::cli::client::listens;
 use crate::client::config_file;
 use crate::exit::{CommandError, Exit, ResultExt, deliver};
+use crate::health::poll::listens;
 use crate::operate::backup::copy::Source;
 use crate::operate::backup::copy::remains::{self, Remains};
 use crate::operate::backup::journal::Verified;
 use crate::operate::backup::restore::{NewBank, describe_time, seconds_now};
 use crate::operate::backup::settings::OldSettings;
 use crate::operate::backup::{GivenBackup, find_journal, find_manifest, sources, target};
-use crate::operate::inspect::servers;
+use crate::operate::data_dirs::servers;
 use crate::print;
 use crate::print::layout::joined;
 use crate::shard::Piece;

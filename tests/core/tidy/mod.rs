@@ -18,7 +18,7 @@ use source::{Named, Source, code_of, paths, tokens, without_tests};
 
 /// The import rule: a part may use only the parts in earlier rows, and a pure part only pure ones.
 const LAYERS: &[&[&str]] = &[
-    &["types", "hash"],
+    &["types", "hash", "os"],
     &["config", "metrics", "clock"],
     &["ledger", "codec"],
     &["paxos", "bank", "wal", "resp", "security", "set_file", "sim::serializability"],
@@ -29,7 +29,7 @@ const LAYERS: &[&[&str]] = &[
     &["admin", "sim"],
     &["net::connections"],
     &["client", "node", "print"],
-    &["exit"],
+    &["exit", "health"],
     &["signals", "parallel", "sim::soak"],
     &["runner"],
     &["operate"],

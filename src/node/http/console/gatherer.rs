@@ -19,10 +19,10 @@ use super::ask::{Answers, Found, look_up};
 use super::books::Question;
 use super::course::{Course, Seconds};
 use super::{Rights, Search, Sought, overview};
+use crate::admin::config_changes::ConfigNews;
 use crate::admin::connection::AskError;
 use crate::admin::status::{Status, Won};
 use crate::net::connections::Context;
-use crate::node::config_changes::ConfigNews;
 use crate::types::{AccountId, NodeId, ShardId, Transfer, TxnId};
 
 /// The time between two questions to a server.

@@ -20,9 +20,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::admin::config_changes::LatestNews;
 use crate::net::connections::Context;
 use crate::net::connections::login::Login;
-use crate::node::config_changes::LatestNews;
 use crate::node::http::pages::Answer;
 use crate::types::NodeId;
 use books::Question;

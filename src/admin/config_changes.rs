@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::admin::findings::Finding;
-use crate::net::connections::Endpoints;
+use crate::net::context::Endpoints;
 use crate::types::NodeId;
 
 /// The outcome of the last look at the file.

@@ -1,5 +1,7 @@
 //! The health of a bank as text for terminals: a verdict, and a table of the clusters.
 
+pub(crate) mod poll;
+
 use crate::admin::findings::{Finding, Severity};
 use crate::admin::status::LedgerStatus;
 use crate::config::Topology;

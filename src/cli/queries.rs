@@ -53,7 +53,10 @@ pub(crate) fn histories(runner: &mut Runner, accounts: &[AccountId]) -> Result<S
             (accounts.len() > 1)
                 .then(|| Tone::Title.paint(format_args!("Account {}", runner.letters.account(*account)))),
         );
-        parts.push(runner.history(*account)?);
+        parts.push(match runner.history(*account)? {
+            Ok(statement) => tables::statement(&statement, runner.letters),
+            Err(why) => why,
+        });
     }
     Ok(stack(parts))
 }

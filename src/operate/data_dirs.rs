@@ -1,0 +1,36 @@
+//! Finds the data directories of servers, and reads their states without changing them.
+
+use std::path::{Path, PathBuf};
+
+use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::runner::cluster::is_server_dir;
+use crate::shard::Shard;
+use crate::shard::drive::{self, ServerConfig};
+use crate::types::Time;
+use crate::wal::{Expected, FileDisk, Identity, Overlay, StorageError, Wal, holds_log, read_identity};
+
+/// Returns `dir` if it belongs to a server, or else the servers' directories in it, in order of
+/// their names.
+pub(crate) fn servers(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
+    if holds_log(&FileDisk::look(dir)).unwrap_or(false) {
+        return Ok(vec![dir.to_path_buf()]);
+    }
+    let entries = std::fs::read_dir(dir).or_usage(cannot_be("read", dir))?;
+    // A directory with a server's name that cannot be read is a fault, which must not go unnoticed.
+    let is_one = |dir: &Path| holds_log(&FileDisk::look(dir)).unwrap_or_else(|_| is_server_dir(dir));
+    let mut dirs: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).filter(|p| is_one(p)).collect();
+    dirs.sort_by_key(|dir| (dir.as_os_str().len(), dir.clone()));
+    if dirs.is_empty() {
+        let what = "neither a server's data directory nor one that holds some";
+        return Err(CommandError::usage(what).about(dir.display()));
+    }
+    Ok(dirs)
+}
+
+/// The state with which the server of a directory would start. Nothing is written.
+pub(crate) fn look_at_server(dir: &Path) -> Result<Shard, StorageError> {
+    let disk = Overlay::new(FileDisk::look(dir));
+    let (Identity { cluster_id, topology, server, .. }, _) = read_identity(&disk)?;
+    let (mut wal, recovered) = Wal::open(disk, Expected { cluster_id: Some(cluster_id), topology, server })?;
+    drive::restore(ServerConfig::new(server, topology), Time::default(), 0, &mut wal, recovered)
+}

@@ -1,0 +1,129 @@
+//! `bank init`: writes the configuration of a new bank, and formats its directories.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::PathBuf;
+
+use crate::client::config_file;
+use crate::config::{Locks, Topology};
+use crate::exit::{CommandError, ResultExt, cannot_be};
+use crate::operate::access::create_certificates;
+use crate::operate::configuration;
+use crate::parallel::side_by_side;
+use crate::runner::cluster::{format_log, server_dir};
+use crate::security::Tls;
+use crate::types::{NodeId, Origin};
+use crate::wal::{FileDisk, Identity};
+
+/// Arguments of `bank init`.
+pub struct InitArgs {
+    pub dir: PathBuf,
+    pub topology: Topology,
+    /// One host for each server, or fewer hosts that the servers of each cluster use in turns.
+    pub hosts: Vec<String>,
+    pub base_port: u16,
+    pub locks: Locks,
+    /// Encrypt connections, and create the certificates for that.
+    pub tls: bool,
+    /// Write only the configuration, because the directories belong on other machines.
+    pub config_only: bool,
+}
+
+/// Writes `cluster.toml` and formats a directory for each server. Returns a message for the user.
+///
+/// # Errors
+///
+/// A file or directory exists already or cannot be written, or the topology, a host or the ports
+/// are invalid.
+pub fn init(args: &InitArgs) -> Result<String, CommandError> {
+    args.topology.validate().map_err(CommandError::usage)?;
+    let cluster_id = rand::random();
+    let text = example(args, cluster_id)?;
+    let path = args.dir.join(configuration::DEFAULT);
+    let shown = path.display();
+    // Checked before anything is created.
+    config_file::check(&path, &text).map_err(CommandError::usage)?;
+    fs::create_dir_all(&args.dir).or_usage(cannot_be("created", &args.dir))?;
+    let there = |server: &NodeId| server_dir(&args.dir, *server).exists();
+    if let Some(server) = args.topology.roster().servers().find(there) {
+        return Err(CommandError::usage("is there already").about(server_dir(&args.dir, server).display()));
+    }
+    let mut file = File::create_new(&path).or_usage(cannot_be("created", &path))?;
+    file.write_all(text.as_bytes()).or_usage(&shown)?;
+    if args.tls {
+        create_certificates(&path)?;
+    }
+    let servers = args.topology.roster().server_count();
+    if args.config_only {
+        let advice = "format each directory where its server runs: `bank node --format`";
+        return Ok(format!("Created {shown} for {servers} servers; {advice}"));
+    }
+    side_by_side("formatting", args.topology.roster().servers(), |server| {
+        let dir = server_dir(&args.dir, server);
+        let disk = FileDisk::open(&dir).map_err(CommandError::usage)?;
+        let incarnation = rand::random();
+        let identity =
+            Identity { cluster_id, topology: args.topology, server, incarnation, origin: Origin::Founder };
+        format_log(disk, identity).or_usage(dir.display())
+    })?;
+    let is_reachable =
+        args.hosts.iter().any(|host| !matches!(host.as_str(), "127.0.0.1" | "localhost" | "::1"));
+    let advice = match is_reachable && !args.tls {
+        true => "\nAnybody who reaches these hosts can move all the money; `bank init --tls` protects a bank",
+        false => "",
+    };
+    let up = format!("bank up {}", configuration::argument(&path));
+    Ok(format!("Created {shown} and directories for {servers} servers; start them with `{up}`{advice}"))
+}
+
+/// The distance between the ports for peers, clients and HTTP pages. It leaves room for all
+/// servers, and is a multiple of 100, so that the last digits identify the server.
+pub(crate) fn port_stride(topology: &Topology) -> u32 {
+    (topology.roster().server_count() as u32 + 1).next_multiple_of(100)
+}
+
+/// The text of the configuration file.
+pub(crate) fn example(args: &InitArgs, cluster_id: u128) -> Result<String, CommandError> {
+    let Topology { clusters, servers_per_cluster, accounts, initial_balance } = args.topology;
+    let stride = port_stride(&args.topology);
+    let last = u32::from(args.base_port) + 3 * stride;
+    if last > u32::from(u16::MAX) {
+        let message = format!("--base-port {}: the servers need the ports up to {last}", args.base_port);
+        return Err(CommandError::usage(message));
+    }
+    let template = include_str!("../../data/cluster.toml");
+    let mut lines = Vec::new();
+    for line in template.lines().take_while(|line| *line != "[servers]") {
+        let (key, rest) = line.split_once(" = ").unwrap_or_default();
+        let value = match key {
+            "cluster_id" => format!("\"{cluster_id:032x}\""),
+            "clusters" => clusters.to_string(),
+            "servers_per_cluster" => servers_per_cluster.to_string(),
+            "accounts" => accounts.to_string(),
+            "initial_balance" => initial_balance.to_string(),
+            "locks" => format!("\"{}\"", args.locks),
+            "tls" => format!("\"{}\"", if args.tls { Tls::Required } else { Tls::Off }),
+            _ => {
+                lines.push(line.to_string());
+                continue;
+            }
+        };
+        let comment = rest.find('#').map_or("", |at| &rest[at..]);
+        lines.push(format!("{key} = {value}  {comment}").trim_end().to_string());
+    }
+    lines.push("[servers]".into());
+    let mut on_host: BTreeMap<&str, u32> = BTreeMap::new();
+    for server in args.topology.roster().servers() {
+        let one_each = args.hosts.len() == args.topology.roster().server_count();
+        let turn = if one_each { server.index() } else { server.index() % usize::from(servers_per_cluster) };
+        let place = turn % args.hosts.len().max(1);
+        let host = args.hosts.get(place).map_or("127.0.0.1", String::as_str);
+        // Servers with a host of their own all use the same ports.
+        let number = on_host.entry(host).and_modify(|n| *n += 1).or_insert(1);
+        let port = |kind: u32| u32::from(args.base_port) + kind * stride + *number;
+        let [peer, client, admin] = [0, 1, 2].map(|kind| format!("\"{host}:{}\"", port(kind)));
+        lines.push(format!("{server} = {{ peer = {peer}, client = {client}, admin = {admin} }}"));
+    }
+    Ok(lines.join("\n") + "\n")
+}

@@ -1,0 +1,171 @@
+//! Every call that only Linux has. A port to another system begins here.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io;
+use std::mem::MaybeUninit;
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::SocketAddr as UnixAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use mio::unix::SourceFd;
+use mio::{Interest, Registry, Token};
+use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_getfl, fcntl_setfl, statfs};
+use rustix::mm::{Advice, madvise};
+use rustix::net::sockopt::set_tcp_user_timeout;
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::thread::{CpuSet, disable_transparent_huge_pages, sched_getaffinity, sched_setaffinity};
+use rustix::time::{
+    ClockId, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, clock_gettime,
+    timerfd_create, timerfd_settime,
+};
+
+// ---- files ----
+
+/// Reserves disk space for the first `len` bytes of a file.
+pub(crate) fn allocate(file: &File, len: u64) -> io::Result<()> {
+    Ok(fallocate(file, FallocateFlags::empty(), 0, len)?)
+}
+
+/// Starts to write a range to the disk, and does not wait. A failure shows at the next sync.
+pub(crate) fn begin_writeback(file: &File, offset: u64, len: u64) {
+    // SAFETY: the descriptor is open, and the call takes no pointers.
+    unsafe {
+        libc::sync_file_range(file.as_raw_fd(), offset as i64, len as i64, libc::SYNC_FILE_RANGE_WRITE)
+    };
+}
+
+/// Turns direct writes on or off. An error means that the file system refuses.
+pub(crate) fn set_direct_writes(file: &File, direct: bool) -> io::Result<()> {
+    let mut flags = fcntl_getfl(file)?;
+    flags.set(OFlags::DIRECT, direct);
+    Ok(fcntl_setfl(file, flags)?)
+}
+
+pub(crate) fn is_tmpfs(dir: &Path) -> bool {
+    statfs(dir).is_ok_and(|system| system.f_type == libc::TMPFS_MAGIC)
+}
+
+// ---- sockets ----
+
+/// Ends a TCP connection whose peer accepts no data for this long.
+pub(crate) fn set_delivery_timeout(socket: BorrowedFd<'_>, timeout: Duration) -> io::Result<()> {
+    Ok(set_tcp_user_timeout(socket, u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX))?)
+}
+
+/// The time since the last acknowledgement, while TCP retransmits.
+pub(crate) fn unanswered_for(socket: BorrowedFd<'_>) -> Option<Duration> {
+    let mut info: MaybeUninit<libc::tcp_info> = MaybeUninit::zeroed();
+    let mut size = size_of::<libc::tcp_info>() as libc::socklen_t;
+    // SAFETY: the socket is open, and the system writes at most `size` bytes. Zeros are valid
+    // for the rest.
+    let info = unsafe {
+        let place = info.as_mut_ptr().cast();
+        libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, place, &mut size);
+        info.assume_init()
+    };
+    (info.tcpi_retransmits > 0).then(|| Duration::from_millis(info.tcpi_last_ack_recv.into()))
+}
+
+/// The address of a socket. A name that begins with `@` belongs to the abstract namespace, not to a
+/// directory.
+pub(crate) fn socket_of(name: &OsStr) -> io::Result<UnixAddr> {
+    match name.as_bytes() {
+        [b'@', rest @ ..] => UnixAddr::from_abstract_name(rest),
+        _ => UnixAddr::from_pathname(name),
+    }
+}
+
+// ---- memory ----
+
+/// Asks for huge pages for a buffer that is aligned to them. A refusal has no effect.
+pub(crate) fn advise_huge_pages(memory: &mut [u8]) {
+    // SAFETY: the range belongs to a live allocation, and this advice does not change its content.
+    let _ = unsafe { madvise(memory.as_mut_ptr().cast(), memory.len(), Advice::LinuxHugepage) };
+}
+
+/// Turns huge pages off for this process, if the kernel has any.
+pub(crate) fn disable_huge_pages() {
+    let _ = disable_transparent_huge_pages(true);
+}
+
+// ---- processes and threads ----
+
+/// The path of a file in which the kernel describes a process or the machine.
+pub(crate) fn proc_path(name: &str) -> PathBuf {
+    Path::new("/proc").join(name)
+}
+
+pub(crate) fn read_proc(name: &str) -> io::Result<String> {
+    fs::read_to_string(proc_path(name))
+}
+
+/// A descriptor that always means this process, even if its id is used again.
+pub(crate) fn open_process(pid: u32) -> Option<OwnedFd> {
+    pidfd_open(Pid::from_raw(pid.try_into().ok()?)?, PidfdFlags::empty()).ok()
+}
+
+/// Asks a process to stop.
+pub(crate) fn terminate(process: &OwnedFd) -> rustix::io::Result<()> {
+    pidfd_send_signal(process, Signal::TERM)
+}
+
+/// Whether a process ends within `timeout`.
+pub(crate) fn ends_within(process: &OwnedFd, timeout: Duration) -> bool {
+    let mut poll = libc::pollfd { fd: process.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+    // SAFETY: one structure, which lives until the call returns.
+    let ended = unsafe { libc::poll(&raw mut poll, 1, timeout.as_millis() as i32) };
+    ended == 1
+}
+
+/// Pins this thread to one core, and keeps it from interrupting others there.
+pub(crate) fn pin_thread(turn: usize) -> io::Result<()> {
+    let allowed = sched_getaffinity(None)?;
+    let cores: Vec<usize> = (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)).collect();
+    let Some(core) = cores.get(turn % cores.len().max(1)) else {
+        return Err(io::Error::other("this process may not use any core"));
+    };
+    let mut only = CpuSet::new();
+    only.set(*core);
+    sched_setaffinity(None, &only)?;
+    let parameters = libc::sched_param { sched_priority: 0 };
+    // SAFETY: the parameters live until the call returns, and the call concerns only the calling
+    // thread.
+    match unsafe {
+        libc::pthread_setschedparam(libc::pthread_self(), libc::SCHED_BATCH, &raw const parameters)
+    } {
+        0 => Ok(()),
+        error => Err(io::Error::from_raw_os_error(error)),
+    }
+}
+
+// ---- time ----
+
+/// The time since the machine started, including the time for which it has slept.
+pub(crate) fn machine_uptime() -> Duration {
+    let time = clock_gettime(ClockId::Boottime);
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+/// Wakes the event loop with a precision of microseconds. The timeout of a poll is counted in
+/// milliseconds.
+pub(crate) struct Timer(OwnedFd);
+
+impl Timer {
+    pub(crate) fn new(registry: &Registry, token: Token) -> io::Result<Timer> {
+        let fd = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
+        registry.register(&mut SourceFd(&fd.as_raw_fd()), token, Interest::READABLE)?;
+        Ok(Timer(fd))
+    }
+
+    pub(crate) fn set(&self, after: Duration) -> io::Result<()> {
+        // Zero would disarm the timer.
+        let it_value = after.max(Duration::from_nanos(1)).try_into().map_err(io::Error::other)?;
+        let spec = Itimerspec { it_interval: Timespec::default(), it_value };
+        timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &spec)?;
+        Ok(())
+    }
+}
