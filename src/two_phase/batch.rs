@@ -1,13 +1,10 @@
-//! Gathers transactions with the same participants into groups, and assigns their sequence numbers.
+//! Collects transactions with the same participants until the prepare phase forms their groups.
 
 use std::collections::BTreeMap;
 
 use crate::hash::DenseMap;
-use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::group::Group;
-use crate::two_phase::io::Output;
 use crate::two_phase::transaction::{Contents, Participants, Txn};
-use crate::types::{Incidental, Reason, Session, ShardId, Time, Transfer};
+use crate::types::{Incidental, ShardId, Transfer};
 
 /// Transactions and their tags, in the order of their submission.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -39,7 +36,7 @@ impl<T> Queue<T> {
 }
 
 /// Transactions with the same participants that have no sequence numbers yet.
-trait Batch {
+pub(super) trait Batch {
     /// Takes out the transactions of one group, at most `most`, and their tags. A shard gets all
     /// blocks of a group in one request, so they have to fit into a frame.
     fn take_group(&mut self, most: usize, frame_bytes: usize) -> Option<(Contents, Vec<u64>)>;
@@ -90,7 +87,8 @@ impl NamedBatches {
     /// The first batch that a transaction may join.
     fn find(&self, participants: &Participants, buckets: &[u16]) -> Option<usize> {
         let earlier = buckets.iter().filter_map(|bucket| self.by_bucket.get(&u32::from(*bucket)));
-        let (first, places) = (earlier.copied().max().unwrap_or(0), self.by_participants.get(participants)?);
+        let first = earlier.copied().max().unwrap_or(0);
+        let places = self.by_participants.get(participants)?;
         places.get(places.partition_point(|place| *place < first)).copied()
     }
 
@@ -114,7 +112,8 @@ impl Batches {
         if let Some(transfer) = txn.as_plain() {
             return self.push_plain(tag, transfer, (participants[0], participants[participants.len() - 1]));
         }
-        let (named, end) = (&mut self.named.0, self.others.len());
+        let named = &mut self.named.0;
+        let end = self.others.len();
         let place = match txn.ledger_body() {
             Some(body) if body.uses_reserve => end,
             Some(body) => {
@@ -186,102 +185,22 @@ impl Batches {
         }
         self.plain[place].1.push(tag, transfer);
     }
-}
 
-impl Coordinator {
-    /// Turns the batches into groups, with one task for each participant.
-    pub(super) fn form_groups(&mut self, now: Time, out: &mut Output) {
-        let own = self.sessions.own();
-        let mut batches = std::mem::take(&mut self.admission.batches);
-        let mut refused = Vec::new();
-        let mut form = |participants: &[ShardId], uses_reserve: bool, batch: &mut dyn Batch| {
-            let obstacle = self
-                .links
-                .obstacle(now, participants)
-                .filter(|why| !uses_reserve || *why != Reason::StorageFull);
-            if let Some(why) = obstacle.or(self.no_session(now)) {
-                refused.extend(batch.take_all(participants).into_iter().map(|(tag, txn)| (tag, txn, why)));
-            } else if let Some(session) = own {
-                self.number_batch(session, participants, batch);
-            }
-        };
-        let waiting = batches.count_others();
-        batches.others.retain_mut(|(participants, queue)| {
+    /// Lets `form` take transactions out of each batch, in order. It also gets the participants,
+    /// and whether the batch may use the reserve of a full log.
+    pub(super) fn offer(&mut self, mut form: impl FnMut(&[ShardId], bool, &mut dyn Batch)) {
+        let waiting = self.count_others();
+        self.others.retain_mut(|(participants, queue)| {
             form(participants, queue.items[0].uses_reserve(), queue);
             !queue.tags.is_empty()
         });
-        if batches.count_others() != waiting {
-            batches.list_named();
+        if self.count_others() != waiting {
+            self.list_named();
         }
-        batches.plain.retain_mut(|(pair, queue)| {
+        self.plain.retain_mut(|(pair, queue)| {
             form(&Participants::Pair(*pair), false, queue);
             !queue.tags.is_empty()
         });
-        self.admission.batches = batches;
-        if !refused.is_empty() {
-            // Restrictions come back with a claim to the reserve.
-            refused.into_iter().for_each(|(tag, txn, why)| self.refuse(now, tag, txn, why, out));
-            return self.form_groups(now, out);
-        }
-        let wants_session = self.admission.wants_session();
-        if !wants_session {
-            self.sessions.not_wanted();
-        }
-        match own {
-            None if wants_session => self.sessions.open(now, &mut self.links),
-            Some(session) if self.admission.has_waiting() && self.is_window_stuck(now, session) => {
-                self.sessions.renew(now, &mut self.links, out);
-            }
-            _ => {}
-        }
-    }
-
-    /// The reason to refuse transactions that need the coordinator's own session, if no shard has
-    /// had room for one for too long.
-    pub(super) fn no_session(&self, now: Time) -> Option<Reason> {
-        self.sessions.is_hopeless(now, self.timeouts.read()).then_some(Reason::NoSession)
-    }
-
-    /// Forms groups while the window of the session has room. The rest of the batch waits until the
-    /// mark moves, or until another session replaces this one.
-    fn number_batch(&mut self, session: Session, participants: &[ShardId], batch: &mut dyn Batch) {
-        loop {
-            let most = self.limits.group_max.min(self.window_left(session, participants));
-            let Some((contents, tags)) = batch.take_group(most, self.limits.frame_bytes) else { return };
-            let range = self.sessions.take_range(session, tags.len());
-            let group_id = self.begin_group(Group::new(range, participants.to_vec(), contents, tags));
-            for shard in participants {
-                self.links[shard.index()].unfinished.insert((session, range.first), group_id);
-            }
-        }
-    }
-
-    /// The mark of a session at a shard: everything below it is finished as far as this shard takes
-    /// part (T7).
-    pub(super) fn mark(&self, index: usize, session: Session) -> u64 {
-        self.links[index].oldest(session).map_or(self.sessions.next_seq(), |(first, _)| first)
-    }
-
-    /// How many sequence numbers all of these shards still accept (B3).
-    fn window_left(&self, session: Session, participants: &[ShardId]) -> usize {
-        let end = |p: &ShardId| self.mark(p.index(), session) + self.limits.session_window;
-        let end = participants.iter().map(end).min().unwrap_or(0);
-        end.saturating_sub(self.sessions.next_seq()) as usize
-    }
-
-    /// Whether a transaction that waits for a shard without a majority, or for a stalled partner,
-    /// keeps a mark, and with it the window, from moving.
-    fn is_window_stuck(&self, now: Time, session: Session) -> bool {
-        let next_seq = self.sessions.next_seq();
-        let has_stalled = |shard: &ShardId| self.links[shard.index()].has_stalled(now, &self.timeouts);
-        self.links.iter().any(|link| {
-            let (first, group_id) = link.oldest(session).unwrap_or((next_seq, 0));
-            first + self.limits.session_window <= next_seq
-                && self.groups.get(&group_id).is_some_and(|g| {
-                    self.lacks_participant(g)
-                        || !has_stalled(&link.shard) && g.participants.iter().any(has_stalled)
-                })
-        })
     }
 }
 

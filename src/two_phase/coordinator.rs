@@ -1,63 +1,56 @@
 //! The coordinator's state, and its single entry point.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use crate::bank::check_form;
 use crate::bank::command::Range;
+use crate::bank::{check_form, named_window};
 use crate::config::rules::{LEDGER, RECOVERABLE};
 use crate::config::{Limits, Placement, Timeouts, Topology};
 use crate::ledger::Request;
-use crate::two_phase::accounts::KnownAccounts;
-use crate::two_phase::admission::{Admission, Work};
-use crate::two_phase::full_disks::KeyChecks;
-use crate::two_phase::group::Group;
-use crate::two_phase::io::{Answer, Found, Input, Op, Outcome, Output, Retries};
+use crate::two_phase::admission_queue::{AdmissionQueue, Work};
+use crate::two_phase::client_sessions::ClientSessions;
+use crate::two_phase::groups::Groups;
+use crate::two_phase::io::{Found, Input, Op, Outcome, Output};
+use crate::two_phase::known_accounts::KnownAccounts;
 use crate::two_phase::link::{Question, ShardLink, TaskKind};
 use crate::two_phase::links::Links;
-use crate::two_phase::lookup::Lookups;
-use crate::two_phase::named::AccountReads;
-use crate::two_phase::queries::{Queries, concerns};
-use crate::two_phase::retry::Repetitions;
+use crate::two_phase::own_session::OwnSession;
+use crate::two_phase::reads::{Reads, concerns};
+use crate::two_phase::recovery::{InDoubt, Recoveries};
+use crate::two_phase::retry::Retrier;
 use crate::two_phase::session_expiry::Retirements;
-use crate::two_phase::sessions::SessionPool;
 use crate::two_phase::transaction::{Participants, Txn};
 use crate::two_phase::waiters::Waiters;
-use crate::types::{AccountId, NodeId, Reason, Session, ShardId, Time, Transfer, TxnId};
+use crate::types::{AccountId, NodeId, Reason, Session, ShardId, Time, Transfer};
 
 /// Drives transactions across shards. [`crate::two_phase`] describes the path of a transfer
 /// through it.
+///
+/// Each part owns its state, and borrows the other parts that it needs for one call. The
+/// coordinator routes inputs to the parts and fixes the order of their steps.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Coordinator {
     pub(super) topology: Topology,
     placement: Placement,
     pub(super) timeouts: Timeouts,
     pub(super) limits: Limits,
-    pub(super) sessions: SessionPool,
-    /// This coordinator looks for the leader of a shard only while it has a task for that shard.
-    pub(super) lazy: bool,
     /// Whether nothing is under way, so that a turn without input has nothing to do. The other
     /// fields determine this flag, but computing it takes a look at every link. In a large bank, a
     /// server would spend most of its time on that if it did so in each turn.
     pub(super) dormant: bool,
     pub(super) links: Links,
-    pub(super) groups: BTreeMap<u64, Group>,
-    pub(super) admission: Admission,
+    pub(super) groups: Groups,
+    pub(super) session: OwnSession,
+    pub(super) client_sessions: ClientSessions,
+    pub(super) admission: AdmissionQueue,
     pub(super) accounts: KnownAccounts,
-    pub(super) repetitions: Repetitions,
+    pub(super) retrier: Retrier,
+    pub(super) reads: Reads,
     pub(super) waiters: Waiters,
-    pub(super) lookups: Lookups,
-    pub(super) account_reads: AccountReads,
-    pub(super) queries: Queries,
-    pub(super) key_checks: KeyChecks,
-    /// Transactions of other coordinators that this one finishes, with their groups (T4).
-    pub(super) recovering: BTreeMap<TxnId, u64>,
+    pub(super) recoveries: Recoveries,
     pub(super) retirements: Retirements,
-    /// When each unanswered read was first sent, by tag.
-    pub(super) first_sent: BTreeMap<u64, Time>,
-    next_group: u64,
 }
 
 impl Coordinator {
@@ -68,40 +61,35 @@ impl Coordinator {
             placement: topology.placement(),
             timeouts,
             limits: Limits::default(),
-            sessions: SessionPool::new(),
-            lazy: false,
             dormant: false,
             links: Links::new(topology.roster(), now),
-            groups: BTreeMap::new(),
-            admission: Admission::default(),
+            groups: Groups::default(),
+            session: OwnSession::new(),
+            client_sessions: ClientSessions::default(),
+            admission: AdmissionQueue::default(),
             accounts: KnownAccounts::default(),
-            repetitions: Repetitions::default(),
+            retrier: Retrier::default(),
+            reads: Reads::default(),
             waiters: Waiters::default(),
-            lookups: Lookups::default(),
-            account_reads: AccountReads::default(),
-            queries: Queries::default(),
-            key_checks: KeyChecks::default(),
-            recovering: BTreeMap::new(),
+            recoveries: Recoveries::default(),
             retirements: Retirements::default(),
-            first_sent: BTreeMap::new(),
-            next_group: 1,
         }
     }
 
     /// The coordinator inside a server that only finishes the transactions of others.
     pub(crate) fn recoverer(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
-        let sessions = SessionPool::for_recoverer();
-        Coordinator { sessions, ..Coordinator::hosted(topology, timeouts, now) }
+        Coordinator { session: OwnSession::for_recoverer(), ..Coordinator::hosted(topology, timeouts, now) }
     }
 
     /// The coordinator that a server hosts for its own clients. Without clients it sends nothing to
     /// other servers.
     pub(crate) fn hosted(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
-        Coordinator { lazy: true, dormant: true, ..Coordinator::new(topology, timeouts, now) }
+        let eager = Coordinator::new(topology, timeouts, now);
+        Coordinator { links: eager.links.into_lazy(), dormant: true, ..eager }
     }
 
-    /// Nobody lets this bank grow while the coordinator runs, so an account that it does not know
-    /// is unknown to a shard without a majority, too.
+    /// Declares that the bank does not grow while this coordinator runs. It can then reject an
+    /// unknown account even if the shard has no majority.
     pub(crate) fn alone(self) -> Coordinator {
         Coordinator { accounts: KnownAccounts::fixed(), ..self }
     }
@@ -113,7 +101,7 @@ impl Coordinator {
 
     /// The session of this coordinator, once it is open.
     pub fn session(&self) -> Option<Session> {
-        self.sessions.own()
+        self.session.current()
     }
 
     /// The tags of the operations that have these ids in a group in progress, in order.
@@ -146,6 +134,26 @@ impl Coordinator {
         self.retirements.bytes()
     }
 
+    /// How often this coordinator has repeated a transfer.
+    pub(crate) fn repetitions(&self) -> u64 {
+        self.retrier.count()
+    }
+
+    /// Whether at least `count` transactions are pausing between two attempts.
+    pub(crate) fn has_pausing(&self, now: Time, count: usize) -> bool {
+        self.retrier.has_pausing(now, count)
+    }
+
+    /// The highest sequence number that a client may choose in a session.
+    pub(crate) fn max_client_seq(&self) -> u64 {
+        named_window(self.limits.session_window)
+    }
+
+    /// Whether a shard of this bank may have issued the session.
+    pub(super) fn may_have_issued(&self, session: Session) -> bool {
+        self.topology.roster().has_shard(session.shard()) && session.number() > 0
+    }
+
     /// When this coordinator needs a turn even if nothing arrives.
     pub fn next_deadline(&self) -> Option<Time> {
         if self.dormant {
@@ -153,13 +161,16 @@ impl Coordinator {
         }
         let links = self.links.iter().filter_map(|link| link.next_deadline(self.is_idle(link)));
         let wants_session = self.admission.wants_session();
-        let session = wants_session.then(|| self.sessions.next_deadline(self.timeouts.read())).flatten();
-        links.chain(session).chain(self.next_admission()).min()
+        let session = wants_session.then(|| self.session.next_deadline(self.timeouts.read())).flatten();
+        links.chain(session).chain(self.admission.next_deadline(&self.links, &self.timeouts)).min()
     }
 
     /// Whether no client waits for anything that this shard could answer.
     pub(super) fn is_idle(&self, link: &ShardLink) -> bool {
-        self.lazy && link.tasks.is_empty() && !self.admission.has_waiting() && !self.waiters.need_leaders()
+        self.links.is_lazy()
+            && link.tasks.is_empty()
+            && !self.admission.has_waiting()
+            && !self.waiters.need_leaders()
     }
 
     /// The single entry point.
@@ -178,20 +189,26 @@ impl Coordinator {
             Input::GiveUp { last_tag } => self.give_up_overdue(now, last_tag, out),
             Input::Hint(server) => self.links.of_server(server).servers.hint = server,
             Input::Absent(all) => self.links.iter_mut().for_each(|link| link.servers.note_absent(&all)),
-            Input::Claim(session) => self.touch_anew(now, session, out),
+            Input::Claim(session) => {
+                self.client_sessions.touch_again(now, session, &mut self.admission, &mut self.links, out)
+            }
             Input::Recover { id, name, participants, home } => {
-                self.recover(now, id, name, participants, home);
+                let txn = InDoubt { id, name, participants, home };
+                self.recoveries.begin(now, txn, self.limits.recoveries, &mut self.groups, &mut self.links);
             }
             // The leader asks again later.
             Input::Retire { .. } if self.retirements.len() >= self.limits.recoveries => {}
             Input::Retire { session, live, expired } => {
                 self.retirements.begin(now, session, (live, expired), &mut self.links, out);
             }
-            Input::Abandon => self.abandon(out),
+            Input::Abandon => {
+                self.recoveries.abandon_all(&mut self.groups, &mut self.links, out);
+                self.retirements.abandon_all(&mut self.links, out);
+            }
             Input::TurnEnd if self.dormant => {}
             Input::TurnEnd => self.turn_end(now, out),
         }
-        self.repetitions.answered(&mut out.answers);
+        self.retrier.answered(&mut out.answers);
     }
 
     /// Does the [step](Coordinator::step) for an [`Op::Transfer`], without building the input. The
@@ -206,10 +223,10 @@ impl Coordinator {
             .filter(|_| check_form(&transfer).is_ok())
         {
             Some((from, to)) => {
-                if self.lazy {
-                    self.look_for(now, &[from, to]);
+                if self.links.is_lazy() {
+                    self.find_leaders(now, &[from, to]);
                 }
-                self.admission.batches.push_plain(tag, transfer, (from, to));
+                self.admission.push_plain(tag, transfer, (from, to));
             }
             None => self.submit(now, tag, Op::Transfer(transfer), out),
         }
@@ -231,8 +248,8 @@ impl Coordinator {
         if self.admission.has_queue() || !self.links.iter().all(|link| link.level.reaches(level)) {
             return self.accept(now, tag, Work::Txn(txn), out);
         }
-        self.look_for(now, txn.participants());
-        self.admission.batches.push(tag, txn);
+        self.find_leaders(now, txn.participants());
+        self.admission.push_ready(tag, txn);
     }
 
     /// Accepts an operation, or answers it at once if no shard is needed.
@@ -266,11 +283,11 @@ impl Coordinator {
             Op::Read(account) => read(account, Question::Balance(account)),
             Op::ReadFull(account) => read(account, Question::FullBalance(account)),
             Op::Statement(account, count) => read(account, Question::Statement(account, count)),
-            Op::Open => return self.open_for(now, tag, out),
-            Op::Lookup(id) if id.seq == 0 || !self.issues(id.session) => {
+            Op::Open => return self.client_sessions.open(now, tag, &mut self.links, out),
+            Op::Lookup(id) if id.seq == 0 || !self.may_have_issued(id.session) => {
                 return out.answer(tag, Outcome::Found(Found::NeverSeen));
             }
-            Op::Lookup(id) => return self.lookups.begin(now, tag, id, self.lazy, &mut self.links, out),
+            Op::Lookup(id) => return self.reads.begin_lookup(now, tag, id, &mut self.links, out),
             Op::Confirm { anew } => return self.waiters.confirm(now, tag, anew, &mut self.links),
             Op::Settle => return self.waiters.settle(tag),
         };
@@ -281,37 +298,12 @@ impl Coordinator {
     }
 
     /// Looks for the leaders that a transaction of this coordinator needs.
-    pub(super) fn look_for(&mut self, now: Time, participants: &[ShardId]) {
-        if self.lazy {
+    pub(super) fn find_leaders(&mut self, now: Time, participants: &[ShardId]) {
+        if self.links.is_lazy() {
             // The first shard that answers opens the session.
             let opens = self.session().is_none() && !self.admission.has_waiting();
             let all = self.links.shards().filter(|shard| opens || participants.contains(shard));
             all.for_each(|shard| self.links.search_if_idle(now, shard));
         }
-    }
-
-    pub(super) fn add_group(&mut self, group: Group) -> u64 {
-        let group_id = self.next_group;
-        self.next_group += 1;
-        self.groups.insert(group_id, group);
-        group_id
-    }
-
-    /// Adds a group, and a task for each participant that asks it to execute or to vote.
-    pub(super) fn begin_group(&mut self, mut group: Group) -> u64 {
-        let has_level = |shard: &ShardId| self.links[shard.index()].level.reaches(RECOVERABLE);
-        group.is_recoverable =
-            group.contents.request(0).is_some() && group.participants.iter().all(has_level);
-        for shard in &group.participants {
-            self.links.add_task(*shard, TaskKind::Execute { group: self.next_group });
-        }
-        self.add_group(group)
-    }
-
-    /// Answers a read, and tells when it was first sent.
-    pub(super) fn answer_read(&mut self, tag: u64, outcome: Outcome, out: &mut Output) {
-        let outcome = self.key_checks.conclude(tag, outcome);
-        let first_sent = self.first_sent.remove(&tag);
-        out.answers.push(Answer { tag, outcome, first_sent, retries: Retries::default() });
     }
 }

@@ -9,6 +9,7 @@ use crate::config::Topology;
 use crate::ledger::{Decline, Stamp};
 use crate::two_phase::io::{Answer, Outcome, Output, Retries};
 use crate::two_phase::link::ShardLink;
+use crate::two_phase::links::Links;
 use crate::two_phase::transaction::{Contents, Txn};
 use crate::types::{Reason, ShardId, Time};
 
@@ -45,7 +46,7 @@ pub(super) struct Group {
     /// Whether named accounts take the form of level 6. All copies must have the same form (T2).
     pub is_recoverable: bool,
     /// What the id stands for, if a client chose it. The group then has one transaction.
-    pub name: Option<Fingerprint>,
+    pub fingerprint: Option<Fingerprint>,
     pub tags: Vec<u64>,
     pub told: Vec<Told>,
     /// The votes, by participant.
@@ -74,7 +75,7 @@ impl Group {
             contents_bytes: contents.bytes(),
             is_recoverable: false,
             contents,
-            name: None,
+            fingerprint: None,
             tags,
             votes: vec![None; parts],
             notes: Vec::new(),
@@ -86,6 +87,11 @@ impl Group {
             full: false,
             home: None,
         }
+    }
+
+    /// Whether the client chose the id of the transaction.
+    pub(super) fn has_client_id(&self) -> bool {
+        self.fingerprint.is_some()
     }
 
     pub(crate) fn txn(&self, i: usize) -> Txn {
@@ -185,12 +191,12 @@ impl Group {
     pub(crate) fn outcome(&self, i: usize, verdict: Verdict) -> Outcome {
         match verdict {
             Verdict::Commit => self.committed(i, self.stamp(i)),
-            Verdict::Abort(_) if self.name.is_some() && self.never_executed(i) => Outcome::Closed,
+            Verdict::Abort(_) if self.has_client_id() && self.never_executed(i) => Outcome::Closed,
             // An earlier attempt may have taken effect under the key.
             Verdict::Abort(_) | Verdict::Declined(_) if !self.has_judged_key(i, verdict) => Outcome::Unknown,
             Verdict::Declined(decline) => Outcome::Declined(decline),
             Verdict::Abort(reason) => Outcome::Aborted(reason),
-            Verdict::Forgotten if self.name.is_some() => Outcome::Forgotten,
+            Verdict::Forgotten if self.has_client_id() => Outcome::Forgotten,
             Verdict::Forgotten => Outcome::Unknown,
             Verdict::Keyed(answer) => self.keyed_outcome(i, answer),
         }
@@ -289,8 +295,8 @@ impl Group {
 
     /// Whether transaction `i` may be submitted again under another id after it has failed: a
     /// coordinator chose its id, and its client has no answer yet.
-    pub(crate) fn may_repeat(&self, i: usize) -> bool {
-        self.name.is_none() && !self.fencing && self.told[i] == Told::Nothing
+    pub(crate) fn may_retry(&self, i: usize) -> bool {
+        !self.has_client_id() && !self.fencing && self.told[i] == Told::Nothing
     }
 
     pub(crate) fn all_voted(&self) -> bool {
@@ -304,9 +310,9 @@ impl Group {
     }
 
     pub(crate) fn put_fence(&self, out: &mut Vec<u8>) {
-        match self.name {
+        match self.fingerprint {
             None => command::put_fence(out, self.range),
-            Some(name) => command::named::put_fence(out, self.range, &[name]),
+            Some(fingerprint) => command::named::put_fence(out, self.range, &[fingerprint]),
         }
     }
 
@@ -319,9 +325,9 @@ impl Group {
             return command::put_stamped_outcome(out, self.range, &stamps);
         }
         let commits = command::bits(commits.iter().copied());
-        match self.name {
+        match self.fingerprint {
             None => command::put_outcome(out, self.range, &commits),
-            Some(name) => command::named::put_outcome(out, self.range, &commits, &[name]),
+            Some(fingerprint) => command::named::put_outcome(out, self.range, &commits, &[fingerprint]),
         }
     }
 
@@ -330,6 +336,25 @@ impl Group {
         let count = self.range.count as usize;
         let outcome = command::transfers_bytes(count) + count.div_ceil(8);
         outcome.max(self.contents_bytes)
+    }
+
+    /// Why the group cannot be executed at present. A group that is fenced for lack of space stays
+    /// so.
+    pub(super) fn obstacle(&self, now: Time, links: &Links) -> Option<Reason> {
+        let obstacle = links.obstacle(now, &self.participants);
+        let obstacle = obstacle
+            .filter(|why| *why != Reason::StorageFull || !self.uses_reserve() || self.first_sent.is_some());
+        obstacle.or(self.full.then_some(Reason::StorageFull))
+    }
+
+    /// Whether a participant is known to lack a majority.
+    pub(super) fn lacks_quorum(&self, links: &Links) -> bool {
+        self.participants.iter().any(|p| links.lacks_quorum(*p))
+    }
+
+    /// Whether every participant has confirmed the outcome.
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.confirmed.iter().all(|confirmed| *confirmed)
     }
 }
 

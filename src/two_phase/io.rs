@@ -27,9 +27,9 @@ pub enum Op {
     Open,
     /// A transfer whose id the client chooses, so that it may submit the transfer again, here or
     /// elsewhere. The id stands for one transfer, which takes effect at most once. Its sequence
-    /// number is at most [`Coordinator::named_max`].
+    /// number is at most [`Coordinator::max_client_seq`].
     ///
-    /// [`Coordinator::named_max`]: crate::two_phase::Coordinator::named_max
+    /// [`Coordinator::max_client_seq`]: crate::two_phase::Coordinator::max_client_seq
     Named {
         id: TxnId,
         transfer: Transfer,
@@ -220,8 +220,8 @@ pub enum Outcome {
     /// The session was closed before this transfer was executed. The transfer will never take
     /// effect.
     Closed,
-    /// No shard knows the session of a named transfer. Either it was never opened, or the
-    /// transfer's outcome is lost for good.
+    /// No shard knows the session of a transfer with a client id. Either it was never opened, or
+    /// the transfer's outcome is lost for good.
     Forgotten,
     Found(Found),
     /// A shard without a majority could not be asked about an id. This does not tell how the

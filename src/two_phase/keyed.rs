@@ -19,13 +19,13 @@ use crate::bank::command::Keyed;
 use crate::bank::numbered::keys::{KeyAnswer, ONLY_KNOWN, ShardTime, hash_contents, hash_key};
 use crate::bank::numbered::reservations::{Deadline, Intent};
 use crate::bank::numbered::transaction;
-use crate::config::Topology;
-use crate::two_phase::admission::{Stop, Unsent, Work};
+use crate::config::{Limits, Timeouts, Topology};
+use crate::two_phase::admission_queue::{Stop, Unsent, Work};
 use crate::two_phase::clock::{ClockAges, KnownClock};
-use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::group::Group;
 use crate::two_phase::io::{Outcome, Output};
 use crate::two_phase::link::ShardLink;
+use crate::two_phase::links::Links;
 use crate::two_phase::message::Request;
 use crate::two_phase::transaction::Body;
 use crate::types::{AccountId, KeyText, Reason, ShardId, Time, Transfer};
@@ -151,62 +151,64 @@ impl Group {
     }
 }
 
-impl Coordinator {
-    /// Sets the limit of an attempt, and asks for the shard's time if it is not known well enough.
-    pub(super) fn await_clock(
-        &mut self,
-        now: Time,
-        unsent: &mut Unsent,
-        out: &mut Output,
-    ) -> Result<(), Stop> {
-        let Work::Txn(txn) = &mut unsent.work else { return Ok(()) };
-        let Some((key, body)) = txn.key_mut().filter(|(key, _)| key.needs_clock()) else { return Ok(()) };
-        let (ages, since, home) = (ClockAges::new(&self.limits), unsent.since, key.home.index());
-        let link = &mut self.links[home];
-        let age = link.clock.known().map_or(Duration::MAX, |clock| now.since(clock.at));
-        // A virtual machine that was suspended does not know it, but its connections end.
-        let may_have_slept = key.losses != link.losses;
-        let is_old = may_have_slept || now.since(since) >= ages.usable;
-        let is_true = |clock: &KnownClock| !is_old || clock.at <= since;
-        // The time of a reservation begins now. The time of a shard stands still while it
-        // remembers no keys, and a new leader may be behind the old one.
-        let is_hold = matches!(body, Body::Hold { .. });
-        let is_new = |clock: &KnownClock| clock.at >= since;
-        let is_exact =
-            |clock: &KnownClock| link.leader() == Some(clock.from) && (is_new(clock) || age < ages.exact);
-        let known = link.clock.known().filter(|clock| match key.was_late {
-            true => is_new(clock),
-            false => age < ages.usable && is_true(clock) && (!is_hold || is_exact(clock)),
-        });
-        let patience = self.timeouts.unreachable();
-        if known.is_none()
-            && link.clock.waiting_since().is_some_and(|at| at + patience <= now)
-            && link.servers.search_since + patience <= now
-        {
-            // Another server may lead by now if this one hangs. If it is only slow, its answer
-            // still counts.
-            link.clock.forget(|_, at| at + self.timeouts.read() <= now);
-            self.links.search(now, home);
-        }
-        let readiness = match known {
-            Some(clock) => key.learn(now, body, clock, self.limits.attempt_ms),
-            None if is_old || now.since(since) >= self.timeouts.read() => Err(TOO_LATE),
-            None => Err(Stop::NotYet),
-        };
-        let link = &self.links[home];
-        let is_due = (known.is_none() || age >= ages.refreshed) && link.clock.next_question() <= now;
-        if let Some(leader) = link.leader().filter(|_| is_due) {
-            let request = self.links.request_number();
-            self.links[home].clock.asked(now, request, self.timeouts.heartbeat());
-            out.send.push((leader, Request::Clock { request }));
-        }
-        readiness
+/// Sets the limit of an attempt, and asks for the shard's time if it is not known well enough.
+pub(super) fn await_clock(
+    now: Time,
+    unsent: &mut Unsent,
+    links: &mut Links,
+    timeouts: &Timeouts,
+    limits: &Limits,
+    out: &mut Output,
+) -> Result<(), Stop> {
+    let Work::Txn(txn) = &mut unsent.work else { return Ok(()) };
+    let Some((key, body)) = txn.key_mut().filter(|(key, _)| key.needs_clock()) else { return Ok(()) };
+    let ages = ClockAges::new(limits);
+    let since = unsent.since;
+    let home = key.home.index();
+    let link = &mut links[home];
+    let age = link.clock.known().map_or(Duration::MAX, |clock| now.since(clock.at));
+    // A virtual machine that was suspended does not know it, but its connections end.
+    let may_have_slept = key.losses != link.losses;
+    let is_old = may_have_slept || now.since(since) >= ages.usable;
+    let is_true = |clock: &KnownClock| !is_old || clock.at <= since;
+    // The time of a reservation begins now. The time of a shard stands still while it
+    // remembers no keys, and a new leader may be behind the old one.
+    let is_hold = matches!(body, Body::Hold { .. });
+    let is_new = |clock: &KnownClock| clock.at >= since;
+    let is_exact =
+        |clock: &KnownClock| link.leader() == Some(clock.from) && (is_new(clock) || age < ages.exact);
+    let known = link.clock.known().filter(|clock| match key.was_late {
+        true => is_new(clock),
+        false => age < ages.usable && is_true(clock) && (!is_hold || is_exact(clock)),
+    });
+    let timeout = timeouts.unreachable();
+    if known.is_none()
+        && link.clock.waiting_since().is_some_and(|at| at + timeout <= now)
+        && link.servers.search_since + timeout <= now
+    {
+        // Another server may lead by now if this one hangs. If it is only slow, its answer
+        // still counts.
+        link.clock.forget(|_, at| at + timeouts.read() <= now);
+        links.search(now, home);
     }
+    let readiness = match known {
+        Some(clock) => key.learn(now, body, clock, limits.attempt_ms),
+        None if is_old || now.since(since) >= timeouts.read() => Err(TOO_LATE),
+        None => Err(Stop::NotYet),
+    };
+    let link = &links[home];
+    let is_due = (known.is_none() || age >= ages.refreshed) && link.clock.next_question() <= now;
+    if let Some(leader) = link.leader().filter(|_| is_due) {
+        let request = links.request_number();
+        links[home].clock.asked(now, request, timeouts.heartbeat());
+        out.send.push((leader, Request::Clock { request }));
+    }
+    readiness
+}
 
-    /// When to ask for the time of a shard again.
-    pub(super) fn next_clock_request(&self, unsent: &Unsent) -> Option<Time> {
-        let key = unsent.routed_txn()?.key().filter(|key| key.needs_clock())?;
-        let link = &self.links[key.home.index()];
-        link.leader().map(|_| link.clock.next_question())
-    }
+/// When to ask for the time of a shard again.
+pub(super) fn next_clock_request(unsent: &Unsent, links: &Links) -> Option<Time> {
+    let key = unsent.routed_txn()?.key().filter(|key| key.needs_clock())?;
+    let link = &links[key.home.index()];
+    link.leader().map(|_| link.clock.next_question())
 }

@@ -10,12 +10,13 @@
 
 use std::slice;
 
+use crate::config::Timeouts;
 use crate::config::rules::{EXTENDED, LEDGER, RECOVERABLE};
 use crate::ledger::Unread;
-use crate::two_phase::admission::{Stop, Unsent, Work};
-use crate::two_phase::coordinator::Coordinator;
+use crate::two_phase::admission_queue::{Stop, Unsent, Work};
 use crate::two_phase::io::{Outcome, Output};
 use crate::two_phase::link::{Question, ShardLink};
+use crate::two_phase::links::Links;
 use crate::two_phase::message::Request;
 use crate::two_phase::servers::Reach;
 use crate::types::{Reason, ShardId, Time};
@@ -72,7 +73,7 @@ impl Requirement<'_> {
     fn of(unsent: &Unsent) -> Requirement<'_> {
         let (shards, level, is_optional) = match (&unsent.check, &unsent.work) {
             // A shard with older rules has no new accounts.
-            (Some(check), _) => (slice::from_ref(&check.shard), EXTENDED, true),
+            (Some(check), _) => (slice::from_ref(check.shard()), EXTENDED, true),
             (None, Work::Txn(txn)) => (&txn.participants()[..], txn.level(), false),
             (None, Work::Account { shards, .. } | Work::Query { shards, .. }) => (&shards[..], LEDGER, false),
             (None, Work::Read { shard, question: Question::Statement(..), .. }) => {
@@ -86,102 +87,115 @@ impl Requirement<'_> {
     }
 }
 
-impl Coordinator {
-    /// The level that an operation needs. Once all shards that matter have it, some operations find
-    /// out whether they have level 6, too.
-    fn requirement<'a>(&self, unsent: &'a Unsent) -> Requirement<'a> {
-        let needed = Requirement::of(unsent);
-        let prefers_newer = match &unsent.work {
-            Work::Txn(txn) => txn.prefers_newer_rules(),
-            Work::Query { query, .. } => query.cursor().is_some(),
-            _ => false,
-        };
-        match prefers_newer && self.links_below(needed).next().is_none() {
-            true => Requirement { level: RECOVERABLE, is_optional: true, is_everywhere: false, ..needed },
-            false => needed,
-        }
+/// The level that an operation needs. Once all shards that matter have it, some operations find
+/// out whether they have level 6, too.
+fn requirement<'a>(unsent: &'a Unsent, links: &Links) -> Requirement<'a> {
+    let needed = Requirement::of(unsent);
+    let prefers_newer = match &unsent.work {
+        Work::Txn(txn) => txn.prefers_newer_rules(),
+        Work::Query { query, .. } => query.cursor().is_some(),
+        _ => false,
+    };
+    match prefers_newer && links_below(needed, links).next().is_none() {
+        true => Requirement { level: RECOVERABLE, is_optional: true, is_everywhere: false, ..needed },
+        false => needed,
     }
+}
 
-    /// Whether a transaction has only just asked its leaders for level 6.
-    pub(super) fn awaits_newer_rules(&self, now: Time, unsent: &Unsent) -> bool {
-        unsent.work.txn().is_some()
-            && now.since(unsent.since) < self.timeouts.election()
-            && self.requirement(unsent).level == RECOVERABLE
-    }
+/// Whether a transaction has only just asked its leaders for level 6.
+pub(super) fn awaits_newer_rules(now: Time, unsent: &Unsent, links: &Links, timeouts: &Timeouts) -> bool {
+    unsent.work.txn().is_some()
+        && now.since(unsent.since) < timeouts.election()
+        && requirement(unsent, links).level == RECOVERABLE
+}
 
-    /// The links to those shards that are not known to have the level that an operation needs.
-    pub(super) fn links_below_level(&self, unsent: &Unsent) -> impl Iterator<Item = &ShardLink> + Clone {
-        self.links_below(self.requirement(unsent))
-    }
+/// The links to those shards that are not known to have the level that an operation needs.
+pub(super) fn links_below_level<'a>(
+    unsent: &Unsent,
+    links: &'a Links,
+) -> impl Iterator<Item = &'a ShardLink> + Clone {
+    links_below(requirement(unsent, links), links)
+}
 
-    fn links_below(
-        &self,
-        Requirement { shards, level, is_everywhere, .. }: Requirement<'_>,
-    ) -> impl Iterator<Item = &ShardLink> + Clone {
-        let all = if is_everywhere { &self.links[..] } else { &[] };
-        let is_below = move |link: &&ShardLink| !link.level.reaches(level);
-        let others =
-            all.iter().filter(is_below).filter(|l| !l.level.was_unreachable && !shards.contains(&l.shard));
-        shards.iter().map(|shard| &self.links[shard.index()]).filter(is_below).chain(others)
-    }
+fn links_below<'a>(
+    Requirement { shards, level, is_everywhere, .. }: Requirement<'_>,
+    links: &'a Links,
+) -> impl Iterator<Item = &'a ShardLink> + Clone {
+    let all = if is_everywhere { &links[..] } else { &[] };
+    let is_below = move |link: &&ShardLink| !link.level.reaches(level);
+    let others =
+        all.iter().filter(is_below).filter(|l| !l.level.was_unreachable && !shards.contains(&l.shard));
+    shards.iter().map(|shard| &links[shard.index()]).filter(is_below).chain(others)
+}
 
-    /// Lets an operation go on if its shards have the level that it needs, or if it can do without.
-    /// Otherwise asks their leaders again.
-    pub(super) fn await_level(&mut self, now: Time, unsent: &Unsent, out: &mut Output) -> Result<(), Stop> {
-        let Requirement { level, is_optional, is_everywhere, .. } = self.requirement(unsent);
-        let is_overdue = now.since(unsent.since) >= self.timeouts.read();
-        if is_overdue && is_everywhere {
-            // The search may need longer to show that a shard has no majority, and it would begin
-            // anew with each operation.
-            let silent = self.links.iter_mut().filter(|link| link.level.last_probe < unsent.first_probe);
-            silent.for_each(|link| link.level.unreachable());
-        }
-        let below = || self.links_below_level(unsent);
-        let is_current = below().all(|link| link.level.last_probe >= unsent.first_probe);
-        if below().next().is_none() || is_current && is_optional {
-            return Ok(());
-        }
-        if is_current && is_overdue {
-            return Err(Stop::Answer(Outcome::Unsupported));
-        }
-        let lost = below().find(|link| link.servers.reach == Reach::NoQuorum);
-        if let (Some(link), Work::Query { .. }) = (lost, &unsent.work) {
-            return Err(Stop::Answer(Outcome::Read(Box::new(Err(Unread::NoMajority(link.shard))))));
-        }
-        if lost.is_some() || is_overdue && unsent.routed_txn().is_some() {
-            return Err(Stop::Answer(unsent.work.unsent(Reason::NoQuorum)));
-        }
-        for shard in below().map(|link| link.shard).collect::<Vec<_>>() {
-            // Each such operation needs an answer of its own, so it does not wait for the next
-            // interval.
-            let known = &mut self.links[shard.index()].level;
-            if level == RECOVERABLE && known.waiting_since.is_none() && known.last_probe < unsent.first_probe
-            {
-                known.next_question = now;
-            }
-            self.ask_for_level(now, shard, level, out);
-        }
-        Err(Stop::NotYet)
+/// Lets an operation go on if its shards have the level that it needs, or if it can do without.
+/// Otherwise asks their leaders again.
+pub(super) fn await_level(
+    now: Time,
+    unsent: &Unsent,
+    links: &mut Links,
+    timeouts: &Timeouts,
+    out: &mut Output,
+) -> Result<(), Stop> {
+    let Requirement { level, is_optional, is_everywhere, .. } = requirement(unsent, links);
+    let is_overdue = now.since(unsent.since) >= timeouts.read();
+    if is_overdue && is_everywhere {
+        // The search may need longer to show that a shard has no majority, and it would begin
+        // anew with each operation.
+        let silent = links.iter_mut().filter(|link| link.level.last_probe < unsent.first_probe);
+        silent.for_each(|link| link.level.unreachable());
     }
+    let below = || links_below_level(unsent, links);
+    let is_current = below().all(|link| link.level.last_probe >= unsent.first_probe);
+    if below().next().is_none() || is_current && is_optional {
+        return Ok(());
+    }
+    if is_current && is_overdue {
+        return Err(Stop::Answer(Outcome::Unsupported));
+    }
+    let lost = below().find(|link| link.servers.reach == Reach::NoQuorum);
+    if let (Some(link), Work::Query { .. }) = (lost, &unsent.work) {
+        return Err(Stop::Answer(Outcome::Read(Box::new(Err(Unread::NoMajority(link.shard))))));
+    }
+    if lost.is_some() || is_overdue && unsent.routed_txn().is_some() {
+        return Err(Stop::Answer(unsent.work.unsent(Reason::NoQuorum)));
+    }
+    for shard in below().map(|link| link.shard).collect::<Vec<_>>() {
+        // Each such operation needs an answer of its own, so it does not wait for the next
+        // interval.
+        let known = &mut links[shard.index()].level;
+        if level == RECOVERABLE && known.waiting_since.is_none() && known.last_probe < unsent.first_probe {
+            known.next_question = now;
+        }
+        ask_for_level(now, shard, level, links, timeouts, out);
+    }
+    Err(Stop::NotYet)
+}
 
-    /// Asks the leader of a shard whose rules were below this level when it last reported them.
-    pub(super) fn ask_for_level(&mut self, now: Time, shard: ShardId, level: u32, out: &mut Output) {
-        let link = &mut self.links[shard.index()];
-        let is_due = !link.level.reaches(level) && link.level.next_question <= now;
-        let Some(leader) = link.leader().filter(|_| is_due) else { return };
-        // Another server may lead by now if this one hangs.
-        if *link.level.waiting_since.get_or_insert(now) + self.timeouts.unreachable() <= now {
-            return self.links.search(now, shard.index());
-        }
-        link.level.next_question = now + self.timeouts.heartbeat();
-        out.send.push((leader, Request::Probe { request: self.links.request_number(), campaign: false }));
+/// Asks the leader of a shard whose rules were below this level when it last reported them.
+pub(super) fn ask_for_level(
+    now: Time,
+    shard: ShardId,
+    level: u32,
+    links: &mut Links,
+    timeouts: &Timeouts,
+    out: &mut Output,
+) {
+    let link = &mut links[shard.index()];
+    let is_due = !link.level.reaches(level) && link.level.next_question <= now;
+    let Some(leader) = link.leader().filter(|_| is_due) else { return };
+    // Another server may lead by now if this one hangs.
+    if *link.level.waiting_since.get_or_insert(now) + timeouts.unreachable() <= now {
+        return links.search(now, shard.index());
     }
+    link.level.next_question = now + timeouts.heartbeat();
+    out.send.push((leader, Request::Probe { request: links.request_number(), campaign: false }));
+}
 
-    /// When to ask again for the levels that an operation waits for.
-    pub(super) fn next_level_request(&self, unsent: &Unsent) -> Option<Time> {
-        self.links_below_level(unsent)
-            .filter(|link| link.leader().is_some())
-            .map(|link| link.level.next_question)
-            .min()
-    }
+/// When to ask again for the levels that an operation waits for.
+pub(super) fn next_level_request(unsent: &Unsent, links: &Links) -> Option<Time> {
+    links_below_level(unsent, links)
+        .filter(|link| link.leader().is_some())
+        .map(|link| link.level.next_question)
+        .min()
 }

@@ -70,12 +70,11 @@ pub(crate) enum Question {
     Statement(AccountId, u32),
     /// A read that waits for the locks on an account before such a statement is asked for.
     Unlocked(AccountId, u32),
-    /// Whether the key of a numbered account is used: see
-    /// [`KeyChecks`](super::full_disks::KeyChecks).
+    /// Whether the key of a numbered account is used: see `reads/key_checks.rs`.
     Key,
-    /// The state of a named account: see [`AccountReads`](super::named::AccountReads).
+    /// The state of a named account: see `reads/named_accounts.rs`.
     Account,
-    /// A round of a question about the past: see [`Queries`](super::queries::Queries).
+    /// A round of a question about the past: see `reads/queries.rs`.
     Books {
         /// Whether the answer may fill a frame.
         is_large: bool,

@@ -3,7 +3,7 @@
 use std::ops::{Deref, DerefMut};
 
 use crate::config::Roster;
-use crate::two_phase::link::{ShardLink, TaskId, TaskKind};
+use crate::two_phase::link::{Question, SentRequest, ShardLink, TaskId, TaskKind};
 use crate::two_phase::servers::Reach;
 use crate::types::{NodeId, Reason, ShardId, Time};
 
@@ -12,6 +12,8 @@ use crate::types::{NodeId, Reason, ShardId, Time};
 pub(super) struct Links {
     all: Vec<ShardLink>,
     roster: Roster,
+    /// Whether the leader of a shard is searched for only while there is a task for it.
+    is_lazy: bool,
     next_task: TaskId,
     next_request: u64,
 }
@@ -33,7 +35,15 @@ impl DerefMut for Links {
 impl Links {
     pub(super) fn new(roster: Roster, now: Time) -> Links {
         let all = roster.shards().map(|shard| ShardLink::new(shard, roster.servers_of(shard), now)).collect();
-        Links { all, roster, next_task: 1, next_request: 1 }
+        Links { all, roster, is_lazy: false, next_task: 1, next_request: 1 }
+    }
+
+    pub(super) fn into_lazy(self) -> Links {
+        Links { is_lazy: true, ..self }
+    }
+
+    pub(super) fn is_lazy(&self) -> bool {
+        self.is_lazy
     }
 
     pub(super) fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
@@ -109,5 +119,35 @@ impl Links {
     /// Removes the tasks that `is_over` selects, at all shards.
     pub(super) fn cancel(&mut self, is_over: impl Fn(TaskKind) -> bool) {
         self.all.iter_mut().for_each(|link| link.remove_all(&is_over));
+    }
+
+    /// Adds the task for a question. Returns `false` if the shard is known to lack a majority.
+    pub(super) fn add_read(&mut self, now: Time, tag: u64, shard: ShardId, question: Question) -> bool {
+        if self.is_lazy() && self.all[shard.index()].tasks.is_empty() {
+            self.search_if_idle(now, shard);
+        } else if self.lacks_quorum(shard) {
+            return false;
+        }
+        self.add_task(shard, TaskKind::Read { tag, question });
+        true
+    }
+
+    /// Whether a shard has an unanswered task of this group.
+    pub(super) fn has_task_of(&self, shard: ShardId, group_id: u64) -> bool {
+        self.all[shard.index()].task_of(group_id, |_| true).is_some()
+    }
+
+    /// Removes the tasks of a group at all shards.
+    pub(super) fn cancel_group(&mut self, group_id: u64) {
+        self.iter_mut().for_each(|link| link.remove_group(group_id));
+    }
+
+    /// Takes out the task of a refused request whose only task was to open a session for a client,
+    /// and returns the client's tag. The leader refuses such a request if it has no room.
+    pub(super) fn take_refused_open(&mut self, index: usize, sent: &SentRequest) -> Option<u64> {
+        let [id] = sent.tasks[..] else { return None };
+        let TaskKind::OpenFor { tag } = self.all[index].tasks.get(&id)?.kind else { return None };
+        self.all[index].remove(id);
+        Some(tag)
     }
 }

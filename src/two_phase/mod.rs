@@ -12,16 +12,16 @@
 //!    is an id, a key or nothing.
 //! 2. The transaction waits in the admission queue until it has all that it needs. `admission.rs`
 //!    lists these needs. A plain transfer needs only a sequence number.
-//! 3. At the end of the turn, `form_groups` (`batch.rs`) forms *groups*: consecutive transactions
-//!    with the same participants. A group gets one *task* for each participant, which asks that
-//!    shard to execute or to vote.
+//! 3. **Prepare.** At the end of the turn, `form_groups` (`prepare.rs`) forms *groups*: consecutive
+//!    transactions with the same participants. A group gets one *task* for each participant, which
+//!    asks that shard to execute or to vote.
 //! 4. `flush` (`send.rs`) sends the tasks of each shard to its leader, as blocks of one request.
 //!    The plain transfers of a group share a block, and so do transactions of named accounts. Any
 //!    other transaction has one of its own.
-//! 5. `on_response` (`responses.rs`) finds the tasks that a response belongs to. `on_result` stores
-//!    the votes in the group.
-//! 6. `evaluate` (`decide.rs`) acts on the votes. Once all are known, `decide` answers the clients
-//!    and adds a task for each participant with the outcome (T2, T3).
+//! 5. `on_response` (`responses.rs`) finds the tasks that a response belongs to. `on_votes`
+//!    (`prepare.rs`) stores the votes in the group.
+//! 6. **Commit.** `evaluate` (`commit.rs`) acts on the votes. Once all are known, `decide` answers
+//!    the clients and adds a task for each participant with the outcome (T2, T3).
 //! 7. When every participant has confirmed the outcome, `finish` forgets the group, and the marks
 //!    may pass its transactions (T7).
 //!
@@ -29,14 +29,28 @@
 //! new kind of transaction is a new `Body` in `transaction.rs`, and an operation that `submit`
 //! turns into it.
 //!
-//! If a shard has no majority or no space, `unavailable.rs` and `full_disks.rs` decide what the
-//! client hears. `flow.rs` holds transactions back while a shard has enough to do. `ledger.rs`
-//! routes the transactions of named accounts, and finds their stamps. `queries.rs` answers
-//! questions about their past. `repetition.rs` repeats transfers that failed through no fault of
-//! their own. `recovery.rs` finishes the transactions of dead coordinators, `lookup.rs` answers
-//! questions about ids, `sessions.rs` keeps the sessions, and `retire.rs` ends them. All of them
-//! reach the shards through `Links`. Each link (`link.rs`) keeps the tasks of one shard and the
-//! requests on their way, and `servers.rs` looks for the shard's leader.
+//! If a shard has no majority or no space, `unavailable.rs` decides what the client hears.
+//! `flow_control.rs` holds groups back while a shard has enough to do. `named.rs` routes the
+//! transactions of named accounts, and finds their stamps.
+//!
+//! # The parts
+//!
+//! Only the steps above, `unavailable.rs` and `turn.rs` see the whole coordinator. Its state
+//! belongs to these parts:
+//!
+//! | part | file | state |
+//! |---|---|---|
+//! | `AdmissionQueue` | `admission_queue.rs` | operations that were not sent yet |
+//! | `KnownAccounts` | `known_accounts.rs` | the numbered accounts that are known to exist |
+//! | `OwnSession` | `own_session.rs` | the coordinator's session and its sequence numbers |
+//! | `ClientSessions` | `client_sessions.rs` | sessions in which clients choose the ids |
+//! | `Groups` | `groups.rs` | transactions in progress, and their votes |
+//! | `Retrier` | `retry.rs` | the backoff of transactions that met locks |
+//! | `Reads` | `reads/` | reads, lookups and queries in progress |
+//! | `Waiters` | `waiters.rs` | clients that wait for all shards |
+//! | `Recoveries` | `recovery.rs` | transactions of dead coordinators |
+//! | `Retirements` | `session_expiry.rs` | sessions that are expiring |
+//! | `Links` | `links.rs` | each shard's leader, level, clock, tasks and requests |
 //!
 //! # Invariants
 //!
@@ -59,32 +73,33 @@
 //! coordinators. Deliberately absent: sockets, clocks, and a list of servers that an operator
 //! believes to be up. The servers themselves are the only source for that.
 
-mod accounts;
 mod admission;
+mod admission_queue;
 mod batch;
-mod client_ids;
+mod client_sessions;
 mod clock;
+mod commit;
 mod coordinator;
-mod decide;
 mod flow_control;
-mod full_disks;
 mod group;
+mod groups;
 mod io;
 mod keyed;
+mod known_accounts;
 mod levels;
 mod link;
 mod links;
-mod lookup;
 pub mod message;
 mod named;
-mod queries;
+mod own_session;
+mod prepare;
+mod reads;
 mod recovery;
 mod responses;
 mod retry;
 mod send;
 mod servers;
 mod session_expiry;
-mod sessions;
 mod transaction;
 mod turn;
 mod unavailable;
@@ -94,7 +109,7 @@ pub use coordinator::Coordinator;
 pub(crate) use io::Answer;
 pub use io::{Event, Found, Input, Op, Outcome, Output, Retries};
 
-pub(crate) use client_ids::SIGNS_OF_LIFE;
+pub(crate) use client_sessions::SIGNS_OF_LIFE;
 pub(crate) use servers::Reach;
 
 #[cfg(test)]

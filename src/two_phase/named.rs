@@ -1,9 +1,8 @@
-//! The parts of a coordinator that only named accounts need: routing by name, stamps, and reads.
+//! The parts of a coordinator that only named accounts need: routing by name, and stamps.
 //!
 //! Their transactions take the path of all others. A key of a named account is remembered for ever,
 //! so its attempts need no time limit, and the coordinator asks no shard for its time.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -11,14 +10,10 @@ use smol_str::SmolStr;
 
 use crate::bank::{Note, Status, command};
 use crate::config::{Placement, Topology};
-use crate::ledger::{Account, AccountInfo, Decline, Kind, NamedTransfer, Request, Stamp, bucket_of};
-use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::group::{Group, Told};
-use crate::two_phase::io::{Outcome, Output};
-use crate::two_phase::link::{Question, TaskKind};
-use crate::two_phase::message;
+use crate::ledger::{Account, Decline, Kind, NamedTransfer, Request, Stamp, bucket_of};
+use crate::two_phase::group::Group;
 use crate::two_phase::transaction::Participants;
-use crate::types::{Reason, ShardId, Time};
+use crate::types::ShardId;
 
 /// The sum of amounts from which a transaction across shards begins with a dry run (L7). A table
 /// full of locks for smaller ones claims less than half of the largest balance.
@@ -153,93 +148,5 @@ impl Group {
     pub(super) fn decline(&self, i: usize) -> Option<Decline> {
         let decline = |note| if let Note::Decline(decline) = note { Some(decline) } else { None };
         self.notes_of(i, |vote| vote == Status::Declined).filter_map(decline).min()
-    }
-}
-
-/// A question about a named account that some shards have not answered yet.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct AccountRead {
-    account: Account,
-    /// The stamp of a change whose answer waits until the account is settled up to there (L6).
-    change: Option<Stamp>,
-    missing: usize,
-    /// The sum of the parts of `world` so far.
-    world: AccountInfo,
-}
-
-/// The open questions about named accounts, by tag.
-#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(super) struct AccountReads(BTreeMap<u64, AccountRead>);
-
-impl AccountReads {
-    pub(super) fn request(&self, tag: u64, request: u64) -> message::Request {
-        let AccountRead { account, change, .. } = &self.0[&tag];
-        message::Request::Account { request, account: account.clone(), settled: *change }
-    }
-}
-
-impl Coordinator {
-    /// Asks these shards about an account: its own one, or all of them for `world`.
-    pub(super) fn read_account(
-        &mut self,
-        now: Time,
-        tag: u64,
-        (account, change): (Account, Option<Stamp>),
-        shards: &[ShardId],
-        out: &mut Output,
-    ) {
-        let read = AccountRead { account, change, missing: shards.len(), world: AccountInfo::WORLD };
-        self.account_reads.0.insert(tag, read);
-        for shard in shards {
-            if !self.begin_read(now, tag, *shard, Question::Account) {
-                return self.on_account(tag, Err(Reason::NoQuorum), out);
-            }
-        }
-    }
-
-    /// Handles the answer of one shard, or the reason why there is none.
-    pub(super) fn on_account(&mut self, tag: u64, answer: Result<AccountInfo, Reason>, out: &mut Output) {
-        let Some(mut read) = self.account_reads.0.remove(&tag) else { return };
-        let outcome = match (answer, read.change) {
-            (Ok(_), Some(stamp)) => Outcome::Stamped(stamp),
-            // The change has taken effect, so no other answer is true.
-            (Err(_), Some(_)) => Outcome::Unknown,
-            (Ok(info), None) if !read.account.is_world() => Outcome::Account(Box::new(info)),
-            // A shard has no part of `world` before its first account of that currency.
-            (answer @ (Ok(_) | Err(Reason::UnknownAccount)), None) if read.account.is_world() => {
-                let part = answer.unwrap_or(AccountInfo::WORLD);
-                read.world.balance += part.balance;
-                read.world.reserved += part.reserved;
-                read.missing -= 1;
-                if read.missing > 0 {
-                    self.account_reads.0.insert(tag, read);
-                    return;
-                }
-                Outcome::Account(Box::new(read.world))
-            }
-            (answer, None) => Outcome::Aborted(answer.err().unwrap_or(Reason::UnknownAccount)),
-        };
-        if read.missing > 1 {
-            self.links.cancel(|kind| kind == TaskKind::Read { tag, question: Question::Account });
-        }
-        self.answer_read(tag, outcome, out);
-    }
-
-    /// Lets the answer to a [restriction](Group::is_restriction) wait.
-    pub(super) fn await_settled(
-        &mut self,
-        now: Time,
-        group_id: u64,
-        i: usize,
-        stamp: Stamp,
-        out: &mut Output,
-    ) {
-        let group = self.groups.get_mut(&group_id).expect("T3: a group is told before it finishes");
-        let change = group.contents.request(i).expect("only named accounts have restrictions");
-        let (account, shard, tag) = (change.account().clone(), group.participants[0], group.tags[i]);
-        if std::mem::replace(&mut group.told[i], Told::Final) != Told::Final {
-            self.first_sent.extend(group.first_sent.map(|sent| (tag, sent)));
-            self.read_account(now, tag, (account, Some(stamp)), &[shard], out);
-        }
     }
 }

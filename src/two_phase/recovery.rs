@@ -10,12 +10,16 @@
 //! Any answer other than an undecided YES shows the outcome, so the recoverer waits for no further
 //! ones. The limit on recoveries applies to each shard separately.
 
+use std::collections::BTreeMap;
+
 use crate::bank::command::Range;
 use crate::bank::{Fingerprint, Status};
-use crate::two_phase::coordinator::Coordinator;
+use crate::two_phase::commit::send_outcome;
 use crate::two_phase::group::Group;
+use crate::two_phase::groups::Groups;
 use crate::two_phase::io::{Event, Output};
 use crate::two_phase::link::TaskKind;
+use crate::two_phase::links::Links;
 use crate::two_phase::transaction::Contents;
 use crate::types::{ShardId, Time, TxnId};
 
@@ -38,24 +42,40 @@ impl Group {
     }
 }
 
-impl Coordinator {
+/// A transaction that its participant `home` has in doubt.
+pub(super) struct InDoubt {
+    pub id: TxnId,
+    pub name: Option<Fingerprint>,
+    pub participants: Vec<ShardId>,
+    pub home: ShardId,
+}
+
+/// The transactions of other coordinators that this one is finishing.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Recoveries {
+    /// The id of the group that recovers each transaction.
+    by_txn: BTreeMap<TxnId, u64>,
+}
+
+impl Recoveries {
     /// Begins to finish a transaction that the shard `home` has in doubt. If its recovery waits for
     /// a vote already, the other shards are asked again, because they may know the outcome by now.
-    pub(super) fn recover(
+    pub(super) fn begin(
         &mut self,
         now: Time,
-        id: TxnId,
-        name: Option<Fingerprint>,
-        participants: Vec<ShardId>,
-        home: ShardId,
+        InDoubt { id, name, participants, home }: InDoubt,
+        max_per_shard: usize,
+        groups: &mut Groups,
+        links: &mut Links,
     ) {
         // T1: a register is written once, so a begun recovery has this name and these participants.
-        let begun = self.recovering.get(&id).copied();
-        if begun.is_some_and(|group_id| !self.groups[&group_id].awaits_others()) {
+        let begun = self.by_txn.get(&id).copied();
+        if begun.is_some_and(|group_id| !groups[&group_id].awaits_others()) {
             return;
         }
-        let has_room = |shard: ShardId| self.links[shard.index()].group_tasks() < self.limits.recoveries;
-        let is_free = |shard| has_room(shard) && begun.is_none_or(|group_id| !self.is_asked(shard, group_id));
+        let has_room = |shard: ShardId| links[shard.index()].group_tasks() < max_per_shard;
+        let is_free =
+            |shard| has_room(shard) && begun.is_none_or(|group_id| !links.has_task_of(shard, group_id));
         // The other shards come first, because the answer of `home` has to be younger (T7).
         let asked: Vec<ShardId> =
             participants.iter().copied().filter(|p| *p != home && is_free(*p)).collect();
@@ -65,63 +85,88 @@ impl Coordinator {
         }
         let group_id = begun.unwrap_or_else(|| {
             let group = Group::new(Range::one(id), participants, Contents::Plain(Vec::new()), Vec::new());
-            self.add_group(Group { name, home: Some(home), fencing: true, ..group })
+            groups.add(Group { fingerprint: name, home: Some(home), fencing: true, ..group })
         });
-        self.recovering.insert(id, group_id);
+        self.by_txn.insert(id, group_id);
         for shard in asked {
-            self.links.ask(now, shard, TaskKind::Fence { group: group_id });
+            links.ask(now, shard, TaskKind::Fence { group: group_id });
         }
     }
 
     /// Takes the next step once the votes for it are there.
-    pub(super) fn evaluate_recovery(&mut self, now: Time, group_id: u64, out: &mut Output) {
-        let group = &self.groups[&group_id];
+    pub(super) fn evaluate(
+        &mut self,
+        now: Time,
+        group_id: u64,
+        groups: &mut Groups,
+        links: &mut Links,
+        out: &mut Output,
+    ) {
+        let group = &groups[&group_id];
         let home = group.home.expect("only recoveries come here");
         let Some(commit) = group.commits_at(home) else {
-            if !group.participants.iter().any(|shard| self.is_asked(*shard, group_id)) {
+            if !group.participants.iter().any(|shard| links.has_task_of(*shard, group_id)) {
                 // The shard with the missing vote has no majority, or there was no room to ask it.
-                self.drop_recovery(group_id, out);
+                self.abandon(group_id, groups, links, out);
             }
             return;
         };
         let id = TxnId { session: group.range.session, seq: group.range.first };
         match group.votes[group.index(home)].as_ref().map(|votes| votes[0]) {
-            None if self.is_asked(home, group_id) => {}
+            None if links.has_task_of(home, group_id) => {}
             None => {
                 // T7: further answers could be younger than that of `home`.
-                self.cancel_tasks(group_id);
-                self.links.ask(now, home, TaskKind::Fence { group: group_id });
+                links.cancel_group(group_id);
+                links.ask(now, home, TaskKind::Fence { group: group_id });
             }
             Some(Status::Yes) => {
                 out.events.push(Event::Recovered { id, commit });
-                self.send_outcome(group_id, vec![commit]);
+                let group = groups.get_mut(&group_id).expect("it was just read");
+                send_outcome(group_id, group, vec![commit], links);
+                if group.is_confirmed() {
+                    self.finish(group_id, groups);
+                }
             }
             // The transaction is not in doubt any more, because another coordinator was faster.
-            Some(_) => self.drop_recovery(group_id, out),
+            Some(_) => self.abandon(group_id, groups, links, out),
         }
     }
 
-    /// Ends all recoveries and retirements. The new leader starts its own.
-    pub(super) fn abandon(&mut self, out: &mut Output) {
+    /// Ends all recoveries. The new leader starts its own.
+    pub(super) fn abandon_all(&mut self, groups: &mut Groups, links: &mut Links, out: &mut Output) {
         let recoveries: Vec<u64> =
-            self.groups.iter().filter(|(_, g)| g.home.is_some()).map(|(group_id, _)| *group_id).collect();
-        recoveries.into_iter().for_each(|group_id| self.drop_recovery(group_id, out));
-        self.retirements.abandon_all(&mut self.links, out);
+            groups.iter().filter(|(_, g)| g.home.is_some()).map(|(group_id, _)| *group_id).collect();
+        recoveries.into_iter().for_each(|group_id| self.abandon(group_id, groups, links, out));
     }
 
-    pub(super) fn drop_recovery(&mut self, group_id: u64, out: &mut Output) {
-        let range = self.groups[&group_id].range;
+    /// Ends a recovery early. The server asks again if the transaction stays in doubt.
+    pub(super) fn abandon(
+        &mut self,
+        group_id: u64,
+        groups: &mut Groups,
+        links: &mut Links,
+        out: &mut Output,
+    ) {
+        let range = groups[&group_id].range;
         let id = TxnId { session: range.session, seq: range.first };
         out.events.push(Event::RecoveryDropped { id });
-        self.cancel_tasks(group_id);
-        self.finish(group_id);
+        links.cancel_group(group_id);
+        self.finish(group_id, groups);
     }
 
-    fn is_asked(&self, shard: ShardId, group_id: u64) -> bool {
-        self.links[shard.index()].task_of(group_id, |_| true).is_some()
+    /// Forgets a recovery and its group.
+    pub(super) fn finish(&mut self, group_id: u64, groups: &mut Groups) {
+        let range = groups.remove(group_id).range;
+        self.by_txn.remove(&TxnId { session: range.session, seq: range.first });
     }
 
-    fn cancel_tasks(&mut self, group_id: u64) {
-        self.links.iter_mut().for_each(|link| link.remove_group(group_id));
+    #[cfg(test)]
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_txn.is_empty()
+    }
+
+    #[cfg(test)]
+    pub(super) fn contains(&self, id: TxnId) -> bool {
+        self.by_txn.contains_key(&id)
     }
 }

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use crate::bank::{BlockResult, Status};
+use crate::two_phase::admission_queue::Wait;
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::group::Group;
-use crate::two_phase::io::{Event, Outcome, Output};
+use crate::two_phase::io::{Event, Output};
 use crate::two_phase::link::{Question, SentRequest, Task, TaskId, TaskKind};
-use crate::two_phase::lookup::Remembered;
 use crate::two_phase::message::{Refusal, Response};
-use crate::types::{NodeId, Reason, ShardId, Time};
+use crate::types::{NodeId, Reason, Time};
 
 /// How long a coordinator sends nothing to a shard whose leader was busy.
 pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(5);
@@ -52,7 +52,7 @@ impl Coordinator {
             (Response::Done { results, .. }, Some(sent)) => self.on_done(now, index, sent, results, out),
             (Response::Refused { why, .. }, Some(sent)) => self.on_refused(now, index, sent, why, out),
             (Response::Unsure { .. }, Some(sent)) => {
-                self.give_up(now, index, sent, false, out);
+                self.requeue(now, index, sent, false, out);
                 self.links.search(now, index);
             }
             (response, Some(sent)) => self.on_read(now, index, sent, response, out),
@@ -71,7 +71,7 @@ impl Coordinator {
         if results.len() != sent.block_count() {
             let what = format!("{} results for {} blocks", results.len(), sent.block_count());
             out.events.push(Event::Protocol { from: sent.to, what });
-            self.give_up(now, index, sent, false, out);
+            self.requeue(now, index, sent, false, out);
             self.links[index].pause = now + BUSY_PAUSE;
             return;
         }
@@ -92,20 +92,26 @@ impl Coordinator {
         result: BlockResult,
         out: &mut Output,
     ) {
-        let (shard, kind) = (self.links[index].shard, task.kind);
+        let shard = self.links[index].shard;
+        let kind = task.kind;
         match (kind, &result) {
             (TaskKind::Open, BlockResult::Opened(session)) => {
-                self.sessions.opened(*session);
+                self.session.opened(*session);
                 out.events.push(Event::SessionOpened(*session));
             }
-            (TaskKind::Open, _) => self.sessions.no_room(now, self.links.len(), self.timeouts.election()),
+            (TaskKind::Open, _) => self.session.no_room(now, self.links.len(), self.timeouts.election()),
             (TaskKind::OpenFor { tag }, BlockResult::Opened(session)) => {
-                self.opened_for(now, tag, *session, out);
+                self.client_sessions.on_opened(now, tag, *session, &mut self.admission, &mut self.links, out);
             }
             (TaskKind::OpenFor { tag }, _) => {
-                self.open_elsewhere(now, tag, shard, out);
+                self.client_sessions.open_elsewhere(now, tag, shard, &mut self.links, out);
             }
-            (TaskKind::Touch { session }, _) => self.on_touched(now, session, &result, out),
+            (TaskKind::Touch { session }, _) => {
+                for unsent in self.client_sessions.on_touched(now, session, &result, &mut self.admission, out)
+                {
+                    self.execute_with_client_id(now, unsent, out);
+                }
+            }
             (TaskKind::Close { session } | TaskKind::Expire { session }, _) => {
                 self.retirements.answered(session, shard, kind, &result, &mut self.links, out);
             }
@@ -123,64 +129,6 @@ impl Coordinator {
         }
     }
 
-    /// A participant has another decision than the one that all votes gave (T2). Nobody can confirm
-    /// this group any more, so no mark may pass it (T7), and its session is of no further use.
-    fn on_contradicted(&mut self, from: NodeId, group_id: u64, out: &mut Output) {
-        let Some(group) = self.groups.get(&group_id) else { return };
-        let what = format!("it contradicts the outcome of {:?}", group.range);
-        out.events.push(Event::Protocol { from, what });
-        match group.home {
-            Some(_) => self.drop_recovery(group_id, out),
-            None => self.sessions.leave(group.range.session, false, out),
-        }
-    }
-
-    /// A participant has applied the outcome of a group.
-    fn on_confirmed(&mut self, index: usize, group_id: u64) {
-        let Some(group) = self.groups.get_mut(&group_id) else { return };
-        let part = group.index(self.links[index].shard);
-        group.confirmed[part] = true;
-        if group.confirmed.iter().all(|c| *c) {
-            self.finish(group_id);
-        }
-    }
-
-    /// A participant has voted on a group, or has turned it away.
-    fn on_votes(
-        &mut self,
-        now: Time,
-        index: usize,
-        group_id: u64,
-        task: Task,
-        result: &BlockResult,
-        out: &mut Output,
-    ) {
-        let Some(group) = self.groups.get(&group_id) else { return };
-        let shard = self.links[index].shard;
-        let part = group.index(shard);
-        match result.unpack() {
-            Some(votes)
-                if votes.len() == group.range.count as usize && votes.iter().all(|v| Group::is_vote(*v)) =>
-            {
-                let votes = self.interpret_votes(group_id, part, task, votes, out);
-                if let Some(group) = self.groups.get_mut(&group_id) {
-                    group.set_votes(part, votes, result.notes().collect());
-                }
-                self.evaluate(now, group_id, out);
-            }
-            votes => {
-                // The transactions lie beyond the window, or the answer is invalid. A repetition is
-                // safe, because registers answer it. T8: if nothing of this copy took effect, it
-                // does not count any more, but earlier copies still do.
-                let nothing = votes.is_some_and(|votes| votes.iter().all(|v| *v == Status::Busy));
-                self.links[index].pause = now + BUSY_PAUSE;
-                let id = self.links.add_task(shard, task.kind);
-                self.links[index].set_copies(id, task.copies.saturating_sub(u32::from(nothing)));
-                self.reconsider(now, index, id, out);
-            }
-        }
-    }
-
     /// Handles the answer to a read, and ignores any other response. Each read has a request of its
     /// own.
     fn on_read(&mut self, now: Time, index: usize, sent: SentRequest, response: Response, out: &mut Output) {
@@ -188,58 +136,23 @@ impl Coordinator {
         let kind = self.links[index].tasks.get(&id).map(|task| task.kind);
         let Some(TaskKind::Read { tag, question }) = kind else { return };
         let shard = self.links[index].shard;
-        match response {
-            Response::Balance { balance: Ok(_), .. } if let Question::Unlocked(account, count) = question => {
-                self.links
-                    .add_task(shard, TaskKind::Read { tag, question: Question::Statement(account, count) });
-            }
-            Response::Key { is_used: true, .. } => self.answer_read(tag, Outcome::Unknown, out),
-            Response::Key { .. } => self.answer_read(tag, Outcome::Aborted(Reason::StorageFull), out),
-            Response::Balance { balance, .. } => self.on_balance(tag, question, balance, 0, out),
-            Response::FullBalance { balance, reserved, .. } => {
-                self.on_balance(tag, question, Ok(balance), reserved, out);
-            }
-            Response::Status { status, name, participants, .. } => {
-                self.on_status(tag, shard, Remembered::new(status, name, participants.map(Vec::from)), out);
-            }
-            Response::Found { status, name, participants, .. } => {
-                self.on_status(tag, shard, Remembered::new(status, name, participants), out);
-            }
-            Response::Statement { statement, .. } => {
-                self.answer_read(tag, Outcome::Statement(statement), out)
-            }
-            Response::Account { info, .. } => self.on_account(tag, info.map(|info| *info), out),
-            Response::Books { told, .. } => self.on_told(now, tag, *told, out),
-            _ => return,
+        if let Question::Exists { account, local } = question
+            && matches!(response, Response::Balance { .. } | Response::FullBalance { .. })
+        {
+            // Only an account that exists can be busy.
+            let exists = !matches!(response, Response::Balance { balance: Err(Reason::UnknownAccount), .. });
+            self.accounts.on_answer(
+                Wait::for_existence(tag, account, local),
+                Some(exists),
+                &mut self.admission,
+                &mut self.reads,
+                &mut self.links,
+                out,
+            );
+        } else if !self.reads.on_response(now, shard, (tag, question), response, &mut self.links, out) {
+            return;
         }
         self.links[index].remove(id);
-    }
-
-    fn on_status(&mut self, tag: u64, shard: ShardId, answer: Remembered, out: &mut Output) {
-        if let Some(found) = self.lookups.answered(tag, shard, answer, self.links.len()) {
-            self.answer_read(tag, Outcome::Found(found), out);
-        }
-    }
-
-    fn on_balance(
-        &mut self,
-        tag: u64,
-        question: Question,
-        balance: Result<u64, Reason>,
-        reserved: u64,
-        out: &mut Output,
-    ) {
-        let outcome = match (question, balance) {
-            (Question::Exists { account, local }, _) => {
-                // Only an account that exists can be busy.
-                let exists = balance != Err(Reason::UnknownAccount);
-                return self.on_existence(tag, account, local, Some(exists), out);
-            }
-            (Question::FullBalance(_), Ok(balance)) => Outcome::FullBalance { balance, reserved },
-            (_, Ok(balance)) => Outcome::Balance(balance),
-            (_, Err(reason)) => Outcome::Aborted(reason),
-        };
-        self.answer_read(tag, outcome, out);
     }
 
     /// Handles the answer to a request that counts as lost and whose tasks were sent again. The
@@ -286,18 +199,24 @@ impl Coordinator {
             return self.on_storage_full(now, index, sent, out);
         }
         if why == Refusal::Busy
-            && let Some(tag) = self.refused_open(index, &sent)
+            && let Some(tag) = self.links.take_refused_open(index, &sent)
         {
-            return self.open_elsewhere(now, tag, self.links[index].shard, out);
+            return self.client_sessions.open_elsewhere(
+                now,
+                tag,
+                self.links[index].shard,
+                &mut self.links,
+                out,
+            );
         }
         let from = sent.to;
         if let Refusal::Malformed(what) = why {
             out.events.push(Event::Protocol { from, what: format!("it calls a request malformed: {what}") });
-            self.give_up(now, index, sent, true, out);
+            self.requeue(now, index, sent, true, out);
             self.links[index].pause = now + self.timeouts.unreachable();
             return;
         }
-        self.give_up(now, index, sent, true, out);
+        self.requeue(now, index, sent, true, out);
         match why {
             Refusal::Busy => return self.links[index].pause = now + BUSY_PAUSE,
             Refusal::NotLeader(Some(leader)) => self.links[index].servers.hint = leader,
@@ -307,7 +226,7 @@ impl Coordinator {
     }
 
     /// A request will not be answered. Its tasks wait to be sent again.
-    pub(super) fn give_up(
+    pub(super) fn requeue(
         &mut self,
         now: Time,
         index: usize,
@@ -327,15 +246,24 @@ impl Coordinator {
     }
 
     /// A task waits again. It may have to become a fence, or its client may get an answer now.
-    fn reconsider(&mut self, now: Time, index: usize, id: TaskId, out: &mut Output) {
+    pub(super) fn reconsider(&mut self, now: Time, index: usize, id: TaskId, out: &mut Output) {
         let Some(kind) = self.links[index].tasks.get(&id).map(|task| task.kind) else { return };
         let Some(group_id) = kind.group() else { return };
         let Some(group) = self.groups.get(&group_id) else { return };
         if group.fencing && matches!(kind, TaskKind::Execute { .. }) {
             // T8: a transaction that was reported as unknown is fenced and never executed.
             self.links[index].replace(id, TaskKind::Fence { group: group_id });
-        } else if group.commits.is_none() && self.obstacle_of(now, group).is_some() {
+        } else if group.commits.is_none() && group.obstacle(now, &self.links).is_some() {
             self.evaluate(now, group_id, out);
+        }
+    }
+
+    /// A request did not fit into its connection. Its tasks are sent again after a pause.
+    pub(super) fn on_unsent(&mut self, now: Time, to: NodeId, request: u64, out: &mut Output) {
+        let index = self.links.index_of(to);
+        if let Some(sent) = self.links[index].take_sent(request) {
+            self.requeue(now, index, sent, true, out);
+            self.links[index].pause = now + BUSY_PAUSE;
         }
     }
 
@@ -346,7 +274,7 @@ impl Coordinator {
         let was_leader = link.leader() == Some(server);
         for request in link.lost(now, Some(server)) {
             if let Some(sent) = self.links[index].take_sent(request) {
-                self.give_up(now, index, sent, false, out);
+                self.requeue(now, index, sent, false, out);
             }
         }
         if was_leader {
@@ -360,15 +288,15 @@ impl Coordinator {
         let link = &self.links[index];
         let all = link.sent.iter().chain(&link.sent_reads);
         let left: Vec<u64> = all.filter(|(_, s)| s.to != leader).map(|(request, _)| *request).collect();
-        left.into_iter().for_each(|request| _ = self.send_anew(now, index, request, out));
+        left.into_iter().for_each(|request| _ = self.resend(now, index, request, out));
     }
 
     /// Gives up an unanswered request and returns its server. A late answer still counts.
-    fn send_anew(&mut self, now: Time, index: usize, request: u64, out: &mut Output) -> Option<NodeId> {
+    fn resend(&mut self, now: Time, index: usize, request: u64, out: &mut Output) -> Option<NodeId> {
         let sent = self.links[index].take_sent(request)?;
         let server = sent.to;
         self.links[index].keep_late(request, sent.clone());
-        self.give_up(now, index, sent, false, out);
+        self.requeue(now, index, sent, false, out);
         Some(server)
     }
 
@@ -387,7 +315,7 @@ impl Coordinator {
             self.links.search(now, index);
         }
         for request in self.links[index].lost(now, None) {
-            let server = self.send_anew(now, index, request, out);
+            let server = self.resend(now, index, request, out);
             if server.is_some() && self.links[index].leader() == server {
                 self.links.search(now, index);
             }

@@ -1,23 +1,24 @@
-//! Repeats transfers that failed although nothing is wrong with them: their session was closed
+//! Retries transfers that failed although nothing is wrong with them: their session was closed
 //! before they were executed, or other transactions in progress held money that they need.
 //!
-//! Such a transfer is aborted for good, so a repetition is a new transaction under a new id. A
-//! transfer whose id a client chose is never repeated: its register says NO.
+//! Such a transfer is aborted for good, so a retry is a new transaction under a new id. A
+//! transfer whose id a client chose is never retried: its register says NO.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::bank::numbered::keys::KeyAnswer;
-use crate::two_phase::admission::{Unsent, Wait, Work};
-use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::group::Told;
+use crate::config::Timeouts;
+use crate::two_phase::admission_queue::{AdmissionQueue, Unsent, Wait, Work};
+use crate::two_phase::group::{Group, Told};
 use crate::two_phase::io::{Answer, Event, Outcome, Output, Retries};
+use crate::two_phase::links::Links;
 use crate::types::Time;
 
-/// For how long a transfer is repeated. Transactions in progress usually end much sooner.
-const PATIENCE: Duration = Duration::from_millis(100);
+/// For how long a transfer is retried. Transactions in progress usually end much sooner.
+const RETRY_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The pause before the first repetition. It doubles with each further one.
+/// The pause before the first retry. It doubles with each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -45,23 +46,23 @@ impl Attempt {
     }
 }
 
-/// The transfers that a coordinator repeats after a pause, because of others in progress.
+/// The transfers that a coordinator retries after a pause, because of others in progress.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Repetitions {
+pub(super) struct Retrier {
     /// Unanswered transfers that were aborted before, by tag.
     attempts: BTreeMap<u64, Attempt>,
-    /// How many repetitions there were.
+    /// How many retries there were.
     count: u64,
 }
 
-impl Repetitions {
-    /// Counts a repetition, and returns the end of its pause. `None` if `patience` is over.
+impl Retrier {
+    /// Counts a retry, and returns the end of its pause. `None` if `timeout` is over.
     fn add(
         &mut self,
         now: Time,
         tag: u64,
         first_sent: Time,
-        patience: Duration,
+        timeout: Duration,
         has_key: bool,
     ) -> Option<Time> {
         let first = Attempt {
@@ -77,16 +78,16 @@ impl Repetitions {
         // Coordinators that compete for the same money should not try again at the same time.
         let jitter = Duration::from_micros(now.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54);
         let at = now + attempt.pause + jitter;
-        if at.since(attempt.since) > patience {
+        if at.since(attempt.since) > timeout {
             return None;
         }
-        attempt.pause = (attempt.pause * 2).min(PATIENCE);
+        attempt.pause = (attempt.pause * 2).min(RETRY_TIMEOUT);
         attempt.last_pause = Some((now, at));
         self.count += 1;
         Some(at)
     }
 
-    /// Completes the answers to transfers that were repeated.
+    /// Completes the answers to transfers that were retried.
     pub(crate) fn answered(&mut self, answers: &mut [Answer]) {
         if self.attempts.is_empty() {
             return;
@@ -101,42 +102,48 @@ impl Repetitions {
             }
         }
     }
-}
 
-impl Coordinator {
-    /// How often this coordinator has repeated a transfer.
-    pub(crate) fn repetitions(&self) -> u64 {
-        self.repetitions.count
+    /// The number of retries so far.
+    pub(super) fn count(&self) -> u64 {
+        self.count
     }
 
     /// Whether at least `count` transactions are pausing between two attempts.
-    pub(crate) fn has_pausing(&self, now: Time, count: usize) -> bool {
-        let attempts = self.repetitions.attempts.values();
+    pub(super) fn has_pausing(&self, now: Time, count: usize) -> bool {
+        let attempts = self.attempts.values();
         let is_pausing = |attempt: &&Attempt| attempt.last_pause.is_some_and(|(_, end)| now < end);
         attempts.len() >= count && attempts.filter(is_pausing).count() >= count
     }
 
-    /// Repeats those transactions of a decided group that may succeed under another id. They count
+    /// Retries those transactions of a decided group that may succeed under another id. They count
     /// as answered in this group.
-    pub(super) fn repeat_failed(&mut self, now: Time, group_id: u64, out: &mut Output) {
+    pub(super) fn retry_failed(
+        &mut self,
+        now: Time,
+        group: &mut Group,
+        admission: &mut AdmissionQueue,
+        links: &Links,
+        timeouts: &Timeouts,
+        out: &mut Output,
+    ) {
         let mut transfers = 0;
-        for i in 0..self.groups[&group_id].tags.len() {
-            let group = &self.groups[&group_id];
-            if !group.may_repeat(i) {
+        for i in 0..group.tags.len() {
+            if !group.may_retry(i) {
                 continue;
             }
             // An attempt that comes after an undecided one waits as a read waits for a hold (T6).
             // So does one for whose key there may be room once others are decided.
             let waits = group.key_answer(i) == Some(KeyAnswer::Pending) || group.may_lack_room(i);
-            let patience = if waits { self.timeouts.read() } else { PATIENCE };
+            let timeout = if waits { timeouts.read() } else { RETRY_TIMEOUT };
             if group.never_executed(i) || group.has_passed_dry_run(i) {
-                self.repeat(now, group_id, i);
+                retry_at_once(now, group, i, admission, links);
             } else if waits || group.is_contended(i) {
-                let (tag, first_sent) = (group.tags[i], group.first_sent.unwrap_or(now));
+                let tag = group.tags[i];
+                let first_sent = group.first_sent.unwrap_or(now);
                 let has_key = group.contents.key_home(i).is_some();
-                if let Some(end) = self.repetitions.add(now, tag, first_sent, patience, has_key) {
-                    self.admission.park(Wait::Pause(end), self.next_attempt(now, group_id, i));
-                    self.groups.entry(group_id).and_modify(|group| group.told[i] = Told::Final);
+                if let Some(end) = self.add(now, tag, first_sent, timeout, has_key) {
+                    admission.park(Wait::Pause(end), next_attempt(now, group, i, links));
+                    group.told[i] = Told::Final;
                     transfers += 1;
                 }
             }
@@ -145,24 +152,28 @@ impl Coordinator {
             out.events.push(Event::Repeating { transfers });
         }
     }
+}
 
-    /// Queues a transaction again at once.
-    pub(super) fn repeat(&mut self, now: Time, group_id: u64, i: usize) {
-        let Some(group) = self.groups.get_mut(&group_id) else { return };
-        group.told[i] = Told::Final;
-        self.admission.push(self.next_attempt(now, group_id, i));
-    }
+/// Queues a transaction again at once.
+pub(super) fn retry_at_once(
+    now: Time,
+    group: &mut Group,
+    i: usize,
+    admission: &mut AdmissionQueue,
+    links: &Links,
+) {
+    group.told[i] = Told::Final;
+    admission.push(next_attempt(now, group, i, links));
+}
 
-    /// The repetition of transaction `i` of a group.
-    fn next_attempt(&self, now: Time, group_id: u64, i: usize) -> Unsent {
-        let group = &self.groups[&group_id];
-        let mut txn = group.txn(i);
-        if group.has_passed_dry_run(i) {
-            txn.pass_dry_run();
-        }
-        if let Some((key, _)) = txn.key_mut() {
-            key.refused(group.may_lack_room(i));
-        }
-        self.begin_wait(now, group.tags[i], Work::Txn(txn))
+/// The retry of transaction `i` of a group.
+fn next_attempt(now: Time, group: &Group, i: usize, links: &Links) -> Unsent {
+    let mut txn = group.txn(i);
+    if group.has_passed_dry_run(i) {
+        txn.pass_dry_run();
     }
+    if let Some((key, _)) = txn.key_mut() {
+        key.refused(group.may_lack_room(i));
+    }
+    Unsent::new(now, group.tags[i], Work::Txn(txn), links)
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::bank::{BlockResult, command};
-use crate::config::rules::EXTENDED;
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::group::Group;
 use crate::two_phase::io::Output;
@@ -67,10 +66,10 @@ impl Coordinator {
     fn put_marks(&mut self, now: Time, index: usize, frame: &mut Frame) {
         let full = self.links[index].full_until > now;
         let mut sessions = self.links[index].unfinished_sessions();
-        sessions.extend(self.sessions.own());
+        sessions.extend(self.session.current());
         self.links[index].sent_marks.retain(|session, _| sessions.contains(session));
         for session in sessions {
-            let mark = self.mark(index, session);
+            let mark = self.session.mark(index, session, &self.links);
             let sent = self.links[index].sent_marks.entry(session).or_insert(1);
             // Marks only free memory, so they must not take the last space of a full log.
             if mark > *sent && !full {
@@ -109,25 +108,7 @@ impl Coordinator {
         out: &mut Output,
     ) {
         let request = self.links.request_number();
-        let message = match question {
-            Question::FullBalance(account) if self.links[index].level.reaches(EXTENDED) => {
-                Request::ReadFull { request, account }
-            }
-            Question::Exists { account, local } => Request::Read { request, account, local },
-            Question::Balance(account) | Question::FullBalance(account) => {
-                Request::Read { request, account, local: false }
-            }
-            Question::Statement(account, count) => Request::Statement { request, account, count },
-            Question::Unlocked(account, _) => Request::Read { request, account, local: false },
-            Question::Key => self.key_checks.request(tag, request),
-            Question::Account => self.account_reads.request(tag, request),
-            Question::Books { .. } => self.queries.request(tag, request),
-            // Leaders with older rules do not know this request.
-            Question::Status(id) if self.links[index].level.reaches(EXTENDED) => {
-                Request::Inquire { request, id }
-            }
-            Question::Status(id) => Request::Status { request, id },
-        };
+        let message = self.reads.request(tag, question, request, &self.links[index].level);
         out.send.push((leader, message));
         self.note_sent(now, index, leader, request, Frame { tasks: vec![id], ..Frame::default() });
         let link = &mut self.links[index];
@@ -185,7 +166,7 @@ impl Coordinator {
         // T8: no part of a transaction is sent until every participant is known to have a majority.
         let reachable = group.first_sent.is_some()
             || group.participants.iter().all(|p| self.links[p.index()].leader().is_some());
-        reachable && !self.lacks_participant(group)
+        reachable && !group.lacks_quorum(&self.links)
     }
 
     fn send_frame(&mut self, now: Time, index: usize, to: NodeId, frame: Frame, out: &mut Output) {
@@ -206,9 +187,7 @@ impl Coordinator {
             task.copies += 1;
             link.ready.remove(&(task.kind, *id));
             match task.kind {
-                TaskKind::Read { tag, .. } => {
-                    self.first_sent.entry(tag).or_insert(now);
-                }
+                TaskKind::Read { tag, .. } => self.reads.note_sent(now, tag),
                 kind => {
                     if let Some(group) = kind.group().and_then(|g| self.groups.get_mut(&g)) {
                         group.first_sent.get_or_insert(now);

@@ -139,11 +139,11 @@ impl Servers {
         };
         self.probe_due = now + interval;
         // A leader answers a probe after its confirmation. Asking again in the meantime has no use.
-        let patience = timeouts.heartbeat() * 2;
+        let timeout = timeouts.heartbeat() * 2;
         let mut due = Vec::new();
         for (id, server) in &mut self.servers {
             let waiting = server.probed.is_some_and(|probed| {
-                server.answered.is_none_or(|a| a < probed) && now.since(probed) < patience
+                server.answered.is_none_or(|a| a < probed) && now.since(probed) < timeout
             });
             if server.connected && !waiting {
                 server.probed = Some(now);

@@ -18,11 +18,10 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bank::{BlockResult, Span, Status, command};
-use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::io::{Event, Output};
-use crate::two_phase::link::{Task, TaskKind};
+use crate::two_phase::link::TaskKind;
 use crate::two_phase::links::Links;
-use crate::types::{Reason, Session, ShardId, Time};
+use crate::types::{Session, ShardId, Time};
 
 /// The progress of one session's expiry.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -134,63 +133,6 @@ impl Retirements {
     pub(super) fn abandon_all(&mut self, links: &mut Links, out: &mut Output) {
         while let Some(session) = self.0.keys().next().copied() {
             self.abandon(session, links, out);
-        }
-    }
-}
-
-impl Coordinator {
-    /// Interprets a shard's votes if the coordinator's session was closed or has expired there.
-    /// Other votes stay as they are.
-    pub(super) fn interpret_votes(
-        &mut self,
-        group_id: u64,
-        part: usize,
-        task: Task,
-        votes: Vec<Status>,
-        out: &mut Output,
-    ) -> Vec<Status> {
-        let group = &self.groups[&group_id];
-        let usual = |vote: &Status| matches!(vote, Status::Yes | Status::Committed | Status::Aborted(_));
-        if group.home.is_some() || votes.iter().all(usual) {
-            return votes;
-        }
-        let (session, named) = (group.range.session, group.name.is_some());
-        let only_copy = matches!(task.kind, TaskKind::Execute { .. }) && task.copies == 1 && !named;
-        let expired = votes.contains(&Status::Expired);
-        if expired || votes.contains(&Status::Closed) {
-            self.sessions.leave(session, expired, out);
-        }
-        if !expired {
-            // No other coordinator sends this transaction, so a decision from before the only copy
-            // arrived belongs to another client's transaction with the same id.
-            let foreign = |vote| only_copy && matches!(vote, Status::YesCommitted | Status::YesAborted);
-            let own = |vote| if foreign(vote) { Status::Aborted(Reason::IdReused) } else { vote };
-            return votes.into_iter().map(own).collect();
-        }
-        if only_copy {
-            // T8: the only copy that this shard ever received came too late, so nothing was
-            // executed.
-            return vec![Status::Closed; votes.len()];
-        }
-        self.ask_others_again(group_id, part);
-        votes
-    }
-
-    /// Asks the other participants again. Only a YES that is younger than the answer *expired*
-    /// tells how the transaction ended (T7).
-    fn ask_others_again(&mut self, group_id: u64, part: usize) {
-        let Some(group) = self.groups.get_mut(&group_id) else { return };
-        group.fencing = true;
-        let over = |votes: &Option<Vec<Status>>| {
-            votes.as_ref().is_some_and(|votes| votes.iter().all(|vote| *vote != Status::Yes))
-        };
-        let others = (0..group.votes.len()).filter(|other| *other != part && !over(&group.votes[*other]));
-        let others: Vec<usize> = others.collect();
-        others.iter().for_each(|other| group.votes[*other] = None);
-        let shards: Vec<ShardId> = others.iter().map(|other| group.participants[*other]).collect();
-        for shard in shards {
-            self.links[shard.index()].remove_group(group_id);
-            self.links.add_task(shard, TaskKind::Fence { group: group_id });
         }
     }
 }

@@ -152,8 +152,8 @@ impl Body {
 enum Identity {
     /// Every submission is a new transaction.
     Anonymous,
-    /// The client chose the id (`named.rs`).
-    Id(TxnId),
+    /// The client chose the id (`client_sessions.rs`).
+    ClientId(TxnId),
     /// The client chose a key, and each attempt gets an id of its own (`keyed.rs`).
     Key(Box<Key>),
     /// The client chose the key of a named account, which this shard remembers for ever.
@@ -185,7 +185,7 @@ impl Txn {
 
     fn without_key(topology: &Topology, id: Option<TxnId>, body: Body) -> Result<Txn, Reason> {
         let participants = body.route(topology)?;
-        Ok(Txn { body, identity: id.map_or(Identity::Anonymous, Identity::Id), participants })
+        Ok(Txn { body, identity: id.map_or(Identity::Anonymous, Identity::ClientId), participants })
     }
 
     /// A transaction with a key. Only these may concern a reservation. The key belongs to `owner`,
@@ -256,7 +256,7 @@ impl Txn {
         match &self.identity {
             Identity::Key(key) => Some(key.home()),
             Identity::LastingKey(home) => Some(*home),
-            Identity::Anonymous | Identity::Id(_) => None,
+            Identity::Anonymous | Identity::ClientId(_) => None,
         }
     }
 
@@ -270,13 +270,13 @@ impl Txn {
     }
 
     /// The id, if the client chose it.
-    pub(crate) fn id(&self) -> Option<TxnId> {
-        if let Identity::Id(id) = self.identity { Some(id) } else { None }
+    pub(crate) fn client_id(&self) -> Option<TxnId> {
+        if let Identity::ClientId(id) = self.identity { Some(id) } else { None }
     }
 
-    /// The name for which the id stands, if the client chose it (T1).
-    pub(crate) fn name(&self) -> Option<Fingerprint> {
-        self.id().map(|_| Fingerprint::of(self.body.transfers()))
+    /// The fingerprint of the transfers for which the id stands, if the client chose it (T1).
+    pub(crate) fn fingerprint(&self) -> Option<Fingerprint> {
+        self.client_id().map(|_| Fingerprint::of(self.body.transfers()))
     }
 
     pub(crate) fn key(&self) -> Option<&Key> {
@@ -312,7 +312,7 @@ impl Txn {
     pub(crate) fn unsent(&self, why: Reason) -> Outcome {
         match self.identity {
             Identity::Anonymous => Outcome::Aborted(why),
-            Identity::Id(_) | Identity::Key(_) | Identity::LastingKey(_) => Outcome::Unknown,
+            Identity::ClientId(_) | Identity::Key(_) | Identity::LastingKey(_) => Outcome::Unknown,
         }
     }
 
@@ -327,9 +327,9 @@ impl Txn {
     /// Appends the block that asks a participant to execute the transaction, or to vote on it.
     fn put(&self, topology: &Topology, id: TxnId, shard: ShardId, out: &mut Vec<u8>) {
         let shards = &self.participants[..];
-        let name = self.name();
+        let fingerprint = self.fingerprint();
         let key = self.key().filter(|key| key.home() == shard).map(Key::encoded);
-        match (&self.body, name, shards) {
+        match (&self.body, fingerprint, shards) {
             (Body::Transfer(one), Some(_), &[a, b]) => {
                 command::named::put_prepare(out, Range::one(id), [a, b], &[*one]);
             }
@@ -337,9 +337,9 @@ impl Txn {
             (Body::Transfers(all) | Body::Post(all), ..) => {
                 let is_own = |account| topology.placement().home_of(account) == Some(shard);
                 let own: Vec<_> = all.iter().copied().filter(|t| is_own(t.from) || is_own(t.to)).collect();
-                command::put_transaction(out, id, shards, &own, name, key);
+                command::put_transaction(out, id, shards, &own, fingerprint, key);
             }
-            (single, ..) => command::put_transaction(out, id, shards, single.transfers(), name, key),
+            (single, ..) => command::put_transaction(out, id, shards, single.transfers(), fingerprint, key),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The end of a turn: time-outs, new groups, requests to the leaders, and probes.
 
 use crate::two_phase::coordinator::Coordinator;
+use crate::two_phase::flow_control;
 use crate::two_phase::io::Output;
 use crate::two_phase::link::ShardLink;
 use crate::two_phase::message::Request;
@@ -26,14 +27,14 @@ impl Coordinator {
         }
         self.admit(now, out);
         self.form_groups(now, out);
-        self.read_keys(now, out);
-        let held = self.held_groups(now);
+        self.reads.begin_key_checks(now, &mut self.links, &self.timeouts, out);
+        let held = flow_control::held_groups(now, &self.groups, &self.links, &self.timeouts, &self.limits);
         for index in 0..self.links.len() {
             self.flush(now, index, &held, out);
             self.probe(now, index, out);
         }
         self.waiters.answer(&self.links, self.admission.is_at_rest(), out);
-        self.dormant = self.lazy
+        self.dormant = self.links.is_lazy()
             && self.admission.is_at_rest()
             && self.waiters.is_empty()
             && self.links.iter().all(ShardLink::is_quiet);

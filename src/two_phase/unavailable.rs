@@ -8,13 +8,14 @@
 use std::time::Duration;
 
 use crate::config::rules::RECOVERABLE;
-use crate::ledger::Unread;
+use crate::two_phase::admission_queue::Wait;
 use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::group::{Group, Verdict};
+use crate::two_phase::group::{Told, Verdict};
 use crate::two_phase::io::{Event, Op, Outcome, Output};
 use crate::two_phase::link::{Question, SentRequest, TaskId, TaskKind};
-use crate::two_phase::named;
 use crate::two_phase::servers::Reach;
+use crate::two_phase::transaction::Txn;
+use crate::two_phase::{levels, named, reads};
 use crate::types::{Reason, ShardId, Time, TxnId};
 
 /// How long a coordinator sends no new work to a shard without disk space.
@@ -30,19 +31,6 @@ impl Coordinator {
         let shards: Vec<ShardId> =
             accounts.filter_map(|account| self.topology.placement().home_of(account)).collect();
         self.links.obstacle(now, &shards)
-    }
-
-    /// The obstacle for a group. A group that is fenced for lack of space stays so.
-    pub(super) fn obstacle_of(&self, now: Time, group: &Group) -> Option<Reason> {
-        let obstacle = self.links.obstacle(now, &group.participants);
-        let obstacle = obstacle
-            .filter(|why| *why != Reason::StorageFull || !group.uses_reserve() || group.first_sent.is_some());
-        obstacle.or(group.full.then_some(Reason::StorageFull))
-    }
-
-    /// Whether a participant is known to lack a majority.
-    pub(super) fn lacks_participant(&self, group: &Group) -> bool {
-        group.participants.iter().any(|p| self.links.lacks_quorum(*p))
     }
 
     /// A participant without a majority, or without space, has not voted.
@@ -71,7 +59,8 @@ impl Coordinator {
                 if why == Reason::StorageFull {
                     self.follow_refusal(now, group_id, i, out);
                 }
-                self.tell(group_id, i, self.groups[&group_id].txn(i).unsent(why), out);
+                let outcome = self.groups[&group_id].txn(i).unsent(why);
+                self.groups.tell(group_id, i, outcome, out);
             }
             self.finish(group_id);
             return;
@@ -109,7 +98,7 @@ impl Coordinator {
             }
             let outcome =
                 verdict.map_or(Outcome::Unknown, |verdict| self.groups[&group_id].outcome(i, verdict));
-            self.tell(group_id, i, outcome, out);
+            self.groups.tell(group_id, i, outcome, out);
         }
     }
 
@@ -138,12 +127,14 @@ impl Coordinator {
             sent.tasks.iter().find(|id| link.tasks.get(id).is_some_and(|task| task.kind == TaskKind::Open));
         if let Some(id) = opening {
             link.remove(*id);
-            self.sessions.request_failed();
+            self.session.request_failed();
         }
         // The shard may have reached the level at which keys can be read.
-        self.ask_for_level(now, shard, RECOVERABLE, out);
-        self.give_up(now, index, sent, true, out);
-        clients.into_iter().for_each(|(_, kind)| self.turn_away(now, shard, kind, out));
+        levels::ask_for_level(now, shard, RECOVERABLE, &mut self.links, &self.timeouts, out);
+        self.requeue(now, index, sent, true, out);
+        clients.into_iter().for_each(|(_, kind)| {
+            self.client_sessions.on_unavailable(now, shard, kind, &mut self.admission, &mut self.links, out)
+        });
         let link = &self.links[index];
         let unsent = |(kind, _): &(TaskKind, TaskId)| match kind {
             TaskKind::Execute { group } => Some(*group),
@@ -163,7 +154,7 @@ impl Coordinator {
         link.servers.reach = Reach::NoQuorum;
         link.level.unreachable();
         out.events.push(Event::NoQuorum { shard: link.shard });
-        self.sessions.shard_lost(link.shard);
+        self.session.shard_lost(link.shard);
         let tasks: Vec<(TaskId, TaskKind)> = link.tasks.iter().map(|(id, task)| (*id, task.kind)).collect();
         for (id, kind) in tasks {
             match kind {
@@ -173,40 +164,44 @@ impl Coordinator {
                 TaskKind::OpenFor { .. } | TaskKind::Touch { .. } => {
                     let shard = self.links[index].shard;
                     self.links[index].remove(id);
-                    self.turn_away(now, shard, kind, out);
-                }
-                TaskKind::Read { tag, question: Question::Status(_) } => {
-                    if self.lookups.abandon(tag, &mut self.links) {
-                        self.answer_read(tag, Outcome::NoAnswer, out);
-                    }
+                    self.client_sessions.on_unavailable(
+                        now,
+                        shard,
+                        kind,
+                        &mut self.admission,
+                        &mut self.links,
+                        out,
+                    );
                 }
                 TaskKind::Close { session } | TaskKind::Expire { session } => {
                     self.retirements.abandon(session, &mut self.links, out)
                 }
                 TaskKind::Read { tag, question: Question::Exists { account, local } } => {
                     self.links[index].remove(id);
-                    self.on_existence(tag, account, local, None, out);
+                    self.accounts.on_answer(
+                        Wait::for_existence(tag, account, local),
+                        None,
+                        &mut self.admission,
+                        &mut self.reads,
+                        &mut self.links,
+                        out,
+                    );
                 }
-                TaskKind::Read { tag, question: Question::Account } => {
+                TaskKind::Read { tag, question } => {
+                    let shard = self.links[index].shard;
                     self.links[index].remove(id);
-                    self.on_account(tag, Err(Reason::NoQuorum), out);
-                }
-                TaskKind::Read { tag, question: Question::Books { .. } } => {
-                    self.links[index].remove(id);
-                    self.on_told(now, tag, Err(Unread::NoMajority(self.links[index].shard)), out);
-                }
-                TaskKind::Read { tag, .. } => {
-                    self.links[index].remove(id);
-                    self.answer_read(tag, Outcome::Aborted(Reason::NoQuorum), out);
+                    self.reads.on_no_quorum(now, shard, (tag, question), &mut self.links, out);
                 }
                 TaskKind::Outcome { group } | TaskKind::Fence { group } | TaskKind::Execute { group } => {
                     match self.groups.get(&group) {
                         // T4: the answer of another shard may still show the outcome.
                         Some(g) if g.awaits_others() => {
                             self.links[index].remove(id);
-                            self.evaluate_recovery(now, group, out);
+                            self.recoveries.evaluate(now, group, &mut self.groups, &mut self.links, out);
                         }
-                        Some(g) if g.home.is_some() => self.drop_recovery(group, out),
+                        Some(g) if g.home.is_some() => {
+                            self.recoveries.abandon(group, &mut self.groups, &mut self.links, out)
+                        }
                         Some(_) if !matches!(kind, TaskKind::Outcome { .. }) => {
                             self.evaluate(now, group, out)
                         }
@@ -214,6 +209,44 @@ impl Coordinator {
                     }
                 }
             }
+        }
+    }
+
+    /// Refuses the transactions up to this tag that were never sent, and fences the others (T8).
+    /// The rest of their groups shares their fate.
+    pub(super) fn give_up_overdue(&mut self, now: Time, last_tag: u64, out: &mut Output) {
+        for (tag, txn) in self.admission.take_overdue(last_tag) {
+            out.answer(tag, txn.unsent(Reason::NoQuorum));
+        }
+        let undecided = self.groups.iter().filter(|(_, group)| !group.fencing && !group.all_voted());
+        let overdue = undecided.filter(|(_, group)| group.tags.iter().any(|tag| *tag <= last_tag));
+        for id in overdue.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.evaluate_stalled(now, id, Reason::NoQuorum, out);
+        }
+    }
+
+    /// Answers a transaction of which no copy from this coordinator can take effect (T8).
+    pub(super) fn refuse(&mut self, now: Time, tag: u64, mut txn: Txn, why: Reason, out: &mut Output) {
+        match why {
+            Reason::StorageFull if txn.claim_reserve() => self.admission.push_ready(tag, txn),
+            Reason::StorageFull if reads::can_read_key(&txn, &self.links) => {
+                self.reads.queue_key_check(now, tag, txn)
+            }
+            _ => out.answer(tag, txn.unsent(why)),
+        }
+    }
+
+    /// Takes over the answer to transaction `i` of a group that a full disk has stopped for good,
+    /// if more can be done for it.
+    pub(super) fn follow_refusal(&mut self, now: Time, group_id: u64, i: usize, out: &mut Output) {
+        let group = self.groups.get_mut(&group_id).expect("T3: a group is told before it finishes");
+        let tag = group.tags[i];
+        let txn = group.txn(i);
+        if group.told[i] == Told::Nothing
+            && (group.is_restriction(i) || reads::can_read_key(&txn, &self.links))
+        {
+            group.told[i] = Told::Final;
+            self.refuse(now, tag, txn, Reason::StorageFull, out);
         }
     }
 }

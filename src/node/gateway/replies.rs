@@ -63,7 +63,7 @@ pub(super) fn to_outcome(
         }
         Outcome::NoAnswer | Outcome::Read(_) => resp::outcome::no_answer(),
         Outcome::Opened(session) => resp::outcome::opened(session),
-        Outcome::SessionFull => resp::outcome::session_full(coordinator.named_max()),
+        Outcome::SessionFull => resp::outcome::session_full(coordinator.max_client_seq()),
         Outcome::Closed => resp::outcome::closed(),
         Outcome::Forgotten => resp::outcome::forgotten(),
         // Some libraries turn every simple string into `true`.

@@ -115,7 +115,7 @@ fn the_present_rules_of_the_shard_count() {
 /// Without the shard of the account, a transfer is refused, unless others may have sent it.
 #[test]
 fn without_an_answer_nothing_is_sent() {
-    for (alone, transfer, named) in [
+    for (alone, transfer, with_client_id) in [
         (false, Outcome::Aborted(Reason::NoQuorum), Outcome::Unknown),
         (true, Outcome::Aborted(Reason::UnknownAccount), Outcome::Aborted(Reason::UnknownAccount)),
     ] {
@@ -128,7 +128,7 @@ fn without_an_answer_nothing_is_sent() {
         world.later(Timeouts::default().election() * 2, []);
         let op = Op::Named { id: txn(1), transfer: Transfer { from: AccountId(1), to: NEW, amount: 1 } };
         let out = world.turn([submit(7, 1, 5), Input::Submit { tag: 8, op }]);
-        assert_eq!((outcomes(&out), &out.send[..]), (vec![(7, transfer), (8, named)], &[][..]));
+        assert_eq!((outcomes(&out), &out.send[..]), (vec![(7, transfer), (8, with_client_id)], &[][..]));
     }
 }
 

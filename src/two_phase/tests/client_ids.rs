@@ -3,7 +3,7 @@
 use super::*;
 use crate::bank::Fingerprint;
 
-const NAMED: Transfer = Transfer { from: AccountId(1), to: AccountId(3), amount: 1 };
+const TRANSFER: Transfer = Transfer { from: AccountId(1), to: AccountId(3), amount: 1 };
 
 fn world() -> World {
     World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START))
@@ -13,8 +13,8 @@ fn id(seq: u64) -> TxnId {
     TxnId { session: Session::new(ShardId(1), 7), seq }
 }
 
-fn named(tag: u64, seq: u64) -> Input {
-    Input::Submit { tag, op: Op::Named { id: id(seq), transfer: NAMED } }
+fn with_client_id(tag: u64, seq: u64) -> Input {
+    Input::Submit { tag, op: Op::Named { id: id(seq), transfer: TRANSFER } }
 }
 
 fn look_up(tag: u64, seq: u64) -> Input {
@@ -41,9 +41,9 @@ fn outcomes(out: &Output) -> Vec<(u64, Outcome)> {
     out.answers.iter().map(|answer| (answer.tag, answer.outcome.clone())).collect()
 }
 
-/// The coordinator has confirmed the session and sent a named transfer to both shards.
+/// The coordinator has confirmed the session and sent a transfer with a client id to both shards.
 fn begun(world: &mut World) -> Output {
-    let out = world.turn([named(1, 1)]);
+    let out = world.turn([with_client_id(1, 1)]);
     assert_eq!((kinds(&out.send, S1), out.send.len()), (vec!["touch"], 1), "its issuer hears of it first");
     let out = world.turn([done(&out.send, S1, vec![one(Status::Done)])]);
     assert_eq!((kinds(&out.send, S1), kinds(&out.send, S2)), (vec!["prepare"], vec!["prepare"]));
@@ -55,14 +55,17 @@ fn begun(world: &mut World) -> Output {
 #[test]
 fn a_session_that_was_never_opened_is_not_mentioned() {
     let mut world = world();
-    let out = world.turn([named(1, 1), named(2, 2)]);
+    let out = world.turn([with_client_id(1, 1), with_client_id(2, 2)]);
     let out = world.turn([done(&out.send, S1, vec![one(Status::Expired)])]);
     let forgotten = vec![(1, Outcome::Forgotten), (2, Outcome::Forgotten)];
     assert_eq!((outcomes(&out), out.send), (forgotten, vec![]));
     let nowhere = TxnId { session: Session::new(ShardId(9), 1), seq: 1 };
     for (op, outcome) in [
-        (Op::Named { id: nowhere, transfer: NAMED }, Outcome::Forgotten),
-        (Op::Named { id: id(world.coordinator.named_max() + 1), transfer: NAMED }, Outcome::SessionFull),
+        (Op::Named { id: nowhere, transfer: TRANSFER }, Outcome::Forgotten),
+        (
+            Op::Named { id: id(world.coordinator.max_client_seq() + 1), transfer: TRANSFER },
+            Outcome::SessionFull,
+        ),
         (Op::Lookup(nowhere), Outcome::Found(Found::NeverSeen)),
     ] {
         let out = world.turn([Input::Submit { tag: 2, op }]);
@@ -72,7 +75,7 @@ fn a_session_that_was_never_opened_is_not_mentioned() {
 
 /// No mark passes the transfer, because only its client knows whether it will repeat it.
 #[test]
-fn a_named_transfer_commits_and_is_not_forgotten() {
+fn a_transfer_with_a_client_id_commits_and_is_not_forgotten() {
     let mut world = world();
     let out = begun(&mut world);
     let out = world
@@ -81,7 +84,7 @@ fn a_named_transfer_commits_and_is_not_forgotten() {
     let out = world.later(Duration::from_millis(2), []);
     assert_eq!(kinds(&out.send, S1), ["outcome"]);
     world.turn([done(&out.send, S1, vec![one(Status::Done)]), done(&out.send, S2, vec![one(Status::Done)])]);
-    let out = world.turn([named(2, 2)]);
+    let out = world.turn([with_client_id(2, 2)]);
     assert_eq!(kinds(&out.send, S1), ["prepare"], "the session is known, and no mark is sent");
 }
 
@@ -108,7 +111,7 @@ fn what_was_never_sent_from_here_is_unknown_and_not_refused() {
     let mut world = world();
     begun(&mut world);
     world.lose_s2();
-    let out = world.turn([named(2, 2)]);
+    let out = world.turn([with_client_id(2, 2)]);
     assert_eq!(outcomes(&out), [(2, Outcome::Unknown)]);
     assert!(!out.send.iter().any(|(_, request)| matches!(request, Request::Submit { .. })));
 }
@@ -183,7 +186,7 @@ fn what_is_said_of_two_transfers_is_not_added_up() {
     ] {
         let mut world = world();
         let out = world.turn([look_up(5, 1)]);
-        let [name, another] = [NAMED, Transfer { amount: 2, ..NAMED }].map(Fingerprint::from);
+        let [name, another] = [TRANSFER, Transfer { amount: 2, ..TRANSFER }].map(Fingerprint::from);
         let of = |server| if server == S1 { (Some(one), Some(name)) } else { (Some(other), Some(another)) };
         let out = world.turn(statuses(&out.send, of));
         assert_eq!(outcomes(&out), [(5, Outcome::Found(found))], "{one:?} {other:?}");
@@ -211,7 +214,7 @@ fn a_session_is_opened_where_there_is_room() {
     let mut world = world();
     let open = |tag| Input::Submit { tag, op: Op::Open };
     let out = world.turn([open(1)]);
-    assert_eq!(kinds(&out.send, S1), ["open for names"]);
+    assert_eq!(kinds(&out.send, S1), ["open for client ids"]);
     let out = world.turn([done(&out.send, S1, vec![full.clone()])]);
     let opened = BlockResult::Opened(Session::new(ShardId(2), 3));
     let out = world.turn([done(&out.send, S2, vec![opened])]);
@@ -256,7 +259,7 @@ fn nobody_waits_for_a_shard_that_is_known_to_have_no_majority() {
     begun(&mut world);
     world.lose_s2();
     let elsewhere = TxnId { session: Session::new(ShardId(2), 3), seq: 1 };
-    let out = world.turn([Input::Submit { tag: 5, op: Op::Named { id: elsewhere, transfer: NAMED } }]);
+    let out = world.turn([Input::Submit { tag: 5, op: Op::Named { id: elsewhere, transfer: TRANSFER } }]);
     assert_eq!(outcomes(&out), [(5, Outcome::Unknown)], "its session is not known to be one");
     world.leading.clear();
     world.turn([Input::Disconnected(S1)]);
@@ -288,9 +291,9 @@ fn a_session_that_is_refused_is_opened_elsewhere_and_holds_up_nobody() {
     let out = world.turn([refused, opened].map(|response| Input::Response { from: S1, response }));
     assert_eq!(
         (outcomes(&out), kinds(&out.send, S2)),
-        (vec![(2, Outcome::Opened(id(1).session))], vec!["open for names"])
+        (vec![(2, Outcome::Opened(id(1).session))], vec!["open for client ids"])
     );
-    let out = world.turn([named(3, 1)]);
+    let out = world.turn([with_client_id(3, 1)]);
     assert_eq!(kinds(&out.send, S1), ["touch"], "at once, and before anybody else hears of the session");
 }
 
@@ -303,7 +306,7 @@ fn a_claimed_session_counts_as_used_from_the_beginning() {
     assert_eq!(outcomes(&out), [(1, Outcome::Opened(id(1).session))]);
     let out = world.turn([Input::Claim(id(1).session)]);
     assert_eq!(kinds(&out.send, S1), ["touch"]);
-    let begun = world.turn([named(2, 1)]);
+    let begun = world.turn([with_client_id(2, 1)]);
     assert_eq!(begun.send, [], "it waits for the answer");
     let out = world.turn([done(&out.send, S1, vec![one(Status::Done)])]);
     assert_eq!(kinds(&out.send, S2), ["prepare"]);
@@ -315,12 +318,12 @@ fn a_claimed_session_counts_as_used_from_the_beginning() {
 fn whoever_guesses_the_number_of_a_session_is_answered() {
     for claim in [None, Some(Input::Claim(id(1).session))] {
         let mut world = World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START));
-        let guess = world.turn([named(1, 1)]);
+        let guess = world.turn([with_client_id(1, 1)]);
         let open = world.turn([Input::Submit { tag: 2, op: Op::Open }]);
         let out = world.turn([done(&open.send, S1, vec![BlockResult::Opened(id(1).session)])]);
         assert_eq!(outcomes(&out), [(2, Outcome::Opened(id(1).session))]);
         let again = claim.map_or(out.send, |claim| world.turn([claim]).send);
-        let out = world.turn([done(&guess.send, S1, vec![one(Status::Expired)]), named(3, 2)]);
+        let out = world.turn([done(&guess.send, S1, vec![one(Status::Expired)]), with_client_id(3, 2)]);
         assert_eq!((outcomes(&out), out.send), (vec![], vec![]), "that was true before it was issued");
         let out = world.turn([done(&again, S1, vec![one(Status::Done)])]);
         let votes = vec![one(Status::Yes); 2];

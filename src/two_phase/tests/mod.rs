@@ -160,7 +160,7 @@ fn kinds(sent: &[(NodeId, Request)], to: NodeId) -> Vec<&'static str> {
     let (_, blocks) = frame(sent, to);
     let kind = |block: Result<Command<'_>, _>| match block.expect("blocks of our own") {
         Command::Open { named: false } => "open",
-        Command::Open { named: true } => "open for names",
+        Command::Open { named: true } => "open for client ids",
         Command::Touch { .. } => "touch",
         Command::Mark { .. } => "mark",
         Command::Transfers { .. } => "transfers",
@@ -326,7 +326,7 @@ fn abandoned_recoveries_leave_nothing_behind() {
     let dropped: Vec<Event> = (1..=20).map(|seq| Event::RecoveryDropped { id: txn(seq) }).collect();
     assert_eq!(out.events, dropped);
     assert_eq!(out.send, []);
-    assert!(world.coordinator.recovering.is_empty() && world.coordinator.groups.is_empty());
+    assert!(world.coordinator.recoveries.is_empty() && world.coordinator.groups.is_empty());
     assert!(world.coordinator.links.iter().all(|l| l.tasks.is_empty() && l.ready.is_empty()));
     // The answers to earlier requests arrive, and nobody waits for them.
     let out = world.turn([done(&first.send, S2, vec![one(Status::Yes); 10])]);

@@ -31,7 +31,7 @@ fn finish(world: &mut World, fenced: &Output, seq: u64, commit: bool) {
     let out = world.later(Duration::from_millis(1), []);
     assert_eq!((receivers(&out), kinds(&out.send, S1)), (vec![S1, S2], vec!["outcome"]));
     world.turn([S1, S2].map(|server| done(&out.send, server, vec![one(Status::Done)])));
-    assert!(!world.coordinator.recovering.contains_key(&txn(seq)));
+    assert!(!world.coordinator.recoveries.contains(txn(seq)));
 }
 
 #[test]

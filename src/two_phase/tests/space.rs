@@ -90,19 +90,19 @@ fn a_client_hears_why_it_gets_no_session() {
     assert_eq!(world.coordinator.trouble(world.now, &Op::Transfer(transfer)), Some(Reason::StorageFull));
 }
 
-/// The issuer of a session lacks the space even to confirm it. The client of a named transfer does
-/// not have to wait for that.
+/// The issuer of a session lacks the space even to confirm it. The client of a transfer with a
+/// client id does not have to wait for that.
 #[test]
-fn a_named_transfer_does_not_wait_for_space() {
+fn a_transfer_with_a_client_id_does_not_wait_for_space() {
     let mut world = World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START));
-    let named = Op::Named {
+    let with_client_id = Op::Named {
         id: TxnId { session: Session::new(ShardId(1), 7), seq: 1 },
         transfer: Transfer { from: AccountId(1), to: AccountId(3), amount: 1 },
     };
-    let out = world.turn([Input::Submit { tag: 1, op: named.clone() }]);
+    let out = world.turn([Input::Submit { tag: 1, op: with_client_id.clone() }]);
     assert_eq!(kinds(&out.send, S1), ["touch"]);
     let out = world.turn([refused(&out.send, S1, Refusal::StorageFull)]);
     assert_eq!((outcomes(&out), out.send), (vec![(1, Outcome::Unknown)], vec![]));
-    let out = world.later(Duration::from_millis(250), [Input::Submit { tag: 2, op: named }]);
+    let out = world.later(Duration::from_millis(250), [Input::Submit { tag: 2, op: with_client_id }]);
     assert_eq!(kinds(&out.send, S1), ["touch"], "it may ask again");
 }

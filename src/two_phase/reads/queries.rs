@@ -1,4 +1,4 @@
-//! Questions about the past of named accounts, which may concern several shards (J4).
+//! Queries about the history of named accounts, which may concern several shards (J4).
 //!
 //! A statement or a look-up needs one shard, which chooses the moment itself. While many questions
 //! are under way, it first waits for locks in a round of its own (Q3). All others take two rounds.
@@ -13,15 +13,14 @@ use std::sync::Arc;
 use crate::config::Placement;
 use crate::config::rules::{LEDGER, RECOVERABLE};
 use crate::ledger::{Balances, Books, ListCursor, Page, Query, Reading, Stamp, Unread};
-use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::io::{Outcome, Output};
 use crate::two_phase::link::{Question, TaskKind};
+use crate::two_phase::links::Links;
 use crate::two_phase::message::{Ask, Request, Told};
 use crate::types::{ShardId, Time};
 
 /// A question of which one round is under way.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct Open {
+struct OpenQuery {
     query: Arc<Query>,
     /// The shards that have a part of the answer.
     shards: Vec<ShardId>,
@@ -35,18 +34,146 @@ struct Open {
     parts: Vec<Reading>,
 }
 
-/// The open questions, by tag.
+pub(super) type QueryResult = Result<Reading, Unread>;
+
+/// The queries in progress, by tag. Each step returns the result if it has ended the query.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Queries(BTreeMap<u64, Open>);
+pub(super) struct Queries(BTreeMap<u64, OpenQuery>);
 
 impl Queries {
     pub(super) fn request(&self, tag: u64, request: u64) -> Request {
         Request::Books { request, ask: self.0[&tag].ask.clone() }
     }
+
+    pub(super) fn begin(
+        &mut self,
+        now: Time,
+        tag: u64,
+        query: Arc<Query>,
+        shards: &[ShardId],
+        links: &mut Links,
+    ) -> Option<QueryResult> {
+        let ask = match *query {
+            _ if has_one_account(&query) && links[shards[0].index()].has_spare_weight() => {
+                Ask::Read { query: query.clone(), at: None }
+            }
+            Query::Stream { selection, wait_ms: wait_ms @ 1.. } => {
+                Ask::Watch { from: selection.from, wait_ms }
+            }
+            _ => Ask::Time(query.clone()),
+        };
+        let open = OpenQuery {
+            query,
+            shards: shards.to_vec(),
+            ask,
+            asked: 0,
+            missing: 0,
+            time: 0,
+            wall: 0,
+            parts: Vec::new(),
+        };
+        self.begin_round(now, tag, open, shards, links)
+    }
+
+    fn begin_round(
+        &mut self,
+        now: Time,
+        tag: u64,
+        mut open: OpenQuery,
+        shards: &[ShardId],
+        links: &mut Links,
+    ) -> Option<QueryResult> {
+        if shards.is_empty() {
+            return Some(join(open, links.len()));
+        }
+        (open.asked, open.missing) = (shards.len(), shards.len());
+        let question =
+            Question::Books { is_large: matches!(open.ask, Ask::Read { .. } | Ask::Resume { .. }) };
+        self.0.insert(tag, open);
+        let shard = shards.iter().find(|shard| !links.add_read(now, tag, **shard, question))?;
+        self.on_answer(now, tag, Err(Unread::NoMajority(*shard)), links)
+    }
+
+    /// Handles the answer of one shard, or the reason why there is none.
+    pub(super) fn on_answer(
+        &mut self,
+        now: Time,
+        tag: u64,
+        told: Result<Told, Unread>,
+        links: &mut Links,
+    ) -> Option<QueryResult> {
+        let mut open = self.0.remove(&tag)?;
+        open.missing -= 1;
+        if open.missing > 0 && (told.is_err() || matches!(open.ask, Ask::Watch { .. })) {
+            links.cancel(|kind| matches!(kind, TaskKind::Read { tag: other, question: Question::Books { .. } } if other == tag));
+            open.missing = 0;
+        }
+        match told {
+            Err(why) => return Some(Err(why)),
+            Ok(Told::Time { time, wall }) => {
+                (open.time, open.wall) = (open.time.max(time), open.wall.max(wall))
+            }
+            Ok(Told::Reading(part)) => open.parts.push(part),
+        }
+        match open.ask {
+            _ if open.missing > 0 => {
+                self.0.insert(tag, open);
+                None
+            }
+            Ask::Watch { .. } => {
+                let ask = Ask::Time(open.query.clone());
+                let shards = open.shards.clone();
+                self.begin_round(now, tag, OpenQuery { ask, ..open }, &shards, links)
+            }
+            Ask::Time(_) if has_one_account(&open.query) => {
+                let ask = Ask::Read { query: open.query.clone(), at: None };
+                let shards = open.shards.clone();
+                self.begin_round(now, tag, OpenQuery { ask, ..open }, &shards, links)
+            }
+            Ask::Time(_) => self.choose_moment(now, tag, open, links),
+            Ask::Read { .. } | Ask::Resume { .. } => Some(join(open, links.len())),
+        }
+    }
+
+    /// Begins the last round. No shard is raised beyond a time that another one or a clock has
+    /// reached, or a mistyped year would date the whole bank for good.
+    fn choose_moment(
+        &mut self,
+        now: Time,
+        tag: u64,
+        mut open: OpenQuery,
+        links: &mut Links,
+    ) -> Option<QueryResult> {
+        let end = open.query.end();
+        let is_reached = end.nanos() <= open.time.max(open.wall);
+        if !is_reached && open.query.at().is_some() {
+            // The stamp may come from a shard whose clock is ahead.
+            let (known, silent): (Vec<ShardId>, _) =
+                links.shards().partition(|shard| links[shard.index()].level.reaches(LEDGER));
+            return match silent.first() {
+                _ if known.len() > open.asked => self.begin_round(now, tag, open, &known, links),
+                // It has not told its level, so it has had no majority.
+                Some(shard) => Some(Err(Unread::NoMajority(*shard))),
+                None => Some(Err(Unread::Future)),
+            };
+        }
+        let at = if is_reached { end } else { Stamp::last_of(open.time) };
+        let mut shards = open.shards.clone();
+        if let Query::Accounts { first, .. } = *open.query {
+            shards.retain(|shard| *shard == first.shard);
+        }
+        let query = open.query.clone();
+        open.ask = match query.cursor().is_some() && links.iter().all(|link| link.level.reaches(RECOVERABLE))
+        {
+            true => Ask::Resume { query, at },
+            false => Ask::Read { query, at: Some(at) },
+        };
+        self.begin_round(now, tag, open, &shards, links)
+    }
 }
 
 /// Whether a shard has a part of the answer.
-pub(super) fn concerns(query: &Query, placement: &Placement, shard: ShardId) -> bool {
+pub(crate) fn concerns(query: &Query, placement: &Placement, shard: ShardId) -> bool {
     match query {
         // The first page fixes the moment for all shards.
         Query::Accounts { first, at: Some(_) } => first.shard == shard,
@@ -60,117 +187,8 @@ fn has_one_account(query: &Query) -> bool {
     matches!(query, Query::Statement { .. } | Query::Lookup { .. })
 }
 
-impl Coordinator {
-    pub(super) fn begin_query(
-        &mut self,
-        now: Time,
-        tag: u64,
-        query: Arc<Query>,
-        shards: &[ShardId],
-        out: &mut Output,
-    ) {
-        let ask = match *query {
-            _ if has_one_account(&query) && self.links[shards[0].index()].has_spare_weight() => {
-                Ask::Read { query: query.clone(), at: None }
-            }
-            Query::Stream { selection, wait_ms: wait_ms @ 1.. } => {
-                Ask::Watch { from: selection.from, wait_ms }
-            }
-            _ => Ask::Time(query.clone()),
-        };
-        let open = Open {
-            query,
-            shards: shards.to_vec(),
-            ask,
-            asked: 0,
-            missing: 0,
-            time: 0,
-            wall: 0,
-            parts: Vec::new(),
-        };
-        self.begin_round(now, tag, open, shards, out);
-    }
-
-    fn begin_round(&mut self, now: Time, tag: u64, mut open: Open, shards: &[ShardId], out: &mut Output) {
-        if shards.is_empty() {
-            return self.end_query(tag, join(open, self.links.len()), out);
-        }
-        (open.asked, open.missing) = (shards.len(), shards.len());
-        let question =
-            Question::Books { is_large: matches!(open.ask, Ask::Read { .. } | Ask::Resume { .. }) };
-        self.queries.0.insert(tag, open);
-        if let Some(shard) = shards.iter().find(|shard| !self.begin_read(now, tag, **shard, question)) {
-            self.on_told(now, tag, Err(Unread::NoMajority(*shard)), out);
-        }
-    }
-
-    /// Handles the answer of one shard, or the reason why there is none.
-    pub(super) fn on_told(&mut self, now: Time, tag: u64, told: Result<Told, Unread>, out: &mut Output) {
-        let Some(mut open) = self.queries.0.remove(&tag) else { return };
-        open.missing -= 1;
-        if open.missing > 0 && (told.is_err() || matches!(open.ask, Ask::Watch { .. })) {
-            self.links.cancel(|kind| matches!(kind, TaskKind::Read { tag: other, question: Question::Books { .. } } if other == tag));
-            open.missing = 0;
-        }
-        match told {
-            Err(why) => return self.end_query(tag, Err(why), out),
-            Ok(Told::Time { time, wall }) => {
-                (open.time, open.wall) = (open.time.max(time), open.wall.max(wall))
-            }
-            Ok(Told::Reading(part)) => open.parts.push(part),
-        }
-        match open.ask {
-            _ if open.missing > 0 => _ = self.queries.0.insert(tag, open),
-            Ask::Watch { .. } => {
-                let (ask, shards) = (Ask::Time(open.query.clone()), open.shards.clone());
-                self.begin_round(now, tag, Open { ask, ..open }, &shards, out);
-            }
-            Ask::Time(_) if has_one_account(&open.query) => {
-                let (ask, shards) = (Ask::Read { query: open.query.clone(), at: None }, open.shards.clone());
-                self.begin_round(now, tag, Open { ask, ..open }, &shards, out);
-            }
-            Ask::Time(_) => self.choose_moment(now, tag, open, out),
-            Ask::Read { .. } | Ask::Resume { .. } => self.end_query(tag, join(open, self.links.len()), out),
-        }
-    }
-
-    /// Begins the last round. No shard is raised beyond a time that another one or a clock has
-    /// reached, or a mistyped year would date the whole bank for good.
-    fn choose_moment(&mut self, now: Time, tag: u64, mut open: Open, out: &mut Output) {
-        let end = open.query.end();
-        let is_reached = end.nanos() <= open.time.max(open.wall);
-        if !is_reached && open.query.at().is_some() {
-            // The stamp may come from a shard whose clock is ahead.
-            let (known, silent): (Vec<ShardId>, _) =
-                self.links.shards().partition(|shard| self.links[shard.index()].level.reaches(LEDGER));
-            return match silent.first() {
-                _ if known.len() > open.asked => self.begin_round(now, tag, open, &known, out),
-                // It has not told its level, so it has had no majority.
-                Some(shard) => self.end_query(tag, Err(Unread::NoMajority(*shard)), out),
-                None => self.end_query(tag, Err(Unread::Future), out),
-            };
-        }
-        let at = if is_reached { end } else { Stamp::last_of(open.time) };
-        let mut shards = open.shards.clone();
-        if let Query::Accounts { first, .. } = *open.query {
-            shards.retain(|shard| *shard == first.shard);
-        }
-        let query = open.query.clone();
-        open.ask =
-            match query.cursor().is_some() && self.links.iter().all(|link| link.level.reaches(RECOVERABLE)) {
-                true => Ask::Resume { query, at },
-                false => Ask::Read { query, at: Some(at) },
-            };
-        self.begin_round(now, tag, open, &shards, out);
-    }
-
-    fn end_query(&mut self, tag: u64, result: Result<Reading, Unread>, out: &mut Output) {
-        self.answer_read(tag, Outcome::Read(Box::new(result)), out);
-    }
-}
-
-/// Joins the parts that the shards have given. The bank has so many `shards`.
-fn join(Open { query, parts, .. }: Open, shards: usize) -> Result<Reading, Unread> {
+/// Joins the parts that the shards have given. `shards` is their number in the bank.
+fn join(OpenQuery { query, parts, .. }: OpenQuery, shards: usize) -> QueryResult {
     let mut parts = parts.into_iter();
     Ok(match (parts.next(), &*query) {
         (Some(Reading::Page(first)), Query::Stream { selection, .. }) => {

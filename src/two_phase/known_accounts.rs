@@ -9,24 +9,62 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::Topology;
-use crate::two_phase::admission::{Stop, Unsent, Wait, Work};
+use crate::config::{Limits, Timeouts, Topology};
+use crate::two_phase::admission_queue::{AdmissionQueue, Stop, Unsent, Wait, Work};
 use crate::two_phase::clock::ClockAges;
-use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::io::{Outcome, Output};
+use crate::two_phase::levels;
 use crate::two_phase::link::{Question, TaskKind};
+use crate::two_phase::links::Links;
+use crate::two_phase::reads::Reads;
 use crate::types::{AccountId, Reason, ShardId, Time};
 
 /// The question whether one account of an operation exists.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct AccountCheck {
     account: AccountId,
-    pub shard: ShardId,
+    shard: ShardId,
     /// [`ShardLink::losses`](super::link::ShardLink::losses) of all shards when the operation was
     /// submitted.
     losses: u64,
     /// The account exists, or it does not and the shards have to refuse the operation.
     is_answered: bool,
+}
+
+impl AccountCheck {
+    /// Makes an operation wait for the check of this account.
+    pub(super) fn attach(unsent: Unsent, account: AccountId, shard: ShardId, links: &Links) -> Unsent {
+        let losses = unsent.check.map_or(links.losses(), |earlier| earlier.losses);
+        let check = Some(AccountCheck { account, shard, losses, is_answered: false });
+        Unsent { first_probe: links.next_request(), check, ..unsent }
+    }
+
+    pub(super) fn account(&self) -> AccountId {
+        self.account
+    }
+
+    pub(super) fn shard(&self) -> &ShardId {
+        &self.shard
+    }
+
+    pub(super) fn is_answered(&self) -> bool {
+        self.is_answered
+    }
+
+    /// Stops a transaction with an idempotency key if the check may have taken too long.
+    pub(super) fn ensure_fresh(
+        &self,
+        now: Time,
+        unsent: &Unsent,
+        links: &Links,
+        limits: &Limits,
+    ) -> Result<(), Stop> {
+        // This machine may have slept until the bank forgot the key (B4).
+        let is_old =
+            links.losses() != self.losses || now.since(unsent.since) >= ClockAges::new(limits).usable;
+        let has_key = unsent.work.txn().is_some_and(|txn| txn.key().is_some());
+        if has_key && is_old { Err(Stop::Answer(Outcome::Unknown)) } else { Ok(()) }
+    }
 }
 
 /// A coordinator's knowledge of the accounts that the bank got after its founding.
@@ -45,7 +83,7 @@ impl KnownAccounts {
     }
 
     /// The last account of an operation that is not known to exist, and its shard.
-    fn last_unknown(&self, topology: &Topology, work: &Work) -> Option<(AccountId, ShardId)> {
+    pub(super) fn last_unknown(&self, topology: &Topology, work: &Work) -> Option<(AccountId, ShardId)> {
         let unknown = |account: AccountId| {
             let (shard, _) = topology.placement().later_place(account)?;
             self.last.get(&shard).is_none_or(|last| account > *last).then_some((account, shard))
@@ -66,85 +104,60 @@ impl KnownAccounts {
     fn unreachable(&self, work: &Work) -> Outcome {
         if self.is_fixed { Outcome::Aborted(Reason::UnknownAccount) } else { work.unsent(Reason::NoQuorum) }
     }
-}
 
-impl Coordinator {
-    /// Accepts an operation, as soon as its accounts are known to exist.
-    pub(super) fn check_accounts_exist(&mut self, now: Time, tag: u64, work: Work, out: &mut Output) {
-        match self.accounts.last_unknown(&self.topology, &work) {
-            Some(unknown) => self.await_account(now, self.begin_wait(now, tag, work), unknown),
-            None => self.accept(now, tag, work, out),
-        }
-    }
-
-    fn await_account(&mut self, now: Time, unsent: Unsent, (account, shard): (AccountId, ShardId)) {
-        self.look_for(now, &[shard]);
-        let losses = unsent.check.map_or(self.links.losses(), |earlier| earlier.losses);
-        let check = Some(AccountCheck { account, shard, losses, is_answered: false });
-        self.admission.push(Unsent { first_probe: self.links.next_request(), check, ..unsent });
-    }
-
-    /// Finds out whether [`Coordinator::check_account`] may take the next step.
-    pub(super) fn prepare_account_check(
-        &mut self,
+    /// Waits until the shard can be asked whether the account exists.
+    pub(super) fn await_shard(
+        &self,
         now: Time,
         unsent: &Unsent,
         check: AccountCheck,
+        links: &mut Links,
+        timeouts: &Timeouts,
         out: &mut Output,
     ) -> Result<(), Stop> {
-        if check.is_answered {
-            // This machine may have slept until the bank forgot the key (B4).
-            let is_old = self.links.losses() != check.losses
-                || now.since(unsent.since) >= ClockAges::new(&self.limits).usable;
-            let has_key = unsent.work.txn().is_some_and(|txn| txn.key().is_some());
-            return if has_key && is_old { Err(Stop::Answer(Outcome::Unknown)) } else { Ok(()) };
+        if links.lacks_quorum(check.shard) {
+            return Err(Stop::Answer(self.unreachable(&unsent.work)));
         }
-        if self.links.lacks_quorum(check.shard) {
-            return Err(Stop::Answer(self.accounts.unreachable(&unsent.work)));
-        }
-        self.await_level(now, unsent, out)
+        levels::await_level(now, unsent, links, timeouts, out)
     }
 
-    /// Asks whether an account exists, or lets the operation go on after the answer.
-    pub(super) fn check_account(&mut self, now: Time, unsent: Unsent, check: AccountCheck, out: &mut Output) {
+    /// Asks whether an account exists. Operations on the same account share the first read.
+    pub(super) fn ask(
+        &mut self,
+        unsent: Unsent,
+        check: AccountCheck,
+        admission: &mut AdmissionQueue,
+        reads: &mut Reads,
+        links: &mut Links,
+        out: &mut Output,
+    ) {
         let tag = unsent.tag;
-        if check.is_answered {
-            // Another shard may have to tell of another account.
-            let next = self.accounts.last_unknown(&self.topology, &unsent.work);
-            match next.filter(|(account, _)| *account != check.account) {
-                Some(unknown) => self.await_account(now, unsent, unknown),
-                None => self.accept(now, tag, unsent.work, out),
-            }
-        } else if self.links_below_level(&unsent).next().is_some() {
+        if levels::links_below_level(&unsent, links).next().is_some() {
             // No shard with such rules has grown.
-            self.conclude_check(unsent, check, Some(false), out);
-        } else if self.admission.park(Wait::LocalRead(check.account), unsent) {
-            self.ask_existence(tag, check, true);
+            self.conclude_check(unsent, check, Some(false), admission, reads, out);
+        } else if admission.park(Wait::LocalRead(check.account), unsent) {
+            ask_existence(tag, check, true, links);
         }
-    }
-
-    fn ask_existence(&mut self, tag: u64, check: AccountCheck, local: bool) {
-        let question = Question::Exists { account: check.account, local };
-        self.links.add_task(check.shard, TaskKind::Read { tag, question });
     }
 
     /// An account's shard has answered whether the account exists. `None`: it cannot answer.
-    pub(super) fn on_existence(
+    pub(super) fn on_answer(
         &mut self,
-        tag: u64,
-        account: AccountId,
-        local: bool,
+        wait: Wait,
         exists: Option<bool>,
+        admission: &mut AdmissionQueue,
+        reads: &mut Reads,
+        links: &mut Links,
         out: &mut Output,
     ) {
-        let wait = if local { Wait::LocalRead(account) } else { Wait::ConfirmedRead(tag) };
-        for unsent in self.admission.release(wait) {
+        let local = matches!(wait, Wait::LocalRead(_));
+        for unsent in admission.release(wait) {
             let check = unsent.check.expect("only operations with an unknown account wait for reads");
             if local && exists == Some(false) {
-                self.ask_existence(unsent.tag, check, false);
-                self.admission.park(Wait::ConfirmedRead(unsent.tag), unsent);
+                ask_existence(unsent.tag, check, false, links);
+                admission.park(Wait::ConfirmedRead(unsent.tag), unsent);
             } else {
-                self.conclude_check(unsent, check, exists, out);
+                self.conclude_check(unsent, check, exists, admission, reads, out);
             }
         }
     }
@@ -155,19 +168,26 @@ impl Coordinator {
         unsent: Unsent,
         check: AccountCheck,
         exists: Option<bool>,
+        admission: &mut AdmissionQueue,
+        reads: &mut Reads,
         out: &mut Output,
     ) {
         let tag = unsent.tag;
         // Nothing of the operation itself was sent.
-        self.first_sent.remove(&tag);
+        reads.forget(tag);
         match exists {
-            Some(true) => self.accounts.learn(check.account, check.shard),
+            Some(true) => self.learn(check.account, check.shard),
             // T8: the account may exist by the time that another copy arrives. The shards therefore
-            // decide, and remember that they refused this name.
-            Some(false) if unsent.work.txn().is_some_and(|txn| txn.id().is_some()) => {}
+            // decide, and remember that they refused this id.
+            Some(false) if unsent.work.txn().is_some_and(|txn| txn.client_id().is_some()) => {}
             Some(false) => return out.answer(tag, Outcome::Aborted(Reason::UnknownAccount)),
-            None => return out.answer(tag, self.accounts.unreachable(&unsent.work)),
+            None => return out.answer(tag, self.unreachable(&unsent.work)),
         }
-        self.admission.push(Unsent { check: Some(AccountCheck { is_answered: true, ..check }), ..unsent });
+        admission.push(Unsent { check: Some(AccountCheck { is_answered: true, ..check }), ..unsent });
     }
+}
+
+fn ask_existence(tag: u64, check: AccountCheck, local: bool, links: &mut Links) {
+    let question = Question::Exists { account: check.account, local };
+    links.add_task(check.shard, TaskKind::Read { tag, question });
 }

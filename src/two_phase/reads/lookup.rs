@@ -38,17 +38,9 @@ impl Remembered {
 pub(super) struct Lookups(BTreeMap<u64, Lookup>);
 
 impl Lookups {
-    /// Asks all shards about an id. A `lazy` coordinator has to find their leaders first.
-    pub(super) fn begin(
-        &mut self,
-        now: Time,
-        tag: u64,
-        id: TxnId,
-        lazy: bool,
-        links: &mut Links,
-        out: &mut Output,
-    ) {
-        if lazy {
+    /// Asks all shards about an id. A lazy coordinator has to find their leaders first.
+    pub(super) fn begin(&mut self, now: Time, tag: u64, id: TxnId, links: &mut Links, out: &mut Output) {
+        if links.is_lazy() {
             links.shards().for_each(|shard| links.search_if_idle(now, shard));
         }
         if links.shards().any(|shard| links.lacks_quorum(shard)) {

@@ -1,0 +1,45 @@
+//! The table of the groups in progress. Tasks refer to a group by its id.
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+
+use crate::two_phase::group::Group;
+use crate::two_phase::io::{Outcome, Output};
+
+/// Ids ascend and are never reused, so a late answer cannot reach another group.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Groups {
+    by_id: BTreeMap<u64, Group>,
+    last_id: u64,
+}
+
+impl Deref for Groups {
+    type Target = BTreeMap<u64, Group>;
+
+    fn deref(&self) -> &BTreeMap<u64, Group> {
+        &self.by_id
+    }
+}
+
+impl Groups {
+    /// Adds a group and returns its id.
+    pub(super) fn add(&mut self, group: Group) -> u64 {
+        self.last_id += 1;
+        self.by_id.insert(self.last_id, group);
+        self.last_id
+    }
+
+    pub(super) fn get_mut(&mut self, group_id: &u64) -> Option<&mut Group> {
+        self.by_id.get_mut(group_id)
+    }
+
+    pub(super) fn remove(&mut self, group_id: u64) -> Group {
+        self.by_id.remove(&group_id).expect("a group finishes once")
+    }
+
+    /// Answers the client of transaction `i` of a group.
+    pub(super) fn tell(&mut self, group_id: u64, i: usize, outcome: Outcome, out: &mut Output) {
+        let group = self.get_mut(&group_id).expect("T3: a group is told before it finishes");
+        group.tell(i, outcome, out);
+    }
+}

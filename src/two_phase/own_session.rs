@@ -1,0 +1,197 @@
+//! The coordinator's own session, which gives its transactions their sequence numbers.
+//!
+//! The coordinator opens the session through the log of some shard. It replaces the session when a
+//! shard has closed it, or when an unfinished transaction keeps its window from moving.
+
+use std::time::Duration;
+
+use crate::bank::command::Range;
+use crate::config::{Limits, Timeouts};
+use crate::two_phase::groups::Groups;
+use crate::two_phase::io::{Event, Output};
+use crate::two_phase::link::{ShardLink, TaskKind};
+use crate::two_phase::links::Links;
+use crate::two_phase::servers::Reach;
+use crate::types::{Reason, Session, ShardId, Time};
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+enum State {
+    /// A recoverer has no transactions of its own.
+    NotNeeded,
+    Missing,
+    Requested(ShardId),
+    Open(Session),
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct OwnSession {
+    state: State,
+    /// The next unused sequence number of the own session.
+    next_seq: u64,
+    /// The index of the shard to ask first for a session, and the earliest time to ask.
+    ask_first: usize,
+    ask_after: Time,
+    /// Since when no shard has had room for a session that transfers wait for.
+    no_room_since: Option<Time>,
+}
+
+impl OwnSession {
+    pub(crate) fn new() -> OwnSession {
+        OwnSession {
+            state: State::Missing,
+            next_seq: 1,
+            ask_first: 0,
+            ask_after: Time::default(),
+            no_room_since: None,
+        }
+    }
+
+    pub(crate) fn for_recoverer() -> OwnSession {
+        OwnSession { state: State::NotNeeded, ..OwnSession::new() }
+    }
+
+    pub(crate) fn current(&self) -> Option<Session> {
+        match self.state {
+            State::Open(session) => Some(session),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn next_seq(&self) -> u64 {
+        self.next_seq
+    }
+
+    /// Assigns the next sequence numbers of the own session.
+    pub(crate) fn take_range(&mut self, session: Session, count: usize) -> Range {
+        let range = Range { session, first: self.next_seq, count: count as u32 };
+        self.next_seq += u64::from(range.count);
+        range
+    }
+
+    pub(crate) fn opened(&mut self, session: Session) {
+        self.state = State::Open(session);
+        self.no_room_since = None;
+    }
+
+    /// The request for a session was refused. Another shard may be asked at once.
+    pub(crate) fn request_failed(&mut self) {
+        self.state = State::Missing;
+    }
+
+    /// A shard cannot be reached. It may be the one that was asked for a session.
+    pub(crate) fn shard_lost(&mut self, shard: ShardId) {
+        if self.state == State::Requested(shard) {
+            self.state = State::Missing;
+        }
+    }
+
+    /// Asks a shard for a session, preferably one with a known leader.
+    pub(crate) fn open(&mut self, now: Time, links: &mut Links) {
+        if self.state != State::Missing || self.ask_after > now {
+            return;
+        }
+        let (behind, first) = links.split_at(self.ask_first);
+        let in_turn = || first.iter().chain(behind);
+        let usable = |link: &&ShardLink| link.servers.reach != Reach::NoQuorum && link.full_until <= now;
+        let with_leader = in_turn().find(|link| link.leader().is_some() && link.full_until <= now);
+        // A full shard opens a session in its reserve.
+        let full = || in_turn().find(|link| link.leader().is_some());
+        let Some(shard) = with_leader.or(in_turn().find(usable)).or_else(full).map(|link| link.shard) else {
+            return;
+        };
+        self.state = State::Requested(shard);
+        links.ask(now, shard, TaskKind::Open);
+    }
+
+    /// The shard that was asked has no room for a session. The next one of all `shards` is asked
+    /// after a pause.
+    pub(crate) fn no_room(&mut self, now: Time, shards: usize, pause: Duration) {
+        if let State::Requested(shard) = self.state {
+            self.state = State::Missing;
+            self.ask_first = (shard.index() + 1) % shards;
+            self.ask_after = now + pause;
+            self.no_room_since.get_or_insert(now);
+        }
+    }
+
+    /// Replaces the own session, whose unfinished transactions keep its window from moving.
+    /// Transfers between healthy shards must not wait for those.
+    pub(crate) fn renew(&mut self, now: Time, links: &mut Links, out: &mut Output) {
+        out.events.push(Event::SessionRenewed);
+        self.reset();
+        self.open(now, links);
+    }
+
+    /// A shard has closed a session, or let it expire (T7). If it is the own one, this coordinator
+    /// needs another.
+    pub(crate) fn leave(&mut self, session: Session, expired: bool, out: &mut Output) {
+        if self.current() == Some(session) {
+            self.reset();
+            out.events.push(Event::SessionLost { session, expired });
+        }
+    }
+
+    /// Gives up the own session. The next one begins with sequence number 1.
+    fn reset(&mut self) {
+        self.state = State::Missing;
+        self.next_seq = 1;
+    }
+
+    /// The reason to refuse transactions, once no shard has had room for a session for `timeout`.
+    pub(crate) fn obstacle(&self, now: Time, timeout: Duration) -> Option<Reason> {
+        self.no_room_since.is_some_and(|since| since + timeout <= now).then_some(Reason::NoSession)
+    }
+
+    /// No transfer waits for a session any more.
+    pub(crate) fn not_wanted(&mut self) {
+        self.no_room_since = None;
+    }
+
+    /// While transfers wait: when to ask for a session, or to give up.
+    pub(crate) fn next_deadline(&self, timeout: Duration) -> Option<Time> {
+        let ask = (self.state == State::Missing).then_some(self.ask_after);
+        ask.into_iter().chain(self.no_room_since.map(|since| since + timeout)).min()
+    }
+
+    /// The mark of a session at a shard: everything below it is finished as far as this shard takes
+    /// part (T7).
+    pub(super) fn mark(&self, index: usize, session: Session, links: &Links) -> u64 {
+        links[index].oldest(session).map_or(self.next_seq(), |(first, _)| first)
+    }
+
+    /// How many sequence numbers all of these shards still accept (B3).
+    pub(super) fn window_left(
+        &self,
+        session: Session,
+        participants: &[ShardId],
+        links: &Links,
+        limits: &Limits,
+    ) -> usize {
+        let end = |p: &ShardId| self.mark(p.index(), session, links) + limits.session_window;
+        let end = participants.iter().map(end).min().unwrap_or(0);
+        end.saturating_sub(self.next_seq()) as usize
+    }
+
+    /// Whether a transaction that waits for a shard without a majority, or for a stalled partner,
+    /// keeps a mark, and with it the window, from moving.
+    pub(super) fn is_window_stuck(
+        &self,
+        now: Time,
+        session: Session,
+        groups: &Groups,
+        links: &Links,
+        timeouts: &Timeouts,
+        limits: &Limits,
+    ) -> bool {
+        let next_seq = self.next_seq();
+        let has_stalled = |shard: &ShardId| links[shard.index()].has_stalled(now, timeouts);
+        links.iter().any(|link| {
+            let (first, group_id) = link.oldest(session).unwrap_or((next_seq, 0));
+            first + limits.session_window <= next_seq
+                && groups.get(&group_id).is_some_and(|g| {
+                    g.lacks_quorum(links)
+                        || !has_stalled(&link.shard) && g.participants.iter().any(has_stalled)
+                })
+        })
+    }
+}

@@ -1,0 +1,302 @@
+//! Operations that change nothing: balances, statements, lookups of ids, and queries.
+//!
+//! Each kind that needs several answers keeps its state in a module of its own. [`Reads`] builds
+//! their requests, routes the responses, and answers the clients.
+
+mod key_checks;
+mod lookup;
+mod named_accounts;
+mod queries;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::config::Timeouts;
+use crate::config::rules::{EXTENDED, RECOVERABLE};
+use crate::ledger::{Account, AccountInfo, Query, Stamp, Unread};
+use crate::two_phase::group::{Group, Told};
+use crate::two_phase::io::{Answer, Outcome, Output, Retries};
+use crate::two_phase::levels::KnownLevel;
+use crate::two_phase::link::{Question, TaskKind};
+use crate::two_phase::links::Links;
+use crate::two_phase::message;
+use crate::two_phase::message::{Request, Response};
+use crate::two_phase::reads::key_checks::KeyChecks;
+use crate::two_phase::reads::lookup::{Lookups, Remembered};
+use crate::two_phase::reads::named_accounts::AccountReads;
+use crate::two_phase::reads::queries::Queries;
+use crate::two_phase::transaction::Txn;
+use crate::types::{Reason, ShardId, Time, TxnId};
+
+pub(super) use queries::concerns;
+
+/// All reads in progress.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Reads {
+    lookups: Lookups,
+    account_reads: AccountReads,
+    queries: Queries,
+    key_checks: KeyChecks,
+    /// When each unanswered read was first sent, by tag.
+    first_sent: BTreeMap<u64, Time>,
+}
+
+impl Reads {
+    /// Asks all shards how a transaction ended.
+    pub(super) fn begin_lookup(
+        &mut self,
+        now: Time,
+        tag: u64,
+        id: TxnId,
+        links: &mut Links,
+        out: &mut Output,
+    ) {
+        self.lookups.begin(now, tag, id, links, out);
+    }
+
+    /// Reads a named account. With a stamp, the read waits until the account is settled up to it.
+    pub(super) fn begin_account(
+        &mut self,
+        now: Time,
+        tag: u64,
+        read: (Account, Option<Stamp>),
+        shards: &[ShardId],
+        links: &mut Links,
+        out: &mut Output,
+    ) {
+        if let Some(outcome) = self.account_reads.begin(now, tag, read, shards, links) {
+            self.answer(tag, outcome, out);
+        }
+    }
+
+    pub(super) fn begin_query(
+        &mut self,
+        now: Time,
+        tag: u64,
+        query: Arc<Query>,
+        shards: &[ShardId],
+        links: &mut Links,
+        out: &mut Output,
+    ) {
+        if let Some(result) = self.queries.begin(now, tag, query, shards, links) {
+            self.answer(tag, Outcome::Read(Box::new(result)), out);
+        }
+    }
+
+    /// Queues a refused transaction whose answer depends on whether its key is used.
+    pub(super) fn queue_key_check(&mut self, now: Time, tag: u64, txn: Txn) {
+        self.key_checks.queue(now, tag, txn);
+    }
+
+    /// Begins to read the keys whose turn has come.
+    pub(super) fn begin_key_checks(
+        &mut self,
+        now: Time,
+        links: &mut Links,
+        timeouts: &Timeouts,
+        out: &mut Output,
+    ) {
+        while let Some((tag, txn, since)) = self.key_checks.pop_waiting() {
+            let Some(home) = txn.key_home().filter(|_| now.since(since) < timeouts.read()) else {
+                out.answer(tag, Outcome::Unknown);
+                continue;
+            };
+            let lookup = txn.request().map(|request| Query::Lookup {
+                account: request.account().clone(),
+                key: request.key.as_deref().unwrap_or_default().into(),
+            });
+            self.key_checks.begin(tag, txn);
+            match lookup {
+                Some(query) => self.begin_query(now, tag, Arc::new(query), &[home], links, out),
+                None if links.add_read(now, tag, home, Question::Key) => {}
+                None => self.answer(tag, Outcome::Unknown, out),
+            }
+        }
+    }
+
+    /// Delays the answer to a [restriction](Group::is_restriction) until its account is settled up
+    /// to `stamp` (L6).
+    pub(super) fn await_settled(
+        &mut self,
+        now: Time,
+        group: &mut Group,
+        i: usize,
+        stamp: Stamp,
+        links: &mut Links,
+        out: &mut Output,
+    ) {
+        let change = group.contents.request(i).expect("only named accounts have restrictions");
+        let account = change.account().clone();
+        let shard = group.participants[0];
+        let tag = group.tags[i];
+        if std::mem::replace(&mut group.told[i], Told::Final) != Told::Final {
+            self.first_sent.extend(group.first_sent.map(|sent| (tag, sent)));
+            self.begin_account(now, tag, (account, Some(stamp)), &[shard], links, out);
+        }
+    }
+
+    /// The request that puts a question to a shard with rules of this level.
+    pub(super) fn request(&self, tag: u64, question: Question, request: u64, level: &KnownLevel) -> Request {
+        match question {
+            Question::FullBalance(account) if level.reaches(EXTENDED) => {
+                Request::ReadFull { request, account }
+            }
+            Question::Exists { account, local } => Request::Read { request, account, local },
+            Question::Balance(account) | Question::FullBalance(account) => {
+                Request::Read { request, account, local: false }
+            }
+            Question::Statement(account, count) => Request::Statement { request, account, count },
+            Question::Unlocked(account, _) => Request::Read { request, account, local: false },
+            Question::Key => self.key_checks.request(tag, request),
+            Question::Account => self.account_reads.request(tag, request),
+            Question::Books { .. } => self.queries.request(tag, request),
+            // Leaders with older rules do not know this request.
+            Question::Status(id) if level.reaches(EXTENDED) => Request::Inquire { request, id },
+            Question::Status(id) => Request::Status { request, id },
+        }
+    }
+
+    pub(super) fn note_sent(&mut self, now: Time, tag: u64) {
+        self.first_sent.entry(tag).or_insert(now);
+    }
+
+    /// Forgets a read whose result no client gets.
+    pub(super) fn forget(&mut self, tag: u64) {
+        self.first_sent.remove(&tag);
+    }
+
+    /// Handles the response to a read. Returns `false` if it is of a kind that answers no read.
+    pub(super) fn on_response(
+        &mut self,
+        now: Time,
+        shard: ShardId,
+        (tag, question): (u64, Question),
+        response: Response,
+        links: &mut Links,
+        out: &mut Output,
+    ) -> bool {
+        match response {
+            Response::Balance { balance: Ok(_), .. } if let Question::Unlocked(account, count) = question => {
+                links.add_task(shard, TaskKind::Read { tag, question: Question::Statement(account, count) });
+            }
+            Response::Key { is_used: true, .. } => self.answer(tag, Outcome::Unknown, out),
+            Response::Key { .. } => self.answer(tag, Outcome::Aborted(Reason::StorageFull), out),
+            Response::Balance { balance, .. } => self.on_balance(tag, question, balance, 0, out),
+            Response::FullBalance { balance, reserved, .. } => {
+                self.on_balance(tag, question, Ok(balance), reserved, out);
+            }
+            Response::Status { status, name, participants, .. } => {
+                self.on_status(
+                    tag,
+                    shard,
+                    Remembered::new(status, name, participants.map(Vec::from)),
+                    links,
+                    out,
+                );
+            }
+            Response::Found { status, name, participants, .. } => {
+                self.on_status(tag, shard, Remembered::new(status, name, participants), links, out);
+            }
+            Response::Statement { statement, .. } => self.answer(tag, Outcome::Statement(statement), out),
+            Response::Account { info, .. } => self.on_account(tag, info.map(|info| *info), links, out),
+            Response::Books { told, .. } => self.on_query(now, tag, *told, links, out),
+            _ => return false,
+        }
+        true
+    }
+
+    /// Fails a read because one of its shards has no majority.
+    pub(super) fn on_no_quorum(
+        &mut self,
+        now: Time,
+        shard: ShardId,
+        (tag, question): (u64, Question),
+        links: &mut Links,
+        out: &mut Output,
+    ) {
+        match question {
+            Question::Status(_) => {
+                if self.lookups.abandon(tag, links) {
+                    self.answer(tag, Outcome::NoAnswer, out);
+                }
+            }
+            Question::Account => self.on_account(tag, Err(Reason::NoQuorum), links, out),
+            Question::Books { .. } => self.on_query(now, tag, Err(Unread::NoMajority(shard)), links, out),
+            _ => self.answer(tag, Outcome::Aborted(Reason::NoQuorum), out),
+        }
+    }
+
+    fn on_account(
+        &mut self,
+        tag: u64,
+        info: Result<AccountInfo, Reason>,
+        links: &mut Links,
+        out: &mut Output,
+    ) {
+        if let Some(outcome) = self.account_reads.on_answer(tag, info, links) {
+            self.answer(tag, outcome, out);
+        }
+    }
+
+    fn on_query(
+        &mut self,
+        now: Time,
+        tag: u64,
+        told: Result<message::Told, Unread>,
+        links: &mut Links,
+        out: &mut Output,
+    ) {
+        if let Some(result) = self.queries.on_answer(now, tag, told, links) {
+            self.answer(tag, Outcome::Read(Box::new(result)), out);
+        }
+    }
+
+    fn on_status(&mut self, tag: u64, shard: ShardId, answer: Remembered, links: &Links, out: &mut Output) {
+        if let Some(found) = self.lookups.answered(tag, shard, answer, links.len()) {
+            self.answer(tag, Outcome::Found(found), out);
+        }
+    }
+
+    fn on_balance(
+        &mut self,
+        tag: u64,
+        question: Question,
+        balance: Result<u64, Reason>,
+        reserved: u64,
+        out: &mut Output,
+    ) {
+        let outcome = match (question, balance) {
+            (Question::FullBalance(_), Ok(balance)) => Outcome::FullBalance { balance, reserved },
+            (_, Ok(balance)) => Outcome::Balance(balance),
+            (_, Err(reason)) => Outcome::Aborted(reason),
+        };
+        self.answer(tag, outcome, out);
+    }
+
+    /// Answers a read, and tells when it was first sent.
+    fn answer(&mut self, tag: u64, outcome: Outcome, out: &mut Output) {
+        let outcome = self.key_checks.conclude(tag, outcome);
+        let first_sent = self.first_sent.remove(&tag);
+        out.answers.push(Answer { tag, outcome, first_sent, retries: Retries::default() });
+    }
+}
+
+/// Begins a read of a numbered account. Its task holds all of its state.
+pub(super) fn begin_numbered(
+    now: Time,
+    tag: u64,
+    shard: ShardId,
+    question: Question,
+    links: &mut Links,
+    out: &mut Output,
+) {
+    if !links.add_read(now, tag, shard, question) {
+        out.answer(tag, Outcome::Aborted(Reason::NoQuorum));
+    }
+}
+
+/// Whether the transaction has an idempotency key, and its shard supports reading it.
+pub(super) fn can_read_key(txn: &Txn, links: &Links) -> bool {
+    let level = if txn.request().is_some() { txn.level() } else { RECOVERABLE };
+    txn.key_home().is_some_and(|home| links[home.index()].level.reaches(level))
+}
